@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use keyway_causal_sim::{DEFAULT_STEPS, run};
 use keyway_core::{Mutant, mutate};
 
-/// The seeds that each mutant runs under.
+/// The seeds within which a mutant has to reach its floor. With `KEYWAY_MUTANT_COUNTS` all of them run, for the table.
 const SEEDS: u64 = 500;
 
 /// The most seeds for a mutant that the first ones don't catch.
@@ -58,7 +58,9 @@ fn every_mutant_is_caught_by_as_many_seeds_as_its_floor_says() {
         let wanted = wanted.as_deref();
         wanted.is_none_or(|wanted| wanted.split(',').any(|name| format!("{mutant:?}") == name))
     };
+    let counts_all = std::env::var_os("KEYWAY_MUTANT_COUNTS").is_some();
     for mutant in Mutant::CAUSAL.iter().filter(is_wanted) {
+        let floor = floor(*mutant);
         mutate(Some(*mutant));
         let mut caught: BTreeMap<&str, u64> = BTreeMap::new();
         let mut seeds = 0;
@@ -67,12 +69,14 @@ fn every_mutant_is_caught_by_as_many_seeds_as_its_floor_says() {
                 *caught.entry(violation.invariant).or_default() += 1;
             }
             seeds += 1;
+            if !counts_all && caught.values().sum::<u64>() >= floor {
+                break;
+            }
         }
         mutate(None);
         let times: u64 = caught.values().sum();
         let by = caught.iter().map(|(name, seeds)| format!("{name} {seeds}"));
         let by: Vec<String> = by.collect();
-        let floor = floor(*mutant);
         println!(
             "| {mutant:?} | {times} of {seeds} | {floor} | {} |",
             by.join(", ")

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use keyway_core::{Mutant, mutate};
 use keyway_sim::{DEFAULT_STEPS, run};
 
-/// The seeds that each mutant runs under.
+/// The seeds that are counted for the table, with `KEYWAY_MUTANT_COUNTS`. Without it a mutant runs until it is caught.
 const SEEDS: u64 = 250;
 
 /// The most seeds for a mutant that the first ones don't catch.
@@ -18,7 +18,8 @@ fn every_mutant_is_caught() {
     // A panic of the core counts as caught. Its text would only bury the table.
     std::panic::set_hook(Box::new(|_| {}));
     let mut missed = Vec::new();
-    println!("| mutant | seeds of {SEEDS}, or more until one catches it | by |");
+    let counted = std::env::var_os("KEYWAY_MUTANT_COUNTS").map_or(1, |_| SEEDS);
+    println!("| mutant | seeds of {counted}, or more until one catches it | by |");
     println!("|---|---|---|");
     let wanted = std::env::var("KEYWAY_MUTANT").ok();
     let is_wanted = |mutant: &&Mutant| {
@@ -29,7 +30,7 @@ fn every_mutant_is_caught() {
         mutate(Some(*mutant));
         let mut caught: BTreeMap<&str, u64> = BTreeMap::new();
         for seed in 0..MOST_SEEDS {
-            if seed >= SEEDS && !caught.is_empty() {
+            if seed >= counted && !caught.is_empty() {
                 break;
             }
             if let Err(violation) = run(seed, DEFAULT_STEPS, false) {
