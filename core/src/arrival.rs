@@ -87,7 +87,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         at_once: bool,
         now: Timestamp,
     ) -> bool {
-        let Some((index, task, held)) = self.receive(slot, epoch, arrival) else {
+        let Some((index, task, held)) = self.receive(slot, epoch, arrival, now) else {
             return false;
         };
         let route = self.partitions[slot.index()].route;
@@ -159,6 +159,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         slot: PartitionSlot,
         epoch: Epoch,
         mut arrival: Arrival<P>,
+        now: Timestamp,
     ) -> Option<(LaneIndex, Task<P>, bool)> {
         let partition = &mut self.partitions[slot.index()];
         partition.leader_epochs.note(arrival.leader_epoch);
@@ -177,6 +178,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         self.buffers.receive(&mut partition.buffered, arrival.bytes);
         self.counters.received += 1;
+        let timestamp = (self.watch.lens.timestamp)(&arrival.payload);
+        let wall = || self.watch.wall.millis(now);
+        partition.timestamps.add(arrival.offset, timestamp, wall);
         let mut lane = arrival.lane;
         if mutated(Mutant::StaleLaneIgnored) {
             lane.0 ^= epoch.0 << 32;

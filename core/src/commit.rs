@@ -196,8 +196,10 @@ impl<P, G: Gate<P>> Core<P, G> {
         let has_rider = is_stored || answer.answer == CommitAnswer::Unchanged;
         self.gate.rider_answered(answer.slot, has_rider);
         if is_stored {
-            let state = &self.partitions[answer.slot.index()].committed;
-            self.gate.committed(answer.slot, state.planned_base());
+            let partition = &mut self.partitions[answer.slot.index()];
+            let base = partition.committed.planned_base();
+            partition.committed_offset = Some(base);
+            self.gate.committed(answer.slot, base);
         }
         if has_rider {
             self.commits.clear_due(answer.slot);

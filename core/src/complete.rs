@@ -40,7 +40,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Completes records of one assignment whose outputs, if they have any, are acknowledged.
     pub(crate) fn complete(&mut self, records: &[TaskRef], now: Timestamp) {
         self.settle(records, now);
-        self.count_complete(records);
+        self.count_complete(records, now);
     }
 
     /// Marks records of one assignment complete in the tracker. All that is left for this member to do is a commit.
@@ -65,9 +65,10 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Takes complete records of one assignment out of the buffers.
-    pub(crate) fn count_complete(&mut self, records: &[TaskRef]) {
+    pub(crate) fn count_complete(&mut self, records: &[TaskRef], now: Timestamp) {
         let Some(first) = records.first() else { return };
         self.counters.completed += records.len() as u64;
+        self.count_ages(first.slot, records, now);
         records.iter().for_each(|at| self.forget(at.slot, at.bytes));
         self.resume(first.slot);
     }

@@ -221,21 +221,22 @@ impl<P, G: Gate<P>> Core<P, G> {
             } => self.stage_unless_behind(with_outputs(payload, update, bytes), now),
             Verdict::Skipped => {
                 self.counters.skipped += 1;
+                self.tally(&at).skipped += 1;
                 self.done(at, None, now);
             }
             Verdict::Failed { payload, after } => {
-                self.counters.failed += 1;
+                self.count_failed(&at, &payload, forgiven, now);
                 match forgiven {
                     true => self.forgive(at, payload, after, together, now),
                     false => self.failed(at, payload, after, together, now),
                 }
             }
             Verdict::GiveUp { payload } => {
-                self.counters.failed += 1;
+                self.count_failed(&at, &payload, false, now);
                 self.give_up(self.retry_policy(&at).exhausted, at, payload, now);
             }
             Verdict::DeadLetter { payload } => {
-                self.counters.failed += 1;
+                self.count_failed(&at, &payload, false, now);
                 self.give_up(Exhausted::DeadLetter, at, payload, now);
             }
             Verdict::Stop { payload, reason } => {
@@ -310,6 +311,11 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Applies the route's policy to a record whose last attempt has failed.
     fn give_up(&mut self, exhausted: Exhausted, at: TaskRef, payload: P, now: Timestamp) {
         self.counters.exhausted += 1;
+        let mut failures = self.lanes.get(at.lane).failures.iter();
+        if failures.any(|failure| failure.is_given_up && failure.offset == at.offset) {
+            // The operator's word goes before the policy, and is carried out when the lane is back.
+            return self.fail(at, payload, Duration::ZERO, 0, now);
+        }
         let route = self.partitions[at.slot.index()].route;
         match exhausted {
             Exhausted::DeadLetter if self.routes[route.index()].config.dead_letters => {
@@ -323,14 +329,14 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.write_dead_letter(letter, now);
             }
             Exhausted::Skip => {
-                self.counters.skipped += 1;
                 // The worker closed the lane when the attempt failed.
                 self.lanes.get_mut(at.lane).failed = true;
-                self.commands.push_back(Command::PassedOver { at, payload });
-                self.done(at, None, now);
+                self.pass_over(at, payload, now);
             }
             Exhausted::Hold | Exhausted::DeadLetter => {
                 self.partitions[at.slot.index()].on_hold += 1;
+                let lane = self.lanes.get_mut(at.lane);
+                lane.mark_failure(at.offset, |failure| failure.is_on_hold = true);
                 self.commands.push_back(Command::OnHold {
                     at,
                     without_topic: exhausted == Exhausted::DeadLetter,
@@ -346,6 +352,14 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.fail(at, payload, Duration::MAX, 0, now);
             }
         }
+    }
+
+    /// Skips a record that has failed.
+    pub(crate) fn pass_over(&mut self, at: TaskRef, payload: P, now: Timestamp) {
+        self.counters.skipped += 1;
+        self.tally(&at).passed_over += 1;
+        self.commands.push_back(Command::PassedOver { at, payload });
+        self.done(at, None, now);
     }
 
     /// Applies the record's update to the state of its partition.
@@ -472,6 +486,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         lane.failed_at = None;
         lane.state = LaneState::Following;
         lane.merge_returned();
+        self.heed_given_up(index, now);
         self.queue_lane(index, now);
     }
 }

@@ -33,6 +33,7 @@ use crate::retry::Retries;
 use crate::route::Route;
 use crate::stage::Staging;
 use crate::status::Counters;
+use crate::watch::Watch;
 use crate::work::{Task, TaskRef};
 
 /// The state of one member: its partitions, their lanes and its routes.
@@ -56,6 +57,7 @@ pub struct Core<P, G = OpenGate> {
     pub(crate) buffers: Buffers,
     pub(crate) outputs: Outputs,
     pub(crate) counters: Counters,
+    pub(crate) watch: Watch<P>,
     pub(crate) commands: VecDeque<Command<P>>,
     pub(crate) spare: Vec<Vec<Task<P>>>,
     /// First attempts that may still be handed over, where a limit is set.
@@ -98,6 +100,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             pacing: Pacing::none(),
             held: BTreeMap::new(),
             counters: Counters::default(),
+            watch: Watch::default(),
             commands: VecDeque::new(),
             spare: Vec::new(),
             starts_left: None,
@@ -184,6 +187,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 .collect();
             lane.state = LaneState::Following;
             lane.due = Timestamp::ZERO;
+            lane.failures.clear();
             let out = lane.out;
             for waiting in &dropped {
                 if mutated(Mutant::RevokedStillCounted) {

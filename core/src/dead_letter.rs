@@ -67,6 +67,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             return self.put_letter_back(at, payload, tries, now);
         }
         let at = letter.at;
+        self.note_letter(&at, &letter.payload, now);
         self.commands.push_back(Command::WriteDeadLetter(letter));
         self.lanes.get_mut(at.lane).note_failed(at.offset);
         if mutated(Mutant::LetterNotAwaited) {
@@ -82,7 +83,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             return;
         }
         if self.end_write(&at, Written::Letter) {
-            self.counters.dead_letters += 1;
+            self.count_dead(&at);
             self.complete(&[at], now);
         }
         self.after_write(&at, now);
@@ -106,6 +107,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     pub(crate) fn put_letter_back(&mut self, at: TaskRef, payload: P, tries: u32, now: Timestamp) {
+        self.note_letter(&at, &payload, now);
         let delay = LETTER_RETRY.delay(&TaskRef {
             attempt: tries,
             ..at

@@ -20,6 +20,9 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Counts a task that leaves for a worker.
     pub(crate) fn note_out(&mut self, index: LaneIndex, worker: WorkerIndex, at: &TaskRef) {
         let lane = self.lanes.get_mut(index);
+        if lane.out == 0 {
+            lane.out_from = at.offset;
+        }
         lane.out += 1;
         lane.out_epoch = at.epoch;
         lane.worker = worker;

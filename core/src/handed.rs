@@ -22,6 +22,10 @@ impl Handed {
         self.records.is_empty()
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &TaskRef> {
+        self.records.iter()
+    }
+
     pub(crate) fn add(&mut self, at: TaskRef) {
         self.records.push_back(at);
     }

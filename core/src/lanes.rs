@@ -16,6 +16,7 @@ use keyway_offsets::Offset;
 
 use crate::ids::{Epoch, LaneId, LaneIndex, PartitionSlot, Timestamp, WorkerIndex};
 use crate::mutant::{Mutant, mutated};
+use crate::watch::Failure;
 use crate::work::Task;
 
 /// A record that waits in the core.
@@ -74,6 +75,8 @@ pub(crate) struct Lane<P> {
     pub(crate) out: u32,
     /// The part of `out` whose outputs or dead letter are being written.
     pub(crate) writes: u32,
+    /// The first of the records that went out together, or the one that is being written. For the status.
+    pub(crate) out_from: Offset,
     /// The assignment of the records in `out`.
     pub(crate) out_epoch: Epoch,
     /// The worker that has the records in `out`, for a pinned route.
@@ -84,6 +87,8 @@ pub(crate) struct Lane<P> {
     pub(crate) failed_at: Option<Offset>,
     /// The time from which the failed record may run again.
     pub(crate) due: Timestamp,
+    /// The last failure of each record that has had one, by offset.
+    pub(crate) failures: Vec<Failure>,
 }
 
 impl<P> Lane<P> {
@@ -174,11 +179,13 @@ impl<P> LaneTable<P> {
                     returned: Vec::new(),
                     out: 0,
                     writes: 0,
+                    out_from: Offset::ZERO,
                     out_epoch: Epoch::NONE,
                     worker: WorkerIndex(0),
                     failed: false,
                     failed_at: None,
                     due: Timestamp::ZERO,
+                    failures: Vec::new(),
                 });
                 index
             }
@@ -198,6 +205,9 @@ impl<P> LaneTable<P> {
         lane.failed = false;
         lane.failed_at = None;
         lane.due = Timestamp::ZERO;
+        if !lane.failures.is_empty() {
+            lane.failures = Vec::new();
+        }
         lane.waiting.shrink_to(KEPT_CAPACITY);
         lane.returned.shrink_to(KEPT_CAPACITY);
         self.free.push(index);
@@ -225,6 +235,19 @@ impl<P> LaneTable<P> {
         self.by_id
             .iter()
             .map(|(_, index)| &self.lanes[index.index()])
+    }
+
+    /// Returns the lanes in use with their indices. A table that is well filled is read in the order of memory, which is
+    /// several times faster than that of the names.
+    pub(crate) fn with_records(&self) -> impl Iterator<Item = (LaneIndex, &Lane<P>)> {
+        let (in_order, by_name) = match self.len() >= self.lanes.len() / 4 {
+            true => (self.lanes.len() as u32, 0),
+            false => (0, self.len()),
+        };
+        let by_name = self.by_id.iter().take(by_name).map(|(_, index)| *index);
+        let indices = (0..in_order).map(LaneIndex).chain(by_name);
+        let lanes = indices.map(|index| (index, self.get(index)));
+        lanes.filter(|(_, lane)| lane.out > 0 || !lane.is_empty())
     }
 
     /// Calls `change` with each lane in use.

@@ -31,6 +31,7 @@ mod gate;
 mod hand_over;
 mod handed;
 mod ids;
+mod intervene;
 mod lanes;
 mod lease;
 mod map_pressure;
@@ -49,6 +50,7 @@ mod slots;
 mod stage;
 mod status;
 mod sync;
+mod watch;
 mod work;
 mod writes;
 
@@ -64,6 +66,7 @@ pub use dead_letter::{DeadLetter, LETTER_RETRY};
 pub use gate::{Admission, Gate, OpenGate};
 pub use hand_over::{Item, WorkQueue};
 pub use ids::{Epoch, LaneId, LaneIndex, PartitionSlot, PlanId, RouteId, Timestamp, WorkerIndex};
+pub use intervene::GivenUp;
 pub use lease::{Leases, MAX_SLOTS};
 #[cfg(feature = "mutants")]
 pub use mutant::mutate;
@@ -77,4 +80,8 @@ pub use rider::{Missing, PlannedRider, RiderSource};
 pub use running::{Running, RunningCall};
 pub use stage::{Carried, Staged, Transaction};
 pub use status::{Counters, PartitionStatus, RouteStatus, Status};
+pub use watch::{
+    AttemptError, Durations, ErrorKind, FailingLane, Lens, NextAttempt, PartitionSurvey, Survey,
+    Tally,
+};
 pub use work::{Finished, Report, SLOW_ATTEMPT, Task, TaskRef, Verdict, Work};

@@ -179,7 +179,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             return;
         }
         if self.end_send(&at, bytes) {
-            self.counters.sent += 1;
+            self.count_sent(&at);
             if let Some(update) = &update {
                 self.apply(at, update);
             }

@@ -12,6 +12,7 @@ use crate::map_pressure::MapPressure;
 use crate::mutant::{Mutant, mutated};
 use crate::rider::PartitionRider;
 use crate::stage::Stage;
+use crate::watch::Timestamps;
 use crate::writes::Written;
 
 /// The stage of a slot's assignment.
@@ -33,6 +34,9 @@ pub(crate) struct Partition<P> {
     pub(crate) tracker: Tracker,
     pub(crate) leader_epochs: LeaderEpochs,
     pub(crate) committed: CommitState,
+    /// The offset that the broker has, as far as known.
+    pub(crate) committed_offset: Option<Offset>,
+    pub(crate) timestamps: Timestamps,
     pub(crate) map: MapPressure,
     pub(crate) rider: PartitionRider,
     /// Records that are finished but neither complete nor in the transaction under way.
@@ -74,6 +78,8 @@ impl<P> Partition<P> {
             tracker: Tracker::new(Offset::ZERO),
             leader_epochs: LeaderEpochs::default(),
             committed: CommitState::default(),
+            committed_offset: None,
+            timestamps: Timestamps::default(),
             map: MapPressure::default(),
             rider: PartitionRider::default(),
             stage: Stage::default(),
@@ -104,6 +110,7 @@ impl<P> Partition<P> {
         self.in_route_queue = in_route_queue;
         self.phase = Phase::Assigned;
         self.epoch = epoch;
+        self.committed_offset = restored.committed;
         self.tracker = Tracker::restore(&map);
         // The start lies above the commit, so records were deleted before they were read. The commit says nothing of
         // these, unless its map reaches beyond the start.

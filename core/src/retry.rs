@@ -68,15 +68,35 @@ impl RetryPolicy {
 
     /// Returns the delay after the failure of the attempt that `at` names.
     pub fn delay(&self, at: &TaskRef) -> Duration {
-        // After this many steps, any delay is the longest one.
-        const MOST_STEPS: u32 = 1_000;
-        let steps = at.attempt.saturating_sub(1).min(MOST_STEPS);
-        let grown = self.initial.as_secs_f64() * self.factor.max(1.0).powi(steps as i32);
-        let delay = grown.min(self.max.as_secs_f64());
         let kept = 1.0 - self.jitter.clamp(0.0, 1.0) * share(at);
-        Duration::try_from_secs_f64(delay * kept).unwrap_or(self.max)
+        Duration::try_from_secs_f64(self.seconds_after(at.attempt) * kept).unwrap_or(self.max)
+    }
+
+    /// Returns the delay after an attempt, without jitter.
+    fn seconds_after(&self, attempt: u32) -> f64 {
+        let steps = attempt.saturating_sub(1).min(MOST_STEPS);
+        let grown = self.initial.as_secs_f64() * self.factor.max(1.0).powi(steps as i32);
+        grown.min(self.max.as_secs_f64())
+    }
+
+    /// Returns the sum of the delays between this attempt and the last one, without jitter; `None` without a limit.
+    pub fn delays_from(&self, attempt: u32) -> Option<Duration> {
+        let last = self.attempts?.get();
+        let (longest, mut seconds) = (self.seconds_after(last), 0.0);
+        for attempt in attempt..last {
+            let delay = self.seconds_after(attempt);
+            if delay >= longest {
+                seconds += delay * f64::from(last - attempt);
+                break;
+            }
+            seconds += delay;
+        }
+        Some(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
     }
 }
+
+/// The number of steps after which any delay is the longest one.
+const MOST_STEPS: u32 = 1_000;
 
 /// Returns a number from 0 to 1 that looks random, and is always the same for the same attempt: the core has no
 /// randomness.
@@ -96,6 +116,11 @@ pub(crate) struct Retries {
 impl Retries {
     pub(crate) fn push(&mut self, due: Timestamp, lane: LaneIndex) {
         self.heap.push(Reverse((due, lane)));
+    }
+
+    /// Removes the timers of a lane.
+    pub(crate) fn remove(&mut self, lane: LaneIndex) {
+        self.heap.retain(|Reverse((_, its))| *its != lane);
     }
 
     /// Returns the next lane that is due at `now`. The caller checks that the lane still waits for this very time.

@@ -14,6 +14,7 @@ use crate::ids::{PartitionSlot, RouteId};
 use crate::lease::MAX_SLOTS;
 use crate::mutant::{Mutant, mutated};
 use crate::partition::{Partition, Phase};
+use crate::watch::Tally;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Returns a slot for a partition whose records go to `route`, or `None` when all [`MAX_SLOTS`] are taken. The
@@ -28,6 +29,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         let slot = PartitionSlot(u32::try_from(self.partitions.len()).ok()?);
         self.partitions.push(Partition::vacant(route));
+        self.watch.tallies.push(Tally::default());
         Some(slot)
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_offsets::{HoleMap, Limits};
+use keyway_offsets::{HoleMap, Limits, Offset};
 
 use crate::circuit::{Circuit, CircuitState};
 use crate::core::Core;
@@ -61,6 +61,10 @@ pub struct Counters {
 pub struct PartitionStatus {
     /// The partition.
     pub slot: PartitionSlot,
+    /// Its route.
+    pub route: RouteId,
+    /// The offset that the broker has; `None` before the first commit.
+    pub committed: Option<Offset>,
     /// Base, highest complete offset and holes.
     pub map: HoleMap,
     /// One past the highest offset received.
@@ -178,7 +182,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         let mut paced = vec![0; self.partitions.len()];
         let (mut retries, mut retries_due) = (0, 0);
         let is_retry = |waiting: &Waiting<P>| waiting.task.at.attempt > 1;
-        for lane in self.lanes.iter() {
+        for (_, lane) in self.lanes.with_records() {
             match lane.state {
                 LaneState::Paced(_) => paced[lane.slot.index()] += 1,
                 LaneState::Due(_) => retries += 1,
@@ -199,6 +203,8 @@ impl<P, G: Gate<P>> Core<P, G> {
             .filter(|(_, partition)| partition.phase != Phase::Vacant)
             .map(|(index, partition)| PartitionStatus {
                 slot: PartitionSlot(index as u32),
+                route: partition.route,
+                committed: partition.committed_offset,
                 map: partition.tracker.snapshot(),
                 next: partition.tracker.next().get(),
                 buffered: partition.buffered.records(),

@@ -21,6 +21,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         let lane = self.lanes.get_mut(at.lane);
         // The worker has closed the lane and has to be told to open it again.
         lane.failed = true;
+        if lane.writes == 0 {
+            lane.out_from = at.offset;
+        }
         lane.out += 1;
         lane.writes += 1;
         lane.out_epoch = at.epoch;

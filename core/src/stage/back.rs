@@ -60,10 +60,10 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.take_off(staged);
                 match staged.carried {
                     Carried::Nothing => {}
-                    Carried::Outputs(_) => self.counters.sent += 1,
-                    Carried::Letter { .. } => self.counters.dead_letters += 1,
+                    Carried::Outputs(_) => self.count_sent(&staged.at),
+                    Carried::Letter { .. } => self.count_dead(&staged.at),
                 }
-                self.count_complete(&[staged.at]);
+                self.count_complete(&[staged.at], now);
             }
             return;
         }
