@@ -23,7 +23,7 @@ use crate::engine::Engine;
 use crate::jobs::commits::TransactionalId;
 use crate::kafka::{ConfigError, TokenProvider};
 use crate::limits::Rate;
-use crate::metrics::{Labels, labelled};
+use crate::metrics::{Labels, Registry};
 use crate::observer::Observer;
 use crate::riders::RiderSettings;
 use crate::route::{Route, RouteSettings};
@@ -90,6 +90,7 @@ impl Keyway {
             causal: None,
             observer: None,
             metric_labels: Labels::default(),
+            log_keys: false,
             token_provider: None,
         }
     }
@@ -104,7 +105,7 @@ impl Keyway {
         self.settings.transactional_id = id.map(TransactionalId::drawn);
         self.settings.client.announce();
         let labels = self.settings.metric_labels.clone();
-        labelled(&labels, || Engine::start(self.settings))
+        Registry::new(labels).enter(|| Engine::start(self.settings))
     }
 }
 
@@ -120,7 +121,7 @@ impl Keyway {
 /// | what follows a failure | [`retry`](Self::retry), [`dead_letters`](Self::dead_letters), [`circuit`](Self::circuit) |
 /// | commits, and exactly once | [`commit_mode`](Self::commit_mode) |
 /// | state beside the offsets | [`rider_state`](Self::rider_state), [`rider`](Self::rider) |
-/// | what you see of it | [`observer`](Self::observer), [`metric_label`](Self::metric_label) |
+/// | what you see of it | [`observer`](Self::observer), [`metric_label`](Self::metric_label), [`log_keys`](Self::log_keys) |
 ///
 /// Settings that a [`Route`] has too, such as `concurrency` and `retry`, are for the *default route*: the handler of all topics
 /// without one of their own. A topic gets its own with [`Builder::topic`], and [`Builder::defaults`] changes the settings that all
@@ -158,6 +159,7 @@ pub struct Builder {
     causal: Option<Causal>,
     observer: Option<Arc<dyn Observer>>,
     metric_labels: Labels,
+    log_keys: bool,
     token_provider: Option<TokenProvider>,
 }
 

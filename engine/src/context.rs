@@ -108,8 +108,9 @@ pub(crate) struct Shared {
     leases: Arc<Leases>,
     fences: Fences,
     clock: Clock,
-    /// True if failed attempts are kept with their record, for its dead letter.
+    /// True if errors are kept at the length that a dead letter has.
     keeps_failures: bool,
+    logs_keys: bool,
     /// True if outputs wait for a transaction.
     stages_outputs: bool,
     outlets: Outlets,
@@ -127,6 +128,7 @@ impl Shared {
             fences: Fences::new(),
             clock,
             keeps_failures: false,
+            logs_keys: false,
             stages_outputs: false,
             outlets: Outlets::default(),
             floods: Floods::default(),
@@ -138,12 +140,21 @@ impl Shared {
         &self.leases
     }
 
-    /// Sets whether failed attempts are kept with their record.
+    /// Sets whether errors are kept at the length that a dead letter has.
     pub(crate) fn keeping_failures(self, keeps_failures: bool) -> Self {
         Self {
             keeps_failures,
             ..self
         }
+    }
+
+    /// Sets whether log lines name keys.
+    pub(crate) fn logging_keys(self, logs_keys: bool) -> Self {
+        Self { logs_keys, ..self }
+    }
+
+    pub(crate) fn logs_keys(&self) -> bool {
+        self.logs_keys
     }
 
     /// Sets whether outputs wait for a transaction. Then the next record of a key does not wait for them.

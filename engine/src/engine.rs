@@ -1,18 +1,20 @@
 //! The handle of a running engine, and how an engine starts.
 
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{Leases, Timestamp};
 use tokio::runtime::Handle;
 
 use crate::announce::announce;
+use crate::answer::Answer;
 use crate::build_error::FOR_EVER;
 use crate::clock::Clock;
-use crate::context::Shared;
+use crate::context::{RecordId, Shared};
 use crate::handler::Handler;
-use crate::health::{ALIVE_WITHIN, Health, NotReady, Pulse};
+use crate::health::Health;
+use crate::intervention::{Intervention, InterventionError, Reply, Request, Wish};
 use crate::jobs::writer::{ProducerKind, Producers};
 use crate::kafka::cluster::{KafkaCluster, KafkaThreads};
 use crate::kafka::{ClientError, Source, SourceConfig, TopicPartition, topic_refresh};
@@ -23,22 +25,21 @@ use crate::owned::Owned;
 use crate::panics::caught;
 use crate::settings::Settings;
 use crate::start_error::StartError;
-use crate::status::Status;
+use crate::status::{Board, Status};
 use crate::stop::{CommitError, End, Report, StopReason};
 use crate::waiting;
 use crate::workers::{ReportSender, Wake, WorkerPool, reports};
 
 /// A running engine.
 ///
-/// Its methods never wait, except [`Engine::wait`] and [`Engine::commit`]. Dropping it asks the engine to stop within
-/// 10 s, and does not wait either.
+/// Its methods never wait, except [`Engine::wait`], [`Engine::commit`], [`Engine::give_up`] and [`Engine::retry_now`].
+/// Dropping it asks the engine to stop within 10 s, and does not wait either.
 #[derive(Debug)]
 pub struct Engine {
     inbox: InboxSender,
     clock: Clock,
     limits: Limits,
-    status: Arc<Mutex<Arc<Status>>>,
-    pulse: Arc<Pulse>,
+    board: Arc<Board>,
     end: Arc<End>,
     /// The user's runtime, if async handlers run on it.
     runtime: Option<Handle>,
@@ -105,8 +106,7 @@ impl Engine {
             inbox: sender,
             clock,
             limits,
-            status: Arc::clone(&member.status),
-            pulse: Arc::clone(&member.pulse),
+            board: Arc::clone(&member.board),
             end: Arc::clone(&end),
             runtime: of_handlers,
         };
@@ -116,26 +116,52 @@ impl Engine {
 
     /// Returns what the engine is doing: a snapshot, at most a quarter of a second old.
     pub fn status(&self) -> Arc<Status> {
-        Arc::clone(&self.status.lock().unwrap_or_else(PoisonError::into_inner))
+        self.board.status()
     }
 
     /// Returns whether the engine is alive and ready, for the probes of a supervisor. May be called from any thread and
     /// at any time: it waits for nobody, and shows if the engine's own thread stands still.
     pub fn health(&self) -> Health {
-        let health = self.status().health.clone();
-        if self.end.has_come() {
-            return Health {
-                alive: false,
-                not_ready: vec![NotReady::Ended],
-                ..health
-            };
-        }
-        let last_turn = self.pulse.last();
-        Health {
-            alive: last_turn <= ALIVE_WITHIN,
-            last_turn,
-            ..health
-        }
+        self.board.health(&self.status(), self.end.has_come())
+    }
+
+    /// Answers an HTTP request for `/live`, `/ready`, `/metrics`, `/status` or the page at `/`, for any server to send.
+    /// Nothing that it answers changes the engine, and it waits for nobody. `docs/status.md` describes the answers.
+    ///
+    /// ```no_run
+    /// # fn serve(engine: &keyway::Engine) {
+    /// let answer = engine.answer("GET", "/status?partition=orders-4");
+    /// println!("{} {}\n{}", answer.status, answer.content_type, answer.body);
+    /// # }
+    /// ```
+    pub fn answer(&self, method: &str, path_and_query: &str) -> Answer {
+        self.board
+            .answer(method, path_and_query, self.end.has_come())
+    }
+
+    /// Gives up a record that fails or is on hold, so that its key goes on. It becomes a dead letter, whatever the retry
+    /// policy and [`DeadLetters::at_most`](crate::DeadLetters::at_most) say. **Without a topic for dead letters it is
+    /// skipped.** Blocks until the engine's thread has answered, for at most 3 s.
+    ///
+    /// # Errors
+    /// If the record has not failed, is not the first of its key, or is not this member's.
+    pub fn give_up(&self, record: &RecordId) -> Result<Intervention, InterventionError> {
+        self.intervene(Wish::GiveUp, record)
+    }
+
+    /// Makes the next attempt at a record that fails due now. One that is on hold gets one more attempt. Pauses, rates
+    /// and an open circuit still apply. Blocks until the engine's thread has answered, for at most 3 s.
+    ///
+    /// # Errors
+    /// As [`Engine::give_up`].
+    pub fn retry_now(&self, record: &RecordId) -> Result<Intervention, InterventionError> {
+        self.intervene(Wish::Retry, record)
+    }
+
+    fn intervene(&self, wish: Wish, record: &RecordId) -> Reply {
+        let (request, pending) = Request::new(wish, record, self.clock.now());
+        self.inbox.send(Inbound::Intervene(request));
+        pending.wait()
     }
 
     /// Asks the engine to fetch nothing more, finish buffered records, commit and leave the group, all `within` this

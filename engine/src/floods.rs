@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   WARN an attempt has failed partition=orders-0 .. error="connection refused"      the first ten; from then on each at DEBUG
-//!   WARN attempts fail: 48211 more, logged at DEBUG .. latest="connection refused"   every 10 s
+//!   WARN attempts fail: 48211 more, logged at DEBUG .. latest="connection refused"   every 10 s, for each error
 //! ```
 //!
 //! After 10 s without such a line the next ones are written as they are again.
@@ -16,6 +16,7 @@ use std::time::Duration;
 use keyway_core::Timestamp;
 
 use crate::clock::Clock;
+use crate::runbook;
 
 /// Writes a line at its level if it is news, else at DEBUG.
 macro_rules! log {
@@ -35,6 +36,9 @@ const FIRST: u32 = 10;
 /// The time between two summaries, between two equal lines of librdkafka, and without a line until the count starts again. It
 /// keeps the log readable, and still shows that the trouble goes on.
 pub(crate) const EVERY: Duration = Duration::from_secs(10);
+
+/// The most errors of failed attempts that have a summary of their own. Errors that name their record all differ.
+const MOST_ERRORS: usize = 5;
 
 /// The subject of a line. Each has a limit of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -70,6 +74,21 @@ impl Line {
         }
     }
 
+    fn runbook(self) -> &'static str {
+        match self {
+            Line::Failed => runbook::A_KEY_FAILS,
+            Line::DeadLetter => runbook::DEAD_LETTERS,
+            Line::PassedOver => runbook::PASSED_OVER,
+            Line::OnHold => runbook::ON_HOLD,
+            Line::Unsent | Line::Refused => runbook::OUTPUTS_REFUSED,
+            Line::LetterRefused => runbook::DEAD_LETTERS_BLOCKED,
+            Line::Stuck => runbook::A_CALL_HANGS,
+            Line::Dropped => runbook::THREADS,
+            Line::ObserverPanicked => runbook::A_DEFECT,
+            Line::Client => runbook::CLIENT_ERRORS,
+        }
+    }
+
     /// The number of lines that are written as they are.
     fn first(self) -> u32 {
         match self {
@@ -84,21 +103,46 @@ impl Line {
 #[derive(Debug, Default)]
 struct Flood {
     told: u32,
-    /// The lines left out since the last summary.
-    left_out: u64,
+    /// The lines left out since the last summary, by their error.
+    left_out: Vec<Equal>,
     left_out_since: Timestamp,
-    latest: String,
     latest_at: Timestamp,
 }
 
-/// The line that stands for all those that were left out.
-#[derive(Debug, PartialEq)]
+/// Lines that share a summary.
+#[derive(Debug, Default)]
+struct Equal {
+    more: u64,
+    latest: String,
+    /// The partition and offset of the latest.
+    place: Option<(i32, i64)>,
+}
+
+impl Flood {
+    fn leave_out(&mut self, line: Line, latest: &str, place: Option<(i32, i64)>) {
+        let most = if line == Line::Failed { MOST_ERRORS } else { 0 };
+        let mut apart = self.left_out.iter().take(most);
+        let index = apart.position(|equal| equal.latest == latest);
+        let index = index.unwrap_or(self.left_out.len().min(most));
+        if index == self.left_out.len() {
+            self.left_out.push(Equal::default());
+        }
+        let equal = &mut self.left_out[index];
+        equal.more += 1;
+        equal.place = place;
+        latest.clone_into(&mut equal.latest);
+    }
+}
+
+/// The line that stands for some that were left out.
+#[derive(Debug)]
 struct Summary {
     line: Line,
     topic: String,
-    more: u64,
     within: Duration,
-    latest: String,
+    equal: Equal,
+    /// True if their errors differ.
+    is_mixed: bool,
 }
 
 /// Counts the lines of one member.
@@ -114,6 +158,18 @@ impl Floods {
 
     /// Counts a line that is about to be written. Returns true if it is written at its own level, false if at DEBUG.
     pub(crate) fn is_news(&self, line: Line, topic: &str, latest: &str, now: Timestamp) -> bool {
+        self.is_news_of(line, topic, None, latest, now)
+    }
+
+    /// Does the same for a line about the record at this partition and offset, which a summary may name as an example.
+    pub(crate) fn is_news_of(
+        &self,
+        line: Line,
+        topic: &str,
+        place: Option<(i32, i64)>,
+        latest: &str,
+        now: Timestamp,
+    ) -> bool {
         let mut floods = self.lock();
         let topics = floods.entry(line).or_default();
         if !topics.contains_key(topic) {
@@ -127,11 +183,10 @@ impl Floods {
             flood.told += 1;
             return true;
         }
-        if flood.left_out == 0 {
+        if flood.left_out.is_empty() {
             flood.left_out_since = now;
         }
-        flood.left_out += 1;
-        latest.clone_into(&mut flood.latest);
+        flood.leave_out(line, latest, place);
         false
     }
 
@@ -139,16 +194,17 @@ impl Floods {
         let mut due = Vec::new();
         for (line, topics) in &mut *self.lock() {
             topics.retain(|topic, flood| {
-                if flood.left_out > 0 && is_due(flood) {
-                    due.push(Summary {
+                if is_due(flood) {
+                    let equals = mem::take(&mut flood.left_out).into_iter().enumerate();
+                    due.extend(equals.map(|(index, equal)| Summary {
                         line: *line,
                         topic: topic.clone(),
-                        more: mem::take(&mut flood.left_out),
                         within: now.since(flood.left_out_since),
-                        latest: mem::take(&mut flood.latest),
-                    });
+                        equal,
+                        is_mixed: index == MOST_ERRORS,
+                    }));
                 }
-                flood.left_out > 0 || now.since(flood.latest_at) < EVERY
+                !flood.left_out.is_empty() || now.since(flood.latest_at) < EVERY
             });
         }
         due
@@ -170,19 +226,27 @@ fn write(summaries: Vec<Summary>) {
     for Summary {
         line,
         topic,
-        more,
         within,
-        latest,
+        equal: Equal {
+            more,
+            latest,
+            place,
+        },
+        is_mixed,
     } in summaries
     {
         let what = line.summary();
+        let others = if is_mixed { " with other errors" } else { "" };
+        let example = place.map(|(partition, offset)| format!("{topic}/{partition}/{offset}"));
         let has_topic = !matches!(line, Line::ObserverPanicked | Line::Client);
         tracing::warn!(
             topic = has_topic.then_some(topic),
             more,
             ?within,
             latest,
-            "{what}: {more} more, logged at DEBUG"
+            example,
+            runbook = line.runbook(),
+            "{what}: {more} more{others}, logged at DEBUG"
         );
     }
 }
@@ -200,6 +264,7 @@ pub(crate) fn observer_panicked(panic: &str) {
         is_news,
         error,
         panic,
+        runbook = runbook::A_DEFECT,
         "an observer or a log subscriber panicked"
     );
     // No thread of a member writes these summaries.
@@ -215,14 +280,14 @@ mod tests {
     }
 
     fn news(floods: &Floods, topic: &str, lines: u32, now: Timestamp) -> usize {
-        let note = |number: &u32| floods.is_news(Line::Failed, topic, &number.to_string(), now);
+        let note = |number: &u32| floods.is_news(Line::OnHold, topic, &number.to_string(), now);
         (0..lines).filter(note).count()
     }
 
     fn due(floods: &Floods, now: Timestamp) -> Vec<(String, u64, String)> {
         let is_due = |flood: &Flood| now.since(flood.left_out_since) >= EVERY;
         let due = floods.take_due(is_due, now).into_iter();
-        due.map(|summary| (summary.topic, summary.more, summary.latest))
+        due.map(|summary| (summary.topic, summary.equal.more, summary.equal.latest))
             .collect()
     }
 
@@ -239,6 +304,20 @@ mod tests {
         );
         assert_eq!(news(&floods, "t", 5, at(11)), 0, "it goes on");
         assert_eq!(due(&floods, at(21)), [("t".to_owned(), 5, "4".to_owned())]);
+    }
+
+    #[test]
+    fn each_error_has_its_summary_up_to_a_limit() {
+        let floods = Floods::default();
+        let equal = (0..30).map(|number| ["503", "422"][number % 2].to_owned());
+        for error in equal.chain((0..100).map(|number| format!("record {number}"))) {
+            floods.is_news(Line::Failed, "t", &error, at(0));
+        }
+        let counts: Vec<_> = due(&floods, at(10))
+            .iter()
+            .map(|(_, more, _)| *more)
+            .collect();
+        assert_eq!(counts, [10, 10, 1, 1, 1, 97]);
     }
 
     /// Fails if lines are told apart only by the number of the error: a refused output then silences the line of a dead

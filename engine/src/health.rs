@@ -170,7 +170,28 @@ impl NotReady {
 
     /// Returns one word for the reason: the label of the metric `keyway_not_ready`.
     pub fn name(&self) -> &'static str {
-        let index = match self {
+        Self::NAMES[self.index()]
+    }
+
+    /// Returns the anchor in `docs/runbook.md` that says what to do.
+    pub fn runbook(&self) -> &'static str {
+        use crate::runbook::*;
+        [
+            UNASSIGNED,
+            RESTORING,
+            DENIED,
+            UNREADABLE,
+            COMMIT_DENIED,
+            COMMIT_OVERDUE,
+            BROKERS_DOWN,
+            CIRCUIT_OPEN,
+            STOPPING,
+            ENDED,
+        ][self.index()]
+    }
+
+    fn index(&self) -> usize {
+        match self {
             Self::Unassigned => 0,
             Self::Restoring { .. } => 1,
             Self::Denied { .. } => 2,
@@ -181,8 +202,7 @@ impl NotReady {
             Self::CircuitOpen { .. } => 7,
             Self::Stopping => 8,
             Self::Ended => 9,
-        };
-        Self::NAMES[index]
+        }
     }
 }
 
@@ -305,6 +325,9 @@ mod tests {
             NotReady::Stopping,
             NotReady::Ended,
         ];
+        for reason in &reasons {
+            assert_eq!(reason.runbook(), reason.name().replace('_', "-"));
+        }
         assert_eq!(reasons.map(|reason| reason.name()), NotReady::NAMES);
     }
 

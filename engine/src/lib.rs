@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod announce;
+mod answer;
 mod budget;
 mod build_error;
 mod builder;
@@ -18,6 +19,7 @@ mod floods;
 pub mod group;
 mod handler;
 mod health;
+mod intervention;
 mod jobs;
 mod kafka;
 mod limits;
@@ -35,6 +37,7 @@ mod replies;
 mod retry;
 mod riders;
 mod route;
+mod runbook;
 mod settings;
 mod start_error;
 mod status;
@@ -52,6 +55,7 @@ pub use keyway_rider::{BadMetadata, Rider, RiderState, Update};
 pub use rdkafka;
 pub use rdkafka::ClientConfig;
 
+pub use answer::Answer;
 pub use build_error::BuildError;
 pub use builder::{Builder, Keyway};
 pub use causal::{Causal, CausalStatus, Cause, HeldHead};
@@ -61,6 +65,7 @@ pub use dead_letters::DeadLetters;
 pub use engine::Engine;
 pub use failure::Failure;
 pub use health::{Health, NotReady, Stuck};
+pub use intervention::{Intervention, InterventionError};
 pub use kafka::{ClientError, ConfigError, DeniedWhat, ErrorCode, OauthToken, TopicPartition};
 pub use limits::{LimitError, Limits, Rate};
 pub use observer::Observer;
@@ -74,5 +79,5 @@ pub use riders::{Assigned, RiderContext, RiderReason};
 pub use route::Route;
 pub use settings::{CommitMode, MapsWithoutEpoch, StartAt};
 pub use start_error::StartError;
-pub use status::{PartitionStatus, RouteStatus, Status};
+pub use status::{PartitionStatus, RouteStatus, Status, Trouble, TroubleKind, Window};
 pub use stop::{CommitError, Report, StopReason};

@@ -22,9 +22,12 @@ pub(crate) fn guarded(tell: impl FnOnce()) {
     }
 }
 
+/// The beginning of the error of an attempt that panicked.
+pub(crate) const PANICKED: &str = "panicked: ";
+
 /// Returns the text of a panic as the error of a failed attempt.
 pub(crate) fn panic_text(panic: Box<dyn Any + Send>) -> String {
-    format!("panicked: {}", words(panic))
+    format!("{PANICKED}{}", words(panic))
 }
 
 /// Returns the text of a panic alone.

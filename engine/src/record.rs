@@ -19,7 +19,7 @@ use std::sync::Arc;
 use keyway_core::{Epoch, LaneIndex, Leases, PartitionSlot, TaskRef};
 use keyway_offsets::Offset;
 
-pub(crate) use self::message::{Failures, Message, SharedRecord};
+pub(crate) use self::message::{Failures, Message, SharedRecord, shown_error};
 use crate::context::{Fence, RecordId, Shared};
 use crate::floods::Line;
 use crate::kafka::Timestamp;
@@ -98,7 +98,13 @@ impl Record {
     pub(crate) fn is_news(&self, line: Line, latest: &str) -> bool {
         let now = self.shared.clock().now();
         let floods = self.shared.floods();
-        floods.is_news(line, self.topic(), latest, now)
+        let place = Some((self.partition(), self.offset()));
+        floods.is_news_of(line, self.topic(), place, latest, now)
+    }
+
+    /// Returns the key for a log line, if keys are shown.
+    pub(crate) fn logged_key(&self) -> Option<String> {
+        self.message.logged_key(&self.shared)
     }
 
     /// The failed attempts that were noted; `None` without one.

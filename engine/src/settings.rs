@@ -109,6 +109,7 @@ pub(crate) struct Settings {
     pub(crate) causal: Option<CausalSettings>,
     pub(crate) observer: Option<Arc<dyn Observer>>,
     pub(crate) metric_labels: Labels,
+    pub(crate) log_keys: bool,
     pub(crate) token_provider: Option<TokenProvider>,
 }
 
@@ -139,6 +140,7 @@ impl Settings {
             leases,
             gate.unwrap_or_default(),
         );
+        core.set_lens(Message::lens(self.log_keys));
         if let Some(limit) = self.record_limit {
             core.limit_starts(limit);
         }
@@ -178,6 +180,7 @@ impl Settings {
     pub(crate) fn shared(&self, leases: Arc<Leases>, clock: Clock) -> Arc<Shared> {
         let shared = Shared::with_clock(leases, clock)
             .keeping_failures(self.has_dead_letters())
+            .logging_keys(self.log_keys)
             .staging_outputs(self.commit.transactional)
             .with_outlets(self.outlets());
         Arc::new(shared)

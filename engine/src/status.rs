@@ -1,7 +1,20 @@
 //! The status of a running engine, for operators.
 
+mod about;
+mod board;
+mod history;
+mod trouble;
+mod window;
+
 use std::time::Duration;
 
+use keyway_core::{PartitionSlot, RouteId, Timestamp};
+
+pub(crate) use self::about::About;
+pub(crate) use self::board::Board;
+pub(crate) use self::history::{Event, History, SAMPLE_EVERY, Sample};
+pub use self::trouble::{Trouble, TroubleKind};
+pub use self::window::Window;
 use crate::causal::CausalStatus;
 use crate::circuit::CircuitStatus;
 use crate::health::Health;
@@ -89,6 +102,16 @@ pub struct Status {
     /// The health at this moment. [`Engine::health`](crate::Engine::health) also knows when the engine's own thread
     /// stands still.
     pub health: Health,
+    /// The things that need a look, the worst first; at most 100.
+    pub troubles: Vec<Trouble>,
+    /// The number of troubles beyond those.
+    pub more_troubles: usize,
+    /// True if the member has been ready at some time.
+    pub(crate) was_ready: bool,
+    pub(crate) started: Timestamp,
+    /// The time of the snapshot in milliseconds since 1970.
+    pub(crate) at_millis: i64,
+    pub(crate) history: History,
 }
 
 /// One route.
@@ -103,6 +126,15 @@ pub struct RouteStatus {
     pub circuit: Option<CircuitStatus>,
     /// Calls above that number which have not returned since it was lowered.
     pub leaving: usize,
+    /// Calls of the handler that have not returned.
+    pub calls: usize,
+}
+
+impl RouteStatus {
+    /// Returns true if its circuit stops its records.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.circuit.is_some_and(|circuit| circuit.holds())
+    }
 }
 
 /// The reasons why a partition is paused: labels of the metric `keyway_partitions_paused`.
@@ -161,6 +193,23 @@ pub struct PartitionStatus {
     pub commit_denied: bool,
     /// Lanes that wait for the end of an attempt which began under an earlier assignment.
     pub stale_lanes: usize,
+    /// The offset that the broker has; `None` before the first commit.
+    pub committed: Option<i64>,
+    /// The age, by its timestamp, of the first record that is not done; zero without one. Keys that fail or hang do not
+    /// count. `None` if the record has no timestamp.
+    pub late: Option<Duration>,
+    /// Calls of the handler that have not returned. A batch counts for the partition of its first record.
+    pub calls: usize,
+    /// Keys whose first record has failed and is not complete, also while its next attempt runs.
+    pub keys_failing: usize,
+    /// The time for which the first of them has failed.
+    pub failing_for: Option<Duration>,
+    /// Buffered records that wait behind those.
+    pub behind_failures: usize,
+    /// The states of its offsets.
+    pub window: Window,
+    pub(crate) slot: PartitionSlot,
+    pub(crate) route: RouteId,
 }
 
 impl PartitionStatus {
@@ -172,6 +221,12 @@ impl PartitionStatus {
             .log_end?
             .saturating_sub(self.highest_complete.saturating_add(1));
         Some(u64::try_from(above).unwrap_or(0) + self.holes)
+    }
+
+    /// Returns the end of the log minus the committed offset, which Kafka's tools call lag. One stuck record makes it
+    /// grow for ever.
+    pub fn committed_lag(&self) -> Option<u64> {
+        Some(u64::try_from(self.log_end?.saturating_sub(self.committed?)).unwrap_or(0))
     }
 
     /// Returns why nothing of it is fetched, or nothing above its highest complete offset starts: of [`PAUSE_REASONS`].
@@ -198,6 +253,27 @@ impl Status {
             .iter()
             .filter_map(PartitionStatus::lag)
             .sum()
+    }
+
+    /// Returns the longest [`PartitionStatus::late`] of all partitions.
+    pub fn late(&self) -> Option<Duration> {
+        self.partitions.iter().filter_map(|part| part.late).max()
+    }
+
+    /// Returns the sum of [`PartitionStatus::keys_failing`] over all partitions.
+    pub fn keys_failing(&self) -> usize {
+        self.partitions.iter().map(|part| part.keys_failing).sum()
+    }
+
+    /// Returns the number of calls of all handlers that have not returned.
+    pub fn calls(&self) -> usize {
+        self.routes.iter().map(|route| route.calls).sum()
+    }
+
+    /// Returns the length of the longest hole map, in characters.
+    pub(crate) fn longest_map(&self) -> usize {
+        let lengths = self.partitions.iter().map(|part| part.map_chars);
+        lengths.max().unwrap_or(0)
     }
 
     /// Returns how long the oldest complete record of all partitions has waited for its commit.

@@ -23,6 +23,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
 use crate::panics::caught;
+use crate::runbook;
 use crate::stop::{End, Report, StopReason};
 
 /// The longest wait for the empty task. A runtime that is not blocked runs it within microseconds, or within tenths of
@@ -66,10 +67,12 @@ pub(crate) fn wait(
         true => {
             if handlers.is_some() {
                 tracing::error!(
+                    runbook = runbook::THREADS,
                     "the tokio runtime in which the engine was started is blocked: no async handler is called until it runs again"
                 );
             } else if is_async_code() {
                 tracing::warn!(
+                    runbook = runbook::THREADS,
                     "engine.wait() blocks the only thread of a tokio runtime: none of its tasks runs before the engine has \
                      ended. Await engine.finished() instead"
                 );

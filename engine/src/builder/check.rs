@@ -185,6 +185,7 @@ impl Builder {
                 causal,
                 observer: self.observer,
                 metric_labels: self.metric_labels,
+                log_keys: self.log_keys,
                 token_provider: self.token_provider,
             },
         })

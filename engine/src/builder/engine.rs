@@ -182,6 +182,13 @@ impl Builder {
         self
     }
 
+    /// Shows the keys of records that fail: in the log, in [`Status::troubles`](crate::Status::troubles), and on the status
+    /// page. Default: false, since keys often name people.
+    pub fn log_keys(mut self, show: bool) -> Self {
+        self.log_keys = show;
+        self
+    }
+
     /// Sets the provider of tokens for `sasl.mechanism=OAUTHBEARER`. Default: none, so that librdkafka gets them in its own
     /// ways, such as `sasl.oauthbearer.method=oidc`.
     ///

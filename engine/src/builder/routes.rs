@@ -15,6 +15,7 @@ use crate::outcome::{BatchOutcome, Outcome};
 use crate::record::Record;
 use crate::retry::Retry;
 use crate::route::{Route, RoutePlan, RouteSettings};
+use crate::runbook;
 
 impl Builder {
     /// Adds a topic with a route of its own: its handler, workers and settings. A name that begins with `^` is a pattern;
@@ -289,6 +290,7 @@ impl Builder {
         if !settings.is_empty() {
             tracing::warn!(
                 settings = settings.join(", "),
+                runbook = runbook::SETTINGS,
                 "these settings of the builder have no effect: they are for topics without a route of their own, and every \
                  topic has one. Set them for all routes with `Builder::defaults`"
             );

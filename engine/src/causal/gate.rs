@@ -10,6 +10,7 @@ use keyway_offsets::Offset;
 
 use crate::kafka::TopicPartition;
 use crate::record::Message;
+use crate::runbook;
 
 /// Chosen when the engine is built. Without causal delivery a record costs one branch.
 #[derive(Debug, Default)]
@@ -93,9 +94,11 @@ impl EngineGate {
         let is_skipped = |behind: &Offset| restored.committed.is_none() && *behind > restored.start;
         if let Some(behind) = behind.filter(is_skipped) {
             tracing::warn!(
+                topic = &*partition.topic,
                 %partition,
                 from = %restored.start,
                 to = %behind,
+                runbook = runbook::CAUSAL_DELIVERY,
                 "skipping records that the group has not processed: their effects were processed before it consumed this \
                  topic"
             );

@@ -12,6 +12,7 @@ use keyway_causal::{CarriesCauses, Causes, CausesView, Channel, Position};
 use super::{CausalSettings, Facts};
 use crate::kafka::{ClientError, GroupClient, LogRange, NativeRecord, TopicPartition};
 use crate::record::Message;
+use crate::runbook;
 
 /// The longest time for one question, and the longest time without a record.
 const ANSWER: Duration = Duration::from_secs(10);
@@ -61,6 +62,7 @@ pub(super) fn rebuild(
             if let Err(fault) = take_in(&mut causes, facts, record) {
                 tracing::error!(
                     fault,
+                    runbook = runbook::CAUSAL_DELIVERY,
                     "the lost causes can't be gathered: a record's header can't be read"
                 );
                 return Ok(None);
@@ -89,6 +91,7 @@ fn what_was_read(
         if facts.topic(&part.topic).is_none() {
             tracing::error!(
                 topic = part.topic,
+                runbook = runbook::CAUSAL_DELIVERY,
                 "the lost causes can't be gathered: the group has read a topic that it no longer reads"
             );
             return Ok(None);
@@ -105,8 +108,10 @@ fn what_was_read(
         };
         if start > 0 {
             tracing::error!(
+                topic = &*name.topic,
                 partition = %name,
                 start,
+                runbook = runbook::CAUSAL_DELIVERY,
                 "the lost causes can't be gathered: the log no longer begins at 0"
             );
             return Ok(None);

@@ -60,7 +60,10 @@ impl<'r> Letter<'r> {
         let last = failures.as_ref().map(|failures| failures.last_at);
         add(story::FIRST_FAILURE, first.map(number));
         add(story::LAST_FAILURE, last.map(number));
-        add(story::ERROR, failures.map(|failures| failures.error.into()));
+        add(
+            story::ERROR,
+            failures.map(|failures| failures.error.to_string()),
+        );
         add(story::GROUP, Some(origin.group.to_string()));
         add(
             story::MEMBER,

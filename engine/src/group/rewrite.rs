@@ -11,6 +11,7 @@ use std::collections::HashMap;
 
 use super::{Commit, Group, GroupError, Liveness};
 use crate::kafka::{CommitOffset, ErrorCode, TopicPartition};
+use crate::runbook;
 
 /// The coordinator's error for a commit from outside if the group has members.
 const NOT_A_MEMBER: &str = "UNKNOWN_MEMBER_ID";
@@ -193,6 +194,7 @@ impl Group {
         {
             tracing::warn!(
                 group = self.id(),
+                runbook = runbook::A_MEMBER_JOINED,
                 "a member joined while commits were rewritten: it may have started from the old ones, and its next commit replaces the new ones"
             );
         }

@@ -18,6 +18,7 @@ use std::time::Duration;
 use tokio::runtime::{self, Handle};
 
 use crate::kafka::{ClientError, GroupClient, OauthToken, ProducerTokens, TokenProvider};
+use crate::runbook;
 
 /// The longest time that a provider may take. librdkafka asks when a fifth of the old token's time is left, and uses
 /// that token meanwhile.
@@ -83,13 +84,21 @@ impl<T: TokenTaker> Tokens<T> {
 fn run_on_a_thread(asked: impl Future<Output = ()> + Send + 'static) {
     let run = move || match runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime.block_on(asked),
-        Err(error) => tracing::warn!(%error, "could not create a runtime for the token provider"),
+        Err(error) => tracing::warn!(
+            %error,
+            runbook = runbook::THREADS,
+            "could not create a runtime for the token provider"
+        ),
     };
     let started = thread::Builder::new()
         .name("keyway-token".to_owned())
         .spawn(run);
     if let Err(error) = started {
-        tracing::warn!(%error, "could not start a thread for the token provider");
+        tracing::warn!(
+            %error,
+            runbook = runbook::THREADS,
+            "could not start a thread for the token provider"
+        );
     }
 }
 
@@ -136,6 +145,7 @@ impl<T: TokenTaker> Question<T> {
         match self.taker.take_failure(reason) {
             Ok(()) => tracing::warn!(
                 reason,
+                runbook = runbook::DENIED,
                 "there is no token for OAUTHBEARER: asking the provider again in 10 s"
             ),
             Err(ClientError::Closed) => tracing::debug!(
@@ -143,7 +153,12 @@ impl<T: TokenTaker> Question<T> {
                 "there is no token for OAUTHBEARER, and none is needed: the client was closed"
             ),
             Err(error) => {
-                tracing::error!(reason, %error, "there is no token for OAUTHBEARER, and librdkafka refused the reason: it may not ask again. Restart the engine");
+                tracing::error!(
+                    reason,
+                    %error,
+                    runbook = runbook::DENIED,
+                    "there is no token for OAUTHBEARER, and librdkafka refused the reason: it may not ask again. Restart the engine"
+                );
             }
         }
     }

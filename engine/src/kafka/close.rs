@@ -20,6 +20,7 @@ use super::errors::ClientError;
 use super::group::SharedClient;
 use super::native::{Batch, Stashed};
 use super::rebalance::Rebalance;
+use crate::runbook;
 
 /// The choice of a static member (`group.instance.id`) that stops: keep its place in the group, or leave.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -254,6 +255,7 @@ fn give_up(shared: Arc<SharedClient>, reason: &str) {
     tracing::error!(
         group = shared.group_id(),
         reason,
+        runbook = runbook::CLIENT_ERRORS,
         "a Kafka client is not freed: its memory stays in use until the process ends"
     );
     shared.client().refuse_calls();

@@ -9,6 +9,7 @@ use std::time::Instant;
 use tracing::{Level, debug, error, info, warn};
 
 use crate::floods::EVERY;
+use crate::runbook;
 
 /// The target of these events, for an application's filters.
 const TARGET: &str = "librdkafka";
@@ -79,8 +80,8 @@ impl Log {
 /// Logs a line at once, even before there is a client.
 pub(super) fn emit(level: i32, facility: &str, text: &str) {
     match level {
-        ..=3 => error!(target: TARGET, facility, "{text}"),
-        4 => warn!(target: TARGET, facility, "{text}"),
+        ..=3 => error!(target: TARGET, facility, runbook = runbook::CLIENT_ERRORS, "{text}"),
+        4 => warn!(target: TARGET, facility, runbook = runbook::CLIENT_ERRORS, "{text}"),
         5 | 6 => info!(target: TARGET, facility, "{text}"),
         _ => debug!(target: TARGET, facility, "{text}"),
     }

@@ -14,6 +14,7 @@ use super::errors::{Blame, ClientError, Company, is_of_a_neighbour};
 use super::native::{Failure, NativeProducer, Outgoing, Said};
 use super::statistics::producer_epoch;
 use super::token::OauthToken;
+use crate::runbook;
 use rdkafka::ClientConfig;
 
 /// A producer, used by one thread.
@@ -246,6 +247,7 @@ impl Producer {
             native = in_use;
             if Instant::now() >= until {
                 tracing::error!(
+                    runbook = runbook::CLIENT_ERRORS,
                     "a call of librdkafka does not return: a Kafka producer is not freed"
                 );
                 return;

@@ -34,6 +34,7 @@ use super::positions::Positions;
 use super::rebalance::Rebalance;
 use super::statistics::FetchedBytes;
 use super::{GroupClient, TopicPartition};
+use crate::runbook;
 
 /// The configuration of a source. It has no `Debug`, which would show the passwords among the properties.
 #[derive(Clone)]
@@ -217,7 +218,11 @@ impl Source {
         // librdkafka keeps a pause across rebalances: a partition that is assigned again would silently stay paused. For the
         // rest of this rebalance librdkafka delivers nothing anyway.
         if let Err(error) = self.end_pause(partitions) {
-            tracing::warn!(%error, "librdkafka refused to resume partitions before they were given back: they may stay paused when this member gets them again");
+            tracing::warn!(
+                %error,
+                runbook = runbook::CLIENT_ERRORS,
+                "librdkafka refused to resume partitions before they were given back: they may stay paused when this member gets them again"
+            );
         }
         let protocol = self.rebalance.unassign(&self.shared, partitions)?;
         self.is_eager = protocol != Protocol::Cooperative;

@@ -1,4 +1,4 @@
-//! Figures from librdkafka's statistics: the bytes fetched, and a producer's epoch.
+//! Figures from librdkafka's statistics: the bytes fetched, the brokers' delays, and a producer's epoch.
 //!
 //! `rxbytes` of a partition counts the uncompressed keys and values of all fetched records, even of those that are discarded
 //! later. Headers, framing and control records do not count. When librdkafka forgets a partition and gets it again, the figure
@@ -8,6 +8,8 @@
 use std::collections::HashMap;
 
 use rdkafka::{ClientContext, Statistics};
+
+use crate::metrics::{CLIENT_ROUND_TRIP, CLIENT_THROTTLED, series};
 
 /// The sum over all partitions, those that were given back included.
 #[derive(Debug, Default)]
@@ -30,9 +32,11 @@ impl FetchedBytes {
         self.reported.max(self.received)
     }
 
-    /// Adds a report. Ignores text that is none.
+    /// Adds a report, and publishes its figures about brokers. Ignores text that is none.
     pub(super) fn report(&mut self, json: &[u8]) {
-        for (topic, statistics) in parse(json).map(|s| s.topics).unwrap_or_default() {
+        let Some(report) = parse(json) else { return };
+        publish_brokers(&report);
+        for (topic, statistics) in report.topics {
             for (partition, statistics) in statistics.partitions {
                 self.add(&topic, partition, statistics.rxbytes);
             }
@@ -48,6 +52,20 @@ impl FetchedBytes {
         };
         let before = seen.insert(partition, now).unwrap_or(0);
         self.reported += if now >= before { now - before } else { now };
+    }
+}
+
+/// Publishes each broker's round trip and throttled time. librdkafka's windows begin anew with each report.
+fn publish_brokers(report: &Statistics) {
+    // Bootstrap addresses have no id, and the connection to the coordinator is a second one to its broker.
+    let brokers = report.brokers.values();
+    for broker in brokers.filter(|broker| broker.nodeid >= 0 && broker.source != "logical") {
+        let id = broker.nodeid.to_string();
+        let throttled_millis = broker.throttle.as_ref().map_or(0, |window| window.sum);
+        series(CLIENT_THROTTLED, &[&id]).add(throttled_millis.max(0) as f64 / 1e3);
+        if let Some(micros) = broker.rtt.as_ref().filter(|window| window.cnt > 0) {
+            series(CLIENT_ROUND_TRIP, &[&id]).set(micros.avg as f64 / 1e6);
+        }
     }
 }
 

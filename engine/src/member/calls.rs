@@ -1,5 +1,6 @@
 //! Handlers that do not return: they are logged, and others are called in their place while they last.
 
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use keyway_core::{PartitionSlot, RouteId, Timestamp, WorkerIndex};
@@ -9,6 +10,7 @@ use super::Member;
 use crate::cluster::Cluster;
 use crate::floods::{Line, log};
 use crate::health::Stuck;
+use crate::runbook;
 
 /// The limits for stuck calls of a route: when a call counts as stuck, and how many get another in their place.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +33,10 @@ pub(super) struct Calls {
     pub(super) unreplaced: usize,
     /// The beginning of the oldest call that has not returned.
     oldest: Option<Timestamp>,
+    /// The number of calls of each route.
+    pub(super) of_route: Vec<usize>,
+    /// The records inside a call.
+    pub(super) of_slot: HashMap<PartitionSlot, Vec<Offset>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +50,14 @@ struct StuckCall {
 impl Calls {
     pub(super) fn stuck(&self) -> usize {
         self.stuck.len()
+    }
+
+    /// Returns the records of stuck calls.
+    pub(super) fn hanging(&self) -> BTreeSet<(PartitionSlot, Offset)> {
+        self.stuck
+            .iter()
+            .map(|call| (call.slot, call.offset))
+            .collect()
     }
 
     pub(super) fn replaced(&self) -> usize {
@@ -61,6 +75,7 @@ impl<C: Cluster> Member<C> {
         let before = std::mem::take(&mut self.state.calls);
         let mut calls = Calls {
             surplus: before.surplus,
+            of_route: vec![0; self.pools.len()],
             ..Calls::default()
         };
         calls.surplus.resize(self.pools.len(), 0);
@@ -71,6 +86,12 @@ impl<C: Cluster> Member<C> {
             } = self.watches[index];
             let known = calls.stuck.len();
             self.pools[index].calls(|worker, call| {
+                calls.of_route[index] += 1;
+                calls
+                    .of_slot
+                    .entry(call.slot)
+                    .or_default()
+                    .push(call.offset);
                 let oldest = calls.oldest.get_or_insert(call.since);
                 *oldest = call.since.min(*oldest);
                 if now.since(call.since) >= stuck_after {
@@ -105,7 +126,15 @@ impl<C: Cluster> Member<C> {
             let is_news =
                 floods.is_news(Line::Stuck, &stuck.partition.topic, &stuck.to_string(), now);
             let (partition, offset) = (&stuck.partition, stuck.offset);
-            log!(is_news, warn, %partition, offset, "a handler has not returned: {stuck}");
+            log!(
+                is_news,
+                warn,
+                topic = &*partition.topic,
+                %partition,
+                offset,
+                runbook = runbook::A_CALL_HANGS,
+                "a handler has not returned: {stuck}"
+            );
         }
         self.state.calls = calls;
     }

@@ -27,6 +27,7 @@ use crate::jobs::look::Identified;
 use crate::jobs::restore::RestoreAnswer;
 use crate::kafka::{ClientError, DeniedWhat, TopicPartition};
 use crate::panics::guarded;
+use crate::runbook;
 use crate::stop::StopReason;
 
 /// The time between two questions for other members' commits while records wait for them. It begins with the first
@@ -115,7 +116,11 @@ impl<C: Cluster> Member<C> {
                 facts: Ok(facts),
             } => {
                 if let Some(error) = self.lacks_topic(&facts) {
-                    tracing::warn!(%error, "a subscribed topic does not exist: no partition starts before it does");
+                    tracing::warn!(
+                        %error,
+                        runbook = runbook::CAUSAL_DELIVERY,
+                        "a subscribed topic does not exist: no partition starts before it does"
+                    );
                     self.state.causal.failure = Some(error);
                     self.state.causal.group_at = Some(now.after(ASK_AGAIN));
                     return;
@@ -138,7 +143,11 @@ impl<C: Cluster> Member<C> {
             CausalAnswer::Group {
                 facts: Err(error), ..
             } => {
-                tracing::warn!(%error, "the commits of the group could not be read: trying again");
+                tracing::warn!(
+                    %error,
+                    runbook = runbook::RESTORING,
+                    "the commits of the group could not be read: trying again"
+                );
                 self.state.causal.failure = Some(error);
                 self.state.causal.group_at = Some(now.after(ASK_AGAIN));
             }
@@ -304,7 +313,11 @@ impl<C: Cluster> Member<C> {
         if stay.is_empty() {
             return;
         }
-        tracing::warn!(partitions = ?stay, "another partition has left or begins anew without its last commit: restarting these from their committed offsets");
+        tracing::warn!(
+            partitions = ?stay,
+            runbook = runbook::CAUSAL_DELIVERY,
+            "another partition has left or begins anew without its last commit: restarting these from their committed offsets"
+        );
         self.state.causal.demotions += 1;
         self.restore_anew(&stay, false, now);
     }
@@ -330,7 +343,12 @@ impl<C: Cluster> Member<C> {
             let times = self.state.causal.missing.entry(topic.clone()).or_default();
             *times += 1;
             if let (ANSWERS_THAT_IT_IS_GONE, Some(id)) = (*times, gate.topic_id(topic)) {
-                tracing::warn!(topic, %id, "the topic was deleted: records that wait for it go on");
+                tracing::warn!(
+                    topic,
+                    %id,
+                    runbook = runbook::CAUSAL_DELIVERY,
+                    "the topic was deleted: records that wait for it go on"
+                );
                 gate.topic_deleted(id);
             }
         }

@@ -9,6 +9,7 @@ use crate::cluster::Cluster;
 use crate::floods::{Line, log};
 use crate::kafka::{ClientError, TopicPartition};
 use crate::metrics;
+use crate::runbook;
 use crate::stop::StopReason;
 
 /// The time for which an error counts after it was last reported. The client tries to reach a broker every 10 s at
@@ -39,18 +40,32 @@ impl<C: Cluster> Member<C> {
             ClientError::Denied { .. } => "denied",
             ClientError::Fatal { .. } => "fatal",
         };
-        metrics::count_one(metrics::CLIENT_ERRORS, "kind", kind);
+        metrics::count_one(metrics::CLIENT_ERRORS, kind);
         if let Some((partition, remedy)) = unreadable {
             self.pause_unreadable(partition);
             if is_news {
-                tracing::error!(%partition, %error, remedy, "the next records of the partition can't be read: nothing is skipped, and reading is tried again");
+                tracing::error!(
+                    topic = &*partition.topic,
+                    %partition,
+                    %error,
+                    remedy,
+                    runbook = runbook::UNREADABLE,
+                    "the next records of the partition can't be read: nothing is skipped, and reading is tried again"
+                );
             }
             return;
         }
         match error {
             ClientError::Denied { .. } if is_news => {
+                let topic = partition.map(|partition| &*partition.topic);
                 let partition = partition.map(tracing::field::display);
-                tracing::error!(%error, partition, "access denied: trying again until it is granted");
+                tracing::error!(
+                    %error,
+                    topic,
+                    partition,
+                    runbook = runbook::DENIED,
+                    "access denied: trying again until it is granted"
+                );
             }
             ClientError::Denied { .. } => {}
             ClientError::Fatal { .. } => self.stop_because(StopReason::Client(error), now),
@@ -64,10 +79,15 @@ impl<C: Cluster> Member<C> {
                     floods.is_news(Line::Client, &code.name, &latest, now),
                     warn,
                     %error,
+                    runbook = runbook::CLIENT_ERRORS,
                     "the Kafka client reported an error and goes on trying"
                 );
             }
-            ClientError::Closed => tracing::warn!(%error, "the Kafka client is closed"),
+            ClientError::Closed => tracing::warn!(
+                %error,
+                runbook = runbook::CLIENT_ERRORS,
+                "the Kafka client is closed"
+            ),
         }
     }
 
@@ -81,6 +101,10 @@ impl<C: Cluster> Member<C> {
 /// Logs that librdkafka refused a call. If it matters, an event says so again.
 pub(super) fn log_refusal(result: Result<(), ClientError>) {
     if let Err(error) = result {
-        tracing::warn!(%error, "librdkafka refused to pause, resume or assign partitions");
+        tracing::warn!(
+            %error,
+            runbook = runbook::CLIENT_ERRORS,
+            "librdkafka refused to pause, resume or assign partitions"
+        );
     }
 }

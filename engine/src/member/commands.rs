@@ -72,9 +72,13 @@ impl<C: Cluster> Member<C> {
                     let reason = self.slots.stop_reason(cause);
                     self.stop_because(self.shared.outlets().name(reason), now);
                 }
-                Command::Circuit { route, state } => self.slots.circuit_turned(route, state, now),
+                Command::Circuit { route, state } => {
+                    self.slots.circuit_turned(route, state, now);
+                    self.note_circuit(route, state);
+                }
                 Command::OnHold { at, without_topic } => {
-                    self.slots.on_hold(&at, without_topic, &self.shared);
+                    let key = self.core.failed_key(&at);
+                    self.slots.on_hold(&at, key, without_topic, &self.shared);
                 }
                 Command::PassedOver { at, payload } => {
                     let observer = self.observer.as_deref();

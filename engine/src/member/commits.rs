@@ -1,15 +1,19 @@
 //! Commits: plans on their way to the thread that sends them, their answers, and who waits for these.
 
+use std::collections::HashMap;
+
 use crossbeam_channel::Sender;
 use keyway_core::{
     Carried, CommitAnswer, CommitFinished, CommitMark, CommitPlan, CommitReason, PartitionAnswer,
-    Staged, Timestamp, Transaction,
+    PartitionSlot, Staged, Timestamp, Transaction,
 };
+use keyway_offsets::Offset;
 
 use super::Member;
 use crate::cluster::Cluster;
 use crate::jobs::commits::{CommitJob, Refusal, Speed, Transacted, TransactionJob};
 use crate::kafka::TopicPartition;
+use crate::metrics;
 use crate::record::Message;
 use crate::stop::CommitError;
 
@@ -81,15 +85,20 @@ impl<C: Cluster> Member<C> {
         for topic in healed {
             self.state.send_errors.remove(&topic);
         }
+        let keys = match refusals.is_empty() {
+            true => HashMap::new(),
+            false => self.refused_keys(&staged),
+        };
         for refusal in refusals {
             let Refusal {
                 at,
                 is_letter,
                 failure,
             } = refusal;
+            let key = keys.get(&(at.slot, at.offset)).cloned();
             match is_letter {
-                true => self.note_letter_error(&at, &failure.topic, failure.error, now),
-                false => self.note_send_error(&at, failure, now),
+                true => self.note_letter_error(&at, key, &failure.topic, failure.error, now),
+                false => self.note_send_error(&at, key, failure, now),
             }
         }
         for (answer, staged) in finished.partitions.iter().zip(&staged) {
@@ -106,10 +115,25 @@ impl<C: Cluster> Member<C> {
         self.ask_for_late();
     }
 
+    /// Returns the keys of the records that a transaction has refused, if keys are shown.
+    fn refused_keys(
+        &self,
+        staged: &[Vec<Staged<Message>>],
+    ) -> HashMap<(PartitionSlot, Offset), String> {
+        let refused = staged.iter().flatten().filter(|staged| staged.refused);
+        let keys = refused.filter_map(|Staged { at, carried, .. }| match carried {
+            Carried::Nothing => None,
+            Carried::Outputs(payload) | Carried::Letter { payload, .. } => {
+                Some(((at.slot, at.offset), payload.logged_key(&self.shared)?))
+            }
+        });
+        keys.collect()
+    }
+
     fn note_letters(&mut self, staged: &[Staged<Message>], now: Timestamp) {
         for staged in staged {
-            if let Carried::Letter { .. } = staged.carried {
-                self.note_letter(&staged.at, now);
+            if let Carried::Letter { payload, .. } = &staged.carried {
+                self.note_letter(&staged.at, payload.logged_key(&self.shared), now);
             }
         }
     }
@@ -118,6 +142,10 @@ impl<C: Cluster> Member<C> {
         let stored = |part: &PartitionAnswer| part.answer == CommitAnswer::Stored;
         if finished.partitions.iter().any(stored) {
             self.state.denials.stored();
+        }
+        let is_sent = |part: &PartitionAnswer| part.answer != CommitAnswer::Unchanged;
+        if finished.partitions.iter().any(is_sent) {
+            metrics::sample(metrics::COMMIT_DURATION, finished.took.as_secs_f64());
         }
         tracing::trace!(plan = finished.plan.0, took = ?finished.took, "commit answered");
     }

@@ -8,6 +8,7 @@ use super::Member;
 use crate::cluster::Cluster;
 use crate::kafka::LeaveOutcome;
 use crate::panics::guarded;
+use crate::runbook;
 use crate::stop::{Report, StopReason};
 use crate::workers::WorkerPool;
 
@@ -36,6 +37,7 @@ impl<C: Cluster> Member<C> {
     }
 
     fn break_off_as_a_crash(mut self) -> Result<Report, StopReason> {
+        self.state.publishing.end();
         self.cluster.abandon();
         self.pools.iter_mut().for_each(WorkerPool::close);
         Err(StopReason::Abandoned)
@@ -46,6 +48,7 @@ impl<C: Cluster> Member<C> {
         let mut report = self.report(now);
         // The last status and the last metrics say that the member is not ready.
         self.publish_now(now);
+        self.state.publishing.end();
         self.end_rebalancing();
         let assigned = self.assigned();
         for (_, name) in &assigned {
@@ -63,9 +66,14 @@ impl<C: Cluster> Member<C> {
         {
             LeaveOutcome::Left => {}
             LeaveOutcome::Unfinished => tracing::warn!(
+                runbook = runbook::STOPPING,
                 "the group was not left in time: the client goes on trying in the background"
             ),
-            LeaveOutcome::Fatal(error) => tracing::warn!(%error, "the group was not left"),
+            LeaveOutcome::Fatal(error) => tracing::warn!(
+                %error,
+                runbook = runbook::STOPPING,
+                "the group was not left"
+            ),
         }
         let now = clock.now();
         let joined_by = now.after(ending.left(JOIN_AT_LEAST, JOIN, now));

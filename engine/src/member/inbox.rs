@@ -7,6 +7,7 @@ use keyway_core::{CommitFinished, Timestamp};
 
 use super::pauses::Which;
 use crate::causal::CausalAnswer;
+use crate::intervention::Request;
 use crate::jobs::Defect;
 use crate::jobs::commits::Transacted;
 use crate::jobs::look::{Identified, Looked};
@@ -47,6 +48,8 @@ pub(crate) enum Inbound {
     Pause(Which),
     /// The user resumes them.
     Resume(Which),
+    /// The user gives up a record, or has it tried again.
+    Intervene(Request),
     /// A limit changes.
     Limit(Change),
     /// A thread that waits for brokers has panicked.

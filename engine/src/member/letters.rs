@@ -11,12 +11,17 @@ use crate::floods::{Line, log};
 use crate::jobs::writer::{Job, LetterJob};
 use crate::kafka::ClientError;
 use crate::record::Message;
+use crate::runbook;
 
 impl<C: Cluster> Member<C> {
     pub(super) fn write_letter(&mut self, letter: DeadLetter<Message>, now: Timestamp) {
         let Some(to) = self.slots.dead_letters(letter.at.slot) else {
             // The core writes no dead letter for a route without a topic for them.
-            tracing::error!(?letter, "a dead letter has no topic: it is not written");
+            tracing::error!(
+                ?letter,
+                runbook = runbook::A_DEFECT,
+                "a dead letter has no topic: it is not written"
+            );
             return;
         };
         self.slots.note_death(letter.at.slot, &letter.payload);
@@ -41,19 +46,27 @@ impl<C: Cluster> Member<C> {
     }
 
     pub(super) fn letter_written(&mut self, at: TaskRef, now: Timestamp) {
-        self.note_letter(&at, now);
+        self.note_letter(&at, self.failed_key(&at), now);
         self.core.dead_letter_written(at, now);
     }
 
+    /// Returns the key of a record that has failed, if keys are shown.
+    pub(super) fn failed_key(&self, at: &TaskRef) -> Option<String> {
+        self.core.failed_key(at).map(str::to_owned)
+    }
+
     /// Logs that a dead letter was written.
-    pub(super) fn note_letter(&mut self, at: &TaskRef, now: Timestamp) {
+    pub(super) fn note_letter(&mut self, at: &TaskRef, key: Option<String>, now: Timestamp) {
         self.state.letter_error = None;
         log!(
             self.slots.is_news(Line::DeadLetter, at, &self.shared, now),
             warn,
+            topic = &*self.slots.partition(at.slot).topic,
             partition = %self.slots.partition(at.slot),
-            offset = %at.offset,
+            offset = at.offset.get(),
+            key,
             attempts = at.attempt,
+            runbook = runbook::DEAD_LETTERS,
             "the record became a dead letter: no further attempt is made"
         );
     }
@@ -75,7 +88,8 @@ impl<C: Cluster> Member<C> {
         error: ClientError,
         now: Timestamp,
     ) {
-        self.note_letter_error(&letter.at, topic, error, now);
+        let key = letter.payload.logged_key(&self.shared);
+        self.note_letter_error(&letter.at, key, topic, error, now);
         self.core.dead_letter_failed(letter, now);
     }
 
@@ -83,6 +97,7 @@ impl<C: Cluster> Member<C> {
     pub(super) fn note_letter_error(
         &mut self,
         at: &TaskRef,
+        key: Option<String>,
         topic: &str,
         error: ClientError,
         now: Timestamp,
@@ -92,10 +107,13 @@ impl<C: Cluster> Member<C> {
         log!(
             floods.is_news(Line::LetterRefused, topic, &latest, now),
             error,
+            topic = &*self.slots.partition(at.slot).topic,
             partition = %self.slots.partition(at.slot),
-            offset = %at.offset,
-            topic,
+            offset = at.offset.get(),
+            key,
+            to = topic,
             %error,
+            runbook = runbook::DEAD_LETTERS_BLOCKED,
             "a dead letter can't be written: trying again until it can. Its key waits"
         );
         let since = self

@@ -23,6 +23,7 @@ mod end;
 mod health;
 mod identities;
 mod inbox;
+mod intervene;
 mod join;
 mod letters;
 mod outputs;
@@ -39,7 +40,7 @@ mod topics;
 mod unreadable;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{Arrival, Core, PartitionSlot, Timestamp};
@@ -71,13 +72,13 @@ pub(crate) use self::topics::{Rhythm, Topics};
 use crate::causal::EngineGate;
 use crate::cluster::Cluster;
 use crate::context::Shared;
-use crate::health::Pulse;
 use crate::jobs::Defect;
 use crate::kafka::{ClientError, SourceEvent, TopicPartition};
 use crate::limits::{Change, Rates};
 use crate::observer::Observer;
 use crate::record::Message;
-use crate::status::Status;
+use crate::runbook;
+use crate::status::Board;
 use crate::stop::{Report, StopReason};
 use crate::workers::{Reports, Results, WorkerPool};
 
@@ -102,8 +103,7 @@ pub(crate) struct Member<C> {
     /// The group's id, which dead letters name.
     pub(crate) group_id: Arc<str>,
     pub(crate) observer: Option<Arc<dyn Observer>>,
-    pub(crate) status: Arc<Mutex<Arc<Status>>>,
-    pub(crate) pulse: Arc<Pulse>,
+    pub(crate) board: Arc<Board>,
     pub(crate) revoke_wait: Duration,
     pub(crate) commit_timeout: Duration,
     pub(crate) record_limit: Option<u64>,
@@ -149,7 +149,7 @@ impl<C: Cluster> Member<C> {
     /// Does all that can be done at once, and waits for more. Returns false after the last turn: [`Member::finish`] follows.
     pub(crate) fn turn(&mut self) -> bool {
         let now = self.now();
-        self.pulse.beat(now);
+        self.board.pulse.beat(now);
         self.take_messages(now);
         self.take_reports(now);
         if now >= self.core.next_deadline() {
@@ -197,11 +197,17 @@ impl<C: Cluster> Member<C> {
                 Inbound::Written(reply) => self.take_writer_reply(reply, now),
                 Inbound::Pause(which) => {
                     self.state.pauses.pause(&which);
+                    self.note_pause("paused", &which);
                     self.apply_pauses(now);
                 }
                 Inbound::Resume(which) => {
                     self.state.pauses.resume(&which);
+                    self.note_pause("resumed", &which);
                     self.apply_pauses(now);
+                }
+                Inbound::Intervene(request) => {
+                    // The caller may have gone.
+                    let _ = request.reply.send(self.intervene(&request, now));
                 }
                 Inbound::Limit(change) => self.change_limit(&change, now),
                 Inbound::Defect(Defect { thread, panic }) => {
@@ -215,6 +221,7 @@ impl<C: Cluster> Member<C> {
 
     fn change_limit(&mut self, change: &Change, now: Timestamp) {
         tracing::info!("changing a limit: {change}");
+        self.note_event("limit_changed", format!("a limit is changed: {change}"));
         match change {
             Change::Concurrency(route, calls) => self.core.set_concurrency(*route, *calls, now),
             _ => self.rates.change(change, &mut self.core, now),
@@ -234,7 +241,10 @@ impl<C: Cluster> Member<C> {
             done,
             report,
             early,
+            timings,
         } = results;
+        self.state.publishing.note_timings(&timings);
+        self.reports.recycle_timings(timings);
         let spent = match early {
             true => self.core.returned_early(report, now),
             false => self.core.completed_after(done, report, now),
@@ -255,7 +265,14 @@ impl<C: Cluster> Member<C> {
                 }
                 SourceEvent::OffsetOutOfRange { tp, offset, error } => {
                     self.state.denials.read(&tp);
-                    tracing::warn!(partition = %tp, offset, %error, "offset out of range: restarting the partition from its committed offset");
+                    tracing::warn!(
+                        topic = &*tp.topic,
+                        partition = %tp,
+                        offset,
+                        %error,
+                        runbook = runbook::LOG_CUT_OFF,
+                        "offset out of range: restarting the partition from its committed offset"
+                    );
                     self.restore_anew(&[tp], false, now);
                 }
                 SourceEvent::TokenRefresh => {

@@ -10,6 +10,7 @@ use crate::floods::{Line, log};
 use crate::jobs::writer::{HELD_BACK, Job, Unsent, WriterReply, fail_attempt, unsent_text};
 use crate::kafka::{ClientError, NotWritten};
 use crate::record::Message;
+use crate::runbook;
 
 /// Most topics whose refusals are kept.
 const MOST_SEND_ERRORS: usize = 64;
@@ -101,22 +102,32 @@ impl<C: Cluster> Member<C> {
     fn outputs_failed(&mut self, unsent: Unsent, failure: NotWritten, now: Timestamp) {
         match unsent {
             Unsent::Outputs(sending) => {
-                self.note_send_error(&sending.at, failure, now);
+                let key = sending.payload.logged_key(&self.shared);
+                self.note_send_error(&sending.at, key, failure, now);
                 self.core.outputs_failed(sending, now);
             }
             Unsent::Again { at, is_letter } if is_letter => {
-                self.note_letter_error(&at, &failure.topic, failure.error, now);
+                self.note_letter_error(
+                    &at,
+                    self.failed_key(&at),
+                    &failure.topic,
+                    failure.error,
+                    now,
+                );
             }
             Unsent::Again { at, .. } => {
-                let latest = failure.error.to_string();
+                let (key, latest) = (self.failed_key(&at), failure.error.to_string());
                 let floods = self.shared.floods();
                 log!(
                     floods.is_news(Line::Unsent, &failure.topic, &latest, now),
                     warn,
+                    topic = &*self.slots.partition(at.slot).topic,
                     partition = %self.slots.partition(at.slot),
-                    offset = %at.offset,
-                    topic = failure.topic,
+                    offset = at.offset.get(),
+                    key,
+                    to = failure.topic,
                     error = %failure.error,
+                    runbook = runbook::OUTPUTS_REFUSED,
                     "outputs can't be sent at the moment: trying again until they can"
                 );
                 self.keep_send_error(failure, now);
@@ -126,18 +137,27 @@ impl<C: Cluster> Member<C> {
     }
 
     /// Logs that outputs of this record can't be sent, and keeps the reason for the status.
-    pub(super) fn note_send_error(&mut self, at: &TaskRef, failure: NotWritten, now: Timestamp) {
+    pub(super) fn note_send_error(
+        &mut self,
+        at: &TaskRef,
+        key: Option<String>,
+        failure: NotWritten,
+        now: Timestamp,
+    ) {
         let NotWritten { error, topic, .. } = &failure;
         let latest = error.to_string();
         let floods = self.shared.floods();
         log!(
             floods.is_news(Line::Refused, topic, &latest, now),
             warn,
+            topic = &*self.slots.partition(at.slot).topic,
             partition = %self.slots.partition(at.slot),
-            offset = %at.offset,
+            offset = at.offset.get(),
+            key,
             attempt = at.attempt,
-            topic,
+            to = topic,
             %error,
+            runbook = runbook::OUTPUTS_REFUSED,
             "outputs can't be sent: the attempt at their record has failed"
         );
         self.keep_send_error(failure, now);

@@ -17,7 +17,9 @@ use super::assignments::{Named, names};
 use super::{Member, log_refusal};
 use crate::cluster::Cluster;
 use crate::kafka::{SourceEvent, TopicPartition};
+use crate::metrics;
 use crate::panics::guarded;
+use crate::runbook;
 
 /// The rebalance under way, and those behind it.
 #[derive(Default)]
@@ -30,6 +32,7 @@ pub(super) struct Rebalancing {
 /// Partitions that are about to leave this member.
 struct Revoking {
     partitions: Vec<Named>,
+    since: Timestamp,
     /// The end of the wait for running handlers. The commit that follows has as long again.
     deadline: Timestamp,
 }
@@ -89,6 +92,8 @@ impl<C: Cluster> Member<C> {
                     return;
                 }
                 self.finish_revoke(&revoking.partitions, now);
+                let took = now.since(revoking.since);
+                metrics::sample(metrics::REVOKE_DURATION, took.as_secs_f64());
             } else if let Some(event) = self.state.rebalancing.waiting.pop_front() {
                 self.begin_rebalance(event, now);
             } else {
@@ -115,9 +120,11 @@ impl<C: Cluster> Member<C> {
 
     fn begin_assign(&mut self, partitions: &[TopicPartition], now: Timestamp) {
         tracing::info!(?partitions, "partitions are assigned");
+        self.note_rebalance("assigned", partitions);
         self.topics.assigned(now);
-        // A command may name a slot that is to be freed.
+        // Commands and counts may name a slot that is to be freed.
         self.carry_out(now);
+        self.gather_counts(now);
         let restoring = self.state.restores.partitions();
         self.slots.free_unassigned(&mut self.core, &restoring);
         let mut named = Vec::with_capacity(partitions.len());
@@ -143,6 +150,7 @@ impl<C: Cluster> Member<C> {
 
     fn begin_revoke(&mut self, partitions: &[TopicPartition], now: Timestamp) {
         tracing::info!(?partitions, "partitions are revoked");
+        self.note_rebalance("revoked", partitions);
         let partitions = self.known(partitions);
         for (slot, name) in &partitions {
             self.state.restores.forget(*slot);
@@ -154,6 +162,7 @@ impl<C: Cluster> Member<C> {
         self.take_all_back(now);
         self.state.rebalancing.revoking = Some(Revoking {
             partitions,
+            since: now,
             deadline: now.after(self.revoke_wait),
         });
     }
@@ -171,6 +180,7 @@ impl<C: Cluster> Member<C> {
         }
         if now >= revoking.deadline.after(self.revoke_wait) {
             tracing::warn!(
+                runbook = runbook::LAST_COMMIT,
                 "no answer in time to the last commit before a revoke: its records may run again"
             );
             return true;
@@ -194,8 +204,10 @@ impl<C: Cluster> Member<C> {
     fn lose(&mut self, partitions: &[TopicPartition], now: Timestamp) {
         tracing::warn!(
             ?partitions,
+            runbook = runbook::PARTITIONS_LOST,
             "partitions are lost: what is not committed runs again elsewhere"
         );
+        self.note_rebalance("lost", partitions);
         let partitions = self.known(partitions);
         // First, so that nothing more of them starts while an observer takes its time.
         self.end_assignments(&partitions);

@@ -21,6 +21,7 @@ use super::{Member, log_refusal};
 use crate::cluster::Cluster;
 use crate::jobs::restore::{self, FIRST_LOOK, Found, RestoreAnswer, RestoreJob};
 use crate::kafka::{ClientError, Start, TopicPartition};
+use crate::runbook;
 
 /// All partitions whose start is not known yet.
 #[derive(Default)]
@@ -231,7 +232,11 @@ impl<C: Cluster> Member<C> {
         self.state.rebalancing.settle();
         self.state.progress.assigned(now);
         if !late.is_empty() {
-            tracing::warn!(partitions = ?late, "the committed offsets of these partitions are not known yet: they start when they are");
+            tracing::warn!(
+                partitions = ?late,
+                runbook = runbook::RESTORING,
+                "the committed offsets of these partitions are not known yet: they start when they are"
+            );
             log_refusal(self.cluster.pause(&late));
             self.state.restores.late.push(restore);
         }

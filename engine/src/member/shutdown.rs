@@ -20,6 +20,7 @@ use keyway_core::{CommitReason, Timestamp};
 use super::assignments::names;
 use super::{Member, log_refusal};
 use crate::cluster::Cluster;
+use crate::runbook;
 use crate::stop::StopReason;
 
 /// The end of the member, and its progress.
@@ -155,7 +156,7 @@ impl<C: Cluster> Member<C> {
     /// Begins a shutdown for a reason that [`Engine::wait`](crate::Engine::wait) returns.
     pub(super) fn stop_because(&mut self, reason: StopReason, now: Timestamp) {
         if !self.state.ending.has_reason() {
-            tracing::error!(%reason, "the engine stops");
+            tracing::error!(%reason, runbook = runbook::ENDED, "the engine stops");
             self.state.ending.reason = Some(reason);
         }
         self.stop_soon(now);
@@ -177,6 +178,9 @@ impl<C: Cluster> Member<C> {
     /// Begins a shutdown, or makes the one under way shorter. A stop ends a drain.
     pub(super) fn begin_shutdown(&mut self, wanted: Shutdown, now: Timestamp) {
         let is_first = !self.is_stopping();
+        if is_first {
+            self.note_event("stopping", "the engine is stopping".to_owned());
+        }
         match &mut self.state.ending.shutdown {
             Some(under_way) => {
                 if wanted.finish == Finish::Buffered || under_way.finish == Finish::Running {
@@ -243,7 +247,10 @@ impl<C: Cluster> Member<C> {
         }
         let at_least = COMMIT_AT_LEAST.min(self.commit_timeout);
         if now >= shutdown.deadline.max(since.after(at_least)) {
-            tracing::warn!("no answer in time to the last commit: its records may run again");
+            tracing::warn!(
+                runbook = runbook::LAST_COMMIT,
+                "no answer in time to the last commit: its records may run again"
+            );
             return true;
         }
         self.core.commit_now(CommitReason::Shutdown, None, now);

@@ -24,6 +24,7 @@ use crate::panics::{caught, guarded};
 use crate::record::{Message, Record};
 use crate::riders;
 use crate::route::LaneRule;
+use crate::runbook;
 use crate::settings::Settings;
 use crate::stop::StopReason;
 use crate::subscription::ByTopic;
@@ -47,7 +48,7 @@ pub(crate) struct Slots {
     /// The dead-letter topic of each route that has one.
     letters: Vec<Option<DeadLetters>>,
     /// The error of the latest dead letter of each route that has a bound of them.
-    last_deaths: HashMap<RouteId, Box<str>>,
+    last_deaths: HashMap<RouteId, Arc<str>>,
     names: LaneNames,
     by_topic: ByTopic<RouteId>,
     default_route: Option<RouteId>,
@@ -79,12 +80,7 @@ impl Slots {
         if let Some(slot) = self.by_partition.get(partition) {
             return Ok(*slot);
         }
-        // Where there is no default every subscribed topic has a route of its own.
-        let route = self
-            .by_topic
-            .get(&partition.topic)
-            .or(self.default_route)
-            .unwrap_or(RouteId(0));
+        let route = self.route_of(&partition.topic);
         let slot = core
             .add_partition(route)
             .ok_or(StopReason::TooManyPartitions { limit: MAX_SLOTS })?;
@@ -122,6 +118,17 @@ impl Slots {
 
     pub(crate) fn partition(&self, slot: PartitionSlot) -> &TopicPartition {
         &self.entries[slot.index()].partition
+    }
+
+    /// Returns the route of a topic's records.
+    pub(crate) fn route_of(&self, topic: &str) -> RouteId {
+        // Where there is no default every subscribed topic has a route of its own.
+        let route = self.by_topic.get(topic).or(self.default_route);
+        route.unwrap_or(RouteId(0))
+    }
+
+    pub(crate) fn route(&self, slot: PartitionSlot) -> RouteId {
+        self.entries[slot.index()].route
     }
 
     /// Returns the topic that has this route for itself; `None` for the default route.
@@ -229,7 +236,8 @@ impl Slots {
         let partition = self.partition(at.slot);
         let latest = format!("{partition}, offset {}", at.offset);
         let floods = shared.floods();
-        floods.is_news(line, &partition.topic, &latest, now)
+        let place = Some((partition.partition, at.offset.get()));
+        floods.is_news_of(line, &partition.topic, place, &latest, now)
     }
 
     /// Logs that a record is passed over after its last attempt, and tells the observer.
@@ -244,9 +252,12 @@ impl Slots {
         log!(
             self.is_news(Line::PassedOver, at, shared, now),
             warn,
+            topic = &*self.partition(at.slot).topic,
             partition = %self.partition(at.slot),
-            offset = %at.offset,
+            offset = at.offset.get(),
+            key = payload.logged_key(shared),
             attempts = at.attempt,
+            runbook = runbook::PASSED_OVER,
             "the record is passed over: its last attempt has failed"
         );
         if let Some(observer) = observer {
@@ -256,7 +267,13 @@ impl Slots {
     }
 
     /// Logs that a record is on hold after its last attempt.
-    pub(crate) fn on_hold(&self, at: &TaskRef, without_topic: bool, shared: &Shared) {
+    pub(crate) fn on_hold(
+        &self,
+        at: &TaskRef,
+        key: Option<&str>,
+        without_topic: bool,
+        shared: &Shared,
+    ) {
         let why = match without_topic {
             true => "it was to be a dead letter, and its route has no topic for them",
             false => "its last attempt has failed",
@@ -265,10 +282,13 @@ impl Slots {
         log!(
             self.is_news(Line::OnHold, at, shared, now),
             error,
+            topic = &*self.partition(at.slot).topic,
             partition = %self.partition(at.slot),
-            offset = %at.offset,
+            offset = at.offset.get(),
+            key,
             attempts = at.attempt,
             why,
+            runbook = runbook::ON_HOLD,
             "the record is on hold: it stays incomplete, and its key waits, until the partition is assigned anew"
         );
     }
@@ -293,6 +313,7 @@ impl Slots {
             per = bound.map(|bound| tracing::field::debug(bound.per)),
             open_for = ?another,
             latest = self.last_deaths.get(&route).map(|error| &**error),
+            runbook = runbook::DEAD_LETTERS,
             "too many dead letters: no record starts but a probe now and then, until one gets through. See to what refuses \
              them, or allow more dead letters"
         );
@@ -305,6 +326,7 @@ impl Slots {
             CircuitStatus::Open { another } => tracing::warn!(
                 topic,
                 open_for = ?another,
+                runbook = runbook::CIRCUIT_OPEN,
                 "the circuit is open: attempts have failed, and none are made for a while"
             ),
             CircuitStatus::Closed => {
@@ -324,8 +346,10 @@ impl Slots {
             // There is no state, or its maker panicked, which was told.
             _ => {
                 tracing::error!(
+                    topic = &*partition.topic,
                     %partition,
-                    %offset,
+                    offset = offset.get(),
+                    runbook = runbook::RIDER_DROPPED,
                     "a handler returned an update, and the partition has no state: updates need \
                      `Builder::rider_state`, and a state that could be made"
                 );
@@ -333,9 +357,11 @@ impl Slots {
             }
         }
         tracing::error!(
+            topic = &*partition.topic,
             %partition,
-            %offset,
+            offset = offset.get(),
             %fault,
+            runbook = runbook::RIDER_DROPPED,
             "an update that a handler returned was not taken: until the partition is assigned anew its commits say \
              that the rider was dropped"
         );

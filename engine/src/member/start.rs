@@ -8,11 +8,11 @@ use super::assignments::Assignments;
 use super::{Inbox, LoopState, Member, Rhythm, Slots, Topics, Watch};
 use crate::cluster::Cluster;
 use crate::context::Shared;
-use crate::health::Pulse;
 use crate::observer::Observer;
 use crate::owned::Owned;
 use crate::route::RoutePlan;
 use crate::settings::Settings;
+use crate::status::Board;
 use crate::workers::{Reports, WorkerPool};
 
 /// The parts that do not follow from the settings alone.
@@ -58,11 +58,11 @@ impl<C: Cluster> Member<C> {
             stuck_after: route.stuck_after,
             replace: route.replace_stuck,
         };
-        Self {
+        let mut member = Self {
             core,
             cluster,
             slots: Slots::new(settings, seed),
-            pulse: Arc::new(Pulse::new(shared.clock().clone())),
+            board: Arc::new(Board::new(settings, shared.clock().clone())),
             shared,
             pools,
             rates,
@@ -73,11 +73,12 @@ impl<C: Cluster> Member<C> {
             assignments: Assignments::new(owned, settings.riders.clone(), has_fences),
             group_id: client.get("group.id").unwrap_or_default().into(),
             observer,
-            status: Arc::default(),
             revoke_wait: settings.revoke_wait,
             commit_timeout: settings.commit_timeout,
             record_limit: settings.record_limit,
             state: LoopState::default(),
-        }
+        };
+        member.begin_publishing(settings.subscription.names());
+        member
     }
 }

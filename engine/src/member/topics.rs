@@ -29,6 +29,7 @@ use super::Member;
 use crate::cluster::Cluster;
 use crate::jobs::look::{FoundTopics, Look, Looked};
 use crate::kafka::{ClientError, DeniedWhat};
+use crate::runbook;
 use crate::stop::StopReason;
 use crate::subscription::{Match, Subscription};
 
@@ -257,7 +258,11 @@ impl<C: Cluster> Member<C> {
                     }
                     tracing::info!(pattern, topics = topics.len(), %names, "a pattern matches these topics");
                     if let Some(advice) = self.topics.wanted.advice_on_rest(index, &found.topics) {
-                        tracing::warn!(pattern, "the pattern leaves out some topics: {advice}");
+                        tracing::warn!(
+                            pattern,
+                            runbook = runbook::SETTINGS,
+                            "the pattern leaves out some topics: {advice}"
+                        );
                     }
                 }
                 Match::Nothing(advice) => {
@@ -265,6 +270,7 @@ impl<C: Cluster> Member<C> {
                     if self.state.denials.note(&error, None, now) {
                         tracing::warn!(
                             pattern,
+                            runbook = runbook::SETTINGS,
                             "no topic matches the pattern: waiting for one. {advice}"
                         );
                     }

@@ -1,14 +1,8 @@
-//! The labels that tell the engines of one process apart. They belong to an engine's threads, so that every metric made there has
-//! them.
-
-use std::cell::RefCell;
-use std::sync::Arc;
-
-use metrics::{Counter, Gauge, Histogram, Label, SharedString, counter, gauge, histogram};
+//! The labels that tell the engines of one process apart.
 
 use crate::build_error::{BuildError, in_range};
 
-/// The labels of the engine's own metrics, and two that Prometheus reserves for histograms and summaries.
+/// The labels of the first release's metrics, and two that Prometheus reserves for histograms and summaries.
 const RESERVED: [&str; 8] = [
     "answer",
     "kind",
@@ -22,18 +16,33 @@ const RESERVED: [&str; 8] = [
 
 /// The labels that the application gives to an engine's metrics.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Labels(Arc<Vec<Label>>);
+pub(crate) struct Labels(Vec<(String, String)>);
 
 impl Labels {
     /// Adds a label, or replaces the one of this name.
     pub(crate) fn set(&mut self, name: String, value: String) {
-        let labels = Arc::make_mut(&mut self.0);
-        labels.retain(|label| label.key() != name);
-        labels.push(Label::new(name, value));
+        self.0.retain(|(its, _)| *its != name);
+        self.0.push((name, value));
+    }
+
+    /// Returns a metric's own labels, followed by these. One with the name of an own label is renamed, as Prometheus does.
+    pub(super) fn after(&self, names: &[&str], values: &[String]) -> Vec<(String, String)> {
+        let own = names
+            .iter()
+            .map(|name| (*name).to_owned())
+            .zip(values.iter().cloned());
+        let given = self
+            .0
+            .iter()
+            .map(|(name, value)| match names.contains(&name.as_str()) {
+                true => (format!("exported_{name}"), value.clone()),
+                false => (name.clone(), value.clone()),
+            });
+        own.chain(given).collect()
     }
 
     pub(crate) fn check(&self) -> Result<(), BuildError> {
-        let mut names = self.0.iter().map(Label::key);
+        let mut names = self.0.iter().map(|(name, _)| name.as_str());
         names.try_for_each(|name| {
             in_range(
                 "metric_label",
@@ -44,63 +53,4 @@ impl Labels {
             )
         })
     }
-}
-
-thread_local! {
-    static OF_THREAD: RefCell<Labels> = RefCell::default();
-}
-
-/// Calls `call` with these labels on all metrics that it makes, on this thread and on those that it starts with [`inherited`].
-pub(crate) fn labelled<T>(labels: &Labels, call: impl FnOnce() -> T) -> T {
-    /// Restores the labels of before, also after a panic.
-    struct Before(Labels);
-    impl Drop for Before {
-        fn drop(&mut self) {
-            OF_THREAD.replace(std::mem::take(&mut self.0));
-        }
-    }
-    let _before = Before(OF_THREAD.replace(labels.clone()));
-    call()
-}
-
-/// Wraps the body of a new thread, so that its metrics have the labels of the thread that starts it.
-pub(crate) fn inherited<T>(body: impl FnOnce() -> T) -> impl FnOnce() -> T {
-    let labels = OF_THREAD.with_borrow(Labels::clone);
-    move || labelled(&labels, body)
-}
-
-/// Returns a metric's own labels, followed by the engine's.
-fn all<const N: usize>(own: [(&'static str, SharedString); N]) -> Vec<Label> {
-    let own = own.into_iter().map(|(name, value)| Label::new(name, value));
-    OF_THREAD.with_borrow(|labels| own.chain(labels.0.iter().cloned()).collect())
-}
-
-/// Adds to a counter, with the labels of this thread's engine.
-pub(crate) fn count(name: &'static str, by: u64) {
-    counter!(name, all([])).increment(by);
-}
-
-/// Adds one to a counter with this label.
-pub(crate) fn count_one(name: &'static str, label: &'static str, value: &'static str) {
-    let one: Counter = counter!(name, all([(label, value.into())]));
-    one.increment(1);
-}
-
-/// Sets a gauge.
-pub(super) fn show(name: &'static str, value: f64) {
-    gauge!(name, all([])).set(value);
-}
-
-/// Returns a gauge with these labels.
-pub(super) fn series<const N: usize>(
-    name: &'static str,
-    labels: [(&'static str, SharedString); N],
-) -> Gauge {
-    gauge!(name, all(labels))
-}
-
-/// Records a value into a histogram.
-pub(crate) fn sample(name: &'static str, value: f64) {
-    let samples: Histogram = histogram!(name, all([]));
-    samples.record(value);
 }

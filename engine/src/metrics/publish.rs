@@ -1,32 +1,59 @@
 //! Publishes the core's counts and the status as metrics, a few times a second.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{Counters, Timestamp};
-use metrics::Gauge;
 
-use super::labels::{series, show};
+use super::registry::{remove, show};
+use super::series::Series;
+use super::topics::TopicMetrics;
 use super::*;
 use crate::causal::CausalStatus;
 use crate::health::NotReady;
 use crate::kafka::TopicPartition;
-use crate::status::{PAUSE_REASONS, PartitionStatus, RouteStatus, Status};
+use crate::status::{About, PAUSE_REASONS, PartitionStatus, RouteStatus, Status};
 
-/// Remembers the values of the last time, so that counters grow by the difference.
+/// The time after which all series are made known to the recorders again. One that is installed after the engine's
+/// start knows only those made since then. With thousands of partitions this takes milliseconds.
+const LOOK_UP_EVERY: Duration = Duration::from_secs(5);
+
+/// The series that the member's thread publishes.
 #[derive(Default)]
 pub(crate) struct Published {
-    last: Counters,
+    pub(crate) topics: TopicMetrics,
     lags: Lags,
+    looked_up: Timestamp,
 }
 
 impl Published {
-    pub(crate) fn publish(&mut self, status: &Status, counters: &Counters, now: Timestamp) {
-        self.counters(counters);
+    /// Makes the series that are there from the start.
+    pub(crate) fn begin(about: &About) {
+        let registry = Registry::current();
+        registry.add_zeros();
+        let info = [
+            env!("CARGO_PKG_VERSION"),
+            &about.group,
+            &about.client_id,
+            &about.protocol,
+        ];
+        series(MEMBER_INFO, &info).set(1.0);
+        show(BUFFER_LIMIT, about.buffer_limit_bytes as f64);
+        registry.look_up_again();
+    }
+
+    pub(crate) fn publish(&mut self, status: &Status, counts: &Counters, now: Timestamp) {
+        if now.since(self.looked_up) >= LOOK_UP_EVERY {
+            self.looked_up = now;
+            Registry::current().look_up_again();
+        }
+        counters(counts);
         show(LAG_TOTAL, status.lag() as f64);
-        let parts = status.partitions.iter();
-        let lags = parts.map(|part| (&part.partition, part.lag()));
-        self.lags.publish(lags, now);
+        let used = status.longest_map() as f64 / status.metadata_limit.max(1) as f64;
+        show(METADATA_USED, used.min(1.0));
+        self.lags.publish(status.partitions.iter().map(lags));
+        self.topics.publish(status, now);
         loads(status);
         if let Some(causal) = &status.causal {
             causality(causal);
@@ -34,78 +61,64 @@ impl Published {
         states(status);
     }
 
-    fn counters(&mut self, now: &Counters) {
-        let last = std::mem::replace(&mut self.last, *now);
-        for (name, now, last) in [
-            (RECORDS_RECEIVED, now.received, last.received),
-            (RECORDS_COMPLETED, now.completed, last.completed),
-            (
-                RECORDS_SKIPPED_COMPLETE,
-                now.skipped_complete,
-                last.skipped_complete,
-            ),
-            (ATTEMPTS_FAILED, now.failed, last.failed),
-            (RECORDS_EXHAUSTED, now.exhausted, last.exhausted),
-            (CIRCUITS_OPENED, now.circuits_opened, last.circuits_opened),
-            (RECORDS_SENT, now.sent, last.sent),
-            (SEND_FAILURES, now.sends_failed, last.sends_failed),
-            (DEAD_LETTERS, now.dead_letters, last.dead_letters),
-            (
-                DEAD_LETTER_FAILURES,
-                now.dead_letters_failed,
-                last.dead_letters_failed,
-            ),
-            (LATE_RESULTS, now.late_results, last.late_results),
-            (COMMITS, now.commits, last.commits),
-            (METADATA_STRIPPED, now.maps_stripped, last.maps_stripped),
-            (METADATA_CAP_LEARNED, now.caps_learned, last.caps_learned),
-            (PAUSES, now.pauses, last.pauses),
-        ] {
-            if now > last {
-                count(name, now - last);
-            }
-        }
+    /// Removes the series of all partitions, for the member's end.
+    pub(crate) fn end(&mut self) {
+        self.lags.publish(std::iter::empty());
+        self.topics.clear_gauges();
     }
 }
 
-/// The time after which the gauges of all partitions are made anew. A recorder that is installed after the engine's
-/// start knows only gauges made since then. With thousands of partitions, making them takes milliseconds.
-pub(super) const LOOK_UP_EVERY: Duration = Duration::from_secs(5);
-
-/// The lag gauges, one for each partition.
-#[derive(Default)]
-pub(super) struct Lags {
-    series: HashMap<TopicPartition, Gauge>,
-    looked_up: Timestamp,
+fn counters(counts: &Counters) {
+    for (name, total) in [
+        (RECORDS_RECEIVED, counts.received),
+        (RECORDS_COMPLETED, counts.completed),
+        (RECORDS_SKIPPED_COMPLETE, counts.skipped_complete),
+        (ATTEMPTS_FAILED, counts.failed),
+        (RECORDS_EXHAUSTED, counts.exhausted),
+        (CIRCUITS_OPENED, counts.circuits_opened),
+        (RECORDS_SENT, counts.sent),
+        (SEND_FAILURES, counts.sends_failed),
+        (DEAD_LETTERS, counts.dead_letters),
+        (DEAD_LETTER_FAILURES, counts.dead_letters_failed),
+        (LATE_RESULTS, counts.late_results),
+        (COMMITS, counts.commits),
+        (METADATA_STRIPPED, counts.maps_stripped),
+        (METADATA_CAP_LEARNED, counts.caps_learned),
+        (PAUSES, counts.pauses),
+    ] {
+        series(name, &[]).count_to(total);
+    }
 }
 
+/// The gauges of each assigned partition. Each exists while its value is known.
+#[derive(Default)]
+pub(super) struct Lags(HashMap<TopicPartition, [Option<Arc<Series>>; 3]>);
+
 impl Lags {
-    /// Publishes the lags of all assigned partitions. An unknown one leaves its gauge as it is.
+    const NAMES: [&str; 3] = [LAG, COMMITTED_LAG, LAG_SECONDS];
+
+    /// Publishes the lags of all assigned partitions, in the order of [`Lags::NAMES`], and removes those of others.
     pub(super) fn publish<'p>(
         &mut self,
-        lags: impl ExactSizeIterator<Item = (&'p TopicPartition, Option<u64>)> + Clone,
-        now: Timestamp,
+        lags: impl ExactSizeIterator<Item = (&'p TopicPartition, [Option<f64>; 3])> + Clone,
     ) {
-        if now.since(self.looked_up) >= LOOK_UP_EVERY {
-            self.looked_up = now;
-            for (partition, series) in &mut self.series {
-                *series = lag_of(partition);
+        for (partition, values) in lags.clone() {
+            let gauges = self.0.entry(partition.clone()).or_default();
+            for ((gauge, name), value) in gauges.iter_mut().zip(Self::NAMES).zip(values) {
+                let new = || series(name, &[&partition.topic, &partition.partition.to_string()]);
+                match value {
+                    Some(value) => gauge.get_or_insert_with(new).set(value),
+                    None => gauge.take().iter().for_each(remove),
+                }
             }
         }
-        for (partition, lag) in lags.clone() {
-            let Some(lag) = lag else { continue };
-            if !self.series.contains_key(partition) {
-                self.series.insert(partition.clone(), lag_of(partition));
-            }
-            self.series[partition].set(lag as f64);
-        }
-        if self.series.len() > lags.len() {
+        if self.0.len() > lags.len() {
             let assigned: HashSet<_> = lags.map(|(partition, _)| partition).collect();
             // The partition's next owner shows its lag.
-            self.series.retain(|partition, series| {
+            self.0.retain(|partition, gauges| {
                 let stays = assigned.contains(partition);
                 if !stays {
-                    series.set(0.0);
+                    gauges.iter().flatten().for_each(remove);
                 }
                 stays
             });
@@ -113,10 +126,12 @@ impl Lags {
     }
 }
 
-fn lag_of(partition: &TopicPartition) -> Gauge {
-    let topic = partition.topic.to_string().into();
-    let number = partition.partition.to_string().into();
-    series(LAG, [("topic", topic), ("partition", number)])
+fn lags(part: &PartitionStatus) -> (&TopicPartition, [Option<f64>; 3]) {
+    let [lag, committed] = [part.lag(), part.committed_lag()].map(|lag| Some(lag? as f64));
+    (
+        &part.partition,
+        [lag, committed, part.late.map(|late| late.as_secs_f64())],
+    )
 }
 
 /// Publishes the amounts of records, bytes, calls and waits.
@@ -124,7 +139,7 @@ fn loads(status: &Status) {
     let parts = status.partitions.iter();
     let blocked = parts.clone().filter(|part| part.blocked_by_map);
     let paced = parts.clone().filter(|part| part.paced);
-    let held = |route: &&RouteStatus| route.circuit.is_some_and(|circuit| circuit.holds());
+    let held = |route: &&RouteStatus| route.is_stopped();
     for (name, value) in [
         (RECORDS_BUFFERED, status.buffered),
         (BYTES_BUFFERED, status.buffered_bytes),
@@ -181,12 +196,12 @@ fn states(status: &Status) {
     show(READY, flag(status.health.is_ready()));
     for name in NotReady::NAMES {
         let holds = status.health.not_ready.iter().any(|why| why.name() == name);
-        series(NOT_READY, [("reason", name.into())]).set(flag(holds));
+        series(NOT_READY, &[name]).set(flag(holds));
     }
     for reason in PAUSE_REASONS {
         let is_paused =
             |part: &&PartitionStatus| part.pauses(status.reserve_open).any(|why| why == reason);
         let paused = status.partitions.iter().filter(is_paused).count();
-        series(PARTITIONS_PAUSED, [("reason", reason.into())]).set(paused as f64);
+        series(PARTITIONS_PAUSED, &[reason]).set(paused as f64);
     }
 }

@@ -1,15 +1,13 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use keyway_core::Timestamp;
 use metrics::{
     Counter, Gauge, GaugeFn, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit,
 };
 
-use super::labels::{Labels, inherited, labelled, series, show};
-use super::publish::{LOOK_UP_EVERY, Lags};
-use super::{NOT_READY, READY};
+use super::publish::Lags;
+use super::registry::{Registry, inherited, series, show};
+use super::{Labels, NOT_READY, READY};
 use crate::kafka::TopicPartition;
 
 /// Keeps what gauges show, by the values of their labels.
@@ -57,13 +55,12 @@ impl Shown {
 fn a_recorder_that_comes_late_hears_of_every_lag() {
     let (mut lags, recorder) = (Lags::default(), Shown::default());
     let (first, second) = (TopicPartition::new("t", 0), TopicPartition::new("t", 1));
-    let at = |time: Duration| Timestamp::ZERO.after(LOOK_UP_EVERY + time);
-    lags.publish([(&first, Some(3))].into_iter(), at(Duration::ZERO));
+    lags.publish([(&first, [Some(3.0), None, None])].into_iter());
     metrics::with_local_recorder(&recorder, || {
-        lags.publish([(&first, Some(4))].into_iter(), at(LOOK_UP_EVERY));
+        Registry::current().look_up_again();
+        lags.publish([(&first, [Some(4.0), None, None])].into_iter());
         assert_eq!(recorder.of("t,0"), Some(4.0));
-        let moved = [(&second, Some(5))].into_iter();
-        lags.publish(moved, at(LOOK_UP_EVERY));
+        lags.publish([(&second, [Some(5.0), None, None])].into_iter());
         assert_eq!(
             (recorder.of("t,0"), recorder.of("t,1")),
             (Some(0.0), Some(5.0))
@@ -77,10 +74,10 @@ fn what_an_engines_threads_count_has_its_labels() {
     labels.set("service".to_owned(), "old".to_owned());
     labels.set("service".to_owned(), "billing".to_owned());
     let recorder = Shown::default();
-    let body = labelled(&labels, || {
+    let body = Registry::new(labels).enter(|| {
         inherited(|| {
             metrics::with_local_recorder(&recorder, || {
-                series(NOT_READY, [("reason", "stopping".into())]).set(1.0);
+                series(NOT_READY, &["stopping"]).set(1.0);
             });
         })
     });
@@ -88,4 +85,26 @@ fn what_an_engines_threads_count_has_its_labels() {
     metrics::with_local_recorder(&recorder, || show(READY, 1.0));
     assert_eq!(recorder.of("stopping,billing"), Some(1.0));
     assert_eq!(recorder.of(""), Some(1.0), "elsewhere there are none");
+}
+
+#[test]
+fn the_page_in_the_docs_has_a_row_for_each_metric_and_no_other() {
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
+    let page = std::fs::read_to_string(page).expect("the page");
+    let mut rows = page.lines().filter(|line| line.starts_with("| `keyway_"));
+    for metric in super::names::ALL {
+        let labels: Vec<_> = metric
+            .labels
+            .iter()
+            .map(|name| format!("`{name}`"))
+            .collect();
+        let labels = [labels.join(", "), metric.values.join(", ")].join(": ");
+        let labels = labels.trim_end_matches(": ");
+        let (name, kind, help) = (metric.name, metric.kind.name(), metric.help);
+        assert_eq!(
+            rows.next(),
+            Some(&*format!("| `{name}` | {kind} | {labels} | {help} |"))
+        );
+    }
+    assert_eq!(rows.next(), None);
 }

@@ -8,6 +8,7 @@ use keyway_core::{PartitionSlot, Timestamp};
 use super::Owned;
 use crate::health::NotReady;
 use crate::kafka::TopicPartition;
+use crate::runbook;
 
 /// The time for which a commit may be due before the member reports it. A coordinator that moves to another broker, or
 /// a transaction that is made anew, takes less.
@@ -37,10 +38,12 @@ impl Owned {
         let lasting = now.since(since);
         if !was_told {
             tracing::warn!(
+                topic = &*name(slot).topic,
                 partition = %name(slot),
                 partitions = overdue.len(),
                 ?lasting,
                 error = error.as_ref().map(tracing::field::display),
+                runbook = runbook::COMMIT_OVERDUE,
                 "commits are overdue: after a crash, completed records would run again"
             );
         }

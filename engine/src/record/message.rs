@@ -3,7 +3,10 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::kafka::NativeRecord;
+use keyway_core::{AttemptError, ErrorKind, Lens};
+
+use crate::context::Shared;
+use crate::kafka::{NativeRecord, Timestamp};
 use crate::output::Output;
 
 /// The payload that the core carries for a record.
@@ -23,26 +26,85 @@ pub(crate) struct SharedRecord {
 
 #[derive(Default)]
 struct Aside {
-    /// Noted only on routes with a dead-letter topic.
     failures: Option<Box<Failures>>,
     /// The handler's outputs, on their way to the writer.
     outputs: Vec<Output>,
 }
 
-/// The failed attempts at a record, as far as its dead letter tells of them.
+/// The failed attempts at a record, as far as its dead letter and the status tell of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failures {
     /// Milliseconds since 1970.
     pub(crate) first_at: i64,
     pub(crate) last_at: i64,
     /// The error of the last attempt.
-    pub(crate) error: Box<str>,
+    pub(crate) error: Arc<str>,
+    kind: ErrorKind,
 }
 
 /// Most bytes kept of an error's text: enough for a person, and little enough for a million records that wait.
 const LONGEST_ERROR: usize = 4_096;
 
+/// Most bytes of an error in the status, and all that is kept where there are no dead letters: a few lines.
+const LONGEST_SHOWN_ERROR: usize = 512;
+
+/// Most bytes shown of a key: enough for a few UUIDs.
+const LONGEST_SHOWN_KEY: usize = 128;
+
+/// Returns as much of an error as the status shows.
+pub(crate) fn shown_error(error: &str) -> &str {
+    shortened(error, LONGEST_SHOWN_ERROR)
+}
+
 impl Message {
+    /// Returns the functions with which the core reads a message for the status.
+    pub(crate) fn lens(shows_keys: bool) -> Lens<Self> {
+        Lens {
+            timestamp: |message| message.native().timestamp().map(Timestamp::millis),
+            error: |message| {
+                let Failures {
+                    first_at,
+                    error: text,
+                    kind,
+                    ..
+                } = message.failures()?;
+                Some(AttemptError {
+                    text,
+                    kind,
+                    first_at,
+                })
+            },
+            key: match shows_keys {
+                true => |message| message.key_text().map(Into::into),
+                false => |_| None,
+            },
+        }
+    }
+
+    /// Returns the key for a log line, if keys are shown.
+    pub(crate) fn logged_key(&self, shared: &Shared) -> Option<String> {
+        shared.logs_keys().then(|| self.key_text())?
+    }
+
+    /// Returns the beginning of the key as text. Control characters and bytes that are not UTF-8 are escaped.
+    fn key_text(&self) -> Option<String> {
+        let key = self.key()?;
+        let mut text = String::new();
+        for chunk in key[..key.len().min(LONGEST_SHOWN_KEY)].utf8_chunks() {
+            for c in chunk.valid().chars() {
+                match c.is_control() {
+                    true => text.extend(c.escape_debug()),
+                    false => text.push(c),
+                }
+            }
+            text.extend(chunk.invalid().escape_ascii().map(char::from));
+        }
+        if key.len() > LONGEST_SHOWN_KEY {
+            text.push_str("..");
+        }
+        Some(text)
+    }
+
     pub(super) fn native(&self) -> &NativeRecord {
         match self {
             Message::Owned(native) => native,
@@ -81,8 +143,13 @@ impl Message {
         }
     }
 
-    /// Notes a failed attempt, for the record's dead letter.
-    pub(crate) fn with_failure(self, at: i64, error: &str) -> Self {
+    /// Notes a failed attempt, for the status and the record's dead letter.
+    pub(crate) fn with_failure(self, error: &str, kind: ErrorKind, member: &Shared) -> Self {
+        let at = member.clock().wall_millis();
+        let error = match member.keeps_failures() {
+            true => shortened(error, LONGEST_ERROR),
+            false => shown_error(error),
+        };
         let shared = self.into_shared();
         {
             let failures = &mut lock(&shared.aside).failures;
@@ -90,7 +157,8 @@ impl Message {
             *failures = Some(Box::new(Failures {
                 first_at,
                 last_at: at,
-                error: shortened(error, LONGEST_ERROR).into(),
+                error: error.into(),
+                kind,
             }));
         }
         Message::Shared(shared)

@@ -23,6 +23,7 @@ pub(crate) use self::texts::{Made, Texts};
 use crate::kafka::TopicPartition;
 use crate::metrics;
 use crate::panics::caught;
+use crate::runbook;
 
 /// The request to a rider's supplier.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -186,8 +187,10 @@ fn guarded<T>(what: &str, assigned: &Assigned, call: impl FnOnce() -> T) -> Opti
     let answer = caught(call);
     if let Err(panic) = &answer {
         tracing::error!(
+            topic = &*assigned.partition.topic,
             partition = %assigned.partition,
             panic,
+            runbook = runbook::RIDER_DROPPED,
             "{what} panicked when the partition was assigned"
         );
     }
@@ -196,5 +199,5 @@ fn guarded<T>(what: &str, assigned: &Assigned, call: impl FnOnce() -> T) -> Opti
 
 /// Counts a rider that the application failed to give.
 pub(crate) fn failed(reason: &'static str) {
-    metrics::count_one(metrics::RIDER_SUPPLIER_FAILURES, "reason", reason);
+    metrics::count_one(metrics::RIDER_SUPPLIER_FAILURES, reason);
 }

@@ -14,6 +14,7 @@ use super::guard::{Guard, NoAnswer};
 use super::{RiderContext, RiderReason, RiderSettings, Riders, failed};
 use crate::kafka::TopicPartition;
 use crate::metrics;
+use crate::runbook;
 
 /// The text of one partition, ready to be sent.
 #[derive(Debug)]
@@ -33,7 +34,7 @@ impl Made {
     /// Notes that the broker has stored it.
     pub(crate) fn note_stored(&self, limits: &Limits) {
         if let Some(reason) = self.dropped {
-            metrics::count_one(metrics::RIDER_DROPPED, "reason", reason);
+            metrics::count_one(metrics::RIDER_DROPPED, reason);
         }
         if let Some(bytes) = self.rider.bytes() {
             metrics::sample(metrics::RIDER_BYTES, bytes.len() as f64);
@@ -197,9 +198,11 @@ impl Texts {
         {
             self.warned_at = Some(now);
             tracing::warn!(
+                topic = &*name.topic,
                 partition = %name,
                 reason,
                 fault,
+                runbook = runbook::RIDER_DROPPED,
                 "a partition's rider could not be had: its commit says that the rider was dropped. \
                  Further cases are counted, and not logged for 30 s"
             );

@@ -7,7 +7,10 @@ mod time;
 
 mod results;
 
+mod operator;
+
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use tokio::runtime::Runtime;
 
@@ -15,6 +18,7 @@ use super::log::Log;
 use super::member::{Surroundings, TestMember};
 use crate::kafka::TopicPartition;
 use crate::settings::Settings;
+use crate::status::Board;
 use crate::stop::{Report, StopReason};
 
 /// The engine over a log in memory, with a clock that stands still until the test moves it.
@@ -26,7 +30,7 @@ use crate::stop::{Report, StopReason};
 /// |---|---|
 /// | make the world | [`feed`](Self::feed), [`revoke`](Self::revoke), [`crash`](Self::crash), [`refuse_outputs`](Self::refuse_outputs), .. |
 /// | let handlers run | [`run`](Self::run) at this moment; [`advance`](Self::advance) through retries, commits and timers |
-/// | look at the results | [`attempts`](Self::attempts), [`order_of`](Self::order_of), [`committed`](Self::committed), [`outputs`](Self::outputs), .. |
+/// | look at the results | [`attempts`](Self::attempts), [`order_of`](Self::order_of), [`committed`](Self::committed), [`outputs`](Self::outputs), [`status`](Self::status), .. |
 ///
 /// Nothing happens by itself. A partition is assigned when its first record is fed.
 ///
@@ -58,6 +62,8 @@ use crate::stop::{Report, StopReason};
 pub struct TestEngine {
     // The first field, so that handlers' futures are dropped before their runtime.
     member: Option<TestMember>,
+    /// The board of the latest member, which outlasts it.
+    board: Arc<Board>,
     settings: Settings,
     log: Log,
     around: Surroundings,

@@ -12,9 +12,11 @@ use crate::clock::Clock;
 use crate::cluster::memory::MemoryCluster;
 use crate::limits::Limits;
 use crate::member::{Inbound, InboxSender, Member, Parts, inbox};
+use crate::metrics::Registry;
 use crate::observer::Observer;
 use crate::owned::Owned;
 use crate::settings::Settings;
+use crate::status::Board;
 use crate::stop::{Report, StopReason};
 use crate::testing::log::Log;
 use crate::workers::{Wake, WorkerPool, reports};
@@ -95,8 +97,9 @@ impl TestMember {
             rhythm: None,
             seed: SEED,
         };
+        let metrics = Registry::new(settings.metric_labels.clone());
         Self {
-            poll: Member::new(settings, parts),
+            poll: metrics.enter(|| Member::new(settings, parts)),
             inbox: sender,
             scribe,
         }
@@ -106,13 +109,33 @@ impl TestMember {
         &mut self.poll.cluster
     }
 
+    pub(super) fn board(&self) -> Arc<Board> {
+        Arc::clone(&self.poll.board)
+    }
+
+    /// Lends the member the log, and this thread for its metrics.
+    fn with_log<T>(
+        &mut self,
+        log: &mut Log,
+        call: impl FnOnce(&mut Member<MemoryCluster>) -> T,
+    ) -> T {
+        std::mem::swap(log, &mut self.poll.cluster.log);
+        let result = Arc::clone(&self.poll.board.metrics).enter(|| call(&mut self.poll));
+        std::mem::swap(log, &mut self.poll.cluster.log);
+        result
+    }
+
+    /// Publishes the status of this moment.
+    pub(super) fn publish(&mut self, log: &mut Log) {
+        self.with_log(log, |member| {
+            member.post_status(member.shared.clock().now())
+        });
+    }
+
     /// Runs one turn of the loop, then one step of each route's workers. Without `may_work` no record is read, and no handler runs.
     pub(super) fn turn(&mut self, log: &mut Log, may_work: bool) -> Turn {
-        std::mem::swap(log, &mut self.poll.cluster.log);
         self.poll.cluster.goes_on = may_work;
-        let goes_on = self.poll.turn();
-        std::mem::swap(log, &mut self.poll.cluster.log);
-        if !goes_on {
+        if !self.with_log(log, Member::turn) {
             return Turn::Ended;
         }
         let moved = self.poll.cluster.take_moved();
@@ -137,7 +160,7 @@ impl TestMember {
 
     /// Ends the member after its last turn.
     pub(super) fn finish(self) -> Result<Report, StopReason> {
-        self.poll.finish()
+        Arc::clone(&self.poll.board.metrics).enter(|| self.poll.finish())
     }
 
     /// Sends a message, which the next turn reads.

@@ -79,7 +79,10 @@ pub(super) fn settle_batch(
             let (delay, reason) = failure.of_several();
             whole(reason.into(), delay)
         }
-        Err(panic) => whole(panic, None),
+        Err(error) => {
+            failed = true;
+            (0..number).map(|_| Ended::failed(error.clone())).collect()
+        }
     };
     let mut shared = Arc::clone(shared);
     let mut finished = Vec::with_capacity(number);

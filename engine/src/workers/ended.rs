@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{Finished, TaskRef, Verdict};
+use keyway_core::{ErrorKind, Finished, TaskRef, Verdict};
 use keyway_rider::Update;
 
 use crate::build_error::FOR_EVER;
@@ -12,8 +12,9 @@ use crate::floods::{Line, log};
 use crate::observer::Observer;
 use crate::outcome::Outcome;
 use crate::output::{self, Output};
-use crate::panics::guarded;
+use crate::panics::{PANICKED, guarded};
 use crate::record::{Message, Record};
+use crate::runbook;
 
 /// The end of an attempt.
 #[derive(Debug)]
@@ -26,6 +27,10 @@ pub(super) enum Ended {
     Failed {
         /// The delay that the handler chose; `None` for that of the route.
         after: Option<Duration>,
+        error: String,
+    },
+    /// The call did not return an outcome.
+    BrokenOff {
         error: String,
     },
     GivenUp {
@@ -75,8 +80,9 @@ impl From<Outcome> for Ended {
 }
 
 impl Ended {
+    /// Returns the end of a call that panicked, ran out of time or was dropped. The text is the engine's own.
     pub(super) fn failed(error: String) -> Self {
-        Ended::Failed { after: None, error }
+        Ended::BrokenOff { error }
     }
 
     /// Tells the log and the observer, and makes the result for the core. Gives back the block that the record was lent.
@@ -122,6 +128,7 @@ impl Ended {
             (Ended::Skipped, Some(observer)) => guarded(|| observer.skipped(record)),
             (
                 Ended::Failed { error, .. }
+                | Ended::BrokenOff { error }
                 | Ended::GivenUp { error }
                 | Ended::DeadLetter { error },
                 _,
@@ -129,20 +136,26 @@ impl Ended {
                 log!(
                     record.is_news(Line::Failed, error),
                     warn,
+                    topic = record.topic(),
                     partition = %format_args!("{}-{}", record.topic(), record.partition()),
                     offset = record.offset(),
+                    key = record.logged_key(),
                     attempt = record.attempt(),
                     error,
+                    runbook = runbook::A_KEY_FAILS,
                     "an attempt has failed"
                 );
                 tell_failed(observer, record, error);
             }),
             (Ended::Stop { reason }, _) => guarded(|| {
                 tracing::error!(
+                    topic = record.topic(),
                     partition = %format_args!("{}-{}", record.topic(), record.partition()),
                     offset = record.offset(),
+                    key = record.logged_key(),
                     attempt = record.attempt(),
                     reason,
+                    runbook = runbook::ENDED,
                     "the handler stops the engine"
                 );
                 tell_failed(observer, record, reason);
@@ -152,10 +165,8 @@ impl Ended {
 
     /// Turns the end into a verdict for the core. The payload of a finished record is dropped here, on the worker.
     fn verdict(self, payload: Message, shared: &Shared) -> Verdict<Message> {
-        let noted = |payload: Message, error: &str| match shared.keeps_failures() {
-            true => payload.with_failure(shared.clock().wall_millis(), error),
-            false => payload,
-        };
+        let noted =
+            |payload: Message, error: &str| payload.with_failure(error, ErrorKind::Failed, shared);
         match self {
             Ended::Done => Verdict::Done,
             Ended::DoneWith(update) => Verdict::DoneWith(update),
@@ -184,6 +195,10 @@ impl Ended {
                 // A delay that never ends would put the record on hold, which the handler has not asked for.
                 after: after.map(|after| after.min(FOR_EVER)),
             },
+            Ended::BrokenOff { error } => Verdict::Failed {
+                payload: payload.with_failure(&error, kind_of(&error), shared),
+                after: None,
+            },
             Ended::GivenUp { error } => Verdict::GiveUp {
                 payload: noted(payload, &error),
             },
@@ -192,6 +207,18 @@ impl Ended {
             },
             Ended::Stop { reason } => Verdict::Stop { payload, reason },
         }
+    }
+}
+
+/// The beginning of the error of an attempt that ran out of time.
+pub(super) const TIMED_OUT: &str = "took longer than";
+
+/// Returns the way in which a call was broken off, by the engine's own text for it.
+fn kind_of(error: &str) -> ErrorKind {
+    match error {
+        _ if error.starts_with(PANICKED) => ErrorKind::Panicked,
+        _ if error.starts_with(TIMED_OUT) => ErrorKind::TimedOut,
+        _ => ErrorKind::Failed,
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use keyway_core::{LaneIndex, Task, Work, WorkerIndex};
+use keyway_core::{LaneIndex, RunningCall, Task, Work, WorkerIndex};
 use tokio::sync::Notify;
 
 use super::RouteContext;
@@ -53,6 +53,7 @@ enum Flavour {
 struct Running {
     future: Pin<Box<dyn Future<Output = ()> + Send>>,
     alarm: Arc<Alarm>,
+    call: Arc<keyway_core::Running>,
 }
 
 /// The waker of a run: remembers that it can go on.
@@ -137,7 +138,8 @@ impl InlineWorkers {
                 runs,
                 bell,
             } => {
-                let (run, spent) = Run::new(context, work, Arc::default(), lives.life()?);
+                let call = Arc::default();
+                let (run, spent) = Run::new(context, work, Arc::clone(&call), lives.life()?);
                 let alarm = Alarm {
                     woken: AtomicBool::new(true),
                     bell: Arc::clone(bell),
@@ -145,6 +147,7 @@ impl InlineWorkers {
                 runs.push(Running {
                     future: Box::pin(run.alone(handler.clone())),
                     alarm: Arc::new(alarm),
+                    call,
                 });
                 spent
             }
@@ -203,6 +206,15 @@ impl InlineWorkers {
                 true
             }
         }
+    }
+
+    /// Returns the calls of async handlers that wait. Other calls run on the thread that would look.
+    pub(crate) fn calls(&self) -> impl Iterator<Item = RunningCall> + '_ {
+        let runs = match &self.flavour {
+            Flavour::Threads { .. } | Flavour::Cpu { .. } => &[][..],
+            Flavour::Async { runs, .. } => runs,
+        };
+        runs.iter().filter_map(|run| run.call.call())
     }
 
     /// The number of async runs that have begun and not ended.

@@ -26,6 +26,7 @@ mod report;
 #[cfg(test)]
 mod testing;
 mod threads;
+mod timings;
 mod tokio;
 mod wake;
 
@@ -39,6 +40,7 @@ use keyway_core::{LaneIndex, RouteId, Timestamp, WorkerIndex};
 
 use self::inline::InlineWorkers;
 pub(crate) use self::report::{ReportSender, Reports, Results, reports};
+pub(crate) use self::timings::Timings;
 pub(crate) use self::wake::Wake;
 
 use self::rayon::RayonPool;
@@ -49,6 +51,7 @@ use crate::context::Shared;
 use crate::handler::Handler;
 use crate::observer::Observer;
 use crate::record::Message;
+use crate::runbook;
 
 /// The error of workers that can't be started.
 #[derive(Debug, thiserror::Error)]
@@ -242,15 +245,15 @@ impl WorkerPool {
                 .for_each(|(worker, call)| look(Some(worker), call)),
             Flavour::Rayon(pool) => pool.calls().for_each(|call| look(None, call)),
             Flavour::Tokio(pool) => pool.calls().for_each(|call| look(None, call)),
-            // The thread that would look is the one that runs the call.
-            Flavour::Inline(_) => {}
+            Flavour::Inline(pool) => pool.calls().for_each(|call| look(None, call)),
         }
     }
 
     /// Returns true if calls that hang can be replaced by others beyond the concurrency. The CPU pool returns false: a call that
-    /// computes without end keeps its core busy, and a further thread would not change that.
+    /// computes without end keeps its core busy, and a further thread would not change that. Nor does a test's
+    /// concurrency change when its clock moves.
     pub(crate) fn can_grow(&self) -> bool {
-        !matches!(self.flavour, Flavour::Rayon(_))
+        !matches!(self.flavour, Flavour::Rayon(_) | Flavour::Inline(_))
     }
 
     /// Lets the workers end after the work that they have. In a stopping member they give back the records that have not started.
@@ -278,6 +281,7 @@ impl WorkerPool {
         if stuck > 0 {
             tracing::warn!(
                 stuck,
+                runbook = runbook::A_CALL_HANGS,
                 "handlers did not return in time and are left running"
             );
         }

@@ -17,6 +17,7 @@ use super::{RouteContext, WorkersError, into_tasks};
 use crate::handler::{BatchFn, EachFn, SyncHandler};
 use crate::panics::panic_text;
 use crate::record::Message;
+use crate::runbook;
 
 pub(super) struct RayonPool {
     pool: rayon::ThreadPool,
@@ -33,7 +34,11 @@ impl RayonPool {
             .thread_name(|index| format!("keyway-cpu-{index}"))
             // Panics of handlers are caught before. Without this, any other panic would abort the process.
             .panic_handler(|panic| {
-                tracing::error!(panic = panic_text(panic), "a job of the CPU pool panicked");
+                tracing::error!(
+                    panic = panic_text(panic),
+                    runbook = runbook::A_DEFECT,
+                    "a job of the CPU pool panicked"
+                );
             })
             .build()?;
         Ok(Self {
@@ -134,10 +139,10 @@ impl Runner {
                 shared,
             );
             let end = clock.now();
-            let slow = gathered.took(end.since(now));
-            now = end;
             let goes_on = !finished.verdict.closes_lane();
             gathered.push(finished);
+            let slow = gathered.took(end.since(now));
+            now = end;
             if goes_on {
                 pace.send_due(now, slow, &mut gathered);
             } else {

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
 use keyway_core::{Finished, Report, SLOW_ATTEMPT, Task, TaskRef, Verdict};
-use keyway_core::{RouteId, Timestamp, WorkerIndex};
+use keyway_core::{PartitionSlot, RouteId, Timestamp, WorkerIndex};
 
 use super::batch::BatchResult;
+use super::timings::{Timing, Timings};
 use super::wake::Wake;
 use crate::record::Message;
 
@@ -29,15 +30,18 @@ const SPENT: usize = 64;
 pub(crate) fn reports(wake: Arc<Wake>) -> (ReportSender, Reports) {
     let (reports, incoming) = crossbeam_channel::unbounded();
     let (recycle, spent) = crossbeam_channel::bounded(SPENT);
+    let (recycle_timings, spent_timings) = crossbeam_channel::bounded(SPENT);
     (
         ReportSender {
             reports,
             spent,
+            spent_timings,
             wake: Arc::clone(&wake),
         },
         Reports {
             incoming,
             recycle,
+            recycle_timings,
             wake,
         },
     )
@@ -52,12 +56,15 @@ pub(crate) struct Results {
     pub(crate) report: Report<Message>,
     /// True if these are records that a batch gave back before its call, which still runs.
     pub(crate) early: bool,
+    /// The times of the calls.
+    pub(crate) timings: Timings,
 }
 
 /// The workers' end of the channel.
 #[derive(Clone, Debug)]
 pub(crate) struct ReportSender {
     reports: Sender<Results>,
+    spent_timings: Receiver<Vec<Timing>>,
     spent: Receiver<Vec<Finished<Message>>>,
     wake: Arc<Wake>,
 }
@@ -75,6 +82,7 @@ impl ReportSender {
 #[derive(Debug)]
 pub(crate) struct Reports {
     incoming: Receiver<Results>,
+    recycle_timings: Sender<Vec<Timing>>,
     recycle: Sender<Vec<Finished<Message>>>,
     wake: Arc<Wake>,
 }
@@ -97,6 +105,14 @@ impl Reports {
             finished.clear();
             // A vector beyond the most is freed.
             let _ = self.recycle.try_send(finished);
+        }
+    }
+
+    /// Gives the vector of timings back likewise.
+    pub(crate) fn recycle_timings(&self, mut timings: Timings) {
+        if timings.earlier.capacity() > 0 {
+            timings.earlier.clear();
+            let _ = self.recycle_timings.try_send(timings.earlier);
         }
     }
 
@@ -123,6 +139,9 @@ pub(super) struct Gathered {
     finished: Vec<Finished<Message>>,
     busy: Duration,
     slow: u32,
+    timings: Timings,
+    /// The calls whose results were added and whose time was not, and their partition.
+    untimed: (u32, PartitionSlot),
     sender: ReportSender,
 }
 
@@ -135,6 +154,8 @@ impl Gathered {
             finished: Vec::new(),
             busy: Duration::ZERO,
             slow: 0,
+            timings: Timings::default(),
+            untimed: (0, PartitionSlot(0)),
             sender,
         }
     }
@@ -144,8 +165,11 @@ impl Gathered {
         self.done + self.finished.len() >= FULL
     }
 
-    /// Adds a result. [`Gathered::took`] adds the time of its attempt. Returns the number of results.
+    /// Adds a result. [`Gathered::took`] adds the time of its attempt afterwards. Returns the number of results.
     pub(super) fn push(&mut self, finished: Finished<Message>) -> usize {
+        if !matches!(finished.verdict, Verdict::Returned { .. }) {
+            self.note_call(finished.at.slot);
+        }
         let is_first = self.finished.is_empty();
         if is_first && self.worker.is_some() && matches!(finished.verdict, Verdict::Done) {
             self.done += 1;
@@ -158,8 +182,25 @@ impl Gathered {
         self.done + self.finished.len()
     }
 
-    /// Adds the time of one call. Returns true if it was slow.
+    fn note_call(&mut self, slot: PartitionSlot) {
+        if self.untimed.1 != slot {
+            // These were too short to time.
+            self.time_calls(Duration::ZERO);
+        }
+        self.untimed = (self.untimed.0 + 1, slot);
+    }
+
+    fn time_calls(&mut self, time: Duration) {
+        let calls = std::mem::take(&mut self.untimed.0);
+        if calls > 0 {
+            let spare = || self.sender.spent_timings.try_recv().unwrap_or_default();
+            self.timings.add(self.untimed.1, calls, time, spare);
+        }
+    }
+
+    /// Adds the time of the calls whose results were added last. Returns true if it was slow.
     pub(super) fn took(&mut self, time: Duration) -> bool {
+        self.time_calls(time);
         self.busy += time;
         let slow = time > SLOW_ATTEMPT;
         self.slow += u32::from(slow);
@@ -171,6 +212,9 @@ impl Gathered {
     pub(super) fn push_batch(&mut self, result: BatchResult, time: Duration) -> bool {
         if result.failed && self.worker.is_some() {
             self.send();
+        }
+        if let Some(first) = result.finished.first() {
+            self.note_call(first.at.slot);
         }
         self.finished.extend(result.finished);
         let slow = self.took(time);
@@ -219,6 +263,7 @@ impl Gathered {
             done: std::mem::take(&mut self.done),
             report,
             early,
+            timings: std::mem::take(&mut self.timings),
         });
     }
 }

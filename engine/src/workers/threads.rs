@@ -24,6 +24,7 @@ use crate::clock::Clock;
 use crate::context::Shared;
 use crate::handler::SyncHandler;
 use crate::record::Message;
+use crate::runbook;
 
 /// The mean time of an attempt below which the clock is read only after several: reading it takes tens of nanoseconds.
 const TOO_SHORT_TO_TIME: Duration = Duration::from_micros(1);
@@ -91,7 +92,12 @@ impl ThreadPool {
                 spent
             }
             Err(error) => {
-                tracing::error!(%error, worker = worker.0, "could not spawn a worker's thread: trying again in a second");
+                tracing::error!(
+                    %error,
+                    worker = worker.0,
+                    runbook = runbook::THREADS,
+                    "could not spawn a worker's thread: trying again in a second"
+                );
                 self.context.return_after(Some(worker), work, SPAWN_RETRY);
                 None
             }
@@ -176,6 +182,7 @@ impl ThreadPool {
             {
                 tracing::warn!(
                     thread = seat.thread.thread().name(),
+                    runbook = runbook::A_CALL_HANGS,
                     "a worker is stuck in its handler"
                 );
                 // Sends the results that the worker had before it got stuck.

@@ -27,7 +27,7 @@ use tokio::time::Sleep;
 
 use super::attempt::{Kept, announce_start};
 use super::batch::{admitted, settle_batch};
-use super::ended::Ended;
+use super::ended::{Ended, TIMED_OUT};
 use super::lives::{Life, Lives};
 use super::report::{Gathered, Outbox, Pace, failed};
 use super::{RouteContext, WorkersError, into_tasks};
@@ -35,6 +35,7 @@ use crate::floods::{Line, log};
 use crate::handler::{AsyncBatchFn, AsyncEachFn, AsyncHandler, BoxFuture};
 use crate::panics::{guarded, panic_text};
 use crate::record::{Message, Record};
+use crate::runbook;
 
 pub(super) struct TokioPool {
     handler: AsyncHandler,
@@ -253,8 +254,9 @@ impl Run {
         self.call.end();
         let is_first = {
             let mut ended = ended.lock();
+            let results = ended.push(finished);
             ended.took(time);
-            ended.push(finished) == 1
+            results == 1
         };
         if is_first {
             let first = First { ended };
@@ -403,7 +405,7 @@ impl Run {
         let shared = &self.context.shared;
         let now = shared.clock().now();
         let is_news = shared.floods().is_news(Line::Dropped, "", ERROR, now);
-        guarded(|| log!(is_news, error, "{ERROR}"));
+        guarded(|| log!(is_news, error, runbook = runbook::THREADS, "{ERROR}"));
         let mut inside = std::mem::take(&mut self.batch);
         inside.extend(self.running.take());
         if inside.is_empty() {
@@ -442,7 +444,7 @@ async fn caught<T>(
                         |alarm: &mut Pin<Box<Sleep>>| alarm.as_mut().poll(context).is_ready();
                     if alarm.as_mut().is_some_and(rings) {
                         let limit = limit.unwrap_or_default();
-                        return Poll::Ready(Err(format!("took longer than {limit:?}")));
+                        return Poll::Ready(Err(format!("{TIMED_OUT} {limit:?}")));
                     }
                     Poll::Pending
                 }

@@ -27,6 +27,7 @@ use crate::observer::Observer;
 use crate::owned::Owned;
 use crate::panics::guarded;
 use crate::riders::{Made, Texts};
+use crate::runbook;
 
 /// Turns a plan into the offsets and texts to send.
 pub(crate) struct Composer {
@@ -80,7 +81,11 @@ fn judge_not_sent(why: &NotSent) -> CommitAnswer {
         NotSent::AssignmentLost => CommitAnswer::MemberLost,
         NotSent::Closed => CommitAnswer::Superseded,
         NotSent::Refused(error) => {
-            tracing::warn!(%error, "librdkafka refused to send a commit: trying again with the next plan");
+            tracing::warn!(
+                %error,
+                runbook = runbook::COMMIT_OVERDUE,
+                "librdkafka refused to send a commit: trying again with the next plan"
+            );
             CommitAnswer::Repeat
         }
     }
@@ -102,5 +107,5 @@ fn judge_code(partition: &TopicPartition, code: &CommitCode) -> CommitAnswer {
 }
 
 fn refused(answer: &'static str) {
-    metrics::count_one(metrics::COMMIT_REFUSALS, "answer", answer);
+    metrics::count_one(metrics::COMMIT_REFUSALS, answer);
 }

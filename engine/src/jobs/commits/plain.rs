@@ -20,6 +20,7 @@ use super::{Composer, judge_code, judge_not_sent, refused};
 use crate::kafka::{self, ClientError, CommitOffset, GroupClient, NotSent, TopicPartition};
 use crate::replies::Replies;
 use crate::riders::Made;
+use crate::runbook;
 
 /// A plan with the names of its partitions, in the plan's order.
 #[derive(Debug)]
@@ -214,6 +215,7 @@ fn judge(answer: &kafka::CommitAnswer, partitions: usize) -> (Vec<Verdict>, Opti
             tracing::warn!(
                 code = code.as_ref().map(tracing::field::display),
                 partitions,
+                runbook = runbook::COMMIT_OVERDUE,
                 "no answer to a commit: it may still be stored"
             );
             refused("no_answer");

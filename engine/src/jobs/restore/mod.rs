@@ -30,6 +30,7 @@ use self::place::{Facts, place};
 use crate::kafka::{ClientError, DeniedWhat, GroupClient, TopicPartition};
 use crate::member::{Inbound, InboxSender};
 use crate::metrics;
+use crate::runbook;
 use crate::settings::{MapsWithoutEpoch, StartAt};
 use crate::stop::StopReason;
 use crate::subscription::Subscription;
@@ -210,7 +211,12 @@ impl Restorer {
         let unanswered = std::mem::take(&mut job.unanswered);
         let facts = self.facts(&names, &job.job.cuts, first_look);
         if let Err(error) = &facts {
-            tracing::warn!(%error, partitions = names.len(), "the committed offsets could not be read: trying again");
+            tracing::warn!(
+                %error,
+                partitions = names.len(),
+                runbook = runbook::RESTORING,
+                "the committed offsets could not be read: trying again"
+            );
             job.failure = Some(error.clone());
         }
         let mut facts = facts.unwrap_or_default();
@@ -258,9 +264,11 @@ impl Restorer {
         };
         if let Some(from) = place.cut {
             tracing::warn!(
+                topic = &*partition.topic,
                 %partition,
                 committed = facts.committed.offset,
                 %from,
+                runbook = runbook::LOG_CUT_OFF,
                 "the log was cut off, or its topic was deleted and made again: reading from here, whatever was committed"
             );
         }
@@ -276,12 +284,14 @@ impl Restorer {
                 detail: discarded.detail,
             }));
         }
-        metrics::count_one(metrics::METADATA_DISCARDED, "reason", discarded.reason);
+        metrics::count_one(metrics::METADATA_DISCARDED, discarded.reason);
         tracing::warn!(
+            topic = &*partition.topic,
             %partition,
             offset,
             reason = discarded.reason,
             detail = discarded.detail,
+            runbook = runbook::METADATA_DISCARDED,
             "the metadata beside the committed offset is ignored: records above the offset run again, also those that were complete"
         );
         Some(Ok(found))

@@ -6,6 +6,7 @@ use keyway_rider::{Metadata, Rider};
 
 use super::RestorePolicy;
 use crate::kafka::{Committed, LogRange, TopicPartition};
+use crate::runbook;
 use crate::settings::{MapsWithoutEpoch, StartAt};
 
 /// The brokers' answers about a partition.
@@ -227,6 +228,7 @@ fn map_of(
         }
         WITHOUT_EPOCH.call_once(|| {
             tracing::warn!(
+                runbook = runbook::METADATA_DISCARDED,
                 "a hole map without a leader epoch is used, as Java's engine writes them; if this group was \
                  copied from another cluster set `maps_without_epoch` to `Discard`"
             );

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::kafka::{ClientError, NotWritten};
+use crate::runbook;
 
 /// The most messages that librdkafka has at once: enough to fill its batches, and little memory.
 const MOST_MESSAGES: usize = 10_000;
@@ -183,7 +184,13 @@ impl Batches {
         let bytes = bound.most;
         match is_too_large {
             true => {
-                tracing::warn!(topic, bytes, %error, "the broker refused a batch for its size: sending smaller ones");
+                tracing::warn!(
+                    topic,
+                    bytes,
+                    %error,
+                    runbook = runbook::OUTPUTS_REFUSED,
+                    "the broker refused a batch for its size: sending smaller ones"
+                );
             }
             // The message to blame is reported with its record, once it is found.
             false => {

@@ -9,6 +9,7 @@ use tokio::runtime::Handle;
 
 use crate::jobs::tokens::Tokens;
 use crate::kafka::{ClientError, Delivered, Producer, StepError, TokenProvider};
+use crate::runbook;
 
 /// The longest wait before another producer is created.
 ///
@@ -214,7 +215,11 @@ impl Producers {
     /// Call this only when there is something to write. Otherwise a cluster that refuses producers would be asked for ever.
     pub(crate) fn drop_fatal(&mut self) -> Option<ClientError> {
         let reason = self.current.as_ref()?.fatal()?;
-        tracing::warn!(%reason, "the Kafka producer has a fatal error: replacing it");
+        tracing::warn!(
+            %reason,
+            runbook = runbook::CLIENT_ERRORS,
+            "the Kafka producer has a fatal error: replacing it"
+        );
         self.give_up(Some(reason.clone()));
         Some(reason)
     }
@@ -237,7 +242,11 @@ impl Producers {
             self.replacing.ended(reason);
             let closer = std::thread::Builder::new().name("keyway-closer".to_owned());
             if let Err(error) = closer.spawn(|| producer.close()) {
-                tracing::error!(%error, "could not start a thread to close a Kafka producer: closed it on this one");
+                tracing::error!(
+                    %error,
+                    runbook = runbook::THREADS,
+                    "could not start a thread to close a Kafka producer: closed it on this one"
+                );
             }
         }
     }

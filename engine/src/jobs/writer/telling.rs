@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keyway_core::{DeadLetter, Sending, Sent, TaskRef};
+use keyway_core::{DeadLetter, ErrorKind, Sending, Sent, TaskRef};
 
 use super::Unsent;
 use crate::context::Shared;
@@ -66,10 +66,7 @@ pub(crate) fn note_failure(
     let payload = tell(observer, at, payload, shared, |observer, record| {
         observer.failed(record, error);
     });
-    match shared.keeps_failures() {
-        true => payload.with_failure(shared.clock().wall_millis(), error),
-        false => payload,
-    }
+    payload.with_failure(error, ErrorKind::Failed, shared)
 }
 
 /// Calls the observer with a record, and returns the record.

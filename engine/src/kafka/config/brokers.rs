@@ -9,6 +9,7 @@ use rdkafka::ClientConfig;
 
 use super::variables::begins_variable;
 use super::{ConfigError, VARIABLE, missing};
+use crate::runbook;
 
 const SERVERS: &str = "bootstrap.servers";
 const ALIAS: &str = "metadata.broker.list";
@@ -86,7 +87,10 @@ pub(crate) fn check_brokers(config: &mut ClientConfig) -> Result<(), ConfigError
         return Err(ConfigError::Brokers { fault });
     }
     for fault in faults {
-        tracing::warn!("ignoring an address: `{SERVERS}` {fault}");
+        tracing::warn!(
+            runbook = runbook::SETTINGS,
+            "ignoring an address: `{SERVERS}` {fault}"
+        );
     }
     let plain = plain.join(",");
     if let (None, Some(protocol)) = (chosen, first) {

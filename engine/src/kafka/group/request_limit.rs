@@ -12,6 +12,7 @@ use rdkafka_sys::rd_kafka_resp_err_t as Rd;
 
 use super::{CommitOffset, GroupClient};
 use crate::kafka::{ErrorCode, chosen_time};
+use crate::runbook;
 
 /// The most bytes of the coordinator's log that one request takes. Brokers accept 1,048,588 by default.
 const MOST_BYTES: usize = 1_000_000;
@@ -82,6 +83,7 @@ impl RequestLimit {
             bounds.known = bounds.most;
             tracing::warn!(
                 bytes = bounds.most,
+                runbook = runbook::CLIENT_ERRORS,
                 "the coordinator accepts smaller commit requests than brokers do by default: splitting commits from now on"
             );
         }

@@ -8,6 +8,7 @@ use super::{Source, SourceEvent, Start};
 use crate::kafka::native::Failure;
 use crate::kafka::rebalance::starts_list;
 use crate::kafka::{ClientError, TopicPartition};
+use crate::runbook;
 
 /// The longest time that librdkafka's main thread may take to answer a seek. It waits for no broker.
 const SEEK_ANSWER: Duration = Duration::from_secs(1);
@@ -72,7 +73,12 @@ impl Source {
             return;
         }
         if let Err(error) = self.reposition(&pending) {
-            tracing::warn!(%error, partitions = pending.len(), "librdkafka refused to seek: trying again with the next poll");
+            tracing::warn!(
+                %error,
+                partitions = pending.len(),
+                runbook = runbook::CLIENT_ERRORS,
+                "librdkafka refused to seek: trying again with the next poll"
+            );
         }
     }
 

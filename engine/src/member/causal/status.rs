@@ -9,6 +9,7 @@ use crate::causal::{CausalStatus, Cause, HeldHead};
 use crate::cluster::Cluster;
 use crate::kafka::TopicPartition;
 use crate::member::Member;
+use crate::runbook;
 
 /// The shortest time between two warnings.
 const WARN_EVERY: Duration = Duration::from_secs(30);
@@ -73,6 +74,7 @@ impl<C: Cluster> Member<C> {
                 causes_budget = status.causes_budget,
                 shard_bytes = status.shard_bytes,
                 shard_budget = status.shard_budget,
+                runbook = runbook::CAUSAL_DELIVERY,
                 "the causes to be named come near their bound, at which the engine stops: raise `causes_budget` for stamps or `metadata_limit` for shards, or read fewer topics"
             );
         }

@@ -43,8 +43,10 @@ impl TestEngine {
             bell: Arc::default(),
             journal: Arc::default(),
         };
+        let member = TestMember::new(&settings, &around);
         Ok(Self {
-            member: Some(TestMember::new(&settings, &around)),
+            board: member.board(),
+            member: Some(member),
             settings,
             log: Log::default(),
             around,
@@ -215,7 +217,9 @@ impl TestEngine {
         let inside = self.runtime.enter();
         self.member = None;
         drop(inside);
-        self.member = Some(TestMember::new(&self.settings, &self.around));
+        let member = TestMember::new(&self.settings, &self.around);
+        self.board = member.board();
+        self.member = Some(member);
         self.end = None;
         if !self.assigned.is_empty() {
             self.assign_now(self.assigned.clone());

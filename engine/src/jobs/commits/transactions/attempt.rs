@@ -10,6 +10,7 @@ use super::writes::Writes;
 use super::{Refusal, TransactionJob, Transactor};
 use crate::jobs::commits::{judge_not_sent, refused};
 use crate::kafka::{ClientError, CommitOffset, StepError};
+use crate::runbook;
 
 /// One partition of a transaction.
 pub(super) struct Part<'j> {
@@ -159,7 +160,11 @@ impl Transactor {
         match committed {
             Ok(()) => Outcome::Committed,
             Err(error) => {
-                tracing::warn!(%error, "the commit of a transaction has no definite answer: checking the group's committed offsets");
+                tracing::warn!(
+                    %error,
+                    runbook = runbook::A_TRANSACTION_FAILS,
+                    "the commit of a transaction has no definite answer: checking the group's committed offsets"
+                );
                 self.state.failure = Some(error.error);
                 Outcome::InDoubt
             }

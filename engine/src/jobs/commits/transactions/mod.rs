@@ -51,6 +51,7 @@ use crate::metrics;
 use crate::record::Message;
 use crate::replies::Replies;
 use crate::riders::Made;
+use crate::runbook;
 
 /// The time between two questions about the outcome of a transaction.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
@@ -190,7 +191,7 @@ impl Transactor {
         }
         let is_stored = answers.contains(&CommitAnswer::Stored);
         let outcome = if is_stored { "committed" } else { "aborted" };
-        metrics::count_one(metrics::TRANSACTIONS, "outcome", outcome);
+        metrics::count_one(metrics::TRANSACTIONS, outcome);
         let healed = self.healed(&writes, &answers);
         for Refusal { failure, .. } in &refusals {
             self.state.failing_topics.note(&failure.topic);
@@ -239,6 +240,7 @@ fn have_maps(made: &[Made], parts: &[Part<'_>]) -> bool {
     let have_maps = parts.iter().all(|part| !made[part.index].text.stripped);
     if !have_maps {
         tracing::error!(
+            runbook = runbook::A_DEFECT,
             "a transaction was planned without a hole map: it is not made. This is a fault of Keyway"
         );
     }

@@ -7,6 +7,7 @@ use keyway_core::{CommitAnswer, CommitPlan};
 use super::Transactor;
 use super::attempt::{Outcome, Part};
 use crate::kafka::{ClientError, CommitCode, CommitOffset, StepError};
+use crate::runbook;
 
 /// The search for the longest accepted metadata ends when it is exact to one part in this many.
 const CLOSE_ENOUGH: usize = 32;
@@ -74,6 +75,7 @@ impl Transactor {
         }
         tracing::warn!(
             takes,
+            runbook = runbook::MAP_FULL,
             "the broker accepts less metadata than `metadata_limit`: lower that, or raise the broker's offset.metadata.max.bytes"
         );
         Some(takes)

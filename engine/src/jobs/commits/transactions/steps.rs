@@ -7,6 +7,7 @@ use keyway_core::CommitAnswer;
 use super::{Transactor, WARN_EVERY};
 use crate::jobs::commits::refused;
 use crate::kafka::{CommitCode, StepError};
+use crate::runbook;
 
 impl Transactor {
     /// Takes over the transactional id, unless the current producer already has it.
@@ -84,7 +85,11 @@ impl Transactor {
             tracing::debug!(%error, "a transaction failed: it is tried again");
         } else {
             self.state.warned_at = Some(Instant::now());
-            tracing::warn!(%error, "a transaction failed: it is tried again");
+            tracing::warn!(
+                %error,
+                runbook = runbook::A_TRANSACTION_FAILS,
+                "a transaction failed: it is tried again"
+            );
         }
     }
 }

@@ -18,6 +18,7 @@ use std::time::Duration;
 use super::Transactor;
 use crate::jobs::writer::Producers;
 use crate::kafka::{DeniedWhat, StepError};
+use crate::runbook;
 
 /// A member's transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,6 +97,7 @@ impl Transactor {
                 tracing::warn!(
                     id = self.producers.transactional_id(),
                     former,
+                    runbook = runbook::DENIED,
                     "no right to this transactional id: using the one of earlier releases, which a member of another group may \
                      have too. Allow all transactional ids that begin with the group's name"
                 );

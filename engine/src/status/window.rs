@@ -1,0 +1,107 @@
+//! A picture of a partition, from its committed offset to the end of its log.
+
+use std::ops::Range;
+
+use keyway_offsets::{HoleMap, Offset};
+
+/// The most cells: about the width of a terminal.
+const MOST_CELLS: i128 = 120;
+
+/// The states of a partition's offsets, from the committed one to the end of the log.
+///
+/// ```
+/// use keyway::Window;
+/// use keyway::offsets::{HoleMap, Offset};
+///
+/// assert_eq!(Window::new(&HoleMap::caught_up(Offset::ZERO), 3).cells(), "uuu");
+/// ```
+#[derive(Clone, Debug)]
+pub struct Window {
+    pub(crate) offsets: Range<i64>,
+    pub(crate) map: HoleMap,
+    /// The first offset that is not fetched.
+    pub(crate) next: i64,
+    /// The records inside a call.
+    pub(crate) running: Vec<Offset>,
+    /// The records that fail or hang.
+    pub(crate) failing: Vec<Offset>,
+}
+
+/// The contents of a cell.
+#[derive(Clone, Default)]
+struct Cell {
+    fails: bool,
+    fetched: i64,
+    running: i64,
+    unfetched: bool,
+}
+
+impl Window {
+    /// Returns the window of a committed map. Its holes wait, and what is above it is not fetched.
+    pub fn new(map: &HoleMap, log_end: i64) -> Self {
+        let next = map.highest_complete().saturating_add(1);
+        Self {
+            offsets: map.base().get()..log_end.max(next),
+            map: map.clone(),
+            next,
+            running: Vec::new(),
+            failing: Vec::new(),
+        }
+    }
+
+    /// Returns the ranges of offsets that are not complete, in order.
+    pub fn incomplete(&self) -> impl Iterator<Item = Range<i64>> + '_ {
+        let above = self.map.highest_complete().saturating_add(1);
+        let holes = self.map.holes().iter();
+        let holes =
+            holes.map(move |hole| hole.first.get()..hole.last.get().saturating_add(1).min(above));
+        holes
+            .chain(Some(above..self.offsets.end))
+            .filter(|range| !range.is_empty())
+    }
+
+    /// Returns at most 120 cells of equal width, a letter for each. The worst state within a cell wins: `f` fails or
+    /// hangs, `w` waits, `r` runs, `u` is not fetched, `d` is done.
+    pub fn cells(&self) -> String {
+        let start = i128::from(self.offsets.start);
+        let span = (i128::from(self.offsets.end) - start).max(0);
+        let count = span.min(MOST_CELLS);
+        let ends: Vec<_> = (1..=count)
+            .map(|cell| (start + span * cell / count) as i64)
+            .collect();
+        let cell_of = |offset: i64| ends.partition_point(|end| *end <= offset);
+        // One more, for offsets beyond the end.
+        let mut cells = vec![Cell::default(); ends.len() + 1];
+        for mut range in self.incomplete() {
+            while !range.is_empty() {
+                let index = cell_of(range.start);
+                let end = ends.get(index).map_or(range.end, |end| range.end.min(*end));
+                cells[index].fetched += (end.min(self.next) - range.start).max(0);
+                cells[index].unfetched |= end > self.next;
+                range.start = end;
+            }
+        }
+        let is_open = |offset: &&Offset| !self.map.is_complete(**offset);
+        for offset in self.running.iter().filter(is_open) {
+            cells[cell_of(offset.get())].running += 1;
+        }
+        for offset in self.failing.iter().filter(is_open) {
+            cells[cell_of(offset.get())].fails = true;
+        }
+        cells[..ends.len()].iter().map(Cell::letter).collect()
+    }
+}
+
+impl Cell {
+    fn letter(&self) -> char {
+        match self {
+            Self { fails: true, .. } => 'f',
+            _ if self.fetched > self.running => 'w',
+            Self { running: 1.., .. } => 'r',
+            Self {
+                unfetched: true, ..
+            } => 'u',
+            _ => 'd',
+        }
+    }
+}
