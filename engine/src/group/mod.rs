@@ -24,6 +24,7 @@
 mod asking;
 mod reading;
 mod rewrite;
+mod rights;
 
 use std::fmt;
 use std::future::Future;
@@ -39,6 +40,7 @@ use crate::kafka::{
     self, ClientError, ConfigError, GroupClient, OauthToken, Outsider, TokenAsker, TopicPartition,
 };
 
+pub use crate::kafka::Rights;
 pub use rewrite::{NotRewritten, Rewrite};
 
 /// The number of partitions in one request. With 4,096 characters for each, an answer takes some megabytes.

@@ -15,7 +15,7 @@ use super::errors::{ALL_BROKERS_DOWN, ClientError, DeniedWhat};
 use super::group::{
     CommitOffset, Committed, GroupClient, LogRange, PerPartition, SharedClient, list_with,
 };
-use super::native::{Batch, Client, Description, Failure, OffsetSpec, Stashed};
+use super::native::{Batch, Client, Description, Failure, OffsetSpec, Rights, Stashed};
 use super::producer::Producer;
 use super::rebalance::Rebalance;
 use super::{ConfigError, ErrorCode};
@@ -160,6 +160,37 @@ impl Outsider {
             }),
             described => described.map_err(ClientError::of),
         }
+    }
+
+    /// Asks the coordinator what this client may do with the group.
+    pub(crate) fn group_rights(&self, timeout: Duration) -> Result<Rights, ClientError> {
+        match self.client().group_rights(self.group_id(), timeout) {
+            Err(failure) if failure.code == NOT_FOUND => Ok(Rights::default()),
+            rights => rights.map_err(ClientError::of),
+        }
+    }
+
+    /// Returns the rights to a topic, or `None` if it does not exist.
+    pub(crate) fn topic_rights(
+        &self,
+        topic: &str,
+        timeout: Duration,
+    ) -> Result<Option<Rights>, ClientError> {
+        self.client()
+            .topic_rights(topic, timeout)
+            .map_err(ClientError::of)
+    }
+
+    /// Returns a setting of a topic, or `None` if this client may not see it.
+    pub(crate) fn topic_setting(
+        &self,
+        topic: &str,
+        name: &str,
+        timeout: Duration,
+    ) -> Result<Option<String>, ClientError> {
+        self.client()
+            .topic_setting(topic, name, timeout)
+            .map_err(ClientError::of)
     }
 
     /// Does the same as [`GroupClient::committed`]. An open transaction of one partition delays the whole answer.

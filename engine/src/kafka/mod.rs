@@ -79,6 +79,7 @@ pub(crate) use group::{
     longest_commit,
 };
 pub use mock::{MockBroker, MockError, MockFault, MockRequest};
+pub use native::Rights;
 pub(crate) use native::{Description, NativeRecord, Outgoing, RawHeader};
 pub(crate) use producer::{Delivered, NotWritten, Producer, ProducerTokens};
 pub(crate) use record::{PartitionToken, RecordParts, Timestamp};

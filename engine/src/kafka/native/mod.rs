@@ -40,6 +40,7 @@ pub(crate) use message::NativeRecord;
 pub(crate) use mock::MockCluster;
 pub(crate) use producer::{NativeProducer, Outgoing, RawHeader, Said};
 pub(crate) use properties::property_names;
+pub use queries::rights::Rights;
 pub(crate) use queries::{Description, OffsetSpec};
 pub(crate) use raw::{Failure, name_of};
 pub(crate) use transactions::{GroupMetadata, StepFailure};

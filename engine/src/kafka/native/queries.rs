@@ -2,15 +2,18 @@
 //!
 //! Those about logs and topics are admin requests: librdkafka sends one to each broker, and each partition has its own answer.
 
+pub(super) mod rights;
+
 use std::ptr::{self, NonNull};
 use std::slice;
 use std::time::Duration;
 
 use rdkafka_sys::{
-    self as sys, rd_kafka_AclOperation_t, rd_kafka_AdminOptions_t, rd_kafka_OffsetSpec_t,
-    rd_kafka_TopicDescription_t, rd_kafka_admin_op_t, rd_kafka_t,
+    self as sys, rd_kafka_AdminOptions_t, rd_kafka_OffsetSpec_t, rd_kafka_TopicDescription_t,
+    rd_kafka_admin_op_t, rd_kafka_t,
 };
 
+use self::rights::Rights;
 use super::client::Client;
 use super::group::{Event, Queue};
 use super::list::{self, Element, PartitionList};
@@ -89,6 +92,12 @@ impl Options {
             ..failure
         })?;
         Ok(options)
+    }
+
+    fn include_rights(&self, rights: bool) -> Result<(), Failure> {
+        let include = sys::rd_kafka_AdminOptions_set_include_authorized_operations;
+        // SAFETY: live options. The error is ours to free.
+        unsafe { raw::take_error(include(self.0.as_ptr(), rights.into())) }
     }
 }
 
@@ -225,6 +234,24 @@ impl Client {
         group: &str,
         timeout: Duration,
     ) -> Result<Description, Failure> {
+        // SAFETY: the description is read while it lives.
+        self.read_group(group, false, timeout, |group| unsafe {
+            Description {
+                state: raw::owned(raw::group_state_name(raw::group_state(group)))
+                    .unwrap_or_else(|| "Unknown".to_owned()),
+                members: sys::rd_kafka_ConsumerGroupDescription_member_count(group),
+            }
+        })
+    }
+
+    /// Asks for a group, and reads its description. With `rights`, it includes the operations that this client may use.
+    fn read_group<T>(
+        &self,
+        group: &str,
+        rights: bool,
+        timeout: Duration,
+        read: impl FnOnce(*const sys::rd_kafka_ConsumerGroupDescription_t) -> T,
+    ) -> Result<T, Failure> {
         let group = raw::c_string(group)?;
         let options = Options::new(
             self,
@@ -232,6 +259,7 @@ impl Client {
             timeout,
         )?;
         let queue = Queue::new(self);
+        options.include_rights(rights)?;
         let mut groups = [group.as_ptr()];
         // SAFETY: live client, array of one C string, options and queue; the string is copied.
         unsafe {
@@ -259,11 +287,7 @@ impl Client {
                 ));
             };
             raw::peek_error(sys::rd_kafka_ConsumerGroupDescription_error(group))?;
-            Ok(Description {
-                state: raw::owned(raw::group_state_name(raw::group_state(group)))
-                    .unwrap_or_else(|| "Unknown".to_owned()),
-                members: sys::rd_kafka_ConsumerGroupDescription_member_count(group),
-            })
+            Ok(read(group))
         }
     }
 
@@ -355,10 +379,10 @@ impl NativeProducer {
                 topics,
                 true,
                 timeout,
-                |name, topic| match raw::peek_error(sys::rd_kafka_TopicDescription_error(topic)) {
-                    Ok(()) => rights.push((name, may_write(topic))),
-                    Err(failure) if failure.code == TOPIC_DENIED => rights.push((name, false)),
-                    Err(_) => {}
+                |name, topic| {
+                    if let Ok(Rights { write, .. }) = Rights::of_topic(topic) {
+                        rights.push((name, write.unwrap_or(true)));
+                    }
                 },
             )?;
         }
@@ -368,21 +392,6 @@ impl NativeProducer {
 
 const TOPIC_DENIED: i32 =
     sys::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED as i32;
-
-/// # Safety
-/// `topic` points to a description that lives during the call.
-unsafe fn may_write(topic: *const rd_kafka_TopicDescription_t) -> bool {
-    let mut count = 0;
-    // SAFETY: alive, as the caller vouches. The operations are read as the integers that they are (see `raw.rs`): a later
-    // librdkafka may know more of them.
-    unsafe {
-        let operations = sys::rd_kafka_TopicDescription_authorized_operations(topic, &mut count);
-        let operations = operations.cast::<i32>();
-        let write = rd_kafka_AclOperation_t::RD_KAFKA_ACL_OPERATION_WRITE as i32;
-        let is_told = !operations.is_null() && count > 0;
-        !is_told || slice::from_raw_parts(operations, count).contains(&write)
-    }
-}
 
 /// Asks for topics, and reads the description of each. With `rights`, it includes the operations that this client may use.
 ///
@@ -401,15 +410,10 @@ unsafe fn describe_topics(
     let mut pointers: Vec<_> = names.iter().map(|name| name.as_ptr()).collect();
     let operation = rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS;
     // SAFETY: live client, options and array of C strings; the strings are copied, and so is the collection, which is
-    // destroyed once. The error is ours to free.
+    // destroyed once.
     unsafe {
         let options = Options::of(client, operation, timeout)?;
-        raw::take_error(
-            sys::rd_kafka_AdminOptions_set_include_authorized_operations(
-                options.0.as_ptr(),
-                rights.into(),
-            ),
-        )?;
+        options.include_rights(rights)?;
         let collection =
             sys::rd_kafka_TopicCollection_of_topic_names(pointers.as_mut_ptr(), pointers.len());
         sys::rd_kafka_DescribeTopics(client, collection, options.0.as_ptr(), queue.0.as_ptr());
