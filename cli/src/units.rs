@@ -1,14 +1,11 @@
 //! Reads the values of options as people write them. If a value could mean two things, the error says what to write.
 
-mod durations;
-mod numbers;
 mod places;
 
+pub(crate) use keyway::for_command::{count, duration, number, rate, span, timeout};
 use keyway::{Exhausted, Retry};
 use keyway_rider::RiderBytes;
 
-pub(crate) use self::durations::{duration, span, timeout};
-pub(crate) use self::numbers::{count, number, rate};
 pub(crate) use self::places::{RecordName, offsets, record};
 
 /// Reads a rider from hexadecimal digits.
@@ -43,6 +40,26 @@ impl Retries {
     /// that always fails.
     pub(crate) fn before_dead_letter() -> Self {
         Self::of(Retry::default(), 5)
+    }
+
+    /// Returns the text of `--retry` with these four parts. Those that are missing get their defaults.
+    pub(crate) fn text(
+        [first, factor, longest, attempts]: [Option<String>; 4],
+        has_dead_letters: bool,
+    ) -> String {
+        const LONGEST: &str = "1m";
+        let first = first.as_deref().unwrap_or("1s");
+        let is_long = duration(first).ok() > duration(LONGEST).ok();
+        let longest = longest
+            .as_deref()
+            .unwrap_or(if is_long { first } else { LONGEST });
+        let most = if has_dead_letters {
+            Self::before_dead_letter().attempts
+        } else {
+            0
+        };
+        let attempts = attempts.unwrap_or_else(|| most.to_string());
+        [first, factor.as_deref().unwrap_or("2"), longest, &attempts].join(",")
     }
 }
 
@@ -124,6 +141,8 @@ mod tests {
         let three = retry("3").expect("attempts");
         let written = retry("1s,2,1m,3").expect("all four");
         assert_eq!((three.attempts, three.policy), (3, written.policy));
+        let filled = retry(&Retries::text(Default::default(), false));
+        assert_eq!(filled.expect("defaults").policy, Retry::default());
         let default = Retries::before_dead_letter();
         assert_eq!(default.policy, retry("5").expect("attempts").policy);
         for text in ["1s,2,1m,0", "1s,2,1m,unlimited", "0"] {

@@ -7,6 +7,9 @@ mod routes;
 
 mod riders;
 
+#[cfg(feature = "serde")]
+pub(crate) mod settings;
+
 mod check;
 
 use std::fmt;

@@ -281,6 +281,23 @@ fn source_config(settings: &Settings) -> SourceConfig {
     config
 }
 
+/// Makes the clients of an engine without brokers, and drops them. librdkafka checks its properties only then.
+#[cfg(feature = "serde")]
+pub(crate) fn check_clients(settings: &Settings) -> Result<(), StartError> {
+    let mut config = source_config(settings);
+    config
+        .client
+        .remove("bootstrap.servers")
+        .remove("metadata.broker.list");
+    // It would say that it has no brokers.
+    config
+        .client
+        .set("log_level", "0")
+        .set_log_level(rdkafka::config::RDKafkaLogLevel::Emerg);
+    drop(Source::open(&config)?);
+    check_producer(settings)
+}
+
 /// Starts the workers of each route.
 fn start_pools(
     settings: &Settings,

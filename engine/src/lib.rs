@@ -16,6 +16,9 @@ pub mod decode;
 mod engine;
 mod failure;
 mod floods;
+#[cfg(feature = "serde")]
+#[doc(hidden)]
+pub mod for_command;
 pub mod group;
 mod handler;
 mod health;
@@ -44,6 +47,8 @@ mod status;
 mod stop;
 mod subscription;
 pub mod testing;
+#[cfg(feature = "serde")]
+mod units;
 mod waiting;
 mod workers;
 
@@ -57,6 +62,8 @@ pub use rdkafka::ClientConfig;
 
 pub use answer::Answer;
 pub use build_error::BuildError;
+#[cfg(feature = "serde")]
+pub use builder::settings::Settings;
 pub use builder::{Builder, Keyway};
 pub use causal::{Causal, CausalStatus, Cause, HeldHead};
 pub use circuit::{Circuit, CircuitStatus};

@@ -102,6 +102,13 @@ impl Retry {
         self
     }
 
+    /// Sets the first delay. The longest grows with it if it has to.
+    #[cfg(feature = "serde")]
+    pub(crate) fn first(mut self, delay: Duration) -> Self {
+        self.policy.initial = delay;
+        self.up_to(self.policy.max.max(delay))
+    }
+
     pub(crate) fn policy(&self) -> RetryPolicy {
         RetryPolicy {
             initial: self.policy.initial.min(FOR_EVER),

@@ -2,7 +2,7 @@
 
 use keyway_offsets::{Offset, OffsetRange};
 
-use super::numbers::number;
+use super::number;
 
 /// Reads `57` or `57-60`, with both ends included.
 pub(crate) fn offsets(text: &str) -> Result<OffsetRange, String> {

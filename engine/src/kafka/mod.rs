@@ -83,6 +83,8 @@ pub use native::Rights;
 pub(crate) use native::{Description, NativeRecord, Outgoing, RawHeader};
 pub(crate) use producer::{Delivered, NotWritten, Producer, ProducerTokens};
 pub(crate) use record::{PartitionToken, RecordParts, Timestamp};
+#[cfg(feature = "serde")]
+pub(crate) use secrets::is_harmless;
 pub(crate) use source::{Source, SourceConfig, SourceEvent, Start};
 pub use token::OauthToken;
 pub(crate) use token::{TokenProvider, token_provider};

@@ -61,7 +61,7 @@ const SHORTEST: usize = 4;
 const HIDDEN: &str = "***";
 
 /// Returns true if the log may show this value.
-fn is_harmless(property: &str, value: &str) -> bool {
+pub(crate) fn is_harmless(property: &str, value: &str) -> bool {
     let is_switch = ["true", "false"]
         .iter()
         .any(|word| word.eq_ignore_ascii_case(value));

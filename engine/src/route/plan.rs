@@ -17,7 +17,7 @@ macro_rules! settings {
         /// The settings of a route; `None` for those that were not made.
         #[derive(Clone, Debug, Default)]
         pub(crate) struct RouteSettings {
-            $(pub(super) $name: Option<$value>,)+
+            $(pub(crate) $name: Option<$value>,)+
         }
 
         impl RouteSettings {

@@ -1,11 +1,11 @@
 //! Reads whole numbers and rates.
 
-use keyway::Rate;
+use crate::Rate;
 
 const EXPECTED: &str = "a whole number, such as 10000 or 10k";
 
 /// Reads `10000`, `10_000`, `10,000`, `10 000`, `10k`, `1.5M`, `1e4`.
-pub(crate) fn number(text: &str) -> Result<u64, String> {
+pub fn number(text: &str) -> Result<u64, String> {
     let text = text.trim();
     if let Ok(number) = text.parse() {
         return Ok(number);
@@ -61,7 +61,7 @@ fn has_three_behind_the_point(digits: &str) -> bool {
 }
 
 /// Reads a number of at least one.
-pub(crate) fn count<N: TryFrom<u64>>(text: &str) -> Result<N, String> {
+pub fn count<N: TryFrom<u64>>(text: &str) -> Result<N, String> {
     match number(text)? {
         0 => Err("at least 1".to_owned()),
         count => N::try_from(count).map_err(|_| "too many".to_owned()),
@@ -69,7 +69,7 @@ pub(crate) fn count<N: TryFrom<u64>>(text: &str) -> Result<N, String> {
 }
 
 /// Reads `500/s`, `500`, `1k/sec`, `30/min`, `500 per second`.
-pub(crate) fn rate(text: &str) -> Result<Rate, String> {
+pub fn rate(text: &str) -> Result<Rate, String> {
     const EXPECTED: &str = "a number of records a second or a minute, such as 500/s or 30/min";
     let lower = text.trim().to_ascii_lowercase();
     let (records, time) = match lower.split_once('/').or_else(|| lower.split_once(" per ")) {

@@ -10,7 +10,7 @@ const EXPECTED: &str = "a number with a unit, such as 500ms, 1.5s, 2m or 1h30m";
 const LONGEST: Duration = Duration::from_secs(366 * 24 * 3_600);
 
 /// Reads `2ms`, `1.5s`, `1m30s`, `5 sec`, `PT5S`.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+pub fn duration(text: &str) -> Result<Duration, String> {
     let span = span(text)?;
     let long = "more than a year";
     let length = span
@@ -24,7 +24,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Reads a duration that may be negative and may have months.
-pub(crate) fn span(text: &str) -> Result<Span, String> {
+pub fn span(text: &str) -> Result<Span, String> {
     let plain = plain(text.trim())?;
     plain.parse().map_err(|_| EXPECTED.to_owned())
 }
@@ -66,7 +66,7 @@ fn plain(text: &str) -> Result<String, String> {
 }
 
 /// Reads the time limit of a request: long enough for an answer, and not absurdly long.
-pub(crate) fn timeout(text: &str) -> Result<Duration, String> {
+pub fn timeout(text: &str) -> Result<Duration, String> {
     const SHORTEST: Duration = Duration::from_millis(100);
     const LONGEST: Duration = Duration::from_secs(3_600);
     match duration(text)? {
