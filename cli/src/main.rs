@@ -4,24 +4,25 @@ mod blocks;
 mod causes;
 mod cluster;
 mod codec;
+mod config;
 mod dead_letters;
 mod exit;
 mod group;
+mod http;
+mod log;
+mod manual;
 mod metadata;
 mod properties;
 mod refusal;
 mod run;
+mod small_file;
 mod units;
 mod usage;
 
-use std::io;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use tracing_subscriber::EnvFilter;
-
-/// The log levels if `RUST_LOG` is not set.
-const DEFAULT_LOG: &str = "warn,keyway=info";
 
 /// Process a Kafka consumer group's records many at a time while each key stays in order.
 ///
@@ -58,12 +59,32 @@ enum Command {
     /// Show the records in a dead-letter topic, or send them back
     #[command(subcommand)]
     DeadLetters(dead_letters::Command),
-    Run(Box<run::Args>),
+    Run(config::Typed),
+    /// Check or show the configuration of "keyway run"
+    #[command(subcommand)]
+    Config(config::Command),
+    /// Print the script that completes this command in a shell
+    ///
+    /// For bash, add this to ~/.bashrc: source <(keyway completions bash)
+    Completions {
+        /// The shell
+        #[arg(ignore_case = true)]
+        shell: clap_complete::Shell,
+    },
+    /// Print the manual page, or install the pages of all subcommands
+    Man {
+        /// Write all pages into this folder, such as ~/.local/share/man/man1
+        #[arg(long, value_name = "FOLDER")]
+        to: Option<PathBuf>,
+    },
 }
 
 fn main() -> ExitCode {
     let cli = Cli::try_parse().unwrap_or_else(|refusal| usage::without_secrets(refusal).exit());
-    log_to_stderr();
+    // A run has the form of its log in its configuration.
+    if !matches!(cli.command, Command::Run(_)) {
+        log::begin(log::Format::Text);
+    }
     match cli.command {
         Command::Metadata(command) => metadata::execute(command),
         Command::Headers(command) => blocks::headers::execute(command),
@@ -71,15 +92,9 @@ fn main() -> ExitCode {
         Command::Causes(command) => causes::execute(command),
         Command::Group(command) => group::execute(&command, cli.json),
         Command::DeadLetters(command) => dead_letters::execute(&command, cli.json),
-        Command::Run(args) => run::execute(*args, cli.json),
+        Command::Run(typed) => run::execute(typed, cli.json),
+        Command::Config(command) => config::execute(&command, cli.json),
+        Command::Completions { shell } => manual::completions(shell),
+        Command::Man { to } => manual::man(to.as_deref()),
     }
-}
-
-fn log_to_stderr() {
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(DEFAULT_LOG));
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(run::AboveProgress)
-        .with_ansi(io::IsTerminal::is_terminal(&io::stderr()))
-        .init();
 }

@@ -12,6 +12,7 @@ use crate::units;
 
 pub(crate) const BROKERS: &str = "bootstrap.servers";
 pub(crate) const GROUP: &str = "group.id";
+pub(crate) const START: &str = "auto.offset.reset";
 
 /// librdkafka's other name for `bootstrap.servers`.
 const OTHER_BROKERS: &str = "metadata.broker.list";
@@ -33,7 +34,11 @@ impl Properties {
     /// Sets the properties, and replaces those that are set already.
     pub(crate) fn set(&self, client: &mut ClientConfig) -> Result<(), Refusal> {
         if let Some(path) = &self.config {
-            for (name, value) in read(path)? {
+            let found = read(path)?;
+            for doubt in found.doubts {
+                tracing::warn!("{doubt}");
+            }
+            for (name, value) in found.pairs {
                 set(client, &name, &value);
             }
         }
@@ -46,11 +51,15 @@ impl Properties {
 
 /// Sets a property, and replaces its old value under either name.
 pub(crate) fn set(client: &mut ClientConfig, name: &str, value: &str) {
-    let name = match name {
+    client.set(main_name(name), value);
+}
+
+/// Returns one name for a property that has two.
+pub(crate) fn main_name(name: &str) -> &str {
+    match name {
         OTHER_BROKERS => BROKERS,
         name => name,
-    };
-    client.set(name, value);
+    }
 }
 
 /// Checks that brokers and group are given, as an option or as a property.
@@ -85,16 +94,17 @@ fn refused_names(client: &ClientConfig) -> Option<String> {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<(String, String)>, Refusal> {
+/// Reads a file of properties.
+pub(crate) fn read(path: &Path) -> Result<file::Found, Refusal> {
     let shown = path.display();
     let bytes = fs::read(path)
         .map_err(|error| Refusal::BadInput(format!("{shown} can't be read: {error}")))?;
-    let found =
+    let mut found =
         file::read(&bytes).map_err(|fault| Refusal::BadInput(format!("{shown}, {fault}")))?;
-    for doubt in found.doubts {
-        tracing::warn!("{shown}, {doubt}");
+    for doubt in &mut found.doubts {
+        *doubt = format!("{shown}, {doubt}");
     }
-    Ok(found.pairs)
+    Ok(found)
 }
 
 /// Returns a configuration error in the words of the options, since brokers are mostly given as one.

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use crate::exit;
+use crate::{exit, log};
 
 /// The error in words, with the exit code that belongs to it.
 #[derive(Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ impl Refusal {
 
     /// Prints the error on stderr.
     pub(crate) fn report(self) -> ExitCode {
-        eprintln!("keyway: {}", self.fault());
+        log::complain(self.fault());
         match self {
             Self::BadInput(_) => exit::bad_input(),
             Self::Failed(_) => exit::negative(),

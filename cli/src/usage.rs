@@ -14,7 +14,7 @@ const CONFIDENTIAL: &[&str] = &["-X", "--handler"];
 const PROPERTY: &[&[u8]] = &[b"-X", b"--property", b"--consumer-property"];
 
 /// Commands that are about groups and topics.
-const OF_CLUSTERS: &[&str] = &["run", "group", "dead-letters"];
+const OF_CLUSTERS: &[&str] = &["run", "config", "group", "dead-letters"];
 
 /// The text in place of a hidden value.
 const HIDDEN: &str = "..";
@@ -25,10 +25,14 @@ pub(crate) fn without_secrets(mut refusal: Error) -> Error {
         let argument = argument.as_encoded_bytes();
         PROPERTY.iter().any(|option| argument.starts_with(option))
     });
+    let names_file = matches!(refusal.get(ContextKind::InvalidArg), Some(ContextValue::String(word)) if word.ends_with(".toml"));
     if is_stray_word(&refusal)
         && env::args_os().any(|word| OF_CLUSTERS.iter().any(|it| word == *it))
     {
-        let tip = "a group is named with --group, a topic with --topic".to_owned();
+        let tip = match names_file {
+            true => "a configuration is named with --file",
+            false => "a group is named with --group, a topic with --topic",
+        };
         refusal.insert(
             ContextKind::Suggested,
             ContextValue::StyledStrs(vec![tip.into()]),

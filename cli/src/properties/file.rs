@@ -11,6 +11,7 @@
 mod values;
 
 use self::values::{JAAS, PEM, doubt, plain, stands, unquoted};
+use crate::small_file;
 use crate::units::{self, is_property_name};
 
 /// A property and its line.
@@ -24,10 +25,10 @@ struct Entry {
 
 /// The contents of a file.
 #[derive(Debug, Default)]
-pub(super) struct Found {
-    pub(super) pairs: Vec<(String, String)>,
+pub(crate) struct Found {
+    pub(crate) pairs: Vec<(String, String)>,
     /// Lines that may have been meant differently, and how they were read.
-    pub(super) doubts: Vec<String>,
+    pub(crate) doubts: Vec<String>,
 }
 
 const EXPECTED: &str = "not of the form property=value";
@@ -37,7 +38,7 @@ const EXPECTED: &str = "not of the form property=value";
 /// # Errors
 /// If a line can't be used. The error has its number and the reason.
 pub(super) fn read(bytes: &[u8]) -> Result<Found, String> {
-    let text = text(bytes);
+    let text = small_file::decoded(bytes);
     let lines: Vec<&str> = text.lines().collect();
     let mut entries: Vec<Entry> = Vec::new();
     let mut doubts = Vec::new();
@@ -134,29 +135,6 @@ fn is_empty(line: &str) -> bool {
         .iter()
         .any(|mark| line.starts_with(mark));
     line.is_empty() || is_comment
-}
-
-/// Returns the text, in whatever encoding it was saved.
-fn text(bytes: &[u8]) -> String {
-    let units = |from: fn([u8; 2]) -> u16| -> String {
-        let units = bytes[2..]
-            .chunks_exact(2)
-            .map(|pair| from([pair[0], pair[1]]));
-        let letters = char::decode_utf16(units);
-        letters
-            .map(|letter| letter.unwrap_or(char::REPLACEMENT_CHARACTER))
-            .collect()
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] => units(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => units(u16::from_be_bytes),
-        _ => match std::str::from_utf8(bytes) {
-            Ok(text) => text.trim_start_matches('\u{feff}').to_owned(),
-            // Java's files are in ISO 8859-1, whose letters have the same numbers as in Unicode.
-            Err(_) => bytes.iter().copied().map(char::from).collect(),
-        },
-    };
-    text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
 /// Returns true for a section such as `[default]`, which the files of some clients have.

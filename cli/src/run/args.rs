@@ -18,10 +18,13 @@ pub(super) const MOCK: &str = "mock";
 
 /// Process the records of topics as a member of a consumer group, many at a time while each key stays in order.
 ///
-/// Runs until a signal comes, or until --until-idle or --records ends it. SIGTERM, SIGINT and SIGHUP end it in good
-/// order, within --grace: running handlers finish, their work is committed, and the member leaves the group. Records
+/// Runs until a signal comes, or until --until-idle or --records ends it. SIGTERM, SIGINT and, without --file, SIGHUP
+/// end it in good order, within --grace: running handlers finish, their work is committed, and the member leaves the group. Records
 /// that wait, also for a retry, are left to the next member; with --drain those that need no later retry are finished
 /// too. A second signal gives up what still runs. A third one, or SIGQUIT, ends the process at once.
+///
+/// Each option can also be set in the --file, or by a variable: KEYWAY_COMMIT_INTERVAL for --commit-interval, and
+/// KEYWAY_X_SASL_PASSWORD for -X sasl.password. Options win over variables, and these over the file.
 ///
 /// If a broker does not answer, or a topic or a right is missing, the command waits. With --until-idle it waits at most
 /// 10 s for something that was never there, or 30 s for something that went away, plus the idle time.
@@ -48,7 +51,7 @@ pub(crate) struct Args {
 
     /// Topic to consume. Repeat the option or use commas for several. A value that begins with ^ is a pattern for the
     /// whole name, like '^orders-.*' [default with a mock broker: generated]
-    #[arg(long = "topic", value_name = "TOPIC", short_alias = 't', num_args = 1..)]
+    #[arg(long = "topic", value_name = "TOPIC", short_alias = 't', alias = "topics", num_args = 1..)]
     pub(super) topics: Vec<String>,
 
     /// Records that run one after another
@@ -77,7 +80,7 @@ pub(crate) struct Args {
     ///
     /// Failed attempts are repeated as --retry says. With --batch, sleep and spin take their time once for each batch.
     #[arg(long, value_name = "noop|sleep:2ms|spin:50us|fail:P|exec:CMD|http:URL", default_value = "noop", value_parser = HandlerKind::parse)]
-    pub(super) handler: HandlerKind,
+    pub(crate) handler: HandlerKind,
 
     /// Longest wait for an answer of an exec:CMD child or the http:URL server. After that the attempt has failed, and
     /// the child is killed and replaced
@@ -99,7 +102,7 @@ pub(crate) struct Args {
     /// Write a record to this topic when its last attempt has failed (see --retry). Headers that begin with keyway.dlq
     /// tell what happened. The record is complete when the broker has acknowledged the dead letter
     #[arg(long, value_name = "TOPIC")]
-    pub(super) dead_letter: Option<String>,
+    pub(crate) dead_letter: Option<String>,
 
     /// Where a dead letter tells what happened
     #[arg(long, value_enum, ignore_case = true, default_value_t = LetterForm::Headers, requires = "dead_letter")]
@@ -108,12 +111,12 @@ pub(crate) struct Args {
     /// Send each handled record on to this topic, with its key, value, headers and timestamp. The record is complete
     /// when the broker has acknowledged that. If it can't be sent, the attempt has failed
     #[arg(long, value_name = "TOPIC")]
-    pub(super) output: Option<String>,
+    pub(crate) output: Option<String>,
 
     /// Commit outputs, dead letters and offsets together, in one transaction at each --commit-interval. Consumers with
     /// isolation.level=read_committed see each output once
     #[arg(long)]
-    pub(super) exactly_once: bool,
+    pub(crate) exactly_once: bool,
 
     /// Start at most N records a second or a minute, over all partitions
     #[arg(long, value_name = "N/s|N/min", value_parser = units::rate)]
@@ -188,7 +191,7 @@ pub(crate) struct Args {
     pub(super) record: Option<PathBuf>,
 
     #[command(flatten)]
-    pub(super) properties: Properties,
+    pub(crate) properties: Properties,
 
     /// Fill the mock broker with N records, with KEYS different keys (0 for null keys) and values of SIZE bytes
     /// [default: 10000,100,100]

@@ -5,18 +5,12 @@ use keyway::{ClientConfig, StartAt};
 use super::args::{Args, MOCK};
 use super::generate::{self, MockWorld};
 use super::topics;
-use crate::properties::{self, BROKERS, GROUP};
+use crate::properties::{self, BROKERS, GROUP, START};
 use crate::refusal::Refusal;
-
-/// The number of fetched bytes comes from librdkafka's statistics, which are off by default.
-const STATISTICS_INTERVAL: (&str, &str) = ("statistics.interval.ms", "1000");
-
-const START: &str = "auto.offset.reset";
 
 /// Returns the configuration of the client.
 pub(super) fn client(args: &Args, mock: Option<&MockWorld>) -> Result<ClientConfig, Refusal> {
     let mut client = ClientConfig::new();
-    client.set(STATISTICS_INTERVAL.0, STATISTICS_INTERVAL.1);
     args.properties.set(&mut client)?;
     match (mock, &args.brokers) {
         (Some(mock), _) => drop(client.set(BROKERS, mock.bootstrap())),

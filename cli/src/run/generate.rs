@@ -77,7 +77,7 @@ impl Generate {
 }
 
 /// The mock broker and its topics.
-pub(super) struct MockWorld {
+pub(crate) struct MockWorld {
     broker: MockBroker,
     topics: Vec<String>,
 }

@@ -35,9 +35,9 @@ pub(super) struct Guard {
     pub(super) allow_loop: bool,
 }
 
-/// The value of a guard that the user has set or switched off.
+/// The value of an option that the user has set or switched off.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Switch<T> {
+pub(super) enum Switch<T> {
     Off,
     On(T),
 }
@@ -78,7 +78,7 @@ fn per_minute(text: &str) -> Result<Switch<u32>, String> {
     Ok(Switch::On(letters))
 }
 
-fn is_off(text: &str) -> bool {
+pub(super) fn is_off(text: &str) -> bool {
     let words = ["off", "false", "no", "none"];
     words
         .iter()
@@ -86,14 +86,31 @@ fn is_off(text: &str) -> bool {
 }
 
 impl Guard {
+    /// Returns the share of failures and the fewest attempts that open the circuit.
+    fn opens_at(&self, args: &args::Args) -> Option<(f64, u32)> {
+        match self.circuit {
+            Some(Switch::Off) => None,
+            Some(Switch::On(set)) => Some(set),
+            None => (asks_others(args) && !has_to_end(args)).then_some((0.5, 20)),
+        }
+    }
+
+    /// Returns the `--circuit` that is in effect.
+    pub(super) fn circuit_text(&self, args: &args::Args) -> String {
+        let text =
+            |(share, attempts): (f64, u32)| format!("{}%/{attempts}", (share * 100.0) as f32);
+        self.opens_at(args).map_or("off".to_owned(), text)
+    }
+
+    /// Returns the `--max-dead-letters` that is in effect.
+    pub(super) fn letters_text(&self, args: &args::Args) -> String {
+        self.most_letters(args)
+            .map_or("off".to_owned(), |most| format!("{most}/min"))
+    }
+
     /// Returns the circuit for the handler, if there is one.
     pub(super) fn circuit(&self, args: &args::Args) -> Option<Circuit> {
-        let (share, attempts) = match self.circuit {
-            Some(Switch::Off) => return None,
-            None if !asks_others(args) || has_to_end(args) => return None,
-            None => (0.5, 20),
-            Some(Switch::On(set)) => set,
-        };
+        let (share, attempts) = self.opens_at(args)?;
         // If a service accepts requests but never answers, one attempt fails for each concurrent call every
         // --handler-timeout.
         let rounds = attempts.div_ceil(args.concurrency);

@@ -1,12 +1,12 @@
 //! `keyway run`: the engine as a command.
 //!
 //! ```text
-//!     args --> config ---.
-//!     args --> handlers --+--> engine --> watch (signals, idleness, progress) --> summary
-//!     args --> events ---+
-//!     args --> tape -----'
+//!     options --> plan (config, handlers) --+--> engine --> watch (signals, idleness, progress) --> summary
+//!     options --> events, tape -------------'      ^
+//!     options --> serve --> admin --> tuning ------'
 //! ```
 
+mod admin;
 mod args;
 mod config;
 mod events;
@@ -14,137 +14,159 @@ mod generate;
 mod guard;
 mod handlers;
 mod lacks;
+mod log_lines;
 mod observe;
+mod plan;
 mod progress;
 mod resumed;
+mod serve;
 mod signals;
 mod start;
 mod summary;
 mod tape;
 mod topics;
+mod tuning;
 mod watch;
 
+use std::cell::RefCell;
+use std::io;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Instant;
 
-use keyway::{
-    BuildError, Causal, CommitMode, DeadLetters, Engine, Exhausted, Keyway, Route, StartError,
-};
+use keyway::{Builder, Engine, Keyway, StartError};
+use signal_hook::consts::SIGHUP;
+use signal_hook::iterator::Signals;
 
-use args::{LetterForm, MOCK, Ordering};
+use admin::Admin;
 use events::EventLog;
-use generate::MockWorld;
 use guard::Guard;
-use handlers::Gauge;
+use log_lines::Minutes;
 use observe::Told;
+pub(crate) use plan::Plan;
 pub(crate) use progress::{AboveProgress, Progress};
 use resumed::Resumed;
 pub(crate) use signals::{Ending, Signal, listen};
 use tape::Tape;
+use tuning::Tuning;
 pub(crate) use watch::{Cause, Watch};
 
-use crate::properties::told;
+use crate::config::{Resolved, Typed};
+use crate::log;
+use crate::properties::{GROUP, told};
 use crate::refusal::Refusal;
 use crate::units::Retries;
 
-// No doc comment: the command's is that of the first part.
+// No doc comment: the command's is that of `args`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
+    /// Read options from a TOML file. SIGHUP then reads it again, and applies its rate and concurrency
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+
     #[command(flatten)]
-    args: args::Args,
+    pub(crate) args: args::Args,
 
     #[command(flatten)]
     guard: Guard,
 
     #[command(flatten)]
     ending: Ending,
+
+    #[command(flatten)]
+    serve: serve::Serve,
+
+    /// Form of the log on stderr. The variable RUST_LOG sets its levels
+    #[arg(long, value_name = "FORM", ignore_case = true, default_value = "text")]
+    log: log::Format,
+
+    /// Show the keys of records that fail: in the log, in /status and on the page. Keys may be personal data
+    #[arg(long)]
+    log_keys: bool,
 }
 
-pub(crate) type Args = Options;
-
-pub(crate) fn execute(options: Options, json: bool) -> ExitCode {
-    run(&options, json).unwrap_or_else(Refusal::report)
+impl Options {
+    /// Returns the options whose defaults depend on others, each with its value if it is not set.
+    pub(crate) fn dependent_defaults(&self) -> [(&'static str, String); 3] {
+        let Self { args, guard, .. } = self;
+        let retry = Retries::text(Default::default(), args.dead_letter.is_some());
+        [
+            ("retry", retry),
+            ("circuit", guard.circuit_text(args)),
+            ("max-dead-letters", guard.letters_text(args)),
+        ]
+    }
 }
 
-fn run(options: &Options, json: bool) -> Result<ExitCode, Refusal> {
-    let Options {
-        args,
-        guard,
-        ending,
-    } = options;
+pub(crate) fn execute(typed: Typed, json: bool) -> ExitCode {
+    run(typed, json).unwrap_or_else(Refusal::report)
+}
+
+fn run(typed: Typed, json: bool) -> Result<ExitCode, Refusal> {
     // Before anything takes time, so that a signal finds somebody who listens.
-    let signals = signals::listen()
-        .map_err(|error| Refusal::Failed(format!("signals can't be received: {error}")))?;
-    let (events, tape) = files(args)?;
-    let of_events = events.as_ref().map(EventLog::fault);
-    let of_tape = tape.as_ref().map(|tape| tape.fault());
-    // Lives as long as the engine: its broker ends with it.
-    let mock = MockWorld::start(args)?;
-    let client = config::client(args, mock.as_ref())?;
-    let start_at = config::start(args, &client);
-    let topics = config::topics(args, mock.as_ref())?;
-    guard.check_output(args, &client, &topics)?;
-    let deaths = guard.deaths(args).map(Arc::new);
-    let gauge = Arc::new(Gauge::default());
+    let hangups = typed.file().map(|_| Signals::new([SIGHUP]));
+    let hangups = hangups.transpose().map_err(deaf)?;
+    let (sender, signals) = signals::listen_to(hangups.is_none()).map_err(deaf)?;
+    let resolved = Arc::new(Resolved::of(&typed)?);
+    let options @ Options { args, .. } = &resolved.options;
+    log::begin(options.log);
+    resolved.warn();
 
-    let (route, children) = handlers::route(args, &gauge)?;
-    let route = route.ordering(match args.ordering {
-        Ordering::Key => keyway::Ordering::Key,
-        Ordering::Partition => keyway::Ordering::Partition,
-        Ordering::Unordered => keyway::Ordering::Unordered,
-    });
-    let mut route = with_retry(args, guard, route)?;
-    if let Some(circuit) = guard.circuit(args) {
-        route = route.circuit(circuit);
-    }
-    let mut builder = Keyway::builder(client)
-        .topics(topics)
-        .route(route)
-        .commit_mode(match args.exactly_once {
-            true => CommitMode::Transactional(args.commit_interval),
-            false => CommitMode::Periodic(args.commit_interval),
-        });
-    if let Some(start) = start_at {
-        builder = builder.start_at(start);
-    }
-    if let Some(records) = args.records {
-        builder = builder.record_limit(records);
-    }
-    if let Some(rate) = args.rate {
-        builder = builder.rate(rate);
-    }
+    let (events, tape) = files(args)?;
+    let deaths = options.guard.deaths(args).map(Arc::new);
+    let faults = [
+        events.as_ref().map(EventLog::fault),
+        tape.as_deref().map(Tape::fault),
+        deaths.as_ref().map(|deaths| deaths.fault()),
+    ];
+    let plan = Plan::of(options)?;
+    // A port that is taken must not cost the group a rebalance.
+    let listener = options.serve.bind(resolved.source("http"))?;
     let resumed = args.wished_start().map(|_| Arc::new(Resumed::default()));
-    builder = builder.observer(Told {
+    let engine = Arc::new(start(plan.builder.observer(Told {
         resumed: resumed.clone(),
-        gauge: Arc::clone(&gauge),
+        gauge: Arc::clone(&plan.gauge),
         events,
         tape: tape.clone(),
-        deaths: deaths.clone(),
-    });
-    if guard.allow_loop {
-        builder = builder.allow_output_loops();
+        deaths,
+    }))?);
+    log_lines::announce(options, plan.client.get(GROUP), &plan.topics);
+
+    let tuning = Tuning {
+        limits: engine.limits(),
+        handler: args.handler.clone(),
+    };
+    if let Some(hangups) = hangups {
+        let following = tuning.clone().follow(hangups, typed, Arc::clone(&resolved));
+        following.map_err(deaf)?;
     }
-    if let Some(rider) = args.rider_hex.clone() {
-        builder = builder.rider(move |_| Some(rider.as_slice().to_vec()));
-    }
-    if args.causal {
-        builder = builder.causal(causal(args)?);
-    }
-    let engine = start(builder)?;
+    let admin = Admin {
+        engine: Arc::clone(&engine),
+        token: plan.token,
+        tuning,
+        signals: sender,
+    };
+    let server = listener.map(|listener| listener.serve(move |request| admin.answer(request)));
+    let server = server.transpose()?;
+
+    let children = plan.children;
+    let progress = Progress::on_terminal().filter(|_| !json && options.log == log::Format::Text);
+    let minutes = progress
+        .is_none()
+        .then(|| RefCell::new(Minutes::new(Instant::now())));
     let watch = Watch {
         engine: &engine,
         signals: &signals,
-        ending: *ending,
+        ending: options.ending,
         until_idle: args.until_idle,
         until: Box::new(|status| {
             resumed.iter().for_each(|resumed| resumed.look(status));
+            minutes.iter().for_each(|it| it.borrow_mut().look(status));
             false
         }),
-        faults: [of_events, of_tape, deaths.map(|deaths| deaths.fault())]
-            .into_iter()
-            .flatten()
-            .collect(),
-        progress: if json { None } else { Progress::on_terminal() },
+        faults: faults.into_iter().flatten().collect(),
+        progress,
         at_signal: Box::new(|| children.iter().for_each(|children| children.hurry())),
         before_exit: Box::new(|| children.iter().for_each(|children| children.kill())),
     };
@@ -157,35 +179,16 @@ fn run(options: &Options, json: bool) -> Result<ExitCode, Refusal> {
         }
     }
     for line in tape.iter().flat_map(|tape| tape.report()) {
-        eprintln!("keyway: {line}");
+        log::complain(line);
     }
-    Ok(summary::conclude(&end, &engine.status(), &gauge))
+    if let Some(server) = server {
+        server.finish();
+    }
+    Ok(summary::conclude(&end, &engine.status(), &plan.gauge))
 }
 
-/// Returns the settings of causal delivery from the options.
-fn causal(args: &args::Args) -> Result<Causal, Refusal> {
-    if args.brokers.as_deref() == Some(MOCK) {
-        return Err(Refusal::BadInput(
-            "--causal needs a real broker: that inside this process can't be asked for the ids of topics".to_owned(),
-        ));
-    }
-    let mut causal = Causal::default();
-    if args.accept_lost_frontier {
-        causal = causal.accept_lost_frontier();
-    }
-    if args.rebuild_lost_frontier {
-        causal = causal.rebuild_lost_frontier();
-    }
-    if args.skip_joined {
-        causal = causal.skip_joined();
-    }
-    for record in &args.accept_undecodable {
-        causal = causal.accept_undecodable(&record.topic, record.partition, record.offset);
-    }
-    if args.dead_letters_settle {
-        causal = causal.dead_letters_settle();
-    }
-    Ok(causal)
+fn deaf(error: io::Error) -> Refusal {
+    Refusal::Failed(format!("signals can't be received: {error}"))
 }
 
 /// Opens the files for events and for records.
@@ -202,37 +205,21 @@ fn files(args: &args::Args) -> Result<(Option<EventLog>, Option<Arc<Tape>>), Ref
     Ok((events.transpose()?, tape.transpose()?))
 }
 
-/// Sets the retry policy, and what follows the last attempt.
-fn with_retry(args: &args::Args, guard: &Guard, route: Route) -> Result<Route, Refusal> {
-    let Some(topic) = &args.dead_letter else {
-        return Ok(match args.retry {
-            Some(retry) => route.retry(retry.policy),
-            None => route,
-        });
-    };
-    let retry = args.retry.unwrap_or_else(Retries::before_dead_letter);
-    if retry.attempts == 0 {
-        return Err(Refusal::BadInput(
-            "--dead-letter needs a limit of attempts: the last number of --retry".to_owned(),
-        ));
-    }
-    let letters = match args.dead_letter_form {
-        LetterForm::Headers => DeadLetters::headers(topic),
-        LetterForm::Envelope => DeadLetters::envelope(topic),
-    };
-    Ok(route
-        .retry(retry.policy.then(Exhausted::DeadLetter))
-        .dead_letters(guard.bound(args, letters)))
+pub(crate) fn build(builder: Builder) -> Result<Keyway, Refusal> {
+    builder
+        .build()
+        .map_err(|error| Refusal::BadInput(told(&error)))
 }
 
-pub(crate) fn start(builder: keyway::Builder) -> Result<Engine, Refusal> {
-    let keyway = builder
-        .build()
-        .map_err(|error: BuildError| Refusal::BadInput(told(&error)))?;
-    keyway.start().map_err(|error| match error {
+pub(crate) fn start(builder: Builder) -> Result<Engine, Refusal> {
+    build(builder)?.start().map_err(not_started)
+}
+
+pub(crate) fn not_started(error: StartError) -> Refusal {
+    match error {
         StartError::Client(_) | StartError::ProducerProperty { .. } => {
             Refusal::BadInput(error.to_string())
         }
         _ => Refusal::Failed(error.to_string()),
-    })
+    }
 }

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | SIGTERM | orchestrators, kill(1) | the end |
 //! | SIGINT | ^C | the end |
-//! | SIGHUP | a terminal that is closed | the end, unless nohup(1) had it ignored |
+//! | SIGHUP | a terminal that is closed | the end, unless nohup(1) had it ignored. With `--file` it is for `tuning.rs` |
 //! | SIGQUIT | ^\ | the end of the process, at once |
 //!
 //! Each has a handler, since the first process of a container is not ended by a signal without one.
@@ -41,6 +41,8 @@ const GRACE: Duration = Duration::from_secs(25);
 pub(crate) enum Signal {
     /// An end in good order.
     End,
+    /// The same, asked for over HTTP. It never hurries an end that has begun, since clients repeat requests.
+    Stop,
     /// The end of the process.
     Quit,
 }
@@ -71,11 +73,17 @@ impl Default for Ending {
 
 /// Begins to receive signals. Returns what each one asks for.
 pub(crate) fn listen() -> io::Result<Receiver<Signal>> {
+    Ok(listen_to(true)?.1)
+}
+
+/// Begins to receive signals, SIGHUP only with `hangup`. Returns a sender too, for requests that count as signals.
+pub(super) fn listen_to(hangup: bool) -> io::Result<(SyncSender<Signal>, Receiver<Signal>)> {
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGQUIT])?;
-    if !is_hangup_ignored() {
+    if hangup && !is_hangup_ignored() {
         signals.add_signal(SIGHUP)?;
     }
     let (sender, receiver) = sync_channel(UNHEARD);
+    let ends = (sender.clone(), receiver);
     thread::Builder::new()
         .name("keyway-signals".to_owned())
         .spawn(move || {
@@ -89,7 +97,7 @@ pub(crate) fn listen() -> io::Result<Receiver<Signal>> {
                 }
             }
         })?;
-    Ok(receiver)
+    Ok(ends)
 }
 
 /// Passes on what a signal asks for. Returns false if nobody will want to know any more. Before the run begins, while a

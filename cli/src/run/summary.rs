@@ -11,6 +11,7 @@ use super::guard::is_held_for_letters;
 use super::handlers::Gauge;
 use super::watch::{Cause, End};
 use crate::exit;
+use crate::log::complain;
 
 /// The results of a run, in the names of the contract.
 #[derive(Debug, Serialize)]
@@ -71,7 +72,7 @@ pub(super) fn conclude(end: &End, status: &Status, gauge: &Gauge) -> ExitCode {
     let summary = match &end.result {
         Ok(report) => Summary::of_report(report, gauge),
         Err(reason) => {
-            eprintln!("keyway: {reason}");
+            complain(reason);
             Summary::of_status(status, end.elapsed, gauge)
         }
     };
@@ -79,16 +80,16 @@ pub(super) fn conclude(end: &End, status: &Status, gauge: &Gauge) -> ExitCode {
         .map_err(io::Error::from)
         .and_then(|line| writeln!(io::stdout(), "{line}"));
     if let Err(error) = printed {
-        eprintln!("keyway: the closing line can't be printed: {error}");
+        complain(format!("the closing line can't be printed: {error}"));
     }
     if let Some(fault) = &end.fault {
-        eprintln!("keyway: {fault}");
+        complain(fault);
         return exit::negative();
     }
     if is_held_for_letters(status) {
-        eprintln!(
-            "keyway: records were left, because too many became dead letters. Find out why they are refused, or allow more \
-             dead letters with --max-dead-letters"
+        complain(
+            "records were left, because too many became dead letters. Find out why they are refused, or allow more \
+             dead letters with --max-dead-letters",
         );
         return exit::negative();
     }

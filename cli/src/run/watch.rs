@@ -90,7 +90,8 @@ impl Watch<'_> {
         let (mut signals, mut cut_at) = (0, None);
         let mut lacks = Lacks::new(self.until_idle);
         loop {
-            if let Some(signal) = self.signalled() {
+            let counts = |signal: &Signal| *signal != Signal::Stop || signals == 0;
+            if let Some(signal) = self.signalled().filter(counts) {
                 signals += 1;
                 cause = cause.or(Some(Cause::Signal));
                 cut_at = Some(self.obey(signal, signals));
@@ -141,7 +142,7 @@ impl Watch<'_> {
     fn obey(&self, signal: Signal, signals: u32) -> Instant {
         let Ending { grace, drain } = self.ending;
         let within = match (signal, signals) {
-            (Signal::End, 1) => {
+            (Signal::End | Signal::Stop, 1) => {
                 (self.at_signal)();
                 let finish = match drain {
                     true => "what is buffered",

@@ -3,6 +3,7 @@
 mod exec;
 mod http;
 
+use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +20,7 @@ use http::Post;
 
 /// The work that is done for each record.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum HandlerKind {
+pub(crate) enum HandlerKind {
     /// Nothing.
     Noop,
     /// Waits, without occupying a thread.
@@ -34,7 +35,40 @@ pub(super) enum HandlerKind {
     Http(Uri),
 }
 
+/// Writes the handler without its command, and without the path and query of its URL: these may hold secrets.
+impl fmt::Display for HandlerKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Noop => f.write_str("noop"),
+            Self::Sleep(time) => write!(f, "sleep:{time:?}"),
+            Self::Spin(time) => write!(f, "spin:{time:?}"),
+            Self::Fail(share) => write!(f, "fail:{share}"),
+            Self::Exec(_) => f.write_str("exec:***"),
+            Self::Http(url) => {
+                let server = url.authority().map_or("", |server| server.as_str());
+                write!(f, "{}://{server}/***", url.scheme_str().unwrap_or_default())
+            }
+        }
+    }
+}
+
 impl HandlerKind {
+    /// Returns how many calls run at once if the user asks for `wished`.
+    pub(super) fn calls(&self, wished: u32) -> u32 {
+        match self {
+            // A handler that never waits gains nothing from more threads than cores.
+            Self::Noop | Self::Fail(_) => wished.min(cores()),
+            _ => wished,
+        }
+    }
+
+    /// Lets the process open a connection for each call, if the handler needs one.
+    pub(super) fn make_room(&self, calls: u32) {
+        if let Self::Http(_) = self {
+            http::allow_files(calls);
+        }
+    }
+
     /// Reads `noop`, `sleep:2ms`, `spin:50us`, `fail:0.1`, `exec:CMD`, `http:URL`.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         match text.split_once(':') {
@@ -176,8 +210,12 @@ pub(super) fn route(
         }
         HandlerKind::Http(url) => {
             one_by_one(args)?;
-            let (timeout, calls) = (args.handler_timeout, args.concurrency);
-            let asked = Post::new(url.clone(), timeout, calls, finish, args.quote_answers);
+            let asked = Post::new(
+                url.clone(),
+                args.handler_timeout,
+                finish,
+                args.quote_answers,
+            );
             let asked = Arc::new(asked.map_err(Refusal::BadInput)?);
             by_asking(gauge, move |record| {
                 let asked = Arc::clone(&asked);
@@ -185,12 +223,9 @@ pub(super) fn route(
             })
         }
     };
-    let route = route.concurrency(match args.handler {
-        // A handler that never waits gains nothing from more threads than cores.
-        HandlerKind::Noop | HandlerKind::Fail(_) => args.concurrency.min(cores()),
-        _ => args.concurrency,
-    });
-    Ok((route, children))
+    let calls = args.handler.calls(args.concurrency);
+    args.handler.make_room(calls);
+    Ok((route.concurrency(calls), children))
 }
 
 fn one_by_one(args: &Args) -> Result<(), Refusal> {

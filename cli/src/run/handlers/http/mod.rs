@@ -81,7 +81,6 @@ impl Post {
     pub(super) fn new(
         url: Uri,
         timeout: Duration,
-        calls: u32,
         finish: Finish,
         quotes: bool,
     ) -> Result<Self, String> {
@@ -98,7 +97,6 @@ impl Post {
             .pool_idle_timeout(IDLE_TIME)
             .pool_timer(TokioTimer::new())
             .build(connector);
-        allow_files(u64::from(calls) + OTHER_FILES);
         Ok(Self {
             client,
             url,
@@ -233,7 +231,8 @@ fn tls(url: &Uri) -> Result<ClientConfig, String> {
 }
 
 /// Raises the limit of open files as far as the process may do that itself. Many systems begin with 1,024.
-fn allow_files(needed: u64) {
+pub(super) fn allow_files(calls: u32) {
+    let needed = u64::from(calls) + OTHER_FILES;
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current.is_none_or(|current| current >= needed) {
         return;
