@@ -1,5 +1,7 @@
 //! Runs the real binary, and reads what it writes.
 
+pub(crate) mod served;
+
 use std::collections::{BTreeSet, HashMap};
 use std::io::Write;
 use std::net::TcpListener;
@@ -10,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use keyway::testing::MockBroker;
 use serde_json::{Value, json};
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 
 /// The time after which a condition counts as failed.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -19,7 +21,28 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) fn keyway(arguments: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_keyway"));
     command.args(arguments.split_whitespace());
+    // It names the cluster for other tests, and the command would take it for --brokers.
+    command.env_remove("KEYWAY_BROKERS");
     command
+}
+
+/// Returns a file with this content. It is deleted when dropped.
+pub(crate) fn file(content: impl AsRef<[u8]>) -> NamedTempFile {
+    let mut file = NamedTempFile::new().unwrap();
+    file.write_all(content.as_ref()).unwrap();
+    file
+}
+
+/// Waits until `look` finds something.
+pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(Instant::now() < deadline, "{what}: never");
+        thread::sleep(Duration::from_millis(20));
+    }
 }
 
 /// Opens a port that accepts connections and never answers. Returns it with its address. The port stays reserved as
