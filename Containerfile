@@ -5,8 +5,8 @@
 #
 # It has TLS, SCRAM and zstd, and trusts what the base image's own store of certificates has: no `ssl.` property is needed.
 # It runs as a user without rights. SIGTERM ends it in good order: what runs is finished and committed, what is buffered is left
-# to the group's next member. The 10 s of `docker stop` are enough for calls of up to 8 s. With longer ones, or with --drain,
-# give it more with `--stop-timeout 30`, and keep --grace (25s) below that.
+# to the group's next member. The 10 s of `docker stop` are enough for calls of up to 7 s. With longer ones, or with --drain,
+# give it more with `--stop-timeout 30`, and set --grace below that. See docs/deployment.md.
 
 # A base with glibc 2.36 or later, libgcc and certificates. `--handler exec:` needs a shell as well: debian:12-slim with the
 # package ca-certificates has one.
@@ -17,6 +17,9 @@ ARG BUILD_IMAGE=docker.io/library/rust:1-bookworm
 FROM ${BASE_IMAGE} AS runtime
 # By number, so that the base need not have a name for it and Kubernetes can see that it is not root.
 USER 65532:65532
+# Defaults: a file, a variable such as KEYWAY_GRACE, and an option all win over them.
+ENV KEYWAY_DEFAULT_GRACE=8s KEYWAY_DEFAULT_HTTP=0.0.0.0:9464
+EXPOSE 9464
 ENTRYPOINT ["/usr/local/bin/keyway"]
 
 FROM ${BUILD_IMAGE} AS build

@@ -115,6 +115,8 @@ impl Image {
         leftovers::container(container);
         let mut command = Command::new("docker");
         command.args(["run", "--name", container, "--network", "host"]);
+        // In the host's network, the image's default would be open to other machines.
+        command.args(["--env", "KEYWAY_HTTP=127.0.0.1:0"]);
         for mount in &self.mounts {
             command.args(["--volume", mount]);
         }

@@ -1,0 +1,91 @@
+# Members of the group `billing`, and one pod that reports on the whole group. See docs/deployment.md.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: billing
+data:
+  keyway.toml: |
+    brokers = "kafka:9092"
+    group = "billing"
+    topics = ["orders"]
+    log = "json"
+    grace = "25s" # 5 s less than terminationGracePeriodSeconds
+
+    [kafka]
+    "session.timeout.ms" = 15000 # the partitions of a killed pod stand still for so long
+
+    [handler]
+    url = "http://billing-api:8080/orders"
+    concurrency = 64
+    timeout = "20s" # less than grace, so that no call is cut off by a rollout
+
+    [retry]
+    attempts = 10
+
+    [dead-letters]
+    topic = "orders.dead"
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: billing
+spec:
+  replicas: 3
+  selector:
+    matchLabels: { app: billing }
+  strategy:
+    rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
+  template:
+    metadata:
+      labels: { app: billing }
+      annotations: { prometheus.io/scrape: "true", prometheus.io/port: "9464" }
+    spec:
+      terminationGracePeriodSeconds: 30
+      automountServiceAccountToken: false
+      securityContext: { runAsNonRoot: true, seccompProfile: { type: RuntimeDefault } }
+      containers:
+        - name: keyway
+          image: keyway:local # the image of the Containerfile, under its name in your registry
+          args: [run]
+          env:
+            # As a variable, so that "kubectl exec .. -- keyway config show" finds it too.
+            - { name: KEYWAY_FILE, value: /etc/keyway/keyway.toml }
+          ports:
+            - { name: http, containerPort: 9464 }
+          startupProbe: { httpGet: { path: /live, port: http }, periodSeconds: 2, failureThreshold: 30 }
+          livenessProbe: { httpGet: { path: /live, port: http }, periodSeconds: 10, timeoutSeconds: 5 }
+          readinessProbe: { httpGet: { path: /ready, port: http }, periodSeconds: 5, timeoutSeconds: 5 }
+          resources:
+            requests: { cpu: 100m, memory: 128Mi }
+            limits: { memory: 384Mi } # records take up to 256 MiB
+          securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+          volumeMounts:
+            - { name: config, mountPath: /etc/keyway, readOnly: true }
+      volumes:
+        - { name: config, configMap: { name: billing } }
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: billing-group
+spec:
+  selector:
+    matchLabels: { app: billing-group }
+  template:
+    metadata:
+      labels: { app: billing-group }
+      annotations: { prometheus.io/scrape: "true", prometheus.io/port: "9464" }
+    spec:
+      automountServiceAccountToken: false
+      securityContext: { runAsNonRoot: true, seccompProfile: { type: RuntimeDefault } }
+      containers:
+        - name: keyway
+          image: keyway:local
+          args: [group, serve, --brokers, "kafka:9092", --group, billing, --http, "0.0.0.0:9464"]
+          ports:
+            - { name: http, containerPort: 9464 }
+          livenessProbe: { httpGet: { path: /live, port: http }, periodSeconds: 10, timeoutSeconds: 5 }
+          resources:
+            requests: { cpu: 10m, memory: 32Mi }
+            limits: { memory: 128Mi }
+          securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
