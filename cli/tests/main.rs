@@ -6,6 +6,7 @@
 mod blocks;
 mod causes;
 mod common;
+mod config;
 mod ending;
 mod exec;
 mod group;

@@ -10,6 +10,7 @@ mod causal;
 mod codecs;
 mod commits;
 mod compact;
+mod config_check;
 mod cut_off;
 mod dead_letters;
 mod deploys;

@@ -16,7 +16,7 @@ use keyway_tests::world::{CLEAN, Member, PATIENCE, Protocol, World};
 use crate::tls::ended;
 
 /// Returns the cluster that all tests of this file share. It ends with the process.
-fn cluster() -> &'static Cluster {
+pub(crate) fn cluster() -> &'static Cluster {
     static PROTECTED_ONE: OnceLock<Cluster> = OnceLock::new();
     PROTECTED_ONE.get_or_init(|| Cluster::with(PROTECTED))
 }

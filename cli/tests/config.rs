@@ -1,0 +1,205 @@
+//! The file, the environment and the options of a run, and `keyway config`.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::common::served::Served;
+use crate::common::{answer, file, keyway, refusing, signal, silent};
+
+/// Runs a subcommand of `keyway config` with a file.
+fn with_file(command: &mut Command, text: impl AsRef<[u8]>) -> (i32, Value) {
+    let file = file(text);
+    answer(command.arg("--json").env("KEYWAY_FILE", file.path()))
+}
+
+#[test]
+fn options_win_over_variables_and_these_over_the_file() {
+    let mut command = keyway("config show --topic c -X group.id=typed --dead-letter-form envelope");
+    command.envs([
+        ("KEYWAY_DEFAULT_GRACE", "8s"),
+        ("KEYWAY_DEFAULT_BATCH", "2"),
+        ("KEYWAY_TOPICS", "d"),
+        ("KEYWAY_CONCURRENCY", "3"),
+        ("KEYWAY_DEAD_LETTER", "dead"),
+        ("KEYWAY_X_CLIENT_ID", "me"),
+        ("KEYWAY_RATE", ""),
+        ("KEYWAY_PORT", "of a service"),
+        ("RATE", "7"),
+    ]);
+    let text = "grace = '20s'\ngroup = 'filed'\ntopics = ['a', 'b']\nrate = '${RATE}/s'\nbrokers = ['a:1', 'b:1']\n\
+        [handler]\nconcurrency = 2\n[retry]\nup_to = '5m'\n[kafka]\nclient.id = 'x'\nsession.timeout.ms = 15_000";
+    let (code, shown) = with_file(&mut command, text);
+    assert_eq!(code, 0, "{shown}");
+    for (name, value, from) in [
+        ("/options/ordering", "key", "default"),
+        ("/options/batch", "2", "KEYWAY_DEFAULT_BATCH"),
+        ("/options/grace", "20s", ":1"),
+        ("/options/rate", "7/s", ":4"),
+        ("/options/brokers", "a:1,b:1", ":5"),
+        ("/options/retry", "1s,2,5m,5", ":9"),
+        ("/options/concurrency", "3", "KEYWAY_CONCURRENCY"),
+        ("/options/topic", "c", "command line"),
+        ("/kafka/session.timeout.ms", "15000", ":12"),
+        ("/kafka/client.id", "me", "KEYWAY_X_CLIENT_ID"),
+        ("/kafka/group.id", "typed", "command line"),
+    ] {
+        let found = shown.pointer(name).expect(name);
+        assert_eq!(found["value"], value, "{name}");
+        assert!(found["from"].as_str().unwrap().ends_with(from), "{found}");
+    }
+    assert_eq!(shown["options"]["group"], Value::Null);
+}
+
+#[test]
+fn a_mistake_is_told_with_its_line_and_without_its_value() {
+    for (text, told) in [
+        (
+            "\ngruop = 'hunter2'",
+            ":2: `gruop`: unknown name; did you mean `group`?",
+        ),
+        ("[handler]\ntimeuot = '1s'", "`timeout` under [handler]"),
+        ("[dead-letters]\nattempts = 1", "`attempts` under [retry]"),
+        ("[kafka]\nrate = 1", "above the first [table]"),
+        ("'sasl.password' = 'hunter2'", "under [kafka]"),
+        ("[kafka]\n'sasl.pasword' = 'hunter2'", "`sasl.password`"),
+        ("[kafka]\nsasl.password = hunter2", ":2: "),
+        (
+            "group = 'hunter2${NOT_SET_HERE}'",
+            "NOT_SET_HERE is not set",
+        ),
+        (
+            "group = { file = 'no-such-file' }",
+            "no-such-file can't be read",
+        ),
+        ("group = ['a', 'b']", "one value"),
+        (
+            "grace = 25",
+            ":1: invalid value for `grace`: the unit is missing",
+        ),
+        ("ordering = 'hunter2'", "one of key, partition"),
+        ("drain = 'hunter2'", "true or false"),
+        (
+            "[handler]\nurl = 'http://u:hunter2@h/'",
+            "a user or a password",
+        ),
+        (
+            "[handler]\nurl = 'http://h/'\nexec = 'hunter2'",
+            "keep one of the two",
+        ),
+        ("records = 1\nuntil-idle = '1s'", "`records` is set by"),
+        (
+            "[kafka]\nsecurity.protocol = 'SASL_PLAINTEXT'\nsasl.mechanism = 'PLAIN'",
+            "sasl.username",
+        ),
+        ("skip-joined = true", "--causal"),
+        ("output = 'generated'", "among the topics to consume"),
+    ] {
+        let (code, refused) = with_file(
+            &mut keyway("config check --brokers mock --generate 1,1,1"),
+            text,
+        );
+        let detail = refused["error"]["detail"].as_str().expect(text);
+        assert!(
+            code == 2 && detail.contains(told) && !detail.contains("hunter2"),
+            "{text}: {detail}"
+        );
+    }
+}
+
+#[test]
+fn no_secret_is_shown() {
+    let secret = file("hunter2\n");
+    for handler in [
+        "exec = 'curl -u hunter2'",
+        "url = 'http://h/hunter2?hunter2'",
+    ] {
+        let text = format!(
+            "brokers = 'u:hunter2@h'\n[handler]\n{handler}\n[kafka]\nsasl.password = 'hunter2'\nclient.id = {{ file = {:?} }}",
+            secret.path()
+        );
+        let (_, shown) = with_file(&mut keyway("config show -X ssl.key.pasword=hunter2"), text);
+        assert_eq!(shown["kafka"]["sasl.password"]["value"], "***");
+        assert!(!shown.to_string().contains("hunter2"), "{shown}");
+    }
+}
+
+#[test]
+fn a_file_from_windows_is_read() {
+    let text = "\u{feff}Group = 'größe'\r\n";
+    let wide = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [text.as_bytes().to_vec(), wide] {
+        let (_, shown) = with_file(&mut keyway("config show"), bytes);
+        assert_eq!(shown["options"]["group"]["value"], "größe");
+    }
+}
+
+#[test]
+fn sighup_changes_limits_and_says_what_it_can_not_change() {
+    let config = file("rate = '1/s'\nconcurrency = 2");
+    let mut run = Served::start(
+        keyway("run --generate 200,200,1 --handler sleep:1ms --file").arg(config.path()),
+    );
+    let reload = |text| {
+        fs::write(config.path(), text).unwrap();
+        signal(&run.child, "HUP");
+    };
+    reload("concurrency = 3\nrate = 'fast'");
+    run.logged("nothing has changed");
+    run.until("/totals/calls_limit", 2);
+    reload("concurrency = 9\ngroup = 'other'");
+    assert!(run.logged("only with a restart").ends_with(": group"));
+    assert_eq!(run.until("/totals/done", 200)["totals"]["calls_limit"], 9);
+    signal(&run.child, "TERM");
+    assert_eq!(run.end(), Some(0));
+}
+
+#[test]
+fn a_cluster_that_is_down_is_a_finding_only_with_connect() {
+    let broker = refusing();
+    let check = format!(
+        "config check --json -G g -t t --brokers {}",
+        broker.bootstrap()
+    );
+    assert_eq!(answer(&mut keyway(&check)).0, 0);
+    let (code, checked) = answer(keyway(&check).args(["--connect", "--timeout", "200ms"]));
+    assert_eq!(
+        (code, &checked["checks"][1]["result"]),
+        (1, &json!("failed"))
+    );
+}
+
+#[test]
+fn no_broker_is_reached_without_connect() {
+    let (port, address) = silent();
+    assert_eq!(
+        answer(keyway("config check --json -G g -t t --exactly-once -b").arg(address)).0,
+        0
+    );
+    port.set_nonblocking(true).unwrap();
+    assert!(port.accept().is_err());
+}
+
+#[test]
+fn the_configurations_in_deploy_and_in_the_docs_pass_the_check() {
+    let secret = file("secret");
+    for (path, begin, end) in [
+        ("deploy/compose/keyway.toml", None, "\0"),
+        ("deploy/kubernetes.yml", Some("keyway.toml: |\n"), "\n---"),
+        ("docs/configuration.md", Some("```toml\n"), "```"),
+    ] {
+        let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path))
+            .unwrap();
+        let text = text.replace("/run/secrets/kafka", secret.path().to_str().unwrap());
+        let parts: Vec<&str> =
+            begin.map_or(vec![&text], |begin| text.split(begin).skip(1).collect());
+        assert!(!parts.is_empty(), "{path}");
+        for part in parts {
+            let (code, checked) =
+                with_file(&mut keyway("config check"), part.split(end).next().unwrap());
+            assert_eq!(code, 0, "{path}: {checked}");
+        }
+    }
+}
