@@ -22,19 +22,22 @@
 //! under either protocol.
 
 mod asking;
+mod cluster;
 mod reading;
 mod rewrite;
 mod rights;
+mod sending;
+mod transaction;
 
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::asking::{CLUSTER, GROUP, advice};
+use self::asking::{GROUP, advice};
+use self::sending::TokenSource;
 use crate::ClientConfig;
 use crate::build_error::FOR_EVER;
-use crate::jobs::tokens::Tokens;
 use crate::kafka::token_provider;
 use crate::kafka::{
     self, ClientError, ConfigError, GroupClient, OauthToken, Outsider, TokenAsker, TopicPartition,
@@ -42,6 +45,8 @@ use crate::kafka::{
 
 pub use crate::kafka::Rights;
 pub use rewrite::{NotRewritten, Rewrite};
+pub use sending::Sender;
+pub use transaction::Transaction;
 
 /// The number of partitions in one request. With 4,096 characters for each, an answer takes some megabytes.
 const ASKED_AT_ONCE: usize = 1_000;
@@ -58,6 +63,7 @@ pub struct Group {
     timeout: Duration,
     transactions: OpenTransactions,
     transactions_within: Duration,
+    tokens: Option<TokenSource>,
 }
 
 /// The treatment of commits that an open transaction may replace.
@@ -78,6 +84,15 @@ pub struct Commit {
     pub leader_epoch: Option<i32>,
     /// The text beside the offset: any bytes, since any program may have written it.
     pub metadata: Vec<u8>,
+}
+
+impl Commit {
+    /// Stands for no commit in [`Rewrite::seen`]. Its offset is -1, as in Kafka's protocol.
+    pub const NONE: Self = Self {
+        offset: -1,
+        leader_epoch: None,
+        metadata: Vec::new(),
+    };
 }
 
 /// The end of a partition's log.
@@ -221,6 +236,21 @@ pub enum GroupError {
         /// The reason.
         error: ClientError,
     },
+    /// A record was not written.
+    #[error(
+        "a record can't be written to {topic}: {error}. See that the topic exists and takes records of this size, and that this user may write to it. A transaction must also end within `transaction.timeout.ms`"
+    )]
+    NotWritten {
+        /// The record's topic.
+        topic: String,
+        /// The reason.
+        error: ClientError,
+    },
+    /// The commit of a transaction was not confirmed. The next transaction with its id settles the outcome.
+    #[error(
+        "the transaction's commit was not confirmed: {0}. Either all of it takes effect or nothing: begin anew, with a longer `transaction.timeout.ms` if that was exceeded"
+    )]
+    InDoubt(ClientError),
 }
 
 fn places(from: &[(TopicPartition, i64)]) -> String {
@@ -242,6 +272,8 @@ impl GroupError {
             Self::Moved { .. } => "commit_moved",
             Self::Hidden { .. } => "open_transaction",
             Self::Unreadable { .. } => "commit_unreadable",
+            Self::NotWritten { .. } => "not_written",
+            Self::InDoubt(_) => "in_doubt",
         }
     }
 }
@@ -276,24 +308,20 @@ impl Group {
     {
         let provider = token_provider(provider);
         let runtime = tokio::runtime::Handle::try_current().ok();
-        let ask = move |taker: GroupClient| {
-            let (provider, runtime) = (Arc::clone(&provider), runtime.clone());
-            let tokens = Tokens {
-                provider,
-                runtime,
-                taker,
-            };
-            tokens.ask();
-        };
-        Self::open_as(client, timeout, transactions, Some(Arc::new(ask)))
+        let tokens = TokenSource { provider, runtime };
+        Self::open_as(client, timeout, transactions, Some(tokens))
     }
 
     fn open_as(
         client: &ClientConfig,
         timeout: Duration,
         transactions: OpenTransactions,
-        ask_for_token: Option<TokenAsker>,
+        tokens: Option<TokenSource>,
     ) -> Result<Self, GroupError> {
+        let asker = |tokens: TokenSource| -> TokenAsker {
+            Arc::new(move |taker: GroupClient| tokens.ask(taker))
+        };
+        let ask_for_token = tokens.clone().map(asker);
         let stable = transactions == OpenTransactions::WaitFor;
         let outsider = Outsider::with_tokens(client, stable, ask_for_token)?;
         Ok(Self {
@@ -301,6 +329,7 @@ impl Group {
             timeout: timeout.min(FOR_EVER),
             transactions,
             transactions_within: TRANSACTIONS_WITHIN,
+            tokens,
         })
     }
 
@@ -333,8 +362,7 @@ impl Group {
     /// # Errors
     /// When there is no answer.
     pub fn commits(&self) -> Result<PerPartition<Commit>, GroupError> {
-        let partitions = self.ask(CLUSTER, "the cluster's topics", Outsider::partitions)?;
-        let answers = self.commits_of(&partitions)?;
+        let answers = self.commits_of(&self.all_partitions()?)?;
         let found = |(partition, answer): (_, Result<Option<Commit>, _>)| {
             answer
                 .transpose()
@@ -343,7 +371,11 @@ impl Group {
         Ok(answers.into_iter().filter_map(found).collect())
     }
 
-    fn commits_of(
+    /// Returns the group's commit for each of these partitions, in their order; `None` where it has none.
+    ///
+    /// # Errors
+    /// When there is no answer.
+    pub fn commits_of(
         &self,
         partitions: &[TopicPartition],
     ) -> Result<PerPartition<Option<Commit>>, GroupError> {
@@ -368,31 +400,6 @@ impl Group {
                     })
                 });
                 (partition, commit)
-            }));
-        }
-        Ok(all)
-    }
-
-    /// Returns the end of each partition's log.
-    ///
-    /// # Errors
-    /// When there is no answer.
-    pub fn log_ends(
-        &self,
-        partitions: &[TopicPartition],
-    ) -> Result<PerPartition<LogEnd>, GroupError> {
-        let mut all = Vec::with_capacity(partitions.len());
-        for some in partitions.chunks(ASKED_AT_ONCE) {
-            let some = some.to_vec();
-            let ends = self.ask(CLUSTER, "the ends of the logs", move |outsider, left| {
-                outsider.log_ends(&some, left)
-            })?;
-            all.extend(ends.into_iter().map(|(partition, end)| {
-                let end = end.map(|(offset, leader_epoch)| LogEnd {
-                    offset,
-                    leader_epoch,
-                });
-                (partition, end)
             }));
         }
         Ok(all)

@@ -1,12 +1,12 @@
 //! Reading a topic's records from outside: without joining the group, and without a commit.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use super::asking::CLUSTER;
 use super::{Group, GroupError, OpenTransactions};
 use crate::causality::TopicId;
-use crate::kafka::{LogRange, Outsider, TopicPartition};
+use crate::kafka::{LogRange, TopicPartition};
 use crate::record::Record;
 
 const ABOUT: &str = "the topic's records";
@@ -17,7 +17,7 @@ impl Group {
     /// # Errors
     /// When there is no answer.
     pub fn partitions_of(&self, topic: &str) -> Result<Vec<TopicPartition>, GroupError> {
-        let all = self.ask(CLUSTER, "the cluster's topics", Outsider::partitions)?;
+        let all = self.all_partitions()?;
         let is_its = |partition: &TopicPartition| &*partition.topic == topic;
         Ok(all.into_iter().filter(is_its).collect())
     }
@@ -51,22 +51,30 @@ impl Group {
     pub fn read(
         &self,
         from: &[(TopicPartition, i64)],
+        visit: impl FnMut(&Record) -> ControlFlow<()>,
+    ) -> Result<(), GroupError> {
+        let ranges = from
+            .iter()
+            .map(|(partition, start)| (partition.clone(), *start..i64::MAX));
+        self.read_ranges(&ranges.collect::<Vec<_>>(), visit)
+    }
+
+    /// Visits records like [`Group::read`], within one range of offsets for each partition.
+    ///
+    /// # Errors
+    /// As [`Group::read`].
+    pub fn read_ranges(
+        &self,
+        ranges: &[(TopicPartition, Range<i64>)],
         mut visit: impl FnMut(&Record) -> ControlFlow<()>,
     ) -> Result<(), GroupError> {
-        let partitions: Vec<_> = from
-            .iter()
-            .map(|(partition, _)| partition.clone())
-            .collect();
-        let ranges = self.ask(
-            CLUSTER,
-            "where the logs begin and end",
-            move |outsider, left| outsider.log_ranges(&partitions, left),
-        )?;
-        let mut wanted = Vec::with_capacity(from.len());
-        for ((partition, range), (_, start)) in ranges.into_iter().zip(from) {
-            let range = range.map_err(|error| self.failed(ABOUT, error))?;
-            let start = range.start.max(*start);
-            wanted.push((partition, LogRange { start, ..range }));
+        let partitions: Vec<_> = ranges.iter().map(|(at, _)| at.clone()).collect();
+        let mut wanted = Vec::with_capacity(ranges.len());
+        for ((partition, log), (_, range)) in self.log_ranges(&partitions)?.into_iter().zip(ranges)
+        {
+            let log = log.map_err(|error| self.failed(ABOUT, error))?;
+            let (start, end) = (log.start.max(range.start), log.end.min(range.end));
+            wanted.push((partition, LogRange { start, end }));
         }
         let failed = |error| self.failed(ABOUT, error);
         let other;

@@ -21,7 +21,7 @@ const NOT_A_MEMBER: &str = "UNKNOWN_MEMBER_ID";
 pub struct Rewrite {
     /// The partition.
     pub partition: TopicPartition,
-    /// The commit as it was read.
+    /// The commit as it was read, or [`Commit::NONE`] if there was none.
     pub seen: Commit,
     /// The new offset.
     pub offset: i64,
@@ -46,7 +46,7 @@ impl Rewrite {
         }
     }
 
-    fn as_offset(&self) -> CommitOffset<'_> {
+    pub(super) fn as_offset(&self) -> CommitOffset<'_> {
         CommitOffset {
             tp: self.partition.clone(),
             offset: self.offset,
@@ -100,8 +100,7 @@ impl Group {
         if changes.is_empty() {
             return Ok(Vec::new());
         }
-        self.ensure_stopped()?;
-        self.check_unmoved(changes)?;
+        self.ensure_unchanged(changes)?;
         let group = self.outsider.group();
         let offsets: Vec<_> = changes.iter().map(Rewrite::as_offset).collect();
         let mut sent: Vec<Sent> = Vec::with_capacity(changes.len());
@@ -109,7 +108,7 @@ impl Group {
             let rest = &offsets[sent.len()..];
             let request = &rest[..group.fitting(rest)];
             // Checked directly before each request, since a member may have joined.
-            let outcome = match self.ensure_stopped() {
+            let outcome = match self.ensure_no_members(are_first(changes)) {
                 Err(error) if sent.is_empty() => return Err(error),
                 Err(error) => Err(NotRewritten::NotTried(error.to_string())),
                 Ok(()) => self.send(request),
@@ -146,10 +145,23 @@ impl Group {
     /// # Errors
     /// When it has members, when the coordinator does not tell, or when there is no answer.
     pub fn ensure_stopped(&self) -> Result<(), GroupError> {
+        self.ensure_no_members(false)
+    }
+
+    /// Checks like [`Group::ensure_stopped`], and also accepts a group that does not exist yet.
+    ///
+    /// # Errors
+    /// As [`Group::ensure_stopped`].
+    pub fn ensure_stopped_or_new(&self) -> Result<(), GroupError> {
+        self.ensure_no_members(true)
+    }
+
+    fn ensure_no_members(&self, may_be_new: bool) -> Result<(), GroupError> {
         let state = self.state()?;
         let group = self.id().to_owned();
         match state.liveness() {
             Liveness::Stopped => Ok(()),
+            Liveness::Absent if may_be_new => Ok(()),
             Liveness::Live => Err(GroupError::Live {
                 group,
                 members: state.members,
@@ -161,14 +173,16 @@ impl Group {
         }
     }
 
-    fn check_unmoved(&self, changes: &[Rewrite]) -> Result<(), GroupError> {
+    /// Checks that the group has no members, and that each commit is still the one that was read.
+    pub(super) fn ensure_unchanged(&self, changes: &[Rewrite]) -> Result<(), GroupError> {
+        self.ensure_no_members(are_first(changes))?;
         let partitions: Vec<_> = changes
             .iter()
             .map(|change| change.partition.clone())
             .collect();
         for ((partition, now), change) in self.commits_of(&partitions)?.into_iter().zip(changes) {
             match now {
-                Ok(now) if now.as_ref() == Some(&change.seen) => {}
+                Ok(now) if *now.as_ref().unwrap_or(&Commit::NONE) == change.seen => {}
                 Ok(_) => return Err(GroupError::Moved { partition }),
                 Err(error) => return Err(GroupError::Unreadable { partition, error }),
             }
@@ -209,6 +223,11 @@ impl Group {
         };
         changes.iter().zip(sent).map(judge).collect()
     }
+}
+
+/// Returns true if none of the partitions has a commit yet.
+fn are_first(changes: &[Rewrite]) -> bool {
+    changes.iter().all(|change| change.seen == Commit::NONE)
 }
 
 fn is_stored(change: &Rewrite, stored: &Commit) -> bool {

@@ -131,6 +131,21 @@ impl Outsider {
         Self::with(self.config.clone(), true, self.ask_for_token.clone())
     }
 
+    /// Creates another client, which reads the offsets from before open transactions.
+    pub(crate) fn looking_past(&self) -> Result<Self, ClientError> {
+        Self::with(self.config.clone(), false, self.ask_for_token.clone())
+    }
+
+    /// Returns the properties, for a producer.
+    pub(crate) fn config(&self) -> &ClientConfig {
+        &self.config
+    }
+
+    /// Returns the names of the cluster's consumer groups.
+    pub(crate) fn group_names(&self, timeout: Duration) -> Result<Vec<String>, ClientError> {
+        self.client().group_names(timeout).map_err(ClientError::of)
+    }
+
     /// Returns the group's name.
     pub(crate) fn group_id(&self) -> &str {
         self.shared.group_id()

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::RecvTimeoutError;
 use rdkafka_sys::rd_kafka_resp_err_t as Rd;
 
+use super::admin::Outsider;
 use super::errors::{ClientError, CommitCode, ErrorCode};
 use super::group::{CommitOffset, GroupClient, NotSent, joined, list_with};
 use super::native::{Failure, GroupMetadata, NativeProducer, StepFailure};
@@ -134,6 +135,14 @@ impl GroupClient {
                 .map(TransactionMember)
                 .ok_or(NotSent::NotAMember)
         })
+    }
+}
+
+impl Outsider {
+    /// Returns the group metadata of a client that has never joined: no member id, and generation -1.
+    pub(crate) fn no_member(&self) -> Result<TransactionMember, StepError> {
+        let metadata = self.client().group_metadata().map(TransactionMember);
+        metadata.ok_or_else(|| StepError::client("offsets", ClientError::Closed))
     }
 }
 

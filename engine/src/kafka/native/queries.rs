@@ -3,6 +3,7 @@
 //! Those about logs and topics are admin requests: librdkafka sends one to each broker, and each partition has its own answer.
 
 pub(super) mod rights;
+mod groups;
 
 use std::ptr::{self, NonNull};
 use std::slice;
