@@ -14,3 +14,8 @@ pub(crate) fn negative() -> ExitCode {
 pub(crate) fn bad_input() -> ExitCode {
     ExitCode::from(2)
 }
+
+/// Returns the code of a command that worked, by its answer.
+pub(crate) fn of(is_positive: bool) -> ExitCode {
+    if is_positive { SUCCESS } else { negative() }
+}

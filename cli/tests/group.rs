@@ -46,6 +46,14 @@ fn what_cannot_be_asked_is_bad_input() {
         "group complete --brokers ADDRESS --group g --topic t --partition 0",
         "group complete --brokers ADDRESS --group g --topic t --partition 0 --offset 9-3",
         "group complete --brokers ADDRESS --group g --topic t --partition -1 --offset 3",
+        "group complete --brokers ADDRESS --group g --record t/0/3 --offset 4",
+        "group inspect --brokers ADDRESS --group g --watch 0s",
+        "group reset --brokers ADDRESS --group g --yes",
+        "group reset --brokers ADDRESS --group g --to-earliest --to-latest",
+        "group reset --brokers ADDRESS --group g --to-earliest --dry-run --yes",
+        "group park --brokers ADDRESS --group g",
+        "dead-letters replay --brokers ADDRESS --topic t --no-commit",
+        "dead-letters replay --brokers ADDRESS --topic t --error=",
     ] {
         assert_eq!(output(&at(arguments)).status.code(), Some(2), "{arguments}");
     }
@@ -57,6 +65,8 @@ fn a_port_that_says_nothing_is_told_in_time() {
     for verb in [
         "inspect",
         "scrub --yes",
+        "reset --to-latest --yes",
+        "park --to t --yes",
         "complete --topic t --partition 0 --offset 1 --yes",
     ] {
         let begun = Instant::now();

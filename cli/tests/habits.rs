@@ -58,11 +58,10 @@ fn they_mean_what_they_mean_there() {
 fn what_other_tools_do_to_groups_is_answered_with_who_does_it() {
     let (_port, address) = silent();
     for (line, told) in [
-        ("group list -b ADDRESS", "kafka-consumer-groups"),
-        ("group ls", "--list"),
+        ("group ls", "--brokers is missing"),
         (
-            "group reset-offsets -G g --to-earliest --execute",
-            "--reset-offsets",
+            "group reset-offsets -G g --to-earliest --all-topics --execute",
+            "--brokers is missing",
         ),
         ("group delete -G g", "--delete"),
         ("group scrub -b ADDRESS g", "--group"),

@@ -289,6 +289,14 @@ fn what_is_sent_names_its_causes_once_and_after_a_restart_and_a_move_no_less() {
     assert_eq!(named, [question, far, answer].into_iter().collect());
     first.end();
     let shards = forum.shards();
+    let parked = group(world, "park", &["--to", &forum.answers, "--yes"]);
+    assert_eq!(parked.json["error"]["name"], "causal_group");
+    let dry = group(world, "reset", &["--to-earliest"]);
+    assert!(
+        partitions(&dry)
+            .iter()
+            .any(|one| one["causal_shard"] == "removed")
+    );
     let learned = json!([{"id": far.0.topic().to_string(), "partitions": [[0, FAR]]}]);
     let carriers: Vec<_> = shards
         .values()

@@ -50,7 +50,7 @@ fn rider_of(committed: &Committed) -> Rider {
 }
 
 /// Runs and stops an engine that writes riders. Two records of each of two partitions stay incomplete.
-fn stopped_with_holes_and_riders() -> World<'static> {
+pub(crate) fn stopped_with_holes_and_riders() -> World<'static> {
     stopped_by(Protocol::Range)
 }
 
@@ -115,7 +115,7 @@ fn inspect_shows_the_holes_and_the_rider_of_a_group_that_an_engine_left() {
             partition,
             &json!({
                 "topic": world.topic, "partition": committed.partition, "committed": 13, "leader_epoch": 0,
-                "log_end": 100, "lag": 87, "holes": 2, "incomplete": [[13, 13], [57, 57]], "highest_seen": 99,
+                "log_end": 100, "lag": 87, "remaining": 2, "holes": 2, "incomplete": [[13, 13], [57, 57]], "highest_seen": 99,
                 "encoding": partition["encoding"], "text_format": "base64",
                 "chars": committed.metadata.len(), "limit": 4096,
                 "rider": {"state": "present", "bytes": RIDER.len(), "hex": rider_hex()},

@@ -139,6 +139,8 @@ fn the_command_says_at_once_that_the_right_to_the_group_is_missing() {
     let commands = [
         vec!["group", "inspect"],
         vec!["group", "scrub"],
+        vec!["group", "reset", "--to-latest"],
+        vec!["group", "park", "--to", "retry"],
         [&["group", "complete"][..], &record].concat(),
     ];
     let user = READER.map(|(name, value)| format!("-X{name}={value}"));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use keyway_offsets::{DEFAULT_MAX_WINDOW, Encoding, Offset};
 use keyway_tests::cluster::Committed;
 use keyway_tests::peer::{Peer, Processed, Until};
+use keyway_tests::served::Served;
 use keyway_tests::world::{CLEAN, World};
 
 type Place = (i32, i64);
@@ -102,6 +103,9 @@ fn keyway_runs_exactly_the_holes_that_java_left() {
     );
     assert_eq!(forms[0], Encoding::BitSet);
     assert_eq!(forms[1], Encoding::RunLength);
+    // The tools for groups announce as many records as then run.
+    Served::start(world.cluster.bootstrap(), &["--group", &world.group])
+        .until_left(&world, held.len());
 
     let keyway = world.member("keyway").start();
     world.until_finished(held.len());

@@ -1,6 +1,7 @@
 //! The `keyway` command as a process.
 
 use std::env;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::OnceLock;
@@ -153,6 +154,21 @@ impl Running {
     /// Starts the `keyway` command and discards its stdout.
     pub fn start(arguments: &[&str]) -> Running {
         Running::program(keyway(), arguments)
+    }
+
+    /// Starts the `keyway` command with its usual log levels. Its stdout and stderr go to a file.
+    pub fn logged(arguments: &[&str], file: File) -> Running {
+        let mut command = Command::new(keyway());
+        command
+            .args(arguments)
+            .env_remove("RUST_LOG")
+            .stdin(Stdio::null());
+        command
+            .stdout(file.try_clone().expect("a second handle"))
+            .stderr(file);
+        Running {
+            child: command.spawn().expect("it was built a moment ago"),
+        }
     }
 
     /// Starts another program of this workspace and discards its stdout.

@@ -18,6 +18,7 @@ pub mod member_process;
 pub mod peer;
 pub mod random;
 pub mod raw_produce;
+pub mod served;
 pub mod telemetry;
 pub mod wait;
 pub mod world;

@@ -1,9 +1,12 @@
 //! The common part of the commands that look into a cluster: connecting, answering in text or JSON, and telling why
 //! there is no answer.
 
+pub(crate) mod pace;
+pub(crate) mod standing;
 pub(crate) mod table;
 pub(crate) mod topic_ids;
 
+use std::fmt;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,16 +20,26 @@ use crate::properties::{self, BROKERS, GROUP, Properties};
 use crate::refusal::Refusal;
 use crate::units;
 
+/// The `group.id` of a client that only asks about the cluster. Nothing is committed for it, and nobody joins it.
+const VIEWER: &str = "keyway-viewer";
+
 /// The cluster and the group.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Target {
+    #[command(flatten)]
+    access: Access,
+
+    /// Consumer group
+    #[arg(long, short_alias = 'G', display_order = 0)]
+    group: Option<String>,
+}
+
+/// The cluster.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Access {
     /// Brokers to connect to first
     #[arg(long, value_name = "HOST:PORT,..", short_alias = 'b', aliases = ["bootstrap-server", "bootstrap-servers"])]
     brokers: Option<String>,
-
-    /// Consumer group
-    #[arg(long, short_alias = 'G')]
-    group: Option<String>,
 
     /// Longest wait for each answer of the cluster
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = units::timeout)]
@@ -37,6 +50,10 @@ pub(crate) struct Target {
 }
 
 impl Target {
+    pub(crate) fn timeout(&self) -> Duration {
+        self.access.timeout
+    }
+
     /// Opens the named group, or `otherwise` if none is named.
     pub(crate) fn open(
         &self,
@@ -44,7 +61,7 @@ impl Target {
         transactions: OpenTransactions,
     ) -> Result<Group, Fault> {
         let client = self.client(otherwise)?;
-        Ok(Group::open(&client, self.timeout, transactions)?)
+        Ok(Group::open(&client, self.access.timeout, transactions)?)
     }
 
     /// Opens the group of this name, whatever the options say.
@@ -54,7 +71,7 @@ impl Target {
         transactions: OpenTransactions,
     ) -> Result<Group, Fault> {
         let client = self.client_named(group)?;
-        Ok(Group::open(&client, self.timeout, transactions)?)
+        Ok(Group::open(&client, self.access.timeout, transactions)?)
     }
 
     /// Returns a client's properties for the group of this name, whatever the options say.
@@ -66,18 +83,51 @@ impl Target {
 
     /// Returns a client's properties for the named group, or for `otherwise` if none is named.
     pub(crate) fn client(&self, otherwise: Option<&str>) -> Result<ClientConfig, Fault> {
+        self.access.client(self.group.as_deref(), otherwise)
+    }
+}
+
+impl Access {
+    /// Reads the properties once, for looking at many groups.
+    pub(crate) fn viewer(&self) -> Result<Viewer, Fault> {
+        Ok(Viewer {
+            client: self.client(Some(VIEWER), None)?,
+            timeout: self.timeout,
+        })
+    }
+
+    fn client(&self, group: Option<&str>, otherwise: Option<&str>) -> Result<ClientConfig, Fault> {
         let mut client = ClientConfig::new();
         if let Some(name) = otherwise {
             client.set(GROUP, name);
         }
         self.properties.set(&mut client)?;
-        for (property, option) in [(BROKERS, &self.brokers), (GROUP, &self.group)] {
+        for (property, option) in [(BROKERS, self.brokers.as_deref()), (GROUP, group)] {
             if let Some(value) = option {
                 client.set(property, value);
             }
         }
         properties::check_named(&client)?;
         Ok(client)
+    }
+}
+
+/// Opens clients that only look. librdkafka reads the commits of a client's own group, so each group takes one.
+pub(crate) struct Viewer {
+    client: ClientConfig,
+    timeout: Duration,
+}
+
+impl Viewer {
+    /// Opens a client for questions about the cluster.
+    pub(crate) fn cluster(&self) -> Result<Group, GroupError> {
+        self.group(VIEWER)
+    }
+
+    pub(crate) fn group(&self, name: &str) -> Result<Group, GroupError> {
+        let mut client = self.client.clone();
+        client.set(GROUP, name);
+        Group::open(&client, self.timeout, OpenTransactions::LookPast)
     }
 }
 
@@ -97,6 +147,23 @@ pub(crate) enum Fault {
     },
     /// The answer could not be written to stdout.
     Unwritten(io::Error),
+}
+
+impl Fault {
+    pub(crate) fn no_such_topic(topic: &str) -> Self {
+        Self::NotThere {
+            name: "no_such_topic",
+            fault: format!("topic {topic} does not exist, or this client has no right to it"),
+        }
+    }
+
+    /// Returns the fault of a group without commits. `more` continues the sentence.
+    pub(crate) fn nothing_committed(group: &Group, more: &str) -> Self {
+        Self::NotThere {
+            name: "nothing_committed",
+            fault: format!("group {} has committed nothing{more}", group.id()),
+        }
+    }
 }
 
 impl From<Refusal> for Fault {
@@ -167,6 +234,12 @@ impl Named {
             name,
             detail: detail.to_string(),
         }
+    }
+}
+
+impl fmt::Display for Named {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.name, self.detail)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Rows in columns, for a terminal.
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 
 /// The spaces between two columns.
 const GAP: usize = 2;
@@ -27,7 +27,7 @@ pub(crate) fn table(heads: &[&str], rows: &[Row]) -> String {
             // Writing to a string never fails.
             let _ = write!(line, "{cell:<width$}{:GAP$}", "");
         }
-        text.push_str(line.trim_end());
+        text.push_str(&printable(line.trim_end()));
         text.push('\n');
     };
     line(&mut heads.iter().copied());
@@ -38,6 +38,24 @@ pub(crate) fn table(heads: &[&str], rows: &[Row]) -> String {
         }
     }
     text
+}
+
+/// Replaces control characters, so that a name or an error can't give orders to the terminal.
+pub(crate) fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
+/// Returns the value, or `?` if it is not known.
+pub(crate) fn known(value: Option<impl Display>) -> String {
+    value.map_or_else(|| "?".to_owned(), |value| value.to_string())
+}
+
+/// Returns `79,076`.
+pub(crate) fn grouped(number: u64) -> String {
+    match number / 1_000 {
+        0 => number.to_string(),
+        thousands => format!("{},{:03}", grouped(thousands), number % 1_000),
+    }
 }
 
 /// Returns `1 partition`, `2 partitions`.

@@ -9,6 +9,7 @@ use keyway_rider::{NotCompleted, WithComplete, with_complete_for};
 use serde::Serialize;
 
 use super::{Fault, Named, RiderAnswer, Target, answer, chars, say};
+use crate::cluster::standing;
 use crate::cluster::table::{Row, counted, table};
 use crate::cluster::topic_ids::{self, TopicIds};
 use crate::refusal::Refusal;
@@ -33,17 +34,26 @@ pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
 
+    /// The record, as logs and the status page name it: orders/4/5112. In place of the next three options
+    #[arg(long, value_name = "TOPIC/P/OFFSET", value_parser = units::record, conflicts_with_all = ["topic", "partition", "offset"])]
+    record: Option<units::RecordName>,
+
     /// Topic of the records
-    #[arg(long, value_name = "TOPIC", short_alias = 't')]
-    topic: String,
+    #[arg(
+        long,
+        value_name = "TOPIC",
+        short_alias = 't',
+        required_unless_present = "record"
+    )]
+    topic: Option<String>,
 
     /// Partition of the records
-    #[arg(long, value_name = "P", value_parser = clap::value_parser!(i32).range(0..))]
-    partition: i32,
+    #[arg(long, value_name = "P", value_parser = clap::value_parser!(i32).range(0..), required_unless_present = "record")]
+    partition: Option<i32>,
 
     /// Offset of the record, or the first and the last offset of several
-    #[arg(long, value_name = "N[-M]", value_parser = units::offsets)]
-    offset: OffsetRange,
+    #[arg(long, value_name = "N[-M]", value_parser = units::offsets, required_unless_present = "record")]
+    offset: Option<OffsetRange>,
 
     /// The broker's limit for the text beside an offset (offset.metadata.max.bytes)
     #[arg(long, value_name = "CHARS", default_value_t = DEFAULT_CAP_CHARS)]
@@ -52,6 +62,25 @@ pub(crate) struct Args {
     /// Write the change. Without this option nothing is changed
     #[arg(long)]
     yes: bool,
+}
+
+impl Args {
+    /// Returns the records, in whichever form they were named.
+    fn records(&self) -> (TopicPartition, OffsetRange) {
+        let by_name = self.record.as_ref().map(|record| {
+            let at = TopicPartition::new(&*record.topic, record.partition);
+            (at, OffsetRange::single(standing::offset(record.offset)))
+        });
+        let by_parts = || {
+            Some((
+                TopicPartition::new(self.topic.as_deref()?, self.partition?),
+                self.offset?,
+            ))
+        };
+        by_name
+            .or_else(by_parts)
+            .expect("the parser demands one of the two forms")
+    }
 }
 
 /// The whole answer.
@@ -78,7 +107,7 @@ struct Answer {
 
 pub(super) fn complete(args: &Args, json: bool) -> Result<ExitCode, Fault> {
     let group = args.target.open(None, OpenTransactions::WaitFor)?;
-    let partition = TopicPartition::new(&*args.topic, args.partition);
+    let (partition, _) = args.records();
     let seen = committed(&group, &partition)?;
     group.ensure_stopped()?;
     let end = log_end(&group, &partition)?;
@@ -107,10 +136,10 @@ fn committed(group: &Group, partition: &TopicPartition) -> Result<Commit, Fault>
     match commits.into_iter().find(|(at, _)| at == partition) {
         Some((_, Ok(commit))) => Ok(commit),
         Some((partition, Err(error))) => Err(GroupError::Unreadable { partition, error }.into()),
-        None => Err(Fault::NotThere {
-            name: "nothing_committed",
-            fault: format!("group {} has committed nothing for {partition}", group.id()),
-        }),
+        None => Err(Fault::nothing_committed(
+            group,
+            &format!(" for {partition}"),
+        )),
     }
 }
 
@@ -133,7 +162,8 @@ fn plan(
     log_end: i64,
     args: &Args,
 ) -> Result<WithComplete, Fault> {
-    let OffsetRange { first, last } = args.offset;
+    let (_, offsets) = args.records();
+    let OffsetRange { first, last } = offsets;
     let committed = Offset::new(seen.offset).filter(|&committed| committed <= first);
     let Some(committed) = committed.filter(|_| last.get() < log_end) else {
         return Err(Fault::Incompletable {
@@ -141,7 +171,7 @@ fn plan(
             fault: Refusal::BadInput(format!(
                 "{} is not between the committed offset {} and the end of the log {log_end}: everything below is complete, \
                  and after the end there is no record yet",
-                args.offset, seen.offset
+                offsets, seen.offset
             )),
         });
     };
@@ -150,7 +180,7 @@ fn plan(
         ..Limits::default()
     };
     let text = &seen.metadata;
-    with_complete_for(partition, committed, text, args.offset, &limits).map_err(|fault| {
+    with_complete_for(partition, committed, text, offsets, &limits).map_err(|fault| {
         let name = match &fault {
             NotCompleted::Unreadable(error) => error.name(),
             _ => "too_long",
@@ -177,12 +207,13 @@ fn rewrite(partition: TopicPartition, seen: Commit, made: WithComplete, end: Log
 
 impl Answer {
     fn new(group: &str, args: &Args, seen: &Commit, made: &WithComplete) -> Self {
+        let (at, offsets) = args.records();
         Self {
             group: group.to_owned(),
             dry_run: !args.yes,
-            topic: args.topic.clone(),
-            partition: args.partition,
-            offsets: (args.offset.first.get(), args.offset.last.get()),
+            topic: at.topic.to_string(),
+            partition: at.partition,
+            offsets: (offsets.first.get(), offsets.last.get()),
             committed: seen.offset,
             committed_after: made.map.base().get(),
             completed: made.newly,
@@ -206,10 +237,7 @@ impl Answer {
 
     fn to_text(&self) -> String {
         const HEADS: &[&str] = &["TOPIC", "PARTITION", "COMMITTED", "COMPLETED", "CHARS"];
-        let error = self
-            .error
-            .as_ref()
-            .map(|error| format!("{}: {}", error.name, error.detail));
+        let error = self.error.as_ref().map(Named::to_string);
         let row = Row {
             cells: vec![
                 self.topic.clone(),

@@ -8,7 +8,11 @@
 
 mod complete;
 mod inspect;
+mod list;
+mod park;
+mod reset;
 mod scrub;
+mod serve;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -17,6 +21,8 @@ use std::process::ExitCode;
 use keyway_rider::Rider;
 use serde::Serialize;
 
+pub(crate) use self::serve::Follower;
+use crate::cluster::table::counted;
 use crate::cluster::{Fault, Named, Target, answer, conclude, say};
 use crate::refusal::Refusal;
 
@@ -30,11 +36,13 @@ pub(crate) enum Command {
     Inspect(inspect::Args),
     Scrub(scrub::Args),
     Complete(complete::Args),
-    // What Kafka's own tool does to groups. Without them the parser's tip is whatever is spelt alike, such as `scrub`.
-    #[command(hide = true, alias = "ls")]
-    List(Elsewhere),
-    #[command(hide = true, aliases = ["reset", "seek"])]
-    ResetOffsets(Elsewhere),
+    #[command(alias = "ls")]
+    List(list::Args),
+    #[command(aliases = ["reset-offsets", "seek"])]
+    Reset(reset::Args),
+    Park(park::Args),
+    Serve(serve::Args),
+    // Kafka's own tool does this. Without it the parser's tip is whatever is spelt alike, such as `complete`.
     #[command(hide = true, aliases = ["remove", "rm"])]
     Delete(Elsewhere),
 }
@@ -47,12 +55,8 @@ pub(crate) struct Elsewhere {
     rest: Vec<OsString>,
 }
 
-/// Returns the error for something that Kafka's own tool does, with its command line.
-fn elsewhere(does: &str, option: &str, more: &str) -> Fault {
-    let tool = "kafka-consumer-groups --bootstrap-server HOST:PORT";
-    let fault = format!("Kafka's own tool {does}: {tool} {option}. {more}");
-    Fault::Options(Refusal::BadInput(fault))
-}
+const DELETED_ELSEWHERE: &str = "Kafka's own tool deletes groups: kafka-consumer-groups --bootstrap-server HOST:PORT --group G \
+    --delete. What is committed is gone then";
 
 pub(crate) fn execute(command: &Command, json: bool) -> ExitCode {
     let json = json || !io::stdout().is_terminal();
@@ -60,23 +64,27 @@ pub(crate) fn execute(command: &Command, json: bool) -> ExitCode {
         Command::Inspect(args) => inspect::inspect(args, json),
         Command::Scrub(args) => scrub::scrub(args, json),
         Command::Complete(args) => complete::complete(args, json),
-        Command::List(_) => Err(elsewhere(
-            "lists groups",
-            "--list",
-            "What one has committed shows keyway group inspect --group G",
-        )),
-        Command::ResetOffsets(_) => Err(elsewhere(
-            "resets offsets, while the group is stopped",
-            "--group G --topic T --reset-offsets --to-earliest --execute",
-            "The hole maps go with them",
-        )),
-        Command::Delete(_) => Err(elsewhere(
-            "deletes groups",
-            "--group G --delete",
-            "What is committed is gone then",
-        )),
+        Command::List(args) => list::list(args, json),
+        Command::Reset(args) => reset::reset(args, json),
+        Command::Park(args) => park::park(args, json),
+        Command::Serve(args) => serve::serve(args),
+        Command::Delete(_) => Err(Refusal::BadInput(DELETED_ELSEWHERE.to_owned()).into()),
     };
     conclude(done, json)
+}
+
+/// Returns the last line of a command that rewrites partitions.
+fn ending(dry_run: bool, changed: usize, planned: usize) -> String {
+    match dry_run {
+        true => format!(
+            "A dry run: nothing was changed. With --yes {} would be rewritten.\n",
+            counted(planned, "partition")
+        ),
+        false => format!(
+            "{} of {planned} rewritten and read back.\n",
+            counted(changed, "partition")
+        ),
+    }
 }
 
 /// A rider as it stands in an answer.

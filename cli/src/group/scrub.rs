@@ -9,7 +9,7 @@ use keyway_offsets::{DEFAULT_MAX_WINDOW, Decoded, Offset};
 use keyway_rider::{Rider, without_rider};
 use serde::Serialize;
 
-use super::{Fault, Named, RiderAnswer, Target, answer, chars, say};
+use super::{Fault, Named, RiderAnswer, Target, answer, chars, ending, say};
 use crate::cluster::table::{Row, counted, table};
 use crate::exit;
 
@@ -94,11 +94,7 @@ pub(super) fn scrub(args: &Args, json: bool) -> Result<ExitCode, Fault> {
     let group = args.target.open(None, OpenTransactions::WaitFor)?;
     let commits = chosen(&group, &args.topics)?;
     if let Some(place) = missing(&commits, args) {
-        let group = group.id();
-        return Err(Fault::NotThere {
-            name: "nothing_committed",
-            fault: format!("group {group} has committed nothing{place}"),
-        });
+        return Err(Fault::nothing_committed(&group, &place));
     }
     group.ensure_stopped()?;
 
@@ -269,17 +265,7 @@ impl Answer {
             .iter()
             .filter(|partition| matches!(partition.action, Action::DropRider | Action::Clear))
             .count();
-        let end = if self.dry_run {
-            format!(
-                "A dry run: nothing was changed. With --yes {} would be rewritten.\n",
-                counted(planned, "partition")
-            )
-        } else {
-            format!(
-                "{} of {planned} rewritten and read back.\n",
-                counted(self.changed, "partition")
-            )
-        };
+        let end = ending(self.dry_run, self.changed, planned);
         format!("group {}\n\n{}\n{end}", self.group, table(HEADS, &rows))
     }
 }
@@ -301,10 +287,7 @@ impl Partition {
             format!("{} -> {}", self.chars_before, self.chars_after),
             self.lost(),
         ];
-        let error = self
-            .error
-            .as_ref()
-            .map(|error| format!("{}: {}", error.name, error.detail));
+        let error = self.error.as_ref().map(Named::to_string);
         Row {
             cells,
             below: error.into_iter().collect(),

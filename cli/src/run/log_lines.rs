@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use keyway::Status;
 
 use super::Options;
+use crate::cluster::table::grouped;
 
 /// The time between two lines.
 const EVERY: Duration = Duration::from_secs(60);
@@ -71,13 +72,6 @@ impl Minutes {
             grouped(letters),
             if letters == 1 { "letter" } else { "letters" },
         ))
-    }
-}
-
-fn grouped(number: u64) -> String {
-    match number / 1_000 {
-        0 => number.to_string(),
-        thousands => format!("{},{:03}", grouped(thousands), number % 1_000),
     }
 }
 

@@ -48,6 +48,7 @@ pub(crate) use plan::Plan;
 pub(crate) use progress::{AboveProgress, Progress};
 use resumed::Resumed;
 pub(crate) use signals::{Ending, Signal, listen};
+pub(crate) use start::millis;
 use tape::Tape;
 use tuning::Tuning;
 pub(crate) use watch::{Cause, Watch};

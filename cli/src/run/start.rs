@@ -77,6 +77,15 @@ impl Start {
     }
 }
 
+/// Reads a time as `--start` does, for other options. Returns milliseconds since 1970.
+pub(crate) fn millis(text: &str) -> Result<i64, String> {
+    Ok(match Start::parse(text)? {
+        Start::Earliest => 0,
+        Start::Latest => Timestamp::MAX.as_millisecond(),
+        Start::At(time) => time.as_millisecond(),
+    })
+}
+
 /// Reads seconds, milliseconds, microseconds or nanoseconds since 1970. From 2001 to 2286, the number of digits tells
 /// which. Seconds may have a fraction, and an `@` before them as for date(1).
 fn since_1970(text: &str) -> Option<Result<Timestamp, String>> {

@@ -1,0 +1,324 @@
+//! One partition of `keyway group inspect`, as JSON and as a row.
+
+use keyway::Rider;
+use keyway::causality::{Position, Shard};
+use keyway_offsets::{HoleMap, picture};
+use serde::Serialize;
+
+use crate::cluster::Named;
+use crate::cluster::standing::{Standing, holes};
+use crate::cluster::table::{Row, known};
+use crate::group::{RiderAnswer, chars};
+
+/// The most ranges in an answer. A map of 4,096 characters can have tens of thousands.
+const MOST_RANGES: usize = 1_000;
+
+/// The width of a picture in characters.
+const CELLS: u32 = 60;
+
+/// The commit of one partition.
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+pub(super) struct Partition {
+    topic: String,
+    partition: i32,
+    committed: Option<i64>,
+    leader_epoch: Option<i32>,
+    log_end: Option<i64>,
+    remaining: Option<u64>,
+    lag: Option<u64>,
+    /// The number of incomplete offsets below the highest complete one.
+    holes: Option<u64>,
+    incomplete: Option<Vec<(i64, i64)>>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    incomplete_truncated: bool,
+    highest_seen: Option<i64>,
+    encoding: Option<&'static str>,
+    text_format: Option<&'static str>,
+    chars: usize,
+    limit: usize,
+    rider: Option<RiderAnswer>,
+    /// The shard in the rider, with causal delivery.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    causal_shard: Option<ShardAnswer>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<Named>,
+    #[serde(skip)]
+    pub(super) picture: Option<String>,
+}
+
+/// A shard of causal delivery: the positions that the group knows in topics that it does not consume.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct ShardAnswer {
+    topic_id: String,
+    /// The group's first position in this partition.
+    baseline: i64,
+    highest_complete: Option<i64>,
+    /// True if something that belongs into a shard was lost.
+    lossy: bool,
+    /// In the same form as in `keyway causes decode`.
+    topics: Vec<ShardTopic>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct ShardTopic {
+    id: String,
+    partitions: Vec<(u32, i64)>,
+}
+
+impl Partition {
+    pub(super) fn of(one: &Standing, limit: usize) -> Self {
+        let (commit, metadata) = (one.committed(), one.metadata.as_ref());
+        let mut partition = Self {
+            topic: one.at.topic.to_string(),
+            partition: one.at.partition,
+            committed: commit.map(|commit| commit.offset),
+            leader_epoch: commit.and_then(|commit| commit.leader_epoch),
+            log_end: one.log_end(),
+            remaining: one.remaining(),
+            lag: one.lag(),
+            text_format: metadata.map(|read| read.format.name()),
+            chars: commit.map_or(0, |commit| chars(&commit.metadata)),
+            limit,
+            rider: metadata.map(|read| RiderAnswer::from(&read.rider)),
+            causal_shard: ShardAnswer::of(one.rider()),
+            error: one.error(),
+            ..Self::default()
+        };
+        if let Some(Ok(decoded)) = metadata.map(|read| &read.map) {
+            partition.encoding = Some(decoded.encoding.name());
+            partition.show(&decoded.map);
+        }
+        partition
+    }
+
+    fn show(&mut self, map: &HoleMap) {
+        let ranges = map.holes();
+        self.holes = Some(holes(map));
+        self.incomplete_truncated = ranges.len() > MOST_RANGES;
+        self.incomplete = Some(
+            ranges
+                .iter()
+                .take(MOST_RANGES)
+                .map(|range| (range.first.get(), range.last.get()))
+                .collect(),
+        );
+        self.highest_seen = Some(map.highest());
+        if map.is_caught_up() {
+            return;
+        }
+        let from = map.base().get().unsigned_abs();
+        self.picture = Some(picture(map, from..from + map.span(), CELLS));
+    }
+
+    pub(super) fn row(&self) -> Row {
+        let is_uncommitted = self.committed.is_none() && self.error.is_none();
+        let mut cells = vec![
+            self.topic.clone(),
+            self.partition.to_string(),
+            if is_uncommitted {
+                "none".to_owned()
+            } else {
+                known(self.committed)
+            },
+            known(self.log_end),
+            known(self.remaining),
+        ];
+        if is_uncommitted {
+            return Row {
+                cells,
+                ..Row::default()
+            };
+        }
+        let rider = match &self.rider {
+            Some(rider) if self.causal_shard.is_some() => {
+                format!("causal shard, {} bytes", rider.bytes)
+            }
+            Some(rider) if rider.bytes > 0 => format!("{}, {} bytes", rider.state, rider.bytes),
+            Some(rider) => rider.state.to_owned(),
+            None => "?".to_owned(),
+        };
+        cells.extend([
+            known(self.lag),
+            known(self.holes),
+            known(self.encoding),
+            format!("{} of {}", self.chars, self.limit),
+            rider,
+        ]);
+        let picture = self
+            .picture
+            .as_ref()
+            .zip(self.highest_seen)
+            .map(|(picture, highest)| format!("{picture}  {} to {highest}", known(self.committed)));
+        let error = self.error.as_ref().map(Named::to_string);
+        Row {
+            cells,
+            below: picture
+                .into_iter()
+                .chain(self.causal_shard.as_ref().map(ShardAnswer::to_text))
+                .chain(error)
+                .collect(),
+        }
+    }
+}
+
+impl ShardAnswer {
+    fn of(rider: &Rider) -> Option<Self> {
+        let Rider::Present(bytes) = rider else {
+            return None;
+        };
+        let shard = Shard::decode(bytes).ok()?;
+        let topics = shard.learned.topics();
+        Some(Self {
+            topic_id: shard.topic.to_string(),
+            baseline: shard.baseline.get(),
+            highest_complete: shard.highest_complete.map(Position::get),
+            lossy: shard.is_lossy,
+            topics: topics
+                .map(|(id, entries)| ShardTopic {
+                    id: id.to_string(),
+                    partitions: entries
+                        .iter()
+                        .map(|(partition, position)| (*partition, position.get()))
+                        .collect(),
+                })
+                .collect(),
+        })
+    }
+
+    fn to_text(&self) -> String {
+        let channels: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
+        let lossy = match self.lossy {
+            true => "; something was lost, and nothing is sent until that is accepted",
+            false => "",
+        };
+        format!(
+            "causal: topic {}, begun at {}, {channels} channel(s) of {} other topic(s) learned{lossy}",
+            self.topic_id,
+            self.baseline,
+            self.topics.len()
+        )
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use keyway::group::{Commit, GroupError};
+    use keyway::{ClientError, TopicPartition};
+    use keyway_offsets::{Limits, OffsetRange};
+    use keyway_rider::{CommitMap, Offer, RiderBytes};
+    use serde_json::{Value, json, to_value};
+
+    use super::*;
+    use crate::cluster::standing::offset;
+    use crate::cluster::topic_ids;
+
+    fn map(holes: &[(i64, i64)], highest: i64) -> HoleMap {
+        let range = |&(first, last)| OffsetRange::new(offset(first), offset(last)).unwrap();
+        HoleMap::new(offset(holes[0].0), highest, holes.iter().map(range)).unwrap()
+    }
+
+    fn text(map: &HoleMap, offer: &Offer) -> Vec<u8> {
+        let text = CommitMap::new(map, &Limits::default()).with(offer).text;
+        text.into_bytes()
+    }
+
+    fn partition(committed: i64, metadata: &[u8], log_end: Option<i64>) -> Partition {
+        let commit = Commit {
+            offset: committed,
+            leader_epoch: Some(3),
+            metadata: metadata.to_vec(),
+        };
+        let log = log_end
+            .map(|end| 0..end)
+            .ok_or(GroupError::Client(ClientError::Closed));
+        let at = TopicPartition::new("t", 5);
+        Partition::of(&Standing::new(at, None, Ok(Some(commit)), log), 4_096)
+    }
+
+    #[test]
+    fn a_commit_with_holes_and_a_rider() {
+        let rider = Offer::Rider(RiderBytes::new(b"hello".to_vec()).unwrap());
+        let text = text(&map(&[(100, 100), (103, 104)], 109), &rider);
+        let found = to_value(partition(100, &text, Some(150))).unwrap();
+        assert_eq!(
+            found,
+            json!({
+                "topic": "t", "partition": 5, "committed": 100, "leader_epoch": 3, "log_end": 150, "lag": 50, "remaining": 43,
+                "holes": 3, "incomplete": [[100, 100], [103, 104]], "highest_seen": 109, "encoding": "BitSet",
+                "text_format": "base64", "chars": text.len(), "limit": 4096,
+                "rider": {"state": "present", "bytes": 5, "hex": "68656c6c6f"},
+            })
+        );
+        let row = partition(100, &text, Some(150)).row();
+        assert_eq!(row.below, ["|##..#####  100 to 109"]);
+    }
+
+    #[test]
+    fn a_hole_at_the_end_of_a_map_is_not_counted() {
+        let metadata = text(&map(&[(10, 10), (15, 19)], 19), &Offer::Nothing);
+        let found = partition(10, &metadata, Some(30));
+        assert_eq!((found.holes, found.highest_seen), (Some(1), Some(19)));
+    }
+
+    /// Fails if the map is read without its partition: a copied map then looks like one that the engine uses.
+    #[test]
+    fn a_compact_map_is_shown_where_it_belongs() {
+        let text = |number| {
+            let at = TopicPartition::new("t", number);
+            let bound = topic_ids::partition(&at, None);
+            let map = map(&[(10, 10), (15, 15)], 19);
+            let map = CommitMap::compact(&map, &Limits::default(), Some(&bound));
+            map.with(&Offer::Nothing).text
+        };
+        let found = partition(10, text(5).as_bytes(), Some(30));
+        assert_eq!(
+            (found.encoding, found.text_format),
+            (Some("Compact"), Some("dense"))
+        );
+        assert_eq!(
+            (found.holes, found.chars),
+            (Some(2), text(5).chars().count())
+        );
+        let copied = partition(10, text(6).as_bytes(), Some(30));
+        assert_eq!(copied.error.unwrap().name, "bad_check");
+    }
+
+    #[test]
+    fn a_text_that_is_no_map_is_named() {
+        for (metadata, name) in [
+            (&b"not base64!"[..], "bad_text"),
+            (b"AQAAAAA=", "kafka_streams"),
+            (b"WAAF", "bad_envelope"),
+            (b"WAAAWAAA", "nested_envelope"),
+        ] {
+            let found = partition(7, metadata, Some(9));
+            assert_eq!(found.error.as_ref().unwrap().name, name);
+            assert_eq!((found.committed, found.lag), (Some(7), Some(2)));
+            let found = to_value(found).unwrap();
+            assert_eq!(
+                (&found["holes"], &found["encoding"]),
+                (&Value::Null, &Value::Null)
+            );
+        }
+    }
+
+    #[test]
+    fn a_map_that_does_not_fit_the_log_is_named() {
+        let metadata = text(&map(&[(10, 10)], 19), &Offer::Nothing);
+        assert_eq!(partition(10, &metadata, Some(20)).error, None);
+        assert_eq!(partition(10, &metadata, None).error, None);
+        let found = partition(10, &metadata, Some(19));
+        assert_eq!(found.error.unwrap().name, "past_log_end");
+        assert_eq!(found.holes, Some(1), "and shown all the same");
+    }
+
+    #[test]
+    fn of_very_many_holes_the_first_thousand_are_answered() {
+        let holes: Vec<_> = (0..1_500).map(|n| (n * 2, n * 2)).collect();
+        let found = partition(0, &text(&map(&holes, 3_000), &Offer::Nothing), None);
+        assert_eq!(found.incomplete.unwrap().len(), MOST_RANGES);
+        assert!(found.incomplete_truncated);
+        assert_eq!(found.holes, Some(1_500));
+    }
+}
