@@ -7,6 +7,7 @@ mod aborts;
 mod appearing;
 mod behaviour;
 mod causal;
+mod chosen_letters;
 mod codecs;
 mod commits;
 mod compact;

@@ -6,6 +6,8 @@ use std::process::ExitCode;
 use keyway::group::OpenTransactions;
 use serde::Serialize;
 
+use super::filter::Filter;
+use super::summary::summary;
 use super::{Hidden, LetterAnswer, Letters, Other, READER, each, readable};
 use crate::cluster::table::{Row, counted, table};
 use crate::cluster::{Fault, answer, say};
@@ -28,7 +30,15 @@ pub(crate) struct Args {
     #[command(flatten)]
     letters: Letters,
 
-    /// List at most N dead letters. "more" in the answer tells if others follow
+    #[command(flatten)]
+    filter: Filter,
+
+    /// Count the letters of each error instead. Answers {"topic":..,"total":N,"errors":[{"error":..,"count":N,"first":..,
+    /// "last":..,"example":..}],"unlisted":N,"not_letters":N,"hidden":[..]}
+    #[arg(long)]
+    summary: bool,
+
+    /// List at most N dead letters, or N errors of a summary. "more" in the answer tells if others follow
     #[arg(long, value_name = "N", default_value = "1000", value_parser = units::count::<usize>)]
     limit: usize,
 }
@@ -44,6 +54,9 @@ struct Answer<'a> {
 }
 
 pub(super) fn list(args: &Args, json: bool) -> Result<ExitCode, Fault> {
+    if args.summary {
+        return summary(&args.letters, &args.filter, args.limit, json);
+    }
     let group = args.letters.open(READER, OpenTransactions::LookPast)?;
     let partitions = args.letters.partitions(&group)?;
     let mut whole = Answer {
@@ -54,6 +67,12 @@ pub(super) fn list(args: &Args, json: bool) -> Result<ExitCode, Fault> {
         hidden: Vec::new(),
     };
     whole.hidden = each(&group, partitions, |record, opened| {
+        let is_taken = opened
+            .as_ref()
+            .is_ok_and(|dead| args.filter.takes(record, dead));
+        if args.filter.is_set() && !is_taken {
+            return ControlFlow::Continue(());
+        }
         if whole.letters.len() + whole.others.len() == args.limit {
             whole.more = true;
             return ControlFlow::Break(());

@@ -1,8 +1,10 @@
 //! `keyway dead-letters`: shows the records in a dead-letter topic, and sends them back.
 
+mod filter;
 mod list;
 mod replay;
 mod show;
+mod summary;
 
 use std::io::{self, IsTerminal};
 use std::ops::ControlFlow;
@@ -57,13 +59,7 @@ impl Letters {
     fn partitions(&self, group: &Group) -> Result<Vec<TopicPartition>, Fault> {
         let partitions = group.partitions_of(&self.topic)?;
         if partitions.is_empty() {
-            return Err(Fault::NotThere {
-                name: "no_such_topic",
-                fault: format!(
-                    "topic {} does not exist, or this client has no right to it",
-                    self.topic
-                ),
-            });
+            return Err(Fault::no_such_topic(&self.topic));
         }
         Ok(partitions)
     }

@@ -8,6 +8,11 @@
 //! prevent that. A replay ends where the partitions ended when it began. And each record carries the number of its
 //! replays, so that the next replay leaves out those that came back. With --again these are sent too, by another group.
 //! To the first group they count as done, which keeps its commits short.
+//!
+//! With filters, `chosen` sends the letters, and `ledger` commits them for the same groups.
+
+mod chosen;
+mod ledger;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -19,17 +24,19 @@ use std::time::Duration;
 
 use keyway::dead_letters::DeadLetter;
 use keyway::group::{Group, GroupError, OpenTransactions};
-use keyway::{Keyway, Outcome, Record, StartAt, Status, TopicPartition};
+use keyway::{Keyway, Outcome, Output, Rate, Record, StartAt, Status, TopicPartition};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset};
 use keyway_rider::{Metadata, read_for};
 use serde::Serialize;
 
+use self::chosen::{Chosen, Replay};
+use super::filter::Filter;
 use super::{Hidden, Letters, each};
 use crate::cluster::topic_ids::{self, TopicIds};
-use crate::cluster::{Fault, answer, say};
-use crate::exit;
+use crate::cluster::{Fault, answer, pace, say};
 use crate::refusal::Refusal;
-use crate::run::{Cause, Ending, Progress, Signal, Watch, listen};
+use crate::run::{Cause, Ending, Progress, Signal, Watch};
+use crate::{exit, units};
 
 /// A member that gets no partition from the group within this time ends: other members have them all.
 const WITHOUT_PARTITIONS: Duration = Duration::from_secs(3);
@@ -51,6 +58,9 @@ const NOT_NOW: Duration = Duration::from_secs(366 * 24 * 3_600);
 /// The progress is committed for a group. So you can interrupt the command and repeat it: it goes on where it was, and
 /// sends again at most what was not committed. Another --group begins from the start. A record that can't be sent is
 /// tried again until it succeeds or a signal comes; its key waits for it.
+///
+/// With filters, the other letters are left for a later replay, and "filtered_out" in the answer counts them. A record
+/// that can't be sent ends such a replay.
 ///
 /// Answers {"topic":..,"group":..,"dry_run":..,"letters":N,"replayed_before":N,"others":N,"topics":{"orders":N,..},
 /// "replayed":N,"hidden":[{"partition":..,"offset":..}]}.
@@ -74,6 +84,17 @@ pub(crate) struct Args {
     #[arg(long)]
     again: bool,
 
+    #[command(flatten)]
+    filter: Filter,
+
+    /// Send at most so many records, such as 50/s or 600/min [default: no limit]
+    #[arg(long, value_name = "N/s", value_parser = units::rate)]
+    rate: Option<Rate>,
+
+    /// Don't commit which of the filtered letters were sent, so that any later replay sends them again
+    #[arg(long, requires = "Filter")]
+    no_commit: bool,
+
     /// Send the records. Without this option nothing is sent
     #[arg(long)]
     yes: bool,
@@ -87,6 +108,7 @@ struct Answer {
     dry_run: bool,
     letters: u64,
     replayed_before: u64,
+    filtered_out: u64,
     others: u64,
     topics: BTreeMap<String, u64>,
     replayed: u64,
@@ -127,12 +149,15 @@ struct Plan {
     ends: BTreeMap<i32, i64>,
     /// The number of letters that each pass has to send.
     letters: BTreeMap<Pass, u64>,
+    /// The offsets of these letters, if filters have chosen them.
+    chosen: BTreeMap<Pass, Chosen>,
 }
 
 pub(super) fn replay(args: &Args, json: bool) -> Result<ExitCode, Fault> {
     let otherwise = format!("keyway-replay.{}", args.letters.topic);
     let (plan, mut whole) = look(args, &otherwise)?;
     let is_whole = match args.yes {
+        _ if args.filter.is_set() => send_chosen(args, &plan, &mut whole)?,
         true => send(args, plan, json, &mut whole)?,
         false => true,
     };
@@ -184,10 +209,14 @@ fn look(args: &Args, otherwise: &str) -> Result<(Plan, Answer), Fault> {
         let place = (record.partition(), record.offset());
         match opened {
             _ if is_complete(committed, place) => {}
+            Ok(dead) if !args.filter.takes(record, &dead) => whole.filtered_out += 1,
             Ok(_) if pass == Pass::Again && !args.again => left_out.push(place),
             Ok(dead) => {
                 whole.letters += 1;
                 *plan.letters.entry(pass).or_default() += 1;
+                if args.filter.is_set() {
+                    plan.chosen.entry(pass).or_default().push(record);
+                }
                 let to = args.to.clone().unwrap_or(dead.story.topic);
                 *whole.topics.entry(to).or_default() += 1;
             }
@@ -256,10 +285,27 @@ fn committed(
     Ok(committed)
 }
 
+/// Sends the records that filters have chosen; a dry run only checks that it could. Returns true if no signal came.
+fn send_chosen(args: &Args, plan: &Plan, whole: &mut Answer) -> Result<bool, Fault> {
+    let passes = plan
+        .chosen
+        .iter()
+        .map(|(pass, chosen)| Replay::prepare(args, *pass, chosen, &whole.group));
+    let passes = passes.collect::<Result<Vec<_>, _>>()?;
+    if args.yes {
+        let signals = pace::signals()?;
+        for pass in passes {
+            if !pass.send(&signals, whole)? {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
 /// Sends the records. Returns true if all were sent.
 fn send(args: &Args, plan: Plan, json: bool, whole: &mut Answer) -> Result<bool, Fault> {
-    let signals =
-        listen().map_err(|error| Refusal::Failed(format!("signals can't be received: {error}")))?;
+    let signals = pace::signals()?;
     let plan = Arc::new(plan);
     for pass in plan.letters.keys() {
         if !send_pass(args, *pass, &plan, &signals, json, whole)? {
@@ -280,7 +326,11 @@ fn send_pass(
     let replayed = Arc::new(AtomicU64::new(0));
     let group = pass.group(&whole.group);
     let (of_lanes, of_handler, to) = (Arc::clone(plan), Arc::clone(plan), args.to.clone());
-    let builder = Keyway::builder(args.letters.target.client_named(&group)?)
+    let mut builder = Keyway::builder(args.letters.target.client_named(&group)?);
+    if let Some(rate) = args.rate {
+        builder = builder.rate(rate);
+    }
+    let builder = builder
         .topics([args.letters.topic.clone()])
         .start_at(StartAt::Earliest)
         .observer(Sent(Arc::clone(&replayed)))
@@ -362,10 +412,7 @@ static TOLD: AtomicU64 = AtomicU64::new(0);
 fn back(letter: &Record, pass: Pass, to: Option<&str>) -> Outcome {
     match DeadLetter::open(letter) {
         Ok(dead) if Pass::of(&dead) != pass => Outcome::Skip,
-        Ok(dead) => match to {
-            None => dead.replay().into(),
-            Some(topic) => dead.replay_to(topic).into(),
-        },
+        Ok(dead) => output(&dead, to).into(),
         Err(why) => {
             // A topic may have millions of them. Their number is in the answer.
             if pass == Pass::First && TOLD.fetch_add(1, Ordering::Relaxed) < MOST_TOLD {
@@ -379,6 +426,11 @@ fn back(letter: &Record, pass: Pass, to: Option<&str>) -> Outcome {
             Outcome::Skip
         }
     }
+}
+
+/// Returns a letter's record on its way back, or to the topic of --to.
+fn output(dead: &DeadLetter<'_>, to: Option<&str>) -> Output {
+    to.map_or_else(|| dead.replay(), |topic| dead.replay_to(topic))
 }
 
 /// Leaves a letter, and so all later ones, to another replay.
@@ -405,6 +457,12 @@ impl Answer {
         let mut text = String::new();
         for (topic, letters) in &self.topics {
             text.push_str(&format!("{letters} to {topic}\n"));
+        }
+        if self.filtered_out > 0 {
+            text.push_str(&format!(
+                "{} filtered out, and left for a later replay\n",
+                self.filtered_out
+            ));
         }
         if self.others > 0 {
             text.push_str(&format!("{} that are not dead letters\n", self.others));
