@@ -16,6 +16,7 @@ mod properties;
 mod refusal;
 mod run;
 mod small_file;
+mod top;
 mod units;
 mod usage;
 
@@ -59,6 +60,7 @@ enum Command {
     /// Show the records in a dead-letter topic, or send them back
     #[command(subcommand)]
     DeadLetters(dead_letters::Command),
+    Top(top::Args),
     Run(config::Typed),
     /// Check or show the configuration of "keyway run"
     #[command(subcommand)]
@@ -91,6 +93,7 @@ fn main() -> ExitCode {
         Command::Record(command) => blocks::record::execute(command),
         Command::Causes(command) => causes::execute(command),
         Command::Group(command) => group::execute(&command, cli.json),
+        Command::Top(args) => top::execute(&args, cli.json),
         Command::DeadLetters(command) => dead_letters::execute(&command, cli.json),
         Command::Run(typed) => run::execute(typed, cli.json),
         Command::Config(command) => config::execute(&command, cli.json),

@@ -21,5 +21,6 @@ mod record;
 mod released;
 mod run;
 mod served;
+mod top;
 mod topics;
 mod values;

@@ -4,11 +4,13 @@
 //! thread of its own, so a client can't take a worker from the records.
 //!
 //! - `address` reads where to listen
+//! - `client` is the other side, for the commands that ask a server
 //! - `connections` accepts connections, and bounds their number, sizes and times
 //! - `hosts` keeps web pages of other sites out
 //! - `token` checks who may change something
 
 mod address;
+pub(crate) mod client;
 mod connections;
 mod hosts;
 mod token;

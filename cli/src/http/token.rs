@@ -33,6 +33,11 @@ impl Token {
         Ok(Self(token.to_owned()))
     }
 
+    /// Returns the value of the header `Authorization`, for a client.
+    pub(crate) fn authorization(&self) -> String {
+        format!("Bearer {}", self.0)
+    }
+
     /// Checks that a request may change something. The token comes last, so that no foreign page can test one.
     pub(crate) fn admit(&self, request: &Request) -> Result<(), Answer> {
         if !request.is_for_known_host {

@@ -2,8 +2,8 @@
 //!
 //! Those about logs and topics are admin requests: librdkafka sends one to each broker, and each partition has its own answer.
 
-pub(super) mod rights;
 mod groups;
+pub(super) mod rights;
 
 use std::ptr::{self, NonNull};
 use std::slice;

@@ -8,29 +8,19 @@
 
 mod headers;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::RETRY_AFTER;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use keyway::{Outcome, Record};
 use rustix::process::{Resource, getrlimit, setrlimit};
-use rustls::{ClientConfig, RootCertStore};
 use tokio::time::{Instant, timeout_at};
 
 use super::Finish;
-
-/// The longest wait for a connection. After that the attempt has failed.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The time after which an unused connection is closed.
-const IDLE_TIME: Duration = Duration::from_secs(60);
+use crate::http::client::{Client, client, with_causes};
+pub(super) use crate::http::client::{WHOLE_URL, url};
 
 /// The longest wait that a server can ask for.
 const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(300);
@@ -45,32 +35,10 @@ const SHOWN_BYTES: usize = 200;
 /// Files that the process has open besides connections: those of librdkafka, logs, and threads' queues.
 const OTHER_FILES: u64 = 512;
 
-/// The hint for a URL that does not begin with a scheme.
-pub(super) const WHOLE_URL: &str =
-    "write the whole URL, with http:// or https://, as in http://127.0.0.1:8080/orders";
-
-/// Reads the URL of `http:URL`.
-pub(super) fn url(text: &str) -> Result<Uri, String> {
-    if !text.contains("://") {
-        return Err(WHOLE_URL.to_owned());
-    }
-    let url: Uri = text.parse().map_err(|error| format!("{error}"))?;
-    if !matches!(url.scheme_str(), Some("http" | "https")) {
-        return Err("a URL has to begin with http:// or https://".to_owned());
-    }
-    match url.authority() {
-        Some(authority) if authority.as_str().contains('@') => {
-            Err("a URL with a user or a password is not taken".to_owned())
-        }
-        Some(authority) if !authority.host().is_empty() => Ok(url),
-        _ => Err("the URL names no host".to_owned()),
-    }
-}
-
 /// Posts records to a server.
 #[derive(Debug)]
 pub(super) struct Post {
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    client: Client,
     url: Uri,
     timeout: Duration,
     finish: Finish,
@@ -84,21 +52,8 @@ impl Post {
         finish: Finish,
         quotes: bool,
     ) -> Result<Self, String> {
-        let mut connector = HttpConnector::new();
-        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        connector.set_nodelay(true);
-        connector.enforce_http(false);
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls(&url)?)
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(connector);
-        let client = Client::builder(TokioExecutor::new())
-            .pool_idle_timeout(IDLE_TIME)
-            .pool_timer(TokioTimer::new())
-            .build(connector);
         Ok(Self {
-            client,
+            client: client(&url)?,
             url,
             timeout,
             finish,
@@ -196,38 +151,6 @@ async fn beginning(mut body: Incoming, deadline: Instant, most: usize) -> String
         b"" => String::new(),
         shown => format!(": {:?}", String::from_utf8_lossy(shown)),
     }
-}
-
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
-    }
-    text
-}
-
-/// Returns the configuration with the system's certificates, if the URL needs them.
-fn tls(url: &Uri) -> Result<ClientConfig, String> {
-    let mut roots = RootCertStore::empty();
-    if url.scheme_str() == Some("https") {
-        let found = rustls_native_certs::load_native_certs();
-        roots.add_parsable_certificates(found.certs);
-        if roots.is_empty() {
-            let mut reason = "no certificates of authorities were found; SSL_CERT_FILE or SSL_CERT_DIR says where they are"
-                .to_owned();
-            for error in found.errors {
-                reason = format!("{reason}: {error}");
-            }
-            return Err(reason);
-        }
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?;
-    Ok(config.with_root_certificates(roots).with_no_client_auth())
 }
 
 /// Raises the limit of open files as far as the process may do that itself. Many systems begin with 1,024.

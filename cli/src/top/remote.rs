@@ -1,0 +1,114 @@
+//! Requests to the status server of a member, or to `keyway group serve`.
+
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Bytes;
+use hyper::header::AUTHORIZATION;
+use hyper::http::request::Builder;
+use hyper::{Request, Uri};
+use serde_json::Value;
+use tokio::runtime::Runtime;
+
+use super::status::NO_STATUS;
+use crate::http::{Token, client};
+
+/// The largest answer: a status of some 100,000 partitions.
+const MOST_BYTES: usize = 32 << 20;
+
+/// The most characters that are shown of an answer in words.
+const SHOWN_CHARS: usize = 200;
+
+/// Reads a URL, `HOST:PORT`, or a port of this machine.
+pub(super) fn url(text: &str) -> Result<Uri, String> {
+    let text = text.trim();
+    let url = match text.trim_start_matches(':').parse::<u16>() {
+        Ok(port) => client::url(&format!("http://127.0.0.1:{port}")),
+        Err(_) if text.contains("://") => client::url(text),
+        Err(_) if text.contains(':') => client::url(&format!("http://{text}")),
+        Err(_) => {
+            Err("an address needs a port, and a group needs --brokers and --group".to_owned())
+        }
+    };
+    url.map_err(|fault| format!("{fault}: write a member's address like http://127.0.0.1:9464"))
+}
+
+/// A server.
+pub(super) struct Remote {
+    /// The page's URL, without a slash at its end.
+    pub(super) base: String,
+    authorization: String,
+    timeout: Duration,
+    client: client::Client,
+    runtime: Runtime,
+}
+
+impl Remote {
+    pub(super) fn new(url: &Uri, token: Option<&Token>, timeout: Duration) -> Result<Self, String> {
+        let whole = url.to_string();
+        let page = whole
+            .split('?')
+            .next()
+            .unwrap_or_default()
+            .trim_end_matches('/');
+        let base = page.strip_suffix("/status").filter(|_| url.path() != "/");
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        Ok(Self {
+            base: base.unwrap_or(page).to_owned(),
+            authorization: token.map(Token::authorization).unwrap_or_default(),
+            timeout,
+            client: client::client(url)?,
+            runtime: runtime
+                .enable_all()
+                .build()
+                .map_err(|error| error.to_string())?,
+        })
+    }
+
+    pub(super) fn status(&self) -> Result<Value, String> {
+        let body = self.ask(Request::get(format!("{}/status", self.base)))?;
+        serde_json::from_slice(&body).map_err(|_| NO_STATUS.to_owned())
+    }
+
+    /// Sends an order. Returns the member's answer.
+    pub(super) fn post(&self, path: &str) -> Result<String, String> {
+        let request = Request::post(format!("{}{path}", self.base));
+        match self.ask(request.header(AUTHORIZATION, &self.authorization)) {
+            Ok(body) => Ok(first_line(&body)),
+            Err(fault) => Err(format!("{}: {fault}", self.base)),
+        }
+    }
+
+    fn ask(&self, request: Builder) -> Result<Bytes, String> {
+        // The runtime stands still between requests, and would not notice that an idle connection was closed.
+        let request = request.header(hyper::header::CONNECTION, "close");
+        let request = request
+            .body(Full::default())
+            .map_err(|error| error.to_string())?;
+        let exchange = async {
+            let answer = self.client.request(request).await;
+            let (head, body) = answer
+                .map_err(|error| client::with_causes(&error))?
+                .into_parts();
+            let body = Limited::new(body, MOST_BYTES).collect().await;
+            let body = body.map_err(|error| error.to_string())?.to_bytes();
+            match head.status.is_success() {
+                true => Ok(body),
+                false => Err(format!("{}: {}", head.status, first_line(&body))),
+            }
+        };
+        self.runtime
+            .block_on(async { tokio::time::timeout(self.timeout, exchange).await })
+            .unwrap_or_else(|_| Err(format!("no answer within {:?} (--timeout)", self.timeout)))
+    }
+}
+
+fn first_line(body: &[u8]) -> String {
+    let text = String::from_utf8_lossy(body);
+    text.lines()
+        .next()
+        .unwrap_or_default()
+        .chars()
+        .take(SHOWN_CHARS)
+        .collect()
+}

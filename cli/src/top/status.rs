@@ -1,0 +1,146 @@
+//! The parts of `/status` that are shown, of a member or of a group.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+pub(super) const NO_STATUS: &str =
+    "the answer is no status of Keyway: name the --http address of a member";
+
+/// A server or a group, with its latest answer.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Source {
+    #[serde(rename = "source")]
+    pub(super) name: String,
+    status: Option<Value>,
+    pub(super) error: Option<String>,
+    /// One for a member, and one for each group of `group serve`.
+    #[serde(skip)]
+    pub(super) parts: Vec<Status>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Status {
+    pub(super) group: String,
+    /// The name of a member. A group has `members` and `state` instead.
+    pub(super) member: Option<String>,
+    pub(super) members: Option<usize>,
+    pub(super) state: Option<String>,
+    error: Option<String>,
+    #[serde(default)]
+    pub(super) not_ready: Vec<NotReady>,
+    pub(super) totals: Totals,
+    pub(super) recent: Recent,
+    pub(super) troubles: Vec<Trouble>,
+    pub(super) partitions: Vec<Partition>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct NotReady {
+    pub(super) text: String,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Totals {
+    pub(super) remaining: Option<f64>,
+    pub(super) committed_lag: Option<f64>,
+    pub(super) late_s: Option<f64>,
+    pub(super) calls: Option<f64>,
+    pub(super) calls_limit: Option<f64>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Recent {
+    pub(super) done_per_s: Option<f64>,
+    pub(super) dead_letters_last_hour: Option<f64>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Trouble {
+    pub(super) kind: String,
+    pub(super) level: String,
+    pub(super) runbook: String,
+    pub(super) topic: Option<String>,
+    pub(super) partition: Option<i32>,
+    pub(super) offset: Option<i64>,
+    pub(super) key: Option<String>,
+    pub(super) since_s: Option<f64>,
+    pub(super) behind: Option<u64>,
+    pub(super) error: Option<String>,
+    pub(super) attempt: Option<u32>,
+    pub(super) attempts: Option<u32>,
+    pub(super) next_attempt_s: Option<f64>,
+    pub(super) then: Option<String>,
+    pub(super) then_in_s: Option<f64>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Partition {
+    pub(super) topic: String,
+    pub(super) partition: i32,
+    pub(super) remaining: Option<u64>,
+    pub(super) window: Option<String>,
+    pub(super) error: Option<String>,
+    #[serde(default)]
+    pub(super) paused: Vec<String>,
+}
+
+impl Source {
+    pub(super) fn new(name: String) -> Self {
+        Self {
+            name,
+            ..Self::default()
+        }
+    }
+
+    /// Returns true until the first answer or failure.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.status.is_none() && self.error.is_none()
+    }
+
+    /// Replaces the last answer, even with a failure: old figures would look like new ones.
+    pub(super) fn take(&mut self, answer: Result<Value, String>) {
+        (self.status, self.parts) = (None, Vec::new());
+        self.error = answer.and_then(|status| self.read(status)).err();
+    }
+
+    fn read(&mut self, status: Value) -> Result<(), String> {
+        let parts = match status.get("groups") {
+            Some(groups) => Vec::deserialize(groups),
+            None => Status::deserialize(&status).map(|one| vec![one]),
+        };
+        self.parts = parts.map_err(|_| NO_STATUS)?;
+        let of_group = |one: &Status| Some(format!("{}: {}", one.group, one.error.as_ref()?));
+        let error = status["error"].as_str().map(str::to_owned);
+        self.status = Some(status);
+        error
+            .or_else(|| self.parts.iter().find_map(of_group))
+            .map_or(Ok(()), Err)
+    }
+}
+
+impl Trouble {
+    /// Returns the record as `orders/4/5112`, if the trouble has one.
+    pub(super) fn record(&self) -> Option<String> {
+        Some(format!(
+            "{}/{}/{}",
+            self.topic.as_ref()?,
+            self.partition?,
+            self.offset?
+        ))
+    }
+
+    /// Returns the record, or else the topic.
+    pub(super) fn place(&self) -> Option<String> {
+        self.record().or_else(|| self.topic.clone())
+    }
+}
+
+impl Partition {
+    pub(super) fn name(&self) -> String {
+        format!("{}-{}", self.topic, self.partition)
+    }
+
+    pub(super) fn is_paused_by_user(&self) -> bool {
+        self.paused.iter().any(|reason| reason == "user")
+    }
+}
