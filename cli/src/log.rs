@@ -11,6 +11,9 @@ use crate::run::AboveProgress;
 /// The log levels if `RUST_LOG` is not set.
 const DEFAULT_LEVELS: &str = "warn,keyway=info";
 
+/// The anchor in the runbook for warnings about how the command is set up.
+pub(crate) const SETTINGS: &str = "settings";
+
 /// The form of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {

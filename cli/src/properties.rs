@@ -36,7 +36,7 @@ impl Properties {
         if let Some(path) = &self.config {
             let found = read(path)?;
             for doubt in found.doubts {
-                tracing::warn!("{doubt}");
+                tracing::warn!(runbook = crate::log::SETTINGS, "{doubt}");
             }
             for (name, value) in found.pairs {
                 set(client, &name, &value);

@@ -150,7 +150,10 @@ fn sighup_changes_limits_and_says_what_it_can_not_change() {
     run.logged("nothing has changed");
     run.until("/totals/calls_limit", 2);
     reload("concurrency = 9\ngroup = 'other'");
-    assert!(run.logged("only with a restart").ends_with(": group"));
+    assert!(
+        run.logged("only with a restart")
+            .contains("restart: group runbook=")
+    );
     assert_eq!(run.until("/totals/done", 200)["totals"]["calls_limit"], 9);
     signal(&run.child, "TERM");
     assert_eq!(run.end(), Some(0));

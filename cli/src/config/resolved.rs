@@ -55,7 +55,7 @@ impl Resolved {
     /// Logs what may have been meant differently.
     pub(crate) fn warn(&self) {
         for doubt in &self.doubts {
-            tracing::warn!("{doubt}");
+            tracing::warn!(runbook = crate::log::SETTINGS, "{doubt}");
         }
     }
 

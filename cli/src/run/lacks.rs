@@ -109,7 +109,7 @@ impl Lacks {
         for reason in lacking {
             if !self.told.contains(&reason.name()) {
                 self.told.push(reason.name());
-                tracing::warn!("waiting: {}", why(reason));
+                tracing::warn!(runbook = reason.runbook(), "waiting: {}", why(reason));
             }
         }
     }

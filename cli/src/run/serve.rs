@@ -53,7 +53,11 @@ impl Serve {
         match (Listener::bind(address, &self.http_host), source) {
             // Two containers in one network have the same default, and nobody has asked for a page.
             (Err(refusal), Source::DefaultVariable(_)) if self.http_admin.is_none() => {
-                tracing::warn!("running without a status page: {}", refusal.fault());
+                tracing::warn!(
+                    runbook = crate::log::SETTINGS,
+                    "running without a status page: {}",
+                    refusal.fault()
+                );
                 Ok(None)
             }
             (bound, _) => bound.map(Some),

@@ -65,6 +65,7 @@ impl Start {
         };
         if time > Timestamp::now() {
             tracing::warn!(
+                runbook = crate::log::SETTINGS,
                 "--start is in the future ({time}): partitions without a commit start after their last record, unless \
                  records have later timestamps"
             );

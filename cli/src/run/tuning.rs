@@ -53,7 +53,10 @@ impl Tuning {
         let follow = move || {
             for _ in hangups.forever() {
                 if let Err(fault) = self.reload(&typed, &running) {
-                    tracing::warn!("SIGHUP: nothing has changed: {fault}");
+                    tracing::warn!(
+                        runbook = crate::log::SETTINGS,
+                        "SIGHUP: nothing has changed: {fault}"
+                    );
                 }
             }
         };
@@ -76,6 +79,7 @@ impl Tuning {
             .collect();
         if !fixed.is_empty() {
             tracing::warn!(
+                runbook = crate::log::SETTINGS,
                 "SIGHUP: these change only with a restart: {}",
                 fixed.join(", ")
             );

@@ -239,6 +239,7 @@ impl Place {
     fn look_after(&mut self) {
         if self.child.as_ref().is_some_and(Talk::has_spoken) {
             tracing::warn!(
+                runbook = crate::log::SETTINGS,
                 "exec: a child wrote more than one line for a record and is replaced: its next line would be \
                  taken for the answer about the next record"
             );

@@ -164,6 +164,7 @@ pub(super) fn allow_files(calls: u32) {
     let is_enough = limit.current == Some(needed);
     if setrlimit(Resource::Nofile, limit).is_err() || !is_enough {
         tracing::warn!(
+            runbook = crate::log::SETTINGS,
             "http: this many calls at once may need {needed} open files, and the system allows fewer (ulimit -n)"
         );
     }
