@@ -94,6 +94,7 @@ fn a_mistake_is_told_with_its_line_and_without_its_value() {
             "[kafka]\nsecurity.protocol = 'SASL_PLAINTEXT'\nsasl.mechanism = 'PLAIN'",
             "sasl.username",
         ),
+        ("group\u{a0}= 'hunter2'", "no-break space"),
         ("skip-joined = true", "--causal"),
         ("output = 'generated'", "among the topics to consume"),
     ] {
@@ -107,6 +108,19 @@ fn a_mistake_is_told_with_its_line_and_without_its_value() {
             "{text}: {detail}"
         );
     }
+}
+
+#[test]
+fn a_misspelt_variable_and_a_file_without_a_handler_get_a_warning() {
+    let mut command = keyway("config check --brokers mock --generate 1,1,1");
+    let (code, checked) = with_file(command.env("KEYWAY_HANDLR", "exec:cat"), "");
+    let checked = checked.to_string();
+    assert!(
+        code == 0
+            && checked.contains("mean KEYWAY_HANDLER?")
+            && checked.contains("no handler is set"),
+        "{checked}"
+    );
 }
 
 #[test]

@@ -42,6 +42,14 @@ const RETRY: [&str; 4] = [
     "retry.attempts",
 ];
 
+/// Characters that come with text from a web page or a word processor, and look like TOML's own.
+const PASTED: [char; 6] = ['\u{a0}', '\u{200b}', '‘', '’', '“', '”'];
+
+const NOT_PLAIN: &str =
+    "The line has a no-break space, an invisible one or typographic quotes: type it again";
+
+const NOT_TOML: &str = "The file is TOML, with lines like group = \"billing\"; a file of client properties goes with --config";
+
 /// Reads the file. `has_dead_letters` is true if another layer names a dead-letter topic, which limits the attempts.
 pub(super) fn layer(path: &Path, known: &Known, has_dead_letters: bool) -> Result<Layer, String> {
     let text = small_file::text(path).map_err(|fault| format!("{} {fault}", path.display()))?;
@@ -53,11 +61,14 @@ pub(super) fn layer(path: &Path, known: &Known, has_dead_letters: bool) -> Resul
         retry: BTreeMap::new(),
     };
     let table = DeTable::parse(&text).map_err(|error| {
-        format!(
-            "{}: {}. The file is TOML, with lines like group = \"billing\"; a file of client properties goes with --config",
-            reader.place(error.span().unwrap_or_default().start),
-            error.message()
-        )
+        let at = error.span().unwrap_or_default().start;
+        let line = text.lines().nth(reader.line(at) - 1).unwrap_or_default();
+        let advice = if line.contains(PASTED) {
+            NOT_PLAIN
+        } else {
+            NOT_TOML
+        };
+        format!("{}: {}. {advice}", reader.place(at), error.message())
     })?;
     reader.table("", table.get_ref())?;
     reader.finish(has_dead_letters)
@@ -72,9 +83,13 @@ struct Reader<'f> {
 }
 
 impl Reader<'_> {
-    fn place(&self, byte: usize) -> Source {
+    fn line(&self, byte: usize) -> usize {
         let ends = self.text.bytes().take(byte).filter(|&byte| byte == b'\n');
-        Source::File(format!("{}:{}", self.path.display(), ends.count() + 1))
+        ends.count() + 1
+    }
+
+    fn place(&self, byte: usize) -> Source {
+        Source::File(format!("{}:{}", self.path.display(), self.line(byte)))
     }
 
     /// Reads a table. Its names are joined with dots, so a property means the same with and without quotes.

@@ -15,6 +15,10 @@ use crate::run::Options;
 /// The option that names a file of properties.
 const CONFIG: &str = "config";
 
+/// The warning for a file that has lost its handler, as when it was cut off.
+const NO_HANDLER: &str = "no handler is set, so records are committed without anything being done: set `url` or `exec` \
+    under [handler], or builtin = \"noop\" if that is meant";
+
 /// The options of a run, and where each comes from.
 pub(crate) struct Resolved {
     pub(crate) options: Options,
@@ -44,6 +48,9 @@ impl Resolved {
         let mut settings = defaults();
         for layer in layers {
             settings.cover(layer);
+        }
+        if typed.file().is_some() && !settings.options.contains_key("handler") {
+            doubts.push(NO_HANDLER.to_owned());
         }
         Ok(Self {
             options: parse(&known, &settings).map_err(Refusal::BadInput)?,
