@@ -55,7 +55,7 @@ services:
       KAFKA_LOG_RETENTION_HOURS: 1
       KAFKA_LOG_ROLL_HOURS: 1
 
-  # Kafka's tool waits for the broker by itself.
+  # Kafka's tool waits a minute for the broker, which a busy machine can exceed.
   topics:
     image: *kafka
     attach: false
@@ -63,10 +63,12 @@ services:
     entrypoint: [sh, -ec]
     command:
       - |
-        for topic in orders orders.dead; do
-          java -cp '/opt/kafka/libs/*' org.apache.kafka.tools.TopicCommand --bootstrap-server kafka:9092 \
-            --create --if-not-exists --topic $$topic --partitions 6
-        done
+        create() {
+          java -XX:TieredStopAtLevel=1 -cp '/opt/kafka/libs/*' org.apache.kafka.tools.TopicCommand \
+            --bootstrap-server kafka:9092 --create --if-not-exists --partitions 6 --topic "$$1"
+        }
+        create orders || create orders || create orders
+        create orders.dead
 
   # 200 orders a second, of 1,000 customers.
   orders:
