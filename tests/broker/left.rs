@@ -82,7 +82,7 @@ fn all_groups_are_found_and_have_no_figures_while_the_broker_is_away() {
     let commit = |group, text| {
         cluster
             .commit_as_other_program(group, &world.topic, 0, 100, text)
-            .expect("no members")
+            .expect("no members");
     };
     let until = |up, left| {
         wait::until("the figures", SOON, || {

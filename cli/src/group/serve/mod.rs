@@ -149,7 +149,7 @@ impl Roster {
         let (keep, kept) = mpsc::channel();
         lock(&board).groups.insert(name.to_owned(), None);
         pace::in_background("keyway-follow", move || {
-            follow(&group, &wanted, &board, &kept)
+            follow(&group, &wanted, &board, &kept);
         })
         .map_err(|refusal| refusal.fault().to_owned())?;
         self.followed.insert(name.to_owned(), keep);
