@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn each_warning_and_error_in_the_sources_names_an_anchor() {
-        let line = Regex::new(r#"(?s)\b(warn|error|log)!\(.*?"\s*\)+[;,]?\n"#).expect("a pattern");
+        let line =
+            Regex::new(r#"(?s)\b(warn|error|log)!\(.*?[^ ]"\s*\)+[;,]?\n"#).expect("a pattern");
         let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src")];
         let mut lines = 0;
         while let Some(path) = paths.pop() {

@@ -20,7 +20,9 @@ impl Durations {
 
     /// Adds `count` durations of so many seconds each.
     pub fn add(&mut self, seconds: f64, count: u64) {
-        let bucket = &mut self.buckets[Self::BOUNDS.partition_point(|bound| *bound < seconds)];
+        // Neighbours fall into the same bucket, so the processor predicts this search.
+        let index = Self::BOUNDS.iter().position(|bound| seconds <= *bound);
+        let bucket = &mut self.buckets[index.unwrap_or(BUCKETS - 1)];
         bucket.0 += count;
         bucket.1 += seconds * count as f64;
     }

@@ -81,6 +81,10 @@ impl Log {
 pub(super) fn emit(level: i32, facility: &str, text: &str) {
     match level {
         ..=3 => error!(target: TARGET, facility, runbook = runbook::CLIENT_ERRORS, "{text}"),
+        // Each fresh cluster says so once, and librdkafka asks again.
+        4 if facility == "GETPID" && text.contains("Coordinator load in progress") => {
+            emit(6, facility, text);
+        }
         4 => warn!(target: TARGET, facility, runbook = runbook::CLIENT_ERRORS, "{text}"),
         5 | 6 => info!(target: TARGET, facility, "{text}"),
         _ => debug!(target: TARGET, facility, "{text}"),

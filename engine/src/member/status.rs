@@ -85,11 +85,12 @@ impl<C: Cluster> Member<C> {
 
     /// Publishes a snapshot at once. The checks that are due four times a second run with it.
     pub(super) fn publish_now(&mut self, now: Timestamp) {
-        self.state.publishing.at = now;
         self.try_again(now);
         self.identify(now);
         self.shared.floods().tell(now);
         self.post_status(now);
+        // From its end, so that a snapshot that takes long is not followed by the next at once.
+        self.state.publishing.at = self.now();
     }
 
     /// Publishes the first snapshot, with the series of the topics that the subscription names.
@@ -100,13 +101,20 @@ impl<C: Cluster> Member<C> {
             let metrics = &mut self.state.publishing.metrics.topics;
             metrics.topic(topic, self.slots.route_of(topic), Timestamp::NEVER);
         }
-        Published::begin(&self.board.about);
         self.note_event("started", "the engine has started".to_owned());
         self.post_status(now);
     }
 
     /// Makes a snapshot, and gives it to the metrics and the board.
     pub(crate) fn post_status(&mut self, now: Timestamp) {
+        let status = self.snapshot(now);
+        let metrics = &mut self.state.publishing.metrics;
+        metrics.publish(&self.board, &status, &self.core.counters(), now);
+        series(FETCHED_BYTES, &[]).count_to(self.cluster.fetched_bytes());
+        self.board.post(status);
+    }
+
+    fn snapshot(&mut self, now: Timestamp) -> Status {
         self.watch_calls(now);
         let at_millis = self.shared.clock().wall_millis();
         self.core.set_wall_time(at_millis, self.now());
@@ -129,13 +137,8 @@ impl<C: Cluster> Member<C> {
         self.add_troubles(&mut status, &survey, now);
         self.follow_troubles(&status, now);
         self.follow_reasons(&status.health.not_ready, now);
-        let publishing = &mut self.state.publishing;
-        status.history = publishing.history.clone();
-        publishing
-            .metrics
-            .publish(&status, &self.core.counters(), now);
-        series(FETCHED_BYTES, &[]).count_to(self.cluster.fetched_bytes());
-        self.board.post(status);
+        status.history = self.state.publishing.history.clone();
+        status
     }
 
     /// Moves the counts of each slot to its topic.

@@ -13,7 +13,7 @@ use super::*;
 use crate::causal::CausalStatus;
 use crate::health::NotReady;
 use crate::kafka::TopicPartition;
-use crate::status::{About, PAUSE_REASONS, PartitionStatus, RouteStatus, Status};
+use crate::status::{Board, PAUSE_REASONS, PartitionStatus, RouteStatus, Status};
 
 /// The time after which all series are made known to the recorders again. One that is installed after the engine's
 /// start knows only those made since then. With thousands of partitions this takes milliseconds.
@@ -24,14 +24,13 @@ const LOOK_UP_EVERY: Duration = Duration::from_secs(5);
 pub(crate) struct Published {
     pub(crate) topics: TopicMetrics,
     lags: Lags,
-    looked_up: Timestamp,
+    looked_up: Option<Timestamp>,
 }
 
 impl Published {
     /// Makes the series that are there from the start.
-    pub(crate) fn begin(about: &About) {
-        let registry = Registry::current();
-        registry.add_zeros();
+    fn begin(Board { about, metrics, .. }: &Board) {
+        metrics.add_zeros();
         let info = [
             env!("CARGO_PKG_VERSION"),
             &about.group,
@@ -40,13 +39,17 @@ impl Published {
         ];
         series(MEMBER_INFO, &info).set(1.0);
         show(BUFFER_LIMIT, about.buffer_limit_bytes as f64);
-        registry.look_up_again();
     }
 
-    pub(crate) fn publish(&mut self, status: &Status, counts: &Counters, now: Timestamp) {
-        if now.since(self.looked_up) >= LOOK_UP_EVERY {
-            self.looked_up = now;
-            Registry::current().look_up_again();
+    pub(crate) fn publish(
+        &mut self,
+        board: &Board,
+        status: &Status,
+        counts: &Counters,
+        now: Timestamp,
+    ) {
+        if self.looked_up.is_none() {
+            Self::begin(board);
         }
         counters(counts);
         show(LAG_TOTAL, status.lag() as f64);
@@ -59,6 +62,13 @@ impl Published {
             causality(causal);
         }
         states(status);
+        if self
+            .looked_up
+            .is_none_or(|at| now.since(at) >= LOOK_UP_EVERY)
+        {
+            self.looked_up = Some(now);
+            board.metrics.look_up_again();
+        }
     }
 
     /// Removes the series of all partitions, for the member's end.

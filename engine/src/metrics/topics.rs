@@ -1,6 +1,7 @@
 //! The metrics of each topic: the sums over its partitions.
 
 use std::collections::HashMap;
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use keyway_core::{Durations, RouteId, Tally, Timestamp};
 use super::names::*;
 use super::registry::{remove, series};
 use super::series::Series;
-use crate::status::Status;
+use crate::status::{RouteStatus, Status};
 
 /// The time for which the series of a topic that a pattern matched outlast its last partition: longer than a rebalance, and
 /// than the time between two scrapes.
@@ -31,6 +32,11 @@ pub(crate) struct Topic {
     /// The times of calls that are not published yet.
     pub(crate) calls: Durations,
     sums: Sums,
+    /// Made when they are first published.
+    series: Option<TopicSeries>,
+}
+
+struct TopicSeries {
     /// In the order of their labels' values in `names.rs`.
     counters: Vec<Arc<Series>>,
     gauges: [Arc<Series>; 6],
@@ -45,8 +51,8 @@ struct Sums {
     calls: usize,
 }
 
-impl Topic {
-    fn new(name: &str, route: RouteId) -> Self {
+impl TopicSeries {
+    fn new(name: &str) -> Self {
         let by_value = |counter| {
             let values = metric(counter).values.iter();
             values.map(move |value| series(counter, &[name, value]))
@@ -60,11 +66,6 @@ impl Topic {
             CIRCUIT_OPEN,
         ];
         Self {
-            route,
-            seen: Timestamp::ZERO,
-            tally: Tally::default(),
-            calls: Durations::default(),
-            sums: Sums::default(),
             counters: by_value(ATTEMPTS)
                 .chain(by_value(RECORDS_FINISHED))
                 .collect(),
@@ -73,8 +74,7 @@ impl Topic {
         }
     }
 
-    fn publish_counters(&self) {
-        let tally = &self.tally;
+    fn publish_counters(&self, tally: &Tally) {
         let done = tally
             .completed
             .saturating_sub(tally.dead_letters + tally.passed_over);
@@ -101,11 +101,7 @@ impl Topic {
         }
     }
 
-    fn publish_gauges(&mut self, status: &Status) {
-        let (sums, route) = (
-            std::mem::take(&mut self.sums),
-            &status.routes[self.route.index()],
-        );
+    fn publish_gauges(&self, sums: &Sums, route: &RouteStatus) {
         let [keys, oldest, behind, calls, limit, circuit] = &self.gauges;
         keys.set(sums.keys_failing as f64);
         oldest.set(sums.oldest_failure.as_secs_f64());
@@ -115,8 +111,7 @@ impl Topic {
         circuit.set(route.is_stopped().into());
     }
 
-    fn publish_histograms(&mut self, share: f64) {
-        let new = [&mut self.calls, &mut self.tally.ages].map(std::mem::take);
+    fn publish_histograms(&self, new: [Durations; 2], share: f64) {
         for (histogram, new) in self.histograms.iter().zip(new) {
             new.means()
                 .for_each(|(mean, count)| histogram.record(mean, count, share));
@@ -125,12 +120,16 @@ impl Topic {
 }
 
 impl TopicMetrics {
-    /// Returns a topic, whose series are made if it is new. They stay until a while after `seen`.
+    /// Returns a topic, which is added if it is new. It stays until a while after `seen`.
     pub(crate) fn topic(&mut self, name: &Arc<str>, route: RouteId, seen: Timestamp) -> &mut Topic {
-        let topic = self
-            .0
-            .entry(Arc::clone(name))
-            .or_insert_with(|| Topic::new(name, route));
+        let topic = self.0.entry(Arc::clone(name)).or_insert_with(|| Topic {
+            route,
+            seen,
+            tally: Tally::default(),
+            calls: Durations::default(),
+            sums: Sums::default(),
+            series: None,
+        });
         topic.seen = topic.seen.max(seen);
         topic
     }
@@ -148,17 +147,18 @@ impl TopicMetrics {
         let samples = |topic: &Topic| topic.calls.count().max(topic.tally.ages.count());
         let samples: u64 = self.0.values().map(samples).sum();
         let share = MOST_SAMPLES / MOST_SAMPLES.max(samples as f64);
-        self.0.retain(|_, topic| {
-            topic.publish_counters();
-            topic.publish_gauges(status);
-            topic.publish_histograms(share);
+        self.0.retain(|name, topic| {
+            let series = topic.series.get_or_insert_with(|| TopicSeries::new(name));
+            series.publish_counters(&topic.tally);
+            series.publish_gauges(&take(&mut topic.sums), &status.routes[topic.route.index()]);
+            series.publish_histograms([&mut topic.calls, &mut topic.tally.ages].map(take), share);
             let stays = now.since(topic.seen) < KEPT_FOR;
             if !stays {
-                let all = topic
+                let all = series
                     .counters
                     .iter()
-                    .chain(&topic.gauges)
-                    .chain(&topic.histograms);
+                    .chain(&series.gauges)
+                    .chain(&series.histograms);
                 all.for_each(remove);
             }
             stays
@@ -167,7 +167,11 @@ impl TopicMetrics {
 
     /// Sets all gauges to 0, so that no alert goes on for a member that has ended.
     pub(super) fn clear_gauges(&self) {
-        let gauges = self.0.values().flat_map(|topic| &topic.gauges);
+        let gauges = self
+            .0
+            .values()
+            .flat_map(|topic| &topic.series)
+            .flat_map(|series| &series.gauges);
         gauges.for_each(|gauge| gauge.set(0.0));
     }
 }

@@ -15,7 +15,7 @@ const MOST_CELLS: i128 = 120;
 ///
 /// assert_eq!(Window::new(&HoleMap::caught_up(Offset::ZERO), 3).cells(), "uuu");
 /// ```
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Window {
     pub(crate) offsets: Range<i64>,
     pub(crate) map: HoleMap,
@@ -89,6 +89,12 @@ impl Window {
             cells[cell_of(offset.get())].fails = true;
         }
         cells[..ends.len()].iter().map(Cell::letter).collect()
+    }
+}
+
+impl std::fmt::Debug for Window {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Window({:?}: {})", self.offsets, self.cells())
     }
 }
 

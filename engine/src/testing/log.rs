@@ -112,6 +112,14 @@ pub(crate) struct Log {
 }
 
 impl Log {
+    /// Returns a log with the same records and nothing else.
+    pub(crate) fn copy_of_records(&self) -> Self {
+        Self {
+            partitions: self.partitions.clone(),
+            ..Self::default()
+        }
+    }
+
     /// Returns true if the partition exists.
     pub(crate) fn knows(&self, partition: &TopicPartition) -> bool {
         self.partitions.contains_key(partition)

@@ -128,7 +128,7 @@ impl TestMember {
     /// Publishes the status of this moment.
     pub(super) fn publish(&mut self, log: &mut Log) {
         self.with_log(log, |member| {
-            member.post_status(member.shared.clock().now())
+            member.post_status(member.shared.clock().now());
         });
     }
 
@@ -159,7 +159,9 @@ impl TestMember {
     }
 
     /// Ends the member after its last turn.
-    pub(super) fn finish(self) -> Result<Report, StopReason> {
+    pub(super) fn finish(mut self, log: &Log) -> Result<Report, StopReason> {
+        // The last status needs the ends of the partitions, and the member can't give a log back.
+        self.poll.cluster.log = log.copy_of_records();
         Arc::clone(&self.poll.board.metrics).enter(|| self.poll.finish())
     }
 

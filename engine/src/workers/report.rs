@@ -248,7 +248,8 @@ impl Gathered {
     }
 
     fn send_as(&mut self, batch_failed: bool, early: bool) {
-        if self.done == 0 && self.finished.is_empty() {
+        // Times come alone if the member's thread has fetched their results before the clock was read.
+        if self.done == 0 && self.finished.is_empty() && self.timings.iter().next().is_none() {
             return;
         }
         let report = Report {

@@ -170,14 +170,15 @@ fn a_failed_attempt_gives_its_message_back() {
         panic!("one result")
     };
     assert_eq!(finished.at.attempt, 4);
-    let Verdict::Failed {
-        payload: Message::Owned(native),
-        ..
-    } = &finished.verdict
-    else {
-        panic!("failed, and never shared: {}", in_words(finished))
+    let Verdict::Failed { payload, .. } = &finished.verdict else {
+        panic!("failed: {}", in_words(finished))
     };
-    assert_eq!(native.offset(), 10);
+    assert!(format!("{payload:?}").ends_with("/10)"), "{payload:?}");
+    assert!(payload.failures().is_some(), "the status needs its error");
+    assert!(
+        matches!(payload, Message::Shared(only) if std::sync::Arc::strong_count(only) == 1),
+        "the worker has kept nothing of it"
+    );
 }
 
 #[test]

@@ -63,7 +63,10 @@ impl MemoryCluster {
         });
         WriterReply::Acknowledged {
             sent: vec![Sent { at, update, bytes }],
-            healed: Vec::new(),
+            healed: outputs
+                .iter()
+                .map(|output| output.topic().to_string())
+                .collect(),
         }
     }
 
@@ -130,6 +133,7 @@ impl MemoryCluster {
         let refusals: Vec<_> = all
             .filter_map(|staged| self.refuse(staged, &stamp))
             .collect();
+        let before = self.log.outputs.len();
         let is_lost = lost.is_some_and(|lost| names.contains(lost));
         let finished = match refusals.is_empty() && !is_lost {
             true => {
@@ -146,7 +150,10 @@ impl MemoryCluster {
             finished,
             staged,
             refusals,
-            healed: Vec::new(),
+            healed: self.log.outputs[before..]
+                .iter()
+                .map(|output| output.topic.clone())
+                .collect(),
             speed: Speed::Usual,
         }
     }

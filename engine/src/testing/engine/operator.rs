@@ -44,6 +44,8 @@ impl TestEngine {
     }
 
     fn intervene(&mut self, wish: Wish, record: &RecordId) -> Reply {
+        // The member learns first of a partition that the test has just taken away.
+        self.turn_with(false);
         let member = self.member.as_ref().ok_or(InterventionError::Ended)?;
         let (request, pending) = Request::new(wish, record, self.timestamp());
         member.tell(Inbound::Intervene(request));

@@ -75,7 +75,7 @@ impl TestEngine {
         let turn = member.turn(&mut self.log, may_work);
         if turn == Turn::Ended {
             self.left = (member.buffered(), member.running());
-            self.end = self.member.take().map(TestMember::finish);
+            self.end = self.member.take().map(|member| member.finish(&self.log));
         }
         turn
     }
