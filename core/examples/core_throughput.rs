@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use keyway_core::{
     Arrival, BufferConfig, Command, CommitAnswer, CommitConfig, CommitFinished, Core, CoreConfig,
-    LaneId, LaneNames, Leases, Ordering, PartitionAnswer, PartitionSlot, Report, Restored,
+    LaneId, LaneNames, Leases, Lens, Ordering, PartitionAnswer, PartitionSlot, Report, Restored,
     RouteConfig, RouteId, Running, Shape, TaskRef, Timestamp, Work, WorkerIndex,
 };
 use keyway_offsets::{Limits, Offset};
@@ -32,7 +32,7 @@ struct Bench {
 }
 
 impl Bench {
-    fn new() -> Self {
+    fn new(partitions: u32) -> Self {
         let config = CoreConfig {
             routes: vec![RouteConfig {
                 shape: Shape::Pinned { workers: 4 },
@@ -47,6 +47,12 @@ impl Bench {
             commit: CommitConfig::default(),
         };
         let mut core = Core::new(config, Arc::new(Leases::default()));
+        // A payload is its record's timestamp.
+        core.set_lens(Lens {
+            timestamp: |millis| Some(*millis as i64),
+            error: |_| None,
+            key: |_| None,
+        });
         let restored = Restored {
             committed: Some(Offset::ZERO),
             start: Offset::ZERO,
@@ -54,7 +60,7 @@ impl Bench {
             leader_epoch: None,
             rider: keyway_rider::Rider::None,
         };
-        let epochs = (0..PARTITIONS)
+        let epochs = (0..partitions)
             .map(|_| {
                 let slot = core.add_partition(RouteId(0)).expect("a slot");
                 core.assigned(slot, &restored, Timestamp::ZERO)
@@ -163,7 +169,7 @@ fn lanes(names: &LaneNames) -> Vec<Vec<LaneId>> {
 fn round(hashing: bool, times: &mut Vec<Duration>) {
     let names = LaneNames::new(7);
     let lanes = lanes(&names);
-    let mut bench = Bench::new();
+    let mut bench = Bench::new(PARTITIONS);
     let mut arrivals = Vec::with_capacity(BATCH as usize);
     let mut state = 1_u64;
     let mut next = vec![0_i64; PARTITIONS as usize];
@@ -193,7 +199,7 @@ fn round(hashing: bool, times: &mut Vec<Duration>) {
                 lane,
                 bytes: 100,
                 leader_epoch: Some(1),
-                payload: *key,
+                payload: now.as_nanos() / 1_000_000,
             });
         }
         bench.feed(slot, &mut arrivals, now);
@@ -242,7 +248,39 @@ fn shown() -> f64 {
     times[times.len() / 2].as_nanos() as f64 / BATCH as f64
 }
 
+/// Measures a status, and the survey that goes with it, of 1,000 partitions. The engine's default buffers are full, and
+/// each record has a key of its own. Returns the shortest times.
+fn looked_at() -> [Duration; 2] {
+    let (mut bench, names, now) = (Bench::new(1_000), LaneNames::new(7), Timestamp::ZERO);
+    for (slot, epoch) in (0..).map(PartitionSlot).zip(&bench.epochs) {
+        let arrival = |offset| Arrival {
+            offset,
+            lane: names.lane(Ordering::Unordered, slot, offset, None),
+            bytes: 100,
+            leader_epoch: None,
+            payload: offset.get() as u64,
+        };
+        let mut arrivals = (0..100).filter_map(Offset::new).map(arrival).collect();
+        bench.core.records(slot, *epoch, &mut arrivals, now);
+    }
+    assert_eq!(bench.core.load().0, 100_000, "all have found room");
+    let shortest = |look: &dyn Fn()| {
+        let times = (0..100).map(|_| {
+            let begun = Instant::now();
+            look();
+            begun.elapsed()
+        });
+        times.min().unwrap_or_default()
+    };
+    [
+        shortest(&|| drop(black_box(bench.core.status()))),
+        shortest(&|| drop(black_box(bench.core.survey(&[].into(), 100, now)))),
+    ]
+}
+
 fn main() {
+    let [status, survey] = looked_at();
+    println!("{status:.1?} a status and {survey:.1?} a survey of 100,000 keys in 1,000 partitions");
     println!("{:.1} ns a call of a worker that shows its record", shown());
     println!("{:.1} ns a record in the core", median(false));
     println!(
