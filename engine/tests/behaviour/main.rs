@@ -1,6 +1,7 @@
 //! Tests the engine's behaviour with `keyway::testing` alone, as users test their handlers. There is a file for each
 //! theme.
 
+mod answers;
 mod assignments;
 mod causes;
 mod circuits;
@@ -8,10 +9,14 @@ mod cluster;
 mod dead_letters;
 mod ends;
 mod failures;
+mod interventions;
 mod limits;
+mod metrics;
+mod operator;
 mod outputs;
 mod repeats;
 mod riders;
 mod running;
 mod transactions;
+mod troubles;
 mod world;
