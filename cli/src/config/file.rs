@@ -98,7 +98,7 @@ impl Reader<'_> {
             let name = format!("{prefix}{}", key.get_ref());
             match value.get_ref() {
                 DeValue::Table(inner) if file_of(&name, inner).is_none() => {
-                    self.table(&format!("{name}."), inner)?
+                    self.table(&format!("{name}."), inner)?;
                 }
                 value => {
                     let place = self.place(key.span().start);
