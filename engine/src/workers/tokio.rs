@@ -127,13 +127,15 @@ impl TokioPool {
         if self.beginning.is_empty() {
             return;
         }
-        let runs = std::mem::take(&mut self.beginning);
+        let runs: Vec<Run> = self.beginning.drain(..).collect();
         let (handler, ended) = (self.handler.clone(), Arc::clone(&self.ended));
-        let start = move |run: Run| match &handler {
+        let start = move |mut run: Run| match &handler {
             AsyncHandler::Each(handler) => {
-                drop(tokio::spawn(
-                    run.together(Arc::clone(handler), Arc::clone(&ended)),
-                ));
+                let (handler, ended) = (Arc::clone(handler), Arc::clone(&ended));
+                // Lent, since an async function keeps what it takes by value twice, and a task is copied several times.
+                drop(tokio::spawn(async move {
+                    run.together(&*handler, &ended).await
+                }));
             }
             AsyncHandler::Batch(_) => drop(tokio::spawn(run.alone(handler.clone()))),
         };
@@ -183,8 +185,8 @@ impl std::fmt::Debug for TokioPool {
 
 /// The records of one tokio task. Fields are dropped in this order: the life last, so that a wait for it also waits for the report.
 pub(super) struct Run {
-    /// Results that the run reports itself, from the first of them on.
-    gathered: Option<Gathered>,
+    /// Results that the run reports itself, from the first of them on. Boxed, since most runs have none.
+    gathered: Option<Box<Gathered>>,
     context: Arc<RouteContext>,
     /// The only record of the run, which is the usual case: then it needs no vector.
     single: Option<Task<Message>>,
@@ -241,8 +243,8 @@ impl Run {
     }
 
     /// Runs a handler of single records, and reports the last result with those of the other runs that end now.
-    async fn together(mut self, handler: Arc<AsyncEachFn>, ended: Arc<Outbox>) {
-        let Some((finished, time)) = self.each(&*handler).await else {
+    async fn together(&mut self, handler: &AsyncEachFn, ended: &Outbox) {
+        let Some((finished, time)) = self.each(handler).await else {
             return;
         };
         if let Some(gathered) = &mut self.gathered {
@@ -268,7 +270,8 @@ impl Run {
 
     fn gathered(&mut self) -> &mut Gathered {
         let context = &self.context;
-        self.gathered.get_or_insert_with(|| context.gathered(None))
+        self.gathered
+            .get_or_insert_with(|| Box::new(context.gathered(None)))
     }
 
     fn send(&mut self) {
@@ -377,11 +380,11 @@ impl Run {
 }
 
 /// Sends the results of all runs that have ended when it is dropped, also by a runtime that shuts down.
-struct First {
-    ended: Arc<Outbox>,
+struct First<'a> {
+    ended: &'a Outbox,
 }
 
-impl Drop for First {
+impl Drop for First<'_> {
     fn drop(&mut self) {
         self.ended.lock().send();
     }
