@@ -59,6 +59,11 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.buffers.room_for_records()
     }
 
+    /// Returns the bytes that may still arrive before the buffers are full.
+    pub fn bytes_until_full(&self) -> usize {
+        self.buffers.bytes_until_full()
+    }
+
     /// Opens or closes the reserve as time passes, and resumes partitions that have room because others got done.
     pub(crate) fn ease(&mut self, now: Timestamp) {
         self.buffers.judge_reserve(now);

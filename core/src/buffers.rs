@@ -248,9 +248,11 @@ impl Buffers {
 
     /// Returns true if the buffers are full up to the reserve, the last two fifths.
     pub(crate) fn are_pressed(&self) -> bool {
-        let full = |total: usize| (total / PARTS * FULL).max(1);
-        self.all.records >= full(self.bounds.total_records)
-            || self.all.bytes >= full(self.bounds.total_bytes)
+        self.all.records >= full(self.bounds.total_records) || self.bytes_until_full() == 0
+    }
+
+    pub(crate) fn bytes_until_full(&self) -> usize {
+        full(self.bounds.total_bytes).saturating_sub(self.all.bytes)
     }
 
     /// Returns true if the buffers are full and the reserve is closed.
@@ -301,6 +303,11 @@ impl Buffers {
         }
         is_due
     }
+}
+
+/// Returns the part of the buffers from which on they are full.
+fn full(total: usize) -> usize {
+    (total / PARTS * FULL).max(1)
 }
 
 /// Returns the part of the buffers that is for all.

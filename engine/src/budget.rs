@@ -23,6 +23,10 @@ pub(crate) const MIN_MEMORY_BUDGET: usize = 16 << 20;
 /// The bytes that a buffered record costs beside its key, value and headers: librdkafka's message and the core's task.
 pub(crate) const RECORD_OVERHEAD: usize = 512;
 
+/// The bytes that records may take in front of the core, for each byte that is free in its buffers. They are whole batches and
+/// are in no table, so they can use the last share as well as that of the buffers: 3 + 6 parts for 3.
+pub(crate) const EARLY_BYTES_PER_FREE_BYTE: usize = 3;
+
 /// Most of one partition in one fetch. A larger record is fetched all the same.
 const FETCH_BYTES: (usize, usize) = (64 << 10, 1 << 20);
 

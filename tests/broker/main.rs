@@ -7,6 +7,7 @@ mod aborts;
 mod appearing;
 mod behaviour;
 mod causal;
+mod causal_backlog;
 mod chosen_letters;
 mod codecs;
 mod commits;

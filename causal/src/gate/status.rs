@@ -106,6 +106,16 @@ impl CausalGate {
         }
     }
 
+    /// Returns true if any record waits for its causes.
+    pub fn has_waiting(&self) -> bool {
+        self.channels.waiting().count() > 0
+    }
+
+    /// Returns true if a record of this partition waits for its causes.
+    pub fn has_waiting_in(&self, slot: PartitionSlot) -> bool {
+        self.channels.waiting().has_any_of(slot)
+    }
+
     /// Returns the causes that a record still waits for.
     pub fn blockers(&self, slot: PartitionSlot, offset: Offset) -> Vec<Blocker> {
         let needs = self.channels.waiting().needs((slot, offset)).iter();

@@ -27,6 +27,13 @@ impl Waiting {
         self.count
     }
 
+    /// Returns true if a record of the partition waits.
+    pub(super) fn has_any_of(&self, slot: PartitionSlot) -> bool {
+        self.partitions
+            .get(slot.index())
+            .is_some_and(|records| !records.is_empty())
+    }
+
     /// Returns the lowest waiting record of each partition, by slot.
     pub(super) fn heads(&self) -> impl Iterator<Item = Record> + '_ {
         let slots = (0..).map(PartitionSlot);

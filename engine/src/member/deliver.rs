@@ -22,7 +22,7 @@ impl<C: Cluster> Member<C> {
         for record in records.drain(..) {
             let its_token = record.partition_token();
             if token != Some(its_token) {
-                self.give_to_core(current, &mut arrivals, now);
+                self.pass_on(current, &mut arrivals, now);
                 token = Some(its_token);
                 let given_back = &self.state.given_back;
                 current = self
@@ -38,42 +38,56 @@ impl<C: Cluster> Member<C> {
                 Ok(arrival) => arrivals.push(arrival),
                 Err(reason) => {
                     self.stop_because(reason, now);
-                    self.give_to_core(current.take(), &mut arrivals, now);
+                    self.pass_on(current.take(), &mut arrivals, now);
                     // It and the rest of the partition are not received, hence read again at the next start.
                     self.give_back(slot, offset);
                 }
             }
         }
-        self.give_to_core(current, &mut arrivals, now);
+        self.pass_on(current, &mut arrivals, now);
         self.state.arrivals = arrivals;
+        self.deliver_early(now);
     }
 
-    fn give_to_core(
+    /// Passes records of one assignment on: to the core, or to those that have come before their causes.
+    fn pass_on(
         &mut self,
         current: Option<(PartitionSlot, Epoch)>,
         arrivals: &mut Vec<Arrival<Message>>,
         now: Timestamp,
     ) {
-        if let Some((slot, epoch)) = current {
-            if !arrivals.is_empty() {
-                if !self.state.denials.is_empty() {
-                    self.state.denials.read(self.slots.partition(slot));
-                }
-                self.core.records(slot, epoch, arrivals, now);
-            }
-            if let Some(first) = arrivals.first() {
-                self.give_back(slot, first.offset);
-            }
+        let Some(assignment @ (slot, _)) = current.filter(|_| !arrivals.is_empty()) else {
+            return;
+        };
+        if !self.state.denials.is_empty() {
+            self.state.denials.read(self.slots.partition(slot));
         }
-        arrivals.clear();
+        self.keep_if_early(assignment, arrivals, now);
+        if !arrivals.is_empty() {
+            self.give_to_core(assignment, arrivals, now);
+        }
     }
 
-    /// Gives a partition's records back to the source from `offset` on, unless that was done from a lower offset.
+    /// Empties `arrivals` into the core. Returns false if some found no room and went back to the source.
+    pub(super) fn give_to_core(
+        &mut self,
+        (slot, epoch): (PartitionSlot, Epoch),
+        arrivals: &mut Vec<Arrival<Message>>,
+        now: Timestamp,
+    ) -> bool {
+        self.core.records(slot, epoch, arrivals, now);
+        let Some(first) = arrivals.first() else {
+            return true;
+        };
+        self.give_back(slot, first.offset);
+        arrivals.clear();
+        false
+    }
+
+    /// Gives a partition's records back to the source from `offset` on. Of several such offsets the source keeps the lowest.
     fn give_back(&mut self, slot: PartitionSlot, offset: Offset) {
-        if !self.state.given_back.contains(&slot) {
-            self.state.given_back.push(slot);
-            self.cluster
-                .give_back(self.slots.partition(slot), offset.get());
-        }
+        self.state.given_back.push(slot);
+        self.cluster
+            .give_back(self.slots.partition(slot), offset.get());
     }
 }

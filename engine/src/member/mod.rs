@@ -19,6 +19,7 @@ mod commits;
 mod deadlines;
 mod deliver;
 mod denials;
+mod early;
 mod end;
 mod health;
 mod identities;
@@ -54,6 +55,7 @@ use self::client_errors::log_refusal;
 use self::commands::Carrying;
 use self::commits::CommitWaiter;
 use self::denials::Denials;
+use self::early::Early;
 use self::identities::Identities;
 pub(crate) use self::inbox::{Inbound, Inbox, InboxSender, inbox};
 use self::join::Joining;
@@ -127,6 +129,7 @@ pub(crate) struct LoopState {
     arrivals: Vec<Arrival<Message>>,
     /// Partitions whose remaining records of this poll were given back.
     given_back: Vec<PartitionSlot>,
+    early: Early,
     progress: Progress,
     publishing: Publishing,
     denials: Denials,
@@ -155,6 +158,7 @@ impl<C: Cluster> Member<C> {
         if now >= self.core.next_deadline() {
             self.core.tick(now);
         }
+        self.deliver_early(now);
         self.carry_out(now);
         self.progress_causal(now);
         self.heed_causal(now);
@@ -292,7 +296,9 @@ impl<C: Cluster> Member<C> {
             return;
         };
         if let (Some(epoch), Some(offset)) = (self.slots.epoch(slot), Offset::new(offset)) {
-            self.core.position_reached(slot, epoch, offset, now);
+            if !self.state.early.keep_end((slot, epoch), offset) {
+                self.core.position_reached(slot, epoch, offset, now);
+            }
         }
     }
 }

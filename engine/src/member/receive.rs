@@ -28,7 +28,7 @@ impl<C: Cluster> Member<C> {
     /// Waits for records, a wake-up or a deadline, and gives the records to the core.
     pub(super) fn receive(&mut self) {
         let mut records = std::mem::take(&mut self.state.receiving.records);
-        match self.core.is_full() {
+        match self.core.is_full() || self.has_enough_early() {
             true => self.wait_for_room(&mut records),
             false => self.poll(&mut records),
         }
@@ -75,6 +75,7 @@ impl<C: Cluster> Member<C> {
     fn awaits_reports(&self) -> bool {
         let (records, running) = self.core.load();
         records > running
+            || self.state.early.deadline() < Timestamp::NEVER
             || self.core.has_outputs()
             || self.is_stopping()
             || self.is_rebalancing()
@@ -86,7 +87,8 @@ impl<C: Cluster> Member<C> {
         if self.shared.clock().stands_still() {
             return Duration::ZERO;
         }
-        let mut sleep = self.core.next_deadline().since(now).min(LONGEST_SLEEP);
+        let deadline = self.core.next_deadline().min(self.state.early.deadline());
+        let mut sleep = deadline.since(now).min(LONGEST_SLEEP);
         if self.core.is_laden() {
             sleep = sleep.min(LOOK_AT_WORKERS);
         }
