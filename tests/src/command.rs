@@ -60,6 +60,10 @@ fn built(what: &[&str], place: &str) -> PathBuf {
         .ancestors()
         .nth(2)
         .expect("a test lies in its profile's directory");
+    // The check has built everything, and cargo would wait here for the lints that run meanwhile.
+    if env::var_os("KEYWAY_CHECK").is_some() {
+        return profile.join(place);
+    }
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo
         .args(["build", "--quiet", "--workspace"])

@@ -3,6 +3,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::Value;
 
 /// Finds the folders below `at` whose `main.rs` makes a program of tests, together with the files beside it.
 fn programs(at: &Path, found: &mut Vec<PathBuf>) {
@@ -55,4 +58,26 @@ fn every_file_of_tests_belongs_to_a_program() {
         left_out.is_empty(),
         "no program has these tests: {left_out:?}"
     );
+}
+
+/// The check names each program, since it runs some beside others. To see this fail, take `--test storms` out of it.
+#[test]
+fn the_check_runs_every_program() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let check = fs::read_to_string(root.join("check")).expect("it is there");
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["metadata", "--no-deps", "--offline", "--format-version=1"]);
+    let listed = cargo
+        .current_dir(root)
+        .output()
+        .expect("cargo runs this test");
+    let workspace: Value = serde_json::from_slice(&listed.stdout).expect("JSON");
+    let packages = workspace["packages"].as_array().expect("a list").iter();
+    let targets = packages.flat_map(|package| package["targets"].as_array().expect("a list"));
+    let programs = targets.filter(|target| target["kind"][0] == "test");
+    let names = programs.filter_map(|target| target["name"].as_str());
+    let left_out: Vec<_> = names
+        .filter(|name| !check.contains(&format!("--test {name}")))
+        .collect();
+    assert_eq!(left_out, ["what_is_left_out"]);
 }
