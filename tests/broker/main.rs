@@ -27,6 +27,7 @@ mod limit;
 mod logs;
 mod members;
 mod outputs;
+mod page;
 mod park;
 mod patterns;
 mod reading;

@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod blocking;
+pub mod browser;
 pub mod checker;
 pub mod cluster;
 pub mod command;

@@ -1,8 +1,6 @@
-//! `keyway group serve` as a process, and the figures that it and `keyway group inspect` tell.
+//! A `keyway` process that serves HTTP, and the figures that `group serve` and `group inspect` tell.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 
 use serde_json::Value;
 
@@ -10,7 +8,7 @@ use crate::command::{Running, answer};
 use crate::wait;
 use crate::world::{PATIENCE, World};
 
-/// A running `keyway group serve`. It is killed when dropped.
+/// A running command with `--http`. It is killed when dropped.
 #[derive(Debug)]
 pub struct Served {
     /// The process.
@@ -20,21 +18,17 @@ pub struct Served {
 }
 
 impl Served {
-    /// Starts the command on a free port of loopback, with these further options.
+    /// Starts `keyway group serve` with these further options.
     pub fn start(brokers: &str, more: &[&str]) -> Self {
+        let serve = ["group", "serve", "--brokers", brokers, "--every", "200ms"];
+        Self::command(&[&serve, more].concat())
+    }
+
+    /// Starts a command on a free port of loopback.
+    pub fn command(arguments: &[&str]) -> Self {
         let log = tempfile::NamedTempFile::new().expect("a temporary file");
-        let arguments = [
-            "group",
-            "serve",
-            "--brokers",
-            brokers,
-            "--http",
-            "127.0.0.1:0",
-            "--every",
-            "200ms",
-        ];
         let process = Running::logged(
-            &[&arguments, more].concat(),
+            &[arguments, &["--http", "127.0.0.1:0"]].concat(),
             log.reopen().expect("it is there"),
         );
         let address = wait::until("the address in the log", PATIENCE, || {
@@ -46,17 +40,14 @@ impl Served {
 
     /// Returns the body of the answer to a `GET`.
     pub fn get(&self, path: &str) -> String {
-        let mut stream = TcpStream::connect(&self.address).expect("it listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-        write!(
-            stream,
-            "GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n",
-            self.address
-        )
-        .expect("it reads");
-        let mut whole = String::new();
-        stream.read_to_string(&mut whole).expect("it answers");
-        whole.split_once("\r\n\r\n").expect("a head").1.to_owned()
+        let request = minreq::get(self.url() + path).with_timeout(PATIENCE.as_secs());
+        let answer = request.send().expect("it answers");
+        answer.as_str().expect("text").to_owned()
+    }
+
+    /// Returns the address of the page.
+    pub fn url(&self) -> String {
+        format!("http://{}", self.address)
     }
 
     /// Returns the answer of `/status`.

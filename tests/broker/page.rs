@@ -1,0 +1,243 @@
+//! Reads the status page of `keyway run` and of `keyway group serve` in a real browser.
+
+use std::fs;
+
+use keyway::testing::MockBroker;
+use keyway_tests::browser::{Browser, ENTER, TAB};
+use keyway_tests::served::Served;
+use keyway_tests::wait;
+use keyway_tests::world::{PATIENCE, World};
+use serde_json::json;
+use tempfile::TempDir;
+
+const TOKEN: &str = "a-token-of-sufficient-length";
+
+/// A member whose handler fails at the value `poison` for as long as the file `error` exists.
+struct Scene {
+    browser: Browser,
+    served: Served,
+    files: TempDir,
+    broker: MockBroker,
+}
+
+impl Scene {
+    /// Uses the broker inside the process, since a real one refuses a topic whose name is HTML.
+    fn new(topic: &str, partitions: i32, error: &str, more: &[&str]) -> Self {
+        let broker = MockBroker::start(1).expect("a broker");
+        broker.create_topic(topic, partitions).expect("a topic");
+        let files = tempfile::tempdir().expect("a folder");
+        let folder = files.path().display();
+        fs::write(
+            files.path().join("error"),
+            format!("{}\n", json!({"error": error})),
+        )
+        .expect("written");
+        fs::write(files.path().join("TOKENFILE"), TOKEN).expect("written");
+        let handler = format!(
+            "--handler=exec:while read -r line; do case $line in *poison*) cat '{folder}/error' 2>&- || echo ok;; *) echo ok;; esac; done"
+        );
+        let (brokers, admin) = (
+            broker.bootstrap(),
+            format!("--http-admin={folder}/TOKENFILE"),
+        );
+        let run = [
+            "run",
+            "--brokers",
+            &brokers,
+            "--group=billing",
+            "--topic=^.*",
+            "--circuit=off",
+            &handler,
+            &admin,
+        ];
+        let served = Served::command(&[&run, more].concat());
+        let browser = Browser::start();
+        browser.open(&served.url());
+        Self {
+            browser,
+            served,
+            files,
+            broker,
+        }
+    }
+
+    /// Writes a record that fails, three of the same key behind it, and one of another key.
+    fn poison(&self, topic: &str, partition: i32, key: &str) {
+        for (key, value) in [
+            (key, "poison"),
+            (key, "a"),
+            (key, "b"),
+            (key, "c"),
+            ("other", "d"),
+        ] {
+            self.broker
+                .produce(topic, partition, key.as_bytes(), value.as_bytes())
+                .expect("written");
+        }
+        self.browser
+            .until_shown("#troubles", "Waiting behind it: 3 records");
+    }
+}
+
+/// Presses the tab key until an element with this selector has the focus.
+fn tab_to(browser: &Browser, selector: &str) {
+    let is_reached = (0..20).any(|_| {
+        browser.press(TAB);
+        browser.count(&format!("{selector}:focus-visible")) == 1
+    });
+    assert!(is_reached, "{selector}");
+}
+
+fn until_redrawn(browser: &Browser) {
+    let before = browser.text("header");
+    wait::until("a later status", PATIENCE, || {
+        (browser.text("header") != before).then_some(())
+    });
+}
+
+fn assert_fits_a_phone(browser: &Browser) {
+    let phone = json!({"width": 360, "height": 740, "deviceScaleFactor": 1, "mobile": true});
+    browser.devtools("Emulation.setDeviceMetricsOverride", &phone);
+    assert_eq!(browser.eval("document.documentElement.scrollWidth"), 360);
+}
+
+/// Gives the brightness of the background, and the lowest contrast of any text, as WCAG 2 defines them.
+const COLOURS: &str = r"(() => {
+    const linear = value => value <= 0.04045 ? value / 12.92 : ((value + 0.055) / 1.055) ** 2.4;
+    const light = colour => [0.2126, 0.7152, 0.0722].reduce((sum, part, at) => sum + part * linear(colour.match(/\d+/g)[at] / 255), 0.05);
+    const behind = element => {
+        const colour = getComputedStyle(element).backgroundColor;
+        return colour.startsWith('rgba') ? behind(element.parentNode) : light(colour);
+    };
+    const ratios = [...document.querySelectorAll('main *')].filter(element => element.innerText)
+        .map(element => light(getComputedStyle(element).color) / behind(element));
+    return [behind(document.body), Math.min(...ratios.map(ratio => Math.max(ratio, 1 / ratio)))];
+})()";
+
+#[test]
+fn a_stuck_key_appears_with_its_story_and_goes_when_it_heals() {
+    let options = ["--log-keys", "--retry=1s,1,1s,600"];
+    let scene = Scene::new("orders", 6, "customer 17 has no address", &options);
+    let browser = &scene.browser;
+    browser.until_shown("#verdict", "All is well");
+    scene.poison("orders", 4, "customer-17");
+    browser.until_shown("#verdict", "One key is stuck");
+    for words in [
+        "Key “customer-17” fails",
+        "orders-4, offset 0",
+        "of 600 has failed",
+        "customer 17 has no address",
+        "the record is put on hold",
+        "runbook: a-key-fails",
+    ] {
+        browser.until_shown("#troubles", words);
+    }
+    browser.until_shown("tbody tr:nth-child(5)", "a key fails\t\n\t4\t5\t");
+    for (scheme, is_bright) in [("light", true), ("dark", false)] {
+        let wish = json!({"features": [{"name": "prefers-color-scheme", "value": scheme}]});
+        browser.devtools("Emulation.setEmulatedMedia", &wish);
+        let [background, contrast]: [f64; 2] =
+            serde_json::from_value(browser.eval(COLOURS)).expect("two numbers");
+        assert_eq!(background > 0.5, is_bright);
+        assert!(contrast >= 4.5, "{scheme}: {contrast}");
+    }
+    assert_fits_a_phone(browser);
+
+    fs::remove_file(scene.files.path().join("error")).expect("it is there");
+    browser.until_shown("#verdict", "All is well");
+    assert_eq!(browser.count("#troubles"), 0);
+    scene.served.process.kill();
+    browser.until_shown("#verdict", "Keyway does not answer");
+}
+
+/// Fails if `tag` in the page's `dom.js` inserts strings as HTML.
+#[test]
+fn a_topic_a_key_and_an_error_made_of_html_stay_text() {
+    let [topic, key, error] =
+        ["topic", "key", "error"].map(|name| format!("\"'><img src={name} onerror=window.ran=1>"));
+    let scene = Scene::new(&topic, 1, &error, &["--log-keys"]);
+    let browser = &scene.browser;
+    scene.poison(&topic, 0, &key);
+    for (place, text) in [
+        ("header", &topic),
+        ("tbody", &topic),
+        ("article h3", &key),
+        (".error", &error),
+    ] {
+        browser.until_shown(place, text);
+    }
+    assert_eq!(browser.count("img"), 0);
+    assert_eq!(browser.eval("'ran' in window"), false);
+    assert_fits_a_phone(browser);
+}
+
+#[test]
+fn five_hundred_partitions_are_drawn_cheaply_and_worked_with_the_keyboard() {
+    let scene = Scene::new("orders", 500, "no address", &[]);
+    let browser = &scene.browser;
+    scene.poison("orders", 77, "customer-17");
+    assert!(
+        !browser.text("body").contains("customer-17"),
+        "nobody asked for keys"
+    );
+
+    // In processor time of the page's thread, which other work on the machine does not raise.
+    browser.devtools("Performance.enable", &json!({"timeDomain": "threadTicks"}));
+    browser.open(&scene.served.url());
+    browser.until_shown("#partitions", "500, with 1 in trouble");
+    let metrics = browser.devtools("Performance.getMetrics", &json!({}));
+    let tasks = metrics["metrics"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .find(|metric| metric["name"] == "TaskDuration");
+    let seconds = tasks
+        .and_then(|metric| metric["value"].as_f64())
+        .expect("a time");
+    println!("500 partitions: {seconds:.3} s");
+    assert!(seconds > 0.0 && seconds < 1.0);
+    assert_eq!(
+        (browser.count(".cells i"), browser.count("tbody tr")),
+        (500, 1)
+    );
+    assert_fits_a_phone(browser);
+
+    tab_to(browser, "button");
+    browser.press(ENTER);
+    until_redrawn(browser);
+    let copied = browser.eval("getSelection().toString()");
+    tab_to(browser, "input");
+    browser.press("orders/49");
+    let pasted = std::process::Command::new("sh")
+        .args(["-c", copied.as_str().expect("a text")])
+        .current_dir(scene.files.path())
+        .output();
+    assert!(pasted.expect("a shell").status.success(), "{copied}");
+    // The troubles go from above the field, and it keeps the focus.
+    browser.until_shown("#verdict", "All is well");
+    browser.press("9");
+    browser.until_shown("tbody tr:only-child", "orders-499");
+}
+
+#[test]
+fn the_page_of_groups_leads_to_what_is_left_of_a_stopped_one() {
+    let world = World::new(1);
+    world.fill(100, 100);
+    world.fail(|_, offset| offset == 3);
+    let member = world.member("only").start();
+    world.until_finished(99);
+    member.end();
+    let other = world.cluster.unique("without-commits");
+    let served = Served::start(
+        world.cluster.bootstrap(),
+        &["--group", &world.group, "--group", &other],
+    );
+    let browser = Browser::start();
+    browser.open(&served.url());
+    browser.until_shown("#groups", &world.group);
+    tab_to(&browser, &format!("a[href='#{}']", world.group));
+    browser.press(ENTER);
+    browser.until_shown("#verdict", "The group is stopped");
+    browser.until_shown("#verdict", "Left: 1 record. Kafka's tools say 97.");
+    assert_fits_a_phone(&browser);
+}

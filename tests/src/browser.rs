@@ -1,0 +1,162 @@
+//! A headless Chromium, driven through chromedriver by the WebDriver protocol.
+
+use std::fs;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command, Stdio};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::wait;
+use crate::world::PATIENCE;
+
+/// WebDriver's code for the tab key.
+pub const TAB: &str = "\u{e004}";
+
+/// WebDriver's code for the enter key.
+pub const ENTER: &str = "\u{e007}";
+
+/// Ends its whole process group when stdin ends, which it also does if the test process is killed.
+const DRIVER: &str = "chromedriver --port=0 & read -r _; kill -s KILL 0";
+
+/// A browser with one window. It ends when dropped.
+#[derive(Debug)]
+pub struct Browser {
+    driver: Child,
+    /// The address to which commands are sent.
+    session: String,
+    _files: TempDir,
+}
+
+impl Browser {
+    /// Starts a browser that can reach loopback only.
+    ///
+    /// # Panics
+    /// If Chromium or chromedriver is missing.
+    pub fn start() -> Self {
+        let found = Command::new("chromedriver").arg("--version").output();
+        found.expect("this test needs Chromium and chromedriver (Debian: chromium-driver)");
+        let files = tempfile::tempdir().expect("a temporary folder");
+        let log = files.path().join("log");
+        let driver = Command::new("sh")
+            .args(["-c", DRIVER])
+            .env("TMPDIR", files.path())
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(fs::File::create(&log).expect("the folder is ours"))
+            .spawn()
+            .expect("a shell is there");
+        let session = wait::until("chromedriver's port", PATIENCE, || {
+            let said = fs::read_to_string(&log).ok()?;
+            let (port, _) = said
+                .split_once("successfully on port ")?
+                .1
+                .split_once('.')?;
+            Some(format!("http://127.0.0.1:{port}/session"))
+        });
+        let mut browser = Self {
+            driver,
+            session,
+            _files: files,
+        };
+        let mut arguments = vec![
+            "--headless",
+            "--disable-gpu",
+            "--disable-dev-shm-usage",
+            "--disable-background-networking",
+            "--disable-component-update",
+            "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+            "--window-size=1280,1000",
+        ];
+        // Chromium's sandbox does not start for root.
+        arguments.extend(
+            rustix::process::geteuid()
+                .is_root()
+                .then_some("--no-sandbox"),
+        );
+        let wanted = json!({"alwaysMatch": {"goog:chromeOptions": {"args": arguments}}});
+        let started = browser.post("", &json!({"capabilities": wanted}));
+        browser.session += &format!("/{}", started["sessionId"].as_str().expect("an id"));
+        browser
+    }
+
+    #[track_caller]
+    fn post(&self, path: &str, body: &Value) -> Value {
+        let request = minreq::post(format!("{}{path}", self.session)).with_body(body.to_string());
+        let answer = request
+            .with_timeout(PATIENCE.as_secs())
+            .send()
+            .expect("chromedriver answers");
+        let mut json: Value = serde_json::from_slice(answer.as_bytes()).expect("JSON");
+        assert_eq!(
+            answer.status_code, 200,
+            "{body}: {}",
+            json["value"]["message"]
+        );
+        json["value"].take()
+    }
+
+    /// Loads a page.
+    pub fn open(&self, url: &str) {
+        self.post("/url", &json!({"url": url}));
+    }
+
+    /// Returns the value of a JavaScript expression. A promise is awaited.
+    #[track_caller]
+    pub fn eval(&self, expression: &str) -> Value {
+        self.post(
+            "/execute/sync",
+            &json!({"script": format!("return {expression}"), "args": []}),
+        )
+    }
+
+    /// Counts the elements that match a CSS selector.
+    pub fn count(&self, selector: &str) -> u64 {
+        let count = self.eval(&format!("document.querySelectorAll({selector:?}).length"));
+        count.as_u64().expect("a number")
+    }
+
+    /// Returns the visible text of the first element that matches; nothing if none does.
+    pub fn text(&self, selector: &str) -> String {
+        let text = self.eval(&format!("document.querySelector({selector:?})?.innerText"));
+        text.as_str().unwrap_or_default().to_owned()
+    }
+
+    /// Waits until the first element that matches shows these words.
+    #[track_caller]
+    pub fn until_shown(&self, selector: &str, words: &str) {
+        let shown = wait::try_until(PATIENCE, || {
+            self.text(selector).contains(words).then_some(())
+        });
+        assert!(
+            shown.is_some(),
+            "no {words:?} in {selector}:\n{}",
+            self.text("body")
+        );
+    }
+
+    /// Presses and releases one key after another.
+    pub fn press(&self, keys: &str) {
+        let stroke = |key| ["keyDown", "keyUp"].map(|kind| json!({"type": kind, "value": key}));
+        let actions: Vec<_> = keys.chars().flat_map(stroke).collect();
+        self.post(
+            "/actions",
+            &json!({"actions": [{"type": "key", "id": "keys", "actions": actions}]}),
+        );
+    }
+
+    /// Sends a command of the Chrome DevTools Protocol.
+    pub fn devtools(&self, command: &str, parameters: &Value) -> Value {
+        self.post(
+            "/goog/cdp/execute",
+            &json!({"cmd": command, "params": parameters}),
+        )
+    }
+}
+
+impl Drop for Browser {
+    fn drop(&mut self) {
+        // This closes its stdin first.
+        let _ = self.driver.wait();
+    }
+}
