@@ -1,4 +1,4 @@
-//! The id of a topic, which tells one life of the topic from the next.
+//! The id of a topic, which changes when the topic is deleted and created again.
 
 use std::fmt;
 use std::str::FromStr;

@@ -74,7 +74,8 @@ fn run_over(broker: &MockBroker, handler: &str, mut command: Command) -> (String
     (text, reasons(&events))
 }
 
-/// Returns the reasons among the events. The events also have keys, for people who ask for the file.
+/// Returns the `reason` of each event that has one. Keys are left out: the file shows them on purpose, to people who
+/// ask for it.
 fn reasons(events: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(events).unwrap();
     let events = text

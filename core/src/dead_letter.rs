@@ -33,8 +33,8 @@ pub const LETTER_RETRY: RetryPolicy = RetryPolicy {
     exhausted: Exhausted::Hold,
 };
 
-/// With transactions, waiting letters are tried together, at multiples of this time. One refused letter costs the whole
-/// transaction, so this lets others be committed between two tries, however many letters wait.
+/// With transactions, waiting dead letters are retried together, at multiples of this time. One refused letter aborts
+/// the whole transaction. The gap between two tries lets other records be committed, however many letters wait.
 const TRIED_TOGETHER: Duration = Duration::from_secs(1);
 
 /// A record that is to be written to its route's dead-letter topic.

@@ -306,8 +306,8 @@ fn the_age_of_what_is_not_committed_counts_from_its_oldest_completion() {
     assert_eq!(since(&world), None);
 }
 
-/// The time of the oldest completion (`uncommitted_since`) would not do: it also counts records that no transaction has
-/// had room for.
+/// A commit can't count as due from the oldest completion (`uncommitted_since`): that time also covers records for
+/// which no transaction has had room.
 #[test]
 fn a_commit_is_due_from_its_first_plan_until_one_is_stored_and_what_runs_is_not() {
     let mut world = World::new(pinned(2));

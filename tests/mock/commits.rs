@@ -87,8 +87,8 @@ fn a_commit_refused_during_a_rebalance_is_made_again() {
     survives(&[MockFault::RebalanceInProgress; 3]);
 }
 
-/// The client repeats such a commit by itself, for longer than the engine waits. On a busy machine, one run in ten
-/// stored an old commit over two later ones.
+/// librdkafka retries a commit after these errors by itself, for longer than the engine waits. On a busy machine, such
+/// a retry overwrote two later commits in one run of ten.
 #[test]
 fn a_commit_refused_by_one_who_does_not_coordinate_is_made_again() {
     survives(&[

@@ -15,7 +15,7 @@ use crate::world::{Door, LONG, Run, World};
 
 const OUT: &str = "out";
 
-/// An engine whose ten records wait at a door. Each then has an output.
+/// An engine with ten records whose handlers wait until `door` opens. Each record then has an output.
 struct Pipeline {
     world: World,
     door: Door,

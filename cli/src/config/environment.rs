@@ -48,7 +48,7 @@ pub(super) fn layer(known: &Known, prefix: &str, source: fn(String) -> Source) -
     layer
 }
 
-/// Returns a warning for each variable that is a letter or two from one of ours.
+/// Returns a warning for each variable whose name differs from a known one by a letter or two.
 pub(super) fn slips(known: &Known) -> Vec<String> {
     // `KEYWAY_HTTP_PORT` is near `KEYWAY_HTTP_HOST`, and is that of a service.
     let is_unknown = |name: &String| known.find(name).is_none() && !name.ends_with("port");

@@ -29,7 +29,7 @@ pub(super) fn announce(options: &Options, group: Option<&str>, topics: &[String]
     );
 }
 
-/// The counts at the last line.
+/// The time of the last periodic log line, and the counts at that time.
 pub(super) struct Minutes {
     at: Instant,
     completed: u64,

@@ -172,7 +172,8 @@ impl Watch<'_> {
         Instant::now() + within.max(LAST_WORDS)
     }
 
-    /// Asks the engine to end if it is time. Returns the reason, and what is missing if that is it.
+    /// Asks the engine to end if the run is over. Returns the cause. If the run ends because something is missing, also
+    /// returns a text that names it.
     fn ask_for_the_end(&self, lacks: &mut Lacks) -> (Option<Cause>, Option<String>) {
         if self.faults.iter().any(|fault| fault.get().is_some()) {
             self.engine.stop(STOP_WITHIN);

@@ -127,8 +127,9 @@ impl CommitState {
         self.not_before = at;
     }
 
-    /// Notes what the plan that is being made covers: everything, a part, or `None` because the map has no room. Then the
-    /// partition waits until `retry_at`.
+    /// Notes how many staged records the new plan covers: all (`Some(true)`) or some (`Some(false)`).
+    ///
+    /// `None` means that the map has no room. In that case the partition waits until `retry_at`.
     pub(super) fn note_cover(&mut self, covers_all: Option<bool>, retry_at: Timestamp) {
         self.without_room = covers_all.is_none();
         self.covers_all = covers_all == Some(true);

@@ -67,7 +67,7 @@ impl Staging {
         self.came_back.insert(record, order);
     }
 
-    /// Returns the first place of a record that came back and is not staged again.
+    /// Returns the earliest place in the staging order among the records that run again and are not yet staged again.
     pub(super) fn first_return(&self) -> Option<StageOrder> {
         self.came_back.values().min().copied()
     }

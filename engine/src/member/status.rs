@@ -24,7 +24,7 @@ use crate::workers::Timings;
 /// The time between two snapshots.
 const STATUS_EVERY: Duration = Duration::from_millis(250);
 
-/// The snapshots published so far, as far as the next one needs them.
+/// The state that is carried from one status snapshot to the next.
 #[derive(Default)]
 pub(super) struct Publishing {
     metrics: Published,

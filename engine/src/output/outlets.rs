@@ -63,8 +63,8 @@ struct Loops {
 type Ways = HashMap<Arc<str>, HashSet<Arc<str>>>;
 
 impl Outlets {
-    /// Refuses outputs that come back to the topic they were made from. `route_of` and `default_route` are the routes of topics,
-    /// and `allowed` has true for each route whose outputs may come back.
+    /// Returns outlets that refuse outputs which would loop back to their source topic. `route_of` and `default_route`
+    /// give the route of each topic. `allowed` is true for each route whose outputs may loop.
     pub(crate) fn without_loops(
         subscription: Arc<Subscription>,
         route_of: ByTopic<usize>,

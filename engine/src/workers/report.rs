@@ -20,7 +20,7 @@ use crate::record::Message;
 /// The number of results at which they are sent at once.
 const FULL: usize = 256;
 
-/// The time after a report when the next one is due. A worker inside a handler sends it after the call.
+/// The time from one report until the next is due. A worker that is inside a handler then reports after the call.
 const LINGER: Duration = Duration::from_micros(200);
 
 /// The most emptied vectors that are kept.
@@ -207,8 +207,10 @@ impl Gathered {
         slow
     }
 
-    /// Adds the results of a batch and the time of its call. Returns true if it was slow. A batch that failed as a whole is sent at
-    /// once, without the results of earlier ones, which only a worker with a queue has.
+    /// Adds the results of a batch and the duration of its call. Returns true if the call was slow.
+    ///
+    /// A batch that failed as a whole is sent at once, in a report of its own. Results of earlier batches are sent
+    /// before it; only a worker with a queue has any.
     pub(super) fn push_batch(&mut self, result: BatchResult, time: Duration) -> bool {
         if result.failed && self.worker.is_some() {
             self.send();

@@ -117,7 +117,7 @@ struct Moment {
     told: BTreeMap<usize, Causes>,
     /// The lanes of killed processes, whose last commit may have no line.
     unsure: BTreeSet<Lane>,
-    /// Lines that must come by a given time, with the effect and the cause that it waits for.
+    /// Causes whose line is still missing, as (deadline, effect, cause).
     expected: Vec<(u64, usize, usize)>,
 }
 

@@ -347,7 +347,7 @@ mod tests {
         false
     }
 
-    /// If the bound grew with the good messages around it, the bad one would always have company.
+    /// Fails if accepted messages around the refused one raise the bound: it would then never be alone in a batch.
     #[test]
     fn a_message_that_nobody_names_stands_alone_in_the_end() {
         assert!(finds_the_fifth(1_000));

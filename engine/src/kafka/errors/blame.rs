@@ -26,7 +26,8 @@ pub(in crate::kafka) enum Blame {
 pub(in crate::kafka) enum Company {
     /// None: the message was alone in its batch, or in no batch.
     None,
-    /// Others, and the broker named those that are to blame. Brokers since 2.4 do so for records that break a topic's rules.
+    /// The batch had other messages, and the broker named those that are to blame. Brokers since 2.4 do so for records
+    /// that break a topic's rules.
     Named,
     /// Others, and the broker named none.
     Unnamed,

@@ -39,7 +39,7 @@ pub(crate) fn longest_commit(member: &ClientConfig) -> Duration {
         + time("session.timeout.ms", Duration::from_secs(45))
 }
 
-/// The size of a request, as far as the coordinator's answers have told it.
+/// The size limit of a request, as learned from the coordinator's answers.
 #[derive(Debug)]
 pub(super) struct RequestLimit(Mutex<Bounds>);
 

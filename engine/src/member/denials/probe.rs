@@ -1,4 +1,4 @@
-//! Attempts at what was denied, where nothing else would show that it works again.
+//! Retries a denied access in the cases where nothing else would show that it has been granted.
 
 use std::time::Duration;
 

@@ -66,7 +66,7 @@ impl<C: Cluster> Member<C> {
         status.troubles = troubles;
     }
 
-    /// Returns a trouble that has lasted since the first of the snapshots in a row that had it.
+    /// Returns a trouble with its duration, counted from the snapshot since which it has been present without a break.
     fn lasting(&mut self, kind: TroubleKind, index: usize, now: Timestamp) -> Trouble {
         let beginnings = &mut self.state.publishing.beginnings;
         let since = *beginnings.before.get(&(kind, index)).unwrap_or(&now);

@@ -134,8 +134,8 @@ pub fn encode_compact(map: &HoleMap, partition: Option<&Partition<'_>>) -> Paylo
     payload
 }
 
-/// Reads the bytes of a compact map, of which there is at least one. Without a partition, a check that needs one is
-/// skipped.
+/// Reads a compact map from `payload`, which must not be empty. If `partition` is `None`, a check that needs the
+/// partition is skipped.
 pub(super) fn read(
     payload: &[u8],
     partition: Option<&Partition<'_>>,
@@ -224,8 +224,8 @@ struct Runs {
 }
 
 impl Runs {
-    /// Returns the runs of a map with `holes` holes. There is at least one, and `offsets` has room for a complete
-    /// offset between any two.
+    /// Returns the runs of a map with `holes` holes. `holes` must be at least 1, and `offsets` must leave room for a
+    /// complete offset between any two holes.
     fn new(offsets: u64, holes: u64) -> Self {
         Self {
             offsets,

@@ -182,8 +182,9 @@ impl fmt::Display for Asked<'_> {
     }
 }
 
-/// Returns the outcome that a child's line gives for the record that was asked about. `names` is true if an answer of
-/// this child has named an offset. Outputs without a topic go to `topic`.
+/// Converts a child's line into the outcome of the record `asked`. Outputs without a topic go to `topic`.
+///
+/// `names` is set once an answer of this child has named an offset. Every later answer must name one too.
 pub(super) fn outcome(
     line: &[u8],
     asked: Asked<'_>,

@@ -47,8 +47,8 @@ impl Transactor {
         }
     }
 
-    /// Returns the record to blame after messages were not written in time: one that was alone in the transaction, while the
-    /// leaders of its topics answer.
+    /// Returns the record to blame for a write that timed out. A record is blamed only if no other wrote in the
+    /// transaction, and the leaders of its topics answer.
     pub(super) fn too_slow_alone(
         &self,
         writes: &Writes,

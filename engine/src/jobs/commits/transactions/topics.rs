@@ -20,7 +20,7 @@ impl Transactor {
         }
     }
 
-    /// Returns the topics that had refused messages and accepted some in this transaction.
+    /// Returns the topics that work again: they refused messages earlier, and accepted some in this transaction.
     pub(super) fn healed(&mut self, writes: &Writes, answers: &[CommitAnswer]) -> Vec<String> {
         if self.state.failing_topics.is_empty() {
             return Vec::new();
