@@ -165,11 +165,7 @@ impl Source {
         self.fetched.received(bytes);
         unreadable::drop_behind(&self.failures, into, before);
         for (tp, offset) in self.positions.admit(into, before) {
-            let truncated = Failure::of_code(Rd::RD_KAFKA_RESP_ERR__LOG_TRUNCATION as i32);
-            let error = ClientError::about(truncated, Some(&tp.topic));
-            self.cuts.insert(tp.clone(), offset);
-            self.events
-                .push_back(SourceEvent::OffsetOutOfRange { tp, offset, error });
+            self.report_cut(tp, offset);
         }
         for failure in std::mem::take(&mut self.failures) {
             let event = self.message_event(failure);
@@ -182,6 +178,14 @@ impl Source {
                 self.events.push_back(event);
             }
         }
+    }
+
+    fn report_cut(&mut self, tp: TopicPartition, offset: i64) {
+        let truncated = Failure::of_code(Rd::RD_KAFKA_RESP_ERR__LOG_TRUNCATION as i32);
+        let error = ClientError::about(truncated, Some(&tp.topic));
+        self.cuts.insert(tp.clone(), offset);
+        self.events
+            .push_back(SourceEvent::OffsetOutOfRange { tp, offset, error });
     }
 
     /// Returns the next event, in order. Call it after the records of the poll were handled.

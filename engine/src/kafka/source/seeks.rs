@@ -36,10 +36,11 @@ impl Source {
     /// Never fails: each poll repeats the seek until librdkafka has done it.
     pub(crate) fn give_back(&mut self, tp: &TopicPartition, offset: i64) {
         self.positions.rewind(tp, offset);
-        // These events came with the records and stand behind them.
+        // These events came with the records and stand behind them, so they come again. A truncation is reported only once.
+        let is_cut = self.cuts.contains_key(tp);
         self.events.retain(|event| match event {
-            SourceEvent::EndOfPartition { tp: of, .. }
-            | SourceEvent::OffsetOutOfRange { tp: of, .. } => of != tp,
+            SourceEvent::EndOfPartition { tp: of, .. } => of != tp,
+            SourceEvent::OffsetOutOfRange { tp: of, .. } => of != tp || is_cut,
             _ => true,
         });
     }
@@ -166,5 +167,26 @@ impl Source {
             claim: None,
         };
         self.seek_to(&[start]).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::SourceConfig;
+    use super::*;
+
+    /// Without the event nobody starts the partition again, and it delivers nothing until the next rebalance.
+    #[test]
+    fn a_truncation_is_told_although_records_before_it_are_given_back() {
+        let mut client = crate::ClientConfig::new();
+        client.set("group.id", "g");
+        let (mut source, ..) = Source::open(&SourceConfig::new(client)).expect("a client");
+        let tp = TopicPartition::new("t", 0);
+        source.report_cut(tp.clone(), 7);
+        source.give_back(&tp, 4);
+        assert!(matches!(
+            source.next_event(),
+            Some(SourceEvent::OffsetOutOfRange { offset: 7, .. })
+        ));
     }
 }
