@@ -60,8 +60,8 @@ pub fn all(records: u64) -> Vec<Case> {
         nothing("nothing", 8, FEW_KEYS, records),
         nothing("nothing-million-keys", 8, MANY_KEYS, records),
         nothing("nothing-1000-partitions", 1_000, FEW_KEYS, records),
-        spinning(5, records),
-        spinning(50, records / 10),
+        spinning(5, records / 10),
+        spinning(50, records / 50),
     ];
     for millis in [1, 5] {
         let at_once = [16, 64, 256, 1_024, 10_000];
@@ -77,8 +77,8 @@ pub fn all(records: u64) -> Vec<Case> {
             Named::Recent,
             records / 2,
         ),
-        exactly_once(records / 5),
-        slow_keys(records / 50),
+        exactly_once(records / 10),
+        slow_keys(records / 125),
     ]);
     cases
 }
@@ -138,13 +138,13 @@ fn waiting(millis: u64, at_once: u32, partitions: i32, records: u64) -> Case {
         title += &format!(", {} partitions", grouped(partitions as u64));
         contenders.insert(3, Contender::Partition);
     }
-    // Of a million records as many as take three seconds when nothing but the waits takes time.
-    let of_three_seconds = u64::from(at_once) * 3 * records / 1_000 / millis;
+    // Of a million records, as many as take a second when nothing but the waits takes time.
+    let of_a_second = u64::from(at_once) * records / 1_000 / millis;
     Case {
         name,
         title,
         part: Part::Waiting,
-        load: keyed(partitions, FEW_KEYS, of_three_seconds.clamp(1_000, records)),
+        load: keyed(partitions, FEW_KEYS, of_a_second.clamp(1_000, records / 4)),
         work: Work::Wait(Duration::from_millis(millis)),
         at_once: Some(at_once),
         contenders,

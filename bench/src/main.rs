@@ -29,10 +29,13 @@ struct Arguments {
     /// Rounds of each contender [default: 9, with --quick 3].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: Option<u32>,
+    /// Rounds of Java's engine, which takes longer than all others together [default: as --rounds].
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    java_rounds: Option<u32>,
     /// Records of the largest topics; slow handlers get fewer [default: 1000000, with --quick 200000].
     #[arg(long, value_parser = clap::value_parser!(u64).range(10_000..=100_000_000))]
     records: Option<u64>,
-    /// Minutes in place of hours, for a first impression.
+    /// Fewer records and rounds, for a first impression.
     #[arg(long)]
     quick: bool,
     /// Writes `speed.md` and `speed.svg` to this folder.
@@ -89,19 +92,23 @@ fn measure(arguments: &Arguments) -> Result<(), String> {
     let rounds = arguments
         .rounds
         .unwrap_or(if arguments.quick { 3 } else { 9 }) as usize;
+    let java_rounds = arguments
+        .java_rounds
+        .map_or(rounds, |java| rounds.min(java as usize));
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let cluster = Cluster::start();
     let facts = machine::facts(cluster);
     let plan = Plan {
         cases,
         rounds,
+        java_rounds,
         program,
         beside: arguments.beside.clone(),
     };
     let compared = plan.run(cluster);
     println!("{}", page::tables(&compared));
     if let Some(folder) = &arguments.write {
-        let text = page::page(&compared, &facts, &command(), rounds);
+        let text = page::page(&compared, &facts, &command(), rounds, java_rounds);
         write(folder, "speed.md", &text)?;
         write(folder, "speed.svg", &plot::plot(&compared))?;
     }

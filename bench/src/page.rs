@@ -158,14 +158,21 @@ fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
 }
 
 /// Returns the whole page.
-pub fn page(compared: &[Compared], facts: &[String], command: &str, rounds: usize) -> String {
+pub fn page(
+    compared: &[Compared],
+    facts: &[String],
+    command: &str,
+    rounds: usize,
+    java_rounds: usize,
+) -> String {
     let facts: String = facts.iter().map(|fact| format!("- {fact}\n")).collect();
     format!(
         "# How fast Keyway is\n\n\
          Written by the program that measured it. This repeats it:\n\n\
          ```sh\n{command}\n```\n\n\
          Records have 100 bytes. All contenders of a case read the same topic in the same run, one after the other, each in a \
-         process of its own, in an order that changes by round: {rounds} rounds. Time and processor time (CPU) count from the first \
+         process of its own, in an order that changes by round: {rounds} rounds, and Java's engine in {java_rounds} of them. \
+         Time and processor time (CPU) count from the first \
          record handled to the last; a start is no part of them, but a JVM warms up within them. Each figure is the median, \
          with the quartiles behind it. A ratio compares two processes of one round, and stands for the median of these: to the \
          first line of the same case. On a machine that does other work the ratios mean more than the rates, and CPU more than \

@@ -17,6 +17,8 @@ pub struct Plan {
     pub cases: Vec<Case>,
     /// The rounds of each case.
     pub rounds: usize,
+    /// The first rounds, in which Java's engine takes part.
+    pub java_rounds: usize,
     /// The path of this build.
     pub program: PathBuf,
     /// Another build that Keyway's contenders are compared with, in place of the peers.
@@ -47,6 +49,9 @@ impl Plan {
             for round in 0..self.rounds {
                 for place in order(entrants.len(), round) {
                     let entrant = &entrants[place];
+                    if entrant.contender.is_java() && round >= self.java_rounds {
+                        continue;
+                    }
                     let measured = entrant.run(cluster, &case, &topic);
                     tell(&case, round, entrant, &measured);
                     figures[place].push(measured.ok());

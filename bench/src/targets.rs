@@ -35,8 +35,10 @@ enum Over {
 
 const FETCHING: &str =
     "on two cores, which the broker shares: librdkafka needs half of a record's time to fetch it";
-const TASKS: &str =
-    "three quarters of a record's time go to a task of the async runtime of its own";
+const TASKS: &str = "each record has a task of its own, so that handlers can use all cores: that is over half of its CPU, and \
+    the order of keys a quarter. The peer's futures share one task";
+const ROUND_TRIP: &str = "a free call gets its next record by way of the member's thread, which has to wake up. The peer starts \
+    the next one where the last has ended";
 
 const TARGETS: [Target; 13] = [
     cpu("nothing", Contender::Key, 0.85, FETCHING),
@@ -53,10 +55,10 @@ const TARGETS: [Target; 13] = [
             "the table of a million keys is larger than the processor's caches",
         )
     },
-    rate("wait-1ms-64", Contender::Key, 1.0, TASKS),
-    rate("wait-1ms-256", Contender::Key, 1.0, TASKS),
-    rate("wait-1ms-1024", Contender::Key, 1.0, TASKS),
-    rate("wait-1ms-10000", Contender::Key, 1.0, TASKS),
+    rate("wait-1ms-64", Contender::Key, 1.0, ROUND_TRIP),
+    rate("wait-1ms-256", Contender::Key, 1.0, ROUND_TRIP),
+    rate("wait-1ms-1024", Contender::Key, 1.0, ROUND_TRIP),
+    rate("wait-1ms-10000", Contender::Key, 1.0, ROUND_TRIP),
     cpu("wait-1ms-64", Contender::Key, 1.3, TASKS),
     rate(
         "causal-past",
@@ -68,8 +70,8 @@ const TARGETS: [Target; 13] = [
         "causal-recent",
         Contender::Causal,
         0.6,
-        "a broker sends a partition's records thousands at a time, and nine in ten come before their causes: to hold and free \
-         a record costs more than to run it, and partitions that are ahead are paused and fetched again",
+        "a batch of each partition has to be in memory at once, up to 1 MB each. librdkafka fetches some partitions three times \
+         before another once; those that get too far ahead wait in the gate, and are paused and fetched again",
     ),
 ];
 

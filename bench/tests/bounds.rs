@@ -48,6 +48,7 @@ fn ratio(case: Case, rounds: usize, figure: fn(&Measured) -> f64) -> f64 {
     let plan = Plan {
         cases: vec![case],
         rounds,
+        java_rounds: 0,
         program: PathBuf::from(env!("CARGO_BIN_EXE_keyway-bench")),
         beside: None,
     };
@@ -84,6 +85,7 @@ fn a_build_that_does_not_run_leaves_a_gap() {
     let plan = Plan {
         cases: vec![case],
         rounds: 1,
+        java_rounds: 0,
         program: "/no/such/program".into(),
         beside: None,
     };

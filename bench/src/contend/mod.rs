@@ -76,7 +76,7 @@ impl Contender {
         matches!(self, Contender::Java | Contender::JavaTransactional)
     }
 
-    /// Returns true if a change to Keyway can change its figures.
+    /// Returns true for the contenders that run Keyway.
     pub fn is_keyway(self) -> bool {
         !self.is_java() && !matches!(self, Contender::Poll | Contender::Stream)
     }
