@@ -159,7 +159,7 @@ fn a_topic_a_key_and_an_error_made_of_html_stay_text() {
     let browser = &scene.browser;
     scene.poison(&topic, 0, &key);
     for (place, text) in [
-        ("header", &topic),
+        ("article .line", &topic),
         ("tbody", &topic),
         ("article h3", &key),
         (".error", &error),

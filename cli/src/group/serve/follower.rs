@@ -38,6 +38,8 @@ pub(crate) struct Reading {
 pub(super) struct Totals {
     pub(super) remaining: Option<u64>,
     committed_lag: Option<u64>,
+    /// The number of troubles, those beyond the list included.
+    troubles: usize,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -157,6 +159,7 @@ impl Follower {
             totals: Totals {
                 remaining,
                 committed_lag,
+                troubles: 0,
             },
             partitions: all.iter().map(Partition::of).collect(),
             ..Reading::default()
@@ -195,6 +198,7 @@ impl Follower {
         reading
             .troubles
             .sort_by(|one, other| other.since_s.total_cmp(&one.since_s));
+        reading.totals.troubles = reading.troubles.len();
         reading.troubles.truncate(MOST_TROUBLES);
         reading
     }

@@ -58,7 +58,7 @@ function troubleCard(trouble, status) {
 }
 
 function troubles(status, view) {
-  const all = status.troubles, shown = view.showsAll ? all : all.slice(0, FIRST_TROUBLES), total = status.totals.troubles ?? all.length;
+  const all = status.troubles, shown = view.showsAll ? all : all.slice(0, FIRST_TROUBLES), total = status.totals.troubles;
   const reasons = (status.not_ready ?? []).filter(({reason}) => !all.some(trouble => trouble.kind === reason));
   if (!all.length && !reasons.length) return null;
   return section("troubles", "Needs a look", shown.length < total && `the worst ${shown.length} of ${number(total)}`,
@@ -78,12 +78,12 @@ function bar({window: cells, committed_lag: lag, remaining}) {
 function withNotes(status) {
   const noted = status.troubles.map(trouble => ({...trouble, note: describe(trouble, status).note})).filter(({note}) => note);
   const concerns = (trouble, {topic, partition}) => trouble.kind === "circuit_open"
-    ? trouble.topic === (status.routes.some(route => route.topic === topic) ? topic : null)
+    ? trouble.topic === topic || status.routes.length === 1
     : trouble.topic === topic && (trouble.partition === partition || trouble.partitions?.includes(partition));
   return status.partitions.map(partition => {
     const worst = noted.find(trouble => concerns(trouble, partition));
     const other = partition.error ?? (partition.keys_failing ? "a key fails" : partition.paused?.includes("user") && "paused on request");
-    const calm = partition.remaining == null ? UNKNOWN : partition.remaining ? "no trouble" : "all done";
+    const calm = partition.remaining == null ? UNKNOWN : partition.remaining ? "has work" : "all done";
     return {...partition, tone: worst?.level ?? (other && "warn"), note: worst?.note ?? (other || calm)};
   });
 }

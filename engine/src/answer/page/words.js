@@ -46,8 +46,10 @@ const TROUBLES = {
     next: "It is tried again until it is granted. No restart is needed.",
     advice: "Grant the right, renew the credential or create the topic that the error names.",
   }),
-  circuit_open: trouble => ({
-    title: "Most attempts fail, so no more records start",
+  circuit_open: (trouble, {routes}) => ({
+    title: routes.some(route => route.topic === trouble.topic && route.circuit === "too_many_dead_letters")
+      ? "Dead letters have reached their limit, so no more records start"
+      : "Attempts fail, so no more records start",
     facts: `Waiting: ${count(trouble.behind, "record")}. They lose no attempt meanwhile.`,
     next: `One record is tried${trouble.next_attempt_s ? ` in ${time(trouble.next_attempt_s)}` : ""}. If it is done, all go on.`,
     advice: "Look at the service that the handler calls.",
@@ -113,7 +115,7 @@ const TROUBLES = {
     title: "A committed offset stands still",
     facts: `Also left in this partition: ${count(trouble.behind, "record")}.`,
     next: "Kafka's lag grows until this record is done. Records that are done above it stay done.",
-    advice: "The page or the log of its member has the error. To give the record up, stop the group and run:",
+    advice: "The page or the log of its member has the error. To give the record up, stop the group, run this, and then again with --yes:",
     command: `keyway group complete --brokers BROKERS --group ${quoted(group)} --record ${quoted(`${trouble.topic}/${trouble.partition}/${trouble.offset}`)}`,
     note: "the commit stands still",
   }),
@@ -132,7 +134,7 @@ function verdictOfMember(status) {
   }
   if (worst) {
     const {title, next} = describe(worst, status), more = totals.troubles - 1;
-    return [worst.level, title, `This needs a look. ${next}${more ? ` Below: ${count(more, "more trouble")}.` : ""}`];
+    return [troubles[0].level, title, `This needs a look. ${next}${more ? ` Below: ${count(more, "more trouble")}.` : ""}`];
   }
   const paused = partitions.filter(partition => partition.paused.includes("user")).length;
   if (paused) return ["warn", `Paused on request: ${count(paused, "partition")}`, "Nothing starts there until somebody resumes."];
@@ -157,6 +159,6 @@ function verdictOfGroup(group) {
   if (error) return ["bad", group.error ? "The group can't be read" : "A partition can't be read", error];
   const left = `Left: ${count(group.totals.remaining, "record")}. Kafka's tools say ${number(group.totals.committed_lag)}.`;
   if (group.members === 0) return [group.totals.remaining ? "warn" : "good", "The group is stopped", left];
-  if (group.troubles.length) return ["warn", `A record is stuck in ${count(group.troubles.length, "partition")}`, left];
+  if (group.troubles.length) return ["warn", `A record is stuck in ${count(group.totals.troubles, "partition")}`, left];
   return ["good", "Nothing is stuck", left];
 }
