@@ -72,7 +72,11 @@ fn a_signal_does_not_wait_for_a_late_retry_and_the_exit_code_is_0() {
 #[test]
 fn with_drain_a_signal_finishes_what_is_buffered() {
     let mut run = Run::start("--drain --handler sleep:20ms --generate 1000,100,10");
-    run.wait_until("some are done", |events| count(events, "done") >= 50);
+    // A drain fetches nothing, and the first fetch may be of one partition alone.
+    run.wait_until("some of each partition are done", |events| {
+        let done = offsets(events, "done");
+        (0..4).all(|partition| done.iter().filter(|place| place.1 == partition).count() >= 50)
+    });
     run.signal("TERM");
     let (summary, events) = run.success();
     assert_finished(&events);
