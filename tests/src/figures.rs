@@ -6,7 +6,7 @@ use rdkafka::producer::BaseProducer;
 
 use crate::cluster::Cluster;
 
-/// Reads the numbers of a measurement from its arguments, such as `--records 1000`, over its defaults.
+/// Reads numeric options such as `--records 1000`. Those that are not given keep their defaults.
 ///
 /// # Panics
 /// At an unknown name, or a value that is not a number.

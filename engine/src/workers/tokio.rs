@@ -134,7 +134,7 @@ impl TokioPool {
                 let (handler, ended) = (Arc::clone(handler), Arc::clone(&ended));
                 // Lent, since an async function keeps what it takes by value twice, and a task is copied several times.
                 drop(tokio::spawn(async move {
-                    run.together(&*handler, &ended).await
+                    run.together(&*handler, &ended).await;
                 }));
             }
             AsyncHandler::Batch(_) => drop(tokio::spawn(run.alone(handler.clone()))),

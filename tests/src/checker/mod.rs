@@ -169,7 +169,7 @@ impl Default for Rules {
     }
 }
 
-/// The promises.
+/// A guarantee of the engine that the checker judges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Invariant {
     /// Every record is finished, and no commit calls an unfinished record complete.

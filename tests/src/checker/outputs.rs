@@ -79,7 +79,7 @@ pub enum Fault {
 pub struct Violation {
     /// The promise.
     pub fault: Fault,
-    /// The input record; for an output that names none, its own place.
+    /// The place of the input record. If an output names no input, the place of that output.
     pub at: Input,
     /// The details, for a person.
     pub detail: String,

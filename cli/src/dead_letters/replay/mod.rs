@@ -79,8 +79,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "TOPIC")]
     to: Option<String>,
 
-    /// Also send records that were sent back before and failed again. Their progress is committed for a group of the
-    /// same name with .again at the end
+    /// Also send records that were sent back before and failed again. This replay commits its progress for the group
+    /// GROUP.again
     #[arg(long)]
     again: bool,
 
