@@ -83,7 +83,7 @@ fn a_missing_topic_holds_the_key_up_visibly_and_gets_the_outputs_when_it_is_made
     }
 }
 
-/// Records of the two tests below. There are enough of them to share batches.
+/// Records of the tests below. There are enough of them to share batches.
 const RECORDS: u64 = 2_000;
 
 const MODES: [CommitMode; 2] = [
@@ -91,13 +91,13 @@ const MODES: [CommitMode; 2] = [
     CommitMode::Transactional(Duration::from_millis(200)),
 ];
 
-/// Copies all records to a topic with these properties. Returns the end of the engine, with the numbers of outputs and
-/// dead letters.
+/// Copies all records to a topic with these properties. Returns the end of the engine, with the numbers of outputs, of dead
+/// letters, and of offsets in the outputs' log.
 fn pipeline(
     mode: CommitMode,
     properties: &[(&str, &str)],
     output: impl Fn(&Record, Output) -> Output + Send + Sync + 'static,
-) -> (Report, usize, usize) {
+) -> (Report, usize, usize, u64) {
     let cluster = Cluster::start();
     let (topic, group) = (cluster.unique("orders"), cluster.unique("g"));
     let (out, dead) = (format!("{topic}.out"), format!("{topic}.dead"));
@@ -131,7 +131,8 @@ fn pipeline(
     engine.drain(Duration::from_secs(10));
     let report = engine.wait().expect("an orderly end");
     let written = |topic: &str| read_topic(cluster.client(), topic, 1).len();
-    (report, written(&out), written(&dead))
+    let offsets = cluster.end_offsets(&out)[0] as u64;
+    (report, written(&out), written(&dead), offsets)
 }
 
 /// Fails if every message of a refused batch is blamed: four bad records then turn hundreds of others into dead
@@ -140,7 +141,7 @@ fn pipeline(
 fn records_that_break_a_topics_rules_cost_no_others_an_attempt() {
     for mode in MODES {
         let is_bad = |record: &Record| record.offset() % 500 == 7;
-        let (report, sent, dead) = pipeline(
+        let (report, sent, dead, _) = pipeline(
             mode,
             &[("cleanup.policy", "compact")],
             move |record, output| match is_bad(record) {
@@ -162,11 +163,25 @@ fn records_that_break_a_topics_rules_cost_no_others_an_attempt() {
 fn a_topic_that_takes_only_small_batches_gets_small_ones() {
     for mode in MODES {
         let limit = [("max.message.bytes", "1000")];
-        let (report, sent, dead) = pipeline(mode, &limit, |_, output| output);
+        let (report, sent, dead, _) = pipeline(mode, &limit, |_, output| output);
         assert_eq!(
             (report.failed, sent, dead),
             (0, RECORDS as usize, 0),
             "{mode:?}"
         );
     }
+}
+
+/// Fails if transactions keep their size while the bad record is looked for: each one writes all records before it again.
+#[test]
+fn the_records_before_a_single_bad_one_are_committed_while_it_is_looked_for() {
+    let compacted = [("cleanup.policy", "compact")];
+    let mode = CommitMode::Transactional(Duration::from_secs(1));
+    let (_, sent, dead, offsets) =
+        pipeline(mode, &compacted, |record, output| match record.offset() {
+            1_900 => output,
+            _ => output.key_of(record),
+        });
+    assert_eq!((sent, dead), (RECORDS as usize - 1, 1));
+    assert!(offsets < 4 * RECORDS, "{offsets} with the aborted ones");
 }

@@ -83,6 +83,15 @@ impl Batches {
         })
     }
 
+    /// Returns true while the message to blame for a refused batch is looked for.
+    pub(crate) fn are_searched(&self) -> bool {
+        let mut searches = self
+            .topics
+            .values()
+            .filter_map(|under_way| under_way.bound.as_ref()?.looking);
+        searches.any(|(_, since)| since.elapsed() < FOUND_WITHIN)
+    }
+
     /// Notes that librdkafka has a message.
     pub(crate) fn add(&mut self, topic: &Arc<str>, bytes: usize) {
         let bytes = at_least_one(bytes);

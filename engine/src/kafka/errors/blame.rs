@@ -29,7 +29,7 @@ pub(in crate::kafka) enum Company {
     /// The batch had other messages, and the broker named those that are to blame. Brokers since 2.4 do so for records
     /// that break a topic's rules.
     Named,
-    /// Others, and the broker named none.
+    /// Others, and none is named. librdkafka (2.16.0) also reports it so if the broker named exactly one.
     Unnamed,
 }
 

@@ -19,7 +19,7 @@ const QUICK: u32 = 4;
 /// The time that a transaction took, compared with the time it may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Speed {
-    /// The transaction failed because its time was over.
+    /// The transaction failed because its time was over, or its batches have to become so small that it would be.
     TooSlow,
     Usual,
     /// The transaction was committed with much time to spare.
@@ -39,6 +39,15 @@ impl Speed {
 impl Transactor {
     /// Returns the speed of the latest transaction, which was open for this time.
     pub(super) fn speed(&self, lasted: Duration, is_stored: bool) -> Speed {
+        // Transactions shrink with the batches. Otherwise each would write all messages before the bad one again, in the end one
+        // by one.
+        if self.state.batches.are_searched() {
+            return if is_stored {
+                Speed::Usual
+            } else {
+                Speed::TooSlow
+            };
+        }
         let failure = self.state.failure.as_ref();
         let is_too_slow = !is_stored && failure.is_some_and(ClientError::is_message_timeout);
         match is_too_slow {
