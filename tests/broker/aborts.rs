@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use keyway::{CommitMode, Output, Record};
 use keyway_tests::checker::outputs::{Moment, judge};
-use keyway_tests::cluster::{Cluster, Config};
+use keyway_tests::cluster::Cluster;
 use keyway_tests::member_process::MemberProcess;
 use keyway_tests::wait;
 use tokio::sync::watch;
@@ -120,15 +120,8 @@ fn a_member_whose_id_is_taken_over_goes_on_and_writes_each_output_once() {
 /// (mutant `AbortIsStored`).
 #[test]
 fn what_was_in_a_transaction_that_has_expired_is_written_once_by_the_next() {
-    let cluster = Cluster::with(Config {
-        // Looked for each 10 s by default.
-        properties: &[(
-            "transaction.abort.timed.out.transaction.cleanup.interval.ms",
-            "500",
-        )],
-        ..Config::default()
-    });
-    let pipeline = Pipeline::on(&cluster, 2);
+    let cluster = Cluster::strict();
+    let pipeline = Pipeline::on(cluster, 2);
     let mut member = MemberProcess::start(&[
         format!("brokers={}", cluster.bootstrap()),
         format!("group={}", pipeline.group),
@@ -199,11 +192,8 @@ fn judged(pipeline: &Pipeline<'_>, records: usize) {
 #[test]
 fn a_map_too_long_for_the_broker_is_met_once_and_no_output_is_written_without_its_map() {
     const RECORDS: usize = 12_000;
-    let cluster = Cluster::with(Config {
-        properties: &[("offset.metadata.max.bytes", "512")],
-        ..Config::default()
-    });
-    let pipeline = Pipeline::on(&cluster, 1);
+    let cluster = Cluster::strict();
+    let pipeline = Pipeline::on(cluster, 1);
     pipeline.add(RECORDS, 0..RECORDS);
     let (below, open) = watch::channel(0);
     let to = pipeline.out.clone();

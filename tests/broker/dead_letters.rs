@@ -6,7 +6,7 @@ use keyway::{
     ClientError, DeadLetters, DeniedWhat, Engine, Exhausted, Keyway, NotReady, Outcome, Record,
     Retry, StartAt, Status,
 };
-use keyway_tests::cluster::{Cluster, Config, Received, Record as Written};
+use keyway_tests::cluster::{Cluster, Received, Record as Written};
 use keyway_tests::command::{self, Answered, Running, answer};
 use keyway_tests::wait;
 use serde_json::{Value, json};
@@ -25,10 +25,7 @@ fn denied(status: &Status) -> Option<&ClientError> {
 /// (mutant `LetterNotAwaited`), or if a letter that could not be written is given up (mutant `FailedLetterForgotten`).
 #[test]
 fn a_missing_topic_blocks_the_key_visibly_and_gets_the_letter_when_it_is_made() {
-    let cluster = Cluster::with(Config {
-        properties: &[("auto.create.topics.enable", "false")],
-        ..Config::default()
-    });
+    let cluster = Cluster::strict();
     let (topic, group) = (cluster.unique("orders"), cluster.unique("g"));
     let dead = format!("{topic}.dead");
     cluster.create_topic(&topic, 1, &[]);

@@ -1,7 +1,7 @@
 //! The broker's limit for the text beside an offset: 4,096 characters, unless its operator sets another one.
 
 use keyway_tests::checker::Rules;
-use keyway_tests::cluster::{Cluster, Config};
+use keyway_tests::cluster::Cluster;
 use keyway_tests::world::{CLEAN, Seen, World, holes};
 
 use crate::{SOON, coin};
@@ -85,11 +85,8 @@ fn at_the_limit_what_is_above_waits_what_is_lowest_runs_and_all_of_it_completes(
 #[test]
 fn a_lower_limit_of_the_broker_is_learned_and_nothing_is_lost() {
     const RECORDS: usize = 12_000;
-    let cluster = Cluster::with(Config {
-        properties: &[("offset.metadata.max.bytes", "512")],
-        ..Config::default()
-    });
-    let world = World::on(&cluster, 1, &[]);
+    let cluster = Cluster::strict();
+    let world = World::on(cluster, 1, &[]);
     world.fill(RECORDS, RECORDS);
     world.hold(|_, offset| coin(offset));
     let first = world.member("first").asynchronous(8_000).start();

@@ -6,7 +6,7 @@ use keyway::{
     ClientError, CommitMode, DeadLetters, DeniedWhat, Exhausted, Keyway, NotReady, Outcome, Output,
     Record, Report, Retry, StartAt, Status,
 };
-use keyway_tests::cluster::{Cluster, Config, Record as Written, read_topic};
+use keyway_tests::cluster::{Cluster, Record as Written, read_topic};
 use keyway_tests::wait;
 
 use crate::SOON;
@@ -20,10 +20,7 @@ fn is_denied(status: &Status, topic: &str) -> bool {
 
 #[test]
 fn a_missing_topic_holds_the_key_up_visibly_and_gets_the_outputs_when_it_is_made() {
-    let cluster = Cluster::with(Config {
-        properties: &[("auto.create.topics.enable", "false")],
-        ..Config::default()
-    });
+    let cluster = Cluster::strict();
     let (topic, group) = (cluster.unique("orders"), cluster.unique("g"));
     let out = format!("{topic}.out");
     cluster.create_topic(&topic, 1, &[]);

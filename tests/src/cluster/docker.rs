@@ -174,7 +174,8 @@ fn arguments(
 }
 
 /// The options for a small JVM that starts quickly.
-const HEAP: &str = "-Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1";
+const HEAP: &str =
+    "-Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:-BytecodeVerificationRemote";
 
 /// Returns the image's name for a broker property.
 fn variable(property: &str) -> String {

@@ -128,6 +128,26 @@ impl Cluster {
         })
     }
 
+    /// Returns a second shared cluster. It creates no topics by itself, takes 512 characters beside an offset, and looks for
+    /// expired transactions twice a second.
+    pub fn strict() -> &'static Cluster {
+        static SHARED: OnceLock<Cluster> = OnceLock::new();
+        let properties = &[
+            ("auto.create.topics.enable", "false"),
+            ("offset.metadata.max.bytes", "512"),
+            (
+                "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+                "500",
+            ),
+        ];
+        SHARED.get_or_init(|| {
+            Cluster::with(Config {
+                properties,
+                ..Config::default()
+            })
+        })
+    }
+
     /// Starts a cluster for one test. It ends when dropped. It is never the one that `KEYWAY_BROKERS` names, since that
     /// has settings of its own.
     pub fn with(config: Config<'_>) -> Cluster {
