@@ -43,7 +43,7 @@ fn partitions_that_name_each_other_lose_nothing_and_keep_their_order() {
             noted
                 .lock()
                 .expect("no panic")
-                .push((record.partition() as usize, record.offset()))
+                .push((record.partition() as usize, record.offset()));
         };
         let member = world.member("only").with(move |builder| {
             builder
@@ -83,7 +83,7 @@ fn unrelated_records_run_behind_a_backlog_that_waits() {
     world.judge(&CLEAN);
 }
 
-/// Records are missing if the end of the log is told although early records were given back.
+/// Records are missing if the core hears of the end of the log behind records that were given back.
 #[test]
 fn early_records_without_room_are_fetched_again() {
     let world = backlog(|partition, _| (partition == 0).then_some(0));
