@@ -174,8 +174,7 @@ fn arguments(
 }
 
 /// The options for a small JVM that starts quickly.
-const HEAP: &str =
-    "-Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:-BytecodeVerificationRemote";
+const HEAP: &str = "-Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote";
 
 /// Returns the image's name for a broker property.
 fn variable(property: &str) -> String {
