@@ -35,6 +35,9 @@ fn a_broker_that_was_reached_and_goes_away_is_not_told_to_have_a_wrong_address()
     let mut member = Consumer::open(&config);
     member.take_assignment(|_| 0);
     member.until_records(4);
+    // If the first broker tells in time that the second is gone, librdkafka does not try to connect to it.
+    let never = std::time::Duration::from_secs(600);
+    broker.set_round_trip(1, never).expect("a broker");
     broker.broker_down(2).expect("a broker");
     let error = error(&mut member, &format!("{second}/2: Connect to "));
     assert!(!error.contains("advertised.listeners"), "{error}");
