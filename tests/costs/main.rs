@@ -10,6 +10,7 @@ mod partitions;
 mod poison;
 mod waiting;
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use keyway_tests::cluster::Cluster;
@@ -19,6 +20,9 @@ const MIB: u64 = 1 << 20;
 
 /// The bound for anything that takes seconds on an idle machine. A busy one may need longer.
 const PATIENCE: Duration = Duration::from_secs(240);
+
+/// Keeps the tests apart that need all processors: an engine that gets less of them takes longer, and so does its client.
+static PROCESSORS: Mutex<()> = Mutex::new(());
 
 /// Starts a member that reads a topic in a group of its own.
 fn member(cluster: &Cluster, topic: &str, more: &[String]) -> MemberProcess {

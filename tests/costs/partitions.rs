@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use keyway_tests::cluster::Cluster;
 
-use crate::{MIB, PATIENCE, backlog, member};
+use crate::{MIB, PATIENCE, PROCESSORS, backlog, member};
 
 const PARTITIONS: i32 = 720;
 
@@ -16,6 +16,7 @@ const BUDGET: u64 = 256;
 /// Known pain 35. Fails with 594 MiB under librdkafka's default bound for a fetch (`fetch.max.bytes`, 50 MiB).
 #[test]
 fn seven_hundred_partitions_stay_within_one_budget() {
+    let _alone = PROCESSORS.lock();
     let cluster = Cluster::start();
     let topic = backlog::topic(cluster, PARTITIONS, RECORDS);
     let records = PARTITIONS as u64 * RECORDS;

@@ -4,7 +4,7 @@ use keyway_tests::cluster::Cluster;
 use keyway_tests::figures::median;
 use keyway_tests::member_process::MemberProcess;
 
-use crate::{PATIENCE, backlog, member};
+use crate::{PATIENCE, PROCESSORS, backlog, member};
 
 const PARTITIONS: i32 = 8;
 const RECORDS: u64 = 100_000;
@@ -17,11 +17,12 @@ struct Cpu {
 }
 
 /// Fails with a ratio of 14 if `fetch.queue.backoff.ms` is 0: librdkafka's threads then spin while a queue is full.
-/// Their cost is the same in every build. The total is meaningful only with `--release`.
+/// The total is meaningful only with `--release`.
 #[test]
 fn behind_handlers_that_wait_librdkafka_waits_too() {
     let cluster = Cluster::start();
     let topic = backlog::topic(cluster, PARTITIONS, RECORDS / PARTITIONS as u64);
+    let _alone = PROCESSORS.lock();
     let handling = ["concurrency=64".to_owned(), "work=1000".to_owned()];
     let (mut all, mut client) = (Vec::new(), Vec::new());
     for _ in 0..3 {
