@@ -1,6 +1,6 @@
 //! Bounds on processor time, as ratios within one run.
 //!
-//! They use the build that the check has made anyway. In it Keyway's own code is hardly optimised, but librdkafka is.
+//! They use the build that the check has made anyway. In it Keyway's own code is not optimised, and librdkafka a little.
 //! So Keyway weighs more than it does for users, and extra work for each record shows sooner. Use
 //! `cargo run --release -p keyway-bench` for what only an optimised build shows, such as a call that is no longer
 //! inlined.
@@ -18,12 +18,11 @@ const RECORDS: u64 = 100_000;
 /// Returns the processor time for a record in key order, as a ratio to that of the bare loop, for this optimisation
 /// level.
 ///
-/// Medians of `--only nothing --contenders poll,key --records 100000` on two cores, rounded up: the first beside six
-/// builds, the second on an idle machine. Lower the values when Keyway has become faster.
+/// Medians of `--only nothing --contenders poll,key --records 100000` on two idle cores, rounded up. Lower the values
+/// when Keyway has become faster.
 fn recorded() -> f64 {
     match env!("KEYWAY_BENCH_OPT_LEVEL") {
-        "0" => 4.1,
-        "1" => 1.4,
+        "0" => 2.0,
         _ => 1.4,
     }
 }
