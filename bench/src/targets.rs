@@ -64,7 +64,7 @@ const TARGETS: [Target; 13] = [
         "causal-past",
         Contender::Causal,
         0.8,
-        "reading the header of each record",
+        "reading the header of each record. The queue for records that come before their causes is suspected of a fifth; that is not profiled",
     ),
     rate(
         "causal-recent",
