@@ -12,7 +12,7 @@ use crate::partition::Phase;
 pub enum GivenUp {
     /// Its dead letter is being written.
     DeadLetter,
-    /// It was passed over, since its route has no topic for dead letters.
+    /// The record was passed over, since its route has no topic for dead letters.
     Skipped,
     /// An attempt is running, and one of the others follows if that fails.
     AfterAttempt,

@@ -29,7 +29,7 @@ pub(crate) struct CheckArgs {
 #[serde(rename_all = "lowercase")]
 pub(super) enum Verdict {
     Ok,
-    /// It can't be told. That is no finding.
+    /// The check can't decide. This does not count as a finding.
     Unsure,
     Failed,
 }

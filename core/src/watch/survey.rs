@@ -76,9 +76,9 @@ pub struct FailingLane {
 /// The next attempt at a record that has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NextAttempt {
-    /// It is due at this time, which may have passed.
+    /// The attempt is due at this time, which may have passed.
     Due(Timestamp),
-    /// It is running.
+    /// The attempt is running.
     Running,
     /// There is none: the record is on hold.
     Never,

@@ -1,6 +1,6 @@
 //! The status page: one document that loads nothing but `status`, beside its own address.
 //!
-//! It shows a member's status, or that of whole groups as `keyway group serve` gives it.
+//! The page shows a member's status, or that of whole groups as `keyway group serve` gives it.
 //!
 //! - `dom.js` makes and updates elements. Every string becomes a text node there, so none can become markup
 //! - `words.js` turns figures and troubles into sentences
