@@ -49,6 +49,7 @@ mod subscription;
 pub mod testing;
 #[cfg(feature = "serde")]
 mod units;
+mod versions;
 mod waiting;
 mod workers;
 
@@ -88,3 +89,4 @@ pub use settings::{CommitMode, MapsWithoutEpoch, StartAt};
 pub use start_error::StartError;
 pub use status::{PartitionStatus, RouteStatus, Status, Trouble, TroubleKind, Window};
 pub use stop::{CommitError, Report, StopReason};
+pub use versions::Versions;

@@ -19,4 +19,5 @@ mod riders;
 mod running;
 mod transactions;
 mod troubles;
+mod versions;
 mod world;
