@@ -2,6 +2,8 @@
 
 mod json;
 mod page;
+#[cfg(feature = "serde")]
+mod serialize;
 
 use crate::health::{Health, NotReady};
 use crate::kafka::TopicPartition;
@@ -89,9 +91,9 @@ impl Board {
                 .map(|name| find(&status, name))
                 .transpose()
             {
-                Ok(detailed) => Answer::json(
-                    json::status(&self.about, &status, &health, detailed.as_ref()).to_string(),
-                ),
+                Ok(detailed) => {
+                    Answer::json(json::status(&status, &health, detailed.as_ref()).to_string())
+                }
                 Err(refusal) => refusal,
             },
             _ => Answer::text(

@@ -45,6 +45,11 @@ pub enum BuildError {
     /// A handler that is not async was given a timeout.
     #[error("`timeout` needs an async handler: a call on a thread can't be broken off")]
     TimeoutOfThread,
+    /// A stream was given a timeout. The record's next attempt would run beside the one that the pipeline still has.
+    #[error(
+        "`timeout` can't break off the pipeline of a stream: use `tokio::time::timeout` inside it"
+    )]
+    TimeoutOfStream,
     /// The retry policy is [`Exhausted::DeadLetter`](crate::Exhausted::DeadLetter), and the route has no dead-letter topic.
     #[error(
         "`Exhausted::DeadLetter` without a dead-letter topic: name one with `dead_letters(DeadLetters::headers(..))`"

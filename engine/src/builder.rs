@@ -5,6 +5,8 @@ mod engine;
 
 mod routes;
 
+mod handlers;
+
 mod riders;
 
 #[cfg(feature = "serde")]
@@ -33,7 +35,7 @@ use crate::route::{Route, RouteSettings};
 use crate::settings::{CommitMode, MapsWithoutEpoch, Settings, StartAt};
 use crate::start_error::StartError;
 
-/// A checked configuration, ready to start. [`Keyway::builder`] begins one.
+/// A checked configuration, ready to start. [`Keyway::connect`] or [`Keyway::builder`] begins one.
 ///
 /// A clone starts another engine of the same configuration. With a `group.instance.id` or a `transactional.id`, the first
 /// engine has to have ended by then, as Kafka allows one client for each of these.
@@ -44,17 +46,16 @@ pub struct Keyway {
 }
 
 impl Keyway {
-    /// Begins a configuration. `client` holds the properties of librdkafka, `bootstrap.servers` among them.
+    /// Begins a configuration for the cluster with these brokers: `host:port`, or several with commas between them. No
+    /// connection is made before [`Keyway::start`].
     ///
     /// Three things are needed besides: a group, a topic and a handler.
     ///
     /// ```no_run
-    /// use keyway::{ClientConfig, Keyway, Record};
+    /// use keyway::{Keyway, Record};
     ///
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let mut client = ClientConfig::new();
-    /// client.set("bootstrap.servers", "localhost:9092");
-    /// let engine = Keyway::builder(client)
+    /// let engine = Keyway::connect("localhost:9092")
     ///     .group("billing")
     ///     .topics(["orders"])
     ///     .handler(|record: &Record| println!("{}", record.id()))
@@ -64,6 +65,11 @@ impl Keyway {
     /// # Ok(())
     /// # }
     /// ```
+    pub fn connect(brokers: impl Into<String>) -> Builder {
+        Self::builder(ClientConfig::new()).property("bootstrap.servers", &brokers.into())
+    }
+
+    /// Begins a configuration like [`Keyway::connect`], from the properties of an rdkafka client, `bootstrap.servers` among them.
     pub fn builder(client: ClientConfig) -> Builder {
         Builder {
             client,
@@ -119,7 +125,7 @@ impl Keyway {
 /// | to set | use |
 /// |---|---|
 /// | the records to read | [`group`](Self::group), [`topics`](Self::topics), [`topic_pattern`](Self::topic_pattern), [`start_at`](Self::start_at) |
-/// | the handler | [`handler`](Self::handler) for one that waits, [`cpu_handler`](Self::cpu_handler), [`async_handler`](Self::async_handler), or one for [batches](Self::batch_handler) |
+/// | the handler | [`handler`](Self::handler) for one that waits, [`cpu_handler`](Self::cpu_handler), [`async_handler`](Self::async_handler), one for [batches](Self::batch_handler), one with [shared state](Self::async_handler_with) or [a connection](Self::handler_with), or a [`stream`](Self::stream) |
 /// | order and speed | [`ordering`](Self::ordering), [`concurrency`](Self::concurrency), [`rate`](Self::rate), [`memory_budget`](Self::memory_budget) |
 /// | what follows a failure | [`retry`](Self::retry), [`dead_letters`](Self::dead_letters), [`circuit`](Self::circuit) |
 /// | commits, and exactly once | [`commit_mode`](Self::commit_mode) |

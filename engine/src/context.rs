@@ -206,6 +206,11 @@ impl Shared {
         (self.leases.holds(slot, epoch) && !self.leases.is_stopping()).then_some(fence)
     }
 
+    /// Returns true once no record starts any more.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.leases.is_stopping()
+    }
+
     /// Returns true if a running attempt of this assignment should end: the partition has left, or the member stops.
     pub(crate) fn cancelled(&self, slot: PartitionSlot, epoch: Epoch) -> bool {
         self.leases.is_stopping() || !self.leases.holds(slot, epoch)

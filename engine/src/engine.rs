@@ -1,7 +1,10 @@
 //! The handle of a running engine, and how an engine starts.
 
+use std::future::{Future, poll_fn};
 use std::hash::{BuildHasher, RandomState};
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use keyway_core::{Leases, Timestamp};
@@ -53,6 +56,7 @@ const THREAD: &str = "keyway-poll";
 
 impl Engine {
     pub(crate) fn start(settings: Settings) -> Result<Self, StartError> {
+        let settings = settings.of_new_member();
         let (source, group, waker) = Source::open(&source_config(&settings))?;
         check_producer(&settings)?;
         announce(&settings);
@@ -251,6 +255,25 @@ impl Engine {
     /// The reason, if the engine ended without being asked to.
     pub async fn finished(&self) -> Result<Report, StopReason> {
         self.end.finished().await
+    }
+
+    /// Runs until `signal` is ready, then [stops](Engine::stop) `within` this time and waits for the end. Returns earlier if
+    /// the engine ends by itself. The signal's value is ignored, so `tokio::signal::ctrl_c()` is one.
+    ///
+    /// # Errors
+    /// The reason, if the engine ended without being asked to.
+    pub async fn run_until(
+        &self,
+        signal: impl Future,
+        within: Duration,
+    ) -> Result<Report, StopReason> {
+        let (mut signal, mut end) = (pin!(signal), pin!(self.finished()));
+        poll_fn(|context| match end.as_mut().poll(context) {
+            Poll::Ready(_) => Poll::Ready(()),
+            Poll::Pending => signal.as_mut().poll(context).map(|_| self.stop(within)),
+        })
+        .await;
+        self.finished().await
     }
 
     /// Returns the moment after this time, on the engine's clock.

@@ -2,6 +2,7 @@
 
 mod announce;
 mod answer;
+mod as_text;
 mod budget;
 mod build_error;
 mod builder;
@@ -45,6 +46,7 @@ mod settings;
 mod start_error;
 mod status;
 mod stop;
+mod stream;
 mod subscription;
 pub mod testing;
 #[cfg(feature = "serde")]
@@ -89,4 +91,5 @@ pub use settings::{CommitMode, MapsWithoutEpoch, StartAt};
 pub use start_error::StartError;
 pub use status::{PartitionStatus, RouteStatus, Status, Trouble, TroubleKind, Window};
 pub use stop::{CommitError, Report, StopReason};
+pub use stream::{Ack, RecordStream};
 pub use versions::Versions;

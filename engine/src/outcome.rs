@@ -137,6 +137,10 @@ pub enum Outcome {
     Skip,
     /// The engine stops. The record stays incomplete, and runs again after the next start.
     Stop(Reason),
+    /// The engine's own outcome for a record that goes back from a stream, as if it had not started.
+    #[doc(hidden)]
+    #[non_exhaustive]
+    NotTaken,
 }
 
 impl Outcome {

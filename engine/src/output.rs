@@ -5,6 +5,7 @@ mod outlets;
 use std::sync::Arc;
 
 pub(crate) use self::outlets::Outlets;
+use crate::as_text::debug_as_text;
 use crate::kafka::{Outgoing, RawHeader};
 use crate::record::{Record, UnreadableHeaders};
 
@@ -22,7 +23,7 @@ use crate::record::{Record, UnreadableHeaders};
 /// }
 /// # let _ = keyway::Route::handler(enrich);
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Output {
     topic: Arc<str>,
     partition: Option<i32>,
@@ -31,6 +32,8 @@ pub struct Output {
     headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     timestamp: Option<i64>,
 }
+
+debug_as_text!(Output: topic, partition, timestamp; key, value, headers);
 
 impl Output {
     /// Begins an output to this topic. Key and value are null until they are set. To save a copy of the name for each output,

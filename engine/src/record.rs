@@ -31,6 +31,8 @@ use crate::output::Output;
 /// it as long as it likes, across awaits and on other threads. Until it is dropped, it keeps the whole fetch that
 /// it came from in memory.
 ///
+/// A clone of a record that came by value shares its bytes. A clone of a handler's `&Record` copies them once.
+///
 /// ```
 /// use keyway::Record;
 ///
@@ -175,6 +177,12 @@ impl Record {
             .last())
     }
 
+    /// The text of the last header with this name. `None` if there is none, it is null or not UTF-8, or the headers can't be
+    /// read; [`Record::header`] tells these apart.
+    pub fn header_text(&self, name: &str) -> Option<&str> {
+        std::str::from_utf8(self.header(name).ok()??.value()?).ok()
+    }
+
     /// The size of key and value together, in bytes.
     pub fn size(&self) -> usize {
         self.message.native().payload_bytes()
@@ -211,6 +219,16 @@ impl Record {
     /// not raise the group's generation, from which fences are made.
     pub fn fence(&self) -> Option<Fence> {
         Fence::new(self.fence)
+    }
+}
+
+impl Clone for Record {
+    fn clone(&self) -> Self {
+        Self {
+            message: self.message.share_or_copy(),
+            shared: Arc::clone(&self.shared),
+            ..*self
+        }
     }
 }
 

@@ -1,6 +1,8 @@
 //! A route: a handler, and how its records run.
 
+mod fresh;
 mod plan;
+mod with;
 
 use std::fmt;
 use std::future::Future;
@@ -10,6 +12,7 @@ use std::time::Duration;
 
 use keyway_core::Ordering;
 
+use self::fresh::Fresh;
 pub(crate) use self::plan::{RoutePlan, RouteSettings};
 use crate::circuit::Circuit;
 use crate::dead_letters::DeadLetters;
@@ -18,6 +21,7 @@ use crate::limits::Rate;
 use crate::outcome::{BatchOutcome, Outcome};
 use crate::record::Record;
 use crate::retry::Retry;
+use crate::stream::{RecordStream, Supply};
 
 /// The default of [`Route::concurrency`], for handlers that wait.
 const DEFAULT_CONCURRENCY: u32 = 16;
@@ -49,6 +53,9 @@ impl fmt::Debug for LaneRule {
 /// | waits, for a database or HTTP | [`Route::handler`] | [`Route::batch_handler`] | a pool of threads |
 /// | computes | [`Route::cpu_handler`] | [`Route::cpu_batch_handler`] | a rayon pool |
 /// | is an `async fn` | [`Route::async_handler`] | [`Route::async_batch_handler`] | tokio |
+/// | is an `async fn` with shared state | [`Route::async_handler_with`] | [`Route::async_batch_handler_with`] | tokio |
+/// | needs a connection of its own | [`Route::handler_with`] | [`Route::batch_handler_with`] | a pool of threads |
+/// | is a pipeline over a `Stream` | [`Route::stream`] | | where you poll it |
 ///
 /// The default route, [`Builder::route`](crate::Builder::route), serves all topics without a route of their own.
 /// [`Builder::topic`](crate::Builder::topic) gives a topic its own, with its own workers. Settings that several routes have in
@@ -75,6 +82,14 @@ pub struct Route {
     /// `None` in a route that only collects settings for others.
     handler: Option<Handler>,
     own: RouteSettings,
+    needs: Needs,
+}
+
+/// The things that some kinds of handler need from their member.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Needs {
+    fresh: Option<Fresh>,
+    pub(crate) stream: Option<Arc<Supply>>,
 }
 
 /// The default of [`Route::stuck_after`]: longer than the timeouts that sensible handlers have of their own, and as long as
@@ -90,6 +105,7 @@ impl Route {
         Self {
             handler: Some(handler),
             own: RouteSettings::default(),
+            needs: Needs::default(),
         }
     }
 
@@ -101,6 +117,7 @@ impl Route {
         let changed = change(Self {
             handler: None,
             own: settings,
+            needs: Needs::default(),
         });
         changed.handler.is_none().then_some(changed.own)
     }
@@ -108,7 +125,7 @@ impl Route {
     /// Makes the plan of this route. Settings in `over` come before its own, and `defaults` last. `None` without a handler.
     pub(crate) fn plan(self, over: RouteSettings, defaults: &RouteSettings) -> Option<RoutePlan> {
         let own = over.or(&self.own);
-        Some(RoutePlan::new(self.handler?, own, defaults))
+        Some(RoutePlan::new(self.handler?, self.needs, own, defaults))
     }
 
     /// Makes a route for a function that may wait. It runs on a pool of threads, which are started as they are needed.
@@ -179,6 +196,17 @@ impl Route {
         F: Future<Output = O> + Send + 'static,
     {
         Self::new(Handler::asynchronous_batch(handler))
+    }
+
+    /// Makes a route without a handler: its records come out of a [`RecordStream`], each with an acknowledgement.
+    pub fn stream() -> (Self, RecordStream) {
+        let (supply, records) = Supply::new();
+        let of_handler = Arc::clone(&supply);
+        // A pipeline that stands still would not take the replacements either.
+        let mut route =
+            Self::async_handler(move |record| of_handler.offer(record)).replace_stuck(0);
+        route.needs.stream = Some(supply);
+        (route, records)
     }
 
     /// Sets which records run one after another. Default: [`Ordering::Key`], those of a partition with equal keys.
@@ -303,7 +331,7 @@ impl Route {
     /// Sets how long a call of an async handler may take. After that its future is dropped at the await where it waits, and
     /// the attempt has failed. Default: no limit.
     ///
-    /// [`Builder::build`](crate::Builder::build) refuses it for other handlers, since a call on a thread can't be broken off.
+    /// [`Builder::build`](crate::Builder::build) refuses it for other handlers and for streams, which can't be broken off.
     /// The tokio runtime needs its time enabled.
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.own.timeout = Some(limit);
@@ -319,7 +347,7 @@ impl Route {
     }
 
     /// Sets how many stuck calls are replaced: for each, one more call than [`Route::concurrency`] is made until it returns.
-    /// For [`Route::handler`] that is one more thread. Default: 16.
+    /// For [`Route::handler`] that is one more thread. Default: 16, and 0 for a stream.
     ///
     /// Further stuck calls lower the route's concurrency; [`Health::unreplaced`](crate::Health::unreplaced) counts them. Calls
     /// of [`Route::cpu_handler`] are never replaced, since one that computes without end keeps its core busy.

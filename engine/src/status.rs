@@ -6,6 +6,7 @@ mod history;
 mod trouble;
 mod window;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{PartitionSlot, RouteId, Timestamp};
@@ -112,6 +113,7 @@ pub struct Status {
     /// The time of the snapshot in milliseconds since 1970.
     pub(crate) at_millis: i64,
     pub(crate) history: History,
+    pub(crate) about: Arc<About>,
 }
 
 /// One route.

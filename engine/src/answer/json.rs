@@ -16,12 +16,8 @@ use crate::status::{
 const HISTORY_VALUES: usize = 60;
 
 /// Returns the whole status. The partition `detailed` has its incomplete ranges too.
-pub(super) fn status(
-    about: &About,
-    status: &Status,
-    health: &Health,
-    detailed: Option<&TopicPartition>,
-) -> Value {
+pub(super) fn status(status: &Status, health: &Health, detailed: Option<&TopicPartition>) -> Value {
+    let about = &*status.about;
     let mut parts: Vec<_> = status.partitions.iter().collect();
     parts.sort_by_key(|part| &part.partition);
     let part = |part: &PartitionStatus| partition(part, status, detailed == Some(&part.partition));
@@ -55,7 +51,7 @@ pub(super) fn status(
 }
 
 /// Returns seconds, to the microsecond.
-fn seconds(time: Duration) -> f64 {
+pub(super) fn seconds(time: Duration) -> f64 {
     time.as_micros() as f64 / 1e6
 }
 
@@ -63,7 +59,7 @@ fn hundredths(rate: f64) -> f64 {
     (rate * 100.0).round() / 100.0
 }
 
-fn reason(why: &NotReady) -> Value {
+pub(super) fn reason(why: &NotReady) -> Value {
     json!({"reason": why.name(), "text": why.to_string(), "runbook": why.runbook()})
 }
 

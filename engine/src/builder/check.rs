@@ -13,7 +13,9 @@ use crate::budget::{MIN_MEMORY_BUDGET, MemoryBudget};
 use crate::build_error::{BuildError, FOR_EVER, in_range};
 use crate::causal::{Causal, CausalSettings};
 use crate::jobs::commits::TransactionalId;
-use crate::kafka::{StartWish, check_brokers, max_poll_interval, prepare, transaction_timeout};
+use crate::kafka::{
+    StartWish, check_brokers, checked_properties, max_poll_interval, prepare, transaction_timeout,
+};
 use crate::riders::{RiderSettings, Riders};
 use crate::route::RoutePlan;
 use crate::settings::{CommitMode, Settings, StartAt};
@@ -71,7 +73,7 @@ impl Builder {
     /// Checks the configuration. Opens no connection and starts no thread.
     ///
     /// # Errors
-    /// For the first setting that is wrong; the text says what to do.
+    /// For the first setting that is wrong, or for all refused properties together; the text says what to do.
     pub fn build(self) -> Result<Keyway, BuildError> {
         let mut keyway = self.build_without_brokers()?;
         check_brokers(&mut keyway.settings.client.client)?;
@@ -109,9 +111,7 @@ impl Builder {
             let most = prefetch.fetch_message_max_bytes.min(CAUSAL_FETCH_BYTES);
             prefetch.fetch_message_max_bytes = most;
         }
-        if let Some(refused) = self.wished_commits {
-            return Err(refused.into());
-        }
+        checked_properties(&self.client, self.wished_commits)?;
         let mut client = prepare(&self.client, prefetch)?;
         let start = match (self.start, client.start) {
             // In a request for offsets, negative timestamps have meanings of their own, such as -1 for the end of the log.

@@ -33,6 +33,20 @@ impl Builder {
         self
     }
 
+    /// Sets properties of librdkafka from a map, or any pairs of name and value. A later value replaces an earlier one.
+    ///
+    /// They may be those of another consumer: `enable.auto.commit=true` and `enable.partition.eof=false` are accepted and have
+    /// no effect.
+    pub fn properties<K: AsRef<str>, V: AsRef<str>>(
+        mut self,
+        properties: impl IntoIterator<Item = (K, V)>,
+    ) -> Self {
+        for (name, value) in properties {
+            self.client.set(name.as_ref(), value.as_ref());
+        }
+        self
+    }
+
     /// Adds topics to consume with the default route. One that begins with `^` is a pattern; see
     /// [`topic_pattern`](Self::topic_pattern).
     pub fn topics<T: Into<String>>(mut self, topics: impl IntoIterator<Item = T>) -> Self {

@@ -69,6 +69,14 @@ impl Builder {
         self.route(Route::batch_handler(handler))
     }
 
+    /// Sets a handler of batches that computes, on a rayon pool, for the default route; see [`Route::cpu_batch_handler`].
+    pub fn cpu_batch_handler<O: Into<BatchOutcome>>(
+        self,
+        handler: impl Fn(Vec<Record>) -> O + Send + Sync + 'static,
+    ) -> Self {
+        self.route(Route::cpu_batch_handler(handler))
+    }
+
     /// Sets an async handler of batches, on tokio, for the default route; see [`Route::async_batch_handler`].
     pub fn async_batch_handler<O, F>(
         self,
@@ -262,6 +270,9 @@ impl Builder {
                 )?;
                 if !matches!(route.handler, Handler::Async(_)) {
                     return Err(BuildError::TimeoutOfThread);
+                }
+                if route.needs.stream.is_some() {
+                    return Err(BuildError::TimeoutOfStream);
                 }
             }
             in_range(

@@ -1,12 +1,14 @@
 //! librdkafka's properties: those that an application may set, and those that the engine sets.
 //!
 //! - `rules` properties that are refused, and those without effect
+//! - `faults` all refusals of a configuration together
 //! - `brokers` the list of brokers, as people write it
 //! - `clients` the configuration of each of a member's clients
 //! - `variables` placeholders that nobody has replaced
 
 mod brokers;
 mod clients;
+mod faults;
 mod rules;
 mod variables;
 
@@ -22,6 +24,7 @@ pub(crate) use self::clients::{
 pub(super) use self::clients::{
     consumer_config, is_session_lowered, producer_config, transactional_config,
 };
+pub(crate) use self::faults::checked_properties;
 pub(crate) use self::rules::check_wished;
 pub(crate) use self::variables::{FAULT as VARIABLE, has_variable};
 use super::refusals::{self, ALIASES, has_tls};
@@ -57,8 +60,8 @@ pub enum ConfigError {
         /// The fault and what to write instead, without the address itself: people write passwords there.
         fault: String,
     },
-    /// librdkafka refuses some properties, and a required one is missing. Usually it is among the refused ones, under another
-    /// client's name.
+    /// librdkafka refuses some properties, and a required one is missing: usually it is among the refused ones, under another
+    /// client's name. Also a part of [`ConfigError::Several`].
     #[error("{fault}")]
     Unknown {
         /// Each refused property, and what to do about it.
@@ -79,6 +82,12 @@ pub enum ConfigError {
         property: &'static str,
         /// Its other name.
         alias: &'static str,
+    },
+    /// More than one property is refused.
+    #[error("{}", .faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
+    Several {
+        /// The faults, at least two.
+        faults: Vec<ConfigError>,
     },
 }
 
@@ -189,28 +198,13 @@ impl fmt::Debug for Prepared {
     }
 }
 
-/// Checks the application's properties.
-fn check_properties(config: &ClientConfig) -> Result<(), ConfigError> {
-    rules::check(config)?;
-    for &(alias, property) in ALIASES {
-        let (Some(one), Some(other)) = (config.get(property), config.get(alias)) else {
-            continue;
-        };
-        if one.trim() != other.trim() && !rules::is_unused(property) && property != BROKERS {
-            return Err(ConfigError::TwoValues { property, alias });
-        }
-    }
+fn check_group(config: &ClientConfig) -> Result<(), ConfigError> {
     if config.get("group.id").is_none_or(|group| group.is_empty()) {
         return Err(missing(
             config,
             "group.id",
             "partitions are shared out and offsets are kept by consumer group",
         ));
-    }
-    for property in ["group.id", "group.instance.id"] {
-        if config.get(property).is_some_and(has_variable) {
-            return Err(ConfigError::Variable { property });
-        }
     }
     Ok(())
 }
@@ -226,18 +220,21 @@ fn missing(config: &ClientConfig, property: &'static str, reason: &'static str) 
     }
 }
 
+/// Properties that are accepted and kept from librdkafka.
+const LEFT_OUT: [&str; 3] = ["auto.commit.enable", "log.queue", "max.poll.records"];
+
 /// The alias of `bootstrap.servers`. [`check_brokers`] joins the two lists, so they may differ.
 const BROKERS: &str = "metadata.broker.list";
 
 /// Checks the application's properties, and adds the engine's.
 pub(crate) fn prepare(config: &ClientConfig, prefetch: Prefetch) -> Result<Prepared, ConfigError> {
-    let (config, adopted) = &refusals::adopt(config)?;
-    check_properties(config)?;
+    let (config, adopted) = &checked_properties(config, None)?;
+    check_group(config)?;
     let start = start_wish(config)?;
     let mut unused = rules::unused(config);
     unused.extend_from_slice(adopted);
     let mut client = config.clone();
-    for property in ["auto.commit.enable", "log.queue", "max.poll.records"] {
+    for property in LEFT_OUT {
         client.remove(property);
     }
     for (property, value) in [

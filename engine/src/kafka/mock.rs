@@ -3,6 +3,7 @@
 //! It has groups with offsets and metadata, accepts and delivers records, fails requests on demand, and can be stopped and
 //! started. It has no topic ids, no limits for metadata, and few of the checks of real brokers.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use rdkafka::ClientConfig;
@@ -11,6 +12,11 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka_sys::rd_kafka_resp_err_t as Rd;
 
 use super::native::{Failure, MockCluster};
+use crate::group::{Group, GroupError, OpenTransactions};
+use crate::record::Record;
+
+/// The longest wait for an answer of the broker, which is in this process.
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 /// The error of a call to the mock broker.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -295,7 +301,37 @@ impl MockBroker {
     }
 
     fn flush(&self) -> Result<(), MockError> {
-        Ok(self.producer.flush(Duration::from_secs(10))?)
+        Ok(self.producer.flush(ANSWER_WITHIN)?)
+    }
+
+    /// Returns the records that a topic has now, by partition and then by offset. The mock broker keeps only the last 5 MiB of a
+    /// partition, and does not hide the records of aborted transactions.
+    ///
+    /// # Errors
+    /// When there is no such topic, or no answer within 10 s.
+    pub fn records(&self, topic: &str) -> Result<Vec<Record>, MockError> {
+        let failed = |error: GroupError| MockError(error.to_string());
+        let mut client = ClientConfig::new();
+        client.set("bootstrap.servers", self.bootstrap());
+        // The group is not joined.
+        client.set("group.id", "keyway-mock-reader");
+        let group =
+            Group::open(&client, ANSWER_WITHIN, OpenTransactions::WaitFor).map_err(failed)?;
+        let partitions = group.partitions_of(topic).map_err(failed)?;
+        if partitions.is_empty() {
+            return Err(MockError(format!(
+                "there is no topic `{topic}`: make it with `create_topic`"
+            )));
+        }
+        let from: Vec<_> = partitions.into_iter().map(|part| (part, 0)).collect();
+        let mut records = Vec::new();
+        let keep = |record: &Record| {
+            records.push(record.clone());
+            ControlFlow::Continue(())
+        };
+        group.read(&from, keep).map_err(failed)?;
+        records.sort_by_key(Record::partition);
+        Ok(records)
     }
 
     /// Makes the next requests of this kind fail, one with each fault, in order.

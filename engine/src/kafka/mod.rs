@@ -68,8 +68,8 @@ pub(crate) use admin::{Outsider, TokenAsker};
 pub(crate) use close::{LeaveOutcome, StaticMember};
 pub use config::ConfigError;
 pub(crate) use config::{
-    Prefetch, Prepared, StartWish, check_brokers, check_wished, chosen_time, max_poll_interval,
-    prepare, topic_refresh, transaction_timeout,
+    Prefetch, Prepared, StartWish, check_brokers, check_wished, checked_properties, chosen_time,
+    max_poll_interval, prepare, topic_refresh, transaction_timeout,
 };
 pub(crate) use config::{VARIABLE, has_variable};
 pub(crate) use errors::CommitCode;

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use super::NativeRecord;
+
 /// A received record's partition as two numbers, so that its slot is found without hashing a name.
 ///
-/// [`NativeRecord::partition_token`](super::NativeRecord::partition_token) tells how long it is valid.
+/// [`NativeRecord::partition_token`] tells how long it is valid.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct PartitionToken {
     pub(super) topic: usize,
@@ -29,7 +31,7 @@ impl Timestamp {
     }
 }
 
-/// The parts of a record that no broker sent, for [`NativeRecord::made`](super::NativeRecord::made).
+/// The parts of a record that no broker sent, for [`NativeRecord::made`].
 #[derive(Clone, Debug)]
 pub(crate) struct RecordParts {
     pub(crate) topic: Arc<str>,
@@ -56,5 +58,25 @@ impl RecordParts {
             headers: Vec::new(),
             leader_epoch: None,
         }
+    }
+}
+
+impl NativeRecord {
+    /// Copies the record out of its fetch.
+    pub(crate) fn copy(&self) -> Self {
+        let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
+        let source = self.header_source();
+        let headers = source.iter().flat_map(|source| source.iter());
+        let parts = RecordParts {
+            key: owned(self.key()),
+            value: owned(self.value()),
+            timestamp: self.timestamp(),
+            headers: headers
+                .map(|(name, value)| (name.to_vec(), owned(value)))
+                .collect(),
+            leader_epoch: self.leader_epoch(),
+            ..RecordParts::new(self.topic_name(), self.partition(), self.offset())
+        };
+        Self::made_with(parts, source.err())
     }
 }

@@ -37,6 +37,7 @@ mod shutdown;
 mod slots;
 mod start;
 mod status;
+mod streams;
 mod topics;
 mod unreadable;
 
@@ -82,6 +83,7 @@ use crate::record::Message;
 use crate::runbook;
 use crate::status::Board;
 use crate::stop::{Report, StopReason};
+use crate::stream::OpenStream;
 use crate::workers::{Reports, Results, WorkerPool};
 
 /// The time between two looks at a worker that is inside an attempt with others queued behind it.
@@ -95,6 +97,7 @@ pub(crate) struct Member<C> {
     pub(crate) shared: Arc<Shared>,
     /// The workers of each route.
     pub(crate) pools: Vec<WorkerPool>,
+    streams: Vec<OpenStream>,
     pub(crate) rates: Rates,
     /// The limits of each route for stuck calls.
     pub(crate) watches: Vec<Watch>,
@@ -166,6 +169,7 @@ impl<C: Cluster> Member<C> {
         self.progress_rebalance(now);
         self.look_when_due(now);
         self.stop_at_limit(now);
+        self.watch_streams(now);
         if self.progress_shutdown(now) || self.state.ending.is_abandoned {
             return false;
         }

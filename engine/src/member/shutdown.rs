@@ -170,7 +170,7 @@ impl<C: Cluster> Member<C> {
         }
     }
 
-    fn stop_soon(&mut self, now: Timestamp) {
+    pub(super) fn stop_soon(&mut self, now: Timestamp) {
         let deadline = now.after(self.commit_timeout);
         self.begin_shutdown(Shutdown::stop::<C>(deadline, now), now);
     }

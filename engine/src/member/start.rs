@@ -58,6 +58,7 @@ impl<C: Cluster> Member<C> {
             stuck_after: route.stuck_after,
             replace: route.replace_stuck,
         };
+        let stream = |route: &RoutePlan| Some(route.needs.stream.as_ref()?.open());
         let mut member = Self {
             core,
             cluster,
@@ -65,6 +66,7 @@ impl<C: Cluster> Member<C> {
             board: Arc::new(Board::new(settings, shared.clock().clone())),
             shared,
             pools,
+            streams: settings.routes.iter().filter_map(stream).collect(),
             rates,
             watches: settings.routes.iter().map(watch).collect(),
             reports,

@@ -143,6 +143,15 @@ impl Message {
         }
     }
 
+    /// Returns the same message once more. An owned one is copied: sharing each in advance would cost every record an
+    /// allocation.
+    pub(super) fn share_or_copy(&self) -> Self {
+        Message::Shared(match self {
+            Message::Owned(native) => Message::Owned(native.copy()).into_shared(),
+            Message::Shared(shared) => Arc::clone(shared),
+        })
+    }
+
     /// Notes a failed attempt, for the status and the record's dead letter.
     pub(crate) fn with_failure(self, error: &str, kind: ErrorKind, member: &Shared) -> Self {
         let at = member.clock().wall_millis();

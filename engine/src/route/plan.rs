@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use keyway_core::{BatchConfig, Ordering, RouteConfig};
 
-use super::{DEFAULT_CONCURRENCY, DEFAULT_REPLACE_STUCK, DEFAULT_STUCK_AFTER, LaneRule};
+use super::{DEFAULT_CONCURRENCY, DEFAULT_REPLACE_STUCK, DEFAULT_STUCK_AFTER, LaneRule, Needs};
 use crate::circuit::Circuit;
 use crate::dead_letters::DeadLetters;
 use crate::handler::Handler;
@@ -60,6 +60,7 @@ settings! {
 #[derive(Clone, Debug)]
 pub(crate) struct RoutePlan {
     pub(crate) handler: Handler,
+    pub(crate) needs: Needs,
     pub(crate) lanes: LaneRule,
     pub(crate) concurrency: u32,
     pub(crate) batch: BatchConfig,
@@ -75,9 +76,14 @@ pub(crate) struct RoutePlan {
 
 impl RoutePlan {
     /// Decides every setting: by the route's `own`, else the `defaults` of all routes, else the engine's.
-    pub(super) fn new(handler: Handler, own: RouteSettings, defaults: &RouteSettings) -> Self {
-        let is_async = matches!(handler, Handler::Async(_));
-        // A default applies to the routes that can have it: a call on a thread can't be broken off.
+    pub(super) fn new(
+        handler: Handler,
+        needs: Needs,
+        own: RouteSettings,
+        defaults: &RouteSettings,
+    ) -> Self {
+        let is_async = matches!(handler, Handler::Async(_)) && needs.stream.is_none();
+        // A default applies to the routes that can have it: a call on a thread, or a pipeline, can't be broken off.
         let timeout = own.timeout.or(defaults.timeout.filter(|_| is_async));
         let settings = own.or(defaults);
         let batch = BatchConfig::default();
@@ -107,6 +113,7 @@ impl RoutePlan {
             dead_letters: settings.dead_letters,
             output_loops: settings.allow_output_loops.unwrap_or(false),
             handler,
+            needs,
         }
     }
 

@@ -10,7 +10,7 @@ use crate::settings::Settings;
 
 #[derive(Debug)]
 pub(crate) struct Board {
-    pub(crate) about: About,
+    pub(crate) about: Arc<About>,
     pub(crate) pulse: Pulse,
     pub(crate) metrics: Arc<Registry>,
     status: Mutex<Arc<Status>>,
@@ -19,15 +19,18 @@ pub(crate) struct Board {
 impl Board {
     /// Returns an empty board, with the metrics of this thread's engine.
     pub(crate) fn new(settings: &Settings, clock: Clock) -> Self {
-        Self {
-            about: About::new(settings),
+        let board = Self {
+            about: Arc::new(About::new(settings)),
             pulse: Pulse::new(clock),
             metrics: Registry::current(),
             status: Mutex::default(),
-        }
+        };
+        board.post(Status::default());
+        board
     }
 
-    pub(crate) fn post(&self, status: Status) {
+    pub(crate) fn post(&self, mut status: Status) {
+        status.about = Arc::clone(&self.about);
         *self.status.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(status);
     }
 

@@ -56,7 +56,7 @@ use crate::stop::{Report, StopReason};
 ///
 /// Handlers of every kind run on the test's thread, one step at a time, and in the same order in every run. An async handler runs
 /// up to where it waits. Its `tokio` timers follow the test's clock, in milliseconds. Other things that it waits for, such as
-/// sockets and `spawn_blocking`, are not waited for: replace them by test doubles.
+/// sockets and `spawn_blocking`, are waited for by [`settle`](Self::settle) alone.
 ///
 /// The engine has a tokio runtime of its own, so use it in a plain `#[test]`, not in a `#[tokio::test]`.
 pub struct TestEngine {

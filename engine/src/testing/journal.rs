@@ -6,13 +6,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::member::Surroundings;
+use crate::as_text::debug_as_text;
 use crate::context::RecordId;
 use crate::kafka::TopicPartition;
 use crate::observer::Observer;
 use crate::record::Record;
 
 /// One attempt at a record; from [`TestEngine::attempts`](super::TestEngine::attempts).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Attempt {
     /// The record.
@@ -26,6 +27,8 @@ pub struct Attempt {
     /// The end of the attempt. `None` while it runs, and if a crash cut it off.
     pub outcome: Option<AttemptOutcome>,
 }
+
+debug_as_text!(Attempt: id, number, began, outcome; key);
 
 /// The end of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,9 +1,10 @@
 //! Dead letters as a test reads them.
 
+use crate::as_text::debug_as_text;
 use crate::dead_letters::Letter;
 
 /// A dead letter that was written; from [`TestEngine::dead_letters`](super::TestEngine::dead_letters).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TestLetter {
     /// The dead-letter topic.
@@ -15,6 +16,8 @@ pub struct TestLetter {
     /// The record's headers in their order, then those of the letter, such as `keyway.dlq.error`.
     pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
+
+debug_as_text!(TestLetter: topic; key, value, headers);
 
 impl TestLetter {
     pub(crate) fn of(topic: &str, letter: &Letter<'_>, stamp: Option<&[u8]>) -> Self {

@@ -65,6 +65,7 @@ pub(super) struct TestMember {
 
 impl TestMember {
     pub(super) fn new(settings: &Settings, around: &Surroundings) -> Self {
+        let settings = &settings.clone().of_new_member();
         let leases = Arc::new(Leases::default());
         let clock = Clock::manual(Arc::clone(&around.time));
         let shared = settings.shared(Arc::clone(&leases), clock);

@@ -1,13 +1,14 @@
 //! Outputs as a test reads them.
 
 use super::letters::text_of;
+use crate::as_text::debug_as_text;
 use crate::causal::output_headers;
 use crate::kafka::NotWritten;
 use crate::output::Output;
 use crate::record::Message;
 
 /// An output that was sent; from [`TestEngine::outputs`](super::TestEngine::outputs).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TestOutput {
     /// The topic that it was sent to.
@@ -23,6 +24,8 @@ pub struct TestOutput {
     /// The timestamp in milliseconds since 1970, if the handler chose one.
     pub timestamp: Option<i64>,
 }
+
+debug_as_text!(TestOutput: topic, partition, timestamp; key, value, headers);
 
 impl TestOutput {
     /// Copies an output of the record `of`.

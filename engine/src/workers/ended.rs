@@ -24,6 +24,8 @@ pub(super) enum Ended {
     /// Done once these are sent.
     Outputs(Vec<Output>, Option<Update>),
     Skipped,
+    /// The record goes back from a stream, and no attempt is spent.
+    NotTaken,
     Failed {
         /// The delay that the handler chose; `None` for that of the route.
         after: Option<Duration>,
@@ -54,6 +56,7 @@ impl From<Outcome> for Ended {
             Outcome::Send(outputs) => Ended::Outputs(outputs, None),
             Outcome::SendWith(outputs, update) => Ended::Outputs(outputs, Some(update)),
             Outcome::Skip => Ended::Skipped,
+            Outcome::NotTaken => Ended::NotTaken,
             Outcome::Retry { after } => Ended::Failed {
                 after,
                 error: "the handler asked for another attempt".to_owned(),
@@ -121,7 +124,7 @@ impl Ended {
             (Ended::Done | Ended::DoneWith(_) | Ended::Skipped, None) => {}
             // The writer reports the record as done once they are sent.
             (Ended::Outputs(..), _) if !record.stages_outputs() => {}
-            (Ended::Outputs(..), None) => {}
+            (Ended::Outputs(..), None) | (Ended::NotTaken, _) => {}
             (Ended::Done | Ended::DoneWith(_) | Ended::Outputs(..), Some(observer)) => {
                 guarded(|| observer.done(record));
             }
@@ -190,6 +193,7 @@ impl Ended {
                 }
             }
             Ended::Skipped => Verdict::Skipped,
+            Ended::NotTaken => Verdict::Returned { payload },
             Ended::Failed { after, error } => Verdict::Failed {
                 payload: noted(payload, &error),
                 // A delay that never ends would put the record on hold, which the handler has not asked for.

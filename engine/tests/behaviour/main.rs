@@ -17,6 +17,8 @@ mod outputs;
 mod repeats;
 mod riders;
 mod running;
+mod short;
+mod streams;
 mod transactions;
 mod troubles;
 mod versions;

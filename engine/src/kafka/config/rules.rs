@@ -56,21 +56,18 @@ const RULES: &[Rule] = &[
 /// Properties that turn on librdkafka's own commits. See [`check_wished`].
 const LIBRARY_COMMITS: &[&str] = &["enable.auto.commit", "auto.commit.enable"];
 
-/// Checks the application's properties.
-pub(super) fn check(config: &ClientConfig) -> Result<(), ConfigError> {
-    for rule in RULES {
-        if let Some(value) = config.get(rule.property) {
-            if !rule.allowed.iter().any(|allowed| same(allowed, value)) {
-                return Err(ConfigError::Refused {
-                    property: rule.property,
-                    value: told(value),
-                    reason: rule.reason,
-                    instead: rule.instead,
-                });
-            }
-        }
-    }
-    Ok(())
+/// Returns the refusal of each property that breaks its rule.
+pub(super) fn refused(config: &ClientConfig) -> impl Iterator<Item = ConfigError> {
+    RULES.iter().filter_map(|rule| {
+        let value = config.get(rule.property)?;
+        let is_allowed = rule.allowed.iter().any(|allowed| same(allowed, value));
+        (!is_allowed).then(|| ConfigError::Refused {
+            property: rule.property,
+            value: told(value),
+            reason: rule.reason,
+            instead: rule.instead,
+        })
+    })
 }
 
 /// Checks a property that was set on the builder itself.

@@ -48,6 +48,8 @@ struct Made {
     timestamp: Option<Timestamp>,
     leader_epoch: Option<i32>,
     headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    /// The fault in the headers of the record that this is a copy of.
+    unreadable: Option<Failure>,
 }
 
 /// A record's headers, by the place where they are read.
@@ -98,6 +100,11 @@ impl NativeRecord {
 
     /// Creates a record that no broker sent.
     pub(crate) fn made(parts: RecordParts) -> Self {
+        Self::made_with(parts, None)
+    }
+
+    /// Creates such a record, whose headers can't be read if `unreadable` says why.
+    pub(in crate::kafka) fn made_with(parts: RecordParts, unreadable: Option<Failure>) -> Self {
         let (key, key_len) = leak(parts.key);
         let (payload, len) = leak(parts.value);
         let made = Made {
@@ -116,6 +123,7 @@ impl NativeRecord {
             timestamp: parts.timestamp,
             leader_epoch: parts.leader_epoch,
             headers: parts.headers,
+            unreadable,
         };
         let message = NonNull::from(Box::leak(Box::new(made))).cast();
         Self {
@@ -261,7 +269,8 @@ impl NativeRecord {
     /// When they can't be read.
     pub(crate) fn header_source(&self) -> Result<HeaderSource<'_>, Failure> {
         if let Some(made) = self.made_parts() {
-            return Ok(HeaderSource::Made(&made.headers));
+            let headers = HeaderSource::Made(&made.headers);
+            return made.unreadable.clone().map_or(Ok(headers), Err);
         }
         if let Some(headers) = self.written_headers() {
             return Ok(HeaderSource::Written(headers));

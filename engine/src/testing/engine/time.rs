@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use keyway_core::Timestamp;
 
@@ -20,6 +20,9 @@ const ENDLESS: u64 = 100_000;
 
 /// The turns for tasks that handlers spawned, before the runtime counts as idle.
 const IDLE_TURNS: usize = 16;
+
+/// The real time between two looks at handlers that wait for I/O.
+const LOOK_AT_IO: Duration = Duration::from_millis(1);
 
 impl TestEngine {
     /// The time on the test's clock, from zero at the start.
@@ -61,6 +64,25 @@ impl TestEngine {
         panic!(
             "{ENDLESS} steps, and there is always more to run without a record done or time passing"
         );
+    }
+
+    /// Runs handlers like [`run`](Self::run), and waits in *real* time until all calls have returned: for async handlers that
+    /// use sockets, files or `spawn_blocking`. The test's clock stands still, so no timeout fires and no retry comes due.
+    ///
+    /// # Panics
+    /// When a call has not returned `within` this time, and as [`run`](Self::run).
+    #[track_caller]
+    pub fn settle(&mut self, within: Duration) -> &mut Self {
+        let began = Instant::now();
+        while self.run().running() > 0 && self.end.is_none() {
+            assert!(
+                began.elapsed() < within,
+                "calls that have not returned within {within:?}: {}. A handler that sleeps needs `advance`",
+                self.running()
+            );
+            std::thread::sleep(LOOK_AT_IO);
+        }
+        self
     }
 
     fn turn(&mut self) -> Turn {

@@ -1,0 +1,73 @@
+//! All faults of the application's properties at once, so that one round of corrections is enough.
+
+use rdkafka::ClientConfig;
+
+use super::{
+    ALIASES, BROKERS, ConfigError, LEFT_OUT, check_brokers, has_variable, refusals, rules,
+    start_wish,
+};
+
+/// Checks the properties, and returns them under librdkafka's names, with a text for each renamed one. `known` is a fault that
+/// was found before.
+///
+/// # Errors
+/// When the engine refuses one. Then the error also names those that would be refused later: the brokers' addresses, and what
+/// librdkafka refuses at the start.
+pub(crate) fn checked_properties(
+    given: &ClientConfig,
+    known: Option<ConfigError>,
+) -> Result<(ClientConfig, Vec<String>), ConfigError> {
+    let mut faults = Vec::from_iter(known);
+    let mut given = given.clone();
+    let (config, adopted) = loop {
+        match refusals::adopt(&given) {
+            Err(fault @ ConfigError::TwoValues { property, .. }) => {
+                given.remove(property);
+                faults.push(fault);
+            }
+            other => break other?,
+        }
+    };
+    faults.extend(rules::refused(&config));
+    faults.extend(two_values(&config));
+    for property in ["group.id", "group.instance.id"] {
+        if config.get(property).is_some_and(has_variable) {
+            faults.push(ConfigError::Variable { property });
+        }
+    }
+    faults.extend(start_wish(&config).err());
+    if faults.is_empty() {
+        return Ok((config, adopted));
+    }
+    add_later_ones(config, &mut faults);
+    Err(match <[_; 1]>::try_from(faults) {
+        Ok([only]) => only,
+        Err(faults) => ConfigError::Several { faults },
+    })
+}
+
+fn two_values(config: &ClientConfig) -> impl Iterator<Item = ConfigError> {
+    ALIASES.iter().filter_map(|&(alias, property)| {
+        let differ = config.get(property)?.trim() != config.get(alias)?.trim();
+        (differ && !rules::is_unused(property) && property != BROKERS)
+            .then_some(ConfigError::TwoValues { property, alias })
+    })
+}
+
+fn add_later_ones(mut config: ClientConfig, faults: &mut Vec<ConfigError>) {
+    let named = faults.iter().filter_map(|fault| match fault {
+        ConfigError::Refused { property, .. } => Some(*property),
+        _ => None,
+    });
+    // librdkafka never sees these values.
+    for property in named.chain(LEFT_OUT).chain(["auto.offset.reset"]) {
+        config.remove(property);
+    }
+    if let Err(fault @ ConfigError::Brokers { .. }) = check_brokers(&mut config) {
+        faults.push(fault);
+    }
+    if let Err(refused) = refusals::native(&config) {
+        let fault = refused.text;
+        faults.push(ConfigError::Unknown { fault });
+    }
+}
