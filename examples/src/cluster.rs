@@ -93,6 +93,8 @@ impl Cluster {
         }
         // -1 is the broker's own default.
         let topic = NewTopic::new(name, self.partitions, TopicReplication::Fixed(-1));
+        // The records' timestamps are older than most brokers keep.
+        let topic = topic.set("retention.ms", "-1");
         let results = self
             .admin()?
             .create_topics([&topic], &AdminOptions::new())

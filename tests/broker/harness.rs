@@ -37,6 +37,28 @@ fn the_shared_cluster_does_what_tests_rely_on() {
     metadata_is_text_to_the_broker(cluster);
 }
 
+/// With Kafka's default, a record with an old timestamp is deleted between its writing and its reading, now and then.
+#[test]
+fn records_with_old_timestamps_stay() {
+    let cluster = Cluster::strict();
+    let old = || Record {
+        timestamp: Some(1),
+        ..Record::default()
+    };
+    let [kept, expiring] = ["kept", "expiring"].map(|name| cluster.unique(name));
+    cluster.create_topic(&kept, 1, &[]);
+    cluster.create_topic(&expiring, 1, &[("retention.ms", "1000")]);
+    cluster.produce(&kept, [old()]);
+    // Between the first and the third deletion, the broker has looked at every log.
+    for deleted in 1..=3 {
+        cluster.produce(&expiring, [old()]);
+        wait::until("a deletion", PATIENCE, || {
+            (cluster.start_offsets(&expiring) == [deleted]).then_some(())
+        });
+    }
+    assert_eq!(cluster.start_offsets(&kept), [0]);
+}
+
 #[test]
 fn a_jdk_and_maven_give_a_cluster() {
     a_way_gives_a_cluster(

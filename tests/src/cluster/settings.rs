@@ -48,6 +48,8 @@ pub(super) fn common(config: &Config<'_>) -> BTreeMap<String, String> {
         ("log.cleaner.backoff.ms", "500"),
         ("broker.session.timeout.ms", noticed),
         ("broker.heartbeat.interval.ms", "500"),
+        // Tests write timestamps that are years old.
+        ("log.retention.ms", "-1"),
         ("log.retention.check.interval.ms", "1000"),
     ]
     .into_iter()
