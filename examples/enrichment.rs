@@ -30,8 +30,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use keyway::{
-    Builder, ClientConfig, CommitMode, DeadLetters, Engine, Exhausted, Keyway, Outcome, Output,
-    Record, Retry, StartAt, decode,
+    Builder, ClientConfig, CommitMode, DeadLetters, Engine, Exhausted, Failure, Keyway, Output,
+    Record, Retry, StartAt,
 };
 use keyway_examples::{Cluster, until};
 use serde::{Deserialize, Serialize};
@@ -77,7 +77,6 @@ pub(crate) fn pipeline(
     directory: impl Directory,
 ) -> Builder {
     let names = Arc::new(Names::of(directory));
-    let enriched: Arc<str> = enriched.into();
     Keyway::builder(client)
         .topics([orders])
         .start_at(StartAt::Earliest)
@@ -88,18 +87,13 @@ pub(crate) fn pipeline(
         // once.
         .retry(Retry::default().then(Exhausted::DeadLetter))
         .dead_letters(DeadLetters::headers(dead))
-        .async_handler(decode::value_async(
-            decode::json::<Order>(),
-            move |record, order| enrich(record, order, Arc::clone(&names), Arc::clone(&enriched)),
-        ))
+        .async_handler_with((names, enriched.into()), enrich)
 }
 
-async fn enrich(record: Record, order: Order, names: Arc<Names>, to: Arc<str>) -> Outcome {
-    let customer_name = match names.find(&order.customer).await {
-        Ok(Some(name)) => name,
-        Ok(None) => return Outcome::DeadLetter(format!("no customer {}", order.customer).into()),
-        Err(error) => return Outcome::Failed(format!("the directory: {error}").into()),
-    };
+async fn enrich((names, to): (Arc<Names>, Arc<str>), record: Record) -> Result<Output, Failure> {
+    let order: Order = record.json()?;
+    let unknown = || Failure::dead_letter(format!("no customer {}", order.customer));
+    let customer_name = names.find(&order.customer).await?.ok_or_else(unknown)?;
     let enriched = EnrichedOrder {
         number: order.number,
         customer: order.customer,
@@ -107,12 +101,8 @@ async fn enrich(record: Record, order: Order, names: Arc<Names>, to: Arc<str>) -
         cents: order.cents,
     };
     // The copy has the record's key, so the orders of a customer stay in order. It also has its headers and its time.
-    let copy = Output::copy_of(&record, to).map_err(|error| error.to_string());
-    let value = serde_json::to_vec(&enriched).map_err(|error| error.to_string());
-    match (copy, value) {
-        (Ok(copy), Ok(value)) => Outcome::Send(vec![copy.value(value)]),
-        (Err(error), _) | (_, Err(error)) => Outcome::GiveUp(error.into()),
-    }
+    let copy = Output::copy_of(&record, to).map_err(Failure::give_up)?;
+    Ok(copy.json(&enriched)?)
 }
 
 /// The answer of a directory: a future with the name, or with `None` if there is no such customer.

@@ -27,9 +27,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use keyway::{
-    Builder, Causal, ClientConfig, Engine, Keyway, Ordering, Outcome, Output, Record, StartAt,
-};
+use keyway::{Builder, Causal, ClientConfig, Engine, Keyway, Ordering, Output, Record, StartAt};
 use keyway_examples::{Cluster, until};
 use tokio::time::sleep;
 
@@ -82,16 +80,13 @@ pub(crate) fn moderating(client: ClientConfig, topics: &Topics) -> Builder {
         .causal(Causal::default())
         .handler(move |post: &Record| match post.topic() == &*answers {
             true => reply(post, &to, "it stays"),
-            false => Outcome::Done,
+            false => None,
         })
 }
 
-fn reply(post: &Record, to: &Arc<str>, text: &str) -> Outcome {
-    match post.key() {
-        Some(thread) => Outcome::Send(vec![Output::to(Arc::clone(to)).key(thread).value(text)]),
-        // Without a key, nobody could tell which thread a reply belongs to.
-        None => Outcome::Done,
-    }
+fn reply(post: &Record, to: &Arc<str>, text: &str) -> Option<Output> {
+    // Without a key, nobody could tell which thread a reply belongs to.
+    Some(Output::to(Arc::clone(to)).key(post.key()?).value(text))
 }
 
 /// Shows all posts on this wall. `slow` returns how long it takes to show a post.

@@ -35,8 +35,8 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use keyway::{
-    Builder, Circuit, ClientConfig, DeadLetters, Exhausted, Keyway, Outcome, Rate, Record, Retry,
-    StartAt,
+    Builder, Circuit, ClientConfig, DeadLetters, Exhausted, Failure, Keyway, Outcome, Rate, Record,
+    Retry, StartAt,
 };
 use keyway_examples::{Answer, Cluster, Delivery, Receiver};
 use tokio::time::sleep;
@@ -80,7 +80,6 @@ pub(crate) fn dispatcher(
         client: Client::builder(TokioExecutor::new()).build_http(),
         customers,
     };
-    let post = Arc::new(post);
     Keyway::builder(client)
         .topics([events])
         .start_at(StartAt::Earliest)
@@ -91,10 +90,7 @@ pub(crate) fn dispatcher(
         // If nearly all customers seem to be down, our own network is the reason. That should use up nobody's attempts.
         .circuit(Circuit::default().share(0.95))
         .dead_letters(DeadLetters::headers(dead))
-        .async_handler(move |record| {
-            let post = Arc::clone(&post);
-            async move { post.deliver(&record).await }
-        })
+        .async_handler_with(Arc::new(post), Post::deliver)
 }
 
 struct Post {
@@ -103,25 +99,19 @@ struct Post {
 }
 
 impl Post {
-    async fn deliver(&self, record: &Record) -> Outcome {
+    async fn deliver(self: Arc<Self>, record: Record) -> Result<Outcome, Failure> {
         let customer = String::from_utf8_lossy(record.key().unwrap_or_default());
         let Some(url) = self.customers.get(&*customer) else {
-            return Outcome::DeadLetter(format!("no customer {customer:?}").into());
+            return Err(Failure::dead_letter(format!("no customer {customer:?}")));
         };
         let event = Bytes::copy_from_slice(record.value().unwrap_or_default());
         let request = Request::post(url)
             .header(CONTENT_TYPE, "application/json")
             // The id is the same for each attempt, on each member.
             .header("idempotency-key", record.id().to_string())
-            .body(Full::new(event));
-        let request = match request {
-            Ok(request) => request,
-            Err(error) => return Outcome::GiveUp(error.to_string().into()),
-        };
-        match self.client.request(request).await {
-            Ok(answer) => outcome(answer).await,
-            Err(error) => Outcome::Failed(format!("no answer: {error}").into()),
-        }
+            .body(Full::new(event))
+            .map_err(Failure::give_up)?;
+        Ok(outcome(self.client.request(request).await?).await)
     }
 }
 
