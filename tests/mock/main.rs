@@ -35,6 +35,7 @@ mod records;
 mod restore;
 mod revoke;
 mod riders;
+mod short;
 mod status;
 mod stops;
 mod takeover;

@@ -110,6 +110,8 @@ fn the_properties_of_rdkafkas_examples_are_taken() {
         ("enable.auto.commit", "true"),
         ("auto.commit.interval.ms", "5000"),
         ("enable.auto.offset.store", "false"),
+        ("message.timeout.ms", "5000"),
+        ("queue.buffering.max.ms", "0"),
         ("auto.offset.reset", "smallest"),
     ]);
     assert_eq!(taken.err(), None);
