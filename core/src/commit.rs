@@ -8,6 +8,8 @@ mod plan;
 mod schedule;
 mod state;
 
+use keyway_offsets::HoleMap;
+
 pub(crate) use self::schedule::Commits;
 pub(crate) use self::state::CommitState;
 use crate::command::{Command, CommitAnswer, CommitFinished, PartitionAnswer, StopCause};
@@ -31,6 +33,11 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// that no plan would cover makes none due, however long it runs.
     pub fn due_commits(&self) -> impl Iterator<Item = (PartitionSlot, Timestamp)> + '_ {
         self.commits.due()
+    }
+
+    /// Returns the hole map of all that is finished in the partition, committed or not.
+    pub fn map(&self, slot: PartitionSlot) -> HoleMap {
+        self.partitions[slot.index()].tracker.snapshot()
     }
 
     /// Marks all completions that are not committed yet; [`Core::is_stored`] tells later whether they are.

@@ -224,6 +224,13 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.tally(&at).skipped += 1;
                 self.done(at, None, now);
             }
+            Verdict::Failed { payload, .. }
+            | Verdict::GiveUp { payload }
+            | Verdict::DeadLetter { payload }
+                if self.is_void(&at) =>
+            {
+                self.run_again(at, payload, now)
+            }
             Verdict::Failed { payload, after } => {
                 self.count_failed(&at, &payload, forgiven, now);
                 match forgiven {

@@ -63,6 +63,8 @@ pub struct Core<P, G = OpenGate> {
     /// First attempts that may still be handed over, where a limit is set.
     pub(crate) starts_left: Option<u64>,
     pub(crate) draining: bool,
+    /// True after [`Core::chain_lanes`].
+    pub(crate) chains_lanes: bool,
     /// When the riders of idle partitions are next asked for.
     pub(crate) refresh_at: Timestamp,
     /// Records that a worker has done one after another, reused from report to report.
@@ -105,6 +107,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             spare: Vec::new(),
             starts_left: None,
             draining: false,
+            chains_lanes: false,
             refresh_at: Timestamp::ZERO,
             run: Vec::new(),
             last_epoch: 0,

@@ -75,7 +75,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
-    fn end_delay(&mut self, index: LaneIndex) {
+    pub(crate) fn end_delay(&mut self, index: LaneIndex) {
         let lane = self.lanes.get_mut(index);
         lane.due = Timestamp::ZERO;
         for failure in &mut lane.failures {

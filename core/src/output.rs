@@ -212,7 +212,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Runs a record again that did not fail. Its retry policy is not asked, and no attempt is spent.
-    fn run_again(&mut self, at: TaskRef, payload: P, now: Timestamp) {
+    pub(crate) fn run_again(&mut self, at: TaskRef, payload: P, now: Timestamp) {
         self.give_starts_back(u64::from(at.attempt == 1), now);
         // The next attempt has the same number.
         let at = TaskRef {

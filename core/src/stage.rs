@@ -15,6 +15,7 @@
 
 mod back;
 mod bound;
+mod chain;
 mod cover;
 mod staging;
 

@@ -104,7 +104,12 @@ impl<P, G: Gate<P>> Core<P, G> {
         let partition = &mut self.partitions[slot.index()];
         back.extend(partition.stage.take_those(|staged| {
             let first = first_of.get(&staged.lane);
-            matches!(staged.carried, Carried::Outputs(_))
+            let runs_again = match staged.carried {
+                Carried::Nothing => false,
+                Carried::Outputs(_) => true,
+                Carried::Letter { .. } => self.chains_lanes,
+            };
+            runs_again
                 && first.is_some_and(|first| staged.at.offset > *first)
                 && !mutated(Mutant::LaterOutputsStay)
         }));
@@ -116,7 +121,10 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.judge_map(slot, now);
         let mut lanes = BTreeSet::new();
         for staged in back {
-            lanes.insert(staged.lane);
+            if lanes.insert(staged.lane) && self.chains_lanes {
+                let index = self.lanes.find_or_make(staged.lane, slot);
+                self.void_waiting(index);
+            }
             self.send_one_back(staged, now);
         }
         let route = self.partitions[slot.index()].route;
@@ -159,6 +167,9 @@ impl<P, G: Gate<P>> Core<P, G> {
                 bytes: staged.bytes,
                 held_back: true,
             }),
+            Carried::Letter { payload, .. } if self.is_void(&at) => {
+                self.run_again(at, payload, now)
+            }
             Carried::Letter { payload, tries } => {
                 self.counters.dead_letters_failed += 1;
                 self.put_letter_back(at, payload, tries, now);
