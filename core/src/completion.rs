@@ -229,7 +229,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             | Verdict::DeadLetter { payload }
                 if self.is_void(&at) =>
             {
-                self.run_again(at, payload, now)
+                self.run_again(at, payload, now);
             }
             Verdict::Failed { payload, after } => {
                 self.count_failed(&at, &payload, forgiven, now);

@@ -150,9 +150,10 @@ fn is_ready(health: &Health, is_lenient: bool) -> bool {
     let hits_all = |why: &NotReady| match why {
         NotReady::CircuitOpen { .. } | NotReady::BrokersDown { .. } => true,
         // These follow within a minute without brokers.
-        NotReady::Unassigned | NotReady::Restoring { .. } | NotReady::CommitOverdue { .. } => {
-            is_cut_off
-        }
+        NotReady::Unassigned
+        | NotReady::Restoring { .. }
+        | NotReady::Preparing { .. }
+        | NotReady::CommitOverdue { .. } => is_cut_off,
         _ => false,
     };
     health.alive && reasons.all(|why| is_lenient && hits_all(why))

@@ -89,6 +89,11 @@ pub enum BuildError {
         /// The range, often with its reason.
         expected: &'static str,
     },
+    /// [`Builder::commit_outputs`](crate::Builder::commit_outputs) adds to transactions, and there are none.
+    #[error(
+        "`commit_outputs` needs transactions: set `commit_mode(CommitMode::Transactional(..))`"
+    )]
+    CommitOutputsWithoutTransactions,
 }
 
 /// Ten years. Longer waits mean "for ever" and are cut to it, so that they can be added to any time.

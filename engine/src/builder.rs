@@ -9,6 +9,8 @@ mod handlers;
 
 mod riders;
 
+mod hooks;
+
 #[cfg(feature = "serde")]
 pub(crate) mod settings;
 
@@ -25,6 +27,7 @@ use rdkafka::ClientConfig;
 use crate::budget::DEFAULT_MEMORY_BUDGET;
 use crate::causal::Causal;
 use crate::engine::Engine;
+use crate::hooks::Hooks;
 use crate::jobs::commits::TransactionalId;
 use crate::kafka::{ConfigError, TokenProvider};
 use crate::limits::Rate;
@@ -98,6 +101,7 @@ impl Keyway {
             two_riders: false,
             causal: None,
             observer: None,
+            hooks: Hooks::default(),
             metric_labels: Labels::default(),
             log_keys: false,
             token_provider: None,
@@ -130,6 +134,7 @@ impl Keyway {
 /// | what follows a failure | [`retry`](Self::retry), [`dead_letters`](Self::dead_letters), [`circuit`](Self::circuit) |
 /// | commits, and exactly once | [`commit_mode`](Self::commit_mode) |
 /// | state beside the offsets | [`rider_state`](Self::rider_state), [`rider`](Self::rider) |
+/// | state elsewhere | [`prepare`](Self::prepare), [`commit_outputs`](Self::commit_outputs) |
 /// | what you see of it | [`observer`](Self::observer), [`metric_label`](Self::metric_label), [`log_keys`](Self::log_keys) |
 ///
 /// Settings that a [`Route`] has too, such as `concurrency` and `retry`, are for the *default route*: the handler of all topics
@@ -167,6 +172,7 @@ pub struct Builder {
     two_riders: bool,
     causal: Option<Causal>,
     observer: Option<Arc<dyn Observer>>,
+    hooks: Hooks,
     metric_labels: Labels,
     log_keys: bool,
     token_provider: Option<TokenProvider>,

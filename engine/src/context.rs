@@ -113,6 +113,8 @@ pub(crate) struct Shared {
     logs_keys: bool,
     /// True if outputs wait for a transaction.
     stages_outputs: bool,
+    /// True if done records wait for their transaction even without outputs.
+    keeps_done: bool,
     outlets: Outlets,
     floods: Floods,
 }
@@ -130,6 +132,7 @@ impl Shared {
             keeps_failures: false,
             logs_keys: false,
             stages_outputs: false,
+            keeps_done: false,
             outlets: Outlets::default(),
             floods: Floods::default(),
         }
@@ -163,6 +166,15 @@ impl Shared {
             stages_outputs,
             ..self
         }
+    }
+
+    /// Sets whether done records wait for their transaction even without outputs, so that they can run again.
+    pub(crate) fn keeping_done(self, keeps_done: bool) -> Self {
+        Self { keeps_done, ..self }
+    }
+
+    pub(crate) fn keeps_done(&self) -> bool {
+        self.keeps_done
     }
 
     /// Sets the topics that outputs may go to. Without this they may go to any.

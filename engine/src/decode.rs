@@ -36,10 +36,13 @@
 //! }));
 //! ```
 
+mod encode;
+
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 
+pub use self::encode::Encode;
 use crate::outcome::{Outcome, Reason};
 use crate::panics;
 use crate::record::Record;
@@ -128,6 +131,16 @@ pub struct Json<T>(std::marker::PhantomData<fn() -> T>);
 pub const fn json<T: serde::de::DeserializeOwned + 'static>() -> Json<T> {
     Json(std::marker::PhantomData)
 }
+
+#[cfg(feature = "json")]
+impl<T> Clone for Json<T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+#[cfg(feature = "json")]
+impl<T> Copy for Json<T> {}
 
 #[cfg(feature = "json")]
 impl<T> fmt::Debug for Json<T> {

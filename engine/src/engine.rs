@@ -39,7 +39,7 @@ use crate::workers::{ReportSender, Wake, WorkerPool, reports};
 /// Dropping it asks the engine to stop within 10 s, and does not wait either.
 #[derive(Debug)]
 pub struct Engine {
-    inbox: InboxSender,
+    pub(crate) inbox: InboxSender,
     clock: Clock,
     limits: Limits,
     board: Arc<Board>,

@@ -76,8 +76,8 @@ impl Default for Health {
 }
 
 impl Health {
-    /// Returns true if the engine is alive, its group has settled and all partitions that it was assigned are restored,
-    /// nothing is denied, and it is not stopping.
+    /// Returns true if the engine is alive, its group has settled and all partitions that it was assigned are restored
+    /// and prepared, nothing is denied, and it is not stopping.
     pub fn is_ready(&self) -> bool {
         self.alive && self.not_ready.is_empty()
     }
@@ -151,11 +151,23 @@ pub enum NotReady {
     Stopping,
     /// The engine has ended; [`Engine::ended`](crate::Engine::ended) tells how.
     Ended,
+    /// The application [prepares](crate::Builder::prepare) these partitions, so none of their records starts.
+    #[non_exhaustive]
+    Preparing {
+        /// The partitions.
+        partitions: Vec<TopicPartition>,
+        /// The time for which the first of them has waited.
+        lasting: Duration,
+        /// The work that is done for them, in the application's unit.
+        done: u64,
+        /// All their work, as far as it is known.
+        total: u64,
+    },
 }
 
 impl NotReady {
     /// All names, for a gauge of each.
-    pub(crate) const NAMES: [&'static str; 10] = [
+    pub(crate) const NAMES: [&'static str; 11] = [
         "unassigned",
         "restoring",
         "denied",
@@ -166,6 +178,7 @@ impl NotReady {
         "circuit_open",
         "stopping",
         "ended",
+        "preparing",
     ];
 
     /// Returns one word for the reason: the label of the metric `keyway_not_ready`.
@@ -187,6 +200,7 @@ impl NotReady {
             CIRCUIT_OPEN,
             STOPPING,
             ENDED,
+            PREPARING,
         ][self.index()]
     }
 
@@ -202,6 +216,7 @@ impl NotReady {
             Self::CircuitOpen { .. } => 7,
             Self::Stopping => 8,
             Self::Ended => 9,
+            Self::Preparing { .. } => 10,
         }
     }
 }
@@ -257,6 +272,18 @@ impl fmt::Display for NotReady {
             }
             Self::Stopping => f.write_str("the engine is stopping"),
             Self::Ended => f.write_str("the engine has ended"),
+            Self::Preparing {
+                partitions,
+                lasting,
+                done,
+                total,
+            } => {
+                write!(f, "{partitions:?} are being prepared, for {lasting:.1?}")?;
+                match total {
+                    0 => Ok(()),
+                    _ => write!(f, ": {done} of {total} done"),
+                }
+            }
         }
     }
 }
@@ -324,6 +351,12 @@ mod tests {
             NotReady::CircuitOpen { routes: Vec::new() },
             NotReady::Stopping,
             NotReady::Ended,
+            NotReady::Preparing {
+                partitions: partitions(),
+                lasting,
+                done: 0,
+                total: 0,
+            },
         ];
         for reason in &reasons {
             assert_eq!(reason.runbook(), reason.name().replace('_', "-"));

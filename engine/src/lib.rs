@@ -23,6 +23,7 @@ pub mod for_command;
 pub mod group;
 mod handler;
 mod health;
+pub mod hooks;
 mod intervention;
 mod jobs;
 mod kafka;
@@ -76,7 +77,9 @@ pub use engine::Engine;
 pub use failure::Failure;
 pub use health::{Health, NotReady, Stuck};
 pub use intervention::{Intervention, InterventionError};
-pub use kafka::{ClientError, ConfigError, DeniedWhat, ErrorCode, OauthToken, TopicPartition};
+pub use kafka::{
+    ClientError, ConfigError, DeniedWhat, ErrorCode, OauthToken, TopicPartition, partition_of,
+};
 pub use limits::{LimitError, Limits, Rate};
 pub use observer::Observer;
 pub use outcome::{BatchOutcome, Outcome, Reason};

@@ -1,10 +1,12 @@
 //! The trait of observers, which are called as records and partitions come and go.
 
+use crate::hooks::Stored;
 use crate::kafka::TopicPartition;
 use crate::record::Record;
 
 /// Gets a call for each thing that happens to a record or a partition, at the moment it happens. Set one with
-/// [`Builder::observer`](crate::Builder::observer). Every method does nothing unless it is implemented.
+/// [`Builder::observer`](crate::Builder::observer), or several with [`Builder::add_observer`](crate::Builder::add_observer).
+/// Every method does nothing unless it is implemented.
 ///
 /// Calls come from several of the engine's threads at the same time, and each thread waits for the return. So a method must be
 /// fast, and must not wait for the engine. A panic is logged and changes nothing, but one in [`started`](Self::started) fails
@@ -86,6 +88,21 @@ pub trait Observer: Send + Sync + 'static {
     /// and no other. Attempts that end after this have no effect.
     fn lost(&self, partition: &TopicPartition) {
         let _ = partition;
+    }
+
+    /// An assignment is over, and its last commit is stored or given up: the moment to close what belongs to the partition.
+    ///
+    /// Called once for each [`assigned`](Self::assigned): after a revoke, just before [`lost`](Self::lost), at the engine's
+    /// end, and when a partition begins anew from its commit. Not called after [`Engine::abandon`](crate::Engine::abandon).
+    /// A handler that was not waited for may still run, without effect on commits.
+    fn left(&self, partition: &TopicPartition) {
+        let _ = partition;
+    }
+
+    /// The broker stored a commit, here as values: the moment for a checkpoint. Called on the engine's own thread, before the
+    /// next commit is made, and never after [`left`](Self::left). A commit without an answer by then may be stored all the same.
+    fn stored(&self, commit: &Stored<'_>) {
+        let _ = commit;
     }
 
     /// The broker stored a commit: `offset` is the next offset to read, `metadata` the text beside it.

@@ -19,7 +19,7 @@ impl Reason {
     }
 
     /// Takes the text of an error, in the alternate form: with it `anyhow` names the causes too.
-    pub(crate) fn of(error: impl fmt::Display) -> Self {
+    pub fn of(error: impl fmt::Display) -> Self {
         Self(format!("{error:#}").into())
     }
 }

@@ -81,8 +81,10 @@ impl Record {
             bytes: 0,
             attempt: 1,
         };
-        let nobody = Shared::new(Arc::new(Leases::default()));
-        Self::new(message, &at, 0, Arc::new(nobody))
+        // One for all: it takes some kilobytes.
+        static NOBODY: std::sync::OnceLock<Arc<Shared>> = std::sync::OnceLock::new();
+        let nobody = NOBODY.get_or_init(|| Arc::new(Shared::new(Arc::new(Leases::default()))));
+        Self::new(message, &at, 0, Arc::clone(nobody))
     }
 
     /// Returns why these outputs of the record must not be sent, if they would come back to this group without end.

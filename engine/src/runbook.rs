@@ -14,6 +14,8 @@ anchors! {
     UNASSIGNED = "unassigned";
     /// Committed offsets can't be read.
     RESTORING = "restoring";
+    /// The application prepares partitions.
+    PREPARING = "preparing";
     /// A right, a credential, a token or a topic is missing.
     DENIED = "denied";
     /// The next records of a partition can't be read.

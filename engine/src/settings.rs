@@ -7,11 +7,13 @@ use std::time::Duration;
 use keyway_core::{BufferConfig, CommitConfig, Core, CoreConfig, Leases, RouteId};
 use keyway_offsets::Limits;
 use keyway_rider::BadMetadata;
+use rdkafka::ClientConfig;
 
 use crate::causal::{CausalSettings, EngineGate};
 use crate::clock::Clock;
 use crate::context::Shared;
 use crate::dead_letters::DeadLetters;
+use crate::hooks::Hooks;
 use crate::jobs::commits::TransactionalId;
 use crate::kafka::{Prepared, TokenProvider};
 use crate::limits::{self, Change, Rate, Rates, TopicRates};
@@ -108,6 +110,12 @@ pub(crate) struct Settings {
     pub(crate) riders: RiderSettings,
     pub(crate) causal: Option<CausalSettings>,
     pub(crate) observer: Option<Arc<dyn Observer>>,
+    /// True if records depend on earlier ones of their key. With transactions, done records are then kept until they are
+    /// complete, and run again when an earlier one does.
+    pub(crate) keeps_done: bool,
+    pub(crate) hooks: Hooks,
+    /// The properties as the user gave them, for clients beside the group.
+    pub(crate) given_client: ClientConfig,
     pub(crate) metric_labels: Labels,
     pub(crate) log_keys: bool,
     pub(crate) token_provider: Option<TokenProvider>,
@@ -141,6 +149,9 @@ impl Settings {
             gate.unwrap_or_default(),
         );
         core.set_lens(Message::lens(self.log_keys));
+        if self.keeps_done {
+            core.chain_lanes();
+        }
         if let Some(limit) = self.record_limit {
             core.limit_starts(limit);
         }
@@ -182,6 +193,7 @@ impl Settings {
             .keeping_failures(self.has_dead_letters())
             .logging_keys(self.log_keys)
             .staging_outputs(self.commit.transactional)
+            .keeping_done(self.keeps_done && self.commit.transactional)
             .with_outlets(self.outlets());
         Arc::new(shared)
     }

@@ -19,6 +19,7 @@ pub use self::window::Window;
 use crate::causal::CausalStatus;
 use crate::circuit::CircuitStatus;
 use crate::health::Health;
+use crate::hooks::Preparing;
 use crate::kafka::{ClientError, TopicPartition};
 
 /// The engine at one moment, at most a quarter of a second ago.
@@ -33,6 +34,8 @@ pub struct Status {
     pub restoring: Vec<TopicPartition>,
     /// The time for which the first of them has waited.
     pub restoring_for: Option<Duration>,
+    /// Assigned partitions that wait for [`Builder::prepare`](crate::Builder::prepare).
+    pub preparing: Vec<Preparing>,
     /// True while the engine is stopping.
     pub stopping: bool,
     /// True if no record starts for a moment because of [`Builder::rate`](crate::Builder::rate).

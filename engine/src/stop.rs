@@ -153,6 +153,23 @@ pub enum StopReason {
     /// committed, and run again.
     #[error("a defect of the engine: one of its threads panicked: {0}")]
     Defect(String),
+    /// The application could not [prepare](crate::Builder::prepare) a partition. None of its records has started.
+    #[error("{partition} could not be prepared: {reason}")]
+    NotPrepared {
+        /// The partition.
+        partition: TopicPartition,
+        /// The application's reason, or the text of its panic.
+        reason: String,
+    },
+    /// The function of [`Builder::commit_outputs`](crate::Builder::commit_outputs) failed. The records of its transaction
+    /// stay incomplete.
+    #[error("the outputs of a transaction could not be made for {partition}: {reason}")]
+    CommitOutputs {
+        /// The partition.
+        partition: TopicPartition,
+        /// The function's error, or the text of its panic.
+        reason: String,
+    },
 }
 
 /// The reason why [`Engine::commit`](crate::Engine::commit) did not succeed.

@@ -21,6 +21,7 @@ mod foreign;
 mod group;
 mod harness;
 mod holes;
+mod hooks;
 mod identity;
 mod left;
 mod limit;

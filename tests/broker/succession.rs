@@ -18,7 +18,7 @@ const FOREVER: &str = "600000";
 
 /// Leaves an open transaction behind, as a member with this id would. It has an output, and optionally the offset of
 /// its record.
-fn left_open(pipeline: &Pipeline<'_>, id: &str, offset: Option<i64>) -> BaseProducer {
+pub(crate) fn left_open(pipeline: &Pipeline<'_>, id: &str, offset: Option<i64>) -> BaseProducer {
     let producer: BaseProducer = pipeline
         .cluster
         .client()

@@ -168,7 +168,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 held_back: true,
             }),
             Carried::Letter { payload, .. } if self.is_void(&at) => {
-                self.run_again(at, payload, now)
+                self.run_again(at, payload, now);
             }
             Carried::Letter { payload, tries } => {
                 self.counters.dead_letters_failed += 1;

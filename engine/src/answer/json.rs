@@ -165,6 +165,11 @@ fn partition(part: &PartitionStatus, status: &Status, is_detailed: bool) -> Valu
         "paused": part.pauses(status.reserve_open).collect::<Vec<_>>(),
         "window": part.window.cells(),
     });
+    let mut preparing = status.preparing.iter();
+    if let Some(one) = preparing.find(|one| one.partition == part.partition) {
+        value["preparing"] =
+            json!({"done": one.done, "total": one.total, "since_s": seconds(one.lasting)});
+    }
     if is_detailed {
         let ranges = part.window.incomplete();
         value["incomplete"] = ranges

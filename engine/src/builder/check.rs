@@ -12,6 +12,7 @@ use super::{Builder, Keyway};
 use crate::budget::{MIN_MEMORY_BUDGET, MemoryBudget};
 use crate::build_error::{BuildError, FOR_EVER, in_range};
 use crate::causal::{Causal, CausalSettings};
+use crate::hooks::observers::joined;
 use crate::jobs::commits::TransactionalId;
 use crate::kafka::{
     StartWish, check_brokers, checked_properties, max_poll_interval, prepare, transaction_timeout,
@@ -145,6 +146,8 @@ impl Builder {
         let transactional = matches!(self.commit, CommitMode::Transactional(_));
         if transactional {
             check_transactions(&client.client, interval)?;
+        } else if self.hooks.commit_outputs.is_some() {
+            return Err(BuildError::CommitOutputsWithoutTransactions);
         } else if self.client.get("transactional.id").is_some() {
             let instead =
                 "`transactional.id`: outputs go in transactions with `CommitMode::Transactional`";
@@ -183,7 +186,14 @@ impl Builder {
                 rate: self.rate,
                 riders,
                 causal,
-                observer: self.observer,
+                observer: joined(
+                    self.observer
+                        .into_iter()
+                        .chain(self.hooks.observers.drain(..)),
+                ),
+                keeps_done: self.hooks.commit_outputs.is_some(),
+                hooks: self.hooks,
+                given_client: self.client,
                 metric_labels: self.metric_labels,
                 log_keys: self.log_keys,
                 token_provider: self.token_provider,

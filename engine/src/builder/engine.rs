@@ -173,6 +173,8 @@ impl Builder {
     }
 
     /// Sets an observer, which is called as records start and end, and as partitions come and go. Default: none.
+    ///
+    /// A second call replaces this observer. For several, use [`add_observer`](Self::add_observer).
     pub fn observer(mut self, observer: impl Observer) -> Self {
         self.observer = Some(Arc::new(observer));
         self

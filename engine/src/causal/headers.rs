@@ -11,16 +11,16 @@ use crate::record::Message;
 /// The value of the header `parsley.causes` for a record that is sent; `None` without causal delivery.
 pub(crate) type Stamp = Option<Arc<[u8]>>;
 
-/// Returns the headers of an output of the record `of` as they are sent.
+/// Returns the headers of an output as they are sent. `of` is the record that it answers.
 ///
 /// # Errors
 /// When the application has set a reserved header: the output can never be sent.
 pub(crate) fn output_headers<'m>(
     output: &'m Output,
-    of: &'m Message,
+    of: Option<&'m Message>,
     stamp: Option<&'m [u8]>,
 ) -> Result<Vec<RawHeader<'m>>, NotWritten> {
-    let copied = stamp.and_then(|_| of.raw_header(HEADER));
+    let copied = stamp.and_then(|_| of?.raw_header(HEADER));
     stamped(output.raw_headers(), stamp, copied).map_err(|name| {
         NotWritten::of_the_message(ClientError::reserved_header(&name), output.topic())
     })

@@ -8,7 +8,7 @@
 //! | `StartAt` applies to each assignment without a commit | a topic that appears while the group runs is read from its beginning, and so is a log of the last ten minutes in a group that has read before |
 //! | every topic exists, and takes records of any size and for any partition, unless the test refuses outputs or dead letters | a broker refuses what is too large, and a partition that is not there |
 //! | metadata of any length is stored beside an offset, so [`Builder::metadata_limit`](crate::Builder::metadata_limit) is believed | the broker's `offset.metadata.max.bytes` decides |
-//! | outputs are kept for the test, also those to a topic that the engine reads | these come back as records |
+//! | outputs are kept for the test, and become records only in a [`TestCluster`](crate::testing::TestCluster) | outputs are records |
 //! | a record without a timestamp has none | the producer or the broker gives it one |
 //! | offsets have no gaps, and nothing is ever deleted or cut off | transactions and compaction leave gaps; retention and elections take records away |
 //! | a commit is stored or refused before a crash, never in doubt | one that is on its way at a crash may be either |
@@ -28,12 +28,15 @@ use keyway_offsets::Offset;
 use crate::causal::{CausalAnswer, Facts, Question};
 use crate::cluster::Cluster;
 use crate::context::Shared;
+use crate::hooks::Preparers;
 use crate::jobs::commits::{CommitJob, Composer, TransactionJob};
 use crate::jobs::look::{FoundTopics, Identified, Look, Looked};
 use crate::jobs::restore::{FIRST_LOOK, Found, RestoreAnswer, RestoreJob};
+use crate::jobs::sends::SendJob;
 use crate::jobs::writer::Job;
 use crate::kafka::{
-    self, ClientError, LeaveOutcome, Membership, NativeRecord, SourceEvent, Start, TopicPartition,
+    self, ClientError, LeaveOutcome, Membership, NativeRecord, OutputEnds, SourceEvent, Start,
+    TopicPartition,
 };
 use crate::member::{Inbound, InboxSender};
 use crate::observer::Observer;
@@ -89,8 +92,8 @@ pub(crate) struct MemoryCluster {
     /// True while a rebalance waits for its answer. The member is told of no other until then.
     is_rebalancing: bool,
     readers: BTreeMap<TopicPartition, Reader>,
-    /// The starts of assigned partitions without a commit.
-    first_starts: BTreeMap<TopicPartition, Offset>,
+    /// The ends of what the current transaction has written.
+    ends: OutputEnds,
     subscription: Arc<Subscription>,
     start: StartAt,
     max_window: u64,
@@ -121,7 +124,7 @@ impl MemoryCluster {
             events: VecDeque::new(),
             is_rebalancing: false,
             readers: BTreeMap::new(),
-            first_starts: BTreeMap::new(),
+            ends: OutputEnds::new(),
             subscription: Arc::clone(&settings.subscription),
             start: settings.start,
             max_window: settings.limits.max_window,
@@ -140,14 +143,17 @@ impl MemoryCluster {
     }
 
     /// Assigns partitions. Those without a commit start by the log as it is at this moment.
-    pub(crate) fn assigns(&mut self, log: &Log, partitions: BTreeSet<TopicPartition>) {
+    pub(crate) fn assigns(&mut self, log: &mut Log, partitions: BTreeSet<TopicPartition>) {
         for name in &partitions {
             let first = match self.start {
                 StartAt::Earliest => Offset::ZERO,
                 StartAt::Latest => log.end(name),
                 StartAt::Timestamp(millis) => log.at_time(name, millis),
             };
-            self.first_starts.insert(name.clone(), first);
+            // On a shared log the first choice stays, as if it had been committed at once.
+            if !log.is_shared || !log.first_starts.contains_key(name) {
+                log.first_starts.insert(name.clone(), first);
+            }
         }
         let partitions = partitions.into_iter().collect();
         self.events.push_back(SourceEvent::Assign(partitions));
@@ -179,7 +185,7 @@ impl MemoryCluster {
     }
 
     fn found(&self, partition: &TopicPartition) -> Found {
-        let first = self.first_starts.get(partition);
+        let first = self.log.first_starts.get(partition);
         let first = first.copied().unwrap_or(Offset::ZERO);
         Found {
             restored: self.log.restored(partition, first, self.max_window),
@@ -198,6 +204,9 @@ impl MemoryCluster {
 
     /// Lets the broker answer the commits that are on their way. It refuses those of a partition that this member has `lost`.
     fn arrive(&mut self, lost: Option<&TopicPartition>) {
+        if self.log.holds_commits && lost.is_none() {
+            return;
+        }
         for sent in std::mem::take(&mut self.sent) {
             let answer = match sent {
                 Sent::Offsets(job) => Inbound::Committed(self.store(&job.plan, &job.names, lost)),
@@ -259,7 +268,7 @@ impl Cluster for MemoryCluster {
                 continue;
             }
             while into.len() < max {
-                let Some(record) = self.log.read(name, reader.position) else {
+                let Some(record) = self.log.records.read(name, reader.position.get()) else {
                     break;
                 };
                 into.push(record);
@@ -428,7 +437,7 @@ impl Cluster for MemoryCluster {
             Question::Group { id, topics } => {
                 let known = topics.into_iter().filter(|_| !self.knows_no_topics);
                 let topics = known.map(|topic| {
-                    let partitions = self.log.partitions(&topic);
+                    let partitions = self.log.records.partitions(&topic);
                     let id = topic_id(&topic);
                     (topic, id, partitions)
                 });
@@ -487,6 +496,14 @@ impl Cluster for MemoryCluster {
             };
             self.reply(Inbound::Written(reply));
         }
+    }
+
+    fn send_alone(&mut self, job: SendJob) {
+        self.write_alone(job);
+    }
+
+    fn preparers(&self) -> Arc<dyn Preparers> {
+        Arc::new(self.log.records.clone())
     }
 
     fn renew_token(&mut self) {}

@@ -16,9 +16,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::causal::Question;
+use crate::hooks::Preparers;
 use crate::jobs::commits::{CommitJob, TransactionJob};
 use crate::jobs::look::Look;
 use crate::jobs::restore::RestoreJob;
+use crate::jobs::sends::SendJob;
 use crate::jobs::writer::Job;
 use crate::kafka::{
     ClientError, LeaveOutcome, Membership, NativeRecord, SourceEvent, Start, TopicPartition,
@@ -123,6 +125,12 @@ pub(crate) trait Cluster {
     /// Sends outputs and writes dead letters, those of one lane in their order. They are given together, so that all
     /// outputs of a lane in a batch are known before the first of them can fail.
     fn write(&mut self, jobs: Vec<Job>);
+
+    /// Sends outputs that have no record. The answer goes to their receipt.
+    fn send_alone(&mut self, job: SendJob);
+
+    /// Returns the threads and clients for the application's preparations.
+    fn preparers(&self) -> Arc<dyn Preparers>;
 
     /// Answers [`SourceEvent::TokenRefresh`].
     fn renew_token(&mut self);

@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::asking::{GROUP, advice};
-use self::sending::TokenSource;
+pub(crate) use self::sending::TokenSource;
 use crate::ClientConfig;
 use crate::build_error::FOR_EVER;
 use crate::kafka::token_provider;
@@ -312,7 +312,7 @@ impl Group {
         Self::open_as(client, timeout, transactions, Some(tokens))
     }
 
-    fn open_as(
+    pub(crate) fn open_as(
         client: &ClientConfig,
         timeout: Duration,
         transactions: OpenTransactions,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::asking::CLUSTER;
 use super::{Group, GroupError, OpenTransactions};
 use crate::causality::TopicId;
-use crate::kafka::{LogRange, TopicPartition};
+use crate::kafka::{ClientError, LogRange, TopicPartition};
 use crate::record::Record;
 
 const ABOUT: &str = "the topic's records";
@@ -37,6 +37,24 @@ impl Group {
                 Some((_, Err(_))) | None => Ok(None),
             }
         })
+    }
+
+    /// Returns the first offset of one log, and one past its last. A partition that does not exist is a refusal.
+    pub(crate) fn log_range(&self, partition: &TopicPartition) -> Result<Range<i64>, GroupError> {
+        let error = match self
+            .log_ranges(std::slice::from_ref(partition))
+            .map(|mut logs| logs.pop())
+        {
+            Ok(Some((_, Ok(log)))) => return Ok(log),
+            Ok(Some((_, Err(error)))) => self.failed(ABOUT, error),
+            Ok(None) => self.failed(ABOUT, ClientError::no_answer()),
+            Err(error) => error,
+        };
+        let may_pass = matches!(error, GroupError::NoAnswer { .. });
+        match may_pass && !self.partitions_of(&partition.topic)?.contains(partition) {
+            true => Err(self.failed(ABOUT, ClientError::missing_topic(&partition.topic))),
+            false => Err(error),
+        }
     }
 
     /// Visits the records that these partitions have at the time of the call, each partition in order and from its given offset

@@ -15,9 +15,9 @@ const UNACKNOWLEDGED_BYTES: u64 = 16 << 20;
 
 /// The application's provider of OAUTHBEARER tokens, for all clients of a [`Group`].
 #[derive(Clone)]
-pub(super) struct TokenSource {
-    pub(super) provider: TokenProvider,
-    pub(super) runtime: Option<Handle>,
+pub(crate) struct TokenSource {
+    pub(crate) provider: TokenProvider,
+    pub(crate) runtime: Option<Handle>,
 }
 
 impl TokenSource {

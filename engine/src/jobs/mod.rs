@@ -6,13 +6,17 @@
 //! - `look`: which topics there are
 //! - `commits`: offsets, alone or in a transaction
 //! - `writer`: outputs and dead letters
+//! - `sends`: outputs without a record
+//! - `prepare`: the application's work before a partition's first record
 //! - `tokens`: tokens for OAUTHBEARER
 //!
 //! The questions of causal delivery are in `causal/reader.rs`.
 
 pub(crate) mod commits;
 pub(crate) mod look;
+pub(crate) mod prepare;
 pub(crate) mod restore;
+pub(crate) mod sends;
 pub(crate) mod tokens;
 pub(crate) mod writer;
 

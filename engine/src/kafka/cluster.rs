@@ -10,14 +10,18 @@ use tokio::runtime::Handle;
 use crate::causal::{CausalReader, Question};
 use crate::cluster::Cluster;
 use crate::context::Shared;
-use crate::jobs;
+use crate::group::TokenSource;
+use crate::hooks::Preparers;
 use crate::jobs::commits::{
     CommitJob, Committer, Composer, TransactionJob, Transactor, TransactorState,
 };
 use crate::jobs::look::{Look, Looker};
+use crate::jobs::prepare::PreparingThreads;
 use crate::jobs::restore::{RestoreJob, RestorePolicy, Restorer};
+use crate::jobs::sends::{SendJob, Sends};
 use crate::jobs::tokens::Tokens;
 use crate::jobs::writer::{Job, ProducerKind, Producers, Writer};
+use crate::jobs::{self, Defect};
 use crate::kafka::{
     ClientError, GroupClient, LeaveOutcome, Membership, NativeRecord, Outsider, Source,
     SourceEvent, Start, StaticMember, TopicPartition, longest_commit, transaction_timeout,
@@ -39,6 +43,11 @@ pub(crate) struct KafkaCluster {
     questions: Option<Sender<Question>>,
     commits: Commits,
     writes: Sender<Vec<Job>>,
+    /// The work of the thread for outputs without a record, until the first of them starts it.
+    unstarted_sends: Option<Sends>,
+    sends: Option<Sender<SendJob>>,
+    preparers: Arc<dyn Preparers>,
+    inbox: InboxSender,
     /// The application's provider of OAUTHBEARER tokens, if there is one.
     tokens: Option<Tokens<GroupClient>>,
 }
@@ -75,6 +84,21 @@ impl KafkaThreads<'_> {
         let questions = self.start_causal()?;
         let writes = self.start_writer()?;
         let provider = self.settings.token_provider.clone();
+        let sends = Sends::new(Producers::new(
+            ProducerKind::Plain,
+            self.settings.client.client.clone(),
+            provider.clone(),
+            self.runtime.clone(),
+        ));
+        let preparers = Arc::new(PreparingThreads {
+            client: self.settings.given_client.clone(),
+            tokens: provider.clone().map(|provider| TokenSource {
+                provider,
+                runtime: self.runtime.clone(),
+            }),
+            inbox: self.inbox.clone(),
+            threads: Default::default(),
+        });
         let tokens = provider.map(|provider| Tokens {
             provider,
             runtime: self.runtime,
@@ -88,6 +112,10 @@ impl KafkaThreads<'_> {
             questions,
             commits,
             writes,
+            unstarted_sends: Some(sends),
+            sends: None,
+            preparers,
+            inbox: self.inbox,
             tokens,
         })
     }
@@ -297,6 +325,26 @@ impl Cluster for KafkaCluster {
 
     fn write(&mut self, jobs: Vec<Job>) {
         let _ = self.writes.send(jobs);
+    }
+
+    fn send_alone(&mut self, job: SendJob) {
+        if let Some(sends) = self.unstarted_sends.take() {
+            let (thread, defects) = ("keyway-send", self.inbox.replies(Inbound::Defect));
+            match jobs::start(thread, defects, move |jobs| sends.run(jobs)) {
+                Ok(sends) => self.sends = Some(sends),
+                Err(error) => {
+                    let panic = error.to_string();
+                    self.inbox.send(Inbound::Defect(Defect { thread, panic }));
+                }
+            }
+        }
+        if let Some(sends) = &self.sends {
+            let _ = sends.send(job);
+        }
+    }
+
+    fn preparers(&self) -> Arc<dyn Preparers> {
+        Arc::clone(&self.preparers)
     }
 
     fn renew_token(&mut self) {

@@ -79,9 +79,9 @@ pub(crate) use group::{
     longest_commit,
 };
 pub use mock::{MockBroker, MockError, MockFault, MockRequest};
-pub use native::Rights;
 pub(crate) use native::{Description, NativeRecord, Outgoing, RawHeader};
-pub(crate) use producer::{Delivered, NotWritten, Producer, ProducerTokens};
+pub use native::{Rights, partition_of};
+pub(crate) use producer::{Delivered, NotWritten, OutputEnds, Producer, ProducerTokens};
 pub(crate) use record::{PartitionToken, RecordParts, Timestamp};
 #[cfg(feature = "serde")]
 pub(crate) use secrets::is_harmless;

@@ -3,12 +3,14 @@
 //! It is idempotent, so that a retry inside librdkafka writes nothing twice. Each message has its own delivery report. After a
 //! [fatal error](Producer::fatal) the producer has to be replaced.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::TopicPartition;
 use super::config::{producer_config, transactional_config};
 use super::errors::{Blame, ClientError, Company, is_of_a_neighbour};
 use super::native::{Failure, NativeProducer, Outgoing, Said};
@@ -17,6 +19,9 @@ use super::token::OauthToken;
 use crate::runbook;
 use rdkafka::ClientConfig;
 
+/// One past the last offset that was written, for each partition.
+pub(crate) type OutputEnds = BTreeMap<TopicPartition, i64>;
+
 /// A producer, used by one thread.
 pub(crate) struct Producer {
     pub(super) native: Arc<NativeProducer>,
@@ -24,6 +29,7 @@ pub(crate) struct Producer {
     ask_for_token: Option<Box<dyn Fn() + Send>>,
     /// The producer epoch in the latest statistics.
     epoch: Cell<Option<i64>>,
+    ends: RefCell<OutputEnds>,
 }
 
 impl fmt::Debug for Producer {
@@ -139,6 +145,7 @@ impl Producer {
             native: Arc::new(native.map_err(ClientError::of)?),
             ask_for_token: None,
             epoch: Cell::new(None),
+            ends: RefCell::default(),
         })
     }
 
@@ -179,6 +186,10 @@ impl Producer {
                     self.reason(failed.failure, failed.topic.unwrap_or_default(), company)
                 }),
             }),
+            Said::WrittenTo(partition, end) => {
+                self.ends.borrow_mut().insert(partition, end);
+                None
+            }
             Said::Error(failure) => {
                 // Messages that fail for this reason say so in their own reports.
                 tracing::debug!(
@@ -213,6 +224,11 @@ impl Producer {
             topic,
             blame,
         }
+    }
+
+    /// Returns the ends of what was acknowledged since the last call.
+    pub(crate) fn take_ends(&self) -> OutputEnds {
+        self.ends.take()
     }
 
     /// Returns the producer epoch, once the statistics have it.

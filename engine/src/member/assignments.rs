@@ -5,6 +5,7 @@
 //! | the fence, and the lease that workers check before each record | [`Shared`](crate::context::Shared) |
 //! | the epoch, which tells its records and results from those of other assignments | the core, and `slots.rs` |
 //! | the right to commit, and the rider that the broker has | [`Owned`] |
+//! | the wait for the application | `preparations.rs` |
 //! | the id of its topic | `identities.rs` |
 //!
 //! [`Member::begin_assignment`] and [`Member::end_assignments`] are the only ones that begin and end them. A revoke ends the
@@ -68,19 +69,21 @@ impl<C: Cluster> Member<C> {
         self.state
             .identities
             .restored(name, restored.committed, found.skips, now);
-        let state = self.assignments.riders.hand_over(&Assigned {
+        let assigned = Assigned {
             partition: name.clone(),
             offset: restored.committed.unwrap_or(restored.start).get(),
             rider: restored.rider.clone(),
             map_discarded: found.map_discarded,
-        });
-        if let Some(state) = state {
+        };
+        if let Some(state) = self.assignments.riders.hand_over(&assigned) {
             self.core.attach_state(slot, state);
         }
         if self.state.pauses.contains(name) {
             self.core.pause_by_user(slot);
         }
         self.tell_of_assignment(slot, name, &restored);
+        let committed = restored.committed.map(|offset| offset.get());
+        self.prepare((slot, epoch), &assigned, committed, now);
         let start = Start {
             tp: name.clone(),
             offset: self.core.base(slot).get(),
@@ -114,7 +117,10 @@ impl<C: Cluster> Member<C> {
     /// true if all their complete records are known to be committed.
     pub(super) fn end_assignments(&mut self, partitions: &[Named]) -> bool {
         let is_clean = partitions.iter().all(|(slot, _)| self.core.is_clean(*slot));
+        let mut left = Vec::new();
         for (slot, name) in partitions {
+            left.extend(self.slots.epoch(*slot).map(|_| name));
+            self.state.preparations.remove(slot);
             self.state.identities.left(name, self.core.base(*slot));
             self.state.denials.left(name);
             // The core forgets this with the assignment.
@@ -124,6 +130,11 @@ impl<C: Cluster> Member<C> {
             self.assignments.owned.remove(*slot);
             self.slots.set_epoch(*slot, None);
             self.core.revoked(*slot);
+        }
+        if let Some(observer) = &self.observer {
+            for name in left {
+                guarded(|| observer.left(name));
+            }
         }
         is_clean
     }

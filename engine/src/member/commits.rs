@@ -12,7 +12,7 @@ use keyway_offsets::Offset;
 use super::Member;
 use crate::cluster::Cluster;
 use crate::jobs::commits::{CommitJob, Refusal, Speed, Transacted, TransactionJob};
-use crate::kafka::TopicPartition;
+use crate::kafka::{OutputEnds, TopicPartition};
 use crate::metrics;
 use crate::record::Message;
 use crate::stop::CommitError;
@@ -34,6 +34,7 @@ impl<C: Cluster> Member<C> {
 
     pub(super) fn commit(&mut self, plan: CommitPlan) {
         let names = self.names(&plan);
+        self.keep_maps(&plan);
         self.cluster.commit(CommitJob { plan, names });
     }
 
@@ -47,6 +48,10 @@ impl<C: Cluster> Member<C> {
             self.core.nothing_may_be_written();
             return self.give_back_transaction(transaction, now);
         };
+        if !self.add_outputs(&transaction, now) {
+            return self.give_back_transaction(transaction, now);
+        }
+        self.keep_maps(&transaction.plan);
         let parts = transaction.plan.partitions.iter();
         let letters = parts.map(|part| self.slots.dead_letters(part.slot));
         let job = TransactionJob {
@@ -69,6 +74,7 @@ impl<C: Cluster> Member<C> {
 
     pub(super) fn committed(&mut self, finished: &CommitFinished, now: Timestamp) {
         self.note_stored(finished);
+        self.tell_stored(finished, &OutputEnds::new());
         self.core.commit_finished(finished, now);
         self.ask_for_late();
     }
@@ -76,12 +82,15 @@ impl<C: Cluster> Member<C> {
     pub(super) fn transacted(&mut self, transacted: Transacted, now: Timestamp) {
         let Transacted {
             finished,
-            staged,
+            mut staged,
+            ends,
             refusals,
             healed,
             speed,
         } = transacted;
         self.note_stored(&finished);
+        self.tell_stored(&finished, &ends);
+        self.remove_added(&finished, &mut staged);
         for topic in healed {
             self.state.send_errors.remove(&topic);
         }

@@ -81,6 +81,7 @@ impl<C: Cluster> Member<C> {
                 error: failure.or(self.state.causal.failure.as_ref()).cloned(),
             });
         }
+        not_ready.extend(self.unprepared(now));
         let position = |partition: &TopicPartition| {
             let own = self.slots.find(partition)?;
             self.slots.epoch(own)?;

@@ -1,12 +1,14 @@
 //! The member's inbox, through which other threads tell it everything.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crossbeam_channel::{Receiver, Sender};
 use keyway_core::{CommitFinished, Timestamp};
 
 use super::pauses::Which;
 use crate::causal::CausalAnswer;
+use crate::hooks::{Prepared, SendRequest};
 use crate::intervention::Request;
 use crate::jobs::Defect;
 use crate::jobs::commits::Transacted;
@@ -44,6 +46,10 @@ pub(crate) enum Inbound {
     },
     /// An answer about outputs or a dead letter.
     Written(WriterReply),
+    /// The application has prepared a partition, or could not.
+    Prepared(Prepared),
+    /// The application sends outputs without a record.
+    Send(SendRequest),
     /// The user pauses partitions.
     Pause(Which),
     /// The user resumes them.
@@ -63,6 +69,8 @@ pub(crate) enum Inbound {
 pub(crate) struct InboxSender {
     messages: Sender<Inbound>,
     wake: Arc<Wake>,
+    /// The bytes of all [`Inbound::Send`] that have no answer yet.
+    pub(crate) unsent: Arc<AtomicUsize>,
 }
 
 impl InboxSender {
@@ -86,22 +94,31 @@ impl InboxSender {
 #[derive(Debug)]
 pub(crate) struct Inbox {
     messages: Receiver<Inbound>,
-    wake: Arc<Wake>,
+    sender: InboxSender,
 }
 
 impl Inbox {
+    pub(crate) fn sender(&self) -> &InboxSender {
+        &self.sender
+    }
+
+    /// Returns true while outputs without a record are on their way to a broker.
+    pub(crate) fn has_unsent(&self) -> bool {
+        self.sender.unsent.load(Ordering::Relaxed) > 0
+    }
+
     pub(crate) fn next(&self) -> Option<Inbound> {
         self.messages.try_recv().ok()
     }
 
     /// Announces that the member is about to sleep. Returns false if a message came in the meantime.
     pub(crate) fn may_sleep(&self) -> bool {
-        self.wake.raise();
+        self.sender.wake.raise();
         self.messages.is_empty()
     }
 
     pub(crate) fn awake(&self) {
-        self.wake.lower();
+        self.sender.wake.lower();
     }
 }
 
@@ -109,11 +126,10 @@ pub(crate) fn inbox(wake: Arc<Wake>) -> (InboxSender, Inbox) {
     // Unbounded, and never long: one answer of each thread, a user's requests, and for outputs and dead letters at most
     // as many as records in the buffers.
     let (sender, messages) = crossbeam_channel::unbounded();
-    (
-        InboxSender {
-            messages: sender,
-            wake: Arc::clone(&wake),
-        },
-        Inbox { messages, wake },
-    )
+    let sender = InboxSender {
+        messages: sender,
+        wake,
+        unsent: Arc::default(),
+    };
+    (sender.clone(), Inbox { messages, sender })
 }

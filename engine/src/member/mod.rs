@@ -15,6 +15,7 @@ mod calls;
 mod causal;
 mod client_errors;
 mod commands;
+mod commit_hooks;
 mod commits;
 mod deadlines;
 mod deliver;
@@ -29,10 +30,12 @@ mod join;
 mod letters;
 mod outputs;
 mod pauses;
+mod preparations;
 mod progress;
 mod rebalance;
 mod receive;
 mod restores;
+mod sends;
 mod shutdown;
 mod slots;
 mod start;
@@ -54,6 +57,7 @@ pub(crate) use self::calls::Watch;
 use self::causal::CausalState;
 use self::client_errors::log_refusal;
 use self::commands::Carrying;
+use self::commit_hooks::UnderWay;
 use self::commits::CommitWaiter;
 use self::denials::Denials;
 use self::early::Early;
@@ -63,6 +67,7 @@ use self::join::Joining;
 use self::outputs::SendError;
 use self::pauses::Pauses;
 pub(crate) use self::pauses::Which;
+use self::preparations::Preparations;
 use self::progress::Progress;
 use self::rebalance::Rebalancing;
 use self::receive::Receiving;
@@ -75,6 +80,7 @@ pub(crate) use self::topics::{Rhythm, Topics};
 use crate::causal::EngineGate;
 use crate::cluster::Cluster;
 use crate::context::Shared;
+use crate::hooks::{Hooks, SendRequest};
 use crate::jobs::Defect;
 use crate::kafka::{ClientError, SourceEvent, TopicPartition};
 use crate::limits::{Change, Rates};
@@ -108,6 +114,7 @@ pub(crate) struct Member<C> {
     /// The group's id, which dead letters name.
     pub(crate) group_id: Arc<str>,
     pub(crate) observer: Option<Arc<dyn Observer>>,
+    pub(crate) hooks: Hooks,
     pub(crate) board: Arc<Board>,
     pub(crate) revoke_wait: Duration,
     pub(crate) commit_timeout: Duration,
@@ -126,6 +133,10 @@ pub(crate) struct LoopState {
     ending: Ending,
     pauses: Pauses,
     commit_waiters: Vec<CommitWaiter>,
+    under_way: UnderWay,
+    preparations: Preparations,
+    /// Outputs without a record that wait for their stamp.
+    sends: Vec<SendRequest>,
     carrying: Carrying,
     receiving: Receiving,
     /// Records on their way to the core, reused from turn to turn.
@@ -165,6 +176,7 @@ impl<C: Cluster> Member<C> {
         self.carry_out(now);
         self.progress_causal(now);
         self.heed_causal(now);
+        self.send_requested();
         self.look_before_joining();
         self.progress_rebalance(now);
         self.look_when_due(now);
@@ -203,6 +215,8 @@ impl<C: Cluster> Member<C> {
                 }
                 Inbound::Commit { deadline, reply } => self.request_commit(deadline, reply, now),
                 Inbound::Written(reply) => self.take_writer_reply(reply, now),
+                Inbound::Prepared(prepared) => self.take_prepared(prepared, now),
+                Inbound::Send(request) => self.state.sends.push(request),
                 Inbound::Pause(which) => {
                     self.state.pauses.pause(&which);
                     self.note_pause("paused", &which);

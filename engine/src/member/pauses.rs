@@ -56,11 +56,12 @@ impl Pauses {
 }
 
 impl<C: Cluster> Member<C> {
-    /// Pauses and resumes assigned partitions as the user wants it.
+    /// Pauses and resumes assigned partitions as the user wants it. Those that are being prepared stay paused.
     pub(super) fn apply_pauses(&mut self, now: Timestamp) {
         let assigned: Vec<_> = self
             .slots
             .assigned()
+            .filter(|(slot, _)| !self.state.preparations.contains_key(slot))
             .map(|(slot, name)| (slot, self.state.pauses.contains(name)))
             .collect();
         for (slot, is_paused) in assigned {

@@ -225,7 +225,7 @@ impl<C: Cluster> Member<C> {
             Finish::Buffered => self.core.is_drained(shutdown.starts_until),
             Finish::Running => self.core.is_all_quiet(),
         };
-        if !is_finished && now < shutdown.runs_until {
+        if (!is_finished || self.inbox.has_unsent()) && now < shutdown.runs_until {
             if let Some(under_way) = &mut self.state.ending.shutdown {
                 // A record runs again after a refused output: the last commit is still to come, with all its time.
                 under_way.committing_since = None;

@@ -75,6 +75,7 @@ impl<C: Cluster> Member<C> {
             assignments: Assignments::new(owned, settings.riders.clone(), has_fences),
             group_id: client.get("group.id").unwrap_or_default().into(),
             observer,
+            hooks: settings.hooks.clone(),
             revoke_wait: settings.revoke_wait,
             commit_timeout: settings.commit_timeout,
             record_limit: settings.record_limit,

@@ -70,7 +70,10 @@ impl Publishing {
 impl<C: Cluster> Member<C> {
     /// Returns true if the member has had an assignment, which may have been empty, and has nothing to do.
     fn is_idle(&self) -> bool {
-        self.core.is_idle() && self.state.progress.was_assigned() && !self.is_rebalancing()
+        self.core.is_idle()
+            && self.state.progress.was_assigned()
+            && !self.is_rebalancing()
+            && self.state.preparations.is_empty()
     }
 
     /// Publishes a snapshot when the last one is old enough.
@@ -208,7 +211,8 @@ impl<C: Cluster> Member<C> {
             sending: part.sends_out,
             dead_letters: part.letters_out + part.letters_waiting,
             paused: part.paused,
-            paused_by_user: part.paused_by_user,
+            // A preparation pauses the partition in the same way.
+            paused_by_user: part.paused_by_user && self.state.pauses.contains(partition),
             paced: part.paced,
             lanes_paced: part.lanes_paced,
             revoking: part.revoking,
@@ -262,6 +266,7 @@ impl<C: Cluster> Member<C> {
             paced: core.paced,
             restoring: self.state.restores.partitions(),
             restoring_for: self.restoring_for(now),
+            preparing: self.preparing(now),
             stopping: self.is_stopping(),
             full: core.full,
             reserve_open: core.reserve_open,

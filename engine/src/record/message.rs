@@ -120,6 +120,10 @@ impl Message {
         self.native().key()
     }
 
+    pub(crate) fn value(&self) -> Option<&[u8]> {
+        self.native().value()
+    }
+
     /// Names and values of the headers; `None` when they can't be read.
     pub(crate) fn raw_headers(
         &self,
@@ -193,6 +197,13 @@ impl Message {
         match self {
             Message::Owned(_) => read(&[]),
             Message::Shared(shared) => read(&lock(&shared.aside).outputs),
+        }
+    }
+
+    /// Changes the outputs that [`Message::with_outputs`] has attached.
+    pub(crate) fn change_outputs(&self, change: impl FnOnce(&mut Vec<Output>)) {
+        if let Message::Shared(shared) = self {
+            change(&mut lock(&shared.aside).outputs);
         }
     }
 

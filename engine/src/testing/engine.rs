@@ -5,17 +5,23 @@ mod world;
 
 mod time;
 
+mod commits;
+
 mod results;
 
 mod operator;
+
+mod cluster;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::runtime::Runtime;
 
+pub use self::cluster::TestCluster;
 use super::log::Log;
 use super::member::{Surroundings, TestMember};
+use crate::hooks::Sender;
 use crate::kafka::TopicPartition;
 use crate::settings::Settings;
 use crate::status::Board;
@@ -64,10 +70,12 @@ pub struct TestEngine {
     member: Option<TestMember>,
     /// The board of the latest member, which outlasts it.
     board: Arc<Board>,
+    /// The sender of the latest member.
+    sender: Sender,
     settings: Settings,
     log: Log,
     around: Surroundings,
-    runtime: Runtime,
+    runtime: Arc<Runtime>,
     began: tokio::time::Instant,
     /// The partitions of the member, with which the next one begins after a crash.
     assigned: BTreeSet<TopicPartition>,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::member::Surroundings;
 use crate::as_text::debug_as_text;
 use crate::context::RecordId;
+use crate::hooks::Stored;
 use crate::kafka::TopicPartition;
 use crate::observer::Observer;
 use crate::record::Record;
@@ -177,6 +178,14 @@ impl Observer for Scribe {
 
     fn lost(&self, partition: &TopicPartition) {
         self.tell(|user| user.lost(partition));
+    }
+
+    fn left(&self, partition: &TopicPartition) {
+        self.tell(|user| user.left(partition));
+    }
+
+    fn stored(&self, commit: &Stored<'_>) {
+        self.tell(|user| user.stored(commit));
     }
 
     fn held(&self, partition: &TopicPartition, offset: i64, key: Option<&[u8]>) {

@@ -1,5 +1,6 @@
 //! Dead letters as a test reads them.
 
+use super::outputs::TestOutput;
 use crate::as_text::debug_as_text;
 use crate::dead_letters::Letter;
 
@@ -33,6 +34,23 @@ impl TestLetter {
                 .iter()
                 .map(|(name, value)| (name.to_vec(), owned(*value)))
                 .collect(),
+        }
+    }
+
+    pub(crate) fn to_output(&self) -> TestOutput {
+        let Self {
+            topic,
+            key,
+            value,
+            headers,
+        } = self.clone();
+        TestOutput {
+            topic,
+            key,
+            value,
+            headers,
+            partition: None,
+            timestamp: None,
         }
     }
 

@@ -9,7 +9,8 @@ use keyway_rider::Rider;
 
 use super::letters::TestLetter;
 use super::outputs::TestOutput;
-use crate::kafka::{NativeRecord, RecordParts, Timestamp, TopicPartition};
+use super::topics::Topics;
+use crate::kafka::{RecordParts, Timestamp, TopicPartition};
 
 /// The leader epoch of all records: there is one leader, and it never fails.
 pub(crate) const LEADER_EPOCH: i32 = 0;
@@ -94,17 +95,29 @@ struct Stored {
     metadata: String,
 }
 
+type Refuses = dyn Fn(&TestOutput) -> bool + Send + Sync;
+
 /// Everything that outlives a member, as a broker keeps it.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Log {
-    partitions: BTreeMap<TopicPartition, Vec<RecordParts>>,
+    pub(crate) records: Topics,
+    /// True in a [`TestCluster`](super::TestCluster), where outputs become records.
+    pub(crate) is_shared: bool,
+    /// The starts of partitions without a commit.
+    pub(crate) first_starts: BTreeMap<TopicPartition, Offset>,
+    /// The number of commits that were stored.
+    pub(super) stored: usize,
+    /// True while commits stay on their way.
+    pub(crate) holds_commits: bool,
+    /// The number of transactions that are still to be aborted.
+    pub(crate) aborts: u32,
     commits: BTreeMap<TopicPartition, Stored>,
     /// The group's generation, which grows with each assignment.
     pub(crate) generation: i32,
     /// Outputs of all topics, in the order in which they were sent.
     pub(crate) outputs: Vec<TestOutput>,
-    /// True while outputs are refused.
-    pub(crate) refuses_outputs: bool,
+    /// Tells which outputs are refused.
+    pub(crate) refuses_outputs: Option<Box<Refuses>>,
     /// Dead letters of all topics.
     pub(crate) letters: Vec<TestLetter>,
     /// True while dead letters are refused.
@@ -112,60 +125,42 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Returns a log with the same records and nothing else.
-    pub(crate) fn copy_of_records(&self) -> Self {
+    /// Returns the log of a new group that shares these records with others.
+    pub(super) fn sharing(records: &Topics) -> Self {
         Self {
-            partitions: self.partitions.clone(),
+            records: records.clone(),
+            is_shared: true,
             ..Self::default()
         }
     }
 
     /// Returns true if the partition exists.
     pub(crate) fn knows(&self, partition: &TopicPartition) -> bool {
-        self.partitions.contains_key(partition)
-    }
-
-    pub(crate) fn create(&mut self, partition: &TopicPartition) {
-        self.partitions.entry(partition.clone()).or_default();
+        self.records.lock().partitions.contains_key(partition)
     }
 
     pub(crate) fn append(&mut self, record: TestRecord) {
-        let name = record.partition();
-        self.create(&name);
-        let Some((name, _)) = self.partitions.get_key_value(&name) else {
-            return;
-        };
-        // All records of a partition share one name: partitions are told apart by its address.
-        let topic = Arc::clone(&name.topic);
-        let log = self.partitions.entry(name.clone()).or_default();
-        log.push(RecordParts {
-            topic,
-            offset: log.len() as i64,
-            leader_epoch: Some(LEADER_EPOCH),
-            ..record.parts
-        });
+        self.records.append(record.parts);
     }
 
     pub(crate) fn end(&self, partition: &TopicPartition) -> Offset {
-        let end = self.partitions.get(partition).map_or(0, Vec::len);
+        let end = self
+            .records
+            .lock()
+            .partitions
+            .get(partition)
+            .map_or(0, Vec::len);
         Offset::new(end as i64).unwrap_or(Offset::ZERO)
-    }
-
-    /// The record at an offset, as a fetch returns it.
-    pub(crate) fn read(&self, partition: &TopicPartition, offset: Offset) -> Option<NativeRecord> {
-        let index = usize::try_from(offset.get()).ok()?;
-        let parts = self.partitions.get(partition)?.get(index)?;
-        Some(NativeRecord::made(parts.clone()))
     }
 
     /// The offset of the first record with this timestamp or a later one; the end without one.
     pub(crate) fn at_time(&self, partition: &TopicPartition, millis: i64) -> Offset {
         let late = |parts: &&RecordParts| parts.timestamp.is_some_and(|at| at.millis() >= millis);
-        let log = self.partitions.get(partition);
+        let written = self.records.lock();
+        let log = written.partitions.get(partition);
         let first = log.and_then(|log| log.iter().find(late));
-        first
-            .and_then(|parts| Offset::new(parts.offset))
-            .unwrap_or_else(|| self.end(partition))
+        let end = log.map_or(0, Vec::len) as i64;
+        Offset::new(first.map_or(end, |parts| parts.offset)).unwrap_or(Offset::ZERO)
     }
 
     pub(crate) fn commit(
@@ -180,6 +175,7 @@ impl Log {
             leader_epoch,
             metadata,
         };
+        self.stored += 1;
         self.commits.insert(partition.clone(), stored);
     }
 
@@ -199,14 +195,9 @@ impl Log {
     }
 
     pub(crate) fn topics(&self) -> Vec<String> {
-        let names: BTreeSet<_> = self.partitions.keys().map(|name| &*name.topic).collect();
+        let written = self.records.lock();
+        let names: BTreeSet<_> = written.partitions.keys().map(|name| &*name.topic).collect();
         names.into_iter().map(str::to_owned).collect()
-    }
-
-    /// The number of partitions of a topic.
-    pub(crate) fn partitions(&self, topic: &str) -> u32 {
-        let its = self.partitions.keys().filter(|name| &*name.topic == topic);
-        its.count() as u32
     }
 
     /// The committed offset and the rider of each partition.

@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 use super::journal::{Journal, Scribe};
 use crate::clock::Clock;
 use crate::cluster::memory::MemoryCluster;
+use crate::hooks::Sender;
 use crate::limits::Limits;
 use crate::member::{Inbound, InboxSender, Member, Parts, inbox};
 use crate::metrics::Registry;
@@ -115,7 +116,7 @@ impl TestMember {
     }
 
     /// Lends the member the log, and this thread for its metrics.
-    fn with_log<T>(
+    pub(super) fn with_log<T>(
         &mut self,
         log: &mut Log,
         call: impl FnOnce(&mut Member<MemoryCluster>) -> T,
@@ -162,8 +163,13 @@ impl TestMember {
     /// Ends the member after its last turn.
     pub(super) fn finish(mut self, log: &Log) -> Result<Report, StopReason> {
         // The last status needs the ends of the partitions, and the member can't give a log back.
-        self.poll.cluster.log = log.copy_of_records();
+        self.poll.cluster.log = Log::sharing(&log.records);
         Arc::clone(&self.poll.board.metrics).enter(|| self.poll.finish())
+    }
+
+    pub(super) fn sender(&self) -> Sender {
+        let inbox = self.inbox.clone();
+        Sender { inbox }
     }
 
     /// Sends a message, which the next turn reads.

@@ -2,6 +2,7 @@
 //!
 //! - [`TestEngine`] is the engine itself over a log in memory, with a clock that the test moves. It opens no socket and never
 //!   sleeps: a test of retries that span an hour takes a millisecond, and does the same in every run. Start here.
+//! - [`TestCluster`] has several of them on one log, where the outputs of one are the records of another.
 //! - [`MockBroker`] is librdkafka's broker inside the process. Use it to test a whole program, with real threads and real time.
 //!
 //! # Testing a handler
@@ -115,8 +116,9 @@ pub(crate) mod letters;
 pub(crate) mod log;
 mod member;
 pub(crate) mod outputs;
+mod topics;
 
-pub use self::engine::TestEngine;
+pub use self::engine::{TestCluster, TestEngine};
 pub use self::journal::{Attempt, AttemptOutcome};
 pub use self::letters::TestLetter;
 pub use self::log::{Commit, TestRecord};

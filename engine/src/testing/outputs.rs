@@ -3,7 +3,7 @@
 use super::letters::text_of;
 use crate::as_text::debug_as_text;
 use crate::causal::output_headers;
-use crate::kafka::NotWritten;
+use crate::kafka::{NotWritten, RawHeader};
 use crate::output::Output;
 use crate::record::Message;
 
@@ -28,16 +28,22 @@ pub struct TestOutput {
 debug_as_text!(TestOutput: topic, partition, timestamp; key, value, headers);
 
 impl TestOutput {
-    /// Copies an output of the record `of`.
+    /// Copies an output as it is sent. `of` is the record that it answers.
     pub(crate) fn of(
         output: &Output,
-        of: &Message,
+        of: Option<&Message>,
         stamp: Option<&[u8]>,
     ) -> Result<Self, NotWritten> {
+        Ok(Self::with_headers(
+            output,
+            &output_headers(output, of, stamp)?,
+        ))
+    }
+
+    pub(super) fn with_headers(output: &Output, headers: &[RawHeader<'_>]) -> Self {
         let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
-        let headers = output_headers(output, of, stamp)?;
-        let message = output.outgoing(&headers);
-        Ok(Self {
+        let message = output.outgoing(headers);
+        Self {
             topic: message.topic.to_owned(),
             partition: message.partition,
             key: owned(message.key),
@@ -47,7 +53,7 @@ impl TestOutput {
                 .map(|(name, value)| (name.to_vec(), owned(*value)))
                 .collect(),
             timestamp: message.timestamp,
-        })
+        }
     }
 
     /// The text of the last header with this name. `None` if there is none, or it is not UTF-8.

@@ -98,8 +98,9 @@ impl Ended {
     ) -> (Finished<Message>, Arc<Shared>) {
         if let (Ended::Done, None) = (&self, observer) {
             // Nobody is told, which is how most records of a fast handler end.
-            let verdict = Verdict::Done;
-            return (Finished { at, verdict }, record.into_parts().1);
+            let (payload, shared) = record.into_parts();
+            let verdict = done(payload, None, &shared);
+            return (Finished { at, verdict }, shared);
         }
         let ended = self.without_loops(&record);
         ended.announce(observer, &record);
@@ -171,8 +172,8 @@ impl Ended {
         let noted =
             |payload: Message, error: &str| payload.with_failure(error, ErrorKind::Failed, shared);
         match self {
-            Ended::Done => Verdict::Done,
-            Ended::DoneWith(update) => Verdict::DoneWith(update),
+            Ended::Done => done(payload, None, shared),
+            Ended::DoneWith(update) => done(payload, Some(update), shared),
             Ended::Outputs(outputs, update) => {
                 let bytes = output::weight(&outputs);
                 // Outputs to a topic that refuses them stay out of the transaction, or it would fail for the other records.
@@ -211,6 +212,22 @@ impl Ended {
             },
             Ended::Stop { reason } => Verdict::Stop { payload, reason },
         }
+    }
+}
+
+/// The bytes for which a kept record counts as outputs. Above 0, so that a transaction that is too slow can be halved.
+const KEPT_BYTES: u32 = 64;
+
+/// Returns the verdict on a record that is done without outputs.
+#[inline]
+fn done(payload: Message, update: Option<Update>, shared: &Shared) -> Verdict<Message> {
+    match shared.keeps_done() {
+        true => Verdict::Staged {
+            payload: payload.with_outputs(Vec::new()),
+            update,
+            bytes: KEPT_BYTES,
+        },
+        false => update.map_or(Verdict::Done, Verdict::DoneWith),
     }
 }
 

@@ -9,6 +9,7 @@ mod cluster;
 mod dead_letters;
 mod ends;
 mod failures;
+mod hooks;
 mod interventions;
 mod limits;
 mod metrics;

@@ -80,9 +80,11 @@ function withNotes(status) {
   const concerns = (trouble, {topic, partition}) => trouble.kind === "circuit_open"
     ? trouble.topic === topic || status.routes.length === 1
     : trouble.topic === topic && (trouble.partition === partition || trouble.partitions?.includes(partition));
+  const preparing = work => work && `being prepared${work.total ? `: ${Math.floor(100 * work.done / work.total)} %` : ""}`;
   return status.partitions.map(partition => {
     const worst = noted.find(trouble => concerns(trouble, partition));
-    const other = partition.error ?? (partition.keys_failing ? "a key fails" : partition.paused?.includes("user") && "paused on request");
+    const other = partition.error ?? preparing(partition.preparing)
+      ?? (partition.keys_failing ? "a key fails" : partition.paused?.includes("user") && "paused on request");
     const calm = partition.remaining == null ? UNKNOWN : partition.remaining ? "has work" : "all done";
     return {...partition, tone: worst?.level ?? (other && "warn"), note: worst?.note ?? (other || calm)};
   });

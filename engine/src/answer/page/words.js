@@ -130,7 +130,7 @@ function verdictOfMember(status) {
   if (status.stopping) return ["warn", "This member is stopping", "It finishes what runs, commits, and leaves the group."];
   const worst = troubles.find(trouble => trouble.kind !== "key_fails");
   if (reason && worst?.level !== "bad") {
-    return [["unassigned", "restoring"].includes(reason.reason) ? "warn" : "bad", "This member is not ready for work", reason.text];
+    return [["unassigned", "restoring", "preparing"].includes(reason.reason) ? "warn" : "bad", "This member is not ready for work", reason.text];
   }
   if (worst) {
     const {title, next} = describe(worst, status), more = totals.troubles - 1;

@@ -10,7 +10,9 @@ use keyway_core::{
 use super::MemoryCluster;
 use crate::causal::Stamp;
 use crate::dead_letters::{DeadLetters, Letter, Origin};
+use crate::hooks::SendError;
 use crate::jobs::commits::{Refusal, Speed, Transacted, TransactionJob, letter_of, refuse};
+use crate::jobs::sends::SendJob;
 use crate::jobs::writer::{
     HELD_BACK, LetterJob, OutputsJob, Unsent, WriterReply, fail_attempt, tell, unsent_text,
 };
@@ -18,7 +20,6 @@ use crate::kafka::{ClientError, NotWritten, TopicPartition};
 use crate::output::Output;
 use crate::record::{Message, Record};
 use crate::testing::letters::TestLetter;
-use crate::testing::log::Log;
 use crate::testing::outputs::TestOutput;
 
 /// The text of an attempt that failed because the test refuses outputs.
@@ -36,13 +37,14 @@ impl MemoryCluster {
             outputs,
             stamp,
         } = job;
-        let observer = Some(&*self.observer);
+        let observer = Arc::clone(&self.observer);
+        let observer = Some(&*observer);
         let lane = sending.at.lane;
         if failed.contains(&lane) {
             let sending = fail_attempt(sending, HELD_BACK, &self.shared, observer);
             return WriterReply::NotSent(sending);
         }
-        if let Err(refused) = self.log.write(&outputs, &sending.payload, &stamp) {
+        if let Err(refused) = self.write_outputs(&outputs, Some(&sending.payload), &stamp) {
             let (failure, why) = *refused;
             failed.insert(lane);
             let sending = fail_attempt(sending, &why, &self.shared, observer);
@@ -67,6 +69,53 @@ impl MemoryCluster {
                 .iter()
                 .map(|output| output.topic().to_string())
                 .collect(),
+        }
+    }
+
+    pub(super) fn write_alone(&mut self, SendJob { request, stamp }: SendJob) {
+        self.has_moved = true;
+        let written = self.write_outputs(&request.outputs, None, &stamp);
+        request.answer(written.map_err(|refused| SendError::of(refused.0)));
+    }
+
+    /// Writes outputs up to the first that is refused: those before it are seen, as on Kafka.
+    fn write_outputs(
+        &mut self,
+        outputs: &[Output],
+        of: Option<&Message>,
+        stamp: &Stamp,
+    ) -> Result<(), Refused> {
+        for output in outputs {
+            let output = self.as_read(output, of, stamp)?;
+            self.share(|| output.clone());
+            self.log.outputs.push(output);
+        }
+        Ok(())
+    }
+
+    /// Returns an output as its readers would find it, or why it can't be written.
+    fn as_read(
+        &self,
+        output: &Output,
+        of: Option<&Message>,
+        stamp: &Stamp,
+    ) -> Result<TestOutput, Refused> {
+        let read = TestOutput::of(output, of, stamp.as_deref()).map_err(|failure| {
+            let why = unsent_text(&failure);
+            Box::new((failure, why))
+        })?;
+        match &self.log.refuses_outputs {
+            Some(refuses) if refuses(&read) => Err(refused_by_the_test(output.topic())),
+            _ => Ok(read),
+        }
+    }
+
+    /// Makes a record of a message, if the log is shared.
+    fn share(&mut self, message: impl FnOnce() -> TestOutput) {
+        if self.log.is_shared {
+            let now = self.shared.clock().wall_millis();
+            let (partition, end) = self.log.records.produce(message(), now);
+            self.ends.insert(partition, end);
         }
     }
 
@@ -95,6 +144,7 @@ impl MemoryCluster {
         let wall = self.shared.clock().wall_millis();
         let letter = Letter::of(record, to.form(), origin, wall);
         let letter = TestLetter::of(to.topic(), &letter, stamp.as_deref());
+        self.share(|| letter.to_output());
         self.log.letters.push(letter);
         self.observer.dead(record);
     }
@@ -102,12 +152,11 @@ impl MemoryCluster {
     /// Refuses a record of a transaction whose outputs or dead letter can't be written.
     fn refuse(&self, staged: &mut Staged<Message>, stamp: &Stamp) -> Option<Refusal> {
         let refused = match &staged.carried {
-            Carried::Outputs(message) => {
-                let is_refused = self.log.refuses_outputs;
-                message.read_outputs(|outputs| {
-                    as_read(is_refused, outputs, message, stamp).find_map(Result::err)
-                })
-            }
+            Carried::Outputs(message) => message.read_outputs(|outputs| {
+                outputs
+                    .iter()
+                    .find_map(|output| self.as_read(output, Some(message), stamp).err())
+            }),
             Carried::Letter { .. } => self.log.refuses_letters.then(|| refused_by_the_test("")),
             Carried::Nothing => None,
         };
@@ -134,8 +183,13 @@ impl MemoryCluster {
             .filter_map(|staged| self.refuse(staged, &stamp))
             .collect();
         let before = self.log.outputs.len();
-        let is_lost = lost.is_some_and(|lost| names.contains(lost));
-        let finished = match refusals.is_empty() && !is_lost {
+        // A held transaction may come after its partitions were given back.
+        let is_lost = lost.is_some_and(|lost| names.contains(lost))
+            || !self.composer.owned.holds_all(plan.partitions.iter());
+        let is_aborted = self.log.aborts > 0;
+        self.log.aborts = self.log.aborts.saturating_sub(1);
+        self.ends.clear();
+        let finished = match refusals.is_empty() && !is_lost && !is_aborted {
             true => {
                 for (staged, to) in staged.iter_mut().zip(&letters) {
                     for staged in staged {
@@ -155,6 +209,7 @@ impl MemoryCluster {
                 .map(|output| output.topic.clone())
                 .collect(),
             speed: Speed::Usual,
+            ends: std::mem::take(&mut self.ends),
         }
     }
 
@@ -167,7 +222,8 @@ impl MemoryCluster {
     ) {
         if let Carried::Outputs(message) = &staged.carried {
             // Checked before: a transaction with a refused output is aborted.
-            let _ = message.read_outputs(|outputs| self.log.write(outputs, message, stamp));
+            let _ =
+                message.read_outputs(|outputs| self.write_outputs(outputs, Some(message), stamp));
         }
         if let (Some(record), Some(to)) = (letter_of(staged, &self.shared), to) {
             self.bury(&record, to, origin, stamp);
@@ -181,32 +237,4 @@ type Refused = Box<(NotWritten, String)>;
 fn refused_by_the_test(topic: &str) -> Refused {
     let failure = NotWritten::of_the_message(ClientError::missing_topic(topic), topic);
     Box::new((failure, REFUSED.to_owned()))
-}
-
-/// Returns each output as its readers would find it, or why it can't be written.
-fn as_read(
-    is_refused: bool,
-    outputs: &[Output],
-    of: &Message,
-    stamp: &Stamp,
-) -> impl Iterator<Item = Result<TestOutput, Refused>> {
-    outputs.iter().map(move |output| {
-        if is_refused {
-            return Err(refused_by_the_test(output.topic()));
-        }
-        TestOutput::of(output, of, stamp.as_deref()).map_err(|failure| {
-            let why = unsent_text(&failure);
-            Box::new((failure, why))
-        })
-    })
-}
-
-impl Log {
-    /// Writes outputs up to the first that is refused: those before it are seen, as on Kafka.
-    fn write(&mut self, outputs: &[Output], of: &Message, stamp: &Stamp) -> Result<(), Refused> {
-        for output in as_read(self.refuses_outputs, outputs, of, stamp) {
-            self.outputs.push(output?);
-        }
-        Ok(())
-    }
 }

@@ -53,7 +53,7 @@ impl<'r> Messages<'r> {
                 let Some(output) = outputs.get(index) else {
                     return Ok(());
                 };
-                let headers = output_headers(output, of, stamp)?;
+                let headers = output_headers(output, Some(of), stamp)?;
                 producer.produce(&output.outgoing(&headers), number)
             }
             Self::Letter { record, to, origin } => {

@@ -61,10 +61,10 @@ use crate::owned::Owned;
 use crate::replies::Replies;
 
 /// The longest wait for delivery reports before looking for new jobs.
-const LOOK_FOR_REPORTS: Duration = Duration::from_millis(1);
+pub(super) const LOOK_FOR_REPORTS: Duration = Duration::from_millis(1);
 
 /// The time between two polls of the producer without jobs, since it may need a new token.
-const LOOK_IDLE: Duration = Duration::from_secs(1);
+pub(super) const LOOK_IDLE: Duration = Duration::from_secs(1);
 
 /// The shortest time between two questions for a missing topic.
 const LOOK_FOR_TOPIC: Duration = Duration::from_millis(250);

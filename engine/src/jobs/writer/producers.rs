@@ -8,7 +8,7 @@ use rdkafka::config::RDKafkaLogLevel;
 use tokio::runtime::Handle;
 
 use crate::jobs::tokens::Tokens;
-use crate::kafka::{ClientError, Delivered, Producer, StepError, TokenProvider};
+use crate::kafka::{ClientError, Delivered, OutputEnds, Producer, StepError, TokenProvider};
 use crate::runbook;
 
 /// The longest wait before another producer is created.
@@ -202,6 +202,14 @@ impl Producers {
             self.replacing.has_written.set(true);
         }
         reports
+    }
+
+    /// Returns the ends of what was acknowledged since the last call.
+    pub(crate) fn take_ends(&self) -> OutputEnds {
+        self.current
+            .as_ref()
+            .map(Producer::take_ends)
+            .unwrap_or_default()
     }
 
     /// Returns true if the producer has a fatal error.

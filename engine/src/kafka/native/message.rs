@@ -441,10 +441,29 @@ impl Report<'_> {
         unsafe { (*self.message.as_ptr())._private.addr() as u64 }
     }
 
+    /// Returns the topic, partition and offset of the message.
+    pub(super) fn place(&self) -> (Option<String>, i32, i64) {
+        // SAFETY: alive, as `of` was told.
+        unsafe { place(self.message.as_ptr()) }
+    }
+
     /// Returns why the message was not written, with librdkafka's description of the code.
     pub(super) fn failure(&self) -> Option<MessageFailure> {
         // SAFETY: alive, as `of` was told.
         unsafe { failure(self.message, Failure::of_code) }
+    }
+}
+
+/// Returns the topic, partition and offset of a message.
+///
+/// # Safety
+/// `message` lives during the call.
+unsafe fn place(message: *mut rd_kafka_message_t) -> (Option<String>, i32, i64) {
+    // SAFETY: alive; the topic's name belongs to the message and is copied.
+    unsafe {
+        let topic = NonNull::new((*message).rkt)
+            .and_then(|topic| raw::owned(sys::rd_kafka_topic_name(topic.as_ptr())));
+        (topic, (*message).partition, (*message).offset)
     }
 }
 
@@ -462,12 +481,8 @@ unsafe fn failure(
     if code == 0 {
         return None;
     }
-    // SAFETY: alive; the topic's name belongs to the message and is copied.
-    let (topic, partition, offset) = unsafe {
-        let topic = NonNull::new((*message).rkt)
-            .and_then(|topic| raw::owned(sys::rd_kafka_topic_name(topic.as_ptr())));
-        (topic, (*message).partition, (*message).offset)
-    };
+    // SAFETY: alive.
+    let (topic, partition, offset) = unsafe { place(message) };
     Some(MessageFailure {
         failure: describe(code),
         topic,

@@ -18,7 +18,7 @@ use super::client::{self, MessageFailure};
 use super::group::{Event, Queue, set_token, set_token_failure};
 use super::message::Report;
 use super::raw::{self, ErrorText, Failure};
-use crate::kafka::{log, refusals};
+use crate::kafka::{TopicPartition, log, refusals};
 
 /// A producer of librdkafka with its main queue.
 pub(crate) struct NativeProducer {
@@ -59,6 +59,8 @@ pub(crate) enum Said {
         number: u64,
         result: Result<(), MessageFailure>,
     },
+    /// One past the last offset of a batch that was written.
+    WrittenTo(TopicPartition, i64),
     /// An error of the whole client.
     Error(Failure),
     /// The statistics as JSON.
@@ -250,13 +252,14 @@ impl Drop for NativeProducer {
     }
 }
 
-/// Appends the delivery reports of an event.
+/// Appends the delivery reports of an event. Written messages of one event are one batch, in order.
 fn reports(event: &Event, into: &mut Vec<Said>) {
+    let mut last = None;
     loop {
         // SAFETY: a live event; its messages live as long, and there are no more after null.
         let message = unsafe { sys::rd_kafka_event_message_next(event.0.as_ptr()) };
         let Some(message) = NonNull::new(message.cast_mut()) else {
-            return;
+            break;
         };
         // SAFETY: one of the event's messages, and the event outlives the report.
         let report = unsafe { Report::of(message) };
@@ -264,6 +267,14 @@ fn reports(event: &Event, into: &mut Vec<Said>) {
             number: report.number(),
             result: report.failure().map_or(Ok(()), Err),
         });
+        last = Some(report);
+    }
+    let written = last.filter(|last| last.failure().is_none());
+    if let Some((Some(topic), partition, offset @ 0..)) = written.map(|last| last.place()) {
+        into.push(Said::WrittenTo(
+            TopicPartition::new(topic, partition),
+            offset + 1,
+        ));
     }
 }
 

@@ -5,8 +5,11 @@ use std::sync::Arc;
 use super::TestEngine;
 use crate::answer::Answer;
 use crate::context::RecordId;
+use crate::hooks::{Receipt, Sender};
 use crate::intervention::{Intervention, InterventionError, Reply, Request, Wish};
-use crate::member::Inbound;
+use crate::kafka::TopicPartition;
+use crate::member::{Inbound, Which};
+use crate::output::Output;
 use crate::status::Status;
 
 impl TestEngine {
@@ -41,6 +44,32 @@ impl TestEngine {
     /// As [`Engine::retry_now`](crate::Engine::retry_now).
     pub fn retry_now(&mut self, record: &RecordId) -> Result<Intervention, InterventionError> {
         self.intervene(Wish::Retry, record)
+    }
+
+    /// Pauses partitions, as [`Engine::pause`](crate::Engine::pause) does, until they are resumed or the engine starts anew.
+    pub fn pause(&mut self, partitions: &[TopicPartition]) -> &mut Self {
+        self.sender
+            .inbox
+            .send(Inbound::Pause(Which::Some(partitions.to_vec())));
+        self
+    }
+
+    /// Resumes partitions with the next [`run`](Self::run).
+    pub fn resume(&mut self, partitions: &[TopicPartition]) -> &mut Self {
+        self.sender
+            .inbox
+            .send(Inbound::Resume(Which::Some(partitions.to_vec())));
+        self
+    }
+
+    /// Sends outputs with the next [`run`](Self::run), as [`Engine::send`](crate::Engine::send) does.
+    pub fn send(&self, outputs: impl IntoIterator<Item = Output>) -> Receipt {
+        self.sender.send(outputs)
+    }
+
+    /// Returns a handle for [`send`](Self::send). Call this again after a crash or a restart.
+    pub fn sender(&self) -> Sender {
+        self.sender.clone()
     }
 
     fn intervene(&mut self, wish: Wish, record: &RecordId) -> Reply {

@@ -5,29 +5,32 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use tokio::runtime::Runtime;
+
 use super::TestEngine;
 use crate::build_error::BuildError;
 use crate::builder::Builder;
 use crate::kafka::TopicPartition;
 use crate::limits::Limits;
+use crate::settings::Settings;
 use crate::testing::log::{Log, TestRecord};
 use crate::testing::member::{ORIGIN, Surroundings, TestMember, Turn};
+use crate::testing::outputs::TestOutput;
 use crate::waiting::is_async_code;
 
 /// The turns that an assignment may take. It needs a few, and more only if a commit before it has no answer.
 const TURNS_OF_AN_ASSIGNMENT: usize = 100;
 
-impl TestEngine {
-    /// Checks the configuration and starts the engine, without a partition.
-    ///
-    /// # Errors
-    /// As [`Builder::build`].
-    ///
-    /// # Panics
-    /// In async code, such as a `#[tokio::test]`, and when the operating system refuses to make a runtime.
+/// A clock that stands still, with the runtime whose timers follow it.
+pub(super) struct TestClock {
+    pub(super) runtime: Arc<Runtime>,
+    began: tokio::time::Instant,
+    pub(super) around: Surroundings,
+}
+
+impl TestClock {
     #[track_caller]
-    pub fn new(builder: Builder) -> Result<Self, BuildError> {
-        let settings = builder.build_without_brokers()?.settings;
+    pub(super) fn new() -> Self {
         assert!(
             !is_async_code(),
             "a `TestEngine` has a runtime and a clock of its own: use it in a plain `#[test]`, not in a `#[tokio::test]`"
@@ -43,19 +46,48 @@ impl TestEngine {
             bell: Arc::default(),
             journal: Arc::default(),
         };
+        Self {
+            runtime: Arc::new(runtime),
+            began,
+            around,
+        }
+    }
+}
+
+impl TestEngine {
+    /// Checks the configuration and starts the engine, without a partition.
+    ///
+    /// # Errors
+    /// As [`Builder::build`].
+    ///
+    /// # Panics
+    /// In async code, such as a `#[tokio::test]`, and when the operating system refuses to make a runtime.
+    #[track_caller]
+    pub fn new(builder: Builder) -> Result<Self, BuildError> {
+        let settings = builder.build_without_brokers()?.settings;
+        Ok(Self::on(settings, Log::default(), &TestClock::new()))
+    }
+
+    /// Starts an engine on this log and this clock.
+    pub(super) fn on(settings: Settings, log: Log, clock: &TestClock) -> Self {
+        let around = Surroundings {
+            journal: Arc::default(),
+            ..clock.around.clone()
+        };
         let member = TestMember::new(&settings, &around);
-        Ok(Self {
+        Self {
+            sender: member.sender(),
             board: member.board(),
             member: Some(member),
             settings,
-            log: Log::default(),
+            log,
             around,
-            runtime,
-            began,
+            runtime: Arc::clone(&clock.runtime),
+            began: clock.began,
             assigned: BTreeSet::new(),
             end: None,
             left: (0, 0),
-        })
+        }
     }
 
     /// Appends a record to a partition, which is assigned with its first one. Offsets count from 0. Nothing runs before
@@ -123,13 +155,13 @@ impl TestEngine {
     }
 
     #[track_caller]
-    fn assign_partition(&mut self, partition: &TopicPartition) {
+    pub(super) fn assign_partition(&mut self, partition: &TopicPartition) {
         assert!(
             self.settings.subscription.reads(&partition.topic),
             "the engine does not subscribe to `{}`",
             partition.topic
         );
-        self.log.create(partition);
+        self.log.records.create(partition.clone());
         if self.assigned.insert(partition.clone()) {
             self.assign_now([partition.clone()].into());
         }
@@ -137,7 +169,7 @@ impl TestEngine {
 
     fn assign_now(&mut self, partitions: BTreeSet<TopicPartition>) {
         if let Some(member) = &mut self.member {
-            member.cluster().assigns(&self.log, partitions);
+            member.cluster().assigns(&mut self.log, partitions);
         }
     }
 
@@ -172,7 +204,7 @@ impl TestEngine {
         let partition = TopicPartition::new(topic, partition);
         if self.assigned.remove(&partition) {
             if let Some(member) = &mut self.member {
-                member.cluster().loses(partition);
+                member.with_log(&mut self.log, |member| member.cluster.loses(partition));
             }
         }
         self
@@ -219,6 +251,7 @@ impl TestEngine {
         drop(inside);
         let member = TestMember::new(&self.settings, &self.around);
         self.board = member.board();
+        self.sender = member.sender();
         self.member = Some(member);
         self.end = None;
         if !self.assigned.is_empty() {
@@ -245,7 +278,15 @@ impl TestEngine {
     /// With `true`, refuses all outputs as if their topic were missing, until called with `false`. An attempt that returns outputs
     /// meanwhile has failed.
     pub fn refuse_outputs(&mut self, refuse: bool) -> &mut Self {
-        self.log.refuses_outputs = refuse;
+        self.refuse_outputs_where(move |_| refuse)
+    }
+
+    /// Refuses the outputs for which `refuses` returns true, such as those of one topic. Replaces an earlier refusal.
+    pub fn refuse_outputs_where(
+        &mut self,
+        refuses: impl Fn(&TestOutput) -> bool + Send + Sync + 'static,
+    ) -> &mut Self {
+        self.log.refuses_outputs = Some(Box::new(refuses));
         self
     }
 

@@ -46,7 +46,7 @@ use crate::causal::Stamp;
 use crate::context::Shared;
 use crate::dead_letters::{DeadLetters, Origin};
 use crate::jobs::writer::{Batches, FailingTopics, Producers};
-use crate::kafka::{ClientError, GroupClient, NotWritten, TopicPartition};
+use crate::kafka::{ClientError, GroupClient, NotWritten, OutputEnds, StepError, TopicPartition};
 use crate::metrics;
 use crate::record::Message;
 use crate::replies::Replies;
@@ -83,6 +83,7 @@ pub(crate) struct Transacted {
     /// Topics that had refused messages and accept them again.
     pub(crate) healed: Vec<String>,
     pub(crate) speed: Speed,
+    pub(crate) ends: OutputEnds,
 }
 
 /// A record with a message that a broker refused and would refuse again.
@@ -123,6 +124,8 @@ pub(crate) struct TransactorState {
     /// Topics that the group's coordinator did not know. Their offsets are left out until the topics exist.
     unknown_topics: HashSet<Arc<str>>,
     batches: Batches,
+    /// The ends of what the current transaction has written.
+    ends: OutputEnds,
     /// The time at which the current transaction began.
     begun_at: Option<Instant>,
     /// The reason why the latest transaction failed, as far as known.
@@ -133,12 +136,15 @@ pub(crate) struct TransactorState {
 impl Transactor {
     /// Runs the thread, until the sender of its jobs is dropped.
     pub(crate) fn run(mut self, jobs: &Receiver<TransactionJob>) {
-        if self.is_lasting {
-            // A transaction that is still open from before the start hides the committed offsets of its partitions. If it can't
-            // be ended now, the first transaction reports why.
-            let _ = self.make_ready();
-        }
+        // A transaction that is still open from before the start hides its partitions' committed offsets, and all that follows
+        // its outputs. Waiting for the first job would mean waiting for its timeout.
+        let mut has_to_take_over = self.is_lasting;
         loop {
+            if has_to_take_over {
+                // The first transaction reports a refusal.
+                let may_pass = |failed: StepError| failed.error.is_transient();
+                has_to_take_over = self.make_ready().is_err_and(may_pass);
+            }
             let job = match jobs.recv_timeout(LOOK_IDLE) {
                 Ok(job) => job,
                 Err(RecvTimeoutError::Timeout) => {
@@ -147,6 +153,7 @@ impl Transactor {
                 }
                 Err(RecvTimeoutError::Disconnected) => break,
             };
+            has_to_take_over = false;
             let transacted = self.transact(job, jobs);
             if !self.replies.send(transacted) {
                 break;
@@ -207,6 +214,7 @@ impl Transactor {
             staged: writes.into_staged(),
             refusals,
             healed,
+            ends: std::mem::take(&mut self.state.ends),
         }
     }
 

@@ -77,6 +77,8 @@ impl Transactor {
     fn produce(&mut self, writing: &mut Writing, writes: &mut Writes) {
         writing.deadline = Instant::now() + self.transaction_timeout * 2;
         self.state.batches.all_reported(false);
+        // Those of an aborted transaction.
+        self.producers.take_ends();
         let (origin, stamp) = (writes.origin().clone(), writes.stamp().clone());
         for (staged, letters) in writes.records_mut() {
             self.state.last_number += 1;
@@ -92,6 +94,7 @@ impl Transactor {
             }
         }
         writing.wait_for_reports(&self.producers, &mut self.state.batches);
+        self.state.ends = self.producers.take_ends();
     }
 
     /// Gives the messages of the record with the latest number to librdkafka.
@@ -193,6 +196,9 @@ impl Transactor {
         let mark = |((staged, _), number): ((&mut Staged<Message>, Option<&DeadLetters>), u64)| {
             let (_, failure) = failures.next_if(|(failed, _)| *failed == number)?;
             let why = unsent_text(&failure);
+            // Observers roll state back at a failure, and by now that may be the state of a later assignment.
+            let is_late = self.shared.keeps_done() && !self.composer.owned.holds(&staged.at);
+            let observer = observer.filter(|_| !is_late);
             Some(refuse(staged, failure, &why, &self.shared, observer))
         };
         writes.records_mut().zip(first..).filter_map(mark).collect()

@@ -1,0 +1,117 @@
+//! The records of a log in memory, which several groups may share.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::log::LEADER_EPOCH;
+use super::outputs::TestOutput;
+use crate::group::GroupError;
+use crate::hooks::{Logs, Preparation, Preparers, Visit, Work, refused};
+use crate::kafka::{
+    ClientError, NativeRecord, RecordParts, Timestamp, TopicPartition, partition_of,
+};
+use crate::record::Record;
+
+/// All partitions with their records. A clone shares them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Topics(Arc<Mutex<Written>>);
+
+#[derive(Debug, Default)]
+pub(super) struct Written {
+    pub(super) partitions: BTreeMap<TopicPartition, Vec<RecordParts>>,
+    /// The place of each record, in the order of writing.
+    pub(super) order: Vec<(TopicPartition, i64)>,
+}
+
+impl Topics {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Written> {
+        // No code of the application runs under the lock.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn create(&self, partition: TopicPartition) {
+        self.lock().partitions.entry(partition).or_default();
+    }
+
+    /// Returns the number of partitions of a topic.
+    pub(crate) fn partitions(&self, topic: &str) -> u32 {
+        let written = self.lock();
+        let its = written
+            .partitions
+            .keys()
+            .filter(|name| &*name.topic == topic);
+        its.count() as u32
+    }
+
+    /// Appends a record, and returns its partition with the new end.
+    pub(super) fn append(&self, parts: RecordParts) -> (TopicPartition, i64) {
+        let mut written = self.lock();
+        let name = TopicPartition::new(Arc::clone(&parts.topic), parts.partition);
+        let entry = written.partitions.entry(name);
+        // All records of a partition share one name: partitions are told apart by its address.
+        let name = entry.key().clone();
+        let log = entry.or_default();
+        let offset = log.len() as i64;
+        log.push(RecordParts {
+            topic: Arc::clone(&name.topic),
+            offset,
+            leader_epoch: Some(LEADER_EPOCH),
+            ..parts
+        });
+        written.order.push((name.clone(), offset));
+        (name, offset + 1)
+    }
+
+    /// Appends an output as a producer does at this time. One without a key goes to partition 0.
+    pub(crate) fn produce(&self, output: TestOutput, millis: i64) -> (TopicPartition, i64) {
+        let of_key = |key: &[u8]| partition_of(key, self.partitions(&output.topic));
+        let partition = output
+            .partition
+            .or_else(|| output.key.as_deref().map(of_key));
+        self.append(RecordParts {
+            key: output.key,
+            value: output.value,
+            headers: output.headers,
+            timestamp: Some(Timestamp::Created(output.timestamp.unwrap_or(millis))),
+            ..RecordParts::new(output.topic, partition.unwrap_or(0), 0)
+        })
+    }
+
+    /// Returns the record at an offset, as a fetch does.
+    pub(crate) fn read(&self, partition: &TopicPartition, offset: i64) -> Option<NativeRecord> {
+        let index = usize::try_from(offset).ok()?;
+        let parts = self.lock().partitions.get(partition)?.get(index)?.clone();
+        Some(NativeRecord::made(parts))
+    }
+}
+
+impl Preparers for Topics {
+    fn spawn(&self, preparation: Preparation, work: Work) {
+        preparation.run(work);
+    }
+
+    fn open(&self) -> Result<Box<dyn Logs>, GroupError> {
+        Ok(Box::new(self.clone()))
+    }
+}
+
+impl Logs for Topics {
+    fn range(&self, partition: &TopicPartition) -> Result<Range<i64>, GroupError> {
+        match self.lock().partitions.get(partition) {
+            Some(log) => Ok(0..log.len() as i64),
+            None => Err(refused(ClientError::missing_topic(&partition.topic))),
+        }
+    }
+
+    fn visit(
+        &self,
+        partition: &TopicPartition,
+        offsets: Range<i64>,
+        visit: Visit<'_>,
+    ) -> Result<(), GroupError> {
+        let mut records = offsets.map_while(|offset| self.read(partition, offset));
+        let _ = records.try_for_each(|native| visit(&Record::alone(native.into())));
+        Ok(())
+    }
+}

@@ -1,0 +1,161 @@
+//! A program that uses all hooks. The state of a key is the list of its records' offsets, so a record that counts twice, too
+//! early or not at all shows in it. `tests/broker/hooks.rs` runs it on a real broker.
+//!
+//! | value | the record |
+//! |---|---|
+//! | `quiet` | changes the state |
+//! | `loud` | also sends it |
+//! | `huge` | sends an output that brokers refuse |
+//! | `bad` | is given up |
+//! | `wary` | is given up if the state has a `huge` record, which no committed state does |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use keyway::hooks::{Completing, Preparation, Stored};
+use keyway::{Builder, Observer, Outcome, Output, Reason, Record, TopicPartition};
+
+/// More bytes than a producer takes by default.
+pub(crate) const HUGE: usize = 1_100_000;
+
+pub(crate) type States = BTreeMap<Vec<u8>, Vec<i64>>;
+
+#[derive(Clone)]
+pub(crate) struct Ledger {
+    changelog: TopicPartition,
+    out: String,
+    books: Arc<Mutex<Books>>,
+}
+
+#[derive(Default)]
+pub(crate) struct Books {
+    states: States,
+    huge: BTreeSet<i64>,
+    /// The done records of each try of a transaction.
+    pub(crate) tries: Vec<Vec<i64>>,
+    /// The end of the changelog after the last stored commit.
+    pub(crate) checkpoint: Option<i64>,
+}
+
+impl Ledger {
+    pub(crate) fn new(changelog: &str, out: &str) -> Self {
+        Self {
+            changelog: TopicPartition::new(changelog, 0),
+            out: out.to_owned(),
+            books: Arc::default(),
+        }
+    }
+
+    pub(crate) fn books(&self) -> MutexGuard<'_, Books> {
+        self.books.lock().expect("no panic")
+    }
+
+    pub(crate) fn install(&self, builder: Builder) -> Builder {
+        let [loading, handling, writing] = [(); 3].map(|()| self.clone());
+        builder
+            .prepare(move |_, preparation| {
+                let ledger = loading.clone();
+                preparation.spawn(move |preparation| ledger.load(preparation));
+            })
+            .handler(move |record: &Record| handling.handle(record))
+            .commit_outputs(move |completing| {
+                writing.write(completing);
+                Ok(())
+            })
+            .add_observer(self.clone())
+    }
+
+    fn load(&self, preparation: &Preparation) -> Result<(), Reason> {
+        let mut states = States::new();
+        let read = preparation.read(&self.changelog, 0, |entry| {
+            states.extend([state(entry.key(), entry.value())]);
+            ControlFlow::Continue(())
+        });
+        read.map_err(Reason::of)?;
+        assert!(
+            states
+                .values()
+                .flatten()
+                .all(|offset| preparation.is_complete(*offset))
+        );
+        self.books().states = states;
+        Ok(())
+    }
+
+    pub(crate) fn handle(&self, record: &Record) -> Outcome {
+        let Books { states, huge, .. } = &mut *self.books();
+        let state = states
+            .entry(record.key().expect("a key").to_vec())
+            .or_default();
+        state.retain(|offset| *offset < record.offset());
+        state.push(record.offset());
+        let output = Output::to(self.out.as_str()).key_of(record);
+        match record.value().expect("a value") {
+            b"loud" => output.value(bytes(state, record.offset())).into(),
+            b"huge" => {
+                huge.insert(record.offset());
+                output.value(vec![0; HUGE]).into()
+            }
+            b"bad" => Outcome::GiveUp("bad".into()),
+            b"wary" if state.iter().any(|offset| huge.contains(offset)) => {
+                Outcome::GiveUp("wary".into())
+            }
+            _ => Outcome::Done,
+        }
+    }
+
+    fn write(&self, completing: &Completing<'_>) {
+        let mut books = self.books();
+        books
+            .tries
+            .push(completing.done().map(|record| record.offset()).collect());
+        let mut seen = BTreeSet::new();
+        for record in completing
+            .done()
+            .rev()
+            .filter(|record| seen.insert(record.key()))
+        {
+            assert!(completing.is_complete(record.offset()));
+            let key = record.key().expect("a key");
+            let entry = Output::to(Arc::clone(&self.changelog.topic)).key(key);
+            record.send(entry.value(bytes(&books.states[key], record.offset())));
+        }
+    }
+}
+
+impl Observer for Ledger {
+    fn failed(&self, record: &Record, _: &str) {
+        if let Some(state) = self.books().states.get_mut(record.key().expect("a key")) {
+            state.retain(|offset| *offset < record.offset());
+        }
+    }
+
+    fn stored(&self, commit: &Stored<'_>) {
+        let mut books = self.books();
+        books.checkpoint = commit.output_end(&self.changelog).or(books.checkpoint);
+    }
+}
+
+fn bytes(state: &[i64], up_to: i64) -> Vec<u8> {
+    let offsets = state.iter().filter(|offset| **offset <= up_to);
+    offsets.flat_map(|offset| offset.to_be_bytes()).collect()
+}
+
+/// Reads an entry of the changelog, or an output.
+pub(crate) fn state(key: Option<&[u8]>, value: Option<&[u8]>) -> (Vec<u8>, Vec<i64>) {
+    let numbers = value.expect("a value").chunks(8);
+    let offsets = numbers.map(|number| i64::from_be_bytes(number.try_into().expect("8 bytes")));
+    (key.expect("a key").to_vec(), offsets.collect())
+}
+
+/// Returns the states after the complete ones of these records, each a key and a value.
+pub(crate) fn replay(records: &[(String, &str)], is_complete: impl Fn(i64) -> bool) -> States {
+    let mut states = States::new();
+    for (offset, (key, value)) in (0..).zip(records) {
+        if is_complete(offset) && !["huge", "bad"].contains(value) {
+            states.entry(key.clone().into()).or_default().push(offset);
+        }
+    }
+    states
+}

@@ -1,0 +1,187 @@
+//! The life of an assignment as the application sees it: prepared, stored, left.
+
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use keyway::hooks::{Preparation, Stored};
+use keyway::testing::TestEngine;
+use keyway::{Observer, Outcome, Reason, Record, StopReason, TopicPartition};
+
+use crate::world::{SECOND, engine, wish};
+
+/// Starts an engine that hands its preparations to the test.
+fn preparing() -> (TestEngine, Receiver<Preparation>) {
+    let (sender, preparations) = channel();
+    let builder = wish().prepare(move |_, preparation| drop(sender.send(preparation)));
+    (engine(builder.handler(|_: &Record| ())), preparations)
+}
+
+fn next(preparations: &Receiver<Preparation>) -> Preparation {
+    preparations.try_recv().expect("a preparation")
+}
+
+#[test]
+fn a_partition_waits_until_it_is_ready_and_the_status_says_so() {
+    let (mut engine, preparations) = preparing();
+    engine
+        .feed("t", 0, "slow", "")
+        .feed("t", 1, "quick", "")
+        .run();
+    let slow = next(&preparations);
+    next(&preparations).ready();
+    slow.progress(3, 10);
+    engine
+        .resume(&[slow.partition().clone()])
+        .advance(2 * SECOND);
+    assert_eq!(
+        (engine.order_of("slow"), engine.order_of("quick")),
+        (vec![], vec![0])
+    );
+    let status = engine.status();
+    assert_eq!(
+        (
+            status.buffered,
+            status.idle_for,
+            status.partitions[0].paused_by_user
+        ),
+        (0, None, false)
+    );
+    assert_eq!(
+        engine.answer("GET", "/ready").body,
+        "preparing: [t-0] are being prepared, for 2.0s: 3 of 10 done (runbook: preparing)\n"
+    );
+    assert!(
+        engine
+            .answer("GET", "/status")
+            .body
+            .contains(r#""preparing":{"done":3,"#)
+    );
+
+    let paused = [slow.partition().clone()];
+    engine.pause(&paused).run();
+    slow.ready();
+    assert!(engine.run().status().health.is_ready() && engine.order_of("slow").is_empty());
+    assert_eq!(engine.resume(&paused).run().order_of("slow"), [0]);
+}
+
+#[test]
+fn the_preparation_of_an_earlier_assignment_is_cancelled_and_has_no_say() {
+    let (mut engine, preparations) = preparing();
+    engine
+        .feed("t", 0, "k", "")
+        .run()
+        .revoke("t", 0)
+        .assign("t", 0)
+        .lose("t", 0)
+        .assign("t", 0);
+    let [revoked, lost, current] = [(); 3].map(|()| next(&preparations));
+    assert!(revoked.is_cancelled() && lost.is_cancelled() && !current.is_cancelled());
+    assert!(lost.log_range(lost.partition()).is_err());
+    revoked.ready();
+    lost.failed("too late");
+    assert!(engine.run().attempts().is_empty());
+    engine.drain(SECOND).expect("an orderly end");
+    assert!(current.is_cancelled());
+}
+
+#[test]
+fn a_preparation_that_fails_in_any_way_stops_the_engine() {
+    let reading: fn(Preparation) = |preparation| {
+        let missing = TopicPartition::new("missing", 0);
+        preparation.spawn(move |work| work.log_range(&missing).map(drop).map_err(Reason::of));
+    };
+    for (prepare, said) in [
+        (reading, "missing"),
+        (drop, "dropped"),
+        (|preparation| preparation.failed("no disk"), "no disk"),
+        (|_| panic!("oh"), "panicked: oh"),
+        (
+            |preparation| preparation.spawn(|_| panic!("oh")),
+            "panicked: oh",
+        ),
+    ] {
+        let builder = wish().prepare(move |_, preparation| prepare(preparation));
+        let mut engine = engine(builder.handler(|_: &Record| ()));
+        engine.feed("t", 0, "k", "").advance(SECOND);
+        let Some(Err(StopReason::NotPrepared { reason, .. })) = engine.ended() else {
+            panic!("{said}: {engine:?}");
+        };
+        assert!(
+            reason.contains(said) && engine.attempts().is_empty(),
+            "{reason}"
+        );
+    }
+}
+
+/// Tells the test of each call, behind its own name.
+struct Telling(&'static str, Sender<String>);
+
+impl Telling {
+    fn tell(&self, what: &str) {
+        let _ = self.1.send(format!("{}{what}", self.0));
+        assert_ne!(self.0, "panics ");
+    }
+}
+
+impl Observer for Telling {
+    fn assigned(&self, _: &TopicPartition) {
+        self.tell("assigned");
+    }
+
+    fn stored(&self, commit: &Stored<'_>) {
+        let complete = Vec::from_iter((0..3).filter(|offset| commit.is_complete(*offset)));
+        self.tell(&format!("stored {} {complete:?}", commit.offset()));
+    }
+
+    fn left(&self, _: &TopicPartition) {
+        self.tell("left");
+    }
+}
+
+#[test]
+fn each_assignment_leaves_once_and_after_its_last_stored_commit() {
+    let (sender, heard) = channel();
+    let heard = || Vec::from_iter(heard.try_iter());
+    let builder = wish().handler(|record: &Record| match record.key() {
+        Some(b"stuck") => Outcome::GiveUp("no".into()),
+        _ => Outcome::Done,
+    });
+    let mut engine = engine(builder.observer(Telling("", sender)));
+    engine
+        .feed_all("t", 0, [("a", ""), ("stuck", ""), ("b", "")])
+        .run()
+        .revoke("t", 0);
+    assert_eq!(
+        heard(),
+        ["assigned", "stored 0 []", "stored 1 [0, 2]", "left"]
+    );
+    engine.assign("t", 0).lose("t", 0).run();
+    assert_eq!(heard(), ["assigned", "left"]);
+
+    engine
+        .assign("t", 0)
+        .feed("t", 0, "c", "")
+        .hold_commits(true)
+        .run()
+        .revoke("t", 0);
+    engine.hold_commits(false).run();
+    assert_eq!(heard(), ["assigned", "left"], "the answer came too late");
+    engine.assign("t", 0).stop(SECOND).expect("an orderly end");
+    assert_eq!(heard(), ["assigned", "left"]);
+}
+
+#[test]
+fn added_observers_add_up_and_a_set_one_replaces_only_its_like() {
+    let (sender, heard) = channel();
+    let named = |name| Telling(name, sender.clone());
+    let builder = wish()
+        .add_observer(named("panics "))
+        .observer(named("replaced "));
+    let builder = builder
+        .add_observer(named("added "))
+        .observer(named("set "));
+    engine(builder.handler(|_: &Record| ())).assign("t", 0);
+    assert_eq!(
+        Vec::from_iter(heard.try_iter()),
+        ["set assigned", "panics assigned", "added assigned"]
+    );
+}
