@@ -11,6 +11,8 @@ mod riders;
 
 mod hooks;
 
+mod spans;
+
 #[cfg(feature = "serde")]
 pub(crate) mod settings;
 
@@ -37,6 +39,7 @@ use crate::riders::RiderSettings;
 use crate::route::{Route, RouteSettings};
 use crate::settings::{CommitMode, MapsWithoutEpoch, Settings, StartAt};
 use crate::start_error::StartError;
+use crate::trace::TraceSettings;
 
 /// A checked configuration, ready to start. [`Keyway::connect`] or [`Keyway::builder`] begins one.
 ///
@@ -104,6 +107,7 @@ impl Keyway {
             hooks: Hooks::default(),
             metric_labels: Labels::default(),
             log_keys: false,
+            trace: None,
             token_provider: None,
         }
     }
@@ -135,7 +139,7 @@ impl Keyway {
 /// | commits, and exactly once | [`commit_mode`](Self::commit_mode) |
 /// | state beside the offsets | [`rider_state`](Self::rider_state), [`rider`](Self::rider) |
 /// | state elsewhere | [`prepare`](Self::prepare), [`commit_outputs`](Self::commit_outputs) |
-/// | what you see of it | [`observer`](Self::observer), [`metric_label`](Self::metric_label), [`log_keys`](Self::log_keys) |
+/// | what you see of it | [`observer`](Self::observer), [`metric_label`](Self::metric_label), [`log_keys`](Self::log_keys), [`tracing`](Self::tracing), [`span`](Self::span) |
 ///
 /// Settings that a [`Route`] has too, such as `concurrency` and `retry`, are for the *default route*: the handler of all topics
 /// without one of their own. A topic gets its own with [`Builder::topic`], and [`Builder::defaults`] changes the settings that all
@@ -175,6 +179,7 @@ pub struct Builder {
     hooks: Hooks,
     metric_labels: Labels,
     log_keys: bool,
+    trace: Option<TraceSettings>,
     token_provider: Option<TokenProvider>,
 }
 

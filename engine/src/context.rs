@@ -13,6 +13,7 @@ use keyway_core::{Leases, MAX_SLOTS};
 use crate::clock::Clock;
 use crate::floods::Floods;
 use crate::output::Outlets;
+use crate::trace::Tracer;
 
 /// The identity of a record, the same for every attempt on every member: a key for idempotent writes.
 ///
@@ -111,6 +112,7 @@ pub(crate) struct Shared {
     /// True if errors are kept at the length that a dead letter has.
     keeps_failures: bool,
     logs_keys: bool,
+    tracer: Option<Arc<Tracer>>,
     /// True if outputs wait for a transaction.
     stages_outputs: bool,
     /// True if done records wait for their transaction even without outputs.
@@ -131,6 +133,7 @@ impl Shared {
             clock,
             keeps_failures: false,
             logs_keys: false,
+            tracer: None,
             stages_outputs: false,
             keeps_done: false,
             outlets: Outlets::default(),
@@ -158,6 +161,15 @@ impl Shared {
 
     pub(crate) fn logs_keys(&self) -> bool {
         self.logs_keys
+    }
+
+    pub(crate) fn with_tracer(self, tracer: Option<Arc<Tracer>>) -> Self {
+        Self { tracer, ..self }
+    }
+
+    /// Returns the maker of spans, if tracing is on.
+    pub(crate) fn tracer(&self) -> Option<&Arc<Tracer>> {
+        self.tracer.as_ref()
     }
 
     /// Sets whether outputs wait for a transaction. Then the next record of a key does not wait for them.

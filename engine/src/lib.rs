@@ -50,6 +50,7 @@ mod stop;
 mod stream;
 mod subscription;
 pub mod testing;
+pub mod trace;
 #[cfg(feature = "serde")]
 mod units;
 mod versions;
@@ -95,4 +96,5 @@ pub use start_error::StartError;
 pub use status::{PartitionStatus, RouteStatus, Status, Trouble, TroubleKind, Window};
 pub use stop::{CommitError, Report, StopReason};
 pub use stream::{Ack, RecordStream};
+pub use trace::Tracing;
 pub use versions::Versions;

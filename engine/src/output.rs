@@ -190,6 +190,26 @@ impl Output {
         len(&self.key) + len(&self.value) + headers
     }
 
+    /// The value of the last header with this name, unless it is null.
+    pub(crate) fn last_header(&self, name: &str) -> Option<&[u8]> {
+        let mut headers = self.headers.iter();
+        headers
+            .rfind(|(its, _)| its == name.as_bytes())?
+            .1
+            .as_deref()
+    }
+
+    /// Removes all headers with these names, and adds others.
+    pub(crate) fn replace_headers(
+        &mut self,
+        names: &[&str],
+        others: impl Iterator<Item = (&'static str, String)>,
+    ) {
+        let headers = &mut self.headers;
+        headers.retain(|(its, _)| names.iter().all(|name| its != name.as_bytes()));
+        headers.extend(others.map(|(name, value)| (name.into(), Some(value.into()))));
+    }
+
     /// The headers as the producer takes them.
     pub(crate) fn raw_headers(&self) -> Vec<RawHeader<'_>> {
         let headers = self.headers.iter();

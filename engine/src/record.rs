@@ -12,6 +12,7 @@
 //! so that a record on the synchronous path costs no allocation and no reference count.
 
 mod message;
+mod traced;
 
 use std::fmt;
 use std::sync::Arc;

@@ -24,6 +24,7 @@ use crate::record::Message;
 use crate::riders::RiderSettings;
 use crate::route::RoutePlan;
 use crate::subscription::{ByTopic, Subscription};
+use crate::trace::Tracer;
 use crate::workers::{ReportSender, RouteContext};
 
 /// The start of a partition without a committed offset, if it existed when the group first saw its topic.
@@ -118,6 +119,7 @@ pub(crate) struct Settings {
     pub(crate) given_client: ClientConfig,
     pub(crate) metric_labels: Labels,
     pub(crate) log_keys: bool,
+    pub(crate) tracer: Option<Arc<Tracer>>,
     pub(crate) token_provider: Option<TokenProvider>,
 }
 
@@ -192,6 +194,7 @@ impl Settings {
         let shared = Shared::with_clock(leases, clock)
             .keeping_failures(self.has_dead_letters())
             .logging_keys(self.log_keys)
+            .with_tracer(self.tracer.clone())
             .staging_outputs(self.commit.transactional)
             .keeping_done(self.keeps_done && self.commit.transactional)
             .with_outlets(self.outlets());

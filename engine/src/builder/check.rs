@@ -21,6 +21,7 @@ use crate::riders::{RiderSettings, Riders};
 use crate::route::RoutePlan;
 use crate::settings::{CommitMode, Settings, StartAt};
 use crate::subscription::{Subscription, is_topic_name};
+use crate::trace::Tracer;
 
 /// `fetch.wait.max.ms` with causal delivery, where partitions wait for each other and are paused meanwhile. With librdkafka's
 /// default of 500, two topics whose records cause each other were read four times slower beside a third one without new
@@ -162,6 +163,7 @@ impl Builder {
             causal,
             client: self.client.clone(),
         });
+        let tracer = self.trace.map(|trace| Tracer::new(trace, &self.client));
         Ok(Keyway {
             settings: Settings {
                 client,
@@ -196,6 +198,7 @@ impl Builder {
                 given_client: self.client,
                 metric_labels: self.metric_labels,
                 log_keys: self.log_keys,
+                tracer,
                 token_provider: self.token_provider,
             },
         })

@@ -33,6 +33,7 @@ impl<C: Cluster> Member<C> {
     }
 
     pub(super) fn commit(&mut self, plan: CommitPlan) {
+        self.begin_commit_span(&plan);
         let names = self.names(&plan);
         self.keep_maps(&plan);
         self.cluster.commit(CommitJob { plan, names });
@@ -61,6 +62,7 @@ impl<C: Cluster> Member<C> {
             stamp,
             transaction,
         };
+        self.begin_commit_span(&job.transaction.plan);
         self.cluster.transact(job);
     }
 
@@ -73,6 +75,7 @@ impl<C: Cluster> Member<C> {
     }
 
     pub(super) fn committed(&mut self, finished: &CommitFinished, now: Timestamp) {
+        self.end_commit_span(finished, &[]);
         self.note_stored(finished);
         self.tell_stored(finished, &OutputEnds::new());
         self.core.commit_finished(finished, now);
@@ -88,6 +91,7 @@ impl<C: Cluster> Member<C> {
             healed,
             speed,
         } = transacted;
+        self.end_commit_span(&finished, &staged);
         self.note_stored(&finished);
         self.tell_stored(&finished, &ends);
         self.remove_added(&finished, &mut staged);

@@ -38,6 +38,7 @@ mod restores;
 mod sends;
 mod shutdown;
 mod slots;
+mod spans;
 mod start;
 mod status;
 mod streams;
@@ -90,6 +91,7 @@ use crate::runbook;
 use crate::status::Board;
 use crate::stop::{Report, StopReason};
 use crate::stream::OpenStream;
+use crate::trace::OpenSpan;
 use crate::workers::{Reports, Results, WorkerPool};
 
 /// The time between two looks at a worker that is inside an attempt with others queued behind it.
@@ -137,6 +139,7 @@ pub(crate) struct LoopState {
     preparations: Preparations,
     /// Outputs without a record that wait for their stamp.
     sends: Vec<SendRequest>,
+    commit_span: Option<OpenSpan>,
     carrying: Carrying,
     receiving: Receiving,
     /// Records on their way to the core, reused from turn to turn.

@@ -8,6 +8,7 @@ use keyway_core::{AttemptError, ErrorKind, Lens};
 use crate::context::Shared;
 use crate::kafka::{NativeRecord, Timestamp};
 use crate::output::Output;
+use crate::trace::{OpenSpan, Traced};
 
 /// The payload that the core carries for a record.
 ///
@@ -29,6 +30,7 @@ struct Aside {
     failures: Option<Box<Failures>>,
     /// The handler's outputs, on their way to the writer.
     outputs: Vec<Output>,
+    spans: Option<Box<Traced>>,
 }
 
 /// The failed attempts at a record, as far as its dead letter and the status tell of them.
@@ -87,7 +89,7 @@ impl Message {
     }
 
     /// Returns the beginning of the key as text. Control characters and bytes that are not UTF-8 are escaped.
-    fn key_text(&self) -> Option<String> {
+    pub(super) fn key_text(&self) -> Option<String> {
         let key = self.key()?;
         let mut text = String::new();
         for chunk in key[..key.len().min(LONGEST_SHOWN_KEY)].utf8_chunks() {
@@ -204,6 +206,32 @@ impl Message {
     pub(crate) fn change_outputs(&self, change: impl FnOnce(&mut Vec<Output>)) {
         if let Message::Shared(shared) = self {
             change(&mut lock(&shared.aside).outputs);
+        }
+    }
+
+    /// Sets the open spans of a shared message, and returns those that it had.
+    pub(super) fn replace_spans(&self, spans: Option<Traced>) -> Option<Traced> {
+        let Message::Shared(shared) = self else {
+            return None;
+        };
+        std::mem::replace(&mut lock(&shared.aside).spans, spans.map(Box::new)).map(|had| *had)
+    }
+
+    /// The span of the running attempt.
+    pub(super) fn attempt_span(&self) -> Option<Arc<OpenSpan>> {
+        let Message::Shared(shared) = self else {
+            return None;
+        };
+        match lock(&shared.aside).spans.as_deref()? {
+            Traced::Attempt(span) => Some(Arc::clone(span)),
+            Traced::Sends(_) => None,
+        }
+    }
+
+    /// Ends the spans of the outputs, with an error if they were not sent.
+    pub(crate) fn end_sends(&self, error: Option<&str>, member: &Shared) {
+        if let Some(Traced::Sends(sends)) = member.tracer().and_then(|_| self.replace_spans(None)) {
+            sends.into_iter().for_each(|send| send.end_send(error));
         }
     }
 

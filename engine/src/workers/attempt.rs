@@ -38,7 +38,12 @@ pub(super) fn run_each(
     shared: Arc<Shared>,
 ) -> (Finished<Message>, Arc<Shared>) {
     let at = task.at;
-    let record = Record::new(task.payload, &at, fence, shared);
+    let message = match shared.tracer() {
+        // Only a shared message has room for a span.
+        Some(_) => Message::Shared(task.payload.into_shared()),
+        None => task.payload,
+    };
+    let record = Record::new(message, &at, fence, shared);
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         announce_start(observer, slice::from_ref(&record));
         handler(&record)

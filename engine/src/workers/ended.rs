@@ -12,9 +12,10 @@ use crate::floods::{Line, log};
 use crate::observer::Observer;
 use crate::outcome::Outcome;
 use crate::output::{self, Output};
-use crate::panics::{PANICKED, guarded};
+use crate::panics::{PANICKED, caught, guarded};
 use crate::record::{Message, Record};
 use crate::runbook;
+use crate::trace::{OpenSpan, Traced};
 
 /// The end of an attempt.
 #[derive(Debug)]
@@ -96,14 +97,18 @@ impl Ended {
         record: Record,
         observer: Option<&dyn Observer>,
     ) -> (Finished<Message>, Arc<Shared>) {
-        if let (Ended::Done, None) = (&self, observer) {
+        let is_traced = record.is_traced();
+        if let (Ended::Done, None, false) = (&self, observer, is_traced) {
             // Nobody is told, which is how most records of a fast handler end.
             let (payload, shared) = record.into_parts();
             let verdict = done(payload, None, &shared);
             return (Finished { at, verdict }, shared);
         }
-        let ended = self.without_loops(&record);
-        ended.announce(observer, &record);
+        let mut ended = self.without_loops(&record);
+        match is_traced.then(|| record.replace_spans(None)).flatten() {
+            Some(Traced::Attempt(attempt)) => ended.announce_in(&attempt, observer, &record),
+            _ => ended.announce(observer, &record),
+        }
         let (payload, shared) = record.into_parts();
         let verdict = ended.verdict(payload, &shared);
         (Finished { at, verdict }, shared)
@@ -116,6 +121,32 @@ impl Ended {
             _ => None,
         };
         reason.map_or(self, |reason| Ended::Stop { reason })
+    }
+
+    /// Announces the end inside the attempt's span, records a failure there, and begins the spans of outputs.
+    fn announce_in(
+        &mut self,
+        attempt: &OpenSpan,
+        observer: Option<&dyn Observer>,
+        record: &Record,
+    ) {
+        let entered = caught(|| attempt.span().enter());
+        self.announce(observer, record);
+        guarded(|| drop(entered));
+        match self {
+            Ended::Done | Ended::DoneWith(_) | Ended::Skipped => {}
+            Ended::Outputs(outputs, _) => guarded(|| attempt.begin_sends(record, outputs)),
+            Ended::Failed { error, .. } => attempt.fail("failed", error),
+            Ended::BrokenOff { error } => match kind_of(error) {
+                ErrorKind::Failed => attempt.fail("failed", error),
+                ErrorKind::TimedOut => attempt.fail("timed_out", error),
+                ErrorKind::Panicked => attempt.fail("panicked", error),
+            },
+            Ended::NotTaken => attempt.fail("abandoned", "the stream gave the record back"),
+            Ended::GivenUp { error } => attempt.fail("given_up", error),
+            Ended::DeadLetter { error } => attempt.fail("dead_letter", error),
+            Ended::Stop { reason } => attempt.fail("stopped", reason),
+        }
     }
 
     /// Writes the log line and calls the observer, before the result is reported. Both run code of the application,

@@ -77,6 +77,14 @@ pub(crate) struct RouteContext {
 }
 
 impl RouteContext {
+    /// Puts the handler into spans, if tracing is on.
+    fn traced(&self, handler: Handler) -> Handler {
+        match self.shared.tracer() {
+            Some(tracer) => Arc::clone(tracer).around(handler),
+            None => handler,
+        }
+    }
+
     fn gathered(&self, worker: Option<WorkerIndex>) -> Gathered {
         Gathered::new(self.route, worker, self.reports.clone())
     }
@@ -140,7 +148,7 @@ impl WorkerPool {
         context: RouteContext,
         runtime: Option<::tokio::runtime::Handle>,
     ) -> Result<Self, WorkersError> {
-        let flavour = match handler {
+        let flavour = match context.traced(handler) {
             Handler::Threads(handler) => {
                 Flavour::Threads(ThreadPool::new(handler, concurrency, context))
             }
@@ -153,7 +161,7 @@ impl WorkerPool {
     /// Makes workers without threads, which run in [`WorkerPool::step`]. `bell` is notified when an async handler can go on.
     pub(crate) fn inline(handler: Handler, context: RouteContext, bell: Arc<Notify>) -> Self {
         Self {
-            flavour: Flavour::Inline(InlineWorkers::new(handler, context, bell)),
+            flavour: Flavour::Inline(InlineWorkers::new(context.traced(handler), context, bell)),
         }
     }
 

@@ -19,6 +19,7 @@ mod repeats;
 mod riders;
 mod running;
 mod short;
+mod spans;
 mod streams;
 mod transactions;
 mod troubles;

@@ -60,6 +60,7 @@ impl MemoryCluster {
             bytes,
             ..
         } = sending;
+        payload.end_sends(None, &self.shared);
         tell(observer, &at, payload, &self.shared, |observer, record| {
             observer.done(record);
         });

@@ -95,6 +95,7 @@ impl Writer {
             bytes,
             ..
         } = sending;
+        payload.end_sends(None, &self.shared);
         let observer = self.observer.as_deref();
         tell(observer, &at, payload, &self.shared, |observer, record| {
             observer.done(record);

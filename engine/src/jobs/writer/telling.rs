@@ -63,6 +63,7 @@ pub(crate) fn note_failure(
     shared: &Arc<Shared>,
     observer: Option<&dyn Observer>,
 ) -> Message {
+    payload.end_sends(Some(error), shared);
     let payload = tell(observer, at, payload, shared, |observer, record| {
         observer.failed(record, error);
     });

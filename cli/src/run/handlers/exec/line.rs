@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use keyway::decode::{self, Decode};
+use keyway::trace::{TRACEPARENT, TRACESTATE, TraceContext};
 use keyway::{Outcome, Output, Record};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -62,18 +63,29 @@ struct Question<'r> {
 /// Returns the line that asks about a record, with its line end.
 pub(super) fn question(record: &Record) -> Result<Vec<u8>, String> {
     let headers = record.headers().map_err(|error| error.to_string())?;
-    let question = Question {
-        topic: record.topic(),
-        partition: record.partition(),
-        offset: record.offset(),
-        timestamp: record.timestamp(),
-        attempt: record.attempt(),
-        key: record.key().map(Bytes::from),
-        value: record.value().map(Bytes::from),
-        headers: headers
-            .map(|header| (header.name_bytes().into(), header.value().map(Bytes::from)))
-            .collect(),
-    };
+    // The context of an attempt that is exported takes the place of the sender's.
+    let own = record.trace_context();
+    let own = own.filter(|own| TraceContext::of_sender(record).as_ref() != Some(own));
+    let added = own.iter().flat_map(TraceContext::headers);
+    let question =
+        Question {
+            topic: record.topic(),
+            partition: record.partition(),
+            offset: record.offset(),
+            timestamp: record.timestamp(),
+            attempt: record.attempt(),
+            key: record.key().map(Bytes::from),
+            value: record.value().map(Bytes::from),
+            headers: headers
+                .filter(|header| {
+                    own.is_none() || !matches!(header.name(), Some(TRACEPARENT | TRACESTATE))
+                })
+                .map(|header| (header.name_bytes().into(), header.value().map(Bytes::from)))
+                .chain(added.map(|(name, value)| {
+                    (Bytes::Text(name.into()), Some(Bytes::Text(value.into())))
+                }))
+                .collect(),
+        };
     let mut line = serde_json::to_vec(&question).map_err(|error| error.to_string())?;
     line.push(b'\n');
     Ok(line)

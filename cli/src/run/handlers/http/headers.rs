@@ -5,6 +5,7 @@ use std::fmt::Write;
 use hyper::HeaderMap;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, InvalidHeaderValue, USER_AGENT};
 use keyway::Record;
+use keyway::trace::TraceContext;
 
 const TOPIC: HeaderName = HeaderName::from_static("keyway-topic");
 const PARTITION: HeaderName = HeaderName::from_static("keyway-partition");
@@ -40,6 +41,13 @@ pub(super) fn of(record: &Record) -> Result<HeaderMap, String> {
     }
     if record.value().is_none() {
         headers.insert(NULL_VALUE, HeaderValue::from_static("true"));
+    }
+    for (name, value) in record
+        .trace_context()
+        .iter()
+        .flat_map(TraceContext::headers)
+    {
+        headers.insert(name, text(&value)?);
     }
     for header in record.headers().map_err(|error| error.to_string())? {
         let mut pair = escaped(header.name_bytes());
