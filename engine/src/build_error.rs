@@ -50,6 +50,11 @@ pub enum BuildError {
         "`timeout` can't break off the pipeline of a stream: use `tokio::time::timeout` inside it"
     )]
     TimeoutOfStream,
+    /// Records of one key could run at once in a route that keeps a state for each key.
+    #[error(
+        "`keyed` needs each key in order: use `Ordering::Key` or `Ordering::Partition`, and no `lane_by`"
+    )]
+    KeyedWithoutOrder,
     /// The retry policy is [`Exhausted::DeadLetter`](crate::Exhausted::DeadLetter), and the route has no dead-letter topic.
     #[error(
         "`Exhausted::DeadLetter` without a dead-letter topic: name one with `dead_letters(DeadLetters::headers(..))`"

@@ -160,6 +160,14 @@ impl Outcome {
     pub fn retry_after(delay: Duration, reason: impl Into<Reason>) -> Self {
         Self::RetryAfter(delay, reason.into())
     }
+
+    /// Returns true if the handler has done the record's work.
+    pub(crate) fn is_done(&self) -> bool {
+        matches!(
+            self,
+            Self::Done | Self::DoneWith(_) | Self::Send(_) | Self::SendWith(..)
+        )
+    }
 }
 
 impl From<Output> for Outcome {

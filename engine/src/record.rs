@@ -93,6 +93,11 @@ impl Record {
         self.shared.outlets().loop_of(self.topic(), outputs)
     }
 
+    /// The assignment under which this attempt began.
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
     /// Returns true if outputs are sent in transactions.
     pub(crate) fn stages_outputs(&self) -> bool {
         self.shared.stages_outputs()

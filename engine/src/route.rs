@@ -1,6 +1,7 @@
 //! A route: a handler, and how its records run.
 
 mod fresh;
+mod keyed;
 mod plan;
 mod with;
 
@@ -55,6 +56,7 @@ impl fmt::Debug for LaneRule {
 /// | is an `async fn` | [`Route::async_handler`] | [`Route::async_batch_handler`] | tokio |
 /// | is an `async fn` with shared state | [`Route::async_handler_with`] | [`Route::async_batch_handler_with`] | tokio |
 /// | needs a connection of its own | [`Route::handler_with`] | [`Route::batch_handler_with`] | a pool of threads |
+/// | keeps a state for each key | [`Route::keyed`] | | a pool of threads |
 /// | is a pipeline over a `Stream` | [`Route::stream`] | | where you poll it |
 ///
 /// The default route, [`Builder::route`](crate::Builder::route), serves all topics without a route of their own.
@@ -89,6 +91,8 @@ pub struct Route {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Needs {
     fresh: Option<Fresh>,
+    /// True if a record depends on the earlier ones of its key.
+    pub(crate) is_keyed: bool,
     pub(crate) stream: Option<Arc<Supply>>,
 }
 

@@ -13,6 +13,10 @@ use std::fmt;
 ///
 /// A record may run again after its handler has succeeded, since an output was refused. With this it finds its key's state as
 /// it was before. The committed states are the caller's to keep. Drop the whole with its partition.
+/// [`Route::keyed`](crate::Route::keyed) does all of this for states in memory.
+///
+/// In transactions, use it with [`Builder::commit_outputs`](crate::Builder::commit_outputs). Otherwise later records that sent
+/// nothing do not run again after a rollback, and their changes are lost.
 ///
 /// | when | call |
 /// |---|---|
@@ -88,6 +92,11 @@ impl<T> Versions<T> {
             }
             !versions.is_empty()
         });
+    }
+
+    /// Takes the key's oldest version out, for a caller who knows that its record is complete.
+    pub(crate) fn take_oldest(&mut self, key: &[u8]) -> Option<T> {
+        Some(self.of_key.get_mut(key)?.pop_front()?.1)
     }
 
     /// Counts the versions of all keys.

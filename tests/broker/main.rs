@@ -23,6 +23,7 @@ mod harness;
 mod holes;
 mod hooks;
 mod identity;
+mod keyed;
 mod left;
 mod limit;
 mod logs;

@@ -164,6 +164,7 @@ impl Builder {
             client: self.client.clone(),
         });
         let tracer = self.trace.map(|trace| Tracer::new(trace, &self.client));
+        let is_keyed = routes.iter().any(|route| route.needs.is_keyed);
         Ok(Keyway {
             settings: Settings {
                 client,
@@ -193,7 +194,7 @@ impl Builder {
                         .into_iter()
                         .chain(self.hooks.observers.drain(..)),
                 ),
-                keeps_done: self.hooks.commit_outputs.is_some(),
+                keeps_done: self.hooks.commit_outputs.is_some() || (is_keyed && transactional),
                 hooks: self.hooks,
                 given_client: self.client,
                 metric_labels: self.metric_labels,

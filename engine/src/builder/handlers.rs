@@ -52,6 +52,15 @@ impl Builder {
         self.route(Route::batch_handler_with(init, handler))
     }
 
+    /// Sets a handler that gets the state of its record's key; see [`Route::keyed`].
+    pub fn keyed<T: Clone + Send + 'static, O: Into<Outcome>>(
+        self,
+        load: impl Fn(&Record) -> Result<T, Failure> + Send + Sync + 'static,
+        handler: impl Fn(&mut T, &Record) -> O + Send + Sync + 'static,
+    ) -> Self {
+        self.route(Route::keyed(load, handler))
+    }
+
     /// Hands the records of the default route to a [`RecordStream`] in place of a handler.
     pub fn stream(self) -> (Self, RecordStream) {
         let (route, records) = Route::stream();

@@ -14,7 +14,7 @@ use crate::limits::{Rate, check_calls};
 use crate::outcome::{BatchOutcome, Outcome};
 use crate::record::Record;
 use crate::retry::Retry;
-use crate::route::{Route, RoutePlan, RouteSettings};
+use crate::route::{LaneRule, Route, RoutePlan, RouteSettings};
 use crate::runbook;
 
 impl Builder {
@@ -250,6 +250,13 @@ impl Builder {
             route.timeout = route.timeout.map(|limit| limit.min(FOR_EVER));
             route.batch.wait = route.batch.wait.min(FOR_EVER);
             check_calls(route.concurrency, route.most_calls())?;
+            let keeps_keys = matches!(
+                route.lanes,
+                LaneRule::Ordering(Ordering::Key | Ordering::Partition)
+            );
+            if route.needs.is_keyed && !keeps_keys {
+                return Err(BuildError::KeyedWithoutOrder);
+            }
             route.rates.check()?;
             if let Some(circuit) = &route.circuit {
                 circuit.check()?;

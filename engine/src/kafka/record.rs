@@ -80,3 +80,16 @@ impl NativeRecord {
         Self::made_with(parts, source.err())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kafka::native::Failure;
+
+    #[test]
+    fn headers_that_can_not_be_read_stay_so_in_a_copy() {
+        let fault = Some(Failure::invalid("cut off".to_owned()));
+        let record = NativeRecord::made_with(RecordParts::new("t", 0, 0), fault.clone());
+        assert_eq!(record.copy().header_source().err(), fault);
+    }
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::Route;
 use crate::handler::Handler;
+use crate::hooks::observers::joined;
 use crate::observer::Observer;
 use crate::settings::Settings;
 
@@ -35,7 +36,9 @@ impl Settings {
     pub(crate) fn of_new_member(mut self) -> Self {
         for route in &mut self.routes {
             if let Some(Fresh(make)) = &route.needs.fresh {
-                route.handler = make().0;
+                let (handler, observer) = make();
+                route.handler = handler;
+                self.observer = joined(observer.into_iter().chain(self.observer));
             }
         }
         self

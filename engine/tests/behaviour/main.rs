@@ -11,6 +11,7 @@ mod ends;
 mod failures;
 mod hooks;
 mod interventions;
+mod keyed;
 mod limits;
 mod metrics;
 mod operator;

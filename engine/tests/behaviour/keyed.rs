@@ -1,0 +1,161 @@
+//! A state for each key, whose changes count only with complete records.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use keyway::decode::Utf8;
+use keyway::testing::TestRecord;
+use keyway::{
+    BuildError, Builder, CommitMode, DeadLetters, Exhausted, Failure, Ordering, Outcome, Output,
+    Record, Retry,
+};
+
+use super::world::{SECOND, engine, values, wish};
+
+const MODES: [CommitMode; 2] = [
+    CommitMode::Periodic(SECOND),
+    CommitMode::Transactional(SECOND),
+];
+
+/// Appends the record's offset to the state and sends that, unless the value says otherwise.
+fn append(seen: &mut String, record: &Record) -> Result<Outcome, Failure> {
+    *seen += &record.offset().to_string();
+    Ok(match (&*record.value_as(Utf8)?, record.attempt()) {
+        ("fail", 1) => return Err("once".into()),
+        ("panic", 1) => panic!("once"),
+        ("skip", _) => Outcome::Skip,
+        ("dead", _) => Outcome::DeadLetter("no".into()),
+        ("quiet", _) => Outcome::Done,
+        (kind, _) => Output::to("out").value(&**seen).header("kind", kind).into(),
+    })
+}
+
+fn appending(mode: CommitMode) -> Builder {
+    let builder = wish().commit_mode(mode).retry_delay(SECOND);
+    let builder = builder.dead_letters(DeadLetters::headers("dead"));
+    builder.keyed(|_| Ok(String::new()), append)
+}
+
+fn of_one_key(values: &str) -> impl Iterator<Item = (&str, &str)> {
+    values.split(' ').map(|value| ("k", value))
+}
+
+#[test]
+fn only_a_record_that_is_done_changes_the_state() {
+    for mode in MODES {
+        let mut engine = engine(appending(mode));
+        engine.feed_all("t", 0, of_one_key("fail panic skip dead quiet send"));
+        engine.advance(9 * SECOND).feed("t", 0, "other", "");
+        assert_eq!(values(engine.advance(2 * SECOND)), ["0", "01", "0145", "6"]);
+    }
+}
+
+#[test]
+fn a_refused_output_counts_once_and_so_does_a_later_record_without_one() {
+    for mode in MODES {
+        let mut engine = engine(appending(mode));
+        engine.feed_all("t", 0, of_one_key("quiet send quiet send"));
+        engine.refuse_outputs(true).advance(9 * SECOND);
+        engine.refuse_outputs(false).advance(60 * SECOND);
+        assert_eq!(values(&engine), ["01", "0123"], "{mode:?}");
+    }
+}
+
+#[test]
+fn a_record_that_is_refused_to_the_end_leaves_no_trace() {
+    for mode in MODES {
+        for then in [Exhausted::DeadLetter, Exhausted::Skip] {
+            let mut engine = engine(appending(mode).retry(Retry::every(SECOND).attempts(2, then)));
+            engine.refuse_outputs_where(|output| output.header("kind") == Some("refused"));
+            engine.feed_all("t", 0, of_one_key("send refused quiet send"));
+            assert_eq!(
+                values(engine.advance(60 * SECOND)),
+                ["0", "023"],
+                "{mode:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn aborted_transactions_count_nothing_twice() {
+    let mut engine = engine(appending(MODES[1]));
+    engine.abort_transactions(3);
+    for _ in 0..2 {
+        engine
+            .feed_all("t", 0, of_one_key("quiet send"))
+            .advance(SECOND);
+    }
+    assert_eq!(values(engine.advance(60 * SECOND)), ["01", "0123"]);
+}
+
+#[test]
+fn the_state_goes_with_its_partition_and_its_member() {
+    let mut engine = engine(appending(MODES[0]));
+    engine
+        .feed("t", 0, "k", "")
+        .run()
+        .feed("t", 1, "k", "")
+        .run();
+    engine
+        .revoke("t", 0)
+        .assign("t", 0)
+        .feed("t", 0, "k", "")
+        .run();
+    engine.feed("t", 1, "k", "").advance(2 * SECOND);
+    engine
+        .lose("t", 1)
+        .run()
+        .assign("t", 1)
+        .feed("t", 1, "k", "");
+    engine
+        .advance(2 * SECOND)
+        .crash()
+        .feed("t", 0, "k", "")
+        .run();
+    assert_eq!(values(&engine), ["0", "0", "1", "01", "2", "2"]);
+}
+
+#[test]
+fn old_versions_are_dropped() {
+    for (mode, uncommitted) in MODES.into_iter().zip([1, 100]) {
+        let state = Arc::new(());
+        let (weak, copies) = (Arc::downgrade(&state), || Arc::strong_count(&state) - 1);
+        let builder = wish().keyed(move |_| Ok(weak.upgrade()), |_, _| ());
+        let mut engine = engine(builder.commit_mode(mode));
+        engine.feed_all("t", 0, [("k", ""); 100]).run();
+        assert!(copies() <= 1 + uncommitted, "{}", copies());
+        engine.advance(2 * SECOND);
+        assert_eq!(copies(), 1);
+        engine.revoke("t", 0);
+        assert_eq!(copies(), 0);
+    }
+}
+
+#[test]
+fn a_state_is_loaded_until_that_works_and_never_without_a_key() {
+    let loads = AtomicUsize::new(0);
+    let load = move |_: &Record| match loads.fetch_add(1, Relaxed) {
+        0 => Err("no store".into()),
+        number => Ok(format!("load {number}: ")),
+    };
+    let mut engine = engine(wish().keyed(load, append));
+    engine.feed_all("t", 0, of_one_key("skip send"));
+    engine.feed_record(TestRecord::new("t", 0).value(""));
+    assert_eq!(values(engine.advance(9 * SECOND)), ["load 1: 1"]);
+    assert_eq!(
+        format!("{:?}", engine.outcomes())
+            .matches("has no key")
+            .count(),
+        1
+    );
+}
+
+#[test]
+fn orderings_that_let_a_key_overlap_are_refused() {
+    let unordered = appending(MODES[0]).defaults(|all| all.ordering(Ordering::Unordered));
+    for builder in [unordered, appending(MODES[0]).lane_by(Record::offset)] {
+        assert_eq!(builder.build().err(), Some(BuildError::KeyedWithoutOrder));
+    }
+    engine(appending(MODES[0]).ordering(Ordering::Partition));
+}
