@@ -59,14 +59,18 @@ fn add_later_ones(mut config: ClientConfig, faults: &mut Vec<ConfigError>) {
         ConfigError::Refused { property, .. } => Some(*property),
         _ => None,
     });
-    // librdkafka never sees these values.
+    // These are named already, or librdkafka never sees them.
     for property in named.chain(LEFT_OUT).chain(["auto.offset.reset"]) {
         config.remove(property);
     }
     if let Err(fault @ ConfigError::Brokers { .. }) = check_brokers(&mut config) {
         faults.push(fault);
     }
-    if let Err(refused) = refusals::native(&config) {
+    // Two values of one property fail here without a text.
+    if let Some(refused) = refusals::native(&config)
+        .err()
+        .filter(|it| !it.text.is_empty())
+    {
         let fault = refused.text;
         faults.push(ConfigError::Unknown { fault });
     }
