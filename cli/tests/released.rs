@@ -69,7 +69,9 @@ fn every_command_line_is_taken() {
     let help = |line: &str| -> Output { output(&format!("{line} --help")) };
     assert_eq!(help("run --no-such-option").status.code(), Some(2));
     assert_eq!(help("run --handler nonsense").status.code(), Some(2));
-    let lines = fs::read_to_string(stored("command-lines.txt")).unwrap();
+    let lines = ["command-lines.txt", "operating-lines.txt"]
+        .map(|name| fs::read_to_string(stored(name)).unwrap())
+        .concat();
     // Some would write to the brokers that they name, if `--help` did not keep them from it.
     let (_port, address) = silent();
     let lines = ["localhost:9092", "localhost:8080"]
@@ -81,6 +83,13 @@ fn every_command_line_is_taken() {
         let fault = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(0), "{line}: {fault}");
     }
+}
+
+#[test]
+fn a_file_of_options_means_what_it_meant() {
+    let mut show = keyway("config show --json --file keyway.toml");
+    let (_, found) = answer(show.current_dir(stored("")));
+    assert_says(&found, &lines("shown.json")[0], "config");
 }
 
 // ---- codecs ----

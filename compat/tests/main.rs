@@ -3,8 +3,10 @@
 mod broker;
 mod compact;
 mod engine;
+mod group_tools;
 mod habits;
 mod metrics;
+mod on_call;
 mod plain;
 mod replays;
 mod runs;
