@@ -1,4 +1,10 @@
+// The first definition of a link counts, so these win over the README's.
+#![cfg_attr(feature = "book", doc = "[start]: book::start\n[index]: book\n\n")]
 #![doc = include_str!("../README.md")]
+
+// The book's code needs other crates, so `examples/src/book.rs` tests it.
+#[cfg(all(feature = "book", doc, not(doctest)))]
+include!(concat!(env!("OUT_DIR"), "/book.rs"));
 
 mod announce;
 mod answer;

@@ -1,5 +1,7 @@
 //! Shared parts of the examples: a cluster to run against, a journal of what happens, a server to post to, and waiting.
 
+#[cfg(doctest)]
+mod book;
 mod cluster;
 mod journal;
 mod receiver;
@@ -11,8 +13,3 @@ pub use journal::{Crash, Journal, Member, SoFar, Total};
 pub use receiver::{Answer, Delivery, Receiver};
 pub use wait::until;
 pub use windows::{Seen, Window, Windows};
-
-/// The guide, whose code is tested as that of a library's documentation.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/guide.md")]
-struct Guide;

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod docs;
 mod enrichment;
 mod forum;
 mod webhooks;

@@ -1,0 +1,69 @@
+//! Makes `docs/status.png`: the status page of `keyway run`, after a minute in which one key has failed. Needs Chromium.
+
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use keyway::testing::MockBroker;
+use keyway_tests::browser::Browser;
+use keyway_tests::cluster;
+use keyway_tests::served::Served;
+use rdkafka::producer::{BaseProducer, BaseRecord};
+use serde_json::json;
+
+const PICTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/status.png");
+const PARTITIONS: i32 = 4;
+const CUSTOMERS: i32 = 1_000;
+/// Long enough for the page to have curves, and to call the failure bad.
+const TRAFFIC: Duration = Duration::from_secs(80);
+const HANDLER: &str = r#"exec:while read -r line; do case $line in
+    *poison*) echo '{"error":"the bank answered 500"}';; *) echo ok;; esac; done"#;
+
+fn main() -> anyhow::Result<()> {
+    let broker = MockBroker::start(1)?;
+    broker.create_topic("orders", PARTITIONS)?;
+    let options = format!(
+        "run --brokers {} --group billing --topic orders --retry 10 --dead-letter orders.dead --log-keys -X client.id=billing-1",
+        broker.bootstrap()
+    );
+    let options: Vec<_> = options.split(' ').chain(["--handler", HANDLER]).collect();
+    let served = Served::command(&options);
+
+    let url = served.url();
+    let picture = thread::spawn(move || {
+        thread::sleep(TRAFFIC);
+        let browser = Browser::start();
+        let size = json!({"width": 1180, "height": 700, "deviceScaleFactor": 1, "mobile": false});
+        browser.devtools("Emulation.setDeviceMetricsOverride", &size);
+        browser.devtools("Emulation.setScrollbarsHidden", &json!({"hidden": true}));
+        browser.open(&url);
+        browser.until_shown("body", "customer-17");
+        browser.devtools("Page.captureScreenshot", &json!({}))
+    });
+
+    // This broker returns one batch for each fetch, so small ones would make the member fall behind.
+    let producer: BaseProducer = cluster::client(&broker.bootstrap())
+        .set("linger.ms", "200")
+        .create()?;
+    let began = Instant::now();
+    for order in (0..).take_while(|_| !picture.is_finished()) {
+        let customer = order % CUSTOMERS;
+        let key = format!("customer-{customer}");
+        let value = if order == CUSTOMERS + 17 {
+            "poison"
+        } else {
+            "order"
+        };
+        let record = BaseRecord::to("orders").key(&key).payload(value);
+        producer.send(record).map_err(|(error, _)| error)?;
+        producer.poll(Duration::ZERO);
+        let next = Duration::from_millis(4) * order.unsigned_abs();
+        thread::sleep(next.saturating_sub(began.elapsed()));
+    }
+    let picture = picture.join().expect("the page is shown");
+    let png = STANDARD
+        .decode(picture["data"].as_str().expect("a picture"))
+        .expect("Base64");
+    Ok(fs::write(PICTURE, png)?)
+}
