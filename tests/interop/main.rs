@@ -3,5 +3,6 @@
 
 mod alone;
 mod carried;
+mod moving;
 mod relay;
 mod riders;
