@@ -68,6 +68,27 @@ fn what_is_left_for_a_live_and_a_stopped_group_is_what_then_runs() {
     assert!(served.process.join(SOON).success());
 }
 
+#[test]
+fn inspecting_an_application_names_the_groups_of_its_stages() {
+    let world = World::new(1);
+    let named = |end| format!("{}{end}", world.group);
+    let commit = |end| {
+        let done = world
+            .cluster
+            .commit_as_other_program(&named(end), &world.topic, 0, 0, b"");
+        done.expect("no members");
+    };
+    [".totals", ".answers", ".eu.totals", "s.totals"]
+        .into_iter()
+        .for_each(commit);
+    assert_eq!(
+        group(&world, "inspect", &[]).json["stages"],
+        json!([{"stage": "answers", "group": named(".answers")}, {"stage": "totals", "group": named(".totals")}])
+    );
+    commit("");
+    assert_eq!(group(&world, "inspect", &[]).json.get("stages"), None);
+}
+
 /// Has a cluster of its own, since it looks at all groups and stops the broker.
 #[test]
 fn all_groups_are_found_and_have_no_figures_while_the_broker_is_away() {

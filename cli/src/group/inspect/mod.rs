@@ -1,6 +1,7 @@
 //! `keyway group inspect`.
 
 mod partition;
+mod stages;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -26,6 +27,8 @@ const CLEAR: &str = "\x1b[H\x1b[J";
 ///
 /// Answers {"group":..,"state":..,"members":..,"live":..,"remaining":..,"lag":..,"partitions":[..],"uncommitted":[..]}.
 /// "live" is null if it is not known. For a text that can't be read, the answer has the error and whatever could be read.
+///
+/// Given the name of an application with stages, it names their groups: "stages":[{"stage":..,"group":..}].
 ///
 /// Exit code 1 if nothing is committed, or if a text can't be read.
 #[derive(Debug, clap::Args)]
@@ -66,6 +69,9 @@ struct Answer {
     partitions: Vec<Partition>,
     /// The other partitions of the group's topics.
     uncommitted: Vec<Partition>,
+    /// The stages of the application with this name, if no such group has committed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    stages: Vec<stages::Stage>,
     /// The number of partitions that --trouble hides.
     #[serde(skip)]
     left_out: usize,
@@ -109,12 +115,15 @@ fn look(group: &Group, args: &Args, json: bool) -> Result<ExitCode, Fault> {
             (false, false) => whole.partitions.push(Partition::of(one, args.limit)),
         }
     }
+    let found = !all.iter().all(Standing::is_uncommitted);
+    if !found && whole.live == Some(false) {
+        whole.stages = stages::of(group);
+    }
     match (json, args.watch) {
         (true, _) => answer(&whole)?,
         (false, None) => say(&whole.to_text())?,
         (false, Some(_)) => say(&format!("{CLEAR}{}", whole.to_text()))?,
     }
-    let found = !all.iter().all(Standing::is_uncommitted);
     if !found {
         let place = if all.is_empty() {
             ""
@@ -152,6 +161,7 @@ impl Answer {
             lag,
             partitions: Vec::new(),
             uncommitted: Vec::new(),
+            stages: Vec::new(),
             left_out: 0,
         }
     }
@@ -184,6 +194,9 @@ impl Answer {
                 "not shown: {} with nothing left\n",
                 counted(self.left_out, "partition")
             );
+        }
+        if !self.stages.is_empty() {
+            text += &stages::to_text(&self.stages);
         }
         let shown = self.partitions.iter().chain(&self.uncommitted);
         let rows: Vec<Row> = shown.map(Partition::row).collect();

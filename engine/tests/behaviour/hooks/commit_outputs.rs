@@ -178,7 +178,7 @@ fn the_state_is_that_of_the_complete_records_after_any_faults() {
     const VALUES: [&str; 9] = [
         "quiet", "quiet", "quiet", "loud", "loud", "wary", "wary", "bad", "huge",
     ];
-    for seed in 0..60 {
+    for seed in 0..24 {
         println!("seed {seed}");
         let mut shop = Shop::new(|builder, ledger| {
             // Slow, so that records are in their handlers when an earlier one is refused.

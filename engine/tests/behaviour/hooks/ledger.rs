@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use keyway::hooks::{Completing, Preparation, Stored};
 use keyway::{Builder, Observer, Outcome, Output, Reason, Record, TopicPartition};
 
-/// More bytes than a producer takes by default.
+/// More bytes than a broker takes by default.
 pub(crate) const HUGE: usize = 1_100_000;
 
 pub(crate) type States = BTreeMap<Vec<u8>, Vec<i64>>;
