@@ -81,12 +81,14 @@ impl<'c> Shop<'c> {
     }
 }
 
-/// Waits for ten minutes unless the member takes its id over before the preparation reads.
+/// Waits for ten minutes unless the member takes its id over before the preparation reads, and as long if messages behind a
+/// refused batch are waited for.
 #[test]
 fn state_outlasts_refused_outputs_and_a_restart_behind_an_open_transaction() {
     let mut shop = Shop::on(Cluster::start());
     shop.send(&["quiet", "huge", "wary", "loud", "bad", "quiet"]);
-    shop.judge(&start(shop.builder()), 12);
+    let patient = shop.builder().property("transaction.timeout.ms", "600000");
+    shop.judge(&start(patient.property("message.timeout.ms", "600000")), 12);
     let _left = left_open(&shop.pipeline, &shop.pipeline.group, None);
     shop.send(&["quiet", "loud"]);
     shop.judge(&start(shop.builder()), 4);

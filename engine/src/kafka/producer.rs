@@ -226,6 +226,11 @@ impl Producer {
         }
     }
 
+    /// Fails the messages that wait to be sent. Their delivery reports follow.
+    pub(crate) fn discard_queued(&self) {
+        self.native.discard_queued();
+    }
+
     /// Returns the ends of what was acknowledged since the last call.
     pub(crate) fn take_ends(&self) -> OutputEnds {
         self.ends.take()

@@ -204,6 +204,11 @@ impl Producers {
         reports
     }
 
+    /// Fails the messages that wait to be sent. Their delivery reports follow.
+    pub(crate) fn discard_queued(&self) {
+        self.current.iter().for_each(Producer::discard_queued);
+    }
+
     /// Returns the ends of what was acknowledged since the last call.
     pub(crate) fn take_ends(&self) -> OutputEnds {
         self.current

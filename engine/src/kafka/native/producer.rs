@@ -184,6 +184,13 @@ impl NativeProducer {
         true
     }
 
+    /// Fails the messages that wait to be sent. Their delivery reports follow.
+    pub(crate) fn discard_queued(&self) {
+        let flags = sys::RD_KAFKA_PURGE_F_QUEUE | sys::RD_KAFKA_PURGE_F_NON_BLOCKING;
+        // SAFETY: a live producer, for which these flags can't be refused.
+        unsafe { sys::rd_kafka_purge(self.handle(), flags) };
+    }
+
     /// Asks the cluster for a topic. If it was missing and exists now, librdkafka knows it afterwards.
     pub(crate) fn look_for(&self, topic: &str, timeout: Duration) -> Result<(), Failure> {
         let topic = Topic::of(self, topic)?;

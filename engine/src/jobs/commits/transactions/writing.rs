@@ -30,6 +30,8 @@ pub(super) struct Writing {
     pub(super) refused: Vec<(u64, NotWritten)>,
     /// The reason why the transaction can't be committed, if no record is to blame.
     pub(super) broken: Option<ClientError>,
+    /// True once a batch has failed, after which librdkafka sends nothing more before the abort.
+    is_halted: bool,
     /// The time at which the wait for delivery reports ends.
     deadline: Instant,
 }
@@ -47,6 +49,7 @@ impl Transactor {
             open: 0,
             refused: Vec::new(),
             broken: None,
+            is_halted: false,
             deadline: Instant::now(),
         };
         // One message to a topic without rights would fail the whole transaction. So topics that were refused before are
@@ -220,6 +223,10 @@ impl Writing {
     /// Waits for all delivery reports. librdkafka gives each message one before the deadline.
     fn wait_for_reports(&mut self, producers: &Producers, batches: &mut Batches) {
         while self.open > 0 {
+            if self.is_halted {
+                // Batches behind a refused one are queued again, and would get their reports only with their timeout.
+                producers.discard_queued();
+            }
             self.take_reports(producers, batches, ASK_AGAIN);
             if Instant::now() >= self.deadline {
                 self.broken.get_or_insert(ClientError::no_answer());
@@ -237,6 +244,7 @@ impl Writing {
             }
             self.open = self.open.saturating_sub(1);
             if let Err(failure) = result {
+                self.is_halted |= !failure.error.is_denied();
                 self.note(number, failure, batches);
             }
         }
