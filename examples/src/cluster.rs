@@ -83,18 +83,18 @@ impl Cluster {
             beside: Vec::new(),
             mock: None,
         };
-        cluster.create_topic(&cluster.name).await?;
+        cluster.create_topic(&cluster.name, "delete").await?;
         Ok(cluster)
     }
 
-    async fn create_topic(&self, name: &str) -> Result<(), Box<dyn Error>> {
+    async fn create_topic(&self, name: &str, cleanup: &str) -> Result<(), Box<dyn Error>> {
         if let Some(mock) = &self.mock {
             return Ok(mock.create_topic(name, self.partitions)?);
         }
         // -1 is the broker's own default.
         let topic = NewTopic::new(name, self.partitions, TopicReplication::Fixed(-1));
         // The records' timestamps are older than most brokers keep.
-        let topic = topic.set("retention.ms", "-1");
+        let topic = topic.set("cleanup.policy", cleanup).set("retention.ms", "-1");
         let results = self
             .admin()?
             .create_topics([&topic], &AdminOptions::new())
@@ -110,8 +110,24 @@ impl Cluster {
     /// # Errors
     /// If it can't be created.
     pub async fn topic_beside(&mut self, suffix: &str) -> Result<String, Box<dyn Error>> {
+        self.create_beside(suffix, "delete").await
+    }
+
+    /// Creates a compacted topic, named as by [`Cluster::topic_beside`].
+    ///
+    /// # Errors
+    /// If it can't be created.
+    pub async fn compacted_beside(&mut self, suffix: &str) -> Result<String, Box<dyn Error>> {
+        self.create_beside(suffix, "compact").await
+    }
+
+    async fn create_beside(
+        &mut self,
+        suffix: &str,
+        cleanup: &str,
+    ) -> Result<String, Box<dyn Error>> {
         let name = format!("{}.{suffix}", self.name);
-        self.create_topic(&name).await?;
+        self.create_topic(&name, cleanup).await?;
         self.beside.push(name.clone());
         Ok(name)
     }

@@ -32,6 +32,7 @@ impl OpenTransaction {
         producer.begin_transaction().expect("it is initialised");
         let record = BaseRecord::<str, str>::to(topic)
             .partition(0)
+            .key(value)
             .payload(value);
         until_taken(&producer, record);
         producer.flush(SOON).expect("acknowledged");

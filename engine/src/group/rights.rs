@@ -33,11 +33,19 @@ impl Group {
     /// # Errors
     /// When there is no answer.
     pub fn max_message_bytes(&self, topic: &str) -> Result<Option<u64>, GroupError> {
-        let topic = topic.to_owned();
-        let value = self.ask(CLUSTER, "the topic's settings", move |outsider, left| {
-            outsider.topic_setting(&topic, "max.message.bytes", left)
-        })?;
+        let value = self.topic_setting(topic, "max.message.bytes")?;
         Ok(value.and_then(|bytes| bytes.parse().ok()))
+    }
+
+    /// Returns a topic's setting, such as `cleanup.policy`, or `None` without the topic or the right DESCRIBE_CONFIGS to it.
+    ///
+    /// # Errors
+    /// When there is no answer.
+    pub fn topic_setting(&self, topic: &str, name: &str) -> Result<Option<String>, GroupError> {
+        let (topic, name) = (topic.to_owned(), name.to_owned());
+        self.ask(CLUSTER, "the topic's settings", move |outsider, left| {
+            outsider.topic_setting(&topic, &name, left)
+        })
     }
 
     /// Returns the topics that an engine would read now with this name or [pattern](crate::Builder::topic_pattern), sorted.

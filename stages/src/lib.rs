@@ -1,0 +1,52 @@
+#![doc = include_str!("../README.md")]
+
+mod application;
+pub mod changelog;
+mod error;
+mod fold;
+mod harness;
+mod logic;
+mod message;
+mod running;
+mod stage;
+mod state;
+mod step;
+pub mod store;
+mod time;
+mod topic;
+mod topics;
+mod wiring;
+
+pub use keyway;
+pub use keyway::decode::{Bytes, Decode, Encode, Json, OrNull, Utf8, json};
+pub use keyway::{Causal, ClientConfig, Reason};
+
+pub use application::Application;
+pub use error::{Fault, StageError};
+pub use fold::Restore;
+pub use harness::Harness;
+pub use message::{Message, Tick, Wake};
+pub use running::Running;
+pub use stage::Stage;
+pub use state::State;
+pub use step::{IntoEmissions, IntoStep, Step};
+#[cfg(feature = "fjall")]
+pub use store::Fjall;
+pub use store::Memory;
+pub use time::WAKE_HEADER;
+pub use topic::{Codec, Emission, Topic};
+
+/// Takes a lock even if its holder panicked. The application's logic never runs under one.
+fn locked<G>(lock: std::sync::LockResult<G>) -> G {
+    lock.unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+#[cfg(all(doctest, feature = "fjall"))]
+mod pages {
+    #[doc = include_str!("../../docs/stages.md")]
+    struct Stages;
+    #[doc = include_str!("../../docs/stages-state.md")]
+    struct State;
+    #[doc = include_str!("../../docs/stages-time.md")]
+    struct Time;
+}

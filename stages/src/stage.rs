@@ -1,0 +1,211 @@
+//! The declaration of a stage: its sources with their logic, and its sinks.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use keyway::Builder;
+
+use crate::logic::{FoldLogic, Handler, TypedFold, WakeFn, guarded};
+use crate::message::{Message, Tick, Wake};
+use crate::state::State;
+use crate::step::{IntoEmissions, IntoStep};
+use crate::time::read_tick;
+use crate::topic::{Codec, Topic};
+
+/// The default of [`Stage::commit_interval`]. Each stage of a chain delays a message by up to this time.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Logic wired to topics. A stage is one engine and one consumer group, `application.stage`, with its own pace and its own
+/// failures.
+///
+/// An `Err` or a panic of the logic is final for its message, which is put on hold: its key waits, and the others go on.
+/// For dead letters see [`Stage::configure`].
+#[derive(Clone)]
+#[must_use]
+pub struct Stage {
+    pub(crate) name: String,
+    pub(crate) sources: Vec<(&'static str, Logic)>,
+    pub(crate) sinks: Vec<&'static str>,
+    pub(crate) commit_interval: Duration,
+    pub(crate) settings: Vec<Arc<dyn Fn(Builder) -> Builder + Send + Sync>>,
+}
+
+/// The logic of one source.
+#[derive(Clone)]
+pub(crate) enum Logic {
+    Handler(Handler),
+    Ticks {
+        every: Duration,
+        handler: Handler,
+    },
+    Fold {
+        changelog: &'static str,
+        logic: Arc<dyn FoldLogic>,
+    },
+}
+
+impl Stage {
+    /// Begins a stage. The name has ASCII letters, digits, `-` and `_`. Another name is another group, which reads its
+    /// sources from their beginning.
+    pub fn named(name: impl Into<String>) -> Self {
+        Self {
+            name: name.into(),
+            sources: Vec::new(),
+            sinks: Vec::new(),
+            commit_interval: COMMIT_INTERVAL,
+            settings: Vec::new(),
+        }
+    }
+
+    /// Calls `handler` with each message of `source`, and sends the emissions that it returns.
+    pub fn on<K: Codec, V: Codec, R: IntoEmissions>(
+        mut self,
+        source: Topic<K, V>,
+        handler: impl Fn(Message<K::Output, V::Output>) -> R + Send + Sync + 'static,
+    ) -> Self {
+        let topic = source.name;
+        let handler: Handler = Arc::new(move |record| {
+            let message = source.read(record)?;
+            Ok(guarded(|| handler(message).into_emissions())?)
+        });
+        self.sources.push((topic, Logic::Handler(handler)));
+        self
+    }
+
+    /// Calls `step` with each message of `source` and the state of its key, which begins as `Default`. A message without a
+    /// key fails.
+    pub fn fold<K: Codec, V: Codec, C: Codec<Output: Default>, R: IntoStep<C::Output>>(
+        self,
+        source: Topic<K, V>,
+        state: State<C>,
+        step: impl Fn(C::Output, Message<K::Output, V::Output>) -> R + Send + Sync + 'static,
+    ) -> Self {
+        self.add_fold(source, state, step, None)
+    }
+
+    /// Folds like [`Stage::fold`], and calls `woken` when the time of a [`Step::wake_at`](crate::Step::wake_at) has come.
+    ///
+    /// A wake is a record that the stage writes to `source`, with a null value and the header
+    /// [`WAKE_HEADER`](crate::WAKE_HEADER). Other stages pass it over; other readers of the topic have to do the same.
+    pub fn fold_with_wakes<K, V, C, R, W>(
+        self,
+        source: Topic<K, V>,
+        state: State<C>,
+        step: impl Fn(C::Output, Message<K::Output, V::Output>) -> R + Send + Sync + 'static,
+        woken: impl Fn(C::Output, Wake<K::Output>) -> W + Send + Sync + 'static,
+    ) -> Self
+    where
+        K: Codec,
+        V: Codec,
+        C: Codec<Output: Default>,
+        R: IntoStep<C::Output>,
+        W: IntoStep<C::Output>,
+    {
+        let woken = move |state, wake| woken(state, wake).into_step();
+        self.add_fold(source, state, step, Some(Box::new(woken)))
+    }
+
+    fn add_fold<K: Codec, V: Codec, C: Codec<Output: Default>, R: IntoStep<C::Output>>(
+        mut self,
+        source: Topic<K, V>,
+        state: State<C>,
+        step: impl Fn(C::Output, Message<K::Output, V::Output>) -> R + Send + Sync + 'static,
+        on_wake: Option<WakeFn<C::Output, K::Output>>,
+    ) -> Self {
+        let (topic, changelog) = (source.name, state.name);
+        let on_message = Box::new(move |state, message| step(state, message).into_step());
+        let logic = Arc::new(TypedFold {
+            source,
+            state,
+            on_message,
+            on_wake,
+        });
+        self.sources.push((topic, Logic::Fold { changelog, logic }));
+        self
+    }
+
+    /// Calls `handler` at the beginning of each interval, once for each partition of `topic`. The stage writes its ticks
+    /// there and reads them back, so the topic is its own. Intervals count from 1970, and last at least 100 ms.
+    ///
+    /// A stage that starts within an interval ticks at once, unless that interval has had its tick. Intervals that pass
+    /// while no member runs have none.
+    pub fn ticks<R: IntoEmissions>(
+        mut self,
+        topic: &'static str,
+        every: Duration,
+        handler: impl Fn(Tick) -> R + Send + Sync + 'static,
+    ) -> Self {
+        let handler: Handler = Arc::new(move |record| {
+            let tick = read_tick(record)?;
+            Ok(guarded(|| handler(tick).into_emissions())?)
+        });
+        self.sources.push((topic, Logic::Ticks { every, handler }));
+        self
+    }
+
+    /// Declares a topic that the logic sends to. An emission to any other stops the stage.
+    pub fn sink<K: Codec, V: Codec>(mut self, sink: Topic<K, V>) -> Self {
+        self.sinks.push(sink.name);
+        self
+    }
+
+    /// Sets the time between two transactions. With a longer one emissions are visible later, and a busy key's state is
+    /// written less often. Default: 100 ms.
+    pub fn commit_interval(mut self, interval: Duration) -> Self {
+        self.commit_interval = interval;
+        self
+    }
+
+    /// Changes settings of the stage's engine. Unlike a plain engine it starts at the earliest offset, and runs as many
+    /// calls at once as there are cores.
+    ///
+    /// The stage sets these afterwards, so they can't be changed: group, handler, commit mode, `prepare`, and with a fold
+    /// the ordering and `commit_outputs`.
+    ///
+    /// ```
+    /// use keyway_stages::Stage;
+    /// use keyway_stages::keyway::{DeadLetters, Exhausted, Retry};
+    ///
+    /// let stage = Stage::named("totals").configure(|engine| {
+    ///     engine
+    ///         .dead_letters(DeadLetters::headers("orders.dead"))
+    ///         .retry(Retry::default().then(Exhausted::DeadLetter))
+    /// });
+    /// ```
+    pub fn configure(
+        mut self,
+        change: impl Fn(Builder) -> Builder + Send + Sync + 'static,
+    ) -> Self {
+        self.settings.push(Arc::new(change));
+        self
+    }
+
+    /// Returns the source, the changelog and the logic of each fold.
+    pub(crate) fn folds(
+        &self,
+    ) -> impl Iterator<Item = (&'static str, &'static str, &dyn FoldLogic)> {
+        self.sources
+            .iter()
+            .filter_map(|(source, logic)| match logic {
+                Logic::Fold { changelog, logic } => Some((*source, *changelog, &**logic)),
+                Logic::Handler(_) | Logic::Ticks { .. } => None,
+            })
+    }
+
+    /// Returns all topics that the stage reads or writes, as they were declared.
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &'static str> {
+        let sources = self.sources.iter().map(|(source, _)| *source);
+        let changelogs = self.folds().map(|(_, changelog, _)| changelog);
+        sources.chain(changelogs).chain(self.sinks.iter().copied())
+    }
+}
+
+impl fmt::Debug for Stage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Stage")
+            .field("name", &self.name)
+            .field("topics", &Vec::from_iter(self.topics()))
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,114 @@
+//! Typed topics, and the records that logic sends to them.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use keyway::decode::{Decode, Encode};
+use keyway::{Output, Reason};
+
+use crate::time::millis_of;
+
+/// A codec that reads and writes one type: [`Utf8`](crate::Utf8), [`Bytes`](crate::Bytes), [`Json`](crate::Json),
+/// [`OrNull`](crate::OrNull), or any type of yours with [`Decode`], [`Encode`] and a cheap `Clone`.
+pub trait Codec: Decode + Encode<Input = <Self as Decode>::Output> + Clone {}
+
+impl<C: Decode + Encode<Input = <C as Decode>::Output> + Clone> Codec for C {}
+
+/// A topic's name with the codecs of its keys and values. Declare it as a constant.
+#[derive(Clone, Copy, Debug)]
+pub struct Topic<K, V> {
+    pub(crate) name: &'static str,
+    pub(crate) key: K,
+    pub(crate) value: V,
+}
+
+impl<K: Codec, V: Codec> Topic<K, V> {
+    /// Declares a topic. For names that differ between environments see
+    /// [`Application::topic_names`](crate::Application::topic_names).
+    pub const fn new(name: &'static str, key: K, value: V) -> Self {
+        Self { name, key, value }
+    }
+
+    /// Returns the name as it was declared.
+    pub const fn name(&self) -> &'static str {
+        self.name
+    }
+
+    /// Makes a record for this topic, which is sent if logic returns it. Its partition follows from its key, as in Java's
+    /// producer. If a codec fails, the message whose logic returns the emission has failed.
+    pub fn send(&self, key: K::Output, value: V::Output) -> Emission {
+        let encode = || Ok((self.key.encode(&key)?, self.value.encode(&value)?));
+        Emission {
+            topic: self.name,
+            encoded: encode(),
+            headers: Vec::new(),
+            timestamp: None,
+        }
+    }
+}
+
+/// A key or a value; `None` for null.
+type Part = Option<Vec<u8>>;
+
+/// A record to send, made by [`Topic::send`]. Two are equal if their topics, bytes, headers and times are.
+#[derive(Clone, PartialEq, Eq)]
+#[must_use = "an emission is sent only if the logic returns it"]
+pub struct Emission {
+    pub(crate) topic: &'static str,
+    pub(crate) encoded: Result<(Part, Part), Reason>,
+    pub(crate) headers: Vec<(Vec<u8>, Part)>,
+    pub(crate) timestamp: Option<i64>,
+}
+
+impl Emission {
+    /// Adds a header behind the others.
+    pub fn header(mut self, name: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Self {
+        self.headers.push((name.into(), Some(value.into())));
+        self
+    }
+
+    /// Sets the record's timestamp, which its readers get as [`Message::time`](crate::Message::time). Default: the time of
+    /// sending.
+    pub fn at(mut self, time: SystemTime) -> Self {
+        self.timestamp = Some(millis_of(time));
+        self
+    }
+
+    /// Makes the engine's output. `topic` is the name in the cluster.
+    pub(crate) fn into_output(self, topic: Arc<str>) -> Result<Output, Reason> {
+        let unfit = |reason| format!("an emission to `{topic}` can't be encoded: {reason}");
+        let (key, value) = self.encoded.map_err(unfit)?;
+        let mut output = Output::to(topic).headers(self.headers);
+        if let Some(key) = key {
+            output = output.key(key);
+        }
+        if let Some(value) = value {
+            output = output.value(value);
+        }
+        if let Some(millis) = self.timestamp {
+            output = output.timestamp(millis);
+        }
+        Ok(output)
+    }
+}
+
+/// Shows bytes as text, for the message of a failed assertion.
+impl fmt::Debug for Emission {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = |part: &Part| match part.as_deref() {
+            Some(bytes) => std::str::from_utf8(bytes)
+                .map_or_else(|_| bytes.escape_ascii().to_string(), str::to_owned),
+            None => "(null)".to_owned(),
+        };
+        match &self.encoded {
+            Ok((key, value)) => write!(f, "{}: {} => {}", self.topic, text(key), text(value))?,
+            Err(reason) => write!(f, "{}: can't be encoded: {reason}", self.topic)?,
+        }
+        for (name, value) in &self.headers {
+            write!(f, " [{}: {}]", name.escape_ascii(), text(value))?;
+        }
+        self.timestamp
+            .map_or(Ok(()), |millis| write!(f, " at {millis} ms"))
+    }
+}

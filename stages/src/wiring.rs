@@ -1,0 +1,271 @@
+//! A stage wired to its engine: the handler and the hooks. A cluster and the harness run the same wiring.
+//!
+//! ```text
+//!   prepare --> restore     handler --> version     commit_outputs --> changelog     stored --> store     left --> close
+//! ```
+
+use std::sync::{Arc, OnceLock};
+
+use keyway::hooks::{Completing, Preparation, Sender, Stored};
+use keyway::{
+    Builder, ClientConfig, CommitMode, Keyway, Observer, Ordering, Outcome, Output, Reason, Record,
+    StartAt, StopReason, TopicPartition,
+};
+
+use crate::application::Application;
+use crate::error::{Fault, StageError};
+use crate::fold::{Fold, Restore};
+use crate::logic::{Failed, Handler};
+use crate::stage::{Logic, Stage};
+use crate::time::{Clock, Ticks, wake_of};
+use crate::topic::Emission;
+use crate::topics::ChangelogFacts;
+
+const ASSIGNOR: &str = "partition.assignment.strategy";
+
+/// A stage for the life of one engine.
+pub(crate) struct Wiring {
+    pub(crate) stage: String,
+    pub(crate) group: String,
+    /// By their names in the cluster. A stage has few, so a search beats a hash.
+    sources: Vec<(Arc<str>, Source)>,
+    /// The declared name of each, and the one in the cluster.
+    sinks: Vec<(&'static str, Arc<str>)>,
+    clock: Clock,
+    /// The first fault. The engine carries only its text.
+    error: OnceLock<StageError>,
+}
+
+enum Source {
+    Handler(Handler),
+    Ticks(Ticks, Handler),
+    Fold(Fold),
+}
+
+impl Wiring {
+    pub(crate) fn new(
+        application: &Application,
+        stage: &Stage,
+        clock: &Clock,
+        facts: impl Fn(&str) -> ChangelogFacts,
+    ) -> Arc<Self> {
+        let wire = |(source, logic): &(&str, Logic)| {
+            let wired = match logic.clone() {
+                Logic::Handler(handler) => Source::Handler(handler),
+                Logic::Ticks { every, handler } => Source::Ticks(Ticks::new(every), handler),
+                Logic::Fold { changelog, logic } => {
+                    let stores = Arc::clone(&application.stores);
+                    Source::Fold(Fold::new(
+                        application.topic(changelog),
+                        facts(changelog),
+                        logic,
+                        stores,
+                    ))
+                }
+            };
+            (application.topic(source), wired)
+        };
+        let sinks = stage.sinks.iter();
+        Arc::new(Self {
+            stage: stage.name.clone(),
+            group: application.group(stage),
+            sources: stage.sources.iter().map(wire).collect(),
+            sinks: sinks.map(|sink| (*sink, application.topic(sink))).collect(),
+            clock: clock.clone(),
+            error: OnceLock::new(),
+        })
+    }
+
+    /// Returns the engine's configuration: defaults, then the application's settings, then those that a stage depends on.
+    pub(crate) fn builder(
+        self: &Arc<Self>,
+        application: &Application,
+        stage: &Stage,
+        client: &ClientConfig,
+        cores: u32,
+    ) -> Builder {
+        let mut builder = Keyway::builder(client.clone())
+            .concurrency(cores)
+            .metric_label("stage", &self.group);
+        if client.get("auto.offset.reset").is_none() {
+            builder = builder.start_at(StartAt::Earliest);
+        }
+        let is_classic = client
+            .get("group.protocol")
+            .is_none_or(|protocol| protocol.eq_ignore_ascii_case("classic"));
+        if is_classic && client.get(ASSIGNOR).is_none() {
+            // librdkafka's default revokes all partitions at each rebalance, and all their state would be restored.
+            builder = builder.property(ASSIGNOR, "cooperative-sticky");
+        }
+        if let Some(id) = client.get("transactional.id") {
+            // With one id the stages would fence each other.
+            builder = builder.property("transactional.id", &format!("{id}.{}", self.stage));
+        }
+        if let Some(causal) = &application.causal {
+            builder = builder.causal(causal.clone());
+        }
+        if let Some(tokens) = application.tokens.clone() {
+            builder = builder.oauth_token(move || tokens());
+        }
+        for change in &stage.settings {
+            builder = change(builder);
+        }
+        let [handling, preparing, committing, observing] = [self; 4].map(Arc::clone);
+        if stage.folds().next().is_some() {
+            builder = builder
+                .ordering(Ordering::Key)
+                .commit_outputs(move |commit| committing.write_changelog(commit));
+        }
+        builder
+            .group(&self.group)
+            .topics(self.sources.iter().map(|(topic, _)| &**topic))
+            .commit_mode(CommitMode::Transactional(stage.commit_interval))
+            .handler(move |record: &Record| handling.handle(record))
+            .prepare(move |_, preparation| Arc::clone(&preparing).prepare(preparation))
+            .add_observer(Observing(observing))
+    }
+
+    fn source(&self, topic: &str) -> Option<&Source> {
+        let found = self.sources.iter().find(|(name, _)| **name == *topic);
+        found.map(|(_, source)| source)
+    }
+
+    fn handle(&self, record: &Record) -> Outcome {
+        let outputs = match self.source(record.topic()) {
+            Some(Source::Fold(fold)) => fold.step(record, |emissions| self.outputs(emissions)),
+            // The wake of a fold that reads the same topic.
+            Some(_) if wake_of(record).is_some() => Ok(Vec::new()),
+            Some(Source::Handler(handler) | Source::Ticks(_, handler)) => {
+                handler(record).and_then(|emissions| self.outputs(emissions))
+            }
+            None => {
+                let text = format!(
+                    "`{}` has no logic: read it with `Stage::on`, not through `Stage::configure`",
+                    record.topic()
+                );
+                Err(Fault::Declaration(text).into())
+            }
+        };
+        match outputs {
+            Ok(outputs) => Outcome::Send(outputs),
+            Err(Failed::Record(reason)) => Outcome::GiveUp(reason),
+            Err(Failed::Stage(fault)) => Outcome::Stop(self.fail(*fault)),
+        }
+    }
+
+    fn outputs(&self, emissions: Vec<Emission>) -> Result<Vec<Output>, Failed> {
+        let mut outputs = Vec::with_capacity(emissions.len());
+        for emission in emissions {
+            let Some((_, topic)) = self.sinks.iter().find(|(sink, _)| *sink == emission.topic)
+            else {
+                return Err(Fault::UndeclaredSink(emission.topic).into());
+            };
+            outputs.push(emission.into_output(Arc::clone(topic))?);
+        }
+        Ok(outputs)
+    }
+
+    fn prepare(self: Arc<Self>, preparation: Preparation) {
+        match self.source(&preparation.partition().topic) {
+            Some(Source::Fold(fold)) => {
+                fold.await_restore(&self.stage, preparation.partition().partition)
+            }
+            Some(Source::Ticks(..)) => {}
+            Some(Source::Handler(_)) | None => return preparation.ready(),
+        }
+        preparation.spawn(move |preparation| {
+            let prepared = match self.source(&preparation.partition().topic) {
+                Some(Source::Fold(fold)) => fold.restore(preparation, self.clock.now()),
+                Some(Source::Ticks(ticks, _)) => ticks.take_over(preparation),
+                Some(Source::Handler(_)) | None => Ok(()),
+            };
+            match prepared {
+                // After a cancellation the changelog may have entries of the next owner, which look like a fault.
+                Err(fault) if !preparation.is_cancelled() => Err(self.fail(fault)),
+                _ => Ok(()),
+            }
+        });
+    }
+
+    fn write_changelog(&self, commit: &Completing<'_>) -> Result<(), Reason> {
+        match self.source(&commit.partition().topic) {
+            Some(Source::Fold(fold)) => fold.write_changelog(commit),
+            _ => Ok(()),
+        }
+    }
+
+    /// Keeps a fault for [`Wiring::explain`], and returns its text for the engine.
+    fn fail(&self, fault: Fault) -> Reason {
+        let reason = fault.to_string().into();
+        self.error
+            .get_or_init(|| StageError::new(&self.group, fault));
+        reason
+    }
+
+    /// Returns the error for which the engine has stopped.
+    pub(crate) fn explain(&self, reason: StopReason) -> StageError {
+        let own = self.error.get().cloned();
+        own.unwrap_or_else(|| StageError::new(&self.group, reason))
+    }
+
+    pub(crate) fn has_timers(&self) -> bool {
+        self.sources.iter().any(|(_, source)| match source {
+            Source::Handler(_) => false,
+            Source::Ticks(..) => true,
+            Source::Fold(fold) => fold.takes_wakes(),
+        })
+    }
+
+    /// Sends the ticks and wakes that are due. Returns when to call it again: now, while some are under way.
+    pub(crate) fn send_due(&self, sender: &Sender) -> Option<i64> {
+        let now = self.clock.now();
+        let next = self
+            .sources
+            .iter()
+            .filter_map(|(topic, source)| match source {
+                Source::Handler(_) => None,
+                Source::Ticks(ticks, _) => ticks.send_due(topic, sender, now),
+                Source::Fold(fold) => fold.send_due(topic, sender, now),
+            });
+        next.min()
+    }
+
+    fn folds(&self) -> impl Iterator<Item = &Fold> {
+        self.sources.iter().filter_map(|(_, source)| match source {
+            Source::Fold(fold) => Some(fold),
+            Source::Handler(_) | Source::Ticks(..) => None,
+        })
+    }
+
+    pub(crate) fn restores(&self) -> impl Iterator<Item = Restore> {
+        self.folds().flat_map(Fold::restores)
+    }
+}
+
+struct Observing(Arc<Wiring>);
+
+impl Observer for Observing {
+    /// A record whose outputs were refused may become a dead letter without running again.
+    fn failed(&self, record: &Record, _: &str) {
+        if let Some(Source::Fold(fold)) = self.0.source(record.topic()) {
+            fold.roll_back(record);
+        }
+    }
+
+    fn stored(&self, commit: &Stored<'_>) {
+        if let Some(Source::Fold(fold)) = self.0.source(&commit.partition().topic) {
+            if let Err(error) = fold.store(commit, self.0.clock.now()) {
+                let reason = self.0.fail(error.into());
+                tracing::error!(group = self.0.group, %reason, runbook = "ended", "the stage stops at this partition's next record");
+            }
+        }
+    }
+
+    fn left(&self, partition: &TopicPartition) {
+        match self.0.source(&partition.topic) {
+            Some(Source::Fold(fold)) => fold.close(partition.partition),
+            Some(Source::Ticks(ticks, _)) => ticks.give_up(partition.partition),
+            Some(Source::Handler(_)) | None => {}
+        }
+    }
+}

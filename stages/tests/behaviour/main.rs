@@ -1,0 +1,12 @@
+//! The behaviour of stages, on the harness. The workspace's `tests/broker` and `tests/faults` run them on a cluster.
+
+#![allow(clippy::unwrap_used)]
+
+mod changelog;
+mod declarations;
+mod model;
+mod rollback;
+mod semantics;
+mod stores;
+mod time;
+mod words;

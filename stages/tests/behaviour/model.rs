@@ -1,0 +1,228 @@
+//! Seeded histories with faults. At each commit, state and emissions are the fold of the complete records.
+//!
+//! `KEYWAY_STAGE_SEEDS=0..5000` chooses other seeds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use fastrand::Rng;
+use keyway::hooks::Stored;
+use keyway::offsets::{HoleMap, Offset};
+use keyway::{Observer, Record, TopicPartition};
+use keyway_stages::changelog::Entry;
+use keyway_stages::{Emission, Harness, Step};
+
+use crate::words::*;
+
+const PARTITIONS: i32 = 2;
+
+/// The log as a history has left it.
+struct Log {
+    words: Vec<Word>,
+    changelog: Vec<Record>,
+    dead: BTreeSet<(i32, i64)>,
+}
+
+impl Log {
+    fn of(test: &mut Harness) -> Self {
+        let place = |letter: &Record| {
+            let letter = keyway::dead_letters::DeadLetter::open(letter)
+                .unwrap()
+                .story;
+            (letter.partition, letter.offset)
+        };
+        Self {
+            words: test.messages(&WORDS),
+            changelog: test.cluster().records(STATE.name()),
+            dead: test.cluster().records("dead").iter().map(place).collect(),
+        }
+    }
+
+    /// Compares the changelog below `end` with a plain replay of the complete records. Returns the replay's emissions by key.
+    fn compare(&self, partition: i32, map: &HoleMap, end: i64) -> BTreeMap<String, Vec<Emission>> {
+        let (mut folded, mut sent) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut waiting = BTreeSet::new();
+        for word in self.words.iter().filter(|word| word.partition == partition) {
+            if !map.is_complete(Offset::new(word.offset).unwrap()) {
+                waiting.insert(&word.key);
+                continue;
+            }
+            assert!(
+                !waiting.contains(&word.key),
+                "{word:?} is complete before an earlier record of its key"
+            );
+            if self.dead.contains(&(partition, word.offset)) {
+                continue;
+            }
+            let step = join(
+                folded.get(&word.key).cloned().unwrap_or_default(),
+                word.clone(),
+            )
+            .unwrap();
+            if let Some(text) = step.state() {
+                folded.insert(word.key.clone(), text.clone());
+            } else if step == Step::clear() {
+                folded.remove(&word.key);
+            }
+            for emission in step.emissions() {
+                sent.entry(word.key.clone())
+                    .or_default()
+                    .push(emission.clone());
+            }
+        }
+        let mut written = BTreeMap::new();
+        for record in self
+            .changelog
+            .iter()
+            .filter(|record| record.partition() == partition && record.offset() < end)
+        {
+            let key = record.key_as(keyway_stages::Utf8).unwrap();
+            match record.value() {
+                Some(value) => {
+                    written.insert(key, STATE.read(&Entry::read(value).unwrap()).unwrap())
+                }
+                None => written.remove(&key),
+            };
+        }
+        assert_eq!(written, folded, "partition {partition} at {map:?}");
+        sent
+    }
+}
+
+pub(crate) fn assert_is_fold_of_complete_records(test: &mut Harness) {
+    let log = Log::of(test);
+    let mut expected = BTreeMap::new();
+    for partition in 0..PARTITIONS {
+        let commit = test.engine(STAGE).committed("words", partition);
+        let map = commit.map_or(HoleMap::caught_up(Offset::ZERO), |commit| commit.map);
+        expected.extend(log.compare(partition, &map, i64::MAX));
+    }
+    let mut sent = BTreeMap::<_, Vec<_>>::new();
+    for text in test.messages(&TEXTS) {
+        sent.entry(text.key.clone())
+            .or_default()
+            .push(TEXTS.send(text.key, text.value));
+    }
+    assert_eq!(sent, expected);
+}
+
+/// A partition, its map, and the end of its changelog if the commit wrote there.
+type Commit = (i32, HoleMap, Option<i64>);
+
+#[derive(Clone, Default)]
+struct Commits(Arc<Mutex<Vec<Commit>>>);
+
+impl Observer for Commits {
+    fn stored(&self, commit: &Stored<'_>) {
+        let partition = commit.partition().partition;
+        let end = commit.output_end(&TopicPartition::new(STATE.name(), partition));
+        self.0
+            .lock()
+            .unwrap()
+            .push((partition, commit.map().clone(), end));
+    }
+}
+
+fn act(test: &mut Harness, random: &mut Rng) {
+    let partition = random.i32(0..PARTITIONS);
+    match random.u8(0..20) {
+        0..7 => {
+            for _ in 0..random.choice([1, 3, 8, 8, 100]).unwrap() {
+                let words = ["A", "B", "C", "d", "e", "f", "g", "keep", "clear", "first"];
+                test.say(&random.u8(0..7).to_string(), random.choice(words).unwrap());
+            }
+            test.run_uncommitted();
+        }
+        7 => _ = test.run(),
+        8 => _ = test.crash(STAGE),
+        9 => {
+            _ = test
+                .engine(STAGE)
+                .revoke("words", partition)
+                .assign("words", partition)
+        }
+        10 => {
+            _ = test
+                .engine(STAGE)
+                .lose("words", partition)
+                .assign("words", partition)
+        }
+        11 => _ = test.engine(STAGE).abort_transactions(1),
+        12 => {
+            _ = test.refuse(
+                random
+                    .choice(["texts", STATE.name(), "nothing", "nothing"])
+                    .unwrap(),
+            )
+        }
+        13 | 14 => {
+            let last = random.choice(*b"ABd").unwrap();
+            test.engine(STAGE).refuse_outputs_where(move |output| {
+                output
+                    .value
+                    .as_ref()
+                    .is_some_and(|value| value.ends_with(&[last]))
+            });
+        }
+        15 => _ = test.engine(STAGE).refuse_dead_letters(random.u8(0..3) == 0),
+        _ => _ = test.advance(SECOND * random.u32(1..15) / 10),
+    }
+}
+
+/// Runs one history, and returns the number of its commits.
+fn history(seed: u64) -> usize {
+    println!("KEYWAY_STAGE_SEEDS={seed}..{}", seed + 1);
+    let mut random = Rng::with_seed(seed);
+    let commits = Commits::default();
+    let (observer, limit, calls) = (
+        commits.clone(),
+        random.choice([24, 4_096]).unwrap(),
+        random.u32(1..5),
+    );
+    let stage = joining()
+        .configure(dead_after(random.choice([1, 2, 100]).unwrap()))
+        .configure(move |engine| {
+            engine
+                .observer(observer.clone())
+                .metadata_limit(limit)
+                .concurrency(calls)
+        });
+    let application = match random.bool() {
+        true => alone(stage),
+        false => alone(stage).stores(crate::stores::Lasting::default()),
+    };
+    let mut test = application.test_with_partitions(PARTITIONS as u32);
+    for _ in 0..40 {
+        act(&mut test, &mut random);
+    }
+    assert_is_fold_of_complete_records(&mut test);
+    test.refuse("nothing")
+        .engine(STAGE)
+        .refuse_dead_letters(false);
+    test.advance(SECOND * 60);
+    assert_is_fold_of_complete_records(&mut test);
+
+    let (log, commits) = (Log::of(&mut test), commits.0.lock().unwrap().clone());
+    let (mut ends, mut bases) = ([0; PARTITIONS as usize], [0; PARTITIONS as usize]);
+    for (partition, map, end) in &commits {
+        let index = *partition as usize;
+        (ends[index], bases[index]) = (end.unwrap_or(ends[index]), map.base().get());
+        log.compare(*partition, map, ends[index]);
+    }
+    assert_eq!(
+        bases.iter().sum::<i64>(),
+        log.words.len() as i64,
+        "all is complete in the end"
+    );
+    commits.len()
+}
+
+#[test]
+fn state_equals_the_fold_of_the_complete_records_at_each_commit() {
+    let seeds = std::env::var("KEYWAY_STAGE_SEEDS").unwrap_or("0..40".into());
+    let (from, to) = seeds.split_once("..").expect("FROM..TO");
+    let commits: usize = (from.parse().unwrap()..to.parse().unwrap())
+        .map(history)
+        .sum();
+    println!("{commits} commits were compared");
+}

@@ -1,0 +1,103 @@
+//! Stages on a real cluster: what the harness can't show, and that it shows the same.
+
+mod generated;
+mod restores;
+mod running;
+
+use std::time::Duration;
+
+use keyway_stages::{Application, Message, Running, Stage, StageError, State, Step, Topic, Utf8};
+use keyway_tests::cluster::{Cluster, Received};
+use keyway_tests::wait;
+
+const PATIENCE: Duration = Duration::from_secs(120);
+const COMPACT: (&str, &str) = ("cleanup.policy", "compact");
+
+const WORDS: Topic<Utf8, Utf8> = Topic::new("words", Utf8, Utf8);
+const TEXTS: Topic<Utf8, Utf8> = Topic::new("texts", Utf8, Utf8);
+const STATE: State<Utf8> = State::new("state", Utf8);
+
+type Word = Message<String, String>;
+
+/// Appends a word to the text of its key, and sends that.
+fn join(text: String, word: Word) -> Step<String> {
+    let text = text + &word.value;
+    Step::to(text.clone()).send(TEXTS.send(word.key, text))
+}
+
+fn joining() -> Stage {
+    Stage::named("joining").fold(WORDS, STATE, join).sink(TEXTS)
+}
+
+/// A name for the groups and topics of one test.
+struct Site {
+    cluster: &'static Cluster,
+    name: String,
+}
+
+impl Site {
+    fn empty() -> Self {
+        let cluster = Cluster::start();
+        Self {
+            cluster,
+            name: cluster.unique("stages"),
+        }
+    }
+
+    /// Creates the topics of [`joining`], the changelog with these settings.
+    fn new(changelog: &[(&str, &str)]) -> Self {
+        let site = Self::empty();
+        site.create("words", 1, &[]);
+        site.create("texts", 1, &[]);
+        site.create("state", 1, changelog);
+        site
+    }
+
+    fn topic(&self, name: &str) -> String {
+        format!("{}.{name}", self.name)
+    }
+
+    fn create(&self, name: &str, partitions: i32, settings: &[(&str, &str)]) {
+        self.cluster
+            .create_topic(&self.topic(name), partitions, settings);
+    }
+
+    fn application(&self) -> Application {
+        let prefix = self.topic("");
+        Application::named(&self.name).topic_names(move |name| format!("{prefix}{name}"))
+    }
+
+    fn start(&self, stage: Stage) -> Result<Running, StageError> {
+        self.application()
+            .stage(stage)
+            .start(&self.cluster.client())
+    }
+
+    fn say(&self, words: &[(&str, &str)]) {
+        let records = words.iter().map(|(key, word)| (Some(0), Some(*key), *word));
+        self.cluster.produce(&self.topic("words"), records);
+    }
+
+    /// Waits until a topic has at least so many committed records, and returns them.
+    fn read(&self, running: &Running, name: &str, count: usize) -> Vec<Received> {
+        wait::until(&format!("{count} records in `{name}`"), PATIENCE, || {
+            assert!(running.ended().is_none(), "{:?}", running.ended());
+            Some(self.cluster.read(&self.topic(name))).filter(|records| records.len() >= count)
+        })
+    }
+
+    fn texts(&self, running: &Running, count: usize) -> Vec<String> {
+        let values = self
+            .read(running, "texts", count)
+            .into_iter()
+            .filter_map(|record| record.value);
+        values
+            .map(|value| String::from_utf8(value).expect("text"))
+            .collect()
+    }
+}
+
+fn stop(running: Running) {
+    running.stop(PATIENCE);
+    running.wait().expect("no stage has failed");
+}
