@@ -192,6 +192,11 @@ impl<P, G: Gate<P>> Core<P, G> {
 }
 
 impl<P> Staged<P> {
+    /// Returns a key that sorts the records of all partitions as they were staged: each after its causes.
+    pub fn order(&self) -> impl Ord + use<P> {
+        self.order
+    }
+
     /// Returns the bytes that are written for it, as the buffers count them.
     fn written_bytes(&self) -> usize {
         let bytes = match self.carried {

@@ -94,7 +94,9 @@ impl Cluster {
         // -1 is the broker's own default.
         let topic = NewTopic::new(name, self.partitions, TopicReplication::Fixed(-1));
         // The records' timestamps are older than most brokers keep.
-        let topic = topic.set("cleanup.policy", cleanup).set("retention.ms", "-1");
+        let topic = topic
+            .set("cleanup.policy", cleanup)
+            .set("retention.ms", "-1");
         let results = self
             .admin()?
             .create_topics([&topic], &AdminOptions::new())

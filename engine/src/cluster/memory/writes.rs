@@ -11,7 +11,9 @@ use super::MemoryCluster;
 use crate::causal::Stamp;
 use crate::dead_letters::{DeadLetters, Letter, Origin};
 use crate::hooks::SendError;
-use crate::jobs::commits::{Refusal, Speed, Transacted, TransactionJob, letter_of, refuse};
+use crate::jobs::commits::{
+    Refusal, Speed, Transacted, TransactionJob, in_writing_order, letter_of, refuse,
+};
 use crate::jobs::sends::SendJob;
 use crate::jobs::writer::{
     HELD_BACK, LetterJob, OutputsJob, Unsent, WriterReply, fail_attempt, tell, unsent_text,
@@ -192,10 +194,11 @@ impl MemoryCluster {
         self.ends.clear();
         let finished = match refusals.is_empty() && !is_lost && !is_aborted {
             true => {
-                for (staged, to) in staged.iter_mut().zip(&letters) {
-                    for staged in staged {
-                        self.write_staged(staged, to.as_ref(), &origin, &stamp);
-                    }
+                let partitions = staged.iter_mut().zip(&letters);
+                let records = partitions
+                    .flat_map(|(staged, to)| staged.iter_mut().map(move |staged| (staged, to)));
+                for (staged, to) in in_writing_order(records, &stamp) {
+                    self.write_staged(staged, to.as_ref(), &origin, &stamp);
                 }
                 self.store(&plan, &names, None)
             }

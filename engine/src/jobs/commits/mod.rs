@@ -19,7 +19,7 @@ use keyway_core::{CommitAnswer, CommitPlan, PartitionPlan};
 pub(crate) use self::plain::{CommitJob, Committer};
 pub(crate) use self::transactions::{
     Refusal, Speed, Transacted, TransactionJob, TransactionalId, Transactor, TransactorState,
-    letter_of, refuse,
+    in_writing_order, letter_of, refuse,
 };
 use crate::kafka::{CommitCode, CommitOffset, NotSent, TopicPartition};
 use crate::metrics;

@@ -40,7 +40,7 @@ use self::attempt::Part;
 pub(crate) use self::speed::Speed;
 pub(crate) use self::succession::TransactionalId;
 use self::writes::Writes;
-pub(crate) use self::writes::{letter_of, refuse};
+pub(crate) use self::writes::{in_writing_order, letter_of, refuse};
 use super::Composer;
 use crate::causal::Stamp;
 use crate::context::Shared;

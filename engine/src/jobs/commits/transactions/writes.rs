@@ -1,6 +1,7 @@
 //! The outputs and dead letters that a transaction carries.
 
 use std::collections::BTreeSet;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use keyway_core::{Carried, Staged};
@@ -69,10 +70,11 @@ impl Writes {
     /// Returns the records in the order in which they are written, each with the topic for dead letters.
     pub(super) fn records(&self) -> impl Iterator<Item = (&Staged<Message>, Option<&DeadLetters>)> {
         let included = self.partitions.iter().filter(|part| part.is_included);
-        included.flat_map(|part| {
+        let records = included.flat_map(|part| {
             let staged = part.staged.iter();
             staged.map(|staged| (staged, part.letters.as_ref()))
-        })
+        });
+        in_writing_order(records, &self.stamp)
     }
 
     /// Returns the same records, to be changed.
@@ -80,11 +82,12 @@ impl Writes {
         &mut self,
     ) -> impl Iterator<Item = (&mut Staged<Message>, Option<&DeadLetters>)> {
         let included = self.partitions.iter_mut().filter(|part| part.is_included);
-        included.flat_map(|part| {
+        let records = included.flat_map(|part| {
             let letters = part.letters.as_ref();
             let staged = part.staged.iter_mut();
             staged.map(move |staged| (staged, letters))
-        })
+        });
+        in_writing_order(records, &self.stamp)
     }
 
     /// Returns the topics that the partition at this place of the plan writes to, some of them several times.
@@ -114,6 +117,20 @@ impl Writes {
         let partitions = self.partitions.into_iter();
         partitions.map(|partition| partition.staged).collect()
     }
+}
+
+/// Orders the records of a transaction, which come partition by partition. With causal delivery it may hold a record and its
+/// cause from another partition, whose outputs have to be written first.
+pub(crate) fn in_writing_order<S: Deref<Target = Staged<Message>>, T>(
+    mut records: impl Iterator<Item = (S, T)>,
+    stamp: &Stamp,
+) -> impl Iterator<Item = (S, T)> {
+    let mut sorted = Vec::new();
+    if stamp.is_some() {
+        sorted.extend(&mut records);
+        sorted.sort_by_key(|(staged, _)| staged.order());
+    }
+    sorted.into_iter().chain(records)
 }
 
 /// Returns the topic of each message that a record carries.
