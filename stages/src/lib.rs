@@ -40,13 +40,3 @@ pub use topic::{Codec, Emission, Topic};
 fn locked<G>(lock: std::sync::LockResult<G>) -> G {
     lock.unwrap_or_else(std::sync::PoisonError::into_inner)
 }
-
-#[cfg(all(doctest, feature = "fjall"))]
-mod pages {
-    #[doc = include_str!("../../docs/stages.md")]
-    struct Stages;
-    #[doc = include_str!("../../docs/stages-state.md")]
-    struct State;
-    #[doc = include_str!("../../docs/stages-time.md")]
-    struct Time;
-}

@@ -33,7 +33,7 @@ pub(crate) struct Wiring {
     sinks: Vec<(&'static str, Arc<str>)>,
     clock: Clock,
     /// The first fault. The engine carries only its text.
-    error: OnceLock<StageError>,
+    pub(crate) error: OnceLock<StageError>,
 }
 
 enum Source {

@@ -23,3 +23,14 @@ pub mod served;
 pub mod telemetry;
 pub mod wait;
 pub mod world;
+
+/// The pages about stages, whose code is compiled here because one needs the feature `fjall`.
+#[cfg(doctest)]
+mod pages {
+    #[doc = include_str!("../../docs/stages.md")]
+    mod stages {}
+    #[doc = include_str!("../../docs/stages-state.md")]
+    mod state {}
+    #[doc = include_str!("../../docs/stages-time.md")]
+    mod time {}
+}

@@ -225,7 +225,8 @@ impl Harness {
         self.engines()
             .try_for_each(|(wiring, engine)| match engine.ended() {
                 Some(Err(reason)) => Err(wiring.explain(reason)),
-                Some(Ok(_)) | None => Ok(()),
+                // Its last commit may take time, which does not pass by itself.
+                Some(Ok(_)) | None => wiring.error.get().cloned().map_or(Ok(()), Err),
             })
     }
 

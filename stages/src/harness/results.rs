@@ -14,6 +14,12 @@ use crate::state::State;
 use crate::time::{time_of, wake_of};
 use crate::topic::{Codec, Emission, Topic};
 
+/// Returns true for the headers of causes and of traces.
+fn is_of_the_engine(header: &[u8]) -> bool {
+    header.starts_with(RESERVED_PREFIX.as_bytes())
+        || matches!(header, b"traceparent" | b"tracestate")
+}
+
 impl Harness {
     /// Returns the time on the test's clock, which a record gets as its timestamp.
     pub fn now(&self) -> SystemTime {
@@ -33,14 +39,13 @@ impl Harness {
         Some(or_panic(state.read(&entry)))
     }
 
-    /// Returns all records of a topic in the order written, to compare with those of [`Topic::send`]. Their times and
-    /// causes are left out; [`messages`](Self::messages) has the times.
+    /// Returns all records of a topic in the order written, to compare with those of [`Topic::send`]. Their times, causes
+    /// and traces are left out; [`messages`](Self::messages) has the times.
     #[track_caller]
     pub fn emissions<K: Codec, V: Codec>(&self, topic: &Topic<K, V>) -> Vec<Emission> {
         let emission = |record: Record| {
             let headers = record.headers().into_iter().flatten();
-            let own = headers
-                .filter(|header| !header.name_bytes().starts_with(RESERVED_PREFIX.as_bytes()));
+            let own = headers.filter(|header| !is_of_the_engine(header.name_bytes()));
             Emission {
                 topic: topic.name,
                 encoded: Ok((record.key().map(Vec::from), record.value().map(Vec::from))),

@@ -199,7 +199,11 @@ fn history(seed: u64) -> usize {
     test.refuse("nothing")
         .engine(STAGE)
         .refuse_dead_letters(false);
-    test.advance(SECOND * 60);
+    for _ in 0..60 {
+        if test.advance(SECOND).engine(STAGE).buffered() == 0 {
+            break;
+        }
+    }
     assert_is_fold_of_complete_records(&mut test);
 
     let (log, commits) = (Log::of(&mut test), commits.0.lock().unwrap().clone());

@@ -158,12 +158,10 @@ fn a_failed_write_stops_the_stage_and_the_changelog_mends_it() {
     let mut test = alone(joining()).stores(stores.clone()).test();
     test.say("a", "x").run();
     stores.fails_once.store(true, Ordering::Relaxed);
-    let error = test
-        .say("a", "y")
-        .run()
-        .say("a", "Z")
-        .try_run()
-        .unwrap_err();
+    assert!(test.say("a", "y").try_run().is_err());
+    test.say("a", "Z").cluster().advance(SECOND * 20);
+    assert!(test.engine(STAGE).ended().is_some() && test.texts().is_empty());
+    let error = test.try_run().unwrap_err();
     assert!(matches!(error.fault(), Fault::Store(_)), "{error}");
     assert_eq!(test.crash(STAGE).run().texts(), ["xyZ"]);
 }
