@@ -37,7 +37,6 @@ mod reset;
 mod riders;
 mod rights;
 mod sizes;
-mod stages;
 mod start;
 mod stranger;
 mod succession;
