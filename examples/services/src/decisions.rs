@@ -1,0 +1,32 @@
+//! Typed JSON, with a decision for each error. While an order waits for its next attempt, other customers go on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use keyway::{DeadLetters, Failure, Keyway, Record, StartAt};
+
+use crate::shop::{Bank, GRACE, Order};
+
+async fn charge(bank: Arc<Bank>, record: Record) -> Result<(), Failure> {
+    let order: Order = record.json().map_err(Failure::dead_letter)?;
+    match bank.post(&order).await? {
+        200 => Ok(()),
+        401 => Err(Failure::stop("the bank refuses our credentials")),
+        402 => Err(Failure::dead_letter("the card is declined")),
+        429 => Err(Failure::retry_after(Duration::from_secs(2), "too fast")),
+        status => Err(format!("the bank answers {status}").into()),
+    }
+}
+
+/// Runs the service until `stop` is ready.
+pub async fn run(brokers: &str, bank: Arc<Bank>, stop: impl Future) -> Result<()> {
+    let service = Keyway::connect(brokers)
+        .group("payments")
+        .topics(["orders"])
+        .start_at(StartAt::Earliest)
+        .dead_letters(DeadLetters::headers("orders.dead"))
+        .async_handler_with(bank, charge);
+    service.build()?.start()?.run_until(stop, GRACE).await?;
+    Ok(())
+}

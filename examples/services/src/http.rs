@@ -1,0 +1,26 @@
+//! HTTP calls in a tokio service: each order is charged, a hundred at once and those of a customer in order.
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use keyway::{Failure, Keyway, Output, Record, StartAt};
+
+use crate::shop::{Bank, GRACE, Order};
+
+async fn charge(bank: Arc<Bank>, record: Record) -> Result<Output, Failure> {
+    let order: Order = record.json()?; // put on hold if it is no order
+    bank.charge(&order).await?; // tried again after an error
+    Ok(Output::to("charged").key_of(&record).json(&order)?)
+}
+
+/// Runs the service until `stop` is ready.
+pub async fn run(brokers: &str, bank: Arc<Bank>, stop: impl Future) -> Result<()> {
+    let service = Keyway::connect(brokers)
+        .group("billing")
+        .topics(["orders"])
+        .start_at(StartAt::Earliest)
+        .concurrency(100)
+        .async_handler_with(bank, charge);
+    service.build()?.start()?.run_until(stop, GRACE).await?;
+    Ok(())
+}

@@ -1,0 +1,105 @@
+//! The services on Keyway, each with the fault that it is there for.
+
+use std::fs::{self, File};
+use std::sync::Mutex;
+
+use keyway::testing::{MockFault, MockRequest};
+use tokio::net::TcpListener;
+use tracing_subscriber::fmt::format::FmtSpan;
+
+use super::*;
+use crate::{configured, decisions, exactly_once, http, observed, sqlite, tested, totals};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn orders_are_charged_in_order_over_an_error_of_the_bank() -> Result<()> {
+    let (broker, (server, bank)) = (broker(&[500, 200])?, bank(|number| number)?);
+    http::run(&broker.bootstrap(), bank, written(&broker, "charged", 2)).await?;
+    assert_eq!(statuses(&server), [500, 200, 200]);
+    assert_eq!(values(&broker, "charged"), [order(500), order(200)]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_bad_record_keeps_no_other_out_of_the_database() -> Result<()> {
+    let (broker, folder) = (broker(&[1, 2])?, tempfile::tempdir()?);
+    broker.produce("orders", 0, b"bob", b"no order")?;
+    broker.produce("orders", 0, b"eve", order(4).as_bytes())?;
+    let file = folder.path().join("shop.db");
+    let stored = when(|| cents(&file) == Some(700));
+    sqlite::run(&broker.bootstrap(), file.clone(), stored).await
+}
+
+#[tokio::test]
+async fn each_error_has_its_decision() -> Result<()> {
+    let (broker, (server, bank)) = (broker(&[402, 429, 500])?, bank(|number| number)?);
+    broker.produce("orders", 0, b"ann", b"no order")?;
+    broker.produce("orders", 0, b"ann", order(401).as_bytes())?;
+    let end = decisions::run(&broker.bootstrap(), bank, when(|| false)).await;
+    assert!(end.is_err_and(|reason| reason.to_string().contains("credentials")));
+    assert_eq!(statuses(&server), [402, 429, 200, 500, 200, 401]);
+    let letters = broker.records("orders.dead")?;
+    assert_eq!(letters.len(), 2);
+    assert_eq!(
+        letters[0].header_text("keyway.dlq.error"),
+        Some("the card is declined")
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn each_order_gets_one_invoice_over_an_aborted_transaction() -> Result<()> {
+    let broker = broker(&[1])?;
+    broker.fail_requests(MockRequest::Produce, &[MockFault::MessageTooLarge]);
+    exactly_once::run(&broker.bootstrap(), written(&broker, "invoices", 1)).await?;
+    assert_eq!(values(&broker, "invoices"), ["100 cents are due"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_order_counts_once_although_its_total_is_refused() -> Result<()> {
+    let broker = broker(&[1, 2])?;
+    broker.fail_requests(MockRequest::Produce, &[MockFault::TopicDenied]);
+    totals::run(&broker.bootstrap(), written(&broker, "totals", 2)).await?;
+    assert_eq!(values(&broker, "totals"), ["100", "300"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_tested_service_does_the_same_on_a_broker() -> Result<()> {
+    let (broker, (server, bank)) = (broker(&[1])?, bank_that_fails_once()?);
+    let charged = when(|| statuses(&server) == [500, 200]);
+    tested::run(&broker.bootstrap(), bank, charged).await
+}
+
+#[tokio::test]
+async fn an_attempt_shows_in_the_metrics_and_has_a_span() -> Result<()> {
+    let log = tempfile::NamedTempFile::new()?;
+    let lines = tracing_subscriber::fmt().with_writer(Mutex::new(File::create(&log)?));
+    lines.with_ansi(false).with_span_events(FmtSpan::NEW).init();
+    let (broker, (_, bank)) = (broker(&[1])?, bank(|_| 200)?);
+    let port = TcpListener::bind("127.0.0.1:0").await?;
+    let request = minreq::get(format!("http://{}/metrics", port.local_addr()?)).with_timeout(60);
+    let has_counted = move || {
+        let answer = request.clone().send().expect("an answer");
+        answer
+            .as_str()
+            .is_ok_and(|text| text.contains("keyway_records_completed_total 1"))
+    };
+    // The client blocks, and the server needs this thread.
+    let runtime = tokio::runtime::Handle::current();
+    let counted = tokio::task::spawn_blocking(move || runtime.block_on(when(has_counted)));
+    let stop = async { counted.await.expect("counted") };
+    observed::run(&broker.bootstrap(), bank, port, stop).await?;
+    assert!(fs::read_to_string(log)?.contains("charge{id=orders/0/0}"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_files_properties_and_settings_apply() -> Result<()> {
+    let (broker, (server, _)) = (broker(&[1, 2])?, bank_that_fails_once()?);
+    let folder = tempfile::tempdir()?;
+    let file = config(folder.path(), &broker, &server)?;
+    configured::run(&file, when(|| statuses(&server).len() >= 2)).await?;
+    assert_eq!(statuses(&server), [500, 500], "one attempt each");
+    Ok(())
+}
