@@ -94,3 +94,15 @@ async fn a_pipeline_that_has_had_enough_commits_just_what_it_acknowledged() {
     );
     assert!(report.all_committed);
 }
+
+#[test]
+fn a_pipeline_that_stands_still_is_offered_no_more_and_delays_no_stop() {
+    let world = World::filled(50);
+    let builder = world.builder().stuck_after(Duration::from_millis(100));
+    let (builder, _records) = builder.concurrency(2).stream();
+    let run = Run::of(builder);
+    run.until_status("two are stuck", |status| status.stuck >= 2);
+    assert_eq!(run.status().replaced, 0);
+    let report = run.stop();
+    assert_eq!((report.failed, report.left_running), (0, 0));
+}

@@ -51,11 +51,10 @@ fn a_key_and_the_commit_wait_for_the_acknowledgement() {
 }
 
 #[test]
-fn the_concurrency_bounds_what_is_unacknowledged_however_long_that_lasts() {
-    let builder = wish().concurrency(2).stuck_after(SECOND);
+fn the_concurrency_bounds_what_is_unacknowledged() {
+    let builder = wish().concurrency(2);
     let (mut engine, mut records) = streaming(builder, "abcd");
     let (first, _second) = (take(&mut records, 0), take(&mut records, 1));
-    assert_eq!(engine.advance(5 * SECOND).status().stuck, 2);
     engine.run();
     assert!(poll(&mut records).is_pending());
     first.1.done();
