@@ -25,9 +25,11 @@ ENTRYPOINT ["/usr/local/bin/keyway"]
 FROM ${BUILD_IMAGE} AS build
 # `dev` builds in half the time what runs at half the speed.
 ARG PROFILE=release
+# `otel` adds the export of spans; see docs/tracing.md.
+ARG FEATURES=
 WORKDIR /src
 COPY . .
-RUN cargo install --locked --profile ${PROFILE} --path cli --root /built && strip /built/bin/keyway
+RUN cargo install --locked --profile ${PROFILE} --features "${FEATURES}" --path cli --root /built && strip /built/bin/keyway
 
 FROM runtime
 COPY --from=build /built/bin/keyway /usr/local/bin/keyway

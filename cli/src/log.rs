@@ -4,7 +4,10 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
 
-use tracing_subscriber::EnvFilter;
+use tracing::Level;
+use tracing_subscriber::filter::{FilterExt, Targets, filter_fn};
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::{EnvFilter, Layer, Registry};
 
 use crate::run::AboveProgress;
 
@@ -23,22 +26,36 @@ pub(crate) enum Format {
     Json,
 }
 
+/// A layer that exports spans.
+pub(crate) type SpanLayer = Box<dyn Layer<Registry> + Send + Sync>;
+
 static FORMAT: OnceLock<Format> = OnceLock::new();
 
 /// Begins the log. Only the first call counts.
-pub(crate) fn begin(format: Format) {
+pub(crate) fn begin(format: Format, spans: Option<SpanLayer>) {
     if FORMAT.set(format).is_err() {
         return;
     }
-    let filter =
-        EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(DEFAULT_LEVELS));
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(AboveProgress);
-    match format {
-        Format::Text => log.with_ansi(io::stderr().is_terminal()).init(),
-        Format::Json => log.json().flatten_event(true).with_span_list(false).init(),
-    }
+    let levels =
+        || EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(DEFAULT_LEVELS));
+    let log = tracing_subscriber::fmt::layer()
+        .with_writer(AboveProgress)
+        .log_internal_errors(true);
+    let log = match format {
+        Format::Text => log.with_ansi(io::stderr().is_terminal()).boxed(),
+        Format::Json => log.json().flatten_event(true).with_span_list(false).boxed(),
+    };
+    let Some(spans) = spans else {
+        return Registry::default().with(log).with(levels()).init();
+    };
+    // Lines don't repeat the fields of spans, and a quiet log does not end the export.
+    let log = log.with_filter(levels().and(filter_fn(|it| it.is_event())));
+    let spans = spans.with_filter(
+        Targets::new()
+            .with_target("keyway", Level::INFO)
+            .or(levels()),
+    );
+    Registry::default().with(log.and_then(spans)).init();
 }
 
 /// Tells of a fault at the end of a command, in the log's form and whatever its levels are.

@@ -85,7 +85,7 @@ fn main() -> ExitCode {
     let cli = Cli::try_parse().unwrap_or_else(|refusal| usage::without_secrets(refusal).exit());
     // A run has the form of its log in its configuration.
     if !matches!(cli.command, Command::Run(_)) {
-        log::begin(log::Format::Text);
+        log::begin(log::Format::Text, None);
     }
     match cli.command {
         Command::Metadata(command) => metadata::execute(command),

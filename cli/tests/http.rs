@@ -18,11 +18,11 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use crate::common::{Event, Run, assert_keys_in_order, count, reasons, refusing};
 
 /// A request that the server got.
-struct Request {
-    line: String,
+pub(crate) struct Request {
+    pub(crate) line: String,
     /// The headers in order, with names in lower case.
     headers: Vec<(String, String)>,
-    body: Vec<u8>,
+    pub(crate) body: Vec<u8>,
 }
 
 impl Request {
@@ -52,7 +52,7 @@ impl Request {
         Some(request)
     }
 
-    fn header(&self, name: &str) -> &str {
+    pub(crate) fn header(&self, name: &str) -> &str {
         let mut found = self.headers.iter().filter(|header| header.0 == name);
         let header = found
             .next()
@@ -65,17 +65,17 @@ impl Request {
     }
 }
 
-const OK: &str = "200 OK";
+pub(crate) const OK: &str = "200 OK";
 
 /// A local server. Each answer is the rest of a status line, followed by further headers if needed.
-struct Server {
-    address: String,
+pub(crate) struct Server {
+    pub(crate) address: String,
     connections: Arc<AtomicUsize>,
     requests: Arc<Mutex<Vec<Request>>>,
 }
 
 impl Server {
-    fn start(answer: impl Fn(&Request) -> String + Send + Sync + 'static) -> Self {
+    pub(crate) fn start(answer: impl Fn(&Request) -> String + Send + Sync + 'static) -> Self {
         Self::over(answer, b"body", |stream| Some(Box::new(stream)))
     }
 
@@ -128,7 +128,7 @@ impl Server {
         run(&self.address, arguments)
     }
 
-    fn requests(&self) -> Vec<Request> {
+    pub(crate) fn requests(&self) -> Vec<Request> {
         std::mem::take(&mut self.requests.lock().unwrap())
     }
 }
@@ -367,13 +367,13 @@ fn a_thousand_calls_run_at_once() {
     assert_eq!(summary["max_running"], CALLS);
 }
 
-fn certificate(name: &str) -> String {
+pub(crate) fn certificate(name: &str) -> String {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/certificate");
     folder.join(name).to_str().unwrap().to_owned()
 }
 
 /// Starts a server with the tests' certificate, which is its own authority.
-fn over_tls() -> Server {
+pub(crate) fn over_tls() -> Server {
     let certificate_chain =
         vec![CertificateDer::from_pem_file(certificate("localhost.pem")).unwrap()];
     let key = PrivatePkcs8KeyDer::from(std::fs::read(certificate("localhost.key")).unwrap());

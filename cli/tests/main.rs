@@ -23,4 +23,6 @@ mod run;
 mod served;
 mod top;
 mod topics;
+#[cfg(feature = "otel")]
+mod traces;
 mod values;

@@ -25,6 +25,7 @@ mod start;
 mod summary;
 mod tape;
 mod topics;
+mod traces;
 mod tuning;
 mod watch;
 
@@ -50,6 +51,7 @@ use resumed::Resumed;
 pub(crate) use signals::{Ending, Signal, listen};
 pub(crate) use start::millis;
 use tape::Tape;
+use traces::Traces;
 use tuning::Tuning;
 pub(crate) use watch::{Cause, Watch};
 
@@ -85,6 +87,9 @@ pub(crate) struct Options {
     /// Show the keys of records that fail: in the log, in /status and on the page. Keys may be personal data
     #[arg(long)]
     log_keys: bool,
+
+    #[command(flatten)]
+    traces: Traces,
 }
 
 impl Options {
@@ -111,7 +116,7 @@ fn run(typed: Typed, json: bool) -> Result<ExitCode, Refusal> {
     let (sender, signals) = signals::listen_to(hangups.is_none()).map_err(deaf)?;
     let resolved = Arc::new(Resolved::of(&typed)?);
     let options @ Options { args, .. } = &resolved.options;
-    log::begin(options.log);
+    log::begin(options.log, Traces::layer());
     resolved.warn();
 
     let (events, tape) = files(args)?;
@@ -185,6 +190,7 @@ fn run(typed: Typed, json: bool) -> Result<ExitCode, Refusal> {
     if let Some(server) = server {
         server.finish();
     }
+    Traces::finish(end.deadline);
     Ok(summary::conclude(&end, &engine.status(), &plan.gauge))
 }
 

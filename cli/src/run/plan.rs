@@ -84,7 +84,7 @@ fn builder(options: &Options, client: &ClientConfig, route: Route) -> Result<Bui
     if args.causal {
         builder = builder.causal(causal(args)?);
     }
-    Ok(builder)
+    options.traces.apply(builder)
 }
 
 /// Returns the settings of causal delivery from the options.

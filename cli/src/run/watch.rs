@@ -53,6 +53,8 @@ pub(crate) struct End {
     pub(crate) fault: Option<String>,
     /// The time since the engine's start.
     pub(crate) elapsed: Duration,
+    /// The time at which the process has to be gone, after a signal.
+    pub(crate) deadline: Option<Instant>,
 }
 
 impl End {
@@ -113,6 +115,7 @@ impl Watch<'_> {
                     cause: cause.unwrap_or(Cause::Engine),
                     fault: self.faults.iter().find_map(|fault| fault.get().cloned()),
                     elapsed: begun.elapsed(),
+                    deadline: cut_at,
                 };
             }
             if cause.is_none() {

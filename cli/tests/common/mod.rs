@@ -23,6 +23,12 @@ pub(crate) fn keyway(arguments: &str) -> Command {
     command.args(arguments.split_whitespace());
     // It names the cluster for other tests, and the command would take it for --brokers.
     command.env_remove("KEYWAY_BROKERS");
+    // Spans of tests must not reach the collector of whoever runs them.
+    for (name, _) in std::env::vars_os() {
+        if name.as_encoded_bytes().starts_with(b"OTEL_") {
+            command.env_remove(name);
+        }
+    }
     command
 }
 

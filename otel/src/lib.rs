@@ -1,0 +1,12 @@
+#![doc = include_str!("../README.md")]
+
+mod bridge;
+#[cfg(feature = "otlp")]
+mod export;
+mod metrics;
+
+pub use {opentelemetry, tracing_opentelemetry};
+
+pub use self::bridge::{tracing, tracing_with_metrics};
+#[cfg(feature = "otlp")]
+pub use self::export::{ExportError, Exporter};
