@@ -1,6 +1,8 @@
 // The first definition of a link counts, so these win over the README's.
 #![cfg_attr(feature = "book", doc = "[start]: book::start\n[index]: book\n\n")]
 #![doc = include_str!("../README.md")]
+// The cluster in memory and the workers without threads serve only `TestEngine`.
+#![cfg_attr(keyway_no_test_kit, allow(dead_code, unused_imports))]
 
 // The book's code needs other crates, so `examples/src/book.rs` tests it.
 #[cfg(all(feature = "book", doc, not(doctest)))]

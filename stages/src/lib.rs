@@ -1,9 +1,11 @@
 #![doc = include_str!("../README.md")]
+#![cfg_attr(keyway_no_test_kit, allow(dead_code, unused_imports))]
 
 mod application;
 pub mod changelog;
 mod error;
 mod fold;
+#[cfg(not(keyway_no_test_kit))]
 mod harness;
 mod logic;
 mod message;
@@ -24,6 +26,7 @@ pub use keyway::{Causal, ClientConfig, Reason};
 pub use application::Application;
 pub use error::{Fault, StageError};
 pub use fold::Restore;
+#[cfg(not(keyway_no_test_kit))]
 pub use harness::Harness;
 pub use message::{Message, Tick, Wake};
 pub use running::Running;

@@ -110,6 +110,7 @@
 //! # Ok::<(), keyway::BuildError>(())
 //! ```
 
+#[cfg(not(keyway_no_test_kit))]
 mod engine;
 mod journal;
 pub(crate) mod letters;
@@ -118,6 +119,7 @@ mod member;
 pub(crate) mod outputs;
 mod topics;
 
+#[cfg(not(keyway_no_test_kit))]
 pub use self::engine::{TestCluster, TestEngine};
 pub use self::journal::{Attempt, AttemptOutcome};
 pub use self::letters::TestLetter;
