@@ -10,3 +10,8 @@ pub use {opentelemetry, tracing_opentelemetry};
 pub use self::bridge::{tracing, tracing_with_metrics};
 #[cfg(feature = "otlp")]
 pub use self::export::{ExportError, Exporter};
+
+/// The page of the book, whose code is tested here.
+#[cfg(all(doctest, feature = "otlp"))]
+#[doc = include_str!("../docs/tracing.md")]
+mod book {}

@@ -106,5 +106,5 @@ impl Drop for Client {
 fn first_cause(error: &dyn Error) -> String {
     error
         .source()
-        .map_or_else(|| error.to_string(), |cause| first_cause(cause))
+        .map_or_else(|| error.to_string(), first_cause)
 }
