@@ -8,6 +8,7 @@
 //! | `rounds` | all of these at random, from a seed, while records are fed |
 //! | `exactly_once` | a `pipeline` of three members with an output for each record, under all of these faults (a short test, and a long one that is ignored by default) |
 //! | `causal` | three members of `keyway run --causal` that process chains of records, and are killed and replaced |
+//! | `folds` | a fold of `keyway-stages`: killed at each of its points, and rebalanced during a restore (short tests, and a long one that is ignored by default) |
 //! | `nodes` | two members, while one of three nodes dies or is paused (long, and ignored by default) |
 //!
 //! | variable | effect |
@@ -19,6 +20,7 @@
 mod causal;
 mod crew;
 mod exactly_once;
+mod folds;
 mod kills;
 mod nodes;
 mod paused;

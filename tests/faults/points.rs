@@ -34,7 +34,7 @@ fn killed_at_each_point(protocol: Protocol) {
         let time = match at {
             Point::BeforeHandler | Point::AfterHandler => 40,
             Point::BeforeCommit | Point::AfterCommit => 6,
-            Point::Revoked | Point::Assigned => 2,
+            _ => 2,
         };
         crew.feed(800);
         die(&mut crew, stays, dies, Doom { at, time });

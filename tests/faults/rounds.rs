@@ -49,7 +49,7 @@ impl Fault {
         let time = match at {
             Point::BeforeHandler | Point::AfterHandler => random.below(1..200),
             Point::BeforeCommit | Point::AfterCommit => random.below(1..40),
-            Point::Revoked | Point::Assigned => random.below(1..3),
+            _ => random.below(1..3),
         };
         let millis = random.below(0..1_500);
         match random.below(0..5) {

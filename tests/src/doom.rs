@@ -18,10 +18,18 @@ pub enum Point {
     Revoked,
     /// After the group's commits are restored, and before the partition is assigned to the client.
     Assigned,
+    /// After a broker has taken a batch of a transaction, and before the engine is told.
+    WithinSends,
+    /// After a transaction has sent its offsets, and before its commit.
+    AfterOffsets,
+    /// While a fold's store writes what was committed.
+    WithinStore,
+    /// After a restore has written to a fold's store, and before it is over.
+    WithinRestore,
 }
 
 impl Point {
-    /// All points.
+    /// All points of a member with a plain handler.
     pub const ALL: [Point; 6] = [
         Point::BeforeHandler,
         Point::AfterHandler,
@@ -29,6 +37,16 @@ impl Point {
         Point::AfterCommit,
         Point::Revoked,
         Point::Assigned,
+    ];
+
+    /// All points of a member with a fold. A death after the commit leaves the next restore something to read.
+    pub const OF_FOLDS: [Point; 6] = [
+        Point::AfterHandler,
+        Point::WithinSends,
+        Point::AfterOffsets,
+        Point::WithinStore,
+        Point::AfterCommit,
+        Point::WithinRestore,
     ];
 
     fn name(self) -> &'static str {
@@ -39,6 +57,10 @@ impl Point {
             Point::AfterCommit => "after-commit",
             Point::Revoked => "revoked",
             Point::Assigned => "assigned",
+            Point::WithinSends => "within-sends",
+            Point::AfterOffsets => "after-offsets",
+            Point::WithinStore => "within-store",
+            Point::WithinRestore => "within-restore",
         }
     }
 }
@@ -63,7 +85,10 @@ impl FromStr for Doom {
 
     fn from_str(text: &str) -> Result<Doom, String> {
         let (name, time) = text.split_once(':').ok_or("no time")?;
-        let at = Point::ALL.into_iter().find(|point| point.name() == name);
+        let at = Point::ALL
+            .into_iter()
+            .chain(Point::OF_FOLDS)
+            .find(|point| point.name() == name);
         Ok(Doom {
             at: at.ok_or_else(|| format!("no point is called {name}"))?,
             time: time.parse().map_err(|_| format!("{time} is no time"))?,

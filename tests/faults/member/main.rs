@@ -4,6 +4,9 @@
 //! `fault-member brokers=.. group=.. topic=.. events=FILE protocol=range|cooperative|consumer work=MILLIS
 //! [doom=POINT:N]`
 //!
+//! `fault-member brokers=.. fold=APPLICATION marks=FOLDER protocol=.. [store=FOLDER] [doom=POINT:N]` runs a fold instead
+//! (`fold.rs`). Words with a dot in their name are properties of the client.
+//!
 //! The observer is called before an event has any effect outside the process. So if the observer kills the process, the
 //! point is exact. SIGTERM starts a drain.
 
@@ -11,6 +14,8 @@
 #[allow(dead_code, reason = "the command looks at more of it")]
 #[path = "../../../cli/src/run/events.rs"]
 mod events;
+mod fold;
+mod sum;
 
 use std::collections::HashMap;
 use std::env;
@@ -22,7 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use keyway::{Keyway, Observer, Record, StartAt, TopicPartition};
+use keyway::{Engine, Keyway, Observer, Record, StartAt, TopicPartition};
 use keyway_tests::cluster;
 use keyway_tests::doom::{Doom, Point};
 use keyway_tests::wait;
@@ -31,6 +36,7 @@ use signal_hook::consts::{SIGKILL, SIGTERM};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::raise;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::prelude::*;
 
 use events::EventLog;
 
@@ -47,14 +53,22 @@ struct Fate {
 }
 
 impl Fate {
+    /// Counts a visit, and returns true if it is the last.
+    fn is_due(&self, point: Point) -> bool {
+        self.doom.is_some_and(|doom| {
+            doom.at == point && self.times.fetch_add(1, Ordering::SeqCst) + 1 == doom.time
+        })
+    }
+
     fn come_to(&self, point: Point) {
-        let Some(doom) = self.doom.filter(|doom| doom.at == point) else {
-            return;
-        };
-        if self.times.fetch_add(1, Ordering::SeqCst) + 1 == doom.time {
-            raise(SIGKILL).expect("a process may kill itself");
+        if self.is_due(point) {
+            die();
         }
     }
+}
+
+fn die() {
+    raise(SIGKILL).expect("a process may kill itself");
 }
 
 struct Doomed {
@@ -106,10 +120,6 @@ fn main() -> ExitCode {
         })
         .collect();
     let word = |name: &str| -> &str { words.get(name).unwrap_or_else(|| panic!("{name}=")) };
-    tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::from_default_env())
-        .with_writer(io::stderr)
-        .init();
     let mut signals = Signals::new([SIGTERM]).expect("SIGTERM can be received");
 
     let mut client = cluster::client(word("brokers"));
@@ -119,11 +129,28 @@ fn main() -> ExitCode {
         .set("heartbeat.interval.ms", "300");
     let protocol: Protocol = word("protocol").parse().expect("a protocol");
     protocol.set(&mut client);
+    for (name, value) in words.iter().filter(|(name, _)| name.contains('.')) {
+        client.set(name, value);
+    }
     let doom = words.get("doom").map(|text| text.parse().expect("a doom"));
     let fate = Arc::new(Fate {
         doom,
         times: AtomicU64::new(0),
     });
+    let watcher = words.get("marks").map(|marks| fold::Watcher {
+        fate: Arc::clone(&fate),
+        marks: marks.into(),
+    });
+    let reads_log = doom.is_some_and(|doom| doom.at == Point::WithinSends);
+    let lines = tracing_subscriber::fmt::layer().with_writer(io::stderr);
+    tracing_subscriber::registry()
+        .with(lines.with_filter(EnvFilter::from_default_env()))
+        .with(watcher.clone().filter(|_| reads_log))
+        .init();
+    if let Some(watcher) = watcher {
+        let running = watcher.start(word("fold"), words.get("store").map(Path::new), client);
+        return until_the_end(running.engine("sum").expect("its stage"), &mut signals);
+    }
     let work = Duration::from_millis(word("work").parse().expect("a number"));
     let mut builder = Keyway::builder(client)
         .group(word("group"))
@@ -144,7 +171,10 @@ fn main() -> ExitCode {
         });
     }
     let engine = builder.build().expect("a configuration").start();
-    let engine = engine.expect("a member");
+    until_the_end(&engine.expect("a member"), &mut signals)
+}
+
+fn until_the_end(engine: &Engine, signals: &mut Signals) -> ExitCode {
     let end = wait::until("the end of a member", LIFE, || {
         if signals.pending().next().is_some() {
             engine.drain(DRAIN_WITHIN);
