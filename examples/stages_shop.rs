@@ -99,6 +99,11 @@ pub(crate) async fn run(mut cluster: Cluster) -> Result<(), Box<dyn Error>> {
         names.insert(name, cluster.compacted_beside(name).await?);
     }
     println!("{CUSTOMERS} customers buy twice and leave a third cart, on {cluster}.");
+    if cluster.is_in_process() {
+        println!(
+            "The start takes 10 s, since this broker leaves a question about its topics unanswered."
+        );
+    }
     let (add, buy) = (r#"{"Add":{"cents":250}}"#, r#""Buy""#);
     let of_all = |click| (0..CUSTOMERS).map(move |number| (format!("customer-{number}"), click));
     cluster.produce_all([add, add, buy, add, buy, add].into_iter().flat_map(of_all))?;

@@ -6,4 +6,6 @@
 mod docs;
 mod enrichment;
 mod forum;
+mod stages_forum;
+mod stages_shop;
 mod webhooks;

@@ -1,5 +1,6 @@
 //! The questions to the cluster before a start: all topics are there, and each changelog suits its fold.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,6 +60,8 @@ struct Topics<'a> {
     application: &'a Application,
     group: Group,
     partitions: BTreeMap<Arc<str>, usize>,
+    /// False once a question about settings had no answer, as with a mock broker. Each would take its whole timeout.
+    tells_settings: Cell<bool>,
 }
 
 impl<'a> Topics<'a> {
@@ -83,6 +86,7 @@ impl<'a> Topics<'a> {
             application,
             group,
             partitions,
+            tells_settings: Cell::new(true),
         })
     }
 
@@ -93,7 +97,14 @@ impl<'a> Topics<'a> {
 
     /// Returns a topic's setting if the cluster tells it. A stage runs without the right to it.
     fn setting(&self, topic: &str, name: &str) -> Option<String> {
-        let value = self.group.topic_setting(topic, name).ok().flatten();
+        let answer = self
+            .tells_settings
+            .get()
+            .then(|| self.group.topic_setting(topic, name));
+        if matches!(answer, Some(Err(GroupError::NoAnswer { .. }))) {
+            self.tells_settings.set(false);
+        }
+        let value = answer.and_then(Result::ok).flatten();
         if value.is_none() {
             tracing::info!(
                 topic,
@@ -138,7 +149,10 @@ impl<'a> Topics<'a> {
         };
         if self.application.stores.is_durable() {
             facts.id = self.group.topic_id(&changelog)?.map(|id| id.bytes());
-            let retention = self.setting(&changelog, "delete.retention.ms");
+            // Silence is an error here: too long a retention could bring cleared keys back.
+            let retention = self
+                .group
+                .topic_setting(&changelog, "delete.retention.ms")?;
             let millis = retention.and_then(|millis| millis.parse().ok());
             facts.tombstones_stay = millis.map_or(TOMBSTONES_STAY, Duration::from_millis);
         }

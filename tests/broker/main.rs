@@ -37,6 +37,7 @@ mod reset;
 mod riders;
 mod rights;
 mod sizes;
+mod stages;
 mod start;
 mod stranger;
 mod succession;

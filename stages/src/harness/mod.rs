@@ -25,8 +25,15 @@ const ENDLESS: usize = 10_000;
 /// The time for a stage to stop at a redeploy, on the test's clock.
 const STOP_WITHIN: Duration = Duration::from_secs(10);
 
-/// The longest step of the clock while records wait, in milliseconds. A retry within it may ask for a wake.
-const STEP_WHILE_BUSY: i64 = 1_000;
+/// The start of a test's clock, in milliseconds since 1970: the beginning of 2026, so that there is a past.
+const START: i64 = 1_767_225_600_000;
+
+/// The first steps of an advance, in milliseconds. Later ones grow with the time that has passed, so that an idle
+/// month takes some dozens.
+const FIRST_STEP: i64 = 100;
+
+/// The longest advance: ten years. The engine's clock ends after some hundred.
+const LONGEST_ADVANCE: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 
 impl Application {
     /// Starts the application for a test, with one partition for each topic. Use it in a plain `#[test]`, not in async code.
@@ -45,7 +52,8 @@ impl Application {
     #[track_caller]
     pub fn test_with_partitions(self, partitions: u32) -> Harness {
         assert!(partitions > 0, "a topic has at least one partition");
-        let cluster = TestCluster::new();
+        let mut cluster = TestCluster::new();
+        cluster.jump(Duration::from_millis(START.abs_diff(cluster.wall_millis())));
         let mut harness = Harness {
             clock: Arc::new(cluster.wall_millis().into()),
             cluster,
@@ -116,28 +124,28 @@ impl Harness {
         self
     }
 
-    /// Moves the clock, and runs and commits all that is due on the way: ticks, wakes and retries.
+    /// Moves the clock, and runs and commits all that is due on the way. Ticks and wakes come at their exact times. A retry
+    /// may be late by 100 ms, or by a hundredth of `time` if that is more.
     ///
     /// # Panics
-    /// As [`run`](Self::run).
+    /// As [`run`](Self::run), and for more than ten years.
     #[track_caller]
     pub fn advance(&mut self, time: Duration) -> &mut Self {
-        let until = self.read_clock().saturating_add(whole_millis(time));
+        assert!(time <= LONGEST_ADVANCE, "advance by at most ten years");
+        let from = self.read_clock();
+        let until = from + whole_millis(time);
         loop {
             let next = self.settle().map_or(until, |next| next.min(until));
             or_panic(self.check_stages());
-            let mut step = next - self.read_clock();
-            if step <= 0 {
+            let now = self.read_clock();
+            if now >= until {
                 return self;
             }
-            if self
-                .engines()
-                .any(|(wiring, engine)| wiring.has_timers() && engine.buffered() > 0)
-            {
-                step = step.min(STEP_WHILE_BUSY);
-            }
+            let may_retry = self.engines().any(|(_, engine)| engine.buffered() > 0);
+            let step = (now - from) / if may_retry { 100 } else { 1 };
+            let step = step.max(FIRST_STEP).min(next - now);
             self.cluster
-                .advance(Duration::from_millis(step.unsigned_abs()));
+                .jump(Duration::from_millis(step.unsigned_abs()));
         }
     }
 

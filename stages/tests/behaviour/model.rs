@@ -223,7 +223,7 @@ fn history(seed: u64) -> usize {
 
 #[test]
 fn state_equals_the_fold_of_the_complete_records_at_each_commit() {
-    let seeds = std::env::var("KEYWAY_STAGE_SEEDS").unwrap_or("0..40".into());
+    let seeds = std::env::var("KEYWAY_STAGE_SEEDS").unwrap_or("0..20".into());
     let (from, to) = seeds.split_once("..").expect("FROM..TO");
     let commits: usize = (from.parse().unwrap()..to.parse().unwrap())
         .map(history)

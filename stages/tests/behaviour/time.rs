@@ -128,6 +128,14 @@ fn a_wake_may_ask_for_its_own_time_again() {
 }
 
 #[test]
+fn a_test_gets_through_months() {
+    let mut test = alone(waking()).causal(Causal::default()).test();
+    let due = test.now() + SECOND * 5_000_000;
+    test.say("a", "5000000").advance(SECOND * 9_000_000);
+    assert_eq!(test.messages(&TEXTS)[0].time, due);
+}
+
+#[test]
 fn thousands_of_wakes_of_one_moment_all_come() {
     let mut test = alone(waking()).test();
     for key in 0..2_500 {

@@ -1,8 +1,9 @@
 //! Starts that are refused, real refusals of outputs, real threads and the real clock.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use keyway::{DeadLetters, Exhausted, Retry};
+use keyway::{DeadLetters, Exhausted, Observer, Record, Retry};
 use keyway_stages::Fault;
 use keyway_tests::command;
 
@@ -89,6 +90,61 @@ fn steps_of_different_keys_of_a_partition_overlap() {
         .expect("it starts");
     assert_eq!(site.texts(&running, 2), ["x", "x"]);
     stop(running);
+}
+
+/// Holds calls up just before their handler.
+#[derive(Clone, Default)]
+struct Delay {
+    is_reached: Arc<AtomicBool>,
+    is_over: Arc<AtomicBool>,
+}
+
+fn until_set(flag: &AtomicBool) {
+    wait::until("the flag is set", PATIENCE, || {
+        flag.load(Ordering::SeqCst).then_some(())
+    });
+}
+
+impl Observer for Delay {
+    fn started(&self, _: &Record) {
+        self.is_reached.store(true, Ordering::SeqCst);
+        until_set(&self.is_over);
+    }
+}
+
+#[test]
+fn a_call_that_outlives_its_assignment_leaves_the_state_of_the_next_alone() {
+    let site = Site::new(&[COMPACT]);
+    // `range` gives the one partition to the member whose name sorts first.
+    let member = |name: &'static str| {
+        joining().configure(move |engine| {
+            let properties = [
+                ("client.id", name),
+                ("partition.assignment.strategy", "range"),
+                ("heartbeat.interval.ms", "300"),
+            ];
+            engine
+                .properties(properties)
+                .revoke_wait(Duration::from_secs(1))
+        })
+    };
+    let delay = Delay::default();
+    let observer = delay.clone();
+    site.say(&[("a", "x")]);
+    let slow = site
+        .start(member("b").configure(move |engine| engine.observer(observer.clone())))
+        .expect("it starts");
+    until_set(&delay.is_reached);
+    let other = site.start(member("a")).expect("it starts");
+    assert_eq!(site.texts(&other, 1), ["x"]);
+    stop(other);
+    wait::until("the partition is back", PATIENCE, || {
+        slow.restores().first()?.is_done.then_some(())
+    });
+    delay.is_over.store(true, Ordering::SeqCst);
+    site.say(&[("a", "y")]);
+    assert_eq!(site.texts(&slow, 2), ["x", "xy"]);
+    stop(slow);
 }
 
 #[test]

@@ -163,13 +163,21 @@ impl TestCluster {
             if let Some(first) = running.min_by_key(|engine| due(engine)) {
                 first.sleep_towards(until);
             } else {
-                let TestClock {
-                    runtime, around, ..
-                } = &self.clock;
-                runtime.block_on(tokio::time::advance(until.since(around.now())));
-                around.time.store(until.as_nanos(), Ordering::Relaxed);
+                self.jump(until.since(self.clock.around.now()));
             }
         }
+        self
+    }
+
+    /// Moves the clock at once, and runs nothing: what was due on the way happens late, at the next run. For idle hours and
+    /// days, through which [`advance`](Self::advance) would take each step of each engine.
+    pub fn jump(&mut self, time: Duration) -> &mut Self {
+        let TestClock {
+            runtime, around, ..
+        } = &self.clock;
+        let until = around.now().after(time);
+        runtime.block_on(tokio::time::advance(until.since(around.now())));
+        around.time.store(until.as_nanos(), Ordering::Relaxed);
         self
     }
 
