@@ -187,10 +187,14 @@ fn history(seed: u64) -> usize {
                 .metadata_limit(limit)
                 .concurrency(calls)
         });
-    let application = match random.bool() {
+    let mut application = match random.bool() {
         true => alone(stage),
         false => alone(stage).stores(crate::stores::Lasting::default()),
     };
+    // The smaller limit has no room for causes.
+    if limit > 24 && random.bool() {
+        application = application.causal(keyway::Causal::default().dead_letters_settle());
+    }
     let mut test = application.test_with_partitions(PARTITIONS as u32);
     for _ in 0..40 {
         act(&mut test, &mut random);

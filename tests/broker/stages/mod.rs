@@ -19,8 +19,11 @@ const STATE: State<Utf8> = State::new("state", Utf8);
 
 type Word = Message<String, String>;
 
-/// Appends a word to the text of its key, and sends that.
+/// Appends a word to the text of its key, or clears it, and sends that.
 fn join(text: String, word: Word) -> Step<String> {
+    if word.value == "clear" {
+        return Step::clear().send(TEXTS.send(word.key, String::new()));
+    }
     let text = text + &word.value;
     Step::to(text.clone()).send(TEXTS.send(word.key, text))
 }

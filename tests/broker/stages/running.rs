@@ -130,20 +130,21 @@ fn a_call_that_outlives_its_assignment_leaves_the_state_of_the_next_alone() {
     };
     let delay = Delay::default();
     let observer = delay.clone();
-    site.say(&[("a", "x")]);
+    // After a tombstone, no entry tells that the first record has counted.
+    site.say(&[("a", "x"), ("a", "clear")]);
     let slow = site
         .start(member("b").configure(move |engine| engine.observer(observer.clone())))
         .expect("it starts");
     until_set(&delay.is_reached);
     let other = site.start(member("a")).expect("it starts");
-    assert_eq!(site.texts(&other, 1), ["x"]);
+    assert_eq!(site.texts(&other, 2), ["x", ""]);
     stop(other);
     wait::until("the partition is back", PATIENCE, || {
         slow.restores().first()?.is_done.then_some(())
     });
     delay.is_over.store(true, Ordering::SeqCst);
     site.say(&[("a", "y")]);
-    assert_eq!(site.texts(&slow, 2), ["x", "xy"]);
+    assert_eq!(site.texts(&slow, 3), ["x", "", "y"]);
     stop(slow);
 }
 
