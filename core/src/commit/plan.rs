@@ -129,6 +129,15 @@ impl<P, G: Gate<P>> Core<P, G> {
             partitions.push(self.plan_part(slot, map, &own, rider_only, now));
             staged.push(own);
         }
+        if stays_staged && self.staging.has_returns() && staged.iter().all(Vec::is_empty) {
+            // All waits behind a record that came back. A revoke or a stop would repeat this plan as fast as it is answered.
+            let retry_at = now.after(self.config.commit.backoff);
+            for part in &partitions {
+                self.partitions[part.slot.index()]
+                    .committed
+                    .wait_until(retry_at);
+            }
+        }
         self.commits.note_rest(left_dirty);
         // What stays since there would be too much to write goes with one of the next transactions.
         if stays_staged && (quick == StageOrder::END || partitions.is_empty()) {

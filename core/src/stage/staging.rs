@@ -72,6 +72,11 @@ impl Staging {
         self.came_back.values().min().copied()
     }
 
+    /// Returns true if any record came back and is not staged again.
+    pub(crate) fn has_returns(&self) -> bool {
+        !self.came_back.is_empty()
+    }
+
     /// Returns true if records of the partition came back and are not staged again.
     pub(super) fn has_return_of(&self, slot: PartitionSlot) -> bool {
         let of_slot = (slot, Offset::ZERO)..=(slot, Offset::MAX);

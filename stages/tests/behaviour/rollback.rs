@@ -75,3 +75,14 @@ fn a_partial_transaction_has_the_state_of_the_records_that_it_covers() {
     assert_eq!(test.text("a").len(), sent);
     assert_is_fold_of_complete_records(&mut test);
 }
+
+/// Without a pause between the empty transactions of the revoke, the test's clock would never reach its end.
+#[test]
+fn in_causal_mode_a_revoke_ends_while_state_waits_behind_a_refused_output() {
+    let mut test = alone(joining()).causal(Default::default()).test();
+    test.run().refuse("texts").say("a", "X").say("b", "y").run();
+    test.engine(STAGE).revoke("words", 0).assign("words", 0);
+    assert_eq!(test.text("b"), "");
+    test.refuse("nothing").advance(SECOND * 5);
+    assert_eq!([test.text("a"), test.text("b")], ["X", "y"]);
+}
