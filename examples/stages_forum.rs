@@ -108,7 +108,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         threads
             .entry(post.key_as(Utf8).ok())
             .or_default()
-            .extend(post.value_as(Utf8))
+            .extend(post.value_as(Utf8));
     })?;
     cluster.clean_up().await?;
     if let Some(posts) = threads.values().find(|posts| **posts != IN_ORDER) {

@@ -118,7 +118,7 @@ pub(crate) async fn run(mut cluster: Cluster) -> Result<(), Box<dyn Error>> {
     let all_have = |topic: &str, value: &str| {
         let mut count = 0;
         let read = cluster.read(topic, |record| {
-            count += usize::from(record.value() == Some(value.as_bytes()))
+            count += usize::from(record.value() == Some(value.as_bytes()));
         });
         read.is_ok() && count == CUSTOMERS
     };

@@ -168,7 +168,7 @@ impl Wiring {
     fn prepare(self: Arc<Self>, preparation: Preparation) {
         match self.source(&preparation.partition().topic) {
             Some(Source::Fold(fold)) => {
-                fold.await_restore(&self.stage, preparation.partition().partition)
+                fold.await_restore(&self.stage, preparation.partition().partition);
             }
             Some(Source::Ticks(..)) => {}
             Some(Source::Handler(_)) | None => return preparation.ready(),

@@ -86,7 +86,7 @@ impl Fold {
         let checkpoint = restoring.starting_point(&mut *store, &log, now)?;
         let from = checkpoint.position;
         restoring.report(|restore| {
-            (restore.from, restore.position, restore.end) = (from, from, log.end)
+            (restore.from, restore.position, restore.end) = (from, from, log.end);
         });
         let committed = Committed::new(changelog.clone(), store, checkpoint)?;
         let end = restoring.read(&committed, &checkpoint, now)?;

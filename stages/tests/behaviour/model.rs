@@ -136,24 +136,22 @@ fn act(test: &mut Harness, random: &mut Rng) {
         7 => _ = test.run(),
         8 => _ = test.crash(STAGE),
         9 => {
-            _ = test
-                .engine(STAGE)
+            test.engine(STAGE)
                 .revoke("words", partition)
-                .assign("words", partition)
+                .assign("words", partition);
         }
         10 => {
-            _ = test
-                .engine(STAGE)
+            test.engine(STAGE)
                 .lose("words", partition)
-                .assign("words", partition)
+                .assign("words", partition);
         }
         11 => _ = test.engine(STAGE).abort_transactions(1),
         12 => {
-            _ = test.refuse(
+            test.refuse(
                 random
                     .choice(["texts", STATE.name(), "nothing", "nothing"])
                     .unwrap(),
-            )
+            );
         }
         13 | 14 => {
             let last = random.choice(*b"ABd").unwrap();

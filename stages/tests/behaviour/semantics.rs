@@ -31,8 +31,8 @@ fn with_dead_letters_a_key_goes_on_with_the_state_that_it_had() {
 
 #[test]
 fn a_step_whose_emission_can_not_be_encoded_changes_nothing() {
-    const MAPS: Topic<Utf8, Json<std::collections::BTreeMap<(u8, u8), u8>>> =
-        Topic::new("maps", Utf8, json());
+    type NoJson = std::collections::BTreeMap<(u8, u8), u8>;
+    const MAPS: Topic<Utf8, Json<NoJson>> = Topic::new("maps", Utf8, json());
     let step = |_, word: Word| Step::to(word.value).send(MAPS.send(word.key, [((1, 2), 3)].into()));
     let mut test = alone(
         Stage::named(STAGE)

@@ -75,7 +75,7 @@ fn content(
         match STATES.contains(&name) {
             true => {
                 *values =
-                    vec![value.map(|value| Entry::read(&value).expect("an entry").state.to_vec())]
+                    vec![value.map(|value| Entry::read(&value).expect("an entry").state.to_vec())];
             }
             false => values.push(value),
         }
