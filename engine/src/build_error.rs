@@ -99,6 +99,12 @@ pub enum BuildError {
         "`commit_outputs` needs transactions: set `commit_mode(CommitMode::Transactional(..))`"
     )]
     CommitOutputsWithoutTransactions,
+    /// With [`Builder::commit_outputs`](crate::Builder::commit_outputs) a record may fail because of state that is then rolled
+    /// back. It has to run again, which a skipped record can't.
+    #[error(
+        "`Exhausted::Skip` can't be used with folds or `commit_outputs`, since a skip is not taken back with the state that led to it: use `Exhausted::DeadLetter`"
+    )]
+    SkipWithCommitOutputs,
 }
 
 /// Ten years. Longer waits mean "for ever" and are cut to it, so that they can be added to any time.

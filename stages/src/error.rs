@@ -64,9 +64,9 @@ pub enum Fault {
         /// The partitions of its source.
         needs: usize,
     },
-    /// A changelog is not compacted, so retention would delete the state of quiet keys.
+    /// A changelog is not cleaned by compaction alone, so retention would delete the state of quiet keys.
     #[error(
-        "the changelog `{0}` is not compacted, so its retention would delete state: set cleanup.policy=compact"
+        "the retention of the changelog `{0}` would delete state: set cleanup.policy=compact, without `delete`"
     )]
     NotCompacted(String),
     /// The source of a fold has got more partitions while the stage ran.

@@ -55,14 +55,11 @@ impl Application {
         }
         let timers = start_timers(&stages)
             .map_err(|error| StageError::new(&self.name, StartError::Threads(error)))?;
-        Ok(Running {
-            stages,
-            _timers: timers,
-        })
+        Ok(Running { stages, timers })
     }
 }
 
-/// Starts the thread for ticks and wakes, if there are any. It ends when the returned value is dropped.
+/// Starts the thread for ticks and wakes, if there are any. It ends when the returned sender is used or dropped.
 fn start_timers(stages: &[(Arc<Wiring>, Engine)]) -> std::io::Result<mpsc::Sender<()>> {
     let (alive, dropped) = mpsc::channel();
     let timed = stages.iter().filter(|(wiring, _)| wiring.has_timers());
@@ -86,7 +83,7 @@ fn start_timers(stages: &[(Arc<Wiring>, Engine)]) -> std::io::Result<mpsc::Sende
 #[must_use = "dropping it stops the application"]
 pub struct Running {
     stages: Vec<(Arc<Wiring>, Engine)>,
-    _timers: mpsc::Sender<()>,
+    timers: mpsc::Sender<()>,
 }
 
 impl Running {
@@ -119,12 +116,20 @@ impl Running {
 
     /// Asks all stages to finish what runs, commit and leave; see [`Engine::stop`]. Returns at once.
     pub fn stop(&self, within: Duration) {
+        self.end_timers();
         self.engines().for_each(|(_, engine)| engine.stop(within));
     }
 
     /// Asks all stages to finish what they have buffered, commit and leave; see [`Engine::drain`]. Returns at once.
     pub fn drain(&self, within: Duration) {
+        self.end_timers();
         self.engines().for_each(|(_, engine)| engine.drain(within));
+    }
+
+    /// Leaves further ticks and wakes to the next owner, since an engine's last commit waits for what was sent.
+    fn end_timers(&self) {
+        // Without a receiver there are none.
+        let _ = self.timers.send(());
     }
 
     /// Returns the error of a stage that has failed, `Ok` if all have ended as they were asked to, and else `None`.

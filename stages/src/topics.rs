@@ -119,6 +119,12 @@ impl<'a> Topics<'a> {
         Some(self.setting(topic, "cleanup.policy")?.contains("compact"))
     }
 
+    /// Returns true unless compaction alone cleans the topic. With `compact,delete` retention applies as well.
+    fn may_lose_keys(&self, topic: &str) -> bool {
+        let policy = self.setting(topic, "cleanup.policy");
+        policy.is_some_and(|policy| policy.trim() != "compact")
+    }
+
     fn check_wakes(&self, source: &str) -> Result<(), Fault> {
         let source = self.application.topic(source);
         match self.is_compacted(&source) {
@@ -139,7 +145,7 @@ impl<'a> Topics<'a> {
                 needs,
             });
         }
-        if self.is_compacted(&changelog) == Some(false) {
+        if self.may_lose_keys(&changelog) {
             return Err(Fault::NotCompacted(changelog));
         }
         let mut facts = ChangelogFacts {

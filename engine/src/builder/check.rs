@@ -154,6 +154,10 @@ impl Builder {
                 "`transactional.id`: outputs go in transactions with `CommitMode::Transactional`";
             client.unused.push(instead.to_owned());
         }
+        let skips = |route: &RoutePlan| route.retry.policy().exhausted == Exhausted::Skip;
+        if self.hooks.commit_outputs.is_some() && routes.iter().any(skips) {
+            return Err(BuildError::SkipWithCommitOutputs);
+        }
         let bad_metadata = self.bad_metadata.unwrap_or(match transactional {
             // Without the map, outputs that were written already would be written again.
             true => BadMetadata::Fail,

@@ -11,6 +11,7 @@
 //! The first four are called on the engine's own thread, one at a time. No record is fetched or handed out meanwhile, so keep
 //! them short.
 
+mod assignment;
 mod completing;
 pub(crate) mod observers;
 mod preparation;
@@ -22,6 +23,7 @@ use std::sync::Arc;
 
 use keyway_offsets::{HoleMap, Offset};
 
+pub use self::assignment::AssignmentId;
 pub use self::completing::{Completing, DoneRecord};
 pub use self::preparation::{Preparation, Preparing};
 pub(crate) use self::preparation::{Prepared, Preparers, Progress, Work};

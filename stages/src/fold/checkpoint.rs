@@ -49,7 +49,8 @@ impl Checkpoint {
         // A key that was cleared since would come back. The other half is for the restore itself, and for clocks that differ.
         let is_old =
             u128::from(now.abs_diff(checkpoint.as_of)) >= facts.tombstones_stay.as_millis() / 2;
-        if is_old && checkpoint.position < log.end {
+        // A single offset behind it is a transaction's marker: a tombstone would be followed by its own.
+        if is_old && log.end - checkpoint.position > 1 {
             return Err("compaction may have removed tombstones since its checkpoint");
         }
         Ok(checkpoint)
@@ -103,6 +104,8 @@ mod tests {
             ("a tail", own, 0..20, 5_999, true),
             ("old", own, 0..20, 6_000, false),
             ("old, without a tail", own, 0..10, 9_000, true),
+            ("old, before a marker", own, 0..11, 9_000, true),
+            ("old, before one entry", own, 0..12, 9_000, false),
             ("the clock was set back", own, 0..20, 0, false),
             ("the log was cut", own, 0..9, 5_000, false),
             ("records were deleted", own, 11..20, 5_000, false),

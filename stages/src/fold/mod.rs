@@ -64,6 +64,12 @@ impl Fold {
         locked(self.place(partition)?.partition.read()).clone()
     }
 
+    /// Returns the record's partition, unless the record is of an earlier assignment.
+    fn partition_of(&self, record: &Record) -> Option<Arc<Partition>> {
+        let partition = self.partition(record.partition());
+        partition.filter(|partition| partition.assignment == record.assignment())
+    }
+
     pub(crate) fn takes_wakes(&self) -> bool {
         self.logic.takes_wakes()
     }
@@ -75,8 +81,7 @@ impl Fold {
         outputs: impl FnOnce(Vec<Emission>) -> Result<Vec<Output>, Failed>,
     ) -> Result<Vec<Output>, Failed> {
         let (key, offset) = (key_of(record)?, record.offset());
-        let partition = self.partition(record.partition());
-        let Some(partition) = partition.filter(|partition| !partition.was_complete(offset)) else {
+        let Some(partition) = self.partition_of(record) else {
             // A call of an assignment that has ended. The engine drops its result.
             return Err(Reason::from("the partition has left this member").into());
         };
@@ -114,7 +119,7 @@ impl Fold {
 
     /// Drops the versions of this record and of later ones of its key.
     pub(crate) fn roll_back(&self, record: &Record) {
-        if let Some((partition, key)) = self.partition(record.partition()).zip(record.key()) {
+        if let Some((partition, key)) = self.partition_of(record).zip(record.key()) {
             partition.roll_back(key, record.offset());
         }
     }

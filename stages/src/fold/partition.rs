@@ -8,8 +8,7 @@ use std::hash::BuildHasher;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use foldhash::fast::RandomState;
-use keyway::hooks::{Completing, Stored};
-use keyway::offsets::{HoleMap, Offset};
+use keyway::hooks::{AssignmentId, Completing, Stored};
 use keyway::{Output, Reason, Versions};
 
 use super::committed::Committed;
@@ -26,26 +25,20 @@ pub(super) struct Partition {
     pub(super) committed: Committed,
     shards: [Mutex<Versions<Version>>; SHARDS],
     hasher: RandomState,
-    /// The records that were complete at the assignment.
-    restored: HoleMap,
+    pub(super) assignment: AssignmentId,
     /// The error of a write that the store lacks. A later checkpoint would hide the gap.
     broken: OnceLock<StoreError>,
 }
 
 impl Partition {
-    pub(super) fn new(committed: Committed, restored: HoleMap) -> Self {
+    pub(super) fn new(committed: Committed, assignment: AssignmentId) -> Self {
         Self {
             committed,
             shards: Default::default(),
             hasher: RandomState::default(),
-            restored,
+            assignment,
             broken: OnceLock::new(),
         }
-    }
-
-    /// Returns true if the record was complete before this assignment, and so can't be one of its records.
-    pub(super) fn was_complete(&self, offset: i64) -> bool {
-        Offset::new(offset).is_some_and(|offset| self.restored.is_complete(offset))
     }
 
     fn shard(&self, key: &[u8]) -> MutexGuard<'_, Versions<Version>> {

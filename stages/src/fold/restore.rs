@@ -96,7 +96,7 @@ impl Fold {
         if !preparation.is_cancelled() {
             *partition = Some(Arc::new(Partition::new(
                 committed,
-                preparation.map().clone(),
+                preparation.assignment(),
             )));
             restoring.report(|restore| (restore.end, restore.is_done) = (end, true));
             tracing::info!(%changelog, from, end, took = ?begun.elapsed(), "the state is restored");

@@ -35,8 +35,11 @@ fn topics_that_are_missing_or_unfit_are_refused_at_the_start() {
         ),
         "{error}"
     );
-    let error = refusal(Stage::named("s").fold(WORDS, State::new("plain", Utf8), join));
-    assert!(matches!(error.fault(), Fault::NotCompacted(_)), "{error}");
+    site.create("both", 2, &[("cleanup.policy", "compact,delete")]);
+    for changelog in ["plain", "both"] {
+        let error = refusal(Stage::named("s").fold(WORDS, State::new(changelog, Utf8), join));
+        assert!(matches!(error.fault(), Fault::NotCompacted(_)), "{error}");
+    }
     let error =
         refusal(Stage::named("s").fold_with_wakes(WORDS, STATE, join, |_, _| Step::clear()));
     assert!(error.to_string().contains("a wake would delete"), "{error}");

@@ -266,3 +266,16 @@ fn they_need_transactions() {
         Some(BuildError::CommitOutputsWithoutTransactions)
     );
 }
+
+#[test]
+fn a_policy_that_skips_is_refused() {
+    let builder = wish()
+        .commit_mode(keyway::CommitMode::Transactional(SECOND))
+        .retry(keyway::Retry::default().attempts(1, keyway::Exhausted::Skip))
+        .handler(echo)
+        .commit_outputs(|_| Ok(()));
+    assert_eq!(
+        TestEngine::new(builder).err(),
+        Some(BuildError::SkipWithCommitOutputs)
+    );
+}

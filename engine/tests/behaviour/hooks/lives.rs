@@ -185,3 +185,21 @@ fn added_observers_add_up_and_a_set_one_replaces_only_its_like() {
         ["set assigned", "panics assigned", "added assigned"]
     );
 }
+
+#[test]
+fn a_record_names_the_assignment_of_its_preparation() {
+    let (prepared, ids) = channel();
+    let handled = prepared.clone();
+    let builder = wish()
+        .prepare(move |_, preparation| {
+            prepared.send(preparation.assignment()).expect("received");
+            preparation.ready();
+        })
+        .handler(move |record: &Record| handled.send(record.assignment()));
+    let mut engine = engine(builder);
+    engine.feed("t", 0, "k", "").run().revoke("t", 0);
+    engine.assign("t", 0).feed("t", 0, "k", "").run();
+    let ids = Vec::from_iter(ids.try_iter());
+    assert_eq!(ids, [ids[0], ids[0], ids[2], ids[2]]);
+    assert_ne!(ids[0], ids[2]);
+}
