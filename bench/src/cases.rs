@@ -18,6 +18,8 @@ pub enum Part {
     Causal,
     /// Outputs in transactions.
     ExactlyOnce,
+    /// Folds of `keyway-stages`, and the restore of their state.
+    Stages,
     /// The delay of fast keys beside slow ones.
     SlowKeys,
 }
@@ -78,6 +80,9 @@ pub fn all(records: u64) -> Vec<Case> {
             records / 2,
         ),
         exactly_once(records / 10),
+        folds("stages-new-keys", records / 5, records / 5),
+        folds("stages-few-keys", 1_000, records / 5),
+        restore(records),
         slow_keys(records / 125),
     ]);
     cases
@@ -172,6 +177,33 @@ fn exactly_once(records: u64) -> Case {
         work: Work::Nothing,
         at_once: Some(256),
         contenders: vec![Contender::JavaTransactional, Contender::Transactional],
+    }
+}
+
+/// Creates a case with folds. One without outputs is measured only if no key repeats, since its entries are counted.
+fn folds(name: &str, keys: u64, records: u64) -> Case {
+    let mut contenders = vec![Contender::Transactional, Contender::Fold];
+    contenders.extend((keys == records).then_some(Contender::StateOnly));
+    Case {
+        name: name.to_owned(),
+        title: format!("{} keys", grouped(keys)),
+        part: Part::Stages,
+        load: keyed(8, keys, records),
+        work: Work::Nothing,
+        at_once: None,
+        contenders,
+    }
+}
+
+fn restore(records: u64) -> Case {
+    Case {
+        name: "stages-restore".to_owned(),
+        title: "a changelog with one entry for each key".to_owned(),
+        part: Part::Stages,
+        load: Load::Changelog { records },
+        work: Work::Nothing,
+        at_once: None,
+        contenders: vec![Contender::Poll, Contender::Restore, Contender::Restart],
     }
 }
 

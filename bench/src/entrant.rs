@@ -13,13 +13,11 @@ use rdkafka::Message as _;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 
 use crate::cases::Case;
-use crate::contend::{Contender, Measured, Task};
+use crate::contend::{Contender, Measured, STAGE, Task};
+use crate::topics::{self, COMPACTED, VALUE};
 
 /// The bound for a run. A longer one has failed.
 const PATIENCE: Duration = Duration::from_secs(600);
-
-/// The partitions of an output topic.
-const PARTITIONS: i32 = 8;
 
 /// The options of the JVM. The heap has to take what Java's client fetches ahead, and 10,000 threads need small stacks.
 const JVM: [&str; 3] = [
@@ -60,23 +58,7 @@ impl Entrant {
 
     /// Reads the topic once in a process of its own. Returns the figures, or the reason why there are none.
     pub fn run(&self, cluster: &Cluster, case: &Case, topic: &str) -> Result<Measured, String> {
-        let has_outputs = matches!(
-            self.contender,
-            Contender::Transactional | Contender::JavaTransactional
-        );
-        let task = Task {
-            contender: self.contender,
-            brokers: cluster.bootstrap().to_owned(),
-            group: cluster.unique("contender"),
-            topic: topic.to_owned(),
-            records: case.load.records(),
-            work: case.work,
-            at_once: case.at_once,
-            output: has_outputs.then(|| cluster.unique("outputs")),
-        };
-        if let Some(output) = &task.output {
-            cluster.create_topic(output, PARTITIONS, &[]);
-        }
+        let (task, awaited) = self.prepare(cluster, case, topic);
         let mut process = Process(self.start(&task)?);
         let answer = process.0.stdout.take().expect("it is piped");
         let (tell, answered) = mpsc::channel();
@@ -85,7 +67,7 @@ impl Entrant {
             // Whoever waits for it may have lost patience.
             let _ = tell.send(BufReader::new(answer).read_line(&mut line).map(|_| line));
         });
-        if let Some(output) = &task.output {
+        if let Some(output) = &awaited {
             let has_ended = || !matches!(process.0.try_wait(), Ok(None));
             read_outputs(cluster, output, task.records, has_ended)?;
             let orders = process.0.stdin.as_mut().expect("it is piped");
@@ -95,6 +77,36 @@ impl Entrant {
         let line = line.map_err(|_| format!("no figures within {PATIENCE:?}"))?;
         let line = line.map_err(|error| error.to_string())?;
         serde_json::from_str(&line).map_err(|error| format!("no figures: {error}: {line:?}"))
+    }
+
+    /// Creates the topics of one run. Returns its task, and the topic that gets something for each record, if there is one.
+    fn prepare(&self, cluster: &Cluster, case: &Case, topic: &str) -> (Task, Option<String>) {
+        let mut task = Task {
+            contender: self.contender,
+            brokers: cluster.bootstrap().to_owned(),
+            group: cluster.unique("contender"),
+            topic: topic.to_owned(),
+            records: case.load.records(),
+            work: case.work,
+            at_once: case.at_once,
+            output: None,
+            changelog: None,
+        };
+        let output = || Some(topics::empty(cluster, "outputs", &[]));
+        let changelog = || Some(topics::empty(cluster, "state", COMPACTED));
+        match self.contender {
+            Contender::Transactional | Contender::JavaTransactional => task.output = output(),
+            Contender::Fold => (task.output, task.changelog) = (output(), changelog()),
+            Contender::StateOnly => task.changelog = changelog(),
+            Contender::Restore | Contender::Restart => {
+                task.changelog = Some(topic.to_owned());
+                task.topic = topics::finished(cluster, &format!("{}.{STAGE}", task.group));
+                return (task, None);
+            }
+            _ => {}
+        }
+        let awaited = task.output.clone().or_else(|| task.changelog.clone());
+        (task, awaited)
     }
 
     fn start(&self, task: &Task) -> Result<Child, String> {
@@ -145,7 +157,9 @@ fn read_outputs(
             continue;
         };
         let output = output.map_err(|error| error.to_string())?;
-        let number = output.payload().and_then(|value| value.first_chunk());
+        // An entry of a changelog ends with the value.
+        let value = output.payload().and_then(<[u8]>::last_chunk::<VALUE>);
+        let number = value.and_then(|value| value.first_chunk());
         let number = number.map(|number| u64::from_be_bytes(*number) as usize);
         match number.and_then(|number| is_there.get_mut(number)) {
             Some(is_there) if !*is_there => *is_there = true,

@@ -16,6 +16,7 @@ impl Part {
             Part::Waiting => "Handlers that wait",
             Part::Causal => "Causal delivery",
             Part::ExactlyOnce => "Exactly once",
+            Part::Stages => "Stages",
             Part::SlowKeys => "Fast keys beside slow ones",
         }
     }
@@ -38,6 +39,11 @@ impl Part {
             Part::ExactlyOnce => {
                 "From the first record handled until a reader of committed data has the last output."
             }
+            Part::Stages => {
+                "A fold keeps each record's value as its key's state. Its peer is a plain handler with an output for each record; \
+                 both commit every 100 ms. A restore is timed from the assignment. A restart follows an orderly stop and reads no \
+                 entry: it is timed from the opening of its store, joining the group included."
+            }
             Part::SlowKeys => {
                 "Microseconds until the handler of a record of a fast key starts, over the broker inside the process; \
                  medians of the rounds."
@@ -54,6 +60,7 @@ pub fn tables(compared: &[Compared]) -> String {
         Part::Waiting,
         Part::Causal,
         Part::ExactlyOnce,
+        Part::Stages,
         Part::SlowKeys,
     ];
     let mut text = String::new();

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use crate::cases::grouped;
 use crate::contend::{Contender, Measured};
 use crate::rounds::Compared;
 
@@ -31,16 +32,19 @@ enum Over {
     First,
     /// The same contender's median in another case.
     Case(&'static str),
+    /// This many a second. Such a target holds for one machine and run.
+    Rate(u64),
 }
 
 const FETCHING: &str =
     "on two cores, which the broker shares: librdkafka needs half of a record's time to fetch it";
 const TASKS: &str = "each record has a task of its own, so that handlers can use all cores: that is over half of its CPU, and \
-    the order of keys a quarter. The peer's futures share one task";
+    the order of keys a quarter. Using tasks again gains nothing. The peer's futures share one task";
 const ROUND_TRIP: &str = "a free call gets its next record by way of the member's thread, which has to wake up. The peer starts \
     the next one where the last has ended";
+const VERSIONS: &str = "each step leaves a version of its state, which the member's thread moves to the changelog and the store";
 
-const TARGETS: [Target; 13] = [
+const TARGETS: &[Target] = &[
     cpu("nothing", Contender::Key, 0.85, FETCHING),
     rate("nothing", Contender::Key, 1.15, FETCHING),
     rate("nothing", Contender::Partition, 1.15, FETCHING),
@@ -64,7 +68,8 @@ const TARGETS: [Target; 13] = [
         "causal-past",
         Contender::Causal,
         0.8,
-        "reading the header of each record. The queue for records that come before their causes is suspected of a fifth; that is not profiled",
+        "reading the header of each record. And the price of the next case: a fetch takes less of each partition, so it brings \
+         only one of these large batches",
     ),
     rate(
         "causal-recent",
@@ -73,6 +78,27 @@ const TARGETS: [Target; 13] = [
         "a batch of each partition has to be in memory at once, up to 1 MB each. librdkafka fetches some partitions three times \
          before another once; those that get too far ahead wait in the gate, and are paused and fetched again",
     ),
+    rate(
+        "stages-new-keys",
+        Contender::Fold,
+        0.6,
+        "twice as many messages are written",
+    ),
+    rate("stages-few-keys", Contender::Fold, 0.8, VERSIONS),
+    rate("stages-new-keys", Contender::StateOnly, 0.8, VERSIONS),
+    Target {
+        over: Over::Rate(300_000),
+        ..rate("stages-restore", Contender::Restore, 1.0, FETCHING)
+    },
+    Target {
+        over: Over::Rate(1_000_000),
+        ..rate(
+            "stages-restore",
+            Contender::Restart,
+            1.0,
+            "fjall reads its journal when it is opened",
+        )
+    },
 ];
 
 const fn cpu(
@@ -135,6 +161,13 @@ impl Target {
                 let case = &found.case.title;
                 Some((ratio.middle, format!("{what}, {case}: {title} / {peer}")))
             }
+            Over::Rate(rate) => {
+                let ratio = found.spread(own, figure)?.middle / rate as f64;
+                Some((
+                    ratio,
+                    format!("{what}, {title} / {} keys a second", grouped(rate)),
+                ))
+            }
             Over::Case(other) => {
                 let other = case(other)?;
                 let before = other.spread(place(other)?, figure)?;
@@ -156,7 +189,7 @@ impl Target {
 /// Returns the targets that this run has measured, as a table; nothing if there are none.
 pub fn table(all: &[Compared]) -> String {
     let mut lines = String::new();
-    for target in &TARGETS {
+    for target in TARGETS {
         let Some((ratio, what)) = target.measured(all) else {
             continue;
         };

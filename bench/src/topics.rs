@@ -4,16 +4,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use keyway::causality::{Causes, Channel, HEADER, Position, TopicId};
+use keyway_stages::changelog::Entry;
 use keyway_tests::cluster::{Cluster, until_taken};
 use keyway_tests::figures;
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
 /// Bytes of a value. The first eight are the record's number.
-const VALUE: usize = 100;
+pub const VALUE: usize = 100;
 
-/// The partitions of each topic in [`Load::Two`], which is also the number of entries in a header.
-const PARTITIONS: u64 = 8;
+/// The partitions of each topic but that of [`Load::Keyed`], and the number of entries in a header of causes.
+pub const PARTITIONS: u64 = 8;
+
+/// The properties of a changelog.
+pub const COMPACTED: &[(&str, &str)] = &[("cleanup.policy", "compact")];
 
 /// The number of latest records that a sender has not read yet.
 const BEHIND: u64 = 2_000;
@@ -37,6 +41,11 @@ pub enum Load {
         /// The number of records in both topics together.
         records: u64,
     },
+    /// The changelog of a stage whose source is [`finished`].
+    Changelog {
+        /// The number of entries, each with a key of its own.
+        records: u64,
+    },
     /// No topic, since the contender has a broker of its own.
     Own {
         /// The number of records that the contender produces.
@@ -58,8 +67,10 @@ pub enum Named {
 impl Load {
     /// Returns the number of records.
     pub fn records(self) -> u64 {
-        let (Load::Keyed { records, .. } | Load::Two { records, .. } | Load::Own { records }) =
-            self;
+        let (Load::Keyed { records, .. }
+        | Load::Two { records, .. }
+        | Load::Changelog { records }
+        | Load::Own { records }) = self;
         records
     }
 }
@@ -86,23 +97,69 @@ impl<'a> Topics<'a> {
                 records,
             } => fill_one(self.cluster, partitions, keys, records),
             Load::Two { causes, records } => fill_two(self.cluster, causes, records),
+            Load::Changelog { records } => fill_changelog(self.cluster, records),
             Load::Own { .. } => String::new(),
         };
         self.filled.entry(load).or_insert_with(fill).clone()
     }
 }
 
+/// Creates a topic, and returns its name.
+pub fn empty(cluster: &Cluster, name: &str, properties: &[(&str, &str)]) -> String {
+    let topic = cluster.unique(name);
+    cluster.create_topic(&topic, PARTITIONS as i32, properties);
+    topic
+}
+
+/// Creates a topic with one record in each partition, which `group` has committed.
+pub fn finished(cluster: &Cluster, group: &str) -> String {
+    let topic = empty(cluster, "finished", &[]);
+    let partitions = || 0..PARTITIONS as i32;
+    cluster.produce(
+        &topic,
+        partitions().map(|partition| (Some(partition), Some("key"), "value")),
+    );
+    let commits = Vec::from_iter(partitions().map(|partition| (partition, 1, &b""[..])));
+    let committed = cluster.commit_all_as_other_program(group, &topic, &commits);
+    committed.expect("a group without members");
+    topic
+}
+
 fn fill_one(cluster: &Cluster, partitions: i32, keys: u64, records: u64) -> String {
     let topic = cluster.unique("load");
     cluster.create_topic(&topic, partitions, &[]);
+    write(cluster, &topic, keys, (0..records).map(value_of));
+    topic
+}
+
+fn fill_changelog(cluster: &Cluster, entries: u64) -> String {
+    let topic = empty(cluster, "state", COMPACTED);
+    let entry = |state: [u8; VALUE]| {
+        let entry = Entry {
+            schema: 0,
+            offset: 0,
+            wake: None,
+            state: &state,
+        };
+        entry.to_bytes()
+    };
+    write(
+        cluster,
+        &topic,
+        entries,
+        (0..entries).map(value_of).map(entry),
+    );
+    topic
+}
+
+fn write(cluster: &Cluster, topic: &str, keys: u64, values: impl Iterator<Item: AsRef<[u8]>>) {
     let producer = figures::producer(cluster);
-    for number in 0..records {
-        let (key, value) = (key_of(number, keys), value_of(number));
-        let record = BaseRecord::to(&topic).key(&key).payload(&value);
+    for (number, value) in (0..).zip(values) {
+        let key = key_of(number, keys);
+        let record = BaseRecord::to(topic).key(&key).payload(value.as_ref());
         until_taken(&producer, record);
     }
     flush(&producer);
-    topic
 }
 
 /// Returns the key of a record. The factor is a prime, so neighbours have different keys.
@@ -124,10 +181,7 @@ fn flush(producer: &BaseProducer) {
 
 fn fill_two(cluster: &Cluster, causes: Named, records: u64) -> String {
     const KEYS: u64 = 10_000;
-    let names = ["questions", "answers"].map(|name| cluster.unique(name));
-    for name in &names {
-        cluster.create_topic(name, PARTITIONS as i32, &[]);
-    }
+    let names = ["questions", "answers"].map(|name| empty(cluster, name, &[]));
     let ids = [0, 1].map(|topic| cluster.topic_id(&names[topic]));
     let producer = figures::producer(cluster);
     for number in 0..records {

@@ -71,6 +71,7 @@ fn a_process_gets_the_task_that_it_was_started_for() {
         work: Work::Wait(Duration::from_millis(5)),
         at_once: Some(64),
         output: Some("outputs".to_owned()),
+        changelog: Some("state".to_owned()),
     };
     let arguments = [vec!["contend".to_owned()], task.arguments()].concat();
     let read = Arguments::try_parse_from(arguments).expect("its own arguments");

@@ -15,7 +15,7 @@ use rustix::time::{ClockId, clock_gettime};
 use super::Measured;
 
 /// The longest delay until the last record is noticed.
-const FINEST: Duration = Duration::from_millis(1);
+pub(super) const FINEST: Duration = Duration::from_millis(1);
 
 const COARSEST: Duration = Duration::from_millis(50);
 
@@ -63,8 +63,13 @@ pub(super) fn handled() {
     });
 }
 
-fn first_of_thread() -> Arc<Count> {
+/// Starts the clocks, unless they run.
+pub(super) fn begin() {
     FIRST.get_or_init(Clocks::read);
+}
+
+fn first_of_thread() -> Arc<Count> {
+    begin();
     let count = Arc::<Count>::default();
     let mut counts = COUNTS.lock().expect("nobody panics while holding it");
     counts.push(Arc::clone(&count));

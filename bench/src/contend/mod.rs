@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!     arguments   Task
-//!     stdin       a line        everything has arrived: measure (only with `--output`)
+//!     stdin       a line        everything has arrived: measure (only for those that write)
 //!                 end of file   ends the process
 //!     stdout      Measured      once
 //! ```
@@ -13,6 +13,7 @@ mod engine;
 mod loops;
 mod meter;
 mod slow_keys;
+mod stages;
 
 use std::fmt;
 use std::io::{self, BufRead as _};
@@ -25,6 +26,8 @@ use std::time::Duration;
 use clap::ValueEnum;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
+
+pub use self::stages::STAGE;
 
 /// The programs that are measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, ValueEnum)]
@@ -47,6 +50,14 @@ pub enum Contender {
     Causal,
     /// Keyway with an output for each record, in transactions.
     Transactional,
+    /// A stage that changes its key's state and has an output for each record.
+    Fold,
+    /// A stage that changes its key's state for each record.
+    StateOnly,
+    /// A stage that reads its changelog into memory.
+    Restore,
+    /// A stage that starts with its state on disk.
+    Restart,
     /// Keyway at a steady rate with fast handlers only, to measure how long records wait for their handler.
     AllFast,
     /// Like `AllFast`, but one key in ten takes 20 ms.
@@ -66,6 +77,10 @@ impl Contender {
             Contender::Unordered => "Keyway, unordered",
             Contender::Causal => "Keyway, causal delivery",
             Contender::Transactional => "Keyway, transactions",
+            Contender::Fold => "a fold with an output",
+            Contender::StateOnly => "a fold without",
+            Contender::Restore => "a restore into memory",
+            Contender::Restart => "a restart with fjall",
             Contender::AllFast => "Keyway, all keys fast",
             Contender::SomeSlow => "Keyway, one key in ten takes 20 ms",
         }
@@ -168,6 +183,9 @@ pub struct Task {
     /// The topic of the outputs.
     #[arg(long)]
     pub output: Option<String>,
+    /// The topic of a stage's state.
+    #[arg(long)]
+    pub changelog: Option<String>,
 }
 
 impl Task {
@@ -185,6 +203,9 @@ impl Task {
         }
         if let Some(output) = &self.output {
             add("output", output.clone());
+        }
+        if let Some(changelog) = &self.changelog {
+            add("changelog", changelog.clone());
         }
         all
     }
@@ -230,6 +251,9 @@ pub fn contend(task: &Task) {
     let measured = match task.contender {
         Contender::Poll => loops::poll(task),
         Contender::Stream => loops::stream(task),
+        Contender::Fold | Contender::StateOnly => stages::fold(task, &arrived),
+        Contender::Restore => stages::restore(task),
+        Contender::Restart => stages::restart(task),
         Contender::AllFast => slow_keys::run(task, Duration::ZERO),
         Contender::SomeSlow => slow_keys::run(task, slow_keys::SLOW),
         Contender::Java | Contender::JavaTransactional => {
