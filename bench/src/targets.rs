@@ -96,7 +96,7 @@ const TARGETS: &[Target] = &[
             "stages-restore",
             Contender::Restart,
             1.0,
-            "fjall reads its journal when it is opened",
+            "when fjall is opened, it puts its whole journal into memory again, some 64 MB. No setting makes that smaller",
         )
     },
 ];

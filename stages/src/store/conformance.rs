@@ -10,7 +10,7 @@ use super::{Batch, MAX_KEY_BYTES, Shared, Store, StoreError, Stores};
 /// Tests an implementation of [`Stores`] against a model. `open` is called several times, as by a process that restarts,
 /// and must return stores in the same place, which is empty at first.
 ///
-/// It covers odd keys, large entries, removals, repeated keys in a batch, wakes, checkpoints, `clear`, partitions beside each
+/// Covers odd keys, large entries, removals, repeated keys in a batch, wakes, checkpoints, `clear`, partitions beside each
 /// other, reads during writes, and reopening. It can't crash a store within a write.
 ///
 /// ```

@@ -250,7 +250,7 @@ impl Shop {
                     "dead" => key.dead.extend(value.map(number)),
                     _ => {
                         key.state =
-                            value.map(|entry| number(Entry::read(entry).expect("an entry").state))
+                            value.map(|entry| number(Entry::read(entry).expect("an entry").state));
                     }
                 }
             }

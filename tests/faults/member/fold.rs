@@ -1,6 +1,6 @@
 //! A member that runs a fold, and kills itself at one of [`Point::OF_FOLDS`].
 //!
-//! It talks to its test by files in the folder `marks`. It makes `restoring` in a restore, `working` with its first record, and
+//! The member talks to its test by files in the folder `marks`. It makes `restoring` in a restore, `working` with its first record, and
 //! `dying`. Restores stand still while the test's file `gate` is there.
 
 use std::fs;
