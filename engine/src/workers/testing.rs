@@ -191,7 +191,13 @@ impl World {
     /// The next report, and its results in words.
     pub(super) fn report_in_words(&self) -> (Report<Message>, Vec<String>) {
         let Results { done, report, .. } = self.reports.next_within(LONG).expect("a report comes");
-        let is_done = |result: &&Finished<Message>| matches!(result.verdict, Verdict::Done);
+        // The journal calls all of these done.
+        let is_done = |result: &&Finished<Message>| {
+            matches!(
+                result.verdict,
+                Verdict::Done | Verdict::DoneWith(_) | Verdict::Skipped
+            )
+        };
         let named = report.finished.iter().filter(is_done);
         let mut told = self.told.lock().expect("no panic under the lock");
         told.extend(named.map(|result| result.at.offset.get()));

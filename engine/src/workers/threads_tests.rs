@@ -158,6 +158,19 @@ fn every_outcome_has_its_verdict() {
 }
 
 #[test]
+fn a_counted_result_is_not_taken_for_an_earlier_skip() {
+    let world = World::new();
+    let mut pool = world.pool(Handler::threads(|record: &Record| match record.offset() {
+        1 => Outcome::Skip,
+        _ => Outcome::Done,
+    }));
+    for (offset, expected) in [(1, "1 skipped"), (2, "2 done")] {
+        pool.dispatch(Some(FIRST), world.records(&[(offset, 0)]));
+        assert_eq!(world.results(1), [expected]);
+    }
+}
+
+#[test]
 fn a_failed_attempt_gives_its_message_back() {
     let world = World::new();
     let mut pool = world.pool(Handler::threads(tens_fail));
