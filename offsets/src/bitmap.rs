@@ -499,7 +499,7 @@ mod tests {
 
         #[test]
         fn ranges_of_every_length_agree_with_a_list(
-            start in prop_oneof![0..10_000_u64, (1_u64 << 61)..(1 << 62)],
+            start in prop_oneof![Just(0), 0..10_000_u64, (1_u64 << 61)..(1 << 62)],
             ranges in proptest::collection::vec((any::<u32>(), 0..6_u32, 0..40_u32), 1..40),
         ) {
             let mut bitmap = Bitmap::new(start);
@@ -526,7 +526,10 @@ mod tests {
                 let holes: Vec<_> = model.0.windows(2).map(|pair| (pair[0].1, pair[1].0)).collect();
                 prop_assert_eq!(pairs(&bitmap.holes(base, known)), holes);
                 for &(from, to) in &model.0 {
-                    prop_assert!(bitmap.is_complete(from) && bitmap.is_complete(to - 1));
+                    // With a start of 0 the first range may be empty.
+                    if from < to {
+                        prop_assert!(bitmap.is_complete(from) && bitmap.is_complete(to - 1));
+                    }
                     prop_assert!(!bitmap.is_complete(to));
                 }
             }
