@@ -402,6 +402,7 @@ fn waiting_for_a_stuck_handler_is_bounded_and_loses_nothing_else() {
     pool.dispatch(Some(FIRST), world.records(&[(1, 0), (2, 1)]));
     pool.dispatch(Some(WorkerIndex(1)), world.records(&[(3, 2)]));
     assert_eq!(barrier.arrival(), 2);
+    until("the other worker's end", || pool.join(SOON) < 2);
     assert_eq!(pool.join(SOON), 1);
     assert_eq!(world.sorted_results(2), ["1 done", "3 done"]);
     drop(pool);
