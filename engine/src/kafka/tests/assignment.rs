@@ -125,6 +125,8 @@ fn a_rebalance_does_not_skip_the_record_behind_an_end() {
             .produce_numbered(TOPIC, kept, 3, 2)
             .expect("produced");
         first.until("what came behind the end", |first| {
+            // Its own last event of the rebalance may come later, and nothing is fetched before the answer.
+            answer_all(first);
             first.offsets(kept).contains(&4)
         });
         stop.store(true, Ordering::SeqCst);

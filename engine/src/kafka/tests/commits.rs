@@ -310,12 +310,15 @@ fn an_assignment_does_not_change_between_the_guard_and_the_hand_over() {
 #[test]
 fn nothing_is_sent_that_is_not_ours() {
     let broker = broker(1);
+    // Without answers the client can't join.
+    broker.set_round_trip(1, PATIENCE).expect("a broker");
     let mut member = Consumer::open(&properties(&broker));
     // Not in the group yet. A commit would come from outside, and the coordinator would accept it.
     assert_eq!(
         commit(&member, &[offset(0, 1, "")]),
         CommitAnswer::NotSent(NotSent::NotAMember)
     );
+    broker.set_round_trip(1, Duration::ZERO).expect("a broker");
     member.take_assignment(|_| 0);
     let refused = member.group.commit(&[offset(0, 1, "")], PATIENCE, || false);
     assert_eq!(refused, CommitAnswer::NotSent(NotSent::Guard));

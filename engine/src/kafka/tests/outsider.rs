@@ -100,8 +100,14 @@ fn nobody_waits_for_its_end() {
     let broker = refusing();
     let outsider = outsider(&properties(&broker));
     let asked = Instant::now();
-    assert!(outsider.partitions(Duration::from_millis(200)).is_err());
-    let trouble = outsider.last_trouble().expect("it was refused");
+    // A question's time may be over before librdkafka's thread has tried to connect.
+    let trouble = loop {
+        assert!(outsider.partitions(Duration::from_millis(200)).is_err());
+        if let Some(trouble) = outsider.last_trouble() {
+            break trouble;
+        }
+        assert!(asked.elapsed() < PATIENCE, "it was never refused");
+    };
     assert!(trouble.contains("Connection refused"), "{trouble}");
     drop(outsider);
     assert!(asked.elapsed() < PATIENCE, "{:?}", asked.elapsed());

@@ -328,6 +328,8 @@ fn ten_and_their_end(member: &mut Consumer) {
             .seek(std::slice::from_ref(&start))
             .expect("seek");
         while member.source.next_event().is_some() {}
+        // The poll between two tries may have brought the end.
+        member.events.clear();
         member.records.clear();
         // A longer pause between polls lets more records arrive.
         thread::sleep(wait);
