@@ -78,6 +78,9 @@ fn the_right_to_a_topic_is_taken_away_and_given_back_and_nothing_is_lost() {
 
         world.cluster.grant(Resource::Topic(&world.topic));
         world.until_finished(40);
+        // A fetch that waited at the broker brings records after the right is gone. Their commit is refused, so they may
+        // be running a second time.
+        world.until_committed();
         until_health(&member, "readiness", Health::is_ready);
         member.end();
         world.judge(&CLEAN);

@@ -40,6 +40,12 @@ impl Seen {
         self.finished.len()
     }
 
+    /// Returns the partition and offset of each finished record of this topic.
+    pub(super) fn finished_in(&self, topic: &str) -> impl Iterator<Item = (i32, Offset)> {
+        let of_topic = self.finished.iter().filter(move |(.., of)| of == topic);
+        of_topic.filter_map(|&(partition, offset, _)| Some((partition, Offset::new(offset)?)))
+    }
+
     /// Returns how many records this member has finished, repeats included.
     pub fn finished_by(&self, member: &str) -> usize {
         self.finished_by.get(member).copied().unwrap_or_default()

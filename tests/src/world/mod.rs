@@ -26,13 +26,14 @@ mod gate;
 mod log;
 mod member;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use keyway::{ClientConfig, Outcome, Record as Received};
-use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset, OffsetRange};
+use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset, OffsetRange};
 
 use crate::checker::{self, Evidence, Rules, Tally, judge};
 use crate::cluster::{self, Cluster, Committed, Produced};
@@ -243,6 +244,25 @@ impl<'c> World<'c> {
         });
     }
 
+    /// Waits until the group's commits cover every record of the world's topic that is finished.
+    ///
+    /// A record that was finished and not committed runs again after a kill or a rebalance.
+    /// [`until_finished`](Self::until_finished) counts it once, and so does not wait for that.
+    #[track_caller]
+    pub fn until_committed(&self) {
+        wait::until("commits of all that is finished", PATIENCE, || {
+            let commits = self.committed();
+            let maps = commits.iter().map(|commit| (commit.partition, map(commit)));
+            let maps = BTreeMap::from_iter(maps);
+            let is_covered = |(partition, offset)| {
+                let map = maps.get(&partition);
+                map.is_some_and(|map| map.is_complete(offset))
+            };
+            self.seen(|seen| seen.finished_in(&self.topic).all(is_covered))
+                .then_some(())
+        });
+    }
+
     /// Returns the group's commits.
     pub fn committed(&self) -> Vec<Committed> {
         self.cluster.committed(&self.group, &self.topic)
@@ -299,10 +319,14 @@ pub const CLEAN: Rules = Rules {
 /// # Panics
 /// If the text can't be read.
 pub fn holes(committed: &Committed) -> Vec<OffsetRange> {
+    map(committed).holes().to_vec()
+}
+
+fn map(committed: &Committed) -> HoleMap {
     let base = Offset::new(committed.offset).expect("committed offsets are not negative");
     let metadata = keyway_rider::read(base, &committed.metadata, DEFAULT_MAX_WINDOW);
     let decoded = metadata
         .map
         .unwrap_or_else(|error| panic!("{committed:?}: {error}"));
-    decoded.map.holes().to_vec()
+    decoded.map
 }
