@@ -43,7 +43,7 @@ pub enum ConfigError {
         value: String,
         /// The promise that the value would break.
         reason: &'static str,
-        /// The advice on what to do instead.
+        /// The advice on what to do instead, followed by the faults of other properties, if any.
         instead: &'static str,
     },
     /// A required property is missing.
@@ -61,7 +61,7 @@ pub enum ConfigError {
         fault: String,
     },
     /// librdkafka refuses some properties, and a required one is missing: usually it is among the refused ones, under another
-    /// client's name. Also a part of [`ConfigError::Several`].
+    /// client's name.
     #[error("{fault}")]
     Unknown {
         /// Each refused property, and what to do about it.
@@ -82,12 +82,6 @@ pub enum ConfigError {
         property: &'static str,
         /// Its other name.
         alias: &'static str,
-    },
-    /// More than one property is refused.
-    #[error("{}", .faults.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
-    Several {
-        /// The faults, at least two.
-        faults: Vec<ConfigError>,
     },
 }
 
@@ -229,7 +223,6 @@ const BROKERS: &str = "metadata.broker.list";
 /// Checks the application's properties, and adds the engine's.
 pub(crate) fn prepare(config: &ClientConfig, prefetch: Prefetch) -> Result<Prepared, ConfigError> {
     let (config, adopted) = &checked_properties(config, None)?;
-    check_group(config)?;
     let start = start_wish(config)?;
     let mut unused = rules::unused(config);
     unused.extend_from_slice(adopted);

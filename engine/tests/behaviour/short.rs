@@ -123,8 +123,8 @@ fn all_refused_properties_are_named_at_once_and_none_twice() {
         ("isolation.level", "hunter2"),
         ("offset.store.method", "file"),
         ("auto.offset.reset", "none"),
-        ("fetch.max.wait.ms", "1"),
-        ("fetch.wait.max.ms", "2"),
+        ("max.partition.fetch.bytes", "1000"),
+        ("fetch.message.max.bytes", "2000"),
         ("sasl.pasword", "hunter2"),
         ("bootstrap.servers", "localhost:port"),
     ];
@@ -142,6 +142,27 @@ fn all_refused_properties_are_named_at_once_and_none_twice() {
         one,
         Err(BuildError::Property(ConfigError::Refused { .. }))
     ));
+}
+
+/// Programs match on the error, so a second fault must not change its kind.
+#[test]
+fn the_first_of_several_faults_is_the_error() {
+    let fault = |properties: &[_]| match built(&[properties, &[("no.such", "x")]].concat()) {
+        Err(BuildError::Property(fault)) => fault,
+        other => panic!("{:?}", other.err()),
+    };
+    let refused = ("auto.offset.reset", "none");
+    assert!(
+        matches!(fault(&[refused]), ConfigError::Refused { property, .. } if property == refused.0)
+    );
+    let twice = [
+        ("fetch.max.wait.ms", "1"),
+        ("fetch.wait.max.ms", "2"),
+        refused,
+    ];
+    assert!(matches!(fault(&twice), ConfigError::TwoValues { .. }));
+    let variable = [("group.id", "${GROUP}"), refused];
+    assert!(matches!(fault(&variable), ConfigError::Variable { .. }));
 }
 
 #[cfg(feature = "serde")]

@@ -1,18 +1,24 @@
 //! All faults of the application's properties at once, so that one round of corrections is enough.
 
+use std::sync::{Mutex, PoisonError};
+
 use rdkafka::ClientConfig;
 
 use super::{
-    ALIASES, BROKERS, ConfigError, LEFT_OUT, check_brokers, has_variable, refusals, rules,
-    start_wish,
+    ALIASES, BROKERS, ConfigError, LEFT_OUT, check_brokers, check_group, has_variable, refusals,
+    rules, start_wish,
 };
+
+/// The most different texts of several faults that a process keeps. A service meets one or two; beyond the limit an error names
+/// only its first fault.
+const KEPT_TEXTS: usize = 256;
 
 /// Checks the properties, and returns them under librdkafka's names, with a text for each renamed one. `known` is a fault that
 /// was found before.
 ///
 /// # Errors
-/// When the engine refuses one. Then the error also names those that would be refused later: the brokers' addresses, and what
-/// librdkafka refuses at the start.
+/// The first fault, since programs match on it. A refused value's advice also names all other faults, those that would be found
+/// later included: the brokers' addresses, and what librdkafka refuses at the start.
 pub(crate) fn checked_properties(
     given: &ClientConfig,
     known: Option<ConfigError>,
@@ -30,6 +36,9 @@ pub(crate) fn checked_properties(
     };
     faults.extend(rules::refused(&config));
     faults.extend(two_values(&config));
+    if faults.is_empty() {
+        check_group(&config)?;
+    }
     for property in ["group.id", "group.instance.id"] {
         if config.get(property).is_some_and(has_variable) {
             faults.push(ConfigError::Variable { property });
@@ -40,10 +49,23 @@ pub(crate) fn checked_properties(
         return Ok((config, adopted));
     }
     add_later_ones(config, &mut faults);
-    Err(match <[_; 1]>::try_from(faults) {
-        Ok([only]) => only,
-        Err(faults) => ConfigError::Several { faults },
-    })
+    let mut first = faults.remove(0);
+    if let (ConfigError::Refused { instead, .. }, false) = (&mut first, faults.is_empty()) {
+        let others = Vec::from_iter(faults.iter().map(ToString::to_string)).join("; ");
+        *instead = kept(format!("{instead}; {others}")).unwrap_or(instead);
+    }
+    Err(first)
+}
+
+/// Keeps a text for the life of the process, as the public field of [`ConfigError::Refused`] requires. Equal texts are kept once.
+fn kept(text: String) -> Option<&'static str> {
+    static TEXTS: Mutex<Vec<&str>> = Mutex::new(Vec::new());
+    let mut texts = TEXTS.lock().unwrap_or_else(PoisonError::into_inner);
+    if texts.len() < KEPT_TEXTS && !texts.contains(&&*text) {
+        texts.push(text.leak());
+        return texts.last().copied();
+    }
+    texts.iter().copied().find(|known| *known == text)
 }
 
 fn two_values(config: &ClientConfig) -> impl Iterator<Item = ConfigError> {
