@@ -8,7 +8,6 @@ use keyway::{Assigned, Keyway, Record, Rider};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway_rider::read;
 use keyway_tests::cluster::Cluster;
-use keyway_tests::event_log::{EventLog, Kind};
 use keyway_tests::wait;
 
 use keyway_tests::command::Running;
@@ -17,6 +16,10 @@ const RECORDS: usize = 4_000;
 const KEYS: usize = 200;
 const PATIENCE: Duration = Duration::from_secs(90);
 
+/// Fails at the last key. So its records are holes, except the very last one, which lies beyond the map.
+const HANDLER: &str = r#"exec:while read -r line; do case $line in
+    *'"key-199"'*) echo retry;; *) echo ok;; esac; done"#;
+
 #[test]
 fn holes_and_a_rider_of_one_commit_outlive_a_kill() {
     let cluster = Cluster::start();
@@ -24,8 +27,6 @@ fn holes_and_a_rider_of_one_commit_outlive_a_kill() {
     cluster.create_topic(&topic, 1, &[]);
     let record = |n: usize| (Some(0), Some(format!("key-{}", n % KEYS)), n.to_string());
     cluster.produce(&topic, (0..RECORDS).map(record));
-    let directory = tempfile::tempdir().expect("a place for temporary files");
-    let events = directory.path().join("events");
     let running = Running::start(&[
         "run",
         "--brokers",
@@ -35,36 +36,27 @@ fn holes_and_a_rider_of_one_commit_outlive_a_kill() {
         "--topic",
         &topic,
         "--handler",
-        "sleep:30ms",
+        HANDLER,
         "--concurrency",
-        "50",
+        "4",
         "--commit-interval",
         "100ms",
         "--rider-hex",
         "73747265616d2074696d65",
-        "--events",
-        events.to_str().expect("a path of text"),
         "-X",
         "session.timeout.ms=2000",
         "-X",
         "heartbeat.interval.ms=500",
     ]);
-    wait::until("commits with holes", PATIENCE, || {
-        let log = EventLog::parse(&std::fs::read_to_string(&events).ok()?).ok()?;
-        let is_map = |offset: Option<Offset>, text: &str| {
-            let map = read(
-                offset.unwrap_or(Offset::ZERO),
-                text.as_bytes(),
-                DEFAULT_MAX_WINDOW,
-            )
-            .map;
-            map.is_ok_and(|read| !read.map.is_caught_up())
-        };
-        let maps = log
-            .events
-            .iter()
-            .filter(|event| event.kind == Kind::Committed && is_map(event.offset, &event.metadata));
-        (maps.count() >= 3).then_some(())
+    // From then on no commit differs, not even one that reaches the broker after the kill.
+    wait::until("a commit of all other keys", PATIENCE, || {
+        let committed = cluster.committed(&group, &topic).pop()?;
+        let base = Offset::new(committed.offset)?;
+        let metadata = read(base, &committed.metadata, DEFAULT_MAX_WINDOW);
+        let map = metadata.map.expect("a map").map;
+        let offsets = (0..RECORDS as i64).filter_map(Offset::new);
+        let open = offsets.filter(|&offset| !map.is_complete(offset));
+        (open.count() == RECORDS / KEYS).then_some(())
     });
     running.kill();
 
@@ -75,7 +67,7 @@ fn holes_and_a_rider_of_one_commit_outlive_a_kill() {
     let rider = Rider::Present(b"stream time".to_vec());
     assert_eq!(metadata.rider, rider);
     let map = metadata.map.expect("a map").map;
-    assert!(!map.is_caught_up(), "killed between two commits with holes");
+    assert!(!map.is_caught_up(), "killed after a commit with holes");
 
     let told: Arc<Mutex<Option<Assigned>>> = Arc::default();
     let ran: Arc<Mutex<BTreeSet<i64>>> = Arc::default();
