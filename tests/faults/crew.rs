@@ -85,6 +85,11 @@ impl<'c> Crew<'c> {
         self.produced().extend(placed);
     }
 
+    /// Returns how many records were produced.
+    pub(crate) fn fed(&self) -> usize {
+        self.produced().len()
+    }
+
     /// Produces one portion after another as long as `act` runs.
     pub(crate) fn while_fed<T>(&mut self, portion: usize, act: impl FnOnce(&mut Self) -> T) -> T {
         let (cluster, topic) = (self.cluster, self.topic.clone());
@@ -169,6 +174,19 @@ impl<'c> Crew<'c> {
         note_killed(&seat.life().events);
     }
 
+    /// Waits until the process has killed itself. Feeds more whenever all is finished, since other members may have left
+    /// it too few records to reach its point.
+    pub(crate) fn feed_until_dead(&mut self, seat: usize) {
+        wait::until("its death", PATIENCE, || {
+            let dead = wait::try_until(PAUSE, || self.is_dead(seat).then_some(()));
+            if dead.is_none() && self.finished() >= self.fed() {
+                self.feed(KEYS);
+            }
+            dead
+        });
+        self.until_dead(seat);
+    }
+
     /// Sends SIGTERM and returns at once.
     pub(crate) fn ask_to_end(&self, seat: usize) {
         self.running(seat).signal("TERM");
@@ -248,9 +266,16 @@ impl<'c> Crew<'c> {
 
     /// Waits until every record that was fed is finished.
     pub(crate) fn until_all_finished(&self) {
-        let fed = self.produced().len();
+        let fed = self.fed();
         let all = wait::try_until(PATIENCE, || (self.finished() >= fed).then_some(()));
         assert!(all.is_some(), "{} of {fed} finished", self.finished());
+    }
+
+    /// Waits until every record that was fed is committed.
+    pub(crate) fn until_all_committed(&self) {
+        wait::until("everything committed", PATIENCE, || {
+            (self.committed() == self.ends()).then_some(())
+        });
     }
 
     /// Waits until these members own all partitions.
@@ -330,7 +355,7 @@ fn feed(cluster: &Cluster, topic: &str, records: usize) -> Vec<Produced> {
 }
 
 /// Returns the wall-clock time in nanoseconds since 1970, as in the event logs.
-fn now() -> u64 {
+pub(crate) fn now() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
     since_epoch.unwrap_or_default().as_nanos() as u64
 }

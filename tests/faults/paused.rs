@@ -33,8 +33,8 @@ fn a_paused_process_commits_nothing(protocol: Protocol) {
     crew.start(paused, None);
     crew.start(other, None);
     crew.until_held_by(&[paused, other]);
-    crew.feed(1_600);
     let (starts, had) = (crew.log(paused).count(Kind::Start), crew.held(paused));
+    crew.feed(1_600);
     wait::until("work of its own", PATIENCE, || {
         (crew.log(paused).count(Kind::Start) > starts + 20).then_some(())
     });
@@ -42,9 +42,7 @@ fn a_paused_process_commits_nothing(protocol: Protocol) {
 
     crew.until_held_by(&[other]);
     crew.until_all_finished();
-    wait::until("everything committed", PATIENCE, || {
-        (crew.committed() == crew.ends()).then_some(())
-    });
+    crew.until_all_committed();
     crew.resume(paused);
     wait::until("its partitions lost", PATIENCE, || {
         (crew.log(paused).count(Kind::Lost) >= had).then_some(())

@@ -42,12 +42,14 @@ fn killed_at_each_point(protocol: Protocol) {
         assert_eq!(kills, round, "it died at {at:?}");
     }
     crew.until_all_finished();
+    // What the dead member finished and did not commit has to run again.
+    crew.until_all_committed();
     crew.ask_to_end(stays);
     crew.until_ended(stays);
     let tally = crew.judge();
     assert_eq!(
         (tally.finished, tally.kills),
-        (Point::ALL.len() * 800, Point::ALL.len()),
+        (crew.fed(), Point::ALL.len()),
         "{tally:?}"
     );
 }
@@ -65,6 +67,6 @@ pub(crate) fn die(crew: &mut Crew<'_>, stays: usize, dies: usize, doom: Doom) {
         crew.until_dead(dies);
         guests.iter().for_each(|&guest| crew.end(guest));
     } else {
-        crew.until_dead(dies);
+        crew.feed_until_dead(dies);
     }
 }

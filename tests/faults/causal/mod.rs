@@ -22,8 +22,8 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use self::chains::{Forum, PARTITIONS, Topics};
 use self::members::Members;
-use self::oracle::{Case, Held, Tally, judge};
-use crate::crew::pass;
+use self::oracle::{Case, Held, Snapshot, Tally, judge};
+use crate::crew::{now, pass};
 
 const MEMBERS: usize = 3;
 
@@ -216,7 +216,7 @@ fn suffer(members: &mut Members<'_>, fault: Fault) {
 }
 
 /// Reads the group's commits of all partitions at once, again and again until `over` is set, and then once more.
-fn look(forum: &Forum<'_>, group: &str, over: &AtomicBool) -> Vec<Vec<Held>> {
+fn look(forum: &Forum<'_>, group: &str, over: &AtomicBool) -> Vec<Snapshot> {
     let consumer: BaseConsumer = forum
         .cluster
         .client()
@@ -229,13 +229,13 @@ fn look(forum: &Forum<'_>, group: &str, over: &AtomicBool) -> Vec<Vec<Held>> {
     for name in forum.topics.consumed() {
         list.add_partition_range(name, 0, PARTITIONS - 1);
     }
-    let mut moments: Vec<Vec<Held>> = Vec::new();
+    let mut moments: Vec<Snapshot> = Vec::new();
     loop {
         let is_last = over.load(Ordering::Relaxed);
         if let Ok(found) = consumer.committed_offsets(list.clone(), Duration::from_secs(10)) {
-            let moment = held(&forum.topics, &found);
-            if moments.last() != Some(&moment) {
-                moments.push(moment);
+            let (ns, commits) = (now(), held(&forum.topics, &found));
+            if moments.last().is_none_or(|last| last.commits != commits) {
+                moments.push(Snapshot { ns, commits });
             }
             if is_last {
                 return moments;

@@ -43,6 +43,13 @@ pub(crate) struct Held {
     pub(crate) metadata: String,
 }
 
+/// The group's commits at one moment.
+pub(crate) struct Snapshot {
+    /// A time at which the broker had them already, by the wall clock, in nanoseconds since 1970.
+    pub(crate) ns: u64,
+    pub(crate) commits: Vec<Held>,
+}
+
 /// The evidence of a round.
 pub(crate) struct Case<'a> {
     pub(crate) topics: &'a Topics,
@@ -50,7 +57,7 @@ pub(crate) struct Case<'a> {
     /// The processes, each with its start time and its log.
     pub(crate) lives: &'a [(u64, EventLog)],
     /// The group's commits at successive moments. The last one is the end.
-    pub(crate) snapshots: &'a [Vec<Held>],
+    pub(crate) snapshots: &'a [Snapshot],
     pub(crate) outputs: &'a [Received],
 }
 
@@ -393,6 +400,8 @@ impl<'a> Judge<'a> {
             match is_known {
                 true => {}
                 false if until > now => moment.expected.push((until, effect, cause)),
+                // Only the line is late: its thread stood still after the broker's answer.
+                false if self.was_stored_by(until, cause) => {}
                 false => {
                     let (effect, cause) = (self.name(effect), self.name(cause));
                     self.fault(format!(
@@ -401,6 +410,18 @@ impl<'a> Judge<'a> {
                 }
             }
         }
+    }
+
+    /// Returns true if the broker was seen to hold the record as complete by this time.
+    fn was_stored_by(&self, ns: u64, record: usize) -> bool {
+        let lane = self.lane(record);
+        let latest = self.case.snapshots.iter().rfind(|seen| seen.ns <= ns);
+        let mut commits = latest.into_iter().flat_map(|seen| &seen.commits);
+        let held = commits.find(|held| (held.topic, held.partition) == lane);
+        held.is_some_and(|held| {
+            let (complete, _) = self.completed(lane, held.offset, &held.metadata);
+            complete.has(record)
+        })
     }
 
     /// Checks the broker's commits: at no moment is an effect complete without its causes.
@@ -415,7 +436,7 @@ impl<'a> Judge<'a> {
         }
         for (at, snapshot) in case.snapshots.iter().enumerate() {
             let mut complete = Set::default();
-            for held in snapshot {
+            for held in &snapshot.commits {
                 let lane = (held.topic, held.partition);
                 complete.merge(&self.completed(lane, held.offset, &held.metadata).0);
             }
