@@ -46,13 +46,11 @@ fn terminated_and_killed_8_s_later_only_what_was_running_is_repeated() {
             &CONCURRENCY.to_string(),
             "--commit-interval",
             "200ms",
-            "--until-idle",
-            "2s",
             "--drain",
             "--events",
             events.to_str().expect("a path of text"),
             "-X",
-            "session.timeout.ms=2000",
+            "session.timeout.ms=6000",
             "-X",
             "heartbeat.interval.ms=500",
         ])
@@ -77,7 +75,12 @@ fn terminated_and_killed_8_s_later_only_what_was_running_is_repeated() {
         "{started} started and {done} done"
     );
 
-    let end = start("noop").join(PATIENCE);
+    let fast = start("noop");
+    wait::until("the other records", PATIENCE, || {
+        (count(Kind::Done) >= RECORDS).then_some(())
+    });
+    fast.signal("TERM");
+    let end = fast.join(PATIENCE);
     assert!(end.success(), "the second life: {end}");
     assert_eq!(
         count(Kind::Start) - started,
