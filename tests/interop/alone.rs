@@ -1,10 +1,10 @@
 //! Runs Java's Parallel Consumer alone, and reads its commits with Keyway's codecs.
 
-use std::time::Duration;
-
 use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset, OffsetRange};
 use keyway_tests::cluster::{Cluster, Committed};
 use keyway_tests::peer::{Peer, Until};
+
+use crate::catch_up;
 
 #[test]
 fn java_leaves_holes_that_keyway_reads_and_finishes_them_when_it_runs_again() {
@@ -34,7 +34,7 @@ fn java_leaves_holes_that_keyway_reads_and_finishes_them_when_it_runs_again() {
     assert_eq!(holes(&committed[0]), [single(3), single(7)]);
     assert_eq!(holes(&committed[1]), [single(0)]);
 
-    let rest = Peer::new(cluster, &group, &topic).run(Until::Idle(Duration::from_secs(2)));
+    let rest = catch_up(&Peer::new(cluster, &group, &topic), cluster, &group, &topic);
     let mut finished: Vec<_> = rest
         .processed
         .iter()

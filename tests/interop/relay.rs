@@ -1,7 +1,6 @@
 //! Hands the group from one implementation to the other and back. Each runs exactly the holes that it finds.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use keyway_offsets::{DEFAULT_MAX_WINDOW, Encoding, Offset};
 use keyway_tests::cluster::Committed;
@@ -9,13 +8,12 @@ use keyway_tests::peer::{Peer, Processed, Until};
 use keyway_tests::served::Served;
 use keyway_tests::world::{CLEAN, World};
 
+use crate::catch_up;
+
 type Place = (i32, i64);
 
 /// Records of each partition.
 const RECORDS: usize = 3_000;
-
-/// The idle time after which the Java peer stops.
-const IDLE: Until = Until::Idle(Duration::from_secs(2));
 
 /// Returns holes whose maps take each form: a few close together, two far apart, many in no pattern, and none.
 fn holes_of_every_form() -> BTreeSet<Place> {
@@ -137,7 +135,8 @@ fn java_runs_exactly_the_holes_that_keyway_left() {
         "{forms:?}"
     );
 
-    let report = java(&world, &BTreeSet::new()).run(IDLE);
+    let peer = java(&world, &BTreeSet::new());
+    let report = catch_up(&peer, world.cluster, &world.group, &world.topic);
     assert_eq!(
         places(&report.processed),
         sorted(&failing),
@@ -179,6 +178,9 @@ fn over_many_partitions_a_group_moves_from_java_to_keyway_and_back() {
     world.fail(move |partition, offset| fails.contains(&(partition, offset)));
     let keyway = world.member("keyway").start();
     world.until_finished(by_java.len() - by_keyway.len());
+    world.until("a start of those that fail, too", |seen| {
+        seen.started().len() >= by_java.len()
+    });
     keyway.end();
     let mut ran = started_by(&world, "keyway");
     ran.dedup();
@@ -195,7 +197,8 @@ fn over_many_partitions_a_group_moves_from_java_to_keyway_and_back() {
         },
     );
 
-    let report = java(&world, &BTreeSet::new()).run(IDLE);
+    let peer = java(&world, &BTreeSet::new());
+    let report = catch_up(&peer, world.cluster, &world.group, &world.topic);
     assert_eq!(
         places(&report.processed),
         sorted(&by_keyway),

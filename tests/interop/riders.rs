@@ -9,6 +9,8 @@ use keyway_tests::peer::{Peer, Processed, Until};
 use keyway_tests::wait;
 use keyway_tests::world::{PATIENCE, World};
 
+use crate::catch_up;
+
 const RECORDS: usize = 300;
 
 fn group(world: &World<'_>, verb: &str, more: &[&str]) -> Answered {
@@ -67,7 +69,7 @@ fn java_fails_on_a_rider_again_and_again_and_after_a_scrub_runs_exactly_the_hole
         "{done:?}"
     );
 
-    let report = java.run(idle);
+    let report = catch_up(&java, world.cluster, &world.group, &world.topic);
     assert_eq!(places(&report.processed), holes, "{}", report.output);
     assert_eq!(report.processed.len(), holes.len(), "each once");
     let ends = world.cluster.end_offsets(&world.topic);
