@@ -152,6 +152,8 @@ fn topics_that_appear_cost_nothing_of_what_is_under_way() {
             }
         }
         let after = revoked(&world);
+        // Records whose commit a rebalance has refused run again.
+        world.until_committed();
         for member in members {
             member.end();
         }

@@ -121,6 +121,7 @@ fn records_without_a_key_have_no_order_and_the_empty_key_is_one() {
     world.until("all of the records without a key but the first", |seen| {
         seen.finished() == 49
     });
+    world.until("the first of the empty key", |seen| seen.starts(1, 0) > 0);
     assert_eq!(
         world.seen(|seen| seen.highest_started(1)),
         Some(0),
@@ -301,7 +302,11 @@ fn made_anew(protocol: Protocol, records: usize, noticed: bool, start: StartAt) 
         assert_eq!(of_new().len(), records, "{protocol:?}: once");
     }
     member.until("readiness", |status| status.health.is_ready());
-    // All of them were seen before that, where the first were read again and the last before it: a stop would leave these.
+    // The last records may have run before the log was read from its beginning. They run again, and meanwhile the status
+    // may still show the end of the first pass.
+    wait::until("the last record after the others", PATIENCE, || {
+        (of_new().pop()? == format!("new-{}", records - 1)).then_some(())
+    });
     member.until("the log's end", |status| {
         let mut partitions = status.partitions.iter();
         partitions.all(|part| part.base == records as i64)
