@@ -74,7 +74,7 @@ fn two_groups_whose_names_and_instances_read_alike_do_not_disturb_each_other() {
     for (engine, (pipeline, instance)) in engines.iter().zip(members) {
         until_complete(engine, RECORDS as u64);
         end(engine);
-        assert_each_once(&pipeline.outputs(), RECORDS);
+        assert_each_once(&pipeline.settled_outputs(), RECORDS);
         let all = cluster.read_uncommitted(&pipeline.out).len();
         assert_eq!(all, RECORDS, "{instance}: a transaction was aborted");
     }
@@ -91,7 +91,7 @@ fn who_has_another_id_than_before_ends_once_what_it_had_left_open() {
     let engine = start(copying_as(&pipeline, "retry-0"));
     until_complete(&engine, 100);
     end(&engine);
-    assert_each_once(&pipeline.outputs(), 100);
+    assert_each_once(&pipeline.settled_outputs(), 100);
 
     // By now somebody else has that id by right: the instance `0` of a group of another name.
     let other = Pipeline::on(pipeline.cluster, 1);
@@ -118,5 +118,5 @@ fn a_member_that_comes_back_does_not_wait_for_what_it_had_left_open() {
     let engine = start(copying_as(&pipeline, "0"));
     until_complete(&engine, 100);
     end(&engine);
-    assert_each_once(&pipeline.outputs(), 100);
+    assert_each_once(&pipeline.settled_outputs(), 100);
 }

@@ -15,6 +15,8 @@ use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, MemberBuilder, PATIENCE, World};
 use serde_json::Value;
 
+use crate::transactions::read_settled;
+
 /// Returns the cluster that all tests of this file share. It ends with the process.
 fn encrypted() -> &'static Encrypted {
     static ENCRYPTED: OnceLock<Encrypted> = OnceLock::new();
@@ -133,7 +135,7 @@ fn work_on(encrypted: &Encrypted) {
         (Some(0), &Value::from(RECORDS)),
         "{said}"
     );
-    let [done, dead] = [&outputs, &letters].map(|topic| cluster.read(topic).len());
+    let [done, dead] = [&outputs, &letters].map(|topic| read_settled(cluster, topic).len());
     assert!(done > 0 && dead > 0, "{done} outputs, {dead} dead letters");
     assert_eq!(done + dead, RECORDS);
 

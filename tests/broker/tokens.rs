@@ -73,7 +73,7 @@ fn outputs_are_written_without_a_wait_for_the_producers_token() {
         wait::until("all committed", SOON, || {
             (pipeline.committed() == 100).then_some(())
         });
-        assert_each_once(&pipeline.outputs(), 100);
+        assert_each_once(&pipeline.settled_outputs(), 100);
         assert!(asked.load(Ordering::Relaxed) >= 2, "consumer and producer");
         end(&engine);
 

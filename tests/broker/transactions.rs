@@ -80,10 +80,23 @@ impl<'c> Pipeline<'c> {
         self.cluster.read(&self.out)
     }
 
+    /// Returns the outputs once no transaction is open among them.
+    pub(crate) fn settled_outputs(&self) -> Vec<Received> {
+        read_settled(self.cluster, &self.out)
+    }
+
     pub(crate) fn committed(&self) -> i64 {
         let parts = self.cluster.committed(&self.group, &self.topic);
         parts.iter().map(|part| part.offset.max(0)).sum()
     }
+}
+
+/// Reads a topic once no transaction is open in it. A coordinator confirms a commit before it writes the markers.
+pub(crate) fn read_settled(cluster: &Cluster, topic: &str) -> Vec<Received> {
+    wait::until("the transactions' markers", SOON, || {
+        (!cluster.is_in_a_transaction(topic)).then_some(())
+    });
+    cluster.read(topic)
 }
 
 pub(crate) fn start(builder: Builder) -> Engine {
@@ -140,7 +153,7 @@ fn outputs_and_offsets_are_committed_together() {
     let status = until_complete(&engine, 2_000);
     assert_eq!((status.sent, status.staged), (2_000, 0));
     assert_eq!(pipeline.committed(), 2_000, "before any drain");
-    assert_each_once(&pipeline.outputs(), 2_000);
+    assert_each_once(&pipeline.settled_outputs(), 2_000);
     end(&engine);
 }
 
@@ -166,7 +179,7 @@ fn a_member_that_dies_leaves_neither_outputs_nor_offsets_of_its_last_transaction
     let engine = start(pipeline.copying());
     until_complete(&engine, 500);
     end(&engine);
-    assert_each_once(&pipeline.outputs(), 500);
+    assert_each_once(&pipeline.settled_outputs(), 500);
 }
 
 /// A batch may be as large as a record may, and is refused as a whole. Fails if the refusal counts for each of its
@@ -208,8 +221,8 @@ fn outputs_that_fit_are_written_though_together_they_are_a_batch_that_does_not()
     );
     assert_eq!(pipeline.committed(), 400);
     end(&engine);
-    assert_eq!(pipeline.cluster.read(&to).len(), 399);
-    assert_eq!(pipeline.cluster.read(&dead).len(), 1);
+    assert_eq!(read_settled(pipeline.cluster, &to).len(), 399);
+    assert_eq!(read_settled(pipeline.cluster, &dead).len(), 1);
 }
 
 #[test]
@@ -239,8 +252,8 @@ fn a_refused_output_is_a_failed_attempt_of_its_record_and_no_others() {
     );
     assert_eq!(pipeline.committed(), 50);
     end(&engine);
-    assert_each_once(&pipeline.outputs(), 49);
-    let letters = pipeline.cluster.read(&dead);
+    assert_each_once(&pipeline.settled_outputs(), 49);
+    let letters = read_settled(pipeline.cluster, &dead);
     let [letter] = &letters[..] else {
         panic!("{letters:?}");
     };
