@@ -118,7 +118,7 @@ fn the_command_starts_at_a_time_where_the_group_has_no_commit() {
         ..Record::default()
     };
     base.produce((1..=10).rev().map(record));
-    let run = |world: &World<'_>, start: &str| {
+    let run = |world: &World<'_>, start: &str, idle: &str| {
         let run = answer(&[
             "run",
             "--json",
@@ -129,7 +129,7 @@ fn the_command_starts_at_a_time_where_the_group_has_no_commit() {
             "--topic",
             &world.topic,
             "--until-idle",
-            "2s",
+            idle,
             "--start",
             start,
         ]);
@@ -138,13 +138,14 @@ fn the_command_starts_at_a_time_where_the_group_has_no_commit() {
     };
     for start in ["-4h30m", &(hours_ago(4) - 1_800).to_string()] {
         let world = base.another_group();
-        let (records, said) = run(&world, start);
+        // The wait for the first fetch counts as idle time.
+        let (records, said) = run(&world, start, "5s");
         assert_eq!(records, Some(4), "{start}: {said}");
         assert!(
             said.contains("start at their first record from 2"),
             "{said}"
         );
-        assert_eq!(run(&world, "-9h30m").0, Some(0), "there is a commit");
+        assert_eq!(run(&world, "-9h30m", "2s").0, Some(0), "there is a commit");
     }
 }
 

@@ -81,6 +81,8 @@ fn the_coordinator_refuses_the_commit_of_a_stranger_while_there_are_members() {
 fn the_coordinator_takes_the_transaction_of_a_stranger_all_the_same() {
     for protocol in Protocol::ALL {
         let (world, member) = live_with_a_hole(protocol);
+        // A later commit of the member would replace the stranger's.
+        world.until_committed();
         open_transaction(&world, 2)
             .commit_transaction(SOON)
             .expect("a healthy coordinator");
@@ -149,7 +151,8 @@ fn under_an_open_transaction_what_was_committed_before_is_shown_and_not_rewritte
         .map(|partition| &partition["committed"])
         .collect();
     assert_eq!((shown.code, offsets), (0, vec![&json!(1); 2]), "{shown:?}");
-    let refused = group(&world, "scrub", &["--yes", "--timeout", "2s"]);
+    // The questions before the one that waits have this timeout too.
+    let refused = group(&world, "scrub", &["--yes", "--timeout", "5s"]);
     assert_eq!(
         (refused.code, &refused.json["error"]["name"]),
         (1, &json!("no_answer"))
@@ -209,10 +212,11 @@ fn a_client_whose_requests_timed_out_ends_in_peace() {
                 .expect("these properties can be used")
         })
         .collect();
+    // A broker that has just started may need more than their one second.
     for group in &groups {
-        group.state().expect("the broker answers");
+        wait::until("the group's state", SOON, || group.state().ok());
     }
-    let commits = groups[0].commits().expect("the broker answers");
+    let commits = wait::until("the group's commits", SOON, || groups[0].commits().ok());
     let partitions: Vec<_> = commits.into_iter().map(|(at, _)| at).collect();
     cluster.pause_node(1);
     let timed_out = |error: GroupError| assert_eq!(error.name(), "no_answer", "{error}");
