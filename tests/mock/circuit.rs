@@ -117,6 +117,7 @@ fn an_end_does_not_wait_for_the_dependency() {
             circuit().up_to(an_hour).open_for(an_hour),
         );
         keyway_tests::wait::until("the circuit", LONG, || is_open(&run).then_some(()));
+        run.until_status("all records", |status| status.buffered == RECORDS);
         let begun = Instant::now();
         match is_drain {
             true => run.engine.drain(Duration::from_secs(2)),

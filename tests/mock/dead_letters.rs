@@ -243,7 +243,7 @@ fn thousands_of_letters_are_written_in_the_order_of_their_keys() {
 #[test]
 fn a_producer_that_met_a_fatal_error_is_replaced_and_the_error_shows_until_then() {
     let world = world(&["bad", "bad"]);
-    let faults = [MockFault::ClusterDenied; 2];
+    let faults = [MockFault::ClusterDenied; 1_000];
     world
         .broker
         .fail_requests(MockRequest::InitProducerId, &faults);
@@ -257,6 +257,7 @@ fn a_producer_that_met_a_fatal_error_is_replaced_and_the_error_shows_until_then(
             })
         ) && denied(status).is_some()
     });
+    world.broker.clear_faults(MockRequest::InitProducerId);
     world.until_committed(2);
     run.stop();
     assert_eq!(dead(&world).len(), 2);

@@ -3,15 +3,16 @@
 use std::time::{Duration, Instant};
 
 use keyway::{Outcome, Record};
+use keyway_tests::wait;
 
-use crate::world::{Door, OpenAtEnd, World};
+use crate::world::{Door, LONG, OpenAtEnd, World};
 
 /// Hangs if a stop has no bound of its own.
 #[test]
 fn a_stop_leaves_a_handler_that_hangs_behind_and_says_so() {
     let (world, door) = (World::filled(3), Door::default());
     let _open = OpenAtEnd(door.clone());
-    let passed = door;
+    let passed = door.clone();
     let run = world.start(|builder| {
         builder.handler(move |record: &Record| {
             if record.offset() == 1 {
@@ -20,6 +21,7 @@ fn a_stop_leaves_a_handler_that_hangs_behind_and_says_so() {
         })
     });
     run.until_done(2);
+    door.until_reached();
     let began = Instant::now();
     run.engine.stop(Duration::from_millis(500));
     let report = run.end().expect("an end that was asked for");
@@ -51,6 +53,9 @@ fn an_async_handler_that_hangs_is_left_behind_as_well() {
         })
     });
     run.until_done(2);
+    wait::until("the call that hangs", LONG, || {
+        run.seen.started().contains(&1).then_some(())
+    });
     run.engine.stop(Duration::from_millis(300));
     let report = run.end().expect("an end that was asked for");
     assert_eq!(

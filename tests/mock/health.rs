@@ -41,6 +41,8 @@ fn a_member_is_ready_from_its_restore_to_its_stop() {
         names(health).contains(&"restoring") && !health.is_ready()
     });
     until_health(&run, "readiness", Health::is_ready);
+    // A stop lasts only while a handler runs.
+    door.until_reached();
     run.engine.stop(LONG);
     until_health(&run, "the stop", |health| {
         health.not_ready == [NotReady::Stopping]
@@ -114,6 +116,8 @@ fn a_handler_that_does_not_return_is_shown_and_replaced_until_it_does() {
             })
     });
     run.until_done(19);
+    // The replacement starts before the status that tells of it is published.
+    run.until_status("the stuck call", |status| status.stuck > 0);
     let health = run.engine.health();
     let [stuck] = &health.stuck[..] else {
         panic!("{health:?}");

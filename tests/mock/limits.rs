@@ -1,7 +1,7 @@
 //! Changes limits while the engine runs, with real threads and timing.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use keyway::{LimitError, Rate, Record};
@@ -14,12 +14,21 @@ use crate::world::{Door, LONG, OpenAtEnd, Run, World};
 fn a_rate_is_kept_and_ends_when_it_is_taken_away() {
     let world = World::of(4);
     world.produce(2_000, 100);
-    let run = world.start(|builder| builder.rate(Rate::per_second(500)).handler(|_: &Record| ()));
-    run.until_done(1);
-    let begun = Instant::now();
+    // The time counts from the first record's arrival, which this thread may see late.
+    let begun = Arc::new(OnceLock::new());
+    let arrival = Arc::clone(&begun);
+    let run = world.start(|builder| {
+        builder
+            .rate(Rate::per_second(500))
+            .handler(|_: &Record| ())
+            .lane_by(move |record: &Record| {
+                arrival.get_or_init(Instant::now);
+                record.key().map(<[u8]>::to_vec)
+            })
+    });
     run.until_done(551);
     // 50 may come at once, and each of the others has its time.
-    let took = begun.elapsed();
+    let took = begun.get().expect("a record").elapsed();
     assert!(took >= Duration::from_millis(950), "{took:?}");
     run.until_status("the wait", |status| {
         status.paced || status.completed > 1_500

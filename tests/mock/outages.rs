@@ -17,6 +17,8 @@ fn a_broker_that_goes_and_comes_under_load_costs_nothing_but_time() {
     world.produce(4_000, 100);
     let run = world.start(|builder| {
         builder
+            // The session has to outlast the outage and the search for the coordinator.
+            .property("session.timeout.ms", "60000")
             .concurrency(4)
             .handler(|_: &Record| std::thread::sleep(Duration::from_millis(1)))
     });
@@ -76,6 +78,7 @@ fn cut_off(world: &World, door: &Door) -> Run {
             })
     });
     run.until_done(5);
+    door.until_reached();
     run.until_status("all of the rest waits", |status| status.buffered == 5);
     world.broker.broker_down(1).expect("a broker");
     run

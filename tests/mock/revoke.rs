@@ -52,6 +52,7 @@ fn a_revoke_waits_for_a_handler_only_so_long_and_its_late_result_has_no_effect()
         })
     });
     run.until_done(1);
+    door.until_reached();
     let began = Instant::now();
     rebalance(&world, &run);
     assert!(
@@ -73,8 +74,9 @@ fn a_revoke_waits_for_a_handler_only_so_long_and_its_late_result_has_no_effect()
     assert_eq!(world.committed(0).expect("a commit").0, 0);
     door.open();
     run.until_done(3);
-    assert_eq!(attempts_at_first(&run), 2, "its late result did not count");
+    // The other record is done twice if the revoke has not committed it.
     world.until_committed(2);
+    assert_eq!(attempts_at_first(&run), 2, "its late result did not count");
     run.stop();
 }
 

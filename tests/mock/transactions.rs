@@ -155,7 +155,7 @@ fn a_refused_id_shows_and_heals() {
     world.broker.create_topic(OUT, 1).expect("a topic");
     world.broker.fail_requests(
         MockRequest::InitProducerId,
-        &[MockFault::TransactionalIdDenied; 3],
+        &[MockFault::TransactionalIdDenied; 1_000],
     );
     let run = world.start(|builder| {
         builder
@@ -166,6 +166,7 @@ fn a_refused_id_shows_and_heals() {
         let mut why = status.health.not_ready.iter();
         why.any(|why| matches!(why, NotReady::CommitDenied { .. }))
     });
+    world.broker.clear_faults(MockRequest::InitProducerId);
     run.until_status("all complete, and readiness", |status| {
         status.completed == 10 && status.health.is_ready()
     });

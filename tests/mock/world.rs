@@ -437,6 +437,14 @@ impl Door {
         !passage.is_open && passage.waiting > 0
     }
 
+    /// Waits until a handler stands in front of the closed door.
+    #[track_caller]
+    pub(crate) fn until_reached(&self) {
+        wait::until("a handler at the door", LONG, || {
+            self.stops_somebody().then_some(())
+        });
+    }
+
     pub(crate) fn open(&self) {
         self.passage().is_open = true;
         self.0.1.notify_all();
