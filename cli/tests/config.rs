@@ -175,11 +175,8 @@ fn sighup_changes_limits_and_says_what_it_can_not_change() {
 
 #[test]
 fn a_cluster_that_is_down_is_a_finding_only_with_connect() {
-    let broker = refusing();
-    let check = format!(
-        "config check --json -G g -t t --brokers {}",
-        broker.bootstrap()
-    );
+    let (_port, address) = refusing();
+    let check = format!("config check --json -G g -t t --brokers {address}");
     assert_eq!(answer(&mut keyway(&check)).0, 0);
     let (code, checked) = answer(keyway(&check).args(["--connect", "--timeout", "200ms"]));
     assert_eq!(

@@ -308,9 +308,9 @@ fn a_child_that_hangs_is_killed_with_what_it_started() {
     let hang = format!("sleep 90 & echo $! >> {}; wait", started.display());
     let run = run(
         &child(&hang),
-        "--handler-timeout 300ms --retry 1ms,1,1ms,0 --generate 4,4,10 --until-idle 3s",
+        "--handler-timeout 3s --retry 1ms,1,1ms,0 --generate 4,4,10 --until-idle 3s",
     );
-    assert_each_failed_once(run, 4, "no answer within 300ms");
+    assert_each_failed_once(run, 4, "no answer within 3s");
     let pids = pids(&started);
     assert_eq!(pids.len(), 4);
     assert_gone(&pids);

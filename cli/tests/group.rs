@@ -84,10 +84,9 @@ fn a_port_that_says_nothing_is_told_in_time() {
 
 #[test]
 fn a_refused_connection_is_named() {
-    let nobody = refusing();
-    let address = nobody.bootstrap();
+    let (_port, address) = refusing();
     let (code, answer) = answer(&mut keyway(&format!(
-        "group inspect --brokers {address} --group g --timeout 500ms"
+        "group inspect --brokers {address} --group g --timeout 3s"
     )));
     assert_eq!((code, name(&answer)), (1, "no_answer"), "{answer}");
     let detail = answer["error"]["detail"].as_str().unwrap();

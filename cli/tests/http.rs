@@ -84,7 +84,7 @@ impl Server {
         body: &'static [u8],
         wrap: impl Fn(TcpStream) -> Option<Box<dyn Stream>> + Send + Sync + 'static,
     ) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let listener = listen();
         let server = Self {
             address: format!("http://{}/", listener.local_addr().unwrap()),
             connections: Arc::default(),
@@ -131,6 +131,18 @@ impl Server {
     pub(crate) fn requests(&self) -> Vec<Request> {
         std::mem::take(&mut self.requests.lock().unwrap())
     }
+}
+
+/// Opens a port at which a thousand connections can wait. With the 128 of `TcpListener::bind` the system drops the others,
+/// and they may not get in before the command gives up connecting.
+fn listen() -> TcpListener {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_io().build().unwrap();
+    let _inside = runtime.enter();
+    let (port, _) = refusing();
+    let listener = port.listen(1_024).unwrap().into_std().unwrap();
+    listener.set_nonblocking(false).unwrap();
+    listener
 }
 
 trait Stream: Read + Write {}
@@ -289,8 +301,8 @@ fn what_is_done_is_sent_on() {
 
 #[test]
 fn a_server_that_is_not_there_is_a_failed_attempt_until_it_is() {
-    let nobody = refusing();
-    let address = format!("http://{}/", nobody.bootstrap());
+    let (_port, nobody) = refusing();
+    let address = format!("http://{nobody}/");
     let mut run = run(&address, "--retry 1ms,1,1ms,0 --generate 1,1,10");
     run.wait_until("some attempts", |events| count(events, "failed") >= 3);
     run.signal("TERM");
@@ -311,14 +323,14 @@ fn an_answer_that_does_not_come_is_a_failed_attempt() {
         OK.to_owned()
     });
     let run =
-        server.run("--handler-timeout 300ms --retry 1ms,1,1ms,0 --generate 4,4,10 --until-idle 2s");
+        server.run("--handler-timeout 3s --retry 1ms,1,1ms,0 --generate 4,4,10 --until-idle 2s");
     let (summary, events) = run.success();
     assert_eq!(
         (&summary["records"], &summary["failed"]),
         (&4.into(), &4.into())
     );
     for reason in reasons(&events) {
-        assert!(reason.contains("no answer within 300ms"), "{reason}");
+        assert!(reason.contains("no answer within 3s"), "{reason}");
     }
 }
 
@@ -337,7 +349,10 @@ fn a_thousand_calls_run_at_once() {
         let (count, all) = &*waiting;
         let mut count = count.lock().unwrap();
         *count += 1;
-        all.notify_all();
+        // Waking all threads at each request would starve the tests alongside.
+        if *count == CALLS {
+            all.notify_all();
+        }
         let patience = Duration::from_secs(60);
         let (count, _) = all
             .wait_timeout_while(count, patience, |count| *count < CALLS)

@@ -10,9 +10,9 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keyway::testing::MockBroker;
 use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
+use tokio::net::TcpSocket;
 
 /// The time after which a condition counts as failed.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -59,12 +59,13 @@ pub(crate) fn silent() -> (TcpListener, String) {
     (port, address)
 }
 
-/// Starts a broker and takes it down, so that it refuses connections. Its port stays reserved as long as the broker is
-/// kept.
-pub(crate) fn refusing() -> MockBroker {
-    let broker = MockBroker::start(1).unwrap();
-    broker.broker_down(1).unwrap();
-    broker
+/// Binds a port without listening, so that it refuses connections. Returns it with its address. The port stays reserved
+/// as long as the socket is kept.
+pub(crate) fn refusing() -> (TcpSocket, String) {
+    let port = TcpSocket::new_v4().unwrap();
+    port.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = port.local_addr().unwrap().to_string();
+    (port, address)
 }
 
 /// Runs the command to its end.
