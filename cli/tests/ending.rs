@@ -112,7 +112,10 @@ fn a_second_signal_gives_up_what_runs_and_commits_what_is_done() {
     let mut run = Run::start(
         "--handler sleep:3s --concurrency 5 --commit-interval 1h --generate 2000,100,10",
     );
-    run.wait_until("some are done", |events| count(events, "done") >= 5);
+    run.wait_until("some are done and the next run", |events| {
+        let done = count(events, "done");
+        done >= 5 && count(events, "start") > done
+    });
     run.signal("TERM");
     run.signal("INT");
     let (status, _, events) = run.end();

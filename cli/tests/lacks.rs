@@ -1,12 +1,11 @@
 //! `keyway run` without a broker that answers, or without its topic.
 
-use std::fs::File;
-use std::io::{Read, Seek};
 use std::process::{Child, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use keyway::testing::{MockBroker, MockFault, MockRequest};
+use tempfile::NamedTempFile;
 
 use crate::common::{keyway, signal, silent};
 
@@ -23,18 +22,18 @@ fn hangs_up() -> String {
 /// A run whose output goes to files. It is killed when dropped.
 struct Run {
     child: Child,
-    answer: File,
-    said: File,
+    answer: NamedTempFile,
+    said: NamedTempFile,
 }
 
 impl Run {
     fn start(arguments: &str) -> Self {
-        let [answer, said] = [(); 2].map(|()| tempfile::tempfile().unwrap());
+        let [answer, said] = [(); 2].map(|()| NamedTempFile::new().unwrap());
         let mut command = keyway(&format!("run {arguments}"));
         command.env("RUST_LOG", "off,keyway=warn");
         command.stdin(Stdio::null());
-        command.stdout(answer.try_clone().unwrap());
-        command.stderr(said.try_clone().unwrap());
+        command.stdout(answer.reopen().unwrap());
+        command.stderr(said.reopen().unwrap());
         let child = command.spawn().unwrap();
         Self {
             child,
@@ -46,7 +45,7 @@ impl Run {
     fn until(&mut self, what: &str, is_it: impl Fn(&mut Self) -> bool) {
         let began = Instant::now();
         while !is_it(self) {
-            let said = text(&mut self.said);
+            let said = text(&self.said);
             assert!(began.elapsed() < PATIENCE, "{what}: never\n{said}");
             thread::sleep(Duration::from_millis(10));
         }
@@ -56,7 +55,7 @@ impl Run {
     fn end(mut self, arguments: &str) -> (Option<i32>, String, String) {
         self.until(arguments, |run| run.child.try_wait().unwrap().is_some());
         let status = self.child.wait().unwrap();
-        (status.code(), text(&mut self.answer), text(&mut self.said))
+        (status.code(), text(&self.answer), text(&self.said))
     }
 }
 
@@ -68,11 +67,9 @@ impl Drop for Run {
     }
 }
 
-fn text(file: &mut File) -> String {
-    let mut text = String::new();
-    file.rewind().unwrap();
-    file.read_to_string(&mut text).unwrap();
-    text
+/// Reads by the path: rewinding a handle that the run shares would move the place where it writes.
+fn text(file: &NamedTempFile) -> String {
+    std::fs::read_to_string(file).unwrap()
 }
 
 /// Fails if the command has no bound for missing things: each run then goes on for ever.
@@ -133,7 +130,7 @@ fn a_run_without_an_end_waits_until_a_signal_and_says_for_what() {
     let arguments = format!("--brokers {} --group g --topic t --records 5", hangs_up());
     let mut run = Run::start(&arguments);
     run.until("what it waits for", |run| {
-        text(&mut run.said).contains("waiting: no broker can be reached")
+        text(&run.said).contains("waiting: no broker can be reached")
     });
     assert!(run.child.try_wait().unwrap().is_none());
     signal(&run.child, "TERM");

@@ -93,7 +93,7 @@ fn a_record_is_in_the_file_before_its_handler_runs() {
 #[test]
 fn a_file_that_ends_within_a_block_is_not_appended_to() {
     let (_folder, path) = file();
-    record(&path, "--generate 10,10,30 --until-idle 1s").success();
+    record(&path, "--generate 10,10,30 --records 10").success();
     let whole = fs::metadata(&path).unwrap().len();
     let torn = OpenOptions::new().write(true).open(&path).unwrap();
     torn.set_len(whole - 1).unwrap();
@@ -120,7 +120,7 @@ fn a_file_that_ends_within_a_block_is_not_appended_to() {
     );
 
     torn.set_len(cut_at).unwrap();
-    record(&path, "--generate 10,10,30 --until-idle 1s").success();
+    record(&path, "--generate 10,10,30 --records 10").success();
     assert_eq!(blocks(&path).len(), 19);
 }
 
