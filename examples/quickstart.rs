@@ -65,6 +65,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .wait_until("half of it is done", |so_far| so_far.done >= RECORDS / 2)
         .await?;
     first.abandon();
+    // Until it has ended, it may still finish and commit records. The result only says that it was abandoned.
+    let _ = first.finished().await;
     let crash = journal.crash();
     println!(
         "First member: {} records done in {:.1?}, {} at once.",
