@@ -15,7 +15,8 @@ use keyway::{ClientConfig, Record};
 /// The shortest session timeout that real brokers accept by default.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The session timeout with a mock broker, which accepts any.
+/// The session timeout of a demonstration with a mock broker, which accepts any. Tests take the longer one, since a busy
+/// machine may miss heartbeats for this long.
 const MOCK_SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time that a group needs on top of the session timeout, to notice a dead member and to assign its partitions.
@@ -34,6 +35,7 @@ pub struct Cluster {
     bootstrap: String,
     name: String,
     partitions: i32,
+    session_timeout: Duration,
     /// Further topics of this run.
     beside: Vec<String>,
     /// The broker inside the process, which ends with it.
@@ -49,7 +51,10 @@ impl Cluster {
     pub async fn from_arguments(name: &str, partitions: i32) -> Result<Self, Box<dyn Error>> {
         let arguments: Vec<String> = std::env::args().skip(1).collect();
         match arguments.as_slice() {
-            [] => Self::in_process(name, partitions),
+            [] => Ok(Self {
+                session_timeout: MOCK_SESSION_TIMEOUT,
+                ..Self::in_process(name, partitions)?
+            }),
             [option, brokers] if option == "--brokers" => {
                 Self::real(brokers, name, partitions).await
             }
@@ -69,6 +74,7 @@ impl Cluster {
             bootstrap: mock.bootstrap(),
             name,
             partitions,
+            session_timeout: SESSION_TIMEOUT,
             beside: Vec::new(),
             mock: Some(mock),
         })
@@ -80,6 +86,7 @@ impl Cluster {
             bootstrap: brokers.to_owned(),
             name: format!("keyway-{name}-{}", now.as_millis()),
             partitions,
+            session_timeout: SESSION_TIMEOUT,
             beside: Vec::new(),
             mock: None,
         };
@@ -149,23 +156,15 @@ impl Cluster {
         let mut client = self.bare_client();
         client.set(
             "session.timeout.ms",
-            self.session_timeout().as_millis().to_string(),
+            self.session_timeout.as_millis().to_string(),
         );
         client.set("heartbeat.interval.ms", "500");
         client
     }
 
-    fn session_timeout(&self) -> Duration {
-        if self.mock.is_some() {
-            MOCK_SESSION_TIMEOUT
-        } else {
-            SESSION_TIMEOUT
-        }
-    }
-
     /// Returns how long it takes until another member has the partitions of a dead one.
     pub fn patience(&self) -> Duration {
-        self.session_timeout() + REBALANCE
+        self.session_timeout + REBALANCE
     }
 
     /// Returns true if the broker is inside this process.
