@@ -64,11 +64,19 @@ impl Cluster {
         }
         let texts: Vec<&[u8]> = commits.iter().map(|&(_, _, metadata)| metadata).collect();
         foreign_commit::attach(&mut list, &texts);
-        match consumer.commit(&list, CommitMode::Sync) {
-            Ok(()) => Ok(()),
-            Err(KafkaError::ConsumerCommit(code)) => Err(code),
-            Err(error) => panic!("no commit for {group} on {topic}: {error}"),
-        }
+        wait::until("a coordinator that is ready", PATIENCE, || {
+            match consumer.commit(&list, CommitMode::Sync) {
+                Ok(()) => Some(Ok(())),
+                // A new cluster loads its coordinator at the first request, and librdkafka repeats a commit only twice.
+                Err(KafkaError::ConsumerCommit(
+                    RDKafkaErrorCode::CoordinatorLoadInProgress
+                    | RDKafkaErrorCode::CoordinatorNotAvailable
+                    | RDKafkaErrorCode::NotCoordinator,
+                )) => None,
+                Err(KafkaError::ConsumerCommit(code)) => Some(Err(code)),
+                Err(error) => panic!("no commit for {group} on {topic}: {error}"),
+            }
+        })
     }
 
     /// Creates a consumer that names the group but never joins it.

@@ -1,5 +1,6 @@
 //! Reads whole topics: committed data only, or all data.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use rdkafka::ClientConfig;
@@ -50,9 +51,10 @@ pub fn read_topic(mut client: ClientConfig, topic: &str, partitions: i32) -> Vec
         .set("fetch.wait.max.ms", "50")
         .create()
         .expect("a consumer needs no network to be created");
-    let mut open = partitions;
+    // A partition that grows reports its end again.
+    let mut open = BTreeSet::from_iter(0..partitions);
     let mut list = TopicPartitionList::new();
-    for partition in 0..open {
+    for partition in 0..partitions {
         list.add_partition_offset(topic, partition, Offset::Beginning)
             .expect("`Beginning` is an offset");
     }
@@ -61,15 +63,15 @@ pub fn read_topic(mut client: ClientConfig, topic: &str, partitions: i32) -> Vec
         .expect("the list names partitions that are there");
     let mut read = Vec::new();
     let deadline = Instant::now() + PATIENCE;
-    while open > 0 {
+    while !open.is_empty() {
         assert!(
             Instant::now() < deadline,
-            "{topic}: no end of {open} partitions after {PATIENCE:?}"
+            "{topic}: no end of partitions {open:?} after {PATIENCE:?}"
         );
         match consumer.poll(Duration::from_millis(100)) {
             None => {}
             Some(Ok(message)) => read.push(received(&message)),
-            Some(Err(KafkaError::PartitionEOF(_))) => open -= 1,
+            Some(Err(KafkaError::PartitionEOF(partition))) => drop(open.remove(&partition)),
             Some(Err(error)) => panic!("{topic} was not read: {error}"),
         }
     }

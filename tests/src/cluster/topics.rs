@@ -14,7 +14,7 @@ use super::{Cluster, PATIENCE};
 use crate::{blocking, wait};
 
 impl Cluster {
-    /// Creates a topic with a replica on each node, and waits until every partition has a leader.
+    /// Creates a topic with a replica on each node, and waits until every partition has a leader that serves it.
     pub fn create_topic(&self, name: &str, partitions: i32, config: &[(&str, &str)]) {
         let replicas = i32::try_from(self.size).expect("a cluster of ours has at most three nodes");
         let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(replicas));
@@ -31,6 +31,20 @@ impl Cluster {
             PATIENCE,
             || (self.led(name) == partitions).then_some(()),
         );
+        self.await_logs(name, partitions);
+    }
+
+    /// Waits until each partition's leader answers for it. A node names itself as the leader before it has made the log, and
+    /// refuses records meanwhile, so that a later batch can overtake the first.
+    fn await_logs(&self, topic: &str, partitions: i32) {
+        let client = self.admin.inner();
+        for partition in 0..partitions {
+            wait::until("the log of a new partition", PATIENCE, || {
+                client
+                    .fetch_watermarks(topic, partition, Duration::from_secs(5))
+                    .ok()
+            });
+        }
     }
 
     /// Returns the id that the broker gave the topic.
@@ -77,7 +91,7 @@ impl Cluster {
         i32::try_from(led.count()).expect("a count of partitions")
     }
 
-    /// Adds partitions until the topic has this many, and waits until each has a leader.
+    /// Adds partitions until the topic has this many, and waits until each has a leader that serves it.
     pub fn add_partitions(&self, name: &str, partitions: i32) {
         let wanted = usize::try_from(partitions).expect("a count of partitions");
         let more = NewPartitions::new(name, wanted);
@@ -100,6 +114,7 @@ impl Cluster {
                 && (0..partitions).all(|partition| self.leader(name, partition).is_some()))
             .then_some(())
         });
+        self.await_logs(name, partitions);
     }
 
     /// Deletes the records below `before`, where the partition's log then starts.
