@@ -28,7 +28,8 @@ impl Pipeline<'_> {
 
     /// Returns the number of aborted outputs, which only a reader of uncommitted data sees.
     fn aborted(&self) -> usize {
-        self.cluster.read_uncommitted(&self.out).len() - self.outputs().len()
+        let committed = self.settled_outputs().len();
+        self.cluster.read_uncommitted(&self.out).len() - committed
     }
 }
 
@@ -58,14 +59,14 @@ fn who_joins_gets_its_share_while_handlers_hold_records_and_transactions_go_on()
     wait::until("all but what is held", SOON, || {
         (first.status().completed == 360).then_some(())
     });
-    assert_each_once(&pipeline.outputs(), 360);
+    assert_each_once(&pipeline.settled_outputs(), 360);
 
     let second = start(pipeline.copying());
     wait::until("what was held of its partitions", SOON, || {
         (second.status().completed == 20).then_some(())
     });
     assert_eq!(first.status().running, 4, "its handlers still hold records");
-    assert_each_once(&pipeline.outputs(), 380);
+    assert_each_once(&pipeline.settled_outputs(), 380);
     pipeline.add(40, 400..800);
     wait::until("what came meanwhile", SOON, || {
         (pipeline.outputs().len() >= 380 + 380).then_some(())
@@ -77,7 +78,7 @@ fn who_joins_gets_its_share_while_handlers_hold_records_and_transactions_go_on()
     });
     end(&second);
     end(&first);
-    assert_each_once(&pipeline.outputs(), 800);
+    assert_each_once(&pipeline.settled_outputs(), 800);
 }
 
 /// Known pain 30. Fails with 500 records that are neither committed nor written if a transaction without a definite
@@ -112,7 +113,7 @@ fn a_member_whose_id_is_taken_over_goes_on_and_writes_each_output_once() {
     }
     assert!(pipeline.aborted() > 0, "no transaction was met open");
     assert_eq!(pipeline.committed(), records as i64);
-    assert_each_once(&pipeline.outputs(), records);
+    assert_each_once(&pipeline.settled_outputs(), records);
     end(&engine);
 }
 
@@ -154,6 +155,8 @@ fn what_was_in_a_transaction_that_has_expired_is_written_once_by_the_next() {
             member.resume();
         }
         completed(&mut member, records);
+        // A transaction that was committed just before the pause looks open, too, until its markers are written.
+        has_expired = has_expired && pipeline.aborted() > 0;
         if has_expired {
             break;
         }
@@ -183,8 +186,13 @@ fn judged(pipeline: &Pipeline<'_>, records: usize) {
         .collect();
     assert_eq!(inputs.len(), records);
     let committed = cluster.committed(&pipeline.group, topic);
-    judge(&inputs, &pipeline.outputs(), &committed, Moment::End)
-        .unwrap_or_else(|verdict| panic!("{verdict}"));
+    judge(
+        &inputs,
+        &pipeline.settled_outputs(),
+        &committed,
+        Moment::End,
+    )
+    .unwrap_or_else(|verdict| panic!("{verdict}"));
 }
 
 /// Known pain 34. Fails with outputs that were written eleven times if the engine does not find the limit with empty
@@ -224,7 +232,7 @@ fn a_map_too_long_for_the_broker_is_met_once_and_no_output_is_written_without_it
         assert!(chars <= 512, "{chars} characters");
     }
     end(&engine);
-    assert_each_once(&pipeline.outputs(), RECORDS);
+    assert_each_once(&pipeline.settled_outputs(), RECORDS);
     // What a refused transaction had written is there a second time, aborted.
     let mut written = BTreeMap::<_, usize>::new();
     for output in cluster.read_uncommitted(&pipeline.out) {

@@ -213,7 +213,7 @@ fn outputs_without_a_record_are_written_before_the_end_to_the_partition_of_their
     engine.stop(SOON);
     engine.wait().expect("an orderly end");
     assert_eq!(receipt.result(), Some(Ok(())));
-    let outputs = pipeline.outputs();
+    let outputs = pipeline.settled_outputs();
     assert_eq!(outputs.len(), 40);
     for output in outputs {
         assert_eq!(

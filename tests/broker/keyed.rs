@@ -5,7 +5,7 @@ use std::time::Duration;
 use keyway::{CommitMode, DeadLetters, Exhausted, Output, Record, Retry};
 use keyway_tests::cluster::Cluster;
 
-use crate::transactions::{Pipeline, end, start, until_complete};
+use crate::transactions::{Pipeline, end, read_settled, start, until_complete};
 
 const RECORDS: i64 = 1_000;
 const KEYS: i64 = 5;
@@ -53,7 +53,9 @@ fn sums_are_those_of_a_plain_replay(mode: CommitMode) {
         *sum += offset;
         expected.extend(sends(offset).then(|| format!("{offset:04}: {sum}")));
     }
-    let values = cluster.read(&sums).into_iter().filter_map(|sum| sum.value);
+    let values = read_settled(cluster, &sums)
+        .into_iter()
+        .filter_map(|sum| sum.value);
     let mut found: Vec<_> = values.flat_map(String::from_utf8).collect();
     found.sort();
     assert_eq!(found, expected);

@@ -10,6 +10,7 @@ use keyway_tests::cluster::{Cluster, Record as Written, read_topic};
 use keyway_tests::wait;
 
 use crate::SOON;
+use crate::transactions::read_settled;
 
 fn is_denied(status: &Status, topic: &str) -> bool {
     let is_it = |error: &ClientError| matches!(error, ClientError::Denied { what: DeniedWhat::MissingTopic(name), .. } if name == topic);
@@ -127,7 +128,7 @@ fn pipeline(
     });
     engine.drain(Duration::from_secs(10));
     let report = engine.wait().expect("an orderly end");
-    let written = |topic: &str| read_topic(cluster.client(), topic, 1).len();
+    let written = |topic: &str| read_settled(cluster, topic).len();
     let offsets = cluster.end_offsets(&out)[0] as u64;
     (report, written(&out), written(&dead), offsets)
 }

@@ -17,6 +17,7 @@ use keyway_tests::world::PATIENCE;
 
 use super::cluster::{self, TestLetter, TestOutput, TestRecord, name_of, topic};
 use super::journal::{Attempt, Journal, Scribe};
+use crate::transactions::read_settled;
 
 /// The longest time that these tests really wait. Longer ones are for a clock that a test can move.
 const LONG: Duration = Duration::from_secs(10);
@@ -303,7 +304,7 @@ impl TestEngine {
         let is_written = |name: &String| !self.written.keys().any(|(topic, _)| topic == name);
         let topics = cluster::named().into_iter().filter(is_written);
         let records = topics.flat_map(|name| {
-            let received = Cluster::start().read(&topic(&name)).into_iter();
+            let received = read_settled(Cluster::start(), &topic(&name)).into_iter();
             received.map(move |received| TestOutput::of(&name, received))
         });
         let is_letter = |record: &TestOutput| record.header("keyway.dlq.offset").is_some();
