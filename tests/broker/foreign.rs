@@ -112,11 +112,14 @@ fn whatever_another_program_committed_the_engine_starts_repeats_counts_and_says_
     for (reason, wanted) in &expected {
         assert_eq!(counted(reason) - before[reason], *wanted, "{reason}");
     }
+    // Searched once: every engine of this process that logs stands still meanwhile.
+    let ignored = telemetry::logged(&[&world.topic, "offset=3", "is ignored"]);
     for (partition, text) in texts.iter().enumerate() {
         let Some(reason) = fault(text) else { continue };
         let reason = format!("reason=\"{reason}\"");
         let named = format!("partition={}-{partition} ", world.topic);
-        let lines = telemetry::logged(&[&named, &reason, "offset=3", "is ignored"]);
+        let is_its = |line: &&String| line.contains(&named) && line.contains(&reason);
+        let lines: Vec<_> = ignored.iter().filter(is_its).collect();
         assert_eq!(
             lines.len(),
             1,
