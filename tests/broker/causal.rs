@@ -236,9 +236,16 @@ fn an_answer_waits_for_a_question_of_another_member_until_that_is_committed() {
     let forum = Forum::new();
     let world = &forum.world;
     world.hold(|partition, _| partition == ASKED);
-    let one = forum.member("one").start();
+    let start = |name| {
+        let rarely = Duration::from_secs(3_600);
+        forum
+            .member(name)
+            .with(move |builder| builder.commit_interval(rarely))
+            .start()
+    };
+    let one = start("one");
     one.until_assigned(4);
-    let two = forum.member("two").start();
+    let two = start("two");
     one.until_assigned(2);
     two.until_assigned(2);
     let question = forum.ask(ASKED);
@@ -261,6 +268,11 @@ fn an_answer_waits_for_a_question_of_another_member_until_that_is_committed() {
     );
 
     world.release();
+    asking.until_completed(1);
+    // The other member can read a commit from the broker before its sender has written it into the log.
+    answering.pause_all();
+    asking.commit(SOON).expect("a commit");
+    answering.resume_all();
     forum.until_done(&forum.answers, (ANSWERED, 0));
     let started = forum.moments(Kind::Start, &forum.answers, (ANSWERED, 0))[0];
     let committed = forum.moments(Kind::Committed, &world.topic, (ASKED, 1));

@@ -20,6 +20,7 @@ fn a_commit_that_is_asked_for_is_on_the_broker_when_it_returns() {
         .with(move |builder| builder.commit_mode(rarely))
         .start();
     member.until_completed(99);
+    keyway_tests::wait::until("the first position", SOON, || world.committed().pop());
     assert_eq!(world.committed_holes(), [(0, 0)], "only where it started");
     member.commit(SOON).expect("a commit");
     assert_eq!(world.committed_holes(), [(40, 1)]);

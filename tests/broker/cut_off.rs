@@ -15,7 +15,7 @@ fn records_at_offsets_that_were_lost_are_read() {
     world.fill(50, 50);
     world.hold(|_, offset| offset == 30);
     let first = world.member("first").start();
-    world.until_finished(49);
+    first.until_completed(49);
     first.commit(SOON).expect("a commit");
     assert_eq!(world.committed_holes(), [(30, 1)]);
     first.kill();

@@ -334,6 +334,8 @@ fn a_replay_that_was_killed_goes_on_where_it_was() {
     let mut arguments = vec!["dead-letters", "replay", "--brokers", cluster.bootstrap()];
     arguments.extend(["--topic", &dead]);
     arguments.extend(short);
+    // So that it is not through before the kill.
+    arguments.extend(["--rate", "1000/s"]);
     let replay = Running::start(&arguments);
     let committed = || -> i64 {
         cluster

@@ -101,6 +101,7 @@ fn a_handler_that_does_not_return_does_not_hold_up_a_stop() {
     world.hold(|_, offset| offset == 50);
     let member = world.member("m").start();
     world.until_finished(99);
+    world.until("the held one runs", |seen| seen.starts(0, 50) > 0);
     let begin = Instant::now();
     member.stop(WITHIN);
     let report = member.wait_for_end().expect("an orderly end");
@@ -122,6 +123,7 @@ fn dropping_an_engine_does_not_wait_whatever_it_is_doing() {
     dropped_at_once("just started", world.member("early").start());
     let stuck = world.member("stuck").start();
     world.until_finished(99);
+    world.until("the held one runs", |seen| seen.starts(0, 50) > 0);
     dropped_at_once("inside a handler", stuck);
     wait::until("its commit", PATIENCE, || {
         (world.committed_holes() == [(50, 1)]).then_some(())

@@ -364,6 +364,8 @@ pub(crate) fn live_with_a_hole(protocol: Protocol) -> (World<'static>, Member) {
         .with(|builder| builder.rider(|_| Some(RIDER.to_vec())))
         .start();
     world.until_finished(9);
+    // An earlier commit has the same hole in a shorter map.
+    world.until_committed();
     wait::until("a commit with a hole", SOON, || {
         (world.committed_holes() == [(3, 1)]).then_some(())
     });

@@ -28,7 +28,9 @@ fn at_the_limit_what_is_above_waits_what_is_lowest_runs_and_all_of_it_completes(
             .is_some_and(|at| at.blocked_by_map);
         let all_ran = |seen: &Seen| {
             let highest = seen.highest_started(0).unwrap_or(-1);
-            seen.finished() == started_and_not_held(highest)
+            // Records that were handed over before the block still start.
+            let handed_over = status.completed as usize + status.running;
+            seen.finished() == started_and_not_held(highest) && seen.started().len() >= handed_over
         };
         blocked && world.seen(all_ran)
     });

@@ -47,13 +47,20 @@ fn offsets_that_compaction_took_away_count_as_complete() {
         kept[0].offset, 380,
         "the log begins with a gap of 380 offsets"
     );
-    world
+    let last = world
         .cluster
         .produce(&world.topic, [(Some(0), Some("last"), "")]);
     world.remember(&kept);
 
     world.hold(|_, offset| offset == 385);
     let first = world.member("first").start();
+    // Each segment comes in a fetch of its own.
+    first.until("the last record", |status| {
+        status
+            .partitions
+            .iter()
+            .any(|at| at.highest_complete >= last[0].offset)
+    });
     first.until("all but one", |status| {
         status.buffered == 1 && status.running == 1 && status.partitions[0].holes == 1
     });

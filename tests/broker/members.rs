@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use keyway_tests::event_log::Kind;
-use keyway_tests::world::{CLEAN, Protocol, World};
+use keyway_tests::wait;
+use keyway_tests::world::{CLEAN, PATIENCE, Protocol, Seen, World};
 
 #[test]
 fn range() {
@@ -38,14 +39,22 @@ fn members_come_and_go_under_load(protocol: Protocol) {
             .map(|name| world.seen(|seen| seen.finished_by(name)))
             .collect();
         let what = format!("each of {names:?} has partitions and works");
-        world.until(&what, |seen| {
+        let all_work = |seen: &Seen| {
             let works = names.iter().zip(&before);
             let held: usize = names.iter().map(|name| seen.held_by(name).len()).sum();
             held == PARTITIONS
                 && works.into_iter().all(|(name, &before)| {
                     !seen.held_by(name).is_empty() && seen.finished_by(name) > before + 50
                 })
+        };
+        let met = wait::try_until(PATIENCE, || {
+            // The others may finish everything before a new member has its partitions.
+            if world.seen(Seen::finished) == world.produced().len() {
+                more();
+            }
+            world.seen(all_work).then_some(())
         });
+        world.seen(|seen| assert!(met.is_some(), "waited in vain for: {what}\n{seen}"));
     };
 
     let a = start("a");
