@@ -204,13 +204,13 @@ impl Bitmap {
                 return;
             }
             self.row_start += 1;
-            self.enter_leap();
+            self.pass_leaps();
         }
     }
 
-    /// If the row begins with a leap, moves its start behind the leap.
-    fn enter_leap(&mut self) {
-        if let Some(leap) = self
+    /// If the row begins with leaps, moves its start behind them. One may follow another without a chunk between.
+    fn pass_leaps(&mut self) {
+        while let Some(leap) = self
             .leaps
             .front()
             .filter(|leap| leap.first == self.row_start)
@@ -264,7 +264,7 @@ impl Bitmap {
             });
         }
         self.row_end = end;
-        self.enter_leap();
+        self.pass_leaps();
     }
 
     /// Completes the bits `from..to` of a chunk. Returns how many of them were incomplete.
@@ -471,6 +471,18 @@ mod tests {
         assert!(bitmap.is_complete(5) && bitmap.is_complete(base - 1) && !bitmap.is_complete(base));
     }
 
+    #[test]
+    fn leaps_that_touch_go_with_the_base_together() {
+        let base = (1 << 31) + 5;
+        let mut bitmap = Bitmap::new(10);
+        bitmap.set_range(11, 1 << 30);
+        bitmap.set_range(1 << 30, base);
+        assert!(set(&mut bitmap, base + 1) && set(&mut bitmap, 10));
+        bitmap.trim(base);
+        assert_eq!(pairs(&bitmap.holes(base, base + 2)), [(base, base + 1)]);
+        assert!(bitmap.leaps.is_empty());
+    }
+
     /// The complete ranges, ascending and apart. The bitmap has to agree with them.
     #[derive(Default)]
     struct Ranges(Vec<(u64, u64)>);
@@ -500,20 +512,22 @@ mod tests {
         #[test]
         fn ranges_of_every_length_agree_with_a_list(
             start in prop_oneof![Just(0), 0..10_000_u64, (1_u64 << 61)..(1 << 62)],
-            ranges in proptest::collection::vec((any::<u32>(), 0..6_u32, 0..40_u32), 1..40),
+            ranges in proptest::collection::vec((any::<u32>(), 0..6_u32, 0..40_u32, any::<bool>()), 1..40),
         ) {
             let mut bitmap = Bitmap::new(start);
             let mut model = Ranges::default();
             model.add(0, start);
             let mut known = start;
             let mut base = start;
-            for (place, kind, bits) in ranges {
+            for (place, kind, bits, is_aligned) in ranges {
                 // Anywhere in what is known, or a little past it; as long as a bit, a chunk, a leap.
                 let from = match kind {
-                    0..=2 => known + u64::from(place % 5_000),
+                    0 => known,
+                    1..=2 => known + u64::from(place % 5_000),
                     _ => base + u64::from(place) % (known - base + 1),
                 };
                 let to = from + u64::from(place) % (1 << bits) + 1;
+                let to = if is_aligned { to.next_multiple_of(CHUNK_BITS) } else { to };
                 let before = model.count();
                 model.add(from, to);
                 prop_assert_eq!(bitmap.set_range(from, to), model.count() - before);
