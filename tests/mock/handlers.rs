@@ -1,10 +1,12 @@
 //! Handlers of every kind, one record at a time, with every result that they can return.
 
-use std::time::Duration;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
 
-use keyway::{Builder, Outcome, Record, Route, StopReason, TopicPartition};
+use keyway::hooks::Stored;
+use keyway::{Builder, Observer, Outcome, Record, Retry, Route, StopReason, TopicPartition};
 
-use crate::world::{Event, World};
+use crate::world::{Door, Event, World};
 
 /// Sets one kind of handler on a builder.
 type Kind = fn(Builder, Duration) -> Builder;
@@ -89,6 +91,47 @@ fn a_retry_keeps_its_place_and_other_keys_pass() {
     let done = seen.done_offsets();
     let place = done.iter().position(|offset| *offset == 3).expect("done");
     assert_eq!(place, 270, "all records of the other nine keys passed it");
+}
+
+/// Keeps the member's thread busy while an attempt fails.
+struct Slow(Door);
+
+const RETRY_DELAY: Duration = Duration::from_millis(400);
+
+impl Observer for Slow {
+    fn stored(&self, commit: &Stored<'_>) {
+        if commit.is_complete(0) && !commit.is_complete(1) {
+            std::thread::sleep(RETRY_DELAY);
+            self.0.open();
+            std::thread::sleep(RETRY_DELAY / 4);
+        }
+    }
+}
+
+/// Fails if the delay counts from the beginning of the turn in which the failure is reported.
+#[test]
+fn a_slow_turn_does_not_shorten_the_delay_of_a_retry() {
+    let (world, door) = (World::of(1), Door::default());
+    world.produce(2, 2);
+    let (ended, ends) = mpsc::channel();
+    let run = world.start(|builder| {
+        builder
+            .retry(Retry::every(RETRY_DELAY))
+            .add_observer(Slow(door.clone()))
+            .handler(move |record: &Record| {
+                if record.offset() == 1 {
+                    door.pass();
+                    ended.send(Instant::now()).expect("the test listens");
+                }
+                match (record.offset(), record.attempt()) {
+                    (1, 1) => Err("not yet"),
+                    _ => Ok(()),
+                }
+            })
+    });
+    run.until_done(2);
+    let ends = Vec::from_iter(ends.try_iter());
+    assert!(ends[1] - ends[0] >= RETRY_DELAY, "{:?}", ends[1] - ends[0]);
 }
 
 /// Fails with none of five records done if the handler runs without `catch_unwind`: each panic ends a worker.

@@ -147,7 +147,7 @@ impl<C: Cluster> Member<C> {
         self.state.carrying.taken_back = tasks;
         // Finished records make room at the worker, for which the core may send more: that worker is looked at, and
         // taken back from, again.
-        self.take_reports(now);
+        let now = self.take_reports();
         self.carry_out(now);
     }
 

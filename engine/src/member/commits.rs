@@ -172,7 +172,7 @@ impl<C: Cluster> Member<C> {
     ) {
         // Records that a handler has finished count, even if the worker has not reported them yet.
         self.take_all_back(now);
-        self.take_reports(now);
+        let now = self.take_reports();
         let mark = self.core.mark();
         self.core.commit_now(CommitReason::Requested, None, now);
         self.state.commit_waiters.push(CommitWaiter {

@@ -10,8 +10,7 @@ use crate::kafka::TopicPartition;
 
 impl<C: Cluster> Member<C> {
     pub(super) fn intervene(&mut self, request: &Request, now: Timestamp) -> Reply {
-        // The turn may have begun long ago, if an observer has taken its time.
-        if self.now() > request.deadline {
+        if now > request.deadline {
             return Err(InterventionError::TimedOut);
         }
         if self.is_stopping() {
@@ -25,7 +24,7 @@ impl<C: Cluster> Member<C> {
             .filter(|_| self.slots.is_assigned(&partition));
         let slot = slot.ok_or(InterventionError::NotAssigned)?;
         let offset = Offset::new(record.offset).ok_or(InterventionError::NotFailing)?;
-        self.take_reports(now);
+        let now = self.take_reports();
         let (what, effect) = match request.wish {
             Wish::GiveUp => (
                 "given_up",

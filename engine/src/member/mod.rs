@@ -168,10 +168,9 @@ impl<C: Cluster> Member<C> {
 
     /// Does all that can be done at once, and waits for more. Returns false after the last turn: [`Member::finish`] follows.
     pub(crate) fn turn(&mut self) -> bool {
-        let now = self.now();
-        self.board.pulse.beat(now);
-        self.take_messages(now);
-        self.take_reports(now);
+        self.board.pulse.beat(self.now());
+        self.take_messages();
+        let now = self.take_reports();
         if now >= self.core.next_deadline() {
             self.core.tick(now);
         }
@@ -201,8 +200,9 @@ impl<C: Cluster> Member<C> {
         self.shared.clock().now()
     }
 
-    fn take_messages(&mut self, now: Timestamp) {
+    fn take_messages(&mut self) {
         while let Some(message) = self.inbox.next() {
+            let now = self.now();
             match message {
                 Inbound::Committed(finished) => self.committed(&finished, now),
                 Inbound::Transacted(transacted) => self.transacted(*transacted, now),
@@ -253,12 +253,17 @@ impl<C: Cluster> Member<C> {
         }
     }
 
-    fn take_reports(&mut self, now: Timestamp) {
+    /// Gives the workers' reports to the core, and returns the time of the last.
+    fn take_reports(&mut self) -> Timestamp {
+        let mut now = self.now();
         while let Some(results) = self.reports.try_next() {
+            // A retry's delay counts from this time, so it must not lie before the failure.
+            now = self.now();
             self.take_results(results, now);
         }
         let completed = self.core.counters().completed;
         self.state.progress.completed(completed, now);
+        now
     }
 
     fn take_results(&mut self, results: Results, now: Timestamp) {

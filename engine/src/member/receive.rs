@@ -33,8 +33,7 @@ impl<C: Cluster> Member<C> {
             false => self.poll(&mut records),
         }
         if !records.is_empty() {
-            let now = self.now();
-            self.take_reports(now);
+            let now = self.take_reports();
             self.deliver(&mut records, now);
             self.carry_out(now);
         }
