@@ -172,22 +172,21 @@ impl ThreadPool {
     }
 
     pub(super) fn join(&mut self, deadline: Instant) -> usize {
-        let stuck = self.lives.wait(deadline);
-        if stuck > 0 {
-            for seat in self
-                .seats
-                .iter()
-                .flatten()
-                .filter(|seat| !seat.thread.is_finished())
-            {
-                tracing::warn!(
-                    thread = seat.thread.thread().name(),
-                    runbook = runbook::A_CALL_HANGS,
-                    "a worker is stuck in its handler"
-                );
-                // Sends the results that the worker had before it got stuck.
-                seat.outbox.lock().send();
-            }
+        if self.lives.wait(deadline) == 0 {
+            return 0;
+        }
+        let mut stuck = 0;
+        // A thread outside a call only waits for a core.
+        let seats = self.seats.iter().flatten();
+        for seat in seats.filter(|seat| seat.queue.running().since().is_some()) {
+            tracing::warn!(
+                thread = seat.thread.thread().name(),
+                runbook = runbook::A_CALL_HANGS,
+                "a worker is stuck in its handler"
+            );
+            // Sends the results that the worker had before it got stuck.
+            seat.outbox.lock().send();
+            stuck += 1;
         }
         stuck
     }

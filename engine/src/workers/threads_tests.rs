@@ -290,6 +290,7 @@ fn a_worker_that_is_one_too_many_ends_with_its_call_and_its_place_can_be_taken_a
     barrier.open();
     assert_eq!(world.results(1), ["2 done"]);
     assert_eq!(pool.join(LONG), 0);
+    assert_eq!(Arc::strong_count(&world.shared), idle, "no thread is left");
 }
 
 #[test]
@@ -402,12 +403,23 @@ fn waiting_for_a_stuck_handler_is_bounded_and_loses_nothing_else() {
     pool.dispatch(Some(FIRST), world.records(&[(1, 0), (2, 1)]));
     pool.dispatch(Some(WorkerIndex(1)), world.records(&[(3, 2)]));
     assert_eq!(barrier.arrival(), 2);
-    until("the other worker's end", || pool.join(SOON) < 2);
-    assert_eq!(pool.join(SOON), 1);
+    assert_ne!(pool.join(SOON), 0);
     assert_eq!(world.sorted_results(2), ["1 done", "3 done"]);
+    until("the other worker's end", || pool.join(SOON) == 1);
     drop(pool);
     barrier.open();
     assert_eq!(world.results(1), ["2 done"], "it ends by itself");
+}
+
+#[test]
+fn a_thread_that_is_slow_to_end_is_no_running_handler() {
+    let Handler::Threads(handler) = Handler::threads(|_: &Record| ()) else {
+        unreachable!()
+    };
+    let world = World::new();
+    let mut pool = ThreadPool::new(handler, 1, world.context());
+    let _waits_for_a_core = pool.lives.life();
+    assert_eq!(pool.join(Instant::now()), 0);
 }
 
 #[test]
