@@ -112,7 +112,7 @@ fn whatever_another_program_committed_the_engine_starts_repeats_counts_and_says_
     for (reason, wanted) in &expected {
         assert_eq!(counted(reason) - before[reason], *wanted, "{reason}");
     }
-    // Searched once: every engine of this process that logs stands still meanwhile.
+    // Searched once, since the log of this process is long.
     let ignored = telemetry::logged(&[&world.topic, "offset=3", "is ignored"]);
     for (partition, text) in texts.iter().enumerate() {
         let Some(reason) = fault(text) else { continue };

@@ -81,8 +81,6 @@ fn the_coordinator_refuses_the_commit_of_a_stranger_while_there_are_members() {
 fn the_coordinator_takes_the_transaction_of_a_stranger_all_the_same() {
     for protocol in Protocol::ALL {
         let (world, member) = live_with_a_hole(protocol);
-        // A later commit of the member would replace the stranger's.
-        world.until_committed();
         open_transaction(&world, 2)
             .commit_transaction(SOON)
             .expect("a healthy coordinator");

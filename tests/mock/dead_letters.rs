@@ -8,6 +8,7 @@ use keyway::{
     Builder, DeadLetters, DeniedWhat, Engine, Exhausted, NotReady, Outcome, Record, Retry, Status,
 };
 use keyway_tests::cluster::{Received, read_topic};
+use keyway_tests::listeners::take_down;
 use keyway_tests::wait;
 
 use crate::world::{Event, LONG, Run, World};
@@ -176,7 +177,7 @@ fn without_a_broker_the_letter_waits_and_a_stop_is_within_its_bound() {
         })
     });
     run.until_status("records at workers", |status| status.running > 0);
-    world.broker.broker_down(1).expect("a broker");
+    take_down(&world.broker);
     gate.open();
     run.until_status("a letter on its way", |status| {
         status.dead_letters_being_written == 1

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use keyway::testing::{MockFault, MockRequest};
 use keyway::{DeniedWhat, Health, NotReady, Record, Route, TopicPartition};
+use keyway_tests::listeners::take_down;
 use keyway_tests::{telemetry, wait};
 
 use crate::world::{Door, Event, LONG, OpenAtEnd, Run, World};
@@ -333,7 +334,7 @@ fn brokers_that_are_all_away_show_until_one_is_back() {
     let run = world.start(|builder| builder.handler(|_: &Record| ()));
     run.until_done(5);
     world.until_committed(5);
-    world.broker.broker_down(1).expect("a broker");
+    take_down(&world.broker);
     until_health(&run, "the outage", |health| {
         names(health).contains(&"brokers_down")
     });

@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use keyway::{Outcome, Record};
+use keyway_tests::listeners;
 
 use crate::world::World;
 
@@ -16,11 +17,11 @@ const WINDOW: Duration = Duration::from_secs(3);
 
 /// Runs one test of this binary in a process of its own.
 fn alone(test: &str) {
-    let output = Command::new(std::env::current_exe().expect("this binary"))
+    let mut command = Command::new(std::env::current_exe().expect("this binary"));
+    command
         .args(["--exact", test, "--nocapture", "--test-threads", "1"])
-        .env(MEASURING, "1")
-        .output()
-        .expect("it runs");
+        .env(MEASURING, "1");
+    let output = listeners::output(&mut command).expect("it runs");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(
         output.status.success() && text.contains("1 passed"),

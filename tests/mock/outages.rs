@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use keyway::Record;
 use keyway::testing::{MockFault, MockRequest};
+use keyway_tests::listeners::take_down;
 
 use crate::world::{Door, OpenAtEnd, Run, World};
 
@@ -23,7 +24,7 @@ fn a_broker_that_goes_and_comes_under_load_costs_nothing_but_time() {
             .handler(|_: &Record| std::thread::sleep(Duration::from_millis(1)))
     });
     run.until_done(300);
-    world.broker.broker_down(1).expect("a broker");
+    take_down(&world.broker);
     std::thread::sleep(OUTAGE);
     world.broker.broker_up(1).expect("a broker");
     run.until_done(4_000);
@@ -80,7 +81,7 @@ fn cut_off(world: &World, door: &Door) -> Run {
     run.until_done(5);
     door.until_reached();
     run.until_status("all of the rest waits", |status| status.buffered == 5);
-    world.broker.broker_down(1).expect("a broker");
+    take_down(&world.broker);
     run
 }
 

@@ -9,6 +9,7 @@ use keyway::{
     Output, Record, Retry, StartError, Status, StopReason,
 };
 use keyway_tests::cluster::{Received, read_topic};
+use keyway_tests::listeners::take_down;
 use keyway_tests::wait;
 
 use crate::world::{LONG, World};
@@ -212,7 +213,7 @@ fn a_broker_that_is_away_costs_no_attempt_and_shows() {
             })
     });
     run.until_status("records at workers", |status| status.running == 10);
-    world.broker.broker_down(1).expect("a broker");
+    take_down(&world.broker);
     door.open();
     run.until_status("why outputs wait", |status| {
         status.send_error.is_some() && status.sending == 10
@@ -370,7 +371,7 @@ fn without_a_broker_outputs_wait_and_a_stop_is_within_its_bound_and_loses_nothin
         })
     });
     run.until_status("records at workers", |status| status.running > 0);
-    world.broker.broker_down(1).expect("a broker");
+    take_down(&world.broker);
     door.open();
     run.until_status("outputs on their way", |status| status.sending > 0);
     let begun = std::time::Instant::now();

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use keyway::{Builder, DeniedWhat, Health, Keyway, NotReady, Record, Route, StartAt};
+use keyway_tests::listeners::take_down;
 use keyway_tests::telemetry;
 
 use crate::health::until_health;
@@ -108,7 +109,7 @@ fn a_topic_has_the_route_of_its_name_or_of_the_first_pattern_that_matches() {
 #[test]
 fn brokers_that_are_away_at_the_start_cost_no_more_than_their_time() {
     let world = World::filled(3);
-    world.broker.broker_down(1).expect("down");
+    take_down(&world.broker);
     let wish = builder(&world).topic_pattern("t");
     let run = Run::of(wish.handler(|_: &Record| ()));
     let is_told = |reason: &NotReady| matches!(reason, NotReady::BrokersDown { .. });
@@ -120,7 +121,7 @@ fn brokers_that_are_away_at_the_start_cost_no_more_than_their_time() {
     until_told();
     world.broker.broker_up(1).expect("up");
     run.until_done(3);
-    world.broker.broker_down(1).expect("down");
+    take_down(&world.broker);
     until_told();
     world.broker.broker_up(1).expect("up");
     until_health(&run, "readiness", Health::is_ready);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use keyway::testing::TestEngine;
 use keyway::{Builder, Causal, ClientConfig, DeadLetters, Keyway, Outcome, Record};
-use keyway_tests::{telemetry, wait};
+use keyway_tests::{listeners, telemetry, wait};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use serde_json::json;
 
@@ -21,11 +21,8 @@ fn in_repository(path: &str) -> PathBuf {
 /// Runs `promtool` and asserts that it finds nothing.
 #[track_caller]
 fn promtool(command: [&str; 2], file: Option<&Path>, input: Stdio) {
-    let output = Command::new("promtool")
-        .args(command)
-        .args(file)
-        .stdin(input)
-        .output();
+    let mut promtool = Command::new("promtool");
+    let output = listeners::output(promtool.args(command).args(file).stdin(input));
     let output = output.expect("`promtool`, which comes with Prometheus, has to be on the PATH");
     let said = [output.stdout, output.stderr].concat();
     assert!(

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use keyway::testing::{MockFault, MockRequest};
 use keyway::{Builder, CommitMode, NotReady, Outcome, Output, Record, Retry, Status};
+use keyway_tests::listeners::take_down;
 use keyway_tests::{telemetry, wait};
 
 use crate::world::{Door, LONG, Run, World};
@@ -260,7 +261,7 @@ fn a_record_that_is_alone_in_its_transaction_does_not_fail_for_a_broker_that_is_
         builder.property("transaction.timeout.ms", "1000")
     });
     let broker = &pipeline.world.broker;
-    broker.broker_down(1).expect("a broker");
+    take_down(broker);
     pipeline.door.open();
     pipeline.until("its output on the stage", |status| status.staged == 1);
     // Longer than a transaction, and the look for the leaders after it, may take.

@@ -43,7 +43,7 @@ pub(crate) fn stream() -> &'static Path {
 #[track_caller]
 pub fn example(name: &str, arguments: &[&str]) -> String {
     let program = built(&["--example", name], &format!("examples/{name}"));
-    let output = Command::new(program).args(arguments).output();
+    let output = crate::listeners::output(Command::new(program).args(arguments));
     let output = output.expect("it was built a moment ago");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let complained = String::from_utf8_lossy(&output.stderr);

@@ -15,6 +15,7 @@ pub mod java;
 mod known_pain;
 #[cfg(test)]
 mod left_out;
+pub mod listeners;
 pub mod member_process;
 pub mod peer;
 pub mod random;

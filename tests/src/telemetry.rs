@@ -71,7 +71,8 @@ pub fn samples(name: &str) -> Vec<f64> {
 /// # Panics
 /// If a test panicked within this module.
 pub fn logged(words: &[&str]) -> Vec<String> {
-    let lines = LINES.lock().expect("lock");
+    // A copy, since every engine of the process needs the lock to log, and a search takes long.
+    let lines = LINES.lock().expect("lock").clone();
     let lines = String::from_utf8_lossy(&lines);
     let holds_all = |line: &&str| words.iter().all(|word| line.contains(word));
     lines.lines().filter(holds_all).map(str::to_owned).collect()

@@ -347,6 +347,9 @@ impl MockBroker {
 
     /// Stops a broker.
     ///
+    /// Don't start a child process on another thread meanwhile. It would have the broker's port for a moment, and librdkafka
+    /// aborts when it can't bind that again.
+    ///
     /// # Errors
     /// When there is no such broker.
     pub fn broker_down(&self, broker: i32) -> Result<(), MockError> {
