@@ -74,11 +74,14 @@ fn rounds_of_faults() {
     let rounds = number("KEYWAY_FAULT_ROUNDS").unwrap_or(3);
     let first = seed("KEYWAY_FAULT_SEED");
     let mut figures = Figures::default();
-    for seed in first..first + rounds {
-        round(seed, &mut figures);
+    let mut run = 0;
+    // A member that is told to end may be gone before its kill. Further rounds make up for that.
+    while run < rounds || (figures.kills < rounds as usize && run < 3 * rounds) {
+        round(first + run, &mut figures);
+        run += 1;
     }
     println!(
-        "{rounds} rounds: {} records, {} repeated, {} members killed or paused",
+        "{run} rounds: {} records, {} repeated, {} members killed or paused",
         figures.records, figures.repeated, figures.kills
     );
     assert!(figures.kills >= rounds as usize, "faults occurred");

@@ -146,7 +146,8 @@ fn a_batch_that_fails_is_split_until_the_bad_record_stands_alone() {
 
 #[test]
 fn outcomes_of_a_batch_belong_to_their_records() {
-    let mut engine = engine(wish().ordering(Ordering::Unordered).batch_handler(
+    let wish = wish().retry_delay(Duration::from_secs(3_600));
+    let mut engine = engine(wish.ordering(Ordering::Unordered).batch_handler(
         |records: Vec<Record>| -> BatchOutcome {
             let outcome = |record: &Record| match record.offset() {
                 1 => Outcome::Skip,

@@ -104,7 +104,7 @@ fn the_reason_says_why_and_every_kind_of_commit_carries_the_rider() {
 fn a_synchronous_commit_carries_the_rider() {
     let (builder, _) = supplier(|context| Some(context.offset.to_be_bytes().to_vec()));
     let mut engine = engine(builder.commit_mode(CommitMode::Synchronous));
-    engine.feed("t", 0, "k", "v").run();
+    engine.feed("t", 0, "k", "v").run().advance(Duration::ZERO);
     assert_eq!(rider(&engine, 0), present(&1_i64.to_be_bytes()));
 }
 
