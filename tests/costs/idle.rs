@@ -6,8 +6,8 @@ use keyway_tests::cluster::Cluster;
 
 use crate::{PATIENCE, backlog, member};
 
-/// The time over which processor time is counted. One tick of the kernel is a five-hundredth of it.
-const WINDOW: Duration = Duration::from_secs(5);
+/// The time over which processor time is counted. The kernel's rounding, up to two ticks, is a tenth of the bound.
+const WINDOW: Duration = Duration::from_secs(20);
 
 /// Known pain 25. Fails with a share of 1 if a poll never waits.
 #[test]
