@@ -13,7 +13,7 @@ use crate::partition::Phase;
 impl<P, G: Gate<P>> Core<P, G> {
     /// Returns how many of these arrivals find room before the partition reaches its bound. An empty partition has room
     /// for one, however full the buffers are.
-    pub(crate) fn admitted(&self, slot: PartitionSlot, arrivals: &[Arrival<P>]) -> usize {
+    pub fn admitted(&self, slot: PartitionSlot, arrivals: &[Arrival<P>]) -> usize {
         let own = self.partitions[slot.index()].buffered;
         let (records, mut bytes) = self.buffers.room(own);
         let mut admitted = 0;

@@ -34,6 +34,7 @@ mod ids;
 mod intervene;
 mod lanes;
 mod lease;
+mod lingering;
 mod map_pressure;
 mod mutant;
 mod ordering;

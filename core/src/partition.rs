@@ -51,6 +51,8 @@ pub(crate) struct Partition<P> {
     pub(crate) behind_limit: Vec<LaneIndex>,
     /// Records received and not complete.
     pub(crate) buffered: Buffered,
+    /// The next offset to arrive when lingering records were last looked for.
+    pub(crate) lingering_below: Offset,
     /// Records at workers.
     pub(crate) out: usize,
     /// Records on hold: their last attempt has failed, and they stay as they are.
@@ -88,6 +90,7 @@ impl<P> Partition<P> {
             behind_map: BTreeMap::new(),
             behind_limit: Vec::new(),
             buffered: Buffered::default(),
+            lingering_below: Offset::ZERO,
             out: 0,
             on_hold: 0,
             sends_out: 0,

@@ -473,3 +473,18 @@ fn regular_holes_that_end_in_any_order_never_outgrow_the_cap() {
         );
     }
 }
+
+#[test]
+fn records_linger_from_the_second_look_on_unless_they_run() {
+    let mut world = World::new(pool(1));
+    let lingering = |world: &mut World| {
+        let mut count = 0;
+        world.core.visit_lingering(|_| count += 1);
+        count
+    };
+    world.arrive(&[(0, "a"), (1, "b"), (2, "c")]);
+    assert_eq!(lingering(&mut world), 0);
+    world.arrive(&[(3, "b")]);
+    assert_eq!(lingering(&mut world), 2, "0 runs, and 3 is new");
+    assert_eq!(lingering(&mut world), 3);
+}

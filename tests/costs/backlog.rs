@@ -73,7 +73,7 @@ pub(crate) fn topic(cluster: &Cluster, partitions: i32, records: u64) -> String 
     let writer = Writer::new(cluster);
     for partition in 0..partitions {
         for n in 0..records {
-            writer.append(&topic, partition, &format!("key-{partition}-{}", n % 100));
+            writer.append(&topic, partition, &format!("key-{}", n % 100));
         }
     }
     writer.flush();

@@ -1,8 +1,10 @@
 //! Hundreds of partitions with a backlog, under one memory budget and handlers that are slower than the broker.
 
 use std::cell::Cell;
+use std::sync::OnceLock;
 
 use keyway_tests::cluster::Cluster;
+use keyway_tests::member_process::MemberProcess;
 
 use crate::{MIB, PATIENCE, PROCESSORS, backlog, member};
 
@@ -13,19 +15,31 @@ const RECORDS: u64 = 700;
 
 const BUDGET: u64 = 256;
 
+/// Starts a member on the backlog, which all tests of this file share.
+fn start(handling: &str) -> MemberProcess {
+    static TOPIC: OnceLock<String> = OnceLock::new();
+    let cluster = Cluster::start();
+    let topic = TOPIC.get_or_init(|| backlog::topic(cluster, PARTITIONS, RECORDS));
+    let more = [&format!("budget={BUDGET}"), "concurrency=64", handling];
+    member(cluster, topic, &more.map(str::to_owned))
+}
+
+#[track_caller]
+fn assert_within_budget(member: &MemberProcess, what: &str) {
+    let most = member.most_resident();
+    println!(
+        "{PARTITIONS} partitions, {what}: at most {} MiB resident",
+        most / MIB
+    );
+    assert!(most <= BUDGET * MIB, "{} MiB", most / MIB);
+}
+
 /// Known pain 35. Fails with 594 MiB under librdkafka's default bound for a fetch (`fetch.max.bytes`, 50 MiB).
 #[test]
 fn seven_hundred_partitions_stay_within_one_budget() {
     let _alone = PROCESSORS.lock();
-    let cluster = Cluster::start();
-    let topic = backlog::topic(cluster, PARTITIONS, RECORDS);
     let records = PARTITIONS as u64 * RECORDS;
-    let more = [
-        format!("budget={BUDGET}"),
-        "concurrency=64".to_owned(),
-        "work=2000".to_owned(),
-    ];
-    let mut member = member(cluster, &topic, &more);
+    let mut member = start("work=2000");
     let (most_paused, was_full) = (Cell::new(0), Cell::new(false));
     member.until("all of the backlog", PATIENCE, |status| {
         let paused = status["paused"].as_u64().unwrap_or_default();
@@ -33,19 +47,41 @@ fn seven_hundred_partitions_stay_within_one_budget() {
         was_full.set(was_full.get() || status["full"] == true);
         status["completed"].as_u64() == Some(records) && status["uncommitted"] == 0
     });
-    let most = member.most_resident();
+    assert_within_budget(&member, "slow handlers");
     member.stop();
-    println!(
-        "{PARTITIONS} partitions, {records} records: at most {} MiB resident under a budget of {BUDGET} MiB; buffers full: \
-         {}, {} partitions paused at once",
-        most / MIB,
-        was_full.get(),
-        most_paused.get()
-    );
     // Those that are alike are held back by the bound of the whole, before one of them is paused.
     assert!(
         was_full.get() || most_paused.get() > 0,
         "there was no back-pressure"
     );
-    assert!(most <= BUDGET * MIB, "{} MiB", most / MIB);
+}
+
+/// Fails if the few records that each partition has room for keep their batches in memory.
+#[test]
+fn handlers_that_stand_still_stay_within_the_budget() {
+    let _alone = PROCESSORS.lock();
+    let mut member = start("work=1000000000");
+    member.until("records of every partition", PATIENCE, |status| {
+        let logs = status["logs"].as_array().into_iter().flatten();
+        logs.filter(|log| log["buffered"] != 0).count() == PARTITIONS as usize
+    });
+    assert_within_budget(&member, "handlers that stand still");
+    member.kill();
+}
+
+/// Fails if the records of that key keep their batches in memory, and with them the whole backlog.
+#[test]
+fn a_failing_key_in_every_batch_stays_within_the_budget() {
+    let _alone = PROCESSORS.lock();
+    let records = PARTITIONS as u64 * RECORDS;
+    let mut member = start("poison=key-7");
+    member.until("the other keys", PATIENCE, |status| {
+        status["completed"].as_u64() >= Some(records / 100 * 99)
+    });
+    assert_within_budget(&member, "one key in a hundred fails");
+    member.tell("heal");
+    member.until("the healed key", PATIENCE, |status| {
+        status["completed"].as_u64() >= Some(records)
+    });
+    member.stop();
 }

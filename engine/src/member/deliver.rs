@@ -75,6 +75,7 @@ impl<C: Cluster> Member<C> {
         arrivals: &mut Vec<Arrival<Message>>,
         now: Timestamp,
     ) -> bool {
+        self.detach_before(slot, arrivals);
         self.core.records(slot, epoch, arrivals, now);
         let Some(first) = arrivals.first() else {
             return true;
@@ -90,4 +91,9 @@ impl<C: Cluster> Member<C> {
         self.cluster
             .give_back(self.slots.partition(slot), offset.get());
     }
+}
+
+/// Returns the bytes of these records, as the buffers count them.
+pub(super) fn bytes<'a>(arrivals: impl Iterator<Item = &'a Arrival<Message>>) -> usize {
+    arrivals.map(|arrival| arrival.bytes as usize).sum()
 }

@@ -18,6 +18,7 @@ use keyway_core::{Arrival, Epoch, PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
 
 use super::Member;
+use super::deliver::bytes;
 use crate::budget::EARLY_BYTES_PER_FREE_BYTE;
 use crate::cluster::Cluster;
 use crate::record::Message;
@@ -155,8 +156,4 @@ impl<C: Cluster> Member<C> {
             self.core.position_reached(slot, epoch, end, now);
         }
     }
-}
-
-fn bytes<'a>(arrivals: impl Iterator<Item = &'a Arrival<Message>>) -> usize {
-    arrivals.map(|arrival| arrival.bytes as usize).sum()
 }

@@ -20,6 +20,7 @@ mod commits;
 mod deadlines;
 mod deliver;
 mod denials;
+mod detach;
 mod early;
 mod end;
 mod health;
@@ -61,6 +62,7 @@ use self::commands::Carrying;
 use self::commit_hooks::UnderWay;
 use self::commits::CommitWaiter;
 use self::denials::Denials;
+use self::detach::Detaching;
 use self::early::Early;
 use self::identities::Identities;
 pub(crate) use self::inbox::{Inbound, Inbox, InboxSender, inbox};
@@ -121,6 +123,7 @@ pub(crate) struct Member<C> {
     pub(crate) revoke_wait: Duration,
     pub(crate) commit_timeout: Duration,
     pub(crate) record_limit: Option<u64>,
+    detaching: Detaching,
     pub(crate) state: LoopState,
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use keyway_core::Leases;
 
 use super::assignments::Assignments;
+use super::detach::Detaching;
 use super::{Inbox, LoopState, Member, Rhythm, Slots, Topics, Watch};
 use crate::cluster::Cluster;
 use crate::context::Shared;
@@ -79,6 +80,7 @@ impl<C: Cluster> Member<C> {
             revoke_wait: settings.revoke_wait,
             commit_timeout: settings.commit_timeout,
             record_limit: settings.record_limit,
+            detaching: Detaching::new(&settings.buffers),
             state: LoopState::default(),
         };
         member.begin_publishing(settings.subscription.names());

@@ -158,6 +158,17 @@ impl Message {
         })
     }
 
+    /// Copies the record out of its fetched batch, unless that is done or the application still has the record.
+    pub(crate) fn detach(&mut self) {
+        let native = match self {
+            Message::Owned(native) => Some(native),
+            Message::Shared(shared) => Arc::get_mut(shared).map(|shared| &mut shared.native),
+        };
+        if let Some(native) = native.filter(|native| native.is_in_batch()) {
+            *native = native.copy();
+        }
+    }
+
     /// Notes a failed attempt, for the status and the record's dead letter.
     pub(crate) fn with_failure(self, error: &str, kind: ErrorKind, member: &Shared) -> Self {
         let at = member.clock().wall_millis();

@@ -28,7 +28,7 @@ use crate::kafka::record::{PartitionToken, RecordParts, Timestamp};
 /// fetched batch that it came in stays in memory.
 pub(crate) struct NativeRecord {
     message: NonNull<rd_kafka_message_t>,
-    /// Null for a record that no broker sent.
+    /// Null for a copy, and for a record that no broker sent.
     client: *const Client,
 }
 
@@ -39,7 +39,7 @@ unsafe impl Send for NativeRecord {}
 // the headers, which librdkafka parses at the first request: `headers` takes a lock for that.
 unsafe impl Sync for NativeRecord {}
 
-/// The data of a record that no broker sent.
+/// The data of a copy, or of a record that no broker sent.
 #[repr(C)]
 struct Made {
     /// The first field, so that a pointer to it is also a pointer to the whole.
@@ -144,6 +144,11 @@ impl NativeRecord {
         self.client
             .is_null()
             .then(|| unsafe { self.message.cast::<Made>().as_ref() })
+    }
+
+    /// Returns true if the record keeps a fetched batch in memory.
+    pub(crate) fn is_in_batch(&self) -> bool {
+        !self.client.is_null()
     }
 
     /// Returns the record's offset.
