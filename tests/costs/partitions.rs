@@ -16,12 +16,16 @@ const RECORDS: u64 = 700;
 const BUDGET: u64 = 256;
 
 /// Starts a member on the backlog, which all tests of this file share.
-fn start(handling: &str) -> MemberProcess {
+fn start(concurrency: u32, handling: &str) -> MemberProcess {
     static TOPIC: OnceLock<String> = OnceLock::new();
     let cluster = Cluster::start();
     let topic = TOPIC.get_or_init(|| backlog::topic(cluster, PARTITIONS, RECORDS));
-    let more = [&format!("budget={BUDGET}"), "concurrency=64", handling];
-    member(cluster, topic, &more.map(str::to_owned))
+    let more = [
+        format!("budget={BUDGET}"),
+        format!("concurrency={concurrency}"),
+        handling.to_owned(),
+    ];
+    member(cluster, topic, &more)
 }
 
 #[track_caller]
@@ -39,7 +43,7 @@ fn assert_within_budget(member: &MemberProcess, what: &str) {
 fn seven_hundred_partitions_stay_within_one_budget() {
     let _alone = PROCESSORS.lock();
     let records = PARTITIONS as u64 * RECORDS;
-    let mut member = start("work=2000");
+    let mut member = start(64, "work=2000");
     let (most_paused, was_full) = (Cell::new(0), Cell::new(false));
     member.until("all of the backlog", PATIENCE, |status| {
         let paused = status["paused"].as_u64().unwrap_or_default();
@@ -56,11 +60,11 @@ fn seven_hundred_partitions_stay_within_one_budget() {
     );
 }
 
-/// Fails if the few records that each partition has room for keep their batches in memory.
+/// Fails if the few records that each partition has room for are not copied as they arrive. In a handler it is too late.
 #[test]
 fn handlers_that_stand_still_stay_within_the_budget() {
     let _alone = PROCESSORS.lock();
-    let mut member = start("work=1000000000");
+    let mut member = start(10_000, "work=1000000000");
     member.until("records of every partition", PATIENCE, |status| {
         let logs = status["logs"].as_array().into_iter().flatten();
         logs.filter(|log| log["buffered"] != 0).count() == PARTITIONS as usize
@@ -74,7 +78,7 @@ fn handlers_that_stand_still_stay_within_the_budget() {
 fn a_failing_key_in_every_batch_stays_within_the_budget() {
     let _alone = PROCESSORS.lock();
     let records = PARTITIONS as u64 * RECORDS;
-    let mut member = start("poison=key-7");
+    let mut member = start(64, "poison=key-7");
     member.until("the other keys", PATIENCE, |status| {
         status["completed"].as_u64() >= Some(records / 100 * 99)
     });

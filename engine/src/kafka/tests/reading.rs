@@ -174,6 +174,33 @@ fn no_record_is_lost_when_callbacks_run_in_the_middle_of_batches() {
 }
 
 #[test]
+fn a_copy_has_all_of_its_record_and_nothing_of_the_batch() {
+    let broker = broker(1);
+    broker.produce_numbered(TOPIC, 0, 0, 1).expect("produced");
+    let headers: [(_, Option<&[u8]>); 3] = [("a", Some(b"1")), ("a", None), ("b", Some(b""))];
+    broker
+        .produce_with_headers(TOPIC, 0, b"value", &headers)
+        .expect("produced");
+    let mut member = Consumer::open(&properties(&broker));
+    member.take_assignment(|_| 0);
+    member.until_records(2);
+    let parts = |record: &NativeRecord| {
+        let place = (record.topic_name(), record.partition(), record.offset());
+        let headers = Vec::from_iter(record.header_source().expect("readable").iter());
+        let content = (record.key(), record.value(), headers);
+        format!(
+            "{:?}",
+            (place, content, record.timestamp(), record.leader_epoch())
+        )
+    };
+    for record in &member.records {
+        let copy = record.copy();
+        assert_eq!(parts(&copy), parts(record));
+        assert!(record.is_in_batch() && !copy.is_in_batch());
+    }
+}
+
+#[test]
 fn fetched_bytes_are_the_bytes_of_keys_and_values() {
     let broker = broker(2);
     broker
