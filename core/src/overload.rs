@@ -29,6 +29,8 @@ pub enum Pushback {
     Overloaded,
     /// The handler wants the record later.
     Postponed,
+    /// Something that the handler needs is down. The record is late, so it counts as time lag.
+    Unavailable,
 }
 
 /// The accessors with which overload control reads and marks payloads.

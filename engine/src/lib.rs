@@ -64,6 +64,8 @@ pub use engine::Engine;
 #[cfg(feature = "serde")]
 pub use engine::builder::settings::Settings;
 pub use engine::builder::{Builder, Keyway};
+#[cfg(feature = "signal")]
+pub use engine::signal::shutdown_signal;
 pub use kafka::{
     ClientError, ConfigError, DeniedWhat, ErrorCode, OauthToken, TopicPartition, partition_of,
 };

@@ -17,7 +17,7 @@ use crate::topic::{Codec, Emission, Topic};
 
 /// The failure of a call of the application's logic.
 pub(crate) enum LogicError {
-    /// The record is given up without retries, since pure logic would fail again.
+    /// The record is given up without retries, since pure logic would fail again, unless a codec is unavailable.
     Record(Reason),
     /// The error is not caused by the record, so the stage stops.
     Stage(Box<Fault>),
@@ -31,7 +31,7 @@ impl From<Reason> for LogicError {
 
 impl From<Undecodable> for LogicError {
     fn from(error: Undecodable) -> Self {
-        Self::Record(error.to_string().into())
+        Self::Record(error.into())
     }
 }
 
@@ -93,10 +93,14 @@ impl<K: Codec, V: Codec, C: Codec<Output: Default>> FoldLogic for TypedFold<K, V
     ) -> Result<EncodedStep, LogicError> {
         let read =
             || before.map_or_else(|| Ok(Default::default()), |entry| self.state.read(&entry));
-        let state = catch_panic(read).map_err(|reason| Fault::UnreadableState {
-            changelog: self.state.name,
-            record: record.id(),
-            reason,
+        let state = catch_panic(read).map_err(|reason| match reason.is_unavailable() {
+            true => LogicError::Record(reason),
+            false => Fault::UnreadableState {
+                changelog: self.state.name,
+                record: record.id(),
+                reason,
+            }
+            .into(),
         })?;
         let step = match woken.zip(self.on_wake.as_ref()) {
             Some((millis, on_wake)) => {

@@ -199,6 +199,18 @@ impl Running {
         }
         self.ended().unwrap_or(Ok(()))
     }
+
+    /// Like [`run_until`](Self::run_until), for SIGTERM or Ctrl-C. Needs the feature `signal`.
+    ///
+    /// # Errors
+    /// The error of a stage that has failed.
+    ///
+    /// # Panics
+    /// As [`keyway::shutdown_signal`].
+    #[cfg(feature = "signal")]
+    pub async fn run_until_signal(&self, within: Duration) -> Result<(), StageError> {
+        self.run_until(keyway::shutdown_signal(), within).await
+    }
 }
 
 impl fmt::Debug for Running {

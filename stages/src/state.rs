@@ -65,7 +65,7 @@ impl<C: Codec> State<C> {
             Ok(None) => {
                 Err("the state is encoded as null: return `Step::clear()` to remove it".into())
             }
-            Err(reason) => Err(format!("the state can't be encoded: {reason}").into()),
+            Err(reason) => Err(reason.context("the state can't be encoded")),
         }
     }
 }

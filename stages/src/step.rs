@@ -95,6 +95,12 @@ impl<S> Step<S> {
 }
 
 /// The return type of a fold: a [`Step`], or a `Result` of one whose error has `Display`.
+#[diagnostic::on_unimplemented(
+    message = "a fold can't return `{Self}`",
+    label = "must return a `Step`, or a `Result` of one",
+    note = "wrap the next state in `Step::to(state)`",
+    note = "a stage's logic can't be async: it is a pure function, which may run again. Call services from a plain engine, with `async_handler`"
+)]
 pub trait IntoStep<S> {
     /// Returns the step.
     ///
@@ -117,6 +123,11 @@ impl<S, E: Display> IntoStep<S> for Result<Step<S>, E> {
 
 /// The return type of a handler: `()`, an [`Emission`], an `Option`, array or `Vec` of them, or a `Result` of any of
 /// these whose error has `Display`.
+#[diagnostic::on_unimplemented(
+    message = "a stage's handler can't return `{Self}`",
+    label = "must return `()`, an `Emission`, an `Option`, array or `Vec` of them, or a `Result` of these",
+    note = "a stage's logic can't be async: it is a pure function, which may run again. Call services from a plain engine, with `async_handler`"
+)]
 pub trait IntoEmissions {
     /// Returns the records to send.
     ///

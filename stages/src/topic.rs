@@ -79,7 +79,9 @@ impl Emission {
 
     /// Converts to the engine's output. `topic` is the name in the cluster.
     pub(crate) fn into_output(self, topic: Arc<str>) -> Result<Output, Reason> {
-        let encode_error = |reason| format!("an emission to `{topic}` can't be encoded: {reason}");
+        let encode_error = |reason: Reason| {
+            reason.context(format_args!("an emission to `{topic}` can't be encoded"))
+        };
         let (key, value) = self.encoded.map_err(encode_error)?;
         let mut output = Output::to(topic).headers(self.headers);
         if let Some(key) = key {

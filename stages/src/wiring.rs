@@ -149,6 +149,9 @@ impl Wiring {
         };
         match outputs {
             Ok(outputs) => Outcome::Send(outputs),
+            Err(LogicError::Record(reason)) if reason.is_unavailable() => {
+                Outcome::Unavailable(reason)
+            }
             Err(LogicError::Record(reason)) => Outcome::GiveUp(reason),
             Err(LogicError::Stage(fault)) => Outcome::Stop(self.record_error(*fault)),
         }

@@ -106,7 +106,7 @@ impl<P, G: Gate<P>> OverloadControl<'_, P, G> {
         let streak = streak.filter(|_| pushback == Pushback::Overloaded);
         match pushback {
             Pushback::Overloaded => core.stats.counters.overloaded += 1,
-            Pushback::Postponed => core.stats.counters.postponed += 1,
+            Pushback::Postponed | Pushback::Unavailable => core.stats.counters.postponed += 1,
         }
         if streak.is_some_and(|streak| streak.uses_attempt(at.offset))
             || core.depends_on_rollback(&at)

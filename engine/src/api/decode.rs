@@ -20,6 +20,9 @@
 //! | [`Exhausted::Skip`](crate::Exhausted::Skip) | is skipped |
 //! | [`Exhausted::Stop`](crate::Exhausted::Stop) | stops the engine |
 //!
+//! A codec that depends on a service returns [`Reason::unavailable`] while that is down. The record then waits, and
+//! uses no attempt.
+//!
 //! Handlers that return a [`Failure`](crate::Failure) can call codecs themselves, with the same effect: use
 //! [`Record::value_as`], [`Record::key_as`] and, with the feature `json`, `Record::json`.
 //!
@@ -45,6 +48,7 @@ use std::future::Future;
 use std::pin::Pin;
 
 pub use self::encode::Encode;
+use crate::api::bounds::HandlerResult;
 use crate::api::outcome::{Outcome, Reason};
 use crate::api::record::Record;
 use crate::base::panics;
@@ -61,12 +65,59 @@ pub trait Decode: Send + Sync + 'static {
     /// When the bytes are not a valid encoding of the type.
     fn decode(&self, bytes: &[u8]) -> Result<Self::Output, Reason>;
 
+    /// Decodes the bytes of a record's key or value. Override it if the codec needs more of the record, such as a header.
+    ///
+    /// # Errors
+    /// As [`decode`](Self::decode), which it calls by default.
+    fn decode_in(
+        &self,
+        bytes: &[u8],
+        _record: &Record,
+        _part: Part,
+    ) -> Result<Self::Output, Reason> {
+        self.decode(bytes)
+    }
+
     /// Decodes a null key or value, which differs from an empty one. [`OrNull`] returns `None`.
     ///
     /// # Errors
     /// Always, unless the codec overrides this method.
     fn decode_null(&self) -> Result<Self::Output, Reason> {
         Err("it is null".into())
+    }
+}
+
+/// The part of a record that is decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// The key.
+    Key,
+    /// The value.
+    Value,
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Key => "key",
+            Self::Value => "value",
+        })
+    }
+}
+
+/// Returns true if the bytes start like Confluent's wire format: a zero, then a schema id of four bytes.
+pub(crate) fn looks_framed(bytes: &[u8]) -> bool {
+    matches!(bytes, [0, _, _, _, _, ..])
+}
+
+/// Adds a hint to the error of a text codec, if the bytes seem to come from a schema registry's serializer.
+fn with_framing_hint(error: impl fmt::Display, bytes: &[u8]) -> Reason {
+    match looks_framed(bytes) {
+        true => format!(
+            "{error}. It starts with a zero byte, like Avro, Protobuf or JSON Schema from a schema registry's \
+             serializer: decode it with the crate keyway-registry"
+        ).into(),
+        false => Reason::of(error),
     }
 }
 
@@ -104,7 +155,7 @@ impl Decode for Utf8 {
     fn decode(&self, bytes: &[u8]) -> Result<String, Reason> {
         std::str::from_utf8(bytes)
             .map(str::to_owned)
-            .map_err(Reason::of)
+            .map_err(|error| with_framing_hint(error, bytes))
     }
 }
 
@@ -118,6 +169,10 @@ impl<C: Decode> Decode for OrNull<C> {
 
     fn decode(&self, bytes: &[u8]) -> Result<Self::Output, Reason> {
         self.0.decode(bytes).map(Some)
+    }
+
+    fn decode_in(&self, bytes: &[u8], record: &Record, part: Part) -> Result<Self::Output, Reason> {
+        self.0.decode_in(bytes, record, part).map(Some)
     }
 
     fn decode_null(&self) -> Result<Self::Output, Reason> {
@@ -157,12 +212,14 @@ impl<T: serde::de::DeserializeOwned + 'static> Decode for Json<T> {
     type Output = T;
 
     fn decode(&self, bytes: &[u8]) -> Result<T, Reason> {
-        serde_json::from_slice(bytes).map_err(|error| redacted_message(&error).into())
+        serde_json::from_slice(bytes)
+            .map_err(|error| with_framing_hint(redacted_message(&error), bytes))
     }
 }
 
 /// A key or value failed to decode. In a handler that returns a [`Failure`](crate::Failure), `?` makes this a permanent
-/// failure ([`Outcome::GiveUp`]), even if another error wraps it.
+/// failure ([`Outcome::GiveUp`]), even if another error wraps it. If the codec returned [`Reason::unavailable`], it is
+/// [`Outcome::Unavailable`].
 ///
 /// The same holds for any error type whose `Display` ends by formatting this error: a boxed error, `anyhow::Error` with
 /// or without context, or a variant with `#[error(transparent)]`. To retry the record instead, convert the error to a
@@ -171,7 +228,7 @@ impl<T: serde::de::DeserializeOwned + 'static> Decode for Json<T> {
 #[error("the {part} can't be decoded: {cause}")]
 #[doc(alias = "DecodeError")]
 pub struct Undecodable {
-    part: &'static str,
+    part: Part,
     #[source]
     cause: CodecError,
 }
@@ -201,28 +258,31 @@ impl fmt::Display for CodecError {
 }
 
 impl Undecodable {
-    /// Returns the text of an error, and true if its root cause is an `Undecodable`.
+    /// Returns the text of an error, and the codec's error if its root cause is an `Undecodable`.
     ///
     /// A handler's error only implements `Display`, so it can't be downcast, and a stricter bound would break callers.
     /// But formatting an error also formats the errors that it wraps. The root cause is an `Undecodable` if a
     /// [`CodecError`] is formatted during this call, which look-alike text can't fake, and its message ends the text.
-    pub(crate) fn detect(error: impl fmt::Display) -> (Reason, bool) {
+    pub(crate) fn detect(error: impl fmt::Display) -> (Reason, Option<Reason>) {
         replace_formatted(None);
         let text = Reason::of(&error);
         let cause = replace_formatted(None);
-        let is_root = cause.is_some_and(|cause| text.as_str().ends_with(cause.as_str()));
-        (text, is_root)
+        let root = cause.filter(|cause| text.as_str().ends_with(cause.as_str()));
+        (text, root)
     }
 
-    /// Returns true if `cause`, an error in a source chain, is the source of an `Undecodable`.
-    pub(crate) fn is_source(cause: &(dyn std::error::Error + 'static)) -> bool {
-        cause.is::<CodecError>()
+    /// Returns the codec's error if `cause`, an error in a source chain, is the source of an `Undecodable`.
+    pub(crate) fn codec_error<'e>(
+        cause: &'e (dyn std::error::Error + 'static),
+    ) -> Option<&'e Reason> {
+        cause.downcast_ref().map(|CodecError(reason)| reason)
     }
 }
 
-impl From<Undecodable> for Outcome {
-    fn from(undecodable: Undecodable) -> Self {
-        Outcome::GiveUp(Reason::of(undecodable))
+/// Keeps [`Reason::is_unavailable`].
+impl From<Undecodable> for Reason {
+    fn from(Undecodable { part, cause }: Undecodable) -> Self {
+        cause.0.context(format_args!("the {part} can't be decoded"))
     }
 }
 
@@ -233,7 +293,7 @@ impl Record {
     /// # Errors
     /// When the key can't be decoded. The codecs of [`decode`](crate::decode) never quote the record in the error.
     pub fn key_as<C: Decode>(&self, codec: C) -> Result<C::Output, Undecodable> {
-        decode_part("key", self.key(), &codec)
+        decode_part(Part::Key, self, &codec)
     }
 
     /// Decodes the value with a codec; see [`Record::key_as`].
@@ -241,7 +301,7 @@ impl Record {
     /// # Errors
     /// When the value can't be decoded.
     pub fn value_as<C: Decode>(&self, codec: C) -> Result<C::Output, Undecodable> {
-        decode_part("value", self.value(), &codec)
+        decode_part(Part::Value, self, &codec)
     }
 
     /// Deserializes the value from JSON with serde. Needs the feature `json`. For a value that may be a tombstone, use
@@ -290,11 +350,11 @@ fn redacted_message(error: &serde_json::Error) -> String {
 
 /// Wraps a handler so that it gets each record with its value, decoded by `codec`. For
 /// [`Route::handler`](crate::Route::handler) and [`Route::cpu_handler`](crate::Route::cpu_handler).
-pub fn value<C: Decode, O: Into<Outcome>>(
+pub fn value<C: Decode, O: HandlerResult>(
     codec: C,
     handler: impl Fn(&Record, C::Output) -> O + Send + Sync + 'static,
 ) -> impl Fn(&Record) -> Outcome + Send + Sync + 'static {
-    move |record| match decode_part("value", record.value(), &codec) {
+    move |record| match decode_part(Part::Value, record, &codec) {
         Ok(value) => handler(record, value).into(),
         Err(undecodable) => undecodable.into(),
     }
@@ -302,7 +362,7 @@ pub fn value<C: Decode, O: Into<Outcome>>(
 
 /// Wraps a handler so that it gets each record with its key and its value, each decoded by its own codec. For
 /// [`Route::handler`](crate::Route::handler) and [`Route::cpu_handler`](crate::Route::cpu_handler).
-pub fn typed<K: Decode, V: Decode, O: Into<Outcome>>(
+pub fn typed<K: Decode, V: Decode, O: HandlerResult>(
     key: K,
     value: V,
     handler: impl Fn(&Record, K::Output, V::Output) -> O + Send + Sync + 'static,
@@ -323,10 +383,10 @@ pub fn value_async<C: Decode, O, F>(
     handler: impl Fn(Record, C::Output) -> F + Send + Sync + 'static,
 ) -> impl Fn(Record) -> Decoded + Send + Sync + 'static
 where
-    O: Into<Outcome>,
+    O: HandlerResult,
     F: Future<Output = O> + Send + 'static,
 {
-    move |record| match decode_part("value", record.value(), &codec) {
+    move |record| match decode_part(Part::Value, &record, &codec) {
         Ok(value) => boxed_outcome(handler(record, value)),
         Err(undecodable) => Box::pin(std::future::ready(undecodable.into())),
     }
@@ -340,7 +400,7 @@ pub fn typed_async<K: Decode, V: Decode, O, F>(
     handler: impl Fn(Record, K::Output, V::Output) -> F + Send + Sync + 'static,
 ) -> impl Fn(Record) -> Decoded + Send + Sync + 'static
 where
-    O: Into<Outcome>,
+    O: HandlerResult,
     F: Future<Output = O> + Send + 'static,
 {
     move |record| match decode_key_and_value(&record, &key, &value) {
@@ -349,7 +409,7 @@ where
     }
 }
 
-fn boxed_outcome<O: Into<Outcome>>(future: impl Future<Output = O> + Send + 'static) -> Decoded {
+fn boxed_outcome<O: HandlerResult>(future: impl Future<Output = O> + Send + 'static) -> Decoded {
     Box::pin(async move { future.await.into() })
 }
 
@@ -359,20 +419,24 @@ fn decode_key_and_value<K: Decode, V: Decode>(
     value: &V,
 ) -> Result<(K::Output, V::Output), Undecodable> {
     Ok((
-        decode_part("key", record.key(), key)?,
-        decode_part("value", record.value(), value)?,
+        decode_part(Part::Key, record, key)?,
+        decode_part(Part::Value, record, value)?,
     ))
 }
 
 /// Decodes a record's key or value.
 fn decode_part<C: Decode>(
-    part: &'static str,
-    bytes: Option<&[u8]>,
+    part: Part,
+    record: &Record,
     codec: &C,
 ) -> Result<C::Output, Undecodable> {
+    let bytes = match part {
+        Part::Key => record.key(),
+        Part::Value => record.value(),
+    };
     // A codec that panics on these bytes would panic again, so the record is not retried.
     let decoded = panics::caught(|| match bytes {
-        Some(bytes) => codec.decode(bytes),
+        Some(bytes) => codec.decode_in(bytes, record, part),
         None => codec.decode_null(),
     });
     let cause = match decoded {

@@ -15,12 +15,13 @@ use crate::api::outcome::{BatchOutcome, Outcome, Reason};
 /// | `?`, `Failure::from` | a retry, with the backoff of the route's [`Retry`](crate::Retry) policy |
 /// | [`Failure::retry_after`] | a retry, after a delay that the handler chooses |
 /// | [`Failure::overloaded`], [`Failure::overloaded_for`] | a retry that uses no attempt, and a lower concurrency |
+/// | [`Failure::unavailable`] | a retry that uses no attempt, for an outage that no record can cause |
 /// | [`Failure::dead_letter`] | the record goes to the route's dead-letter topic |
 /// | [`Failure::give_up`] | no retry: the route's [`Retry`](crate::Retry) policy treats the attempts as exhausted |
 /// | [`Failure::stop`] | the engine stops |
 /// | `?` after [`Record::value_as`](crate::Record::value_as), `key_as` or `json` | as [`Failure::give_up`] |
 ///
-/// Decoding errors are permanent, so they are not retried.
+/// Decoding errors are permanent, so they are not retried, unless the codec returns [`Reason::unavailable`].
 ///
 /// ```
 /// use std::time::Duration;
@@ -66,6 +67,7 @@ enum Action {
     /// Retry after this delay; `None` uses the route's backoff.
     Retry(Option<Duration>),
     Overloaded(Option<Duration>),
+    Unavailable,
     GiveUp,
     DeadLetter,
     Stop,
@@ -85,6 +87,11 @@ impl Failure {
     /// Like [`Failure::overloaded`], with the delay that the dependency asks for, such as its `Retry-After`.
     pub fn overloaded_for(delay: Duration, error: impl Into<Failure>) -> Self {
         error.into().with_action(Action::Overloaded(Some(delay)))
+    }
+
+    /// Returns the failure for an outage that no record can cause. See [`Outcome::Unavailable`].
+    pub fn unavailable(error: impl Into<Failure>) -> Self {
+        error.into().with_action(Action::Unavailable)
     }
 
     /// Returns a failure after which the record becomes a dead letter. See [`Outcome::DeadLetter`].
@@ -110,14 +117,16 @@ impl Failure {
 
     /// Converts a handler's error that only implements `Display`.
     pub(crate) fn of_display(error: impl Display) -> Self {
-        let (reason, is_undecodable) = Undecodable::detect(error);
-        Self::classified(reason, is_undecodable)
+        let (reason, codec_error) = Undecodable::detect(error);
+        Self::classified(reason, codec_error.as_ref())
     }
 
-    fn classified(reason: Reason, is_undecodable: bool) -> Self {
-        let action = match is_undecodable {
-            true => Action::GiveUp,
-            false => Action::Retry(None),
+    /// Chooses the action by the codec's error at the root of `reason`, if there is one.
+    fn classified(reason: Reason, codec_error: Option<&Reason>) -> Self {
+        let action = match codec_error {
+            Some(error) if error.is_unavailable() => Action::Unavailable,
+            Some(_) => Action::GiveUp,
+            None => Action::Retry(None),
         };
         Self { reason, action }
     }
@@ -126,6 +135,7 @@ impl Failure {
     pub(crate) fn into_batch_retry(self) -> (Option<Duration>, Reason) {
         let delay = match self.action {
             Action::Retry(delay) | Action::Overloaded(delay) => delay,
+            Action::Unavailable => None,
             // The failure is permanent, so the other records need not wait for a backoff.
             Action::GiveUp | Action::DeadLetter | Action::Stop => Some(Duration::ZERO),
         };
@@ -140,18 +150,19 @@ impl Failure {
 impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for Failure {
     fn from(error: E) -> Self {
         let error: Box<dyn Error + Send + Sync> = error.into();
-        let is_undecodable = source_chain(&*error).any(Undecodable::is_source);
-        Self::classified(format_with_sources(&*error).into(), is_undecodable)
+        let codec_error = source_chain(&*error).find_map(Undecodable::codec_error);
+        Self::classified(format_with_sources(&*error).into(), codec_error)
     }
 }
 
 /// Converts an error message, such as a codec's, into a retryable failure.
 impl From<Reason> for Failure {
     fn from(reason: Reason) -> Self {
-        Self {
-            reason,
-            action: Action::Retry(None),
-        }
+        let action = match reason.is_unavailable() {
+            true => Action::Unavailable,
+            false => Action::Retry(None),
+        };
+        Self { reason, action }
     }
 }
 
@@ -161,6 +172,7 @@ impl From<Failure> for Outcome {
             Action::Retry(None) => Outcome::Failed(reason),
             Action::Retry(Some(delay)) => Outcome::RetryAfter(delay, reason),
             Action::Overloaded(delay) => Outcome::Overloaded(delay, reason),
+            Action::Unavailable => Outcome::Unavailable(reason),
             Action::GiveUp => Outcome::GiveUp(reason),
             Action::DeadLetter => Outcome::DeadLetter(reason),
             Action::Stop => Outcome::Stop(reason),
@@ -178,7 +190,9 @@ impl From<Failure> for BatchOutcome {
     fn from(failure: Failure) -> Self {
         match failure.action {
             Action::Retry(None) => BatchOutcome::Failed(failure.reason),
-            Action::Stop | Action::Overloaded(_) => BatchOutcome::All(failure.into()),
+            Action::Stop | Action::Overloaded(_) | Action::Unavailable => {
+                BatchOutcome::All(failure.into())
+            }
             Action::Retry(Some(_)) | Action::GiveUp | Action::DeadLetter => {
                 BatchOutcome::OneFailed(failure)
             }

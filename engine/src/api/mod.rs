@@ -1,5 +1,6 @@
 //! What a handler sees and returns: records, outcomes, outputs, hooks and errors.
 
+pub(crate) mod bounds;
 pub(crate) mod causal_status;
 pub(crate) mod context;
 pub mod dead_letters;

@@ -5,53 +5,84 @@ use std::time::Duration;
 
 use keyway_rider::Update;
 
+use crate::api::decode::Undecodable;
 use crate::api::failure::Failure;
 use crate::api::output::Output;
 
 /// An error message for the log, the [`Observer`](crate::Observer) and the dead letter. Converts from a `&str` or a
 /// `String`.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub struct Reason(Box<str>);
+pub struct Reason {
+    text: Box<str>,
+    is_unavailable: bool,
+}
 
 impl Reason {
     /// The text of the reason.
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     /// Formats an error in the alternate form (`{:#}`), in which `anyhow` includes the source chain.
     pub fn of(error: impl fmt::Display) -> Self {
-        Self(format!("{error:#}").into())
+        format!("{error:#}").into()
+    }
+
+    /// Returns a codec's error for "try later": something that it needs is down, such as a schema registry. The record is
+    /// retried as with [`Outcome::Unavailable`], instead of failing permanently.
+    #[doc(alias("transient", "retryable"))]
+    pub fn unavailable(error: impl fmt::Display) -> Self {
+        Self {
+            is_unavailable: true,
+            ..Self::of(error)
+        }
+    }
+
+    /// Returns true if this was created by [`Reason::unavailable`].
+    pub fn is_unavailable(&self) -> bool {
+        self.is_unavailable
+    }
+
+    /// Puts `context` and a colon before the text, and keeps [`Reason::is_unavailable`].
+    #[must_use]
+    pub fn context(self, context: impl fmt::Display) -> Self {
+        Self {
+            text: format!("{context}: {}", self.text).into(),
+            ..self
+        }
     }
 }
 
 impl From<&str> for Reason {
     fn from(message: &str) -> Self {
-        Self(message.into())
+        message.to_owned().into()
     }
 }
 
 impl From<String> for Reason {
     fn from(message: String) -> Self {
-        Self(message.into())
+        Self {
+            text: message.into(),
+            is_unavailable: false,
+        }
     }
 }
 
 impl From<Reason> for String {
     fn from(reason: Reason) -> Self {
-        reason.0.into()
+        reason.text.into()
     }
 }
 
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.text)
     }
 }
 
 impl fmt::Debug for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
+        fmt::Debug::fmt(&self.text, f)
     }
 }
 
@@ -139,6 +170,12 @@ pub enum Outcome {
     /// is not logged, and does not count as time lag.
     #[doc(alias("not_before", "snooze"))]
     Postpone(Duration),
+    /// The record can't be tried, because something that it needs is down, such as a schema registry. It runs again after
+    /// a second, for as long as that takes: no attempt is used, so it never becomes a dead letter and is never put on
+    /// hold. Unlike [`Outcome::Postpone`], this is logged and counts as time lag.
+    ///
+    /// Use it only for errors that no record can cause, since such a record would block its key forever.
+    Unavailable(Reason),
     /// The attempt failed permanently, so it is not retried. The route's [`Retry`](crate::Retry) decides what follows,
     /// as after a last attempt. By default the record is put on hold: [`Exhausted::Hold`](crate::Exhausted::Hold).
     #[doc(alias = "PermanentFailure")]
@@ -181,6 +218,12 @@ impl Outcome {
             self,
             Self::Done | Self::DoneWith(_) | Self::Send(_) | Self::SendWith(..)
         )
+    }
+}
+
+impl From<Undecodable> for Outcome {
+    fn from(undecodable: Undecodable) -> Self {
+        Failure::of_display(undecodable).into()
     }
 }
 
@@ -250,7 +293,7 @@ impl<E: fmt::Display> From<Result<Outcome, E>> for Outcome {
 /// |---|---|
 /// | `()` | all records are done |
 /// | an [`Outcome`] | the same for all records |
-/// | a `Vec<Outcome>` | one for each record, in the order of the records |
+/// | a `Vec<Outcome>`, a `Vec<Result<(), Failure>>` | one for each record, in the order of the records |
 /// | `Ok(..)` of one of these | the same as without the `Ok` |
 /// | `Err(error)` of any type with `Display` | the batch failed as a whole |
 ///
@@ -308,6 +351,18 @@ impl From<Outcome> for BatchOutcome {
 impl From<Vec<Outcome>> for BatchOutcome {
     fn from(outcomes: Vec<Outcome>) -> Self {
         BatchOutcome::Each(outcomes)
+    }
+}
+
+impl From<Vec<Result<(), Failure>>> for BatchOutcome {
+    fn from(results: Vec<Result<(), Failure>>) -> Self {
+        BatchOutcome::Each(results.into_iter().map(Outcome::from).collect())
+    }
+}
+
+impl<E: fmt::Display> From<Result<Vec<Result<(), Failure>>, E>> for BatchOutcome {
+    fn from(result: Result<Vec<Result<(), Failure>>, E>) -> Self {
+        result.map_or_else(|error| Failure::of_display(error).into(), Self::from)
     }
 }
 

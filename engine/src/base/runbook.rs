@@ -36,6 +36,8 @@ anchors! {
     ENDED = "ended";
     /// An attempt has failed, and its key waits.
     A_KEY_FAILS = "a-key-fails";
+    /// Records wait for something that is down, such as a schema registry.
+    DEPENDENCY_UNAVAILABLE = "dependency-unavailable";
     /// A handler does not return.
     A_CALL_HANGS = "a-call-hangs";
     /// A record stays incomplete after its last attempt.

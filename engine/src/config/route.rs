@@ -17,8 +17,10 @@ use keyway_offsets::KeySelector;
 
 use self::factory::HandlerFactory;
 pub(crate) use self::plan::{RoutePlan, RouteSettings};
+use crate::api::bounds::{BatchHandlerResult, HandlerResult};
 use crate::api::dead_letters::DeadLetters;
 use crate::api::handler::Handler;
+#[cfg(doc)]
 use crate::api::outcome::{BatchOutcome, Outcome};
 use crate::api::record::Record;
 use crate::api::stream::{RecordStream, StreamSender};
@@ -152,14 +154,14 @@ impl Route {
     /// The function returns anything that converts into an [`Outcome`]: see the table there. An `Err` is a failed
     /// attempt, which is retried. Only an `Err` of a [`Failure`](crate::Failure) can mean something else: a dead
     /// letter, a permanent failure, or stopping the engine.
-    pub fn handler<O: Into<Outcome>>(
+    pub fn handler<O: HandlerResult>(
         handler: impl Fn(&Record) -> O + Send + Sync + 'static,
     ) -> Self {
         Self::new(Handler::threads(handler))
     }
 
     /// Creates a route for a CPU-bound function. It runs on the route's own rayon pool, by default on all cores.
-    pub fn cpu_handler<O: Into<Outcome>>(
+    pub fn cpu_handler<O: HandlerResult>(
         handler: impl Fn(&Record) -> O + Send + Sync + 'static,
     ) -> Self {
         Self::new(Handler::cpu(handler))
@@ -181,7 +183,7 @@ impl Route {
     /// ```
     pub fn async_handler<O, F>(handler: impl Fn(Record) -> F + Send + Sync + 'static) -> Self
     where
-        O: Into<Outcome>,
+        O: HandlerResult,
         F: Future<Output = O> + Send + 'static,
     {
         Self::new(Handler::asynchronous(handler))
@@ -191,7 +193,7 @@ impl Route {
     ///
     /// A batch has at most [`batch_max`](Self::batch_max) records, of any partitions of the route's topics. By default no
     /// two of them are of one lane. The function returns one outcome for all, or one for each; see [`BatchOutcome`].
-    pub fn batch_handler<O: Into<BatchOutcome>>(
+    pub fn batch_handler<O: BatchHandlerResult>(
         handler: impl Fn(Vec<Record>) -> O + Send + Sync + 'static,
     ) -> Self {
         Self::new(Handler::threads_batch(handler))
@@ -199,7 +201,7 @@ impl Route {
 
     /// Creates a route for a CPU-bound function that takes a batch of records; see [`Route::cpu_handler`] and
     /// [`Route::batch_handler`].
-    pub fn cpu_batch_handler<O: Into<BatchOutcome>>(
+    pub fn cpu_batch_handler<O: BatchHandlerResult>(
         handler: impl Fn(Vec<Record>) -> O + Send + Sync + 'static,
     ) -> Self {
         Self::new(Handler::cpu_batch(handler))
@@ -211,7 +213,7 @@ impl Route {
         handler: impl Fn(Vec<Record>) -> F + Send + Sync + 'static,
     ) -> Self
     where
-        O: Into<BatchOutcome>,
+        O: BatchHandlerResult,
         F: Future<Output = O> + Send + 'static,
     {
         Self::new(Handler::asynchronous_batch(handler))

@@ -46,3 +46,18 @@ pub fn check_clients(keyway: &Keyway) -> Result<(), StartError> {
 pub fn supports_fencing(group: &Group) -> Result<Option<bool>, GroupError> {
     group.supports_fencing()
 }
+
+/// Parses a size such as `256MiB`.
+pub fn size(text: &str) -> Result<usize, String> {
+    crate::config::units::sizes::bytes(text)
+}
+
+/// Replaces `sasl.jaas.config` with librdkafka's properties, if it is understood.
+pub fn translate_jaas(client: &mut rdkafka::ClientConfig) {
+    crate::kafka::translate_jaas(client);
+}
+
+/// Returns true if the bytes start like the wire format of a schema registry.
+pub fn looks_framed(bytes: &[u8]) -> bool {
+    crate::api::decode::looks_framed(bytes)
+}

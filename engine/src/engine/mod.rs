@@ -3,6 +3,8 @@
 pub(crate) mod builder;
 #[cfg(feature = "serde")]
 pub mod for_command;
+#[cfg(feature = "signal")]
+pub(crate) mod signal;
 mod startup_log;
 pub(crate) mod wait;
 

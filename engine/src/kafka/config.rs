@@ -25,6 +25,8 @@ pub(crate) use self::clients::{
 pub(super) use self::clients::{
     consumer_config, is_session_lowered, producer_config, transactional_config,
 };
+#[cfg(feature = "serde")]
+pub(crate) use self::diagnose::jaas::translate_jaas;
 use self::diagnose::{ALIASES, has_tls};
 pub(crate) use self::rules::check_builder_property;
 pub(crate) use self::validate::checked_properties;

@@ -64,6 +64,8 @@ use std::sync::Arc;
 pub(crate) use admin::{AdminClient, TokenRequester};
 pub(crate) use close::{LeaveOutcome, StaticMember};
 pub use config::ConfigError;
+#[cfg(feature = "serde")]
+pub(crate) use config::translate_jaas;
 pub(crate) use config::{
     OffsetResetPolicy, Prefetch, Prepared, check_brokers, check_builder_property,
     checked_properties, configured_duration, max_poll_interval, prepare, topic_refresh,

@@ -18,6 +18,10 @@ use crate::base::log_limit::{LineKind, log};
 use crate::base::panics::{PANICKED, caught, guarded};
 use crate::base::runbook;
 
+/// The delay before a record runs again after [`Outcome::Unavailable`]. It is constant, so that processing resumes
+/// promptly after a long outage.
+const UNAVAILABLE_BACKOFF: Duration = Duration::from_secs(1);
+
 /// The result of one attempt at a record.
 #[derive(Debug)]
 pub(super) enum AttemptResult {
@@ -38,6 +42,9 @@ pub(super) enum AttemptResult {
         error: String,
     },
     Postponed(Duration),
+    Unavailable {
+        error: String,
+    },
     /// The call panicked, timed out or was dropped, so there is no outcome.
     Aborted {
         error: String,
@@ -83,6 +90,9 @@ impl From<Outcome> for AttemptResult {
                 error: reason.into(),
             },
             Outcome::Postpone(delay) => AttemptResult::Postponed(delay),
+            Outcome::Unavailable(reason) => AttemptResult::Unavailable {
+                error: reason.into(),
+            },
             Outcome::GiveUp(reason) => AttemptResult::GivenUp {
                 error: reason.into(),
             },
@@ -155,6 +165,7 @@ impl AttemptResult {
             | AttemptResult::Skipped
             | AttemptResult::Postponed(_) => {}
             AttemptResult::Overloaded { error, .. } => attempt.fail("overloaded", error),
+            AttemptResult::Unavailable { error } => attempt.fail("unavailable", error),
             AttemptResult::Outputs(outputs, _) => guarded(|| attempt.begin_sends(record, outputs)),
             AttemptResult::Failed { error, .. } => attempt.fail("failed", error),
             AttemptResult::Aborted { error } => match error_kind(error) {
@@ -215,6 +226,18 @@ impl AttemptResult {
                     offset = record.offset(),
                     error = logged_error(error),
                     "a call was rejected as overloaded"
+                );
+                notify_failed(observer, record, error);
+            }),
+            (AttemptResult::Unavailable { error }, _) => guarded(|| {
+                let logged = logged_error(error);
+                log!(
+                    record.should_log(LineKind::Failed, &logged),
+                    warn,
+                    topic = record.topic(),
+                    error = logged,
+                    runbook = runbook::DEPENDENCY_UNAVAILABLE,
+                    "a dependency is unavailable: records wait for it, and use no attempts"
                 );
                 notify_failed(observer, record, error);
             }),
@@ -279,6 +302,10 @@ impl AttemptResult {
             AttemptResult::Postponed(delay) => Verdict::Failed {
                 payload: payload.with_pushback(Pushback::Postponed),
                 after: Some(delay.min(MAX_DURATION)),
+            },
+            AttemptResult::Unavailable { error } => Verdict::Failed {
+                payload: with_error(payload, &error).with_pushback(Pushback::Unavailable),
+                after: Some(UNAVAILABLE_BACKOFF),
             },
             AttemptResult::Aborted { error } => Verdict::Failed {
                 payload: payload.with_failure(&error, error_kind(&error), shared),

@@ -3,11 +3,12 @@
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, LazyLock, mpsc};
 use std::time::Duration;
 
-use keyway::testing::TestRecord;
-use keyway::{BuildError, ConfigError, DeadLetters, Keyway, Outcome, Output, Record};
+use keyway::decode::{Decode, Utf8};
+use keyway::testing::{TestCluster, TestRecord};
+use keyway::{BuildError, ConfigError, DeadLetters, Failure, Keyway, Outcome, Output, Record};
 
 use super::world::{
     Gate, SECOND, base_builder, committed_offset, echo, engine, output_values, with_handler,
@@ -236,4 +237,59 @@ fn debug_output_shows_bytes_as_text() {
     assert_eq!(text.matches(r#"key: Some("zoë")"#).count(), 5, "{text}");
     assert!(text.contains(r#"Some(b"a\xff")"#), "{text}");
     assert!(text.contains(r#""keyway.dlq.error": Some("no")"#), "{text}");
+}
+
+#[test]
+fn batch_handler_returns_a_result_for_each_record() {
+    let check = |record: &Record| match record.offset() {
+        1 => Err(Failure::dead_letter("bad")),
+        _ => Ok(()),
+    };
+    let builder = base_builder().dead_letters(DeadLetters::headers("dead"));
+    let mut engine =
+        engine(builder.batch_handler(move |records| Vec::from_iter(records.iter().map(check))));
+    engine
+        .feed_all("t", 0, [("a", ""), ("b", ""), ("c", "")])
+        .advance(2 * SECOND);
+    assert_eq!(
+        (
+            engine.attempts().len(),
+            engine.dead_letters().len(),
+            committed_offset(&engine, 0)
+        ),
+        (3, 1, Some(3))
+    );
+}
+
+/// Everything but the first was accepted by earlier releases.
+#[test]
+fn group_takes_any_text() {
+    static LAZY: LazyLock<String> = LazyLock::new(|| "g".to_owned());
+    let (owned, shared, slice) = (
+        String::from("g"),
+        Arc::new(String::from("g")),
+        Arc::<str>::from("g"),
+    );
+    let builder = || base_builder().handler(|_| ());
+    for builder in [
+        builder().group(owned.clone()),
+        builder().group(&owned),
+        builder().group(&shared),
+        builder().group(&slice),
+        builder().group(&LAZY),
+    ] {
+        assert!(
+            TestCluster::new()
+                .create_topic("t", 1)
+                .start(builder)
+                .is_ok()
+        );
+    }
+}
+
+#[test]
+fn framed_value_is_recognized() {
+    let error = |bytes| Utf8.decode(bytes).unwrap_err().to_string();
+    assert!(error(b"\0\0\0\0\x07\x80").contains("keyway-registry"));
+    assert!(!error(b"text\x80").contains("keyway-registry"));
 }

@@ -5,6 +5,7 @@
 mod changelog;
 mod declarations;
 mod model;
+mod outages;
 mod rollback;
 mod semantics;
 mod stores;

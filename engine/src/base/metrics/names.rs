@@ -187,7 +187,7 @@ metrics! {
     ROUTES_LIMITED = "keyway_routes_limited", Gauge [reason: configured rejections latency];
     /// Times that a record's call was rejected as overloaded.
     CALLS_OVERLOADED = "keyway_calls_overloaded_total", Counter;
-    /// Times that a handler postponed a record.
+    /// Times that a handler postponed a record, or a dependency was unavailable.
     CALLS_POSTPONED = "keyway_calls_postponed_total", Counter;
     /// Keys whose next record is delayed or postponed.
     KEYS_DELAYED = "keyway_keys_delayed", Gauge;

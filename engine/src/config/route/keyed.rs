@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use keyway_core::Epoch;
 
 use super::Route;
+use crate::api::bounds::HandlerResult;
 use crate::api::failure::Failure;
 use crate::api::handler::Handler;
 use crate::api::hooks::Stored;
@@ -42,7 +43,7 @@ impl Route {
     ///
     /// A record without a key fails permanently. [`Builder::build`](crate::Builder::build) rejects orderings under
     /// which records of one key could run concurrently.
-    pub fn keyed<T: Clone + Send + 'static, O: Into<Outcome>>(
+    pub fn keyed<T: Clone + Send + 'static, O: HandlerResult>(
         load: impl Fn(&Record) -> Result<T, Failure> + Send + Sync + 'static,
         handler: impl Fn(&mut T, &Record) -> O + Send + Sync + 'static,
     ) -> Self {
@@ -77,7 +78,7 @@ struct PartitionStates<T> {
 const NO_KEY_ERROR: &str = "the record has no key, and `keyed` keeps a state for each key";
 
 impl<T: Clone> KeyedStates<T> {
-    fn run_handler<O: Into<Outcome>>(
+    fn run_handler<O: HandlerResult>(
         &self,
         record: &Record,
         load: impl Fn(&Record) -> Result<T, Failure>,

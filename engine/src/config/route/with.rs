@@ -4,9 +4,10 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Route;
+use crate::api::bounds::{BatchHandlerResult, HandlerResult};
 use crate::api::failure::Failure;
 use crate::api::handler::Handler;
-use crate::api::outcome::{BatchOutcome, Outcome};
+use crate::api::outcome::BatchOutcome;
 use crate::api::record::Record;
 
 impl Route {
@@ -30,7 +31,7 @@ impl Route {
     ) -> Self
     where
         S: Clone + Send + Sync + 'static,
-        O: Into<Outcome>,
+        O: HandlerResult,
         F: Future<Output = O> + Send + 'static,
     {
         Self::async_handler(move |record| handler(state.clone(), record))
@@ -43,7 +44,7 @@ impl Route {
     ) -> Self
     where
         S: Clone + Send + Sync + 'static,
-        O: Into<BatchOutcome>,
+        O: BatchHandlerResult,
         F: Future<Output = O> + Send + 'static,
     {
         Self::async_batch_handler(move |records| handler(state.clone(), records))
@@ -67,7 +68,7 @@ impl Route {
     ///     |socket, record| socket.write_all(record.value().unwrap_or_default()),
     /// );
     /// ```
-    pub fn handler_with<S: Send + 'static, O: Into<Outcome>>(
+    pub fn handler_with<S: Send + 'static, O: HandlerResult>(
         init: impl Fn() -> Result<S, Failure> + Send + Sync + 'static,
         handler: impl Fn(&mut S, &Record) -> O + Send + Sync + 'static,
     ) -> Self {
@@ -82,7 +83,7 @@ impl Route {
 
     /// Creates a route for a batch function that needs exclusive use of a resource; see [`Route::handler_with`] and
     /// [`Route::batch_handler`].
-    pub fn batch_handler_with<S: Send + 'static, O: Into<BatchOutcome>>(
+    pub fn batch_handler_with<S: Send + 'static, O: BatchHandlerResult>(
         init: impl Fn() -> Result<S, Failure> + Send + Sync + 'static,
         handler: impl Fn(&mut S, Vec<Record>) -> O + Send + Sync + 'static,
     ) -> Self {

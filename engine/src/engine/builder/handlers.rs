@@ -3,8 +3,9 @@
 use std::future::Future;
 
 use super::Builder;
+use crate::api::bounds::{BatchHandlerResult, HandlerResult};
 use crate::api::failure::Failure;
-use crate::api::outcome::{BatchOutcome, Outcome};
+
 use crate::api::record::Record;
 use crate::api::stream::RecordStream;
 use crate::config::route::Route;
@@ -18,7 +19,7 @@ impl Builder {
     ) -> Self
     where
         S: Clone + Send + Sync + 'static,
-        O: Into<Outcome>,
+        O: HandlerResult,
         F: Future<Output = O> + Send + 'static,
     {
         self.route(Route::async_handler_with(state, handler))
@@ -32,14 +33,14 @@ impl Builder {
     ) -> Self
     where
         S: Clone + Send + Sync + 'static,
-        O: Into<BatchOutcome>,
+        O: BatchHandlerResult,
         F: Future<Output = O> + Send + 'static,
     {
         self.route(Route::async_batch_handler_with(state, handler))
     }
 
     /// Sets a handler that needs exclusive use of a resource, such as a connection; see [`Route::handler_with`].
-    pub fn handler_with<S: Send + 'static, O: Into<Outcome>>(
+    pub fn handler_with<S: Send + 'static, O: HandlerResult>(
         self,
         init: impl Fn() -> Result<S, Failure> + Send + Sync + 'static,
         handler: impl Fn(&mut S, &Record) -> O + Send + Sync + 'static,
@@ -48,7 +49,7 @@ impl Builder {
     }
 
     /// Sets a batch handler that needs exclusive use of a resource; see [`Route::batch_handler_with`].
-    pub fn batch_handler_with<S: Send + 'static, O: Into<BatchOutcome>>(
+    pub fn batch_handler_with<S: Send + 'static, O: BatchHandlerResult>(
         self,
         init: impl Fn() -> Result<S, Failure> + Send + Sync + 'static,
         handler: impl Fn(&mut S, Vec<Record>) -> O + Send + Sync + 'static,
@@ -57,7 +58,7 @@ impl Builder {
     }
 
     /// Sets a handler that gets the state of its record's key; see [`Route::keyed`].
-    pub fn keyed<T: Clone + Send + 'static, O: Into<Outcome>>(
+    pub fn keyed<T: Clone + Send + 'static, O: HandlerResult>(
         self,
         load: impl Fn(&Record) -> Result<T, Failure> + Send + Sync + 'static,
         handler: impl Fn(&mut T, &Record) -> O + Send + Sync + 'static,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use keyway_rider::{BadMetadata, MapFormat};
 
 use super::Builder;
+use crate::api::bounds::GroupId;
 use crate::api::observer::Observer;
 use crate::config::causal::Causal;
 use crate::config::limits::Rate;
@@ -16,8 +17,8 @@ use crate::kafka::{OauthToken, check_builder_property, token_provider};
 
 impl Builder {
     /// Sets the consumer group. Required, here or as the property `group.id`.
-    pub fn group(self, group: &str) -> Self {
-        self.property("group.id", group)
+    pub fn group<Via>(self, group: impl GroupId<Via>) -> Self {
+        self.property("group.id", &group.into_group_id())
     }
 
     /// Sets a librdkafka property, such as `session.timeout.ms`. [`Builder::build`] rejects those that would break the

@@ -7,10 +7,11 @@ use keyway_core::{Adaptive, Exhausted, Ordering};
 use keyway_offsets::KeySelector;
 
 use super::Builder;
+use crate::api::bounds::{BatchHandlerResult, HandlerResult};
 use crate::api::dead_letters::DeadLetters;
 use crate::api::errors::build::{BuildError, MAX_DURATION, in_range};
 use crate::api::handler::Handler;
-use crate::api::outcome::{BatchOutcome, Outcome};
+
 use crate::api::record::Record;
 use crate::base::runbook;
 use crate::config::circuit_breaker::Circuit;
@@ -39,7 +40,7 @@ impl Builder {
     }
 
     /// Sets a blocking handler, on a pool of threads, for the default route; see [`Route::handler`].
-    pub fn handler<O: Into<Outcome>>(
+    pub fn handler<O: HandlerResult>(
         self,
         handler: impl Fn(&Record) -> O + Send + Sync + 'static,
     ) -> Self {
@@ -47,7 +48,7 @@ impl Builder {
     }
 
     /// Sets a CPU-bound handler, on a rayon pool, for the default route; see [`Route::cpu_handler`].
-    pub fn cpu_handler<O: Into<Outcome>>(
+    pub fn cpu_handler<O: HandlerResult>(
         self,
         handler: impl Fn(&Record) -> O + Send + Sync + 'static,
     ) -> Self {
@@ -57,14 +58,14 @@ impl Builder {
     /// Sets an async handler, on tokio, for the default route; see [`Route::async_handler`].
     pub fn async_handler<O, F>(self, handler: impl Fn(Record) -> F + Send + Sync + 'static) -> Self
     where
-        O: Into<Outcome>,
+        O: HandlerResult,
         F: Future<Output = O> + Send + 'static,
     {
         self.route(Route::async_handler(handler))
     }
 
     /// Sets a handler of batches, on a pool of threads, for the default route; see [`Route::batch_handler`].
-    pub fn batch_handler<O: Into<BatchOutcome>>(
+    pub fn batch_handler<O: BatchHandlerResult>(
         self,
         handler: impl Fn(Vec<Record>) -> O + Send + Sync + 'static,
     ) -> Self {
@@ -72,7 +73,7 @@ impl Builder {
     }
 
     /// Sets a CPU-bound batch handler, on a rayon pool, for the default route; see [`Route::cpu_batch_handler`].
-    pub fn cpu_batch_handler<O: Into<BatchOutcome>>(
+    pub fn cpu_batch_handler<O: BatchHandlerResult>(
         self,
         handler: impl Fn(Vec<Record>) -> O + Send + Sync + 'static,
     ) -> Self {
@@ -85,7 +86,7 @@ impl Builder {
         handler: impl Fn(Vec<Record>) -> F + Send + Sync + 'static,
     ) -> Self
     where
-        O: Into<BatchOutcome>,
+        O: BatchHandlerResult,
         F: Future<Output = O> + Send + 'static,
     {
         self.route(Route::async_batch_handler(handler))

@@ -16,6 +16,7 @@
 
 mod conflicts;
 mod foreign;
+pub(in crate::kafka) mod jaas;
 mod names;
 mod numbers;
 mod translate;

@@ -36,7 +36,7 @@ const UNNEEDED_SEND_TIMEOUT: Treatment = Unneeded("outputs wait for their broker
 const UNNEEDED_PARTITIONER: Treatment =
     Unneeded("`partitioner` decides which partition a key goes to");
 const UNNEEDED_SCHEMA_REGISTRY: Treatment =
-    Unneeded("handlers receive the raw bytes, and decode them with a crate for the format");
+    Unneeded("it is for the crate keyway-registry, or --schema-registry");
 const UNNEEDED_TOKEN_REFRESH: Treatment =
     Unneeded("Keyway's `oauth_token` supplies tokens on demand");
 
@@ -135,7 +135,9 @@ pub(super) const FOREIGN_PROPERTIES: &[(&str, Treatment)] = &[
     ("sasl.client.callback.handler.class", USE_OAUTH_TOKEN),
     (
         "sasl.jaas.config",
-        reject("use `sasl.username` and `sasl.password`"),
+        reject(
+            "use `sasl.username` and `sasl.password`, or for MSK IAM a token provider, since only the usual options of the login modules for PLAIN, SCRAM and OAUTHBEARER are understood",
+        ),
     ),
     (
         "sasl.kerberos.ticket.renew.*",
@@ -193,6 +195,7 @@ pub(super) const FOREIGN_PROPERTIES: &[(&str, Treatment)] = &[
     ("auto.register.schemas", UNNEEDED_SCHEMA_REGISTRY),
     ("avro.*", UNNEEDED_SCHEMA_REGISTRY),
     ("basic.auth.*", UNNEEDED_SCHEMA_REGISTRY),
+    ("bearer.auth.*", UNNEEDED_SCHEMA_REGISTRY),
     ("schema.registry.*", UNNEEDED_SCHEMA_REGISTRY),
     ("key.subject.name.strategy", UNNEEDED_SCHEMA_REGISTRY),
     ("specific.avro.reader", UNNEEDED_SCHEMA_REGISTRY),

@@ -3,14 +3,17 @@
 //! ```text
 //!   key.deserializer    --> removed: it has no meaning here
 //!   fetch.max.wait.ms   --> fetch.wait.max.ms
-//!   sasl.jaas.config    --> kept, and later rejected with the property to use
+//!   sasl.jaas.config    --> sasl.username and sasl.password
+//!   interceptor.classes --> kept, and later rejected with what to use instead
 //! ```
 
 use rdkafka::ClientConfig;
 
 use super::foreign::Treatment;
-use super::{display_name, names};
+use super::{display_name, jaas, names};
 use crate::kafka::config::ConfigError;
+
+const TRUSTSTORE: &str = "ssl.truststore.location";
 
 /// Translates Java client properties to librdkafka's. Returns the result, and a notice without values for each property
 /// that was renamed or removed.
@@ -22,6 +25,15 @@ pub(in crate::kafka) fn translate(
 ) -> Result<(ClientConfig, Vec<String>), ConfigError> {
     let mut translated = config.clone();
     let mut notices = Vec::new();
+    if jaas::translate_jaas(&mut translated) {
+        notices.push(
+            "`sasl.jaas.config` is treated as the `sasl.` properties of its options".to_owned(),
+        );
+    }
+    if translate_pem_truststore(&mut translated) {
+        notices.push(format!("`{TRUSTSTORE}` is treated as `ssl.ca.location`"));
+    }
+    let config = &translated.clone();
     let mut properties: Vec<_> = config.config_map().into_iter().collect();
     properties.sort_unstable();
     for (name, value) in properties {
@@ -60,6 +72,24 @@ pub(in crate::kafka) fn translate(
         translated.remove(name);
     }
     Ok((translated, notices))
+}
+
+/// Uses a truststore of type PEM as the file of CA certificates. librdkafka can't read Java's other types.
+fn translate_pem_truststore(config: &mut ClientConfig) -> bool {
+    let is_pem = config
+        .get("ssl.truststore.type")
+        .is_some_and(|kind| kind.trim().eq_ignore_ascii_case("pem"));
+    let path = config
+        .get(TRUSTSTORE)
+        .filter(|_| is_pem && config.get("ssl.ca.location").is_none());
+    let Some(path) = path.map(str::to_owned) else {
+        return false;
+    };
+    config
+        .remove("ssl.truststore.type")
+        .remove(TRUSTSTORE)
+        .set("ssl.ca.location", path);
+    true
 }
 
 /// Returns librdkafka's form of a value. To leave a buffer's size to the system, Java has -1 and librdkafka 0.

@@ -1,0 +1,64 @@
+//! Trait bounds of the builder's methods. They only exist for their compile errors and for flexible arguments, and users
+//! never name them.
+
+use std::ops::Deref;
+
+use crate::api::outcome::{BatchOutcome, Outcome};
+
+/// What a handler may return: anything that converts into an [`Outcome`].
+#[diagnostic::on_unimplemented(
+    message = "a handler can't return `{Self}`",
+    label = "must return `()`, an `Outcome`, outputs, or a `Result` of these",
+    note = "if the handler is async, pass it to `async_handler`, and let it take the `Record` by value",
+    note = "the documentation of `keyway::Outcome` lists the return types"
+)]
+pub trait HandlerResult: Into<Outcome> {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Into<Outcome>> HandlerResult for T {}
+
+/// What a batch handler may return: anything that converts into a [`BatchOutcome`].
+#[diagnostic::on_unimplemented(
+    message = "a batch handler can't return `{Self}`",
+    label = "must return `()`, an `Outcome`, a `Vec` with one result for each record, or a `Result` of these",
+    note = "if the handler is async, pass it to `async_batch_handler`",
+    note = "the documentation of `keyway::BatchOutcome` lists the return types"
+)]
+pub trait BatchHandlerResult: Into<BatchOutcome> {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Into<BatchOutcome>> BatchHandlerResult for T {}
+
+/// A group id: a `String`, a `&str`, or a reference that coerces to one.
+///
+/// Earlier releases took `&str`, so `Into<String>` or `AsRef<str>` would reject arguments such as `&Arc<String>`. `Via`
+/// only keeps the implementations from overlapping.
+#[diagnostic::on_unimplemented(message = "a group id is a `String` or a `&str`, not `{Self}`")]
+pub trait GroupId<Via> {
+    /// Returns the text.
+    fn into_group_id(self) -> String;
+}
+
+impl GroupId<()> for String {
+    fn into_group_id(self) -> String {
+        self
+    }
+}
+
+impl GroupId<()> for &str {
+    fn into_group_id(self) -> String {
+        self.to_owned()
+    }
+}
+
+impl<T: Deref<Target: AsRef<str>> + ?Sized> GroupId<&T> for &T {
+    fn into_group_id(self) -> String {
+        T::deref(self).as_ref().to_owned()
+    }
+}
+
+impl<T: AsRef<str> + ?Sized> GroupId<()> for &mut T {
+    fn into_group_id(self) -> String {
+        T::as_ref(self).to_owned()
+    }
+}
