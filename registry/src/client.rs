@@ -1,0 +1,242 @@
+//! Requests to the registry's REST API.
+//!
+//! Only the registry's own "not found" about an id is a record's failure. Everything else is [`Reason::unavailable`]:
+//! expired credentials, an ingress that responds 404, or a subject that is not registered yet would fail every record.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use keyway::Reason;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use ureq::Agent;
+use ureq::http::HeaderValue;
+use ureq::http::header::{ACCEPT, AUTHORIZATION};
+
+use crate::settings::Settings;
+use crate::wire::SchemaId;
+
+/// The timeout of one request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The max size of a response. Confluent Cloud accepts schemas of up to 1 MB.
+const MAX_RESPONSE_BYTES: u64 = 8 << 20;
+
+/// The max number of schemas that one schema may reference, directly or not.
+const MAX_REFERENCES: usize = 1_000;
+
+/// The registry's error codes for a missing subject, version and schema.
+const NOT_FOUND_CODES: [u32; 3] = [40401, 40402, 40403];
+
+const PATH_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+
+/// What is looked up.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Query {
+    Id(SchemaId),
+    /// A version of a subject; `None` for the latest.
+    Subject(String, Option<u32>),
+}
+
+impl Query {
+    fn path(&self) -> String {
+        match self {
+            Self::Id(id @ SchemaId::Number(_)) => format!("/schemas/ids/{id}"),
+            Self::Id(id @ SchemaId::Guid(_)) => format!("/schemas/guids/{id}"),
+            Self::Subject(subject, version) => {
+                let version = version.map_or("latest".to_owned(), |version| version.to_string());
+                format!(
+                    "/subjects/{}/versions/{version}",
+                    utf8_percent_encode(subject, PATH_SEGMENT)
+                )
+            }
+        }
+    }
+}
+
+impl fmt::Display for Query {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Id(id) => write!(f, "schema id {id}"),
+            Self::Subject(subject, None) => write!(f, "subject {subject}"),
+            Self::Subject(subject, Some(version)) => {
+                write!(f, "version {version} of subject {subject}")
+            }
+        }
+    }
+}
+
+/// A schema's text, with that of everything it references.
+pub(crate) struct Sources {
+    /// The id; only reported for a subject.
+    pub(crate) id: Option<u32>,
+    /// `AVRO`, `PROTOBUF` or `JSON`.
+    pub(crate) schema_type: String,
+    pub(crate) text: String,
+    /// Each reference's name and text.
+    pub(crate) references: Vec<(String, String)>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SchemaResponse {
+    id: Option<u32>,
+    schema_type: Option<String>,
+    schema: String,
+    references: Option<Vec<Reference>>,
+}
+
+#[derive(Deserialize)]
+struct Reference {
+    name: String,
+    subject: String,
+    /// -1 for the latest.
+    version: i32,
+}
+
+#[derive(Deserialize)]
+struct ErrorResponse {
+    error_code: u32,
+}
+
+pub(crate) struct Client {
+    agent: Agent,
+    urls: Vec<String>,
+    /// The index of the URL that responded last.
+    preferred: AtomicUsize,
+    authorization: Option<HeaderValue>,
+}
+
+impl Client {
+    pub(crate) fn new(
+        Settings {
+            urls,
+            authorization,
+            tls,
+        }: Settings,
+    ) -> Self {
+        let config = Agent::config_builder()
+            .tls_config(tls)
+            .timeout_global(Some(REQUEST_TIMEOUT))
+            .http_status_as_error(false)
+            .max_redirects(0)
+            .proxy(None);
+        Self {
+            agent: config.build().new_agent(),
+            urls,
+            preferred: AtomicUsize::new(0),
+            authorization,
+        }
+    }
+
+    /// Fetches a schema and its references. Blocks.
+    pub(crate) fn fetch(&self, query: &Query) -> Result<Sources, Reason> {
+        let root = self.get(&query.path())?.ok_or_else(|| match query {
+            Query::Id(_) => format!("the schema registry has no {query}: the value is damaged, or was written for another registry").into(),
+            Query::Subject(..) => Reason::unavailable(format_args!("the schema registry has no {query}: register the schema")),
+        })?;
+        let schema_type = match (root.schema_type, query, root.id) {
+            // No type means Avro, but Apicurio omits it from a subject's response for every format.
+            (None, Query::Subject(..), Some(id)) => self
+                .get(&Query::Id(SchemaId::Number(id)).path())?
+                .and_then(|by_id| by_id.schema_type),
+            (schema_type, ..) => schema_type,
+        };
+        let schema_type = schema_type.unwrap_or_else(|| "AVRO".to_owned());
+        // JSON describes itself, so nothing in its schema is needed to read it.
+        let references = match schema_type.as_str() {
+            "JSON" => Vec::new(),
+            _ => self.fetch_references(query, root.references.unwrap_or_default())?,
+        };
+        Ok(Sources {
+            id: root.id,
+            schema_type,
+            text: root.schema,
+            references,
+        })
+    }
+
+    fn fetch_references(
+        &self,
+        root: &Query,
+        mut pending: Vec<Reference>,
+    ) -> Result<Vec<(String, String)>, Reason> {
+        let (mut seen, mut texts) = (BTreeSet::new(), Vec::new());
+        while let Some(Reference {
+            name,
+            subject,
+            version,
+        }) = pending.pop()
+        {
+            if !seen.insert(name.clone()) {
+                continue;
+            }
+            if seen.len() > MAX_REFERENCES {
+                return Err(format!("{root} has more than {MAX_REFERENCES} references").into());
+            }
+            let query = Query::Subject(subject, u32::try_from(version).ok());
+            // Old records may still need a version that was soft-deleted.
+            let response = self.get(&format!("{}?deleted=true", query.path()))?;
+            let response = response.ok_or_else(|| {
+                format!("{root} references {query}, which the schema registry doesn't have")
+            })?;
+            pending.extend(response.references.unwrap_or_default());
+            texts.push((name, response.schema));
+        }
+        Ok(texts)
+    }
+
+    /// Tries each URL until one responds. Returns `None` if the registry has no such schema.
+    fn get(&self, path: &str) -> Result<Option<SchemaResponse>, Reason> {
+        let first = self.preferred.load(Ordering::Relaxed);
+        let mut error = String::new();
+        for index in (first..self.urls.len()).chain(0..first) {
+            let url = &self.urls[index];
+            match self.get_from(&format!("{url}{path}")) {
+                Ok(response) => {
+                    self.preferred.store(index, Ordering::Relaxed);
+                    return Ok(response);
+                }
+                Err(cause) => {
+                    error = format!("the schema registry at {url} is unavailable: {cause}");
+                }
+            }
+        }
+        Err(Reason::unavailable(error))
+    }
+
+    fn get_from(&self, url: &str) -> Result<Option<SchemaResponse>, String> {
+        let mut request = self.agent.get(url).header(
+            ACCEPT,
+            "application/vnd.schemaregistry.v1+json, application/json",
+        );
+        if let Some(authorization) = &self.authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        let mut response = request.call().map_err(|error| error.to_string())?;
+        let status = response.status();
+        let body = response
+            .body_mut()
+            .with_config()
+            .limit(MAX_RESPONSE_BYTES)
+            .read_to_vec();
+        let body = body.map_err(|error| error.to_string())?;
+        let is_missing = |body| {
+            serde_json::from_slice(body)
+                .is_ok_and(|ErrorResponse { error_code }| NOT_FOUND_CODES.contains(&error_code))
+        };
+        match status.as_u16() {
+            200 => serde_json::from_slice(&body)
+                .map(Some)
+                .map_err(|_| "its response is not a schema: check the URL".to_owned()),
+            404 if is_missing(&body) => Ok(None),
+            401 | 403 => Err(format!(
+                "{status}: check `basic.auth.user.info`, and its permissions"
+            )),
+            300..=399 | 404 => Err(format!("{status}: check the URL and its path")),
+            _ => Err(status.to_string()),
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The schema formats. Their libraries quote data in errors, so no such text is passed on unfiltered.
+
+#[cfg(feature = "avro")]
+pub(crate) mod avro;
+#[cfg(feature = "avro")]
+mod avro_references;
+#[cfg(feature = "json-schema")]
+pub(crate) mod json_schema;
+#[cfg(feature = "protobuf")]
+mod proto_files;
+#[cfg(feature = "protobuf")]
+pub(crate) mod protobuf;
+
+use keyway::Reason;
+
+use crate::client::{Query, Sources};
+use crate::wire::Frame;
+
+/// A schema, ready for decoding and encoding.
+#[derive(Debug)]
+pub struct Schema {
+    /// The id to write; only known for a subject's schema.
+    pub(crate) id: Option<u32>,
+    compiled: Compiled,
+}
+
+#[derive(Debug)]
+enum Compiled {
+    #[cfg(feature = "avro")]
+    Avro(serde_avro_fast::Schema),
+    #[cfg(feature = "json-schema")]
+    Json,
+    #[cfg(feature = "protobuf")]
+    Protobuf(prost_reflect::FileDescriptor),
+    /// A format whose feature is off, or that is unknown.
+    Other(String),
+}
+
+/// A codec's settings that the formats need.
+#[derive(Clone, Copy, Debug)]
+pub struct Options<'o> {
+    pub(crate) max_decoded_bytes: usize,
+    /// The full name of a Protobuf message.
+    pub(crate) message: Option<&'o str>,
+}
+
+/// A format that can be read into `T`.
+#[diagnostic::on_unimplemented(
+    message = "`{T}` can't be read from `{Self}`",
+    note = "Avro and JSON Schema need `serde::Deserialize`, and Protobuf needs `prost::Message` and `Default`"
+)]
+pub trait Reads<T>: 'static {
+    /// Decodes a payload that was written with `schema`.
+    fn read(schema: &Schema, frame: Frame<'_>, options: Options<'_>) -> Result<T, Reason>;
+}
+
+/// A format in which `T` can be written.
+#[diagnostic::on_unimplemented(
+    message = "`{T}` can't be written as `{Self}`",
+    note = "Avro and JSON Schema need `serde::Serialize`, and Protobuf needs `prost::Message`"
+)]
+pub trait Writes<T>: 'static {
+    /// Appends everything that follows the schema id.
+    fn write(
+        schema: &Schema,
+        value: &T,
+        options: Options<'_>,
+        output: &mut Vec<u8>,
+    ) -> Result<(), Reason>;
+}
+
+impl Schema {
+    pub(crate) fn compile(query: &Query, sources: Sources) -> Result<Self, Reason> {
+        let compiled: Result<_, Reason> = match sources.schema_type.as_str() {
+            #[cfg(feature = "avro")]
+            "AVRO" => avro::compile(&sources).map(Compiled::Avro),
+            #[cfg(feature = "json-schema")]
+            "JSON" => Ok(Compiled::Json),
+            #[cfg(feature = "protobuf")]
+            "PROTOBUF" => proto_files::compile(&sources).map(Compiled::Protobuf),
+            _ => Ok(Compiled::Other(sources.schema_type)),
+        };
+        let compiled =
+            compiled.map_err(|error| error.context(format_args!("{query} can't be parsed")))?;
+        Ok(Self {
+            id: sources.id,
+            compiled,
+        })
+    }
+
+    /// Decodes a payload of any format into JSON.
+    pub(crate) fn to_json(&self, frame: Frame<'_>, options: Options<'_>) -> Result<String, Reason> {
+        match &self.compiled {
+            #[cfg(feature = "avro")]
+            Compiled::Avro(schema) => avro::to_json(schema, frame, options),
+            #[cfg(feature = "json-schema")]
+            Compiled::Json => json_schema::to_json(frame, options),
+            #[cfg(feature = "protobuf")]
+            Compiled::Protobuf(file) => protobuf::to_json(file, frame, options),
+            Compiled::Other(name) => Err(format!(
+                "its schema has the type {name}, which this build doesn't support"
+            )
+            .into()),
+        }
+    }
+
+    /// Returns the error for a codec of another format.
+    fn mismatch(&self, expected: &str) -> Reason {
+        let actual = match &self.compiled {
+            #[cfg(feature = "avro")]
+            Compiled::Avro(_) => "Avro",
+            #[cfg(feature = "json-schema")]
+            Compiled::Json => "JSON Schema",
+            #[cfg(feature = "protobuf")]
+            Compiled::Protobuf(_) => "Protobuf",
+            Compiled::Other(name) => name.as_str(),
+        };
+        format!("its schema is {actual}, but the codec is for {expected}").into()
+    }
+}

@@ -1,0 +1,26 @@
+#![doc = include_str!("../README.md")]
+// Each format uses a part of the shared code.
+#![cfg_attr(
+    not(all(feature = "avro", feature = "protobuf")),
+    allow(dead_code, unused)
+)]
+
+mod cache;
+mod client;
+mod codec;
+mod formats;
+mod limits;
+mod registry;
+mod settings;
+mod wire;
+
+pub use codec::Codec;
+#[cfg(feature = "avro")]
+pub use formats::avro::Avro;
+#[cfg(feature = "json-schema")]
+pub use formats::json_schema::JsonSchema;
+#[cfg(feature = "protobuf")]
+pub use formats::protobuf::Protobuf;
+pub use registry::Registry;
+pub use settings::SetupError;
+pub use wire::VALUE_SCHEMA_ID_HEADER;

@@ -1,0 +1,231 @@
+//! Bounds on the depth and the decoded size of a value.
+//!
+//! A few bytes of Avro can stand for a billion nulls. So each value is first read without keeping anything, against a
+//! [`Budget`]. That pass also finds damaged values, without their contents in the error.
+
+use std::cell::Cell;
+use std::{fmt, io};
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use keyway::Reason;
+use serde::Serialize;
+use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::ser::Formatter;
+
+/// The default max decoded size: about what the largest record that Kafka accepts by default can reach, if it
+/// consists of one-byte numbers.
+pub(crate) const DEFAULT_MAX_DECODED_BYTES: usize = 32 << 20;
+
+/// The max nesting of records, messages, arrays and maps. Protobuf's own limit is 100.
+pub(crate) const MAX_DEPTH: usize = 64;
+
+/// The size that is counted for each number, string or container: that of a `serde_json::Value`.
+pub(crate) const BYTES_PER_VALUE: usize = 32;
+
+/// What one value may still use. It remembers the limit that was exceeded, since decoders rewrite errors.
+pub(crate) struct Budget {
+    max_bytes: usize,
+    used: Cell<usize>,
+    is_too_deep: Cell<bool>,
+}
+
+/// A limit is exceeded; see [`Budget::error_or`].
+pub(crate) struct Exceeded;
+
+impl Budget {
+    pub(crate) fn new(max_bytes: usize) -> Self {
+        Self {
+            max_bytes,
+            used: Cell::new(0),
+            is_too_deep: Cell::new(false),
+        }
+    }
+
+    pub(crate) fn spend(&self, bytes: usize) -> Result<(), Exceeded> {
+        self.used.set(self.used.get().saturating_add(bytes));
+        if self.used.get() > self.max_bytes {
+            Err(Exceeded)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns the depth of a container's contents.
+    pub(crate) fn descend(&self, depth: usize) -> Result<usize, Exceeded> {
+        self.is_too_deep.set(depth >= MAX_DEPTH);
+        if depth >= MAX_DEPTH {
+            Err(Exceeded)
+        } else {
+            Ok(depth + 1)
+        }
+    }
+
+    /// Returns the error for an exceeded limit, or else `other`.
+    pub(crate) fn error_or(&self, other: impl fmt::Display) -> Reason {
+        if self.is_too_deep.get() {
+            format!("it is nested deeper than {MAX_DEPTH} levels").into()
+        } else if self.used.get() > self.max_bytes {
+            format!(
+                "it is larger than {} bytes when decoded (max_decoded_bytes)",
+                self.max_bytes
+            )
+            .into()
+        } else {
+            Reason::of(other)
+        }
+    }
+
+    /// Reads a whole value, and discards it.
+    pub(crate) fn measure<'de, D: Deserializer<'de>>(
+        &self,
+        deserializer: D,
+    ) -> Result<(), D::Error> {
+        Measure {
+            budget: self,
+            depth: 0,
+        }
+        .deserialize(deserializer)
+    }
+
+    /// Writes compact JSON, with bytes in base64.
+    pub(crate) fn to_json(&self, value: &impl Serialize) -> Result<String, serde_json::Error> {
+        let mut output = BoundedOutput {
+            budget: self,
+            bytes: Vec::new(),
+        };
+        let formatter = BoundedFormatter {
+            budget: self,
+            depth: 0,
+        };
+        value.serialize(&mut serde_json::Serializer::with_formatter(
+            &mut output,
+            formatter,
+        ))?;
+        String::from_utf8(output.bytes).map_err(de::Error::custom)
+    }
+}
+
+impl Exceeded {
+    fn de<E: de::Error>(self) -> E {
+        E::custom("a limit is exceeded")
+    }
+
+    fn io(self) -> io::Error {
+        io::ErrorKind::OutOfMemory.into()
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Measure<'b> {
+    budget: &'b Budget,
+    depth: usize,
+}
+
+impl Measure<'_> {
+    fn nested<E: de::Error>(self) -> Result<Self, E> {
+        Ok(Self {
+            depth: self.budget.descend(self.depth).map_err(Exceeded::de)?,
+            ..self
+        })
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Measure<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        self.budget.spend(BYTES_PER_VALUE).map_err(Exceeded::de)?;
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Measure<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("any value")
+    }
+
+    fn visit_unit<E>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_bool<E>(self, _: bool) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_i64<E>(self, _: i64) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_u64<E>(self, _: u64) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_f64<E>(self, _: f64) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<(), E> {
+        self.visit_bytes(text.as_bytes())
+    }
+
+    fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<(), E> {
+        self.budget.spend(bytes.len()).map_err(Exceeded::de)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        let item = self.nested()?;
+        while items.next_element_seed(item)?.is_some() {}
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
+        let entry = self.nested()?;
+        while entries.next_entry_seed(entry, entry)?.is_some() {}
+        Ok(())
+    }
+}
+
+struct BoundedOutput<'b> {
+    budget: &'b Budget,
+    bytes: Vec<u8>,
+}
+
+impl io::Write for BoundedOutput<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.budget.spend(bytes.len()).map_err(Exceeded::io)?;
+        self.bytes.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Limits the depth again, since Protobuf's `Any` is unpacked only while it is written.
+struct BoundedFormatter<'b> {
+    budget: &'b Budget,
+    depth: usize,
+}
+
+impl Formatter for BoundedFormatter<'_> {
+    fn begin_object<W: ?Sized + io::Write>(&mut self, output: &mut W) -> io::Result<()> {
+        self.depth = self.budget.descend(self.depth).map_err(Exceeded::io)?;
+        output.write_all(b"{")
+    }
+
+    fn end_object<W: ?Sized + io::Write>(&mut self, output: &mut W) -> io::Result<()> {
+        self.depth -= 1;
+        output.write_all(b"}")
+    }
+
+    fn write_byte_array<W: ?Sized + io::Write>(
+        &mut self,
+        output: &mut W,
+        bytes: &[u8],
+    ) -> io::Result<()> {
+        write!(output, "\"{}\"", BASE64_STANDARD.encode(bytes))
+    }
+}

@@ -1,0 +1,211 @@
+//! Lookups: the cache, outages, credentials and schema id headers.
+
+use std::net::TcpListener;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use keyway::decode::{Decode, Encode};
+use keyway::testing::{TestEngine, TestRecord};
+use keyway::{ClientConfig, DeadLetters, Exhausted, Failure, Keyway, Record, Retry};
+use keyway_registry::{Registry, VALUE_SCHEMA_ID_HEADER};
+use serde_json::json;
+
+use crate::server::Server;
+use crate::{framed, to_json};
+
+fn numbers() -> Server {
+    let server = Server::start();
+    server
+        .register(1, "AVRO", json!("int"), &[])
+        .register(2, "AVRO", json!("int"), &[]);
+    server
+}
+
+#[track_caller]
+fn until(mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !condition() {
+        assert!(Instant::now() < deadline);
+        thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// Returns an engine that decodes each value, and dead-letters a record at its first failure.
+fn engine(registry: &Registry) -> TestEngine {
+    let codec = registry.avro::<i32>();
+    let builder = Keyway::builder(ClientConfig::new())
+        .group("g")
+        .topics(["t"])
+        .retry(Retry::default().attempts(1, Exhausted::DeadLetter))
+        .dead_letters(DeadLetters::headers("dead"))
+        .handler(move |record: &Record| -> Result<(), Failure> {
+            assert_eq!(record.value_as(codec.clone())?, 21);
+            Ok(())
+        });
+    let mut engine = TestEngine::new(builder).unwrap();
+    engine.assign("t", 0);
+    engine
+}
+
+fn committed(engine: &mut TestEngine) -> Option<i64> {
+    engine
+        .advance(Duration::from_secs(2))
+        .committed("t", 0)
+        .map(|commit| commit.offset)
+}
+
+#[test]
+fn waiting_callers_share_one_request() {
+    let server = numbers();
+    let codec = server.client().avro::<i32>();
+    thread::scope(|scope| {
+        for _ in 0..50 {
+            scope.spawn(|| until(|| codec.decode(&framed(1, &[42])) == Ok(21)));
+        }
+    });
+    assert_eq!(server.state().requests.len(), 1);
+}
+
+#[test]
+fn outage_costs_no_dead_letter() {
+    for outage in [
+        (503, ""),
+        (401, r#"{"error_code":401}"#),
+        (404, "<html>"),
+        (404, r#"{"error_code":404}"#),
+        (200, "<html>"),
+    ] {
+        let server = numbers();
+        let mut engine = engine(&server.client());
+        engine.feed("t", 0, "cached", framed(1, &[42]));
+        until(|| committed(&mut engine) == Some(1));
+
+        server.state().outage = Some(outage);
+        engine.feed("t", 0, "new", framed(2, &[42]));
+        // Other records keep succeeding, which would make an overloaded record use its attempts.
+        for _ in 0..60 {
+            engine.feed_all(
+                "t",
+                0,
+                (0..20).map(|key| (key.to_string(), framed(1, &[42]))),
+            );
+            engine.advance(Duration::from_secs(1));
+        }
+        assert_eq!(
+            (committed(&mut engine), engine.buffered()),
+            (Some(1), 1),
+            "{outage:?}"
+        );
+
+        server.state().outage = None;
+        until(|| committed(&mut engine) == Some(1_202));
+        assert!(engine.dead_letters().is_empty());
+    }
+}
+
+#[test]
+fn unknown_id_fails_its_record_until_it_is_registered() {
+    let server = Server::start();
+    let registry = server.client();
+    assert!(
+        to_json(&registry, &framed(7, &[42]))
+            .unwrap_err()
+            .contains("has no schema id 7")
+    );
+    assert!(
+        registry
+            .avro()
+            .subject("s7")
+            .encode(&1)
+            .unwrap_err()
+            .is_unavailable()
+    );
+    server.register(7, "AVRO", json!("int"), &[]);
+    until(|| to_json(&registry, &framed(7, &[42])).is_ok());
+}
+
+#[test]
+fn silent_registry_blocks_only_the_first_call() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let codec = Registry::new(&format!("http://{}", silent.local_addr().unwrap()))
+        .unwrap()
+        .avro::<i32>();
+    // If each call waited for its own deadline, this would take hours.
+    for _ in 0..10_000 {
+        assert!(
+            codec
+                .decode(&framed(1, &[42]))
+                .unwrap_err()
+                .is_unavailable()
+        );
+    }
+}
+
+#[test]
+fn id_may_be_in_a_header() {
+    let server = numbers();
+    server.respond(
+        "/schemas/guids/00010203-0405-0607-0809-0a0b0c0d0e0f",
+        json!({"schema": "\"int\""}),
+    );
+    let mut engine = engine(&server.client());
+    for id in [framed(1, &[]), [1].into_iter().chain(0..16).collect()] {
+        engine.feed_record(
+            TestRecord::new("t", 0)
+                .value([42])
+                .header(VALUE_SCHEMA_ID_HEADER, id),
+        );
+    }
+    until(|| committed(&mut engine) == Some(2));
+    assert!(engine.dead_letters().is_empty());
+}
+
+#[test]
+fn credentials_are_sent_and_never_shown() {
+    let (down, up) = (Server::start(), numbers());
+    down.state().outage = Some((500, ""));
+    let with_user = |server: &Server| server.url.replace("//", "//ann:hunter%32@");
+    let basic = "authorization: basic yw5uomh1bnrlcji=";
+    for (url, properties, expected) in [
+        (
+            format!("{}, {}/", with_user(&down), with_user(&up)),
+            &[][..],
+            basic,
+        ),
+        (
+            up.url.clone(),
+            &[("basic.auth.user.info", "ann:hunter2")],
+            basic,
+        ),
+        (
+            up.url.clone(),
+            &[
+                ("basic.auth.credentials.source", "SASL_INHERIT"),
+                ("sasl.username", "ann"),
+                ("sasl.password", "hunter2"),
+            ],
+            basic,
+        ),
+        (
+            up.url.clone(),
+            &[("bearer.auth.token", "hunter2")],
+            "authorization: bearer hunter2",
+        ),
+    ] {
+        let mut config = ClientConfig::from_iter(
+            properties
+                .iter()
+                .map(|(name, value)| (name.to_string(), value.to_string())),
+        );
+        let registry = Registry::from_properties(config.set("schema.registry.url", url)).unwrap();
+        assert_eq!(to_json(&registry, &framed(1, &[42])).unwrap(), "21");
+        assert!(up.state().requests.pop().unwrap().contains(expected));
+    }
+    let outage = Registry::new(&with_user(&down))
+        .unwrap()
+        .avro::<i32>()
+        .decode(&framed(1, &[42]))
+        .unwrap_err();
+    let malformed = Registry::new("ann:hunter2@registry").unwrap_err();
+    assert!(!format!("{outage} {malformed} {malformed:?}").contains("hunter"));
+}

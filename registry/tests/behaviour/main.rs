@@ -1,0 +1,28 @@
+//! The codecs against a fake registry on loopback. `tests/interop` has a real one, with Confluent's serializers.
+
+#![allow(clippy::unwrap_used)]
+
+mod avro;
+mod lookups;
+mod protobuf;
+mod server;
+
+/// Returns a payload in the wire format.
+fn framed(id: u8, payload: &[u8]) -> Vec<u8> {
+    [&[0, 0, 0, 0, id], payload].concat()
+}
+
+fn block_on<T>(future: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .unwrap()
+        .block_on(future)
+}
+
+fn to_json(registry: &keyway_registry::Registry, bytes: &[u8]) -> Result<String, String> {
+    block_on(registry.to_json(bytes, None)).map_err(|error| {
+        assert!(!error.is_unavailable(), "{error}");
+        error.into()
+    })
+}
