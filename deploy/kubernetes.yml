@@ -17,6 +17,7 @@ data:
 
     [handler]
     url = "http://billing-api:8080/orders"
+    content-type = "application/json"
     concurrency = 64
     timeout = "20s" # less than grace, so that a rollout cancels no call
 

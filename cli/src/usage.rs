@@ -8,10 +8,22 @@ use clap::Error;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 /// Options whose values are never quoted.
-const SECRET_OPTIONS: &[&str] = &["-X", "--handler"];
+const SECRET_OPTIONS: &[&str] = &[
+    "-X",
+    "--handler",
+    "--header",
+    "--schema-registry",
+    "--oauth-token-command",
+];
 
-/// The names of the option that sets a property.
-const PROPERTY_FLAGS: &[&[u8]] = &[b"-X", b"--property", b"--consumer-property"];
+/// The options whose values may be secrets with spaces.
+const PROPERTY_FLAGS: &[&[u8]] = &[
+    b"-X",
+    b"--property",
+    b"--consumer-property",
+    b"--header",
+    b"--oauth-token-command",
+];
 
 /// The subcommands that take a group or a topic.
 const CLUSTER_COMMANDS: &[&str] = &["run", "config", "group", "dead-letters"];
@@ -80,7 +92,8 @@ mod tests {
     fn error(arguments: &[&str]) -> String {
         let command = ["keyway", "run"].iter().chain(arguments);
         let error = Cli::try_parse_from(command).unwrap_err();
-        redact(error, arguments.contains(&"-X")).to_string()
+        let sets_properties = (arguments.iter()).any(|it| PROPERTY_FLAGS.contains(&it.as_bytes()));
+        redact(error, sets_properties).to_string()
     }
 
     #[test]
@@ -95,6 +108,8 @@ mod tests {
             &["--handler", "http:http://u:hunter2@h/"],
             &["--handler", "exce:curl -u u:hunter2"],
             &["--handler=hunter2"],
+            &["--header", "Bearer hunter2"],
+            &["--header", "Authorization:Bearer", "hunter2"],
         ] {
             let text = error(arguments);
             assert!(!text.contains("hunter2"), "{text}");

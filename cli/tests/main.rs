@@ -7,6 +7,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod batches;
 mod causes;
 mod common;
 mod config;
@@ -22,6 +23,7 @@ mod http_server;
 mod http_statuses;
 mod idle;
 mod kafka_options;
+mod login;
 mod man_pages;
 mod metadata;
 mod option_values;
@@ -30,6 +32,7 @@ mod orphans;
 mod record;
 mod redaction;
 mod released;
+mod requests;
 mod run;
 mod shutdown;
 mod top;

@@ -243,7 +243,7 @@ fn invalid_options_exit_with_2() {
     for arguments in [
         "run",
         "run --brokers mock --handler exec:",
-        "run --brokers mock --handler exec:cat --batch 5",
+        "run --brokers mock --content-type nonsense",
         "run --brokers mock --handler exec:cat --handler-timeout 1ms",
         "run --brokers mock --handler sleep:2",
         "run --brokers mock --concurrency 0",

@@ -14,6 +14,7 @@ use keyway::ClientConfig;
 use keyway::group::{Group, GroupError, OpenTransactions};
 use serde::Serialize;
 
+use crate::login::{Connection, Login};
 use crate::output::error::CliError;
 use crate::output::{NamedError, exit, print_json};
 use crate::parse;
@@ -46,6 +47,9 @@ pub(crate) struct ClusterArgs {
 
     #[command(flatten)]
     properties: Properties,
+
+    #[command(flatten)]
+    login: Login,
 }
 
 impl Target {
@@ -59,12 +63,9 @@ impl Target {
         default_group: Option<&str>,
         transactions: OpenTransactions,
     ) -> Result<Group, CommandError> {
-        let client = self.client(default_group)?;
-        Ok(Group::open(
-            &client,
-            self.cluster_args.timeout,
-            transactions,
-        )?)
+        Ok(self
+            .connection(default_group)?
+            .open(self.timeout(), transactions)?)
     }
 
     /// Opens `group`, ignoring the group given in the options.
@@ -73,25 +74,23 @@ impl Target {
         group: &str,
         transactions: OpenTransactions,
     ) -> Result<Group, CommandError> {
-        let client = self.client_named(group)?;
-        Ok(Group::open(
-            &client,
-            self.cluster_args.timeout,
-            transactions,
-        )?)
+        Ok(self
+            .connection_named(group)?
+            .open(self.timeout(), transactions)?)
     }
 
-    /// Returns the client config for `group`, ignoring the group given in the options.
-    pub(crate) fn client_named(&self, group: &str) -> Result<ClientConfig, CommandError> {
-        let mut client = self.client(Some(group))?;
-        client.set(GROUP, group);
-        Ok(client)
+    /// Returns the connection for `group`, ignoring the group given in the options.
+    pub(crate) fn connection_named(&self, group: &str) -> Result<Connection, CommandError> {
+        Ok(self.connection(Some(group))?.with_group(group))
     }
 
-    /// Returns the client config for the group given in the options, or for `default_group` if there is none.
-    pub(crate) fn client(&self, default_group: Option<&str>) -> Result<ClientConfig, CommandError> {
+    /// Returns the connection for the group given in the options, or for `default_group` if there is none.
+    pub(crate) fn connection(
+        &self,
+        default_group: Option<&str>,
+    ) -> Result<Connection, CommandError> {
         self.cluster_args
-            .client(self.group.as_deref(), default_group)
+            .connection(self.group.as_deref(), default_group)
     }
 }
 
@@ -99,16 +98,16 @@ impl ClusterArgs {
     /// Reads the client properties once, for querying many groups.
     pub(crate) fn admin_clients(&self) -> Result<AdminClients, CommandError> {
         Ok(AdminClients {
-            client: self.client(Some(ADMIN_GROUP), None)?,
+            connection: self.connection(Some(ADMIN_GROUP), None)?,
             timeout: self.timeout,
         })
     }
 
-    fn client(
+    fn connection(
         &self,
         group: Option<&str>,
         default_group: Option<&str>,
-    ) -> Result<ClientConfig, CommandError> {
+    ) -> Result<Connection, CommandError> {
         let mut client = ClientConfig::new();
         if let Some(name) = default_group {
             client.set(GROUP, name);
@@ -119,15 +118,16 @@ impl ClusterArgs {
                 client.set(property, value);
             }
         }
-        properties::require_brokers_and_group(&client)?;
-        Ok(client)
+        let connection = self.login.connection(client)?;
+        properties::require_brokers_and_group(&connection.client)?;
+        Ok(connection)
     }
 }
 
 /// Opens read-only admin clients. librdkafka fetches only the commits of a client's own group, so each group needs its
 /// own client.
 pub(crate) struct AdminClients {
-    client: ClientConfig,
+    connection: Connection,
     timeout: Duration,
 }
 
@@ -138,9 +138,9 @@ impl AdminClients {
     }
 
     pub(crate) fn group(&self, name: &str) -> Result<Group, GroupError> {
-        let mut client = self.client.clone();
-        client.set(GROUP, name);
-        Group::open(&client, self.timeout, OpenTransactions::LookPast)
+        self.connection
+            .with_group(name)
+            .open(self.timeout, OpenTransactions::LookPast)
     }
 }
 

@@ -78,7 +78,7 @@ pub(super) fn execute(args: &CheckArgs, json: bool) -> Result<ExitCode, CommandE
     if args.connect && plan.mock.is_none() {
         connect::check(
             &resolved.options,
-            &plan.client,
+            &plan.connection,
             &plan.topics,
             args.timeout,
             &mut checks,

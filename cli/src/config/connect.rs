@@ -4,11 +4,11 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use keyway::ClientConfig;
 use keyway::for_command::{nearest, supports_fencing};
 use keyway::group::{Group, GroupError, OpenTransactions};
 
 use super::check::{CheckResult, Checks};
+use crate::login::Connection;
 use crate::options::Options;
 
 /// The ACL operations that `keyway run` needs.
@@ -21,12 +21,12 @@ enum Acl {
 /// Checks that the cluster has everything that `keyway run` needs. Fails only if no client can be created.
 pub(super) fn check(
     options: &Options,
-    client: &ClientConfig,
+    connection: &Connection,
     topics: &[String],
     timeout: Duration,
     checks: &mut Checks,
 ) -> Result<(), GroupError> {
-    let group = Group::open(client, timeout, OpenTransactions::LookPast)?;
+    let group = connection.open(timeout, OpenTransactions::LookPast)?;
     let result = group.topics_matching("^.*").and_then(|existing_topics| {
         checks.add(
             "brokers",

@@ -86,9 +86,13 @@ fn options(resolved: &Resolved) -> BTreeMap<String, Value> {
         let text = Some(setting.text());
         let text = match name.as_str() {
             "handler" => Some(resolved.options.args.handler.to_string()),
+            "header" | "oauth-token-command" => None,
+            "schema-registry" => text.filter(|url| !url.contains('@')),
             "brokers" => text.filter(|text| is_harmless(BROKERS, text)),
             // If no such file exists, the value may be the token itself.
-            "http-admin" => text.filter(|path| std::path::Path::new(path).exists()),
+            "http-admin" | "oauth-token-file" => {
+                text.filter(|path| std::path::Path::new(path).exists())
+            }
             _ => text,
         };
         (name, Value::of(&setting, text))

@@ -4,20 +4,24 @@ use std::fmt::Write as _;
 use std::ops::ControlFlow;
 use std::process::ExitCode;
 
-use keyway::TopicPartition;
 use keyway::dead_letters::DeadLetter;
 use keyway::group::OpenTransactions;
+use keyway::{Reason, TopicPartition};
+use keyway_registry::{Registry, VALUE_SCHEMA_ID_HEADER};
 use serde::Serialize;
 
 use super::{DeadLetterJson, READER_GROUP, TopicArgs, format_bytes};
 use crate::cluster::CommandError;
 use crate::output::{escape, exit, print_json, print_text};
+use crate::registry::RegistryOption;
 
 /// Show one dead letter: the original record, with its headers in order, and why it failed
 ///
 /// Prints the same fields as list, and "value":"<hex>"|null,"headers":[["name","<hex>"|null],..]. These are the
 /// record's own headers in their order, with duplicates. If a header's name is not text, it is shown in hexadecimal
 /// after 0x.
+///
+/// With --schema-registry it adds "decoded":<JSON>, or "decode_error":"..".
 ///
 /// Exit code 1 if there is no such record, or if it is not a dead letter.
 #[derive(Debug, clap::Args)]
@@ -32,6 +36,39 @@ pub(crate) struct Args {
     /// Offset of the dead letter
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(0..))]
     offset: i64,
+
+    #[command(flatten)]
+    registry: RegistryOption,
+}
+
+/// The value as the schema registry decodes it.
+#[derive(Debug, Serialize)]
+enum Decoded {
+    #[serde(rename = "decoded")]
+    Json(serde_json::Value),
+    #[serde(rename = "decode_error")]
+    Error(String),
+}
+
+impl Decoded {
+    /// Returns `None` for a null value.
+    fn of(registry: &Registry, dead_letter: &DeadLetter<'_>) -> Option<Self> {
+        let value = dead_letter.value?;
+        let id = dead_letter
+            .headers
+            .iter()
+            .rfind(|header| header.name() == Some(VALUE_SCHEMA_ID_HEADER));
+        let decode = || -> Result<_, Reason> {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_time()
+                .build()
+                .map_err(Reason::of)?;
+            let json =
+                runtime.block_on(registry.to_json(value, id.and_then(|header| header.value())))?;
+            serde_json::from_str(&json).map_err(Reason::of)
+        };
+        Some(decode().map_or_else(|error| Self::Error(error.into()), Self::Json))
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -40,11 +77,19 @@ struct Report {
     letter: DeadLetterJson,
     value: Option<String>,
     headers: Vec<(String, Option<String>)>,
+    #[serde(flatten)]
+    decoded: Option<Decoded>,
     #[serde(skip)]
     text: String,
 }
 
 pub(super) fn show(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
+    let client = args
+        .topic_args
+        .target
+        .connection(Some(READER_GROUP))?
+        .client;
+    let registry = args.registry.open(&client)?;
     let group = args
         .topic_args
         .open(READER_GROUP, OpenTransactions::LookPast)?;
@@ -57,7 +102,11 @@ pub(super) fn show(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
         if record.offset() == args.offset {
             let decoded = DeadLetter::open(record);
             found = Some(decoded.map(|dead_letter| {
-                Report::of(DeadLetterJson::of(record, &dead_letter), &dead_letter)
+                Report::of(
+                    DeadLetterJson::of(record, &dead_letter),
+                    &dead_letter,
+                    registry.as_ref(),
+                )
             }));
         }
         ControlFlow::Break(())
@@ -88,7 +137,12 @@ fn no_such_record(error: String) -> CommandError {
 }
 
 impl Report {
-    fn of(letter: DeadLetterJson, dead_letter: &DeadLetter<'_>) -> Self {
+    fn of(
+        letter: DeadLetterJson,
+        dead_letter: &DeadLetter<'_>,
+        registry: Option<&Registry>,
+    ) -> Self {
+        let decoded = registry.and_then(|registry| Decoded::of(registry, dead_letter));
         let headers = dead_letter.headers.iter().map(|header| {
             let name = match header.name() {
                 Some(name) => name.to_owned(),
@@ -99,13 +153,18 @@ impl Report {
         Self {
             value: dead_letter.value.map(hex::encode),
             headers: headers.collect(),
-            text: to_text(&letter, dead_letter),
+            text: to_text(&letter, dead_letter, decoded.as_ref()),
+            decoded,
             letter,
         }
     }
 }
 
-fn to_text(letter: &DeadLetterJson, dead_letter: &DeadLetter<'_>) -> String {
+fn to_text(
+    letter: &DeadLetterJson,
+    dead_letter: &DeadLetter<'_>,
+    decoded: Option<&Decoded>,
+) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: String| {
         // Writing to a string never fails.
@@ -144,5 +203,10 @@ fn to_text(letter: &DeadLetterJson, dead_letter: &DeadLetter<'_>) -> String {
         );
     }
     line("value", format_bytes(dead_letter.value));
+    match decoded {
+        Some(Decoded::Json(json)) => line("decoded", json.to_string()),
+        Some(Decoded::Error(error)) => line("decode error", error.clone()),
+        None => {}
+    }
     text
 }

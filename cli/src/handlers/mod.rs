@@ -1,7 +1,10 @@
 //! The handlers of `keyway run`, and their statistics.
 
+mod batch;
 mod exec;
 mod http;
+mod json;
+mod request;
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
@@ -10,13 +13,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use hyper::Uri;
-use keyway::{Outcome, Output, Record, Route};
+use keyway::{BatchOutcome, Outcome, Output, Record, Route};
+use keyway_registry::Registry;
 
 use crate::output::error::CliError;
 use crate::parse;
 pub(crate) use exec::ChildPool;
 use http::HttpHandler;
 pub(crate) use http::Statuses;
+pub(crate) use request::RequestOptions;
 
 /// The options that choose and configure the handler.
 pub(crate) struct Settings<'a> {
@@ -27,6 +32,8 @@ pub(crate) struct Settings<'a> {
     pub(crate) handler_timeout: Duration,
     pub(crate) quote_responses: bool,
     pub(crate) statuses: &'a Statuses,
+    pub(crate) requests: &'a RequestOptions,
+    pub(crate) registry: Option<Registry>,
 }
 
 /// The value of `--handler`.
@@ -221,34 +228,13 @@ pub(crate) fn route(
         HandlerKind::Spin(time) => spin_route(settings.batch, stats, *time, on_success),
         HandlerKind::Sleep(time) => sleep_route(settings.batch, stats, *time, on_success),
         HandlerKind::Exec(command) => {
-            reject_batching(settings)?;
-            let (timeout, quote_responses) = (settings.handler_timeout, settings.quote_responses);
-            let handler = Arc::new(ChildPool::new(
-                command,
-                timeout,
-                on_success,
-                quote_responses,
-            ));
+            let handler = Arc::new(ChildPool::new(command, settings));
             children = Some(Arc::clone(&handler));
-            delegating_route(stats, move |record| {
-                let handler = Arc::clone(&handler);
-                async move { handler.handle(&record).await }
-            })
+            external_route(settings.batch, stats, handler)
         }
         HandlerKind::Http(url) => {
-            reject_batching(settings)?;
-            let handler = HttpHandler::new(
-                url.clone(),
-                settings.handler_timeout,
-                on_success,
-                settings.statuses.clone(),
-                settings.quote_responses,
-            );
-            let handler = Arc::new(handler.map_err(CliError::BadInput)?);
-            delegating_route(stats, move |record| {
-                let handler = Arc::clone(&handler);
-                async move { handler.handle(&record).await }
-            })
+            let handler = HttpHandler::new(url.clone(), settings).map_err(CliError::BadInput)?;
+            external_route(settings.batch, stats, Arc::new(handler))
         }
     };
     let calls = settings.handler.effective_concurrency(settings.concurrency);
@@ -256,31 +242,34 @@ pub(crate) fn route(
     Ok((route.concurrency(calls), children))
 }
 
-fn reject_batching(settings: &Settings<'_>) -> Result<(), CliError> {
-    match settings.batch {
-        None => Ok(()),
-        Some(_) => Err(CliError::BadInput(
-            "--batch can't be used with this --handler, which takes one record at a time"
-                .to_owned(),
-        )),
-    }
+/// A handler that delegates to a child process or a server.
+trait External: Send + Sync + 'static {
+    fn handle(&self, record: &Record) -> impl Future<Output = Outcome> + Send;
+
+    fn handle_batch(&self, records: &[Record]) -> impl Future<Output = BatchOutcome> + Send;
 }
 
-/// Returns an async route that delegates each record to a child process or a server.
-fn delegating_route<A>(
+fn external_route(
+    batch: Option<usize>,
     stats: Arc<HandlerStats>,
-    call: impl Fn(Record) -> A + Send + Sync + 'static,
-) -> Route
-where
-    A: Future<Output = Outcome> + Send + 'static,
-{
-    Route::async_handler(move |record: Record| {
-        let (stats, response) = (Arc::clone(&stats), call(record));
-        async move {
-            let _guard = stats.enter(1);
-            response.await
+    handler: Arc<impl External>,
+) -> Route {
+    match batch {
+        None => {
+            Route::async_handler_with((stats, handler), |(stats, handler), record| async move {
+                let _guard = stats.enter(1);
+                handler.handle(&record).await
+            })
         }
-    })
+        Some(max) => Route::async_batch_handler_with(
+            (stats, handler),
+            |(stats, handler), records| async move {
+                let _guard = stats.enter(records.len() as u64);
+                handler.handle_batch(&records).await
+            },
+        )
+        .batch_max(max),
+    }
 }
 
 fn core_count() -> u32 {

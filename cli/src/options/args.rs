@@ -9,10 +9,12 @@ use keyway_rider::RiderBytes;
 
 use super::guard::is_off;
 use super::mock_broker::Generate;
-use crate::handlers::{HandlerKind, Statuses};
+use crate::handlers::{HandlerKind, RequestOptions, Statuses};
+use crate::login::Login;
 use crate::parse::start::Start;
 use crate::parse::{self, Retries};
 use crate::properties::Properties;
+use crate::registry::RegistryOption;
 
 /// The value of `--brokers` that selects an in-process mock broker.
 pub(crate) const MOCK: &str = "mock";
@@ -112,6 +114,12 @@ pub(crate) struct Args {
     #[command(flatten)]
     pub(crate) statuses: Statuses,
 
+    #[command(flatten)]
+    pub(crate) requests: RequestOptions,
+
+    #[command(flatten)]
+    pub(crate) registry: RegistryOption,
+
     /// Retry policy with exponential backoff: initial delay, multiplier, max delay, and max attempts (0 for no limit).
     /// After the last attempt the record stays incomplete and blocks its key, unless --dead-letter is given. A single
     /// number sets the max attempts, with the default delays [default: 1s,2,1m,0; with --dead-letter 1s,2,1m,5]
@@ -141,7 +149,24 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N/s|N/min", value_parser = parse::rate)]
     pub(crate) rate: Option<Rate>,
 
+    /// Rate limit of each key
+    #[arg(long, value_name = "N/s|N/min", value_parser = parse::rate)]
+    pub(crate) key_rate: Option<Rate>,
+
+    /// How long a rebalance waits for in-flight calls [default: 10s]
+    ///
+    /// Calls that take longer are repeated by the partition's next owner. It must be below half of max.poll.interval.ms.
+    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    pub(crate) revoke_wait: Option<Duration>,
+
+    /// Memory for fetched and buffered records [default: 256MiB]
+    #[arg(long, value_name = "SIZE", value_parser = keyway::for_command::size)]
+    pub(crate) memory_budget: Option<usize>,
+
     /// Give the handler up to N records in one call
+    ///
+    /// exec:CMD and http:URL get a JSON array of records. The child responds with an array of as many responses. The
+    /// server's status counts for the whole batch, and a batch that fails is split until the bad record is isolated.
     #[arg(long, value_name = "N", value_parser = parse::count::<usize>)]
     pub(crate) batch: Option<usize>,
 
@@ -226,6 +251,9 @@ pub(crate) struct Args {
 
     #[command(flatten)]
     pub(crate) properties: Properties,
+
+    #[command(flatten)]
+    pub(crate) login: Login,
 
     /// Fill the mock broker with N records, with KEYS different keys (0 for null keys) and values of SIZE bytes
     /// [default: 10000,100,100]

@@ -4,11 +4,12 @@ use keyway::{ClientConfig, StartAt};
 
 use super::args::{Args, MOCK};
 use super::mock_broker::{self, MockCluster};
+use crate::login::Connection;
 use crate::output::error::CliError;
 use crate::properties::{self, BROKERS, GROUP, START};
 
-/// Returns the configuration of the client.
-pub(super) fn client(args: &Args, mock: Option<&MockCluster>) -> Result<ClientConfig, CliError> {
+/// Returns the client properties and the token provider.
+pub(super) fn connection(args: &Args, mock: Option<&MockCluster>) -> Result<Connection, CliError> {
     let mut client = ClientConfig::new();
     args.properties.set(&mut client)?;
     match (mock, &args.brokers) {
@@ -21,8 +22,9 @@ pub(super) fn client(args: &Args, mock: Option<&MockCluster>) -> Result<ClientCo
     } else if mock.is_some() && client.get(GROUP).is_none() {
         client.set(GROUP, mock_broker::GROUP);
     }
-    properties::require_brokers_and_group(&client)?;
-    Ok(client)
+    let connection = args.login.connection(client)?;
+    properties::require_brokers_and_group(&connection.client)?;
+    Ok(connection)
 }
 
 /// Returns the topics to consume.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keyway::{Builder, Causal, ClientConfig, CommitMode, DeadLetters, Exhausted, Keyway, Route};
+use keyway::{Builder, Causal, CommitMode, DeadLetters, Exhausted, Route};
 
 use super::args::{self, DeadLetterForm, MOCK, MapFormat, MapsWithoutEpoch, Ordering};
 use super::guard::Guard;
@@ -10,13 +10,14 @@ use super::mock_broker::MockCluster;
 use super::{Options, client};
 use crate::handlers::{self, ChildPool, HandlerStats};
 use crate::http::Token;
+use crate::login::Connection;
 use crate::output::error::CliError;
 use crate::parse::Retries;
 
 /// Everything needed to start a run. Building it writes no file, spawns no child and contacts no cluster.
 pub(crate) struct Plan {
     pub(crate) builder: Builder,
-    pub(crate) client: ClientConfig,
+    pub(crate) connection: Connection,
     pub(crate) topics: Vec<String>,
     /// The in-process mock broker, which must outlive the engine.
     pub(crate) mock: Option<MockCluster>,
@@ -30,9 +31,11 @@ impl Plan {
         let args = &options.args;
         let token = options.serve.token()?;
         let mock = MockCluster::start(args)?;
-        let client = client::client(args, mock.as_ref())?;
+        let connection = client::connection(args, mock.as_ref())?;
         let topics = client::topics(args, mock.as_ref())?;
-        options.guard.check_output(args, &client, &topics)?;
+        options
+            .guard
+            .check_output(args, &connection.client, &topics)?;
         let stats = Arc::new(HandlerStats::default());
         let handler = handlers::Settings {
             handler: &args.handler,
@@ -42,12 +45,14 @@ impl Plan {
             handler_timeout: args.handler_timeout,
             quote_responses: args.quote_answers,
             statuses: &args.statuses,
+            requests: &args.requests,
+            registry: args.registry.open(&connection.client)?,
         };
         let (route, children) = handlers::route(&handler, &stats)?;
-        let builder = builder(options, &client, route)?.topics(&topics);
+        let builder = builder(options, &connection, route)?.topics(&topics);
         Ok(Self {
             builder,
-            client,
+            connection,
             topics,
             mock,
             stats,
@@ -57,7 +62,7 @@ impl Plan {
     }
 }
 
-fn builder(options: &Options, client: &ClientConfig, route: Route) -> Result<Builder, CliError> {
+fn builder(options: &Options, connection: &Connection, route: Route) -> Result<Builder, CliError> {
     let Options { args, guard, .. } = options;
     let route = route.ordering(match args.ordering {
         Ordering::Key => keyway::Ordering::Key,
@@ -71,7 +76,8 @@ fn builder(options: &Options, client: &ClientConfig, route: Route) -> Result<Bui
     if let Some(circuit) = guard.circuit(args) {
         route = route.circuit(circuit);
     }
-    let mut builder = Keyway::builder(client.clone())
+    let mut builder = connection
+        .builder()
         .log_keys(options.log_keys)
         .route(route)
         .defer_keys(args.defer_keys)
@@ -87,7 +93,7 @@ fn builder(options: &Options, client: &ClientConfig, route: Route) -> Result<Bui
             true => CommitMode::Transactional(args.commit_interval),
             false => CommitMode::Periodic(args.commit_interval),
         });
-    if let Some(start) = client::start(args, client) {
+    if let Some(start) = client::start(args, &connection.client) {
         builder = builder.start_at(start);
     }
     if let Some(rate) = args.catch_up_rate {
@@ -101,6 +107,15 @@ fn builder(options: &Options, client: &ClientConfig, route: Route) -> Result<Bui
     }
     if let Some(rate) = args.rate {
         builder = builder.rate(rate);
+    }
+    if let Some(rate) = args.key_rate {
+        builder = builder.key_rate(rate);
+    }
+    if let Some(wait) = args.revoke_wait {
+        builder = builder.revoke_wait(wait);
+    }
+    if let Some(bytes) = args.memory_budget {
+        builder = builder.memory_budget(bytes);
     }
     if guard.allow_loop {
         builder = builder.allow_output_loops();

@@ -17,6 +17,9 @@ const DEFAULT_LEVELS: &str = "warn,keyway=info";
 /// The runbook anchor for warnings about the command's configuration.
 pub(crate) const SETTINGS: &str = "settings";
 
+/// The runbook's section about credentials and ACLs.
+pub(crate) const DENIED: &str = "denied";
+
 /// The log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {

@@ -79,7 +79,7 @@ fn run(command_line: CommandLine, json: bool) -> Result<ExitCode, CliError> {
         record_file: record_file.clone(),
         dead_letter_counter,
     }))?);
-    log_lines::log_startup(options, plan.client.get(GROUP), &plan.topics);
+    log_lines::log_startup(options, plan.connection.client.get(GROUP), &plan.topics);
 
     let tuning = RuntimeLimits {
         limits: engine.limits(),

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use keyway::dead_letters::DeadLetter;
 use keyway::group::{Group, GroupError, OpenTransactions};
-use keyway::{Keyway, Outcome, Output, Rate, Record, StartAt, Status, TopicPartition};
+use keyway::{Outcome, Output, Rate, Record, StartAt, Status, TopicPartition};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset};
 use keyway_rider::{Metadata, read_for};
 
@@ -189,7 +189,7 @@ fn open_progress_group(args: &Args) -> Result<Group, CommandError> {
     let name = match &args.progress_group {
         Some(name) => name.clone(),
         None => {
-            let client = target.client(Some(&default_group(topic)))?;
+            let client = target.connection(Some(&default_group(topic)))?.client;
             client.get(GROUP).unwrap_or_default().to_owned()
         }
     };
@@ -370,7 +370,7 @@ fn send_pass(
     let replayed = Arc::new(AtomicU64::new(0));
     let group = pass.group(&report.group);
     let (lane_plan, handler_plan, to) = (Arc::clone(plan), Arc::clone(plan), args.to.clone());
-    let mut builder = Keyway::builder(args.topic_args.target.client_named(&group)?);
+    let mut builder = args.topic_args.target.connection_named(&group)?.builder();
     if let Some(rate) = args.rate {
         builder = builder.rate(rate);
     }

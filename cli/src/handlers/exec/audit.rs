@@ -13,7 +13,7 @@ use std::fmt;
 
 use keyway::Outcome;
 
-use super::line::{ParsedResponse, RequestId};
+use super::line::{ParsedResponse, RequestId, split_batch};
 
 /// A response's outcome, reduced to what matters for comparing two responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,9 +63,46 @@ impl fmt::Display for OutcomeClass {
     }
 }
 
-/// The last accepted response of one child, against which its extra lines are checked.
+/// The last accepted responses of one child, one for each record of a batch, against which its extra lines are checked.
 #[derive(Debug, Default)]
-pub(super) struct Audit {
+pub(super) struct Audits(Vec<Audit>);
+
+impl Audits {
+    pub(super) fn accept(&mut self, responses: impl Iterator<Item = (RequestId, OutcomeClass)>) {
+        self.0.clear();
+        for (record, class) in responses {
+            let mut audit = Audit::default();
+            audit.accept(record, class);
+            self.0.push(audit);
+        }
+    }
+
+    /// Records that the child was sent these records, and gave an invalid response.
+    pub(super) fn reject(&mut self, records: Vec<RequestId>) {
+        self.0
+            .iter_mut()
+            .zip(records)
+            .for_each(|(audit, record)| audit.reject(record));
+    }
+
+    /// Returns true if there is an accepted response that a later line could contradict.
+    pub(super) fn has_accepted(&self) -> bool {
+        self.0.iter().any(Audit::has_accepted)
+    }
+
+    /// Checks a line that was not accepted as a response.
+    pub(super) fn check(&mut self, line: &[u8]) -> Result<(), String> {
+        let responses = split_batch(line).unwrap_or_else(|| vec![line]);
+        self.0
+            .iter_mut()
+            .zip(responses)
+            .try_for_each(|(audit, response)| audit.check(response))
+    }
+}
+
+/// The audit of one record.
+#[derive(Debug, Default)]
+struct Audit {
     accepted: Option<(RequestId, OutcomeClass)>,
     /// The next record sent to the child, if its response was rejected.
     next: Option<RequestId>,
@@ -74,22 +111,22 @@ pub(super) struct Audit {
 }
 
 impl Audit {
-    pub(super) fn accept(&mut self, record: RequestId, class: OutcomeClass) {
+    fn accept(&mut self, record: RequestId, class: OutcomeClass) {
         self.accepted = Some((record, class));
     }
 
     /// Records that the child was sent `record` and gave an invalid response.
-    pub(super) fn reject(&mut self, record: RequestId) {
+    fn reject(&mut self, record: RequestId) {
         self.next = Some(record);
     }
 
     /// Returns true if there is an accepted response that a later line could contradict.
-    pub(super) fn has_accepted(&self) -> bool {
+    fn has_accepted(&self) -> bool {
         self.accepted.is_some()
     }
 
     /// Checks a line that was not accepted as a response. The error names the record and the probable cause.
-    pub(super) fn check(&mut self, line: &[u8]) -> Result<(), String> {
+    fn check(&mut self, line: &[u8]) -> Result<(), String> {
         let (Some((record, first)), Some(line)) = (&self.accepted, ParsedResponse::of(line)) else {
             return Ok(());
         };

@@ -15,7 +15,7 @@ use rustix::process::{
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-use super::audit::Audit;
+use super::audit::Audits;
 
 /// Max size of a response including its newline: enough for outputs of librdkafka's max message size, as text.
 const MAX_RESPONSE_BYTES: u64 = 4 * 1024 * 1024;
@@ -32,7 +32,7 @@ pub(super) struct ChildProcess {
     pub(super) group: Arc<ProcessGroup>,
     /// True once one of the child's responses has included an offset.
     pub(super) sends_offsets: bool,
-    pub(super) audit: Audit,
+    pub(super) audit: Audits,
     /// The number of bytes that the child has written outside of its responses.
     extra_bytes: u64,
     /// The trailing extra bytes that don't form a complete line yet.
@@ -110,7 +110,7 @@ impl ChildProcess {
             stdout: BufReader::new(stdout),
             group: Arc::new(ProcessGroup { child }),
             sends_offsets: false,
-            audit: Audit::default(),
+            audit: Audits::default(),
             extra_bytes: 0,
             partial_line: Vec::new(),
         })

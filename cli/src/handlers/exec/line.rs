@@ -1,95 +1,18 @@
-//! The line protocol of `--handler exec:CMD`: a record as a JSON request, and the child's response.
+//! A child's response in the line protocol of `--handler exec:CMD`.
 
-use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
 use keyway::decode::{self, Decode};
-use keyway::trace::{TRACEPARENT, TRACESTATE, TraceContext};
+
 use keyway::{Outcome, Output, Record};
+use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 use super::audit::OutcomeClass;
+use crate::handlers::json::Bytes;
 use crate::parse;
-
-/// Bytes in JSON: text if they are UTF-8, else `{"hex":".."}`.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(untagged)]
-enum Bytes<'r> {
-    Text(Cow<'r, str>),
-    Hex(Hex),
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Hex {
-    hex: String,
-}
-
-impl<'r> From<&'r [u8]> for Bytes<'r> {
-    fn from(bytes: &'r [u8]) -> Self {
-        match std::str::from_utf8(bytes) {
-            Ok(text) => Self::Text(text.into()),
-            Err(_) => Self::Hex(Hex {
-                hex: hex::encode(bytes),
-            }),
-        }
-    }
-}
-
-impl Bytes<'_> {
-    fn read(self) -> Result<Vec<u8>, String> {
-        match self {
-            Self::Text(text) => Ok(text.into_owned().into_bytes()),
-            Self::Hex(Hex { hex }) => hex::decode(&hex)
-                .map_err(|_| "hex: expected pairs of hexadecimal digits".to_owned()),
-        }
-    }
-}
-
-#[derive(Serialize)]
-struct Request<'r> {
-    topic: &'r str,
-    partition: i32,
-    offset: i64,
-    timestamp: Option<i64>,
-    attempt: u32,
-    key: Option<Bytes<'r>>,
-    value: Option<Bytes<'r>>,
-    headers: Vec<(Bytes<'r>, Option<Bytes<'r>>)>,
-}
-
-/// Returns the request line for a record, including the newline.
-pub(super) fn request(record: &Record) -> Result<Vec<u8>, String> {
-    let headers = record.headers().map_err(|error| error.to_string())?;
-    // If the attempt's span is exported, its trace context replaces the producer's.
-    let own = record.trace_context();
-    let own = own.filter(|own| TraceContext::of_sender(record).as_ref() != Some(own));
-    let added = own.iter().flat_map(TraceContext::headers);
-    let request =
-        Request {
-            topic: record.topic(),
-            partition: record.partition(),
-            offset: record.offset(),
-            timestamp: record.timestamp(),
-            attempt: record.attempt(),
-            key: record.key().map(Bytes::from),
-            value: record.value().map(Bytes::from),
-            headers: headers
-                .filter(|header| {
-                    own.is_none() || !matches!(header.name(), Some(TRACEPARENT | TRACESTATE))
-                })
-                .map(|header| (header.name_bytes().into(), header.value().map(Bytes::from)))
-                .chain(added.map(|(name, value)| {
-                    (Bytes::Text(name.into()), Some(Bytes::Text(value.into())))
-                }))
-                .collect(),
-        };
-    let mut line = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
-    line.push(b'\n');
-    Ok(line)
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -229,6 +152,17 @@ impl ParsedResponse {
     pub(super) fn refers_to(&self, record: &RequestId) -> bool {
         self.response.refers_to(record).is_ok()
     }
+}
+
+/// Splits the line for a batch into one response for each record. Returns `None` unless it is a JSON array.
+pub(super) fn split_batch(line: &[u8]) -> Option<Vec<&[u8]>> {
+    let items: Vec<&RawValue> = serde_json::from_slice(line).ok()?;
+    Some(
+        items
+            .into_iter()
+            .map(|item| item.get().trim_matches('"').as_bytes())
+            .collect(),
+    )
 }
 
 /// Converts a child's line into the outcome for the request `request_id`. Outputs without a topic go to `topic`.

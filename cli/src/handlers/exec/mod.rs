@@ -22,10 +22,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use keyway::{Outcome, Record};
+use keyway::{BatchOutcome, Outcome, Record};
 use tokio::sync::watch;
 
-use super::OnSuccess;
+use super::batch::Batch;
+use super::request::Requests;
+use super::{External, OnSuccess, Settings, json};
 use crate::output::error::FatalError;
 use audit::OutcomeClass;
 use child::{ChildError, ChildProcess, Exit, NoResponse, ProcessGroup};
@@ -49,6 +51,9 @@ pub(crate) struct ChildPool {
     command: String,
     timeout: Duration,
     on_success: OnSuccess,
+    requests: Requests,
+    /// True if requests and responses are JSON arrays.
+    is_batch: bool,
     /// True if invalid responses are quoted in errors.
     quote_responses: bool,
     /// Worker slots that no call is using. Those with a running child are at the back, with the most recently used
@@ -81,17 +86,14 @@ struct WorkerSlot {
 }
 
 impl ChildPool {
-    pub(super) fn new(
-        command: &str,
-        timeout: Duration,
-        on_success: OnSuccess,
-        quote_responses: bool,
-    ) -> Self {
+    pub(super) fn new(command: &str, settings: &Settings<'_>) -> Self {
         Self {
             command: command.to_owned(),
-            timeout,
-            on_success,
-            quote_responses,
+            timeout: settings.handler_timeout,
+            on_success: OnSuccess::new(settings),
+            quote_responses: settings.quote_responses,
+            requests: Requests::new(settings.requests, settings.registry.clone()),
+            is_batch: settings.batch.is_some(),
             free_slots: Mutex::default(),
             live: Mutex::default(),
             has_responded: AtomicBool::new(false),
@@ -145,13 +147,15 @@ impl ChildPool {
         }
     }
 
-    /// Returns `Outcome::Stop` once a child has contradicted its own response. Otherwise a child that echoes its input
-    /// would wrongly complete more records.
-    fn stop_outcome(&self) -> Option<Outcome> {
-        let reason = "exec: a child has responded twice about one record";
-        self.contradiction
-            .get()
-            .map(|_| Outcome::Stop(reason.into()))
+    /// Stops the engine once a child has contradicted its own response. Otherwise a child that echoes its input would
+    /// wrongly complete more records.
+    fn check_contradiction(&self) -> Result<(), CallFailure> {
+        match self.contradiction.get() {
+            Some(_) => Err(CallFailure::Stop(
+                "a child has responded twice about one record".to_owned(),
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Cuts all restart backoffs short.
@@ -166,50 +170,50 @@ impl ChildPool {
         let _ = tokio::time::timeout_at(until.into(), shutdown).await;
     }
 
-    /// Sends a record to a child and returns its outcome.
-    pub(super) async fn handle(&self, record: &Record) -> Outcome {
-        let request = match line::request(record) {
-            Ok(request) => request,
-            // The record's headers can't be decoded, and a retry would fail in the same way.
-            Err(unreadable) => return Outcome::GiveUp(unreadable.into()),
-        };
+    /// Sends one line to a child, and returns the outcomes of its records.
+    async fn call(
+        &self,
+        records: &[&Record],
+        mut request: Vec<u8>,
+    ) -> Result<Vec<Outcome>, CallFailure> {
+        request.push(b'\n');
         let mut slot = lock(&self.free_slots).pop_back().unwrap_or_default();
-        let outcome = slot.send_request(self, record, &request).await;
-        {
-            let mut free_slots = lock(&self.free_slots);
-            match slot.child {
-                Some(_) => free_slots.push_back(slot),
-                // Worker slots without a child go to the front, so that no call waits for a restart backoff while
-                // another child is free.
-                None => free_slots.push_front(slot),
-            }
+        let result = slot.send_request(self, records, &request).await;
+        let mut free_slots = lock(&self.free_slots);
+        match slot.child {
+            Some(_) => free_slots.push_back(slot),
+            // Worker slots without a child go to the front, so that no call waits for a restart backoff while
+            // another child is free.
+            None => free_slots.push_front(slot),
         }
-        let failed = |reason| Outcome::Failed(format!("exec: {reason}").into());
-        outcome.unwrap_or_else(|reason| self.stop_outcome().unwrap_or_else(|| failed(reason)))
+        result.map_err(|failure| self.check_contradiction().err().unwrap_or(failure))
     }
 
-    fn outcome(
+    /// Reads a child's response, which takes effect only if all of it is valid.
+    fn outcomes(
         &self,
         response: &[u8],
-        record: &Record,
+        records: &[&Record],
         child: &mut ChildProcess,
-    ) -> Result<Outcome, String> {
-        let request_id = RequestId::from(record);
-        match line::outcome(
-            response,
-            &request_id,
-            &mut child.sends_offsets,
-            self.on_success.output.as_ref(),
-        ) {
-            Ok(outcome) => {
-                child.audit.accept(request_id, OutcomeClass::from(&outcome));
-                Ok(match outcome {
+    ) -> Result<Vec<Outcome>, String> {
+        let ids = Vec::from_iter(records.iter().copied().map(RequestId::from));
+        match self.parse(response, &ids, &mut child.sends_offsets) {
+            Ok(outcomes) => {
+                child
+                    .audit
+                    .accept(ids.into_iter().zip(outcomes.iter().map(OutcomeClass::from)));
+                let forward = |(outcome, record)| match outcome {
                     Outcome::Done => self.on_success.of(record),
                     outcome => outcome,
-                })
+                };
+                Ok(outcomes
+                    .into_iter()
+                    .zip(records.iter().copied())
+                    .map(forward)
+                    .collect())
             }
             Err(reason) => {
-                child.audit.reject(request_id);
+                child.audit.reject(ids);
                 self.report_contradiction(child.audit.check(response));
                 Err(match self.quote_responses {
                     true => format!("{}: {reason}", line::quote_start(response)),
@@ -217,6 +221,24 @@ impl ChildPool {
                 })
             }
         }
+    }
+
+    fn parse(
+        &self,
+        response: &[u8],
+        ids: &[RequestId],
+        sends_offsets: &mut bool,
+    ) -> Result<Vec<Outcome>, String> {
+        let responses = match self.is_batch {
+            false => vec![response],
+            true => line::split_batch(response).filter(|responses| responses.len() == ids.len()).ok_or_else(|| {
+                format!(r#"expected a JSON array with one response for each of the {} records, like ["ok","retry"]"#, ids.len())
+            })?,
+        };
+        let parse = |(response, id)| {
+            line::outcome(response, id, sends_offsets, self.on_success.output.as_ref())
+        };
+        responses.into_iter().zip(ids).map(parse).collect()
     }
 
     fn has_responded_once(&self) -> bool {
@@ -273,31 +295,78 @@ impl ChildPool {
     }
 }
 
+impl External for ChildPool {
+    async fn handle(&self, record: &Record) -> Outcome {
+        let request = match json::of(record, &self.requests).await {
+            Ok(request) => request,
+            Err(outcome) => return outcome,
+        };
+        match self.call(&[record], request).await {
+            Ok(mut outcomes) => outcomes.pop().unwrap_or(Outcome::Retry { after: None }),
+            Err(failure) => failure.into(),
+        }
+    }
+
+    async fn handle_batch(&self, records: &[Record]) -> BatchOutcome {
+        let (batch, request) = match Batch::of(records, &self.requests).await {
+            Ok(prepared) => prepared,
+            Err(outcome) => return outcome,
+        };
+        let result = self.call(&batch.records, request).await;
+        batch
+            .finish(result.map_or_else(|failure| Outcome::from(failure).into(), BatchOutcome::Each))
+    }
+}
+
+/// Why a call got no valid response.
+enum CallFailure {
+    Failed(String),
+    Stop(String),
+}
+
+impl From<String> for CallFailure {
+    fn from(reason: String) -> Self {
+        Self::Failed(reason)
+    }
+}
+
+impl From<CallFailure> for Outcome {
+    fn from(failure: CallFailure) -> Self {
+        match failure {
+            CallFailure::Failed(reason) => Outcome::Failed(format!("exec: {reason}").into()),
+            CallFailure::Stop(reason) => Outcome::Stop(format!("exec: {reason}").into()),
+        }
+    }
+}
+
 impl WorkerSlot {
-    /// Returns the outcome for the record, or the reason why the attempt failed.
+    /// Returns the outcome of each record.
     async fn send_request(
         &mut self,
         children: &ChildPool,
-        record: &Record,
+        records: &[&Record],
         request: &[u8],
-    ) -> Result<Outcome, String> {
+    ) -> Result<Vec<Outcome>, CallFailure> {
         self.drop_if_unsolicited(children).await;
         loop {
-            if let Some(stop) = children.stop_outcome() {
-                return Ok(stop);
-            }
+            children.check_contradiction()?;
             let is_new = self.child.is_none();
             let waits = self.not_before.is_some();
             let child = self.child(children).await?;
             // During the backoff the lease may have expired, or the partition gone to another member.
-            if waits && record.cancelled() && !*children.shutting_down.borrow() {
-                return Err("cancelled while the child was being replaced".to_owned());
+            if waits
+                && records.iter().any(|record| record.cancelled())
+                && !*children.shutting_down.borrow()
+            {
+                return Err("cancelled while the child was being replaced"
+                    .to_owned()
+                    .into());
             }
             let exchange =
                 tokio::time::timeout(children.timeout, child.send_request(request)).await;
             let result = match exchange {
                 Ok(Ok(response)) => {
-                    let outcome = children.outcome(&response, record, child);
+                    let outcome = children.outcomes(&response, records, child);
                     if let Some(child) = self.child.take_if(|_| outcome.is_err()) {
                         children.retire_child(child).await;
                     }
@@ -315,8 +384,7 @@ impl WorkerSlot {
                         Some(exit)
                             if exit.is_command_not_runnable() && !children.has_responded_once() =>
                         {
-                            let reason = self.fail(exit_message(exit));
-                            return Ok(Outcome::Stop(format!("exec: {reason}").into()));
+                            return Err(CallFailure::Stop(self.fail(exit_message(exit))));
                         }
                         Some(exit) => Err(exit_message(exit)),
                         None => Err("the child closed its stdin or stdout".to_owned()),
@@ -332,7 +400,7 @@ impl WorkerSlot {
                     Ok(outcome)
                 }
                 // After an invalid line the child may write another one, which could not be trusted, so it is replaced.
-                Err(reason) => Err(self.fail(reason)),
+                Err(reason) => Err(self.fail(reason).into()),
             };
         }
     }

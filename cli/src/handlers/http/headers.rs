@@ -7,6 +7,8 @@ use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, InvalidHeaderValue, U
 use keyway::Record;
 use keyway::trace::TraceContext;
 
+use crate::handlers::request::{JSON, Requests};
+
 const TOPIC: HeaderName = HeaderName::from_static("keyway-topic");
 const PARTITION: HeaderName = HeaderName::from_static("keyway-partition");
 const OFFSET: HeaderName = HeaderName::from_static("keyway-offset");
@@ -21,13 +23,17 @@ const HEADER: HeaderName = HeaderName::from_static("keyway-header");
 /// The header that identifies the record. Its value is the same for each attempt, on every member.
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
-const OCTET_STREAM: HeaderValue = HeaderValue::from_static("application/octet-stream");
 const KEYWAY_USER_AGENT: HeaderValue =
     HeaderValue::from_static(concat!("keyway/", env!("CARGO_PKG_VERSION")));
 
-pub(super) fn of(record: &Record) -> Result<HeaderMap, String> {
+/// Returns the headers of a batch. Everything about its records is in the body.
+pub(super) fn of_batch() -> HeaderMap {
+    HeaderMap::from_iter([(CONTENT_TYPE, JSON), (USER_AGENT, KEYWAY_USER_AGENT)])
+}
+
+pub(super) fn of(record: &Record, requests: &Requests) -> Result<HeaderMap, String> {
     let mut headers = HeaderMap::new();
-    headers.insert(CONTENT_TYPE, OCTET_STREAM);
+    headers.insert(CONTENT_TYPE, requests.content_type(record));
     headers.insert(USER_AGENT, KEYWAY_USER_AGENT);
     headers.insert(IDEMPOTENCY_KEY, text(&record.id().to_string())?);
     headers.insert(TOPIC, text(record.topic())?);
@@ -50,7 +56,8 @@ pub(super) fn of(record: &Record) -> Result<HeaderMap, String> {
     {
         headers.insert(name, text(&value)?);
     }
-    for header in record.headers().map_err(|error| error.to_string())? {
+    let all = record.headers().map_err(|error| error.to_string())?;
+    for header in all.filter(|header| requests.is_forwarded(header)) {
         let mut pair = percent_encode(header.name_bytes());
         if let Some(value) = header.value() {
             pair.push('=');
@@ -98,7 +105,11 @@ mod tests {
         let builder = Keyway::builder(ClientConfig::new())
             .group("g")
             .topics(["t"])
-            .handler(move |record: &Record| sender.send(of(record).unwrap()).unwrap());
+            .handler(move |record: &Record| {
+                sender
+                    .send(of(record, &Requests::default()).unwrap())
+                    .unwrap();
+            });
         let mut engine = TestEngine::new(builder).unwrap();
         let record = TestRecord::new("t", 3)
             .key(b"k\xff")

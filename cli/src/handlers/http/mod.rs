@@ -10,19 +10,24 @@
 mod headers;
 mod retry_after;
 mod statuses;
+mod template;
 
 use std::time::{Duration, SystemTime};
 
 use http_body_util::{BodyExt, Full};
-use hyper::body::{Bytes, Incoming};
-use hyper::{Method, Request, Response, Uri};
-use keyway::{Outcome, Record};
+use hyper::body::Incoming;
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+use keyway::{BatchOutcome, Failure, Outcome, Record};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::time::{Instant, timeout_at};
 
 use self::statuses::StatusClass;
 pub(crate) use self::statuses::Statuses;
-use super::OnSuccess;
+use self::template::ExtraHeaders;
+pub(super) use self::template::HeaderTemplate;
+use super::batch::Batch;
+use super::request::Requests;
+use super::{External, OnSuccess, Settings};
 use crate::http::client::{Client, client, format_error_chain};
 pub(super) use crate::http::client::{MISSING_SCHEME, url};
 
@@ -42,74 +47,112 @@ pub(super) struct HttpHandler {
     url: Uri,
     timeout: Duration,
     on_success: OnSuccess,
+    requests: Requests,
+    extra_headers: ExtraHeaders,
     statuses: Statuses,
     max_quoted_bytes: usize,
 }
 
 impl HttpHandler {
-    pub(super) fn new(
-        url: Uri,
-        timeout: Duration,
-        on_success: OnSuccess,
-        statuses: Statuses,
-        quote_responses: bool,
-    ) -> Result<Self, String> {
-        statuses.check()?;
+    pub(super) fn new(url: Uri, settings: &Settings<'_>) -> Result<Self, String> {
+        settings.statuses.check()?;
         Ok(Self {
             client: client(&url)?,
             url,
-            timeout,
-            on_success,
-            statuses,
-            max_quoted_bytes: if quote_responses { MAX_QUOTED_BYTES } else { 0 },
+            timeout: settings.handler_timeout,
+            on_success: OnSuccess::new(settings),
+            requests: Requests::new(settings.requests, settings.registry.clone()),
+            extra_headers: ExtraHeaders::new(&settings.requests.header)?,
+            statuses: settings.statuses.clone(),
+            max_quoted_bytes: if settings.quote_responses {
+                MAX_QUOTED_BYTES
+            } else {
+                0
+            },
         })
     }
 
-    /// Posts a record to the server and returns its outcome.
-    pub(super) async fn handle(&self, record: &Record) -> Outcome {
-        let request = match self.request(record) {
-            Ok(request) => request,
-            // The record's headers can't be converted, and a retry would fail in the same way.
-            Err(unreadable) => return Outcome::GiveUp(format!("http: {unreadable}").into()),
-        };
+    /// Sends one request. Returns its outcome unless it has succeeded.
+    async fn post(&self, mut headers: HeaderMap, body: Vec<u8>) -> Result<(), Outcome> {
+        self.extra_headers.add_to(&mut headers);
+        let mut request = Request::new(Full::from(body));
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = self.url.clone();
+        *request.headers_mut() = headers;
         let deadline = Instant::now() + self.timeout;
         let reason = match timeout_at(deadline, self.client.request(request)).await {
-            Ok(Ok(response)) => return self.outcome(response, record, deadline).await,
+            Ok(Ok(response)) => return self.classify(response, deadline).await,
             Ok(Err(error)) => format_error_chain(&error),
             Err(_) => format!("no response within {:?} (--handler-timeout)", self.timeout),
         };
-        Outcome::Failed(format!("http: {reason}").into())
+        Err(Outcome::Failed(format!("http: {reason}").into()))
     }
 
-    fn request(&self, record: &Record) -> Result<Request<Full<Bytes>>, String> {
-        let value = Bytes::copy_from_slice(record.value().unwrap_or_default());
-        let mut request = Request::new(Full::new(value));
-        *request.method_mut() = Method::POST;
-        *request.uri_mut() = self.url.clone();
-        *request.headers_mut() = headers::of(record)?;
-        Ok(request)
-    }
-
-    async fn outcome(
+    async fn classify(
         &self,
         response: Response<Incoming>,
-        record: &Record,
         deadline: Instant,
-    ) -> Outcome {
+    ) -> Result<(), Outcome> {
         let (head, body) = response.into_parts();
         // The status determines the outcome, so an error while reading the body is ignored.
         let quoted = drain_body(body, deadline, self.max_quoted_bytes).await;
-        let reason = || format!("http: {}{quoted}", head.status).into();
+        let advice = match head.status {
+            StatusCode::UNSUPPORTED_MEDIA_TYPE => " (see --content-type)",
+            StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => " (see --forward-headers)",
+            _ => "",
+        };
+        let reason = || format!("http: {}{advice}{quoted}", head.status).into();
         let delay = retry_after::delay(&head.headers, SystemTime::now());
-        match self.statuses.classify(head.status, delay.is_some()) {
+        Err(match self.statuses.classify(head.status, delay.is_some()) {
+            StatusClass::Done => return Ok(()),
             StatusClass::Overloaded => Outcome::Overloaded(delay, reason()),
-            StatusClass::Done => self.on_success.of(record),
             StatusClass::Retry => match delay {
                 Some(delay) => Outcome::RetryAfter(delay, reason()),
                 None => Outcome::Failed(reason()),
             },
             StatusClass::Reject => Outcome::GiveUp(reason()),
+        })
+    }
+
+    async fn post_record(&self, record: &Record) -> Result<(), Outcome> {
+        self.requests.suggest_options(record, true);
+        // If the record's headers can't be converted, a retry would fail in the same way.
+        let headers = headers::of(record, &self.requests)
+            .map_err(|error| Outcome::GiveUp(format!("http: {error}").into()))?;
+        let body = match self.requests.decoded(record).await? {
+            Some(json) => json.into_bytes(),
+            None => record.value().unwrap_or_default().to_vec(),
+        };
+        self.post(headers, body).await
+    }
+}
+
+impl External for HttpHandler {
+    async fn handle(&self, record: &Record) -> Outcome {
+        match self.post_record(record).await {
+            Ok(()) => self.on_success.of(record),
+            Err(outcome) => outcome,
         }
+    }
+
+    async fn handle_batch(&self, records: &[Record]) -> BatchOutcome {
+        let (batch, body) = match Batch::of(records, &self.requests).await {
+            Ok(prepared) => prepared,
+            Err(outcome) => return outcome,
+        };
+        let outcome = match self.post(headers::of_batch(), body).await {
+            Ok(()) => BatchOutcome::Each(
+                batch
+                    .records
+                    .iter()
+                    .map(|record| self.on_success.of(record))
+                    .collect(),
+            ),
+            // The status doesn't say which record is rejected, so the batch is split.
+            Err(Outcome::GiveUp(reason)) => Failure::give_up(reason).into(),
+            Err(outcome) => outcome.into(),
+        };
+        batch.finish(outcome)
     }
 }
 

@@ -40,13 +40,14 @@ pub(super) fn check(
 ) -> Result<Vec<String>, String> {
     let handler = settings.options.get("handler").map(|it| &it.source);
     let is_explicit = matches!(handler, Some(Source::CommandLine | Source::Variable(_)));
-    if let Some(variable) = empty.get("handler") {
-        if !is_explicit && !options.args.handler.is_external() {
-            return Err(format!(
-                "{variable} is empty, so records would be committed without being processed: set it to a URL or to \
+    if let Some(variable) = empty.get("handler")
+        && !is_explicit
+        && !options.args.handler.is_external()
+    {
+        return Err(format!(
+            "{variable} is empty, so records would be committed without being processed: set it to a URL or to \
                  exec:CMD. If that is intended, set KEYWAY_HANDLER=noop"
-            ));
-        }
+        ));
     }
     let has =
         |name: &str| settings.options.contains_key(name) || settings.properties.contains_key(name);

@@ -5,8 +5,7 @@ use std::path::Path;
 /// The marker at the start of a PEM key or certificate.
 pub(super) const PEM: &str = "-----BEGIN";
 
-/// A property whose value is Java's JAAS configuration. It is rejected, and the error names the properties to use
-/// instead.
+/// A property whose value is Java's JAAS configuration.
 pub(super) const JAAS: &str = "sasl.jaas.config";
 
 /// Returns true if the value is taken exactly as written, since it is a name, a pattern or a credential. If a quote
@@ -31,6 +30,10 @@ pub(super) fn warning(value: &str) -> Option<&'static str> {
 
 /// Returns the value of a property that is a number, a word, a path or a list of brokers.
 pub(super) fn normalize_value(name: &str, value: &str) -> String {
+    if name == JAAS {
+        // A `#` may be part of a password, and Java's tools escape the quotes.
+        return unescaped(unquoted(value), "\\:=#! \"'");
+    }
     let is_path = name.ends_with(".location");
     if is_path && Path::new(value).exists() {
         return value.to_owned();
@@ -41,7 +44,7 @@ pub(super) fn normalize_value(name: &str, value: &str) -> String {
         true => value,
         false => value.trim_end_matches('\\').trim_end(),
     };
-    unescaped(value)
+    unescaped(value, "\\:=#! ")
 }
 
 /// Returns the text without the quotes around it, which a shell would remove too.
@@ -57,8 +60,8 @@ fn without_comment(value: &str) -> &str {
     before.map_or(value, str::trim_end)
 }
 
-/// Removes the backslashes that Java writes. Before any other character a backslash stays, as in a Windows path.
-fn unescaped(value: &str) -> String {
+/// Removes the backslashes that Java writes before `escapes`. Any other backslash stays, as in a Windows path.
+fn unescaped(value: &str, escapes: &str) -> String {
     let mut text = String::with_capacity(value.len());
     let mut rest = value.chars();
     while let Some(character) = rest.next() {
@@ -68,7 +71,7 @@ fn unescaped(value: &str) -> String {
         }
         let mut ahead = rest.clone();
         match ahead.next() {
-            Some(escaped) if "\\:=#! ".contains(escaped) => {
+            Some(escaped) if escapes.contains(escaped) => {
                 text.push(escaped);
                 rest = ahead;
             }

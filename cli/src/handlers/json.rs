@@ -1,0 +1,107 @@
+//! The JSON form of a record: a line for a child, or an item of a batch.
+
+use std::borrow::Cow;
+
+use keyway::trace::{TRACEPARENT, TRACESTATE, TraceContext};
+use keyway::{Outcome, Record};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::request::Requests;
+
+/// Bytes in JSON: text if they are UTF-8, else `{"hex":".."}`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(super) enum Bytes<'r> {
+    Text(Cow<'r, str>),
+    Hex(Hex),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Hex {
+    hex: String,
+}
+
+impl<'r> From<&'r [u8]> for Bytes<'r> {
+    fn from(bytes: &'r [u8]) -> Self {
+        match std::str::from_utf8(bytes) {
+            Ok(text) => Self::Text(text.into()),
+            Err(_) => Self::Hex(Hex {
+                hex: hex::encode(bytes),
+            }),
+        }
+    }
+}
+
+impl Bytes<'_> {
+    pub(super) fn read(self) -> Result<Vec<u8>, String> {
+        match self {
+            Self::Text(text) => Ok(text.into_owned().into_bytes()),
+            Self::Hex(Hex { hex }) => hex::decode(&hex)
+                .map_err(|_| "hex: expected pairs of hexadecimal digits".to_owned()),
+        }
+    }
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Value<'r> {
+    Bytes(Bytes<'r>),
+    Json(Box<RawValue>),
+}
+
+#[derive(Serialize)]
+struct Request<'r> {
+    topic: &'r str,
+    partition: i32,
+    offset: i64,
+    timestamp: Option<i64>,
+    attempt: u32,
+    key: Option<Bytes<'r>>,
+    value: Option<Value<'r>>,
+    headers: Vec<(Bytes<'r>, Option<Bytes<'r>>)>,
+}
+
+/// Returns a record as JSON on one line, or its outcome if that is impossible.
+pub(super) async fn of(record: &Record, requests: &Requests) -> Result<Vec<u8>, Outcome> {
+    requests.suggest_options(record, false);
+    let json = requests.json_value(record).await?;
+    // If the record's headers can't be decoded, a retry would fail in the same way.
+    serialize(record, json, requests).map_err(|error| Outcome::GiveUp(error.into()))
+}
+
+fn serialize(
+    record: &Record,
+    json: Option<Box<RawValue>>,
+    requests: &Requests,
+) -> Result<Vec<u8>, String> {
+    let headers = record.headers().map_err(|error| error.to_string())?;
+    // If the attempt's span is exported, its trace context replaces the producer's.
+    let own = record.trace_context();
+    let own = own.filter(|own| TraceContext::of_sender(record).as_ref() != Some(own));
+    let added = own.iter().flat_map(TraceContext::headers);
+    let request =
+        Request {
+            topic: record.topic(),
+            partition: record.partition(),
+            offset: record.offset(),
+            timestamp: record.timestamp(),
+            attempt: record.attempt(),
+            key: record.key().map(Bytes::from),
+            value: json
+                .map(Value::Json)
+                .or_else(|| Some(Value::Bytes(record.value()?.into()))),
+            headers: headers
+                .filter(|header| requests.is_forwarded(header))
+                .filter(|header| {
+                    own.is_none() || !matches!(header.name(), Some(TRACEPARENT | TRACESTATE))
+                })
+                .map(|header| (header.name_bytes().into(), header.value().map(Bytes::from)))
+                .chain(added.map(|(name, value)| {
+                    (Bytes::Text(name.into()), Some(Bytes::Text(value.into())))
+                }))
+                .collect(),
+        };
+    serde_json::to_vec(&request).map_err(|error| error.to_string())
+}

@@ -1,0 +1,215 @@
+//! What an external handler gets for a record: its value, decoded if there is a schema registry, and the chosen headers.
+
+use std::sync::Once;
+
+use hyper::header::HeaderValue;
+use keyway::for_command::looks_framed;
+use keyway::{Header, Outcome, Reason, Record};
+use keyway_registry::{Registry, VALUE_SCHEMA_ID_HEADER};
+use serde_json::value::RawValue;
+
+use super::http::HeaderTemplate;
+use crate::output::log;
+
+// Not a doc comment: clap would use it as the command's help.
+#[derive(Debug, clap::Args)]
+pub(crate) struct RequestOptions {
+    /// Content type of the values [default: application/octet-stream]
+    ///
+    /// "record" takes it from each record's header content-type. With a JSON type, exec:CMD and batches get each value as
+    /// JSON instead of as a string, and a value that is not JSON is rejected.
+    #[arg(long, value_name = "TYPE|record", value_parser = ContentType::parse)]
+    content_type: Option<ContentType>,
+
+    /// With http:URL: add a header to each request. May be repeated
+    ///
+    /// {env:NAME} and {file:PATH} insert a secret, as in 'Authorization: Bearer {file:/run/secrets/token}'. A file is read
+    /// again every second.
+    #[arg(long, value_name = "'NAME: VALUE'", short_alias = 'H', value_parser = HeaderTemplate::parse)]
+    pub(super) header: Vec<HeaderTemplate>,
+
+    /// Record headers to pass to the handler [default: all]
+    ///
+    /// A name that ends with * is a prefix. Servers reject requests with large or many headers.
+    #[arg(long, value_name = "NAME,..|all|none", value_delimiter = ',')]
+    forward_headers: Vec<String>,
+}
+
+#[derive(Clone, Debug)]
+enum ContentType {
+    Fixed(HeaderValue),
+    OfRecord,
+}
+
+pub(super) const JSON: HeaderValue = HeaderValue::from_static("application/json");
+const OCTET_STREAM: HeaderValue = HeaderValue::from_static("application/octet-stream");
+
+impl ContentType {
+    fn parse(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        match (text.to_ascii_lowercase().as_str(), text.parse()) {
+            ("record", _) => Ok(Self::OfRecord),
+            ("json", _) => Ok(Self::Fixed(JSON)),
+            (_, Ok(value)) if text.contains('/') => Ok(Self::Fixed(value)),
+            _ => Err("a media type such as application/json, or the word record".to_owned()),
+        }
+    }
+}
+
+fn is_json(content_type: &HeaderValue) -> bool {
+    let media_type = content_type
+        .to_str()
+        .unwrap_or_default()
+        .split(';')
+        .next()
+        .unwrap_or_default();
+    let media_type = media_type.trim().to_ascii_lowercase();
+    media_type.ends_with("/json") || media_type.ends_with("+json")
+}
+
+/// Prepares records for a child or a server.
+#[derive(Debug)]
+pub(super) struct Requests {
+    registry: Option<Registry>,
+    content_type: Option<ContentType>,
+    /// The names of the headers to forward; `None` for all.
+    forwarded: Option<Vec<String>>,
+    hinted: Once,
+}
+
+impl Requests {
+    pub(super) fn new(options: &RequestOptions, registry: Option<Registry>) -> Self {
+        let names = Vec::from_iter(
+            options
+                .forward_headers
+                .iter()
+                .map(|name| name.trim().to_owned()),
+        );
+        let forwarded = match &names[..] {
+            [] => None,
+            [word] if word.eq_ignore_ascii_case("all") => None,
+            [word] if word.eq_ignore_ascii_case("none") => Some(Vec::new()),
+            _ => Some(names),
+        };
+        let given = options
+            .header
+            .iter()
+            .find_map(HeaderTemplate::content_type)
+            .map(ContentType::Fixed);
+        let decoded = registry.is_some().then_some(ContentType::Fixed(JSON));
+        Self {
+            content_type: options.content_type.clone().or(given).or(decoded),
+            registry,
+            forwarded,
+            hinted: Once::new(),
+        }
+    }
+
+    pub(super) fn is_forwarded(&self, header: &Header<'_>) -> bool {
+        let name = header.name_bytes();
+        let matches = |pattern: &String| match pattern.strip_suffix('*') {
+            Some(prefix) => name
+                .get(..prefix.len())
+                .is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes())),
+            None => name.eq_ignore_ascii_case(pattern.as_bytes()),
+        };
+        self.forwarded
+            .as_ref()
+            .is_none_or(|patterns| patterns.iter().any(matches))
+    }
+
+    pub(super) fn content_type(&self, record: &Record) -> HeaderValue {
+        let of_record = || {
+            let header = record
+                .headers()
+                .ok()?
+                .filter(|header| header.name_bytes().eq_ignore_ascii_case(b"content-type"))
+                .last()?;
+            HeaderValue::from_bytes(header.value()?).ok()
+        };
+        match &self.content_type {
+            Some(ContentType::Fixed(content_type)) => content_type.clone(),
+            Some(ContentType::OfRecord) if self.registry.is_some() => JSON,
+            Some(ContentType::OfRecord) => of_record().unwrap_or(OCTET_STREAM),
+            None => OCTET_STREAM,
+        }
+    }
+
+    /// Returns the value as the schema registry decodes it; `None` without a registry or a value.
+    pub(super) async fn decoded(&self, record: &Record) -> Result<Option<String>, Outcome> {
+        let (Some(registry), Some(value)) = (&self.registry, record.value()) else {
+            return Ok(None);
+        };
+        let id = record
+            .header(VALUE_SCHEMA_ID_HEADER)
+            .ok()
+            .flatten()
+            .and_then(|header| header.value());
+        registry
+            .to_json(value, id)
+            .await
+            .map(Some)
+            .map_err(undecodable)
+    }
+
+    /// Returns the value as JSON on one line; `None` if it is not declared to be JSON.
+    pub(super) async fn json_value(
+        &self,
+        record: &Record,
+    ) -> Result<Option<Box<RawValue>>, Outcome> {
+        let decoded = self.decoded(record).await?;
+        let declared = record
+            .value()
+            .filter(|_| is_json(&self.content_type(record)));
+        let Some(json) = decoded.as_deref().map(str::as_bytes).or(declared) else {
+            return Ok(None);
+        };
+        // Syntax errors quote nothing.
+        let json: &RawValue = serde_json::from_slice(json)
+            .map_err(|error| undecodable(format!("it is not JSON: {error}").into()))?;
+        // In valid JSON a line break is always whitespace.
+        let line = RawValue::from_string(json.get().replace(['\r', '\n'], " "));
+        line.map(Some)
+            .map_err(|error| undecodable(Reason::of(error)))
+    }
+
+    /// Warns once if a value seems to need an option. `is_body` is true if the value is the body of an HTTP request.
+    pub(super) fn suggest_options(&self, record: &Record, is_body: bool) {
+        let value = record.value().unwrap_or_default();
+        let looks_like_json = matches!(value.trim_ascii(), [b'{', .., b'}'] | [b'[', .., b']']);
+        let hint = match &self.content_type {
+            Some(ContentType::Fixed(content_type)) if !is_json(content_type) => return,
+            _ if self.registry.is_none() && looks_framed(value) => {
+                "values start with a zero byte, like Avro, Protobuf or JSON Schema from a schema registry's serializer: \
+                 --schema-registry URL decodes them into JSON"
+            }
+            None if is_body && looks_like_json => {
+                "values look like JSON, but are sent as application/octet-stream, and many servers then see an empty body: set \
+                 --content-type application/json"
+            }
+            _ => return,
+        };
+        self.hinted
+            .call_once(|| tracing::warn!(runbook = log::SETTINGS, "{hint}"));
+    }
+}
+
+fn undecodable(error: Reason) -> Outcome {
+    let error = error.context("the value can't be decoded");
+    match error.is_unavailable() {
+        true => Outcome::Unavailable(error),
+        false => Outcome::GiveUp(error),
+    }
+}
+
+#[cfg(test)]
+impl Default for Requests {
+    fn default() -> Self {
+        Self {
+            registry: None,
+            content_type: None,
+            forwarded: None,
+            hinted: Once::new(),
+        }
+    }
+}

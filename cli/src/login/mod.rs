@@ -1,0 +1,159 @@
+//! OAUTHBEARER login, for every command that connects to a cluster.
+//!
+//! ```text
+//!   OIDC client credentials (oidc) --.
+//!   --oauth-token-file --------------+--> token (expiry, principal) --> provider (one cache) --> all Kafka clients
+//!   --oauth-token-command -----------'
+//! ```
+//!
+//! No error quotes a response, a file or a command's output, since any of them may contain a token.
+
+mod oidc;
+mod provider;
+mod source;
+mod token;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use keyway::group::{Group, GroupError, OpenTransactions};
+use keyway::{Builder, ClientConfig, Keyway};
+
+use self::provider::Provider;
+use self::source::Source;
+use crate::output::error::CliError;
+
+const MECHANISM: &str = "sasl.mechanism";
+const OAUTHBEARER: &str = "OAUTHBEARER";
+const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
+
+// Not a doc comment: clap would use it as the command's help.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Login {
+    /// Log in with the OAUTHBEARER token in this file, which is read again before the token expires
+    #[arg(long, value_name = "FILE", conflicts_with = "oauth_token_command")]
+    oauth_token_file: Option<PathBuf>,
+
+    /// Log in with the OAUTHBEARER token that this shell command prints
+    ///
+    /// It runs again before the token expires. It prints the token, or JSON with "access_token" and "expires_in" (seconds).
+    /// For OIDC client credentials, set the sasl.oauthbearer properties instead.
+    #[arg(long, value_name = "CMD")]
+    oauth_token_command: Option<String>,
+}
+
+/// Client properties, with the token provider if they need one.
+#[derive(Clone)]
+pub(crate) struct Connection {
+    pub(crate) client: ClientConfig,
+    provider: Option<Arc<Provider>>,
+}
+
+impl Login {
+    /// Takes the login properties out of `client`, since librdkafka is built without an HTTP client and rejects them.
+    pub(crate) fn connection(&self, mut client: ClientConfig) -> Result<Connection, CliError> {
+        keyway::for_command::translate_jaas(&mut client);
+        let provider = self.provider(&mut client).map_err(CliError::BadInput)?;
+        Ok(Connection {
+            client,
+            provider: provider.map(Arc::new),
+        })
+    }
+
+    fn provider(&self, client: &mut ClientConfig) -> Result<Option<Provider>, String> {
+        let extensions = take(client, EXTENSIONS);
+        let oidc = oidc::Properties::take(client);
+        let source = match (&self.oauth_token_file, &self.oauth_token_command) {
+            (Some(path), _) => Some(Source::File(path.clone())),
+            (None, Some(command)) => Some(Source::Command(command.clone())),
+            (None, None) => oidc.into_source()?,
+        };
+        let mechanism = client.get(MECHANISM).or(client.get("sasl.mechanisms"));
+        let is_oauth =
+            mechanism.map(|mechanism| mechanism.trim().eq_ignore_ascii_case(OAUTHBEARER));
+        let is_unsecured = client.get("enable.sasl.oauthbearer.unsecure.jwt").is_some();
+        let source = match (source, is_oauth) {
+            (None, Some(true)) if !is_unsecured => {
+                return Err(format!(
+                    "{OAUTHBEARER} needs tokens: pass --oauth-token-file or --oauth-token-command, or set `{}` with a client id and secret",
+                    oidc::ENDPOINT
+                ));
+            }
+            (None, _) => return Ok(None),
+            (Some(_), Some(false)) => {
+                return Err(format!(
+                    "a token needs `{MECHANISM}={OAUTHBEARER}`, but another mechanism is set"
+                ));
+            }
+            (Some(source), _) => source,
+        };
+        client.remove("sasl.mechanisms").set(MECHANISM, OAUTHBEARER);
+        let has_scheme = client
+            .get(crate::properties::BROKERS)
+            .is_some_and(|brokers| brokers.contains("://"));
+        if client.get("security.protocol").is_none() && !has_scheme {
+            // librdkafka's default is plaintext, which would ignore the token.
+            client.set("security.protocol", "sasl_ssl");
+        }
+        Ok(Some(Provider::new(
+            source,
+            parse_extensions(&extensions.unwrap_or_default())?,
+        )))
+    }
+}
+
+/// Removes a property, and returns its value unless that is empty.
+fn take(client: &mut ClientConfig, name: &str) -> Option<String> {
+    let value = client.get(name).map(|value| value.trim().to_owned());
+    client.remove(name);
+    value.filter(|value| !value.is_empty())
+}
+
+fn parse_extensions(list: &str) -> Result<Vec<(String, String)>, String> {
+    let pair = |item: &str| {
+        let (name, value) = item.split_once('=')?;
+        Some((name.trim().to_owned(), value.trim().to_owned()))
+    };
+    let pairs: Option<_> = list
+        .split(',')
+        .filter(|item| !item.trim().is_empty())
+        .map(pair)
+        .collect();
+    pairs.ok_or_else(|| {
+        format!("`{EXTENSIONS}` is a list like logicalCluster=lkc-1,identityPoolId=pool-1")
+    })
+}
+
+impl Connection {
+    /// Returns this connection for another consumer group.
+    pub(crate) fn with_group(&self, group: &str) -> Self {
+        let mut connection = self.clone();
+        connection.client.set(crate::properties::GROUP, group);
+        connection
+    }
+
+    pub(crate) fn builder(&self) -> Builder {
+        let builder = Keyway::builder(self.client.clone());
+        match self.provider.clone() {
+            Some(provider) => builder.oauth_token(move || Arc::clone(&provider).token()),
+            None => builder,
+        }
+    }
+
+    /// Opens an admin client.
+    pub(crate) fn open(
+        &self,
+        timeout: Duration,
+        transactions: OpenTransactions,
+    ) -> Result<Group, GroupError> {
+        match self.provider.clone() {
+            Some(provider) => {
+                Group::open_with_tokens(&self.client, timeout, transactions, move || {
+                    Arc::clone(&provider).token()
+                })
+            }
+            None => Group::open(&self.client, timeout, transactions),
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! `--batch` with `exec:` and `http:`.
+
+use serde_json::Value;
+
+use crate::common::{Run, assert_keys_in_order, count_events, failure_reasons};
+use crate::http::{OK, Server};
+
+#[test]
+fn child_responds_for_each_record() {
+    let (summary, events) = Run::start(
+        "--handler exec:cat --batch 10 --concurrency 1 --generate 200,50,5 --records 200",
+    )
+    .success();
+    assert_keys_in_order(&events);
+    assert!(
+        summary["max_running"].as_u64().unwrap() > 1 && summary["failed"] == 0,
+        "{summary}"
+    );
+}
+
+#[test]
+fn child_may_respond_with_words() {
+    let child = r#"exec:while read -r line; do case $line in *'"attempt":1'*) echo '["retry"]';; *) echo '["ok"]';; esac; done"#;
+    let (summary, _) = Run::with_args(
+        &["--handler", child],
+        "--batch 10 --generate 3,1,5 --records 3 --retry 1ms,1,1ms,0",
+    )
+    .success();
+    assert_eq!(summary["failed"], 3);
+}
+
+#[test]
+fn one_response_for_a_batch_completes_nothing() {
+    let child = "exec:while read -r line; do echo ok; done";
+    let (status, _, events) = Run::with_args(
+        &["--handler", child],
+        "--batch 10 --generate 1,1,5 --until-idle 1s --retry 1",
+    )
+    .wait_for_exit();
+    assert_eq!((status.code(), count_events(&events, "done")), (Some(1), 0));
+    assert!(
+        failure_reasons(&events)
+            .iter()
+            .all(|reason| reason.contains("expected a JSON array"))
+    );
+}
+
+#[test]
+fn echo_before_the_response_stops_the_run() {
+    let child = r#"exec:while read -r line; do echo "$line"; echo '["retry"]'; done"#;
+    let (status, _, events) = Run::with_args(
+        &["--handler", child],
+        "--batch 10 --generate 100,1,5 --until-idle 1s",
+    )
+    .wait_for_exit();
+    assert!(status.code() == Some(1) && count_events(&events, "done") < 100);
+}
+
+#[test]
+fn rejected_batch_is_split_until_the_bad_record() {
+    let server = Server::start(|request| {
+        let records: Vec<Value> = serde_json::from_slice(&request.body).unwrap();
+        let is_bad = records.iter().any(|record| record["key"] == "key-7");
+        assert_eq!(request.header("content-type"), "application/json");
+        if is_bad {
+            "422 Unprocessable Entity"
+        } else {
+            OK
+        }
+        .to_owned()
+    });
+    let arguments = format!(
+        "--handler {} --batch 20 --concurrency 1 --generate 40,40,5 --records 40 --dead-letter dead",
+        server.address
+    );
+    let (_, events) = Run::start(&arguments).success();
+    assert_eq!(
+        (count_events(&events, "done"), count_events(&events, "dead")),
+        (39, 1)
+    );
+}
+
+#[test]
+fn value_that_is_not_json_is_never_sent() {
+    let server = Server::start(|_| OK.to_owned());
+    let arguments = format!(
+        "--handler {} --batch 5 --content-type json --generate 3,3,5 --records 3 --dead-letter dead",
+        server.address
+    );
+    let (_, events) = Run::start(&arguments).success();
+    assert!(server.requests().is_empty() && count_events(&events, "dead") == 3);
+}

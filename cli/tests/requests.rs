@@ -1,0 +1,111 @@
+//! The content type and the headers of `--handler http:URL`.
+
+use crate::common::{Run, count_events, failure_reasons, keyway, run_stderr, temp_file};
+use crate::http::{OK, Server};
+
+#[test]
+fn content_type_is_octet_stream_unless_set() {
+    for (options, expected) in [
+        (&[][..], "application/octet-stream"),
+        (
+            &["--content-type", "text/plain; charset=utf-8"],
+            "text/plain; charset=utf-8",
+        ),
+        (&["--content-type", "record"], "application/octet-stream"),
+        (&["-H", "Content-Type: text/csv"], "text/csv"),
+    ] {
+        let server = Server::start(|_| OK.to_owned());
+        Run::with_args(
+            options,
+            &format!("--handler {} --generate 1,1,1 --records 1", server.address),
+        )
+        .success();
+        assert_eq!(server.requests()[0].header("content-type"), expected);
+    }
+}
+
+#[test]
+fn header_secret_follows_its_file() {
+    let token = temp_file("\u{feff}old\r\n");
+    let server = Server::start(|request| match request.header("authorization") {
+        "Bearer new" if request.header("x-tenant") == "{a} b" => OK.to_owned(),
+        _ => "401 Unauthorized".to_owned(),
+    });
+    let header = format!("Authorization: Bearer {{file:{}}}", token.path().display());
+    let mut run = Run::from_command(
+        keyway("").env("TENANT", "b"),
+        &["--header", &header, "--header", "X-Tenant:{a} {env:TENANT}"],
+        &format!(
+            "--handler {} --generate 1,1,1 --records 1 --retry 50ms,1,50ms,0",
+            server.address
+        ),
+    );
+    run.wait_until("a failure", |events| count_events(events, "failed") > 0);
+    std::fs::write(&token, "new").unwrap();
+    let (_, events) = run.success();
+    assert_eq!(
+        Vec::from_iter(failure_reasons(&events)),
+        ["http: 401 Unauthorized"]
+    );
+}
+
+#[test]
+fn bad_header_is_rejected_without_its_value() {
+    for (header, expected) in [
+        (
+            "A: hunter2 {env:NO_SUCH_VARIABLE}",
+            "the variable NO_SUCH_VARIABLE is not set",
+        ),
+        (
+            "A: hunter2 {file:/no/such/file}",
+            "/no/such/file can't be read",
+        ),
+        ("A: hunter2\nB: c", "one line"),
+        ("Content-Length: hunter2", "leave it out"),
+    ] {
+        let (code, stderr) = run_stderr(
+            "run --brokers mock --handler http://127.0.0.1:1/ --header",
+            &[header],
+        );
+        assert!(
+            code == Some(2) && stderr.contains(expected) && !stderr.contains("hunter2"),
+            "{stderr}"
+        );
+    }
+}
+
+#[test]
+fn config_show_hides_secrets() {
+    let options = [
+        "--header",
+        "A: hunter2",
+        "--schema-registry",
+        "http://u:hunter2@h",
+        "--oauth-token-command",
+        "echo hunter2",
+    ];
+    let output = keyway("config show --brokers mock")
+        .args(options)
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success() && !format!("{output:?}").contains("hunter2"),
+        "{output:?}"
+    );
+}
+
+#[test]
+fn library_settings_reach_the_engine() {
+    for (option, expected) in [
+        ("--revoke-wait 1h", "revoke_wait"),
+        ("--memory-budget 1MiB", "memory_budget"),
+    ] {
+        let (code, stderr) = run_stderr(&format!("run --brokers mock {option}"), &[]);
+        assert!(code == Some(2) && stderr.contains(expected), "{stderr}");
+    }
+    let (summary, _) = Run::start(
+        "--generate 8,1,1 --records 8 --key-rate 4/s --revoke-wait 30s --memory-budget 64MiB",
+    )
+    .success();
+    assert!(summary["seconds"].as_f64().unwrap() > 0.9, "{summary}");
+}
