@@ -42,6 +42,7 @@ mod park;
 mod patterns;
 mod proxy;
 mod reader;
+mod requests;
 mod reset;
 mod retention;
 mod riders;

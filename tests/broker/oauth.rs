@@ -1,5 +1,7 @@
 //! A real cluster that requires OAUTHBEARER tokens. Each of the engine's clients gets a token before it needs one.
 
+mod command;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -24,6 +26,11 @@ const OAUTH_CLUSTER_CONFIG: Config<'static> = Config {
             "PLAINTEXT:SASL_PLAINTEXT,BROKER:PLAINTEXT,CONTROLLER:PLAINTEXT",
         ),
         ("sasl.enabled.mechanisms", "OAUTHBEARER,PLAIN"),
+        // With this, a connection ends when its token expires, unless the client re-authenticates (KIP-368).
+        (
+            "listener.name.plaintext.oauthbearer.connections.max.reauth.ms",
+            "3600000",
+        ),
         (
             "listener.name.plaintext.oauthbearer.sasl.jaas.config",
             "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;",

@@ -1,14 +1,17 @@
 //! Runs Keyway and Java's Parallel Consumer in turn in one group. Each finishes exactly the records that the other left
-//! incomplete. Also tests a failover with MirrorMaker 2.
+//! incomplete. Also tests a failover with MirrorMaker 2, a schema registry with Confluent's serializers, and web services.
 //!
 //! The Java programs are real processes, so these tests need a real broker and the wall clock.
 
+mod axum_service;
 mod commit_fields;
 mod handover;
 mod java_only;
 mod migration;
 mod mirror;
 mod riders;
+mod schema_registry;
+mod web_services;
 
 use keyway_tests::cluster::Cluster;
 use keyway_tests::command::{JsonOutput, run_json};

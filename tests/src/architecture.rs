@@ -28,7 +28,7 @@ const CLI: Layers = &[
     &["parse"],
     &["properties"],
     &["http"],
-    &["codec"],
+    &["codec", "login", "registry"],
     &["supervisor"],
     &["cluster"],
     &["handlers"],

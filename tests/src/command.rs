@@ -36,14 +36,18 @@ pub(crate) fn stream() -> &'static Path {
     BUILT.get_or_init(|| build_target(&["--example", "stream"], "examples/stream"))
 }
 
+/// Returns the path of one of the examples, built like [`keyway`].
+pub fn example_path(name: &str) -> PathBuf {
+    build_target(&["--example", name], &format!("examples/{name}"))
+}
+
 /// Runs one of the examples and returns its stdout.
 ///
 /// # Panics
 /// If the example fails.
 #[track_caller]
 pub fn example(name: &str, arguments: &[&str]) -> String {
-    let program = build_target(&["--example", name], &format!("examples/{name}"));
-    let output = crate::listeners::output(Command::new(program).args(arguments));
+    let output = crate::listeners::output(Command::new(example_path(name)).args(arguments));
     let output = output.expect("the binary was built");
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     let stderr = String::from_utf8_lossy(&output.stderr);

@@ -12,6 +12,8 @@ pub struct Request {
     pub path: String,
     /// The number of the record's attempt.
     pub attempt: u32,
+    /// The header `Authorization`.
+    pub authorization: String,
     /// The record's value.
     pub body: String,
 }
@@ -25,6 +27,7 @@ impl Request {
             match line.split_once(": ")? {
                 ("content-length", value) => length = value.parse().ok()?,
                 ("keyway-attempt", value) => request.attempt = value.parse().ok()?,
+                ("authorization", value) => request.authorization = value.to_owned(),
                 _ => {}
             }
         }
@@ -39,6 +42,13 @@ impl Request {
 /// # Panics
 /// If there is no free port.
 pub fn start(respond: impl Fn(&Request) -> &'static str + Send + Sync + 'static) -> String {
+    start_with_body(move |request| (respond(request), String::new()))
+}
+
+/// Starts a service like [`start`], whose responses have a body.
+pub fn start_with_body(
+    respond: impl Fn(&Request) -> (&'static str, String) + Send + Sync + 'static,
+) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     // The default backlog is too short for a burst of connections.
     rustix::net::listen(&listener, 4_096).expect("a listening socket");
@@ -53,11 +63,17 @@ pub fn start(respond: impl Fn(&Request) -> &'static str + Send + Sync + 'static)
     url
 }
 
-fn serve(mut stream: &TcpStream, respond: &impl Fn(&Request) -> &'static str) -> Option<()> {
+fn serve(
+    mut stream: &TcpStream,
+    respond: &impl Fn(&Request) -> (&'static str, String),
+) -> Option<()> {
     let mut input = BufReader::new(stream);
     loop {
-        let status = respond(&Request::read(&mut input)?);
-        let response = format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n");
+        let (status, body) = respond(&Request::read(&mut input)?);
+        let response = format!(
+            "HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
         stream.write_all(response.as_bytes()).ok()?;
     }
 }

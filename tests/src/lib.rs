@@ -20,17 +20,19 @@ mod known_pain;
 pub mod listeners;
 pub mod member_process;
 pub mod peer;
+pub mod peers;
 mod protocol;
 pub mod random;
 pub mod raw_produce;
 pub mod released;
+pub mod schema_registry;
 pub mod telemetry;
 #[cfg(test)]
 mod test_targets;
 pub mod wait;
 pub mod world;
 
-/// Compiles the code in the manual's pages about stages. It is done here because one page needs the feature `fjall`.
+/// Compiles the code in the manual's pages about stages and the schema registry. It is done here because they need Rust 1.90.
 #[cfg(doctest)]
 mod pages {
     #[doc = include_str!("../../docs/stages.md")]
@@ -39,4 +41,6 @@ mod pages {
     mod state {}
     #[doc = include_str!("../../docs/stages-time.md")]
     mod time {}
+    #[doc = include_str!("../../docs/schema-registry.md")]
+    mod schema_registry {}
 }

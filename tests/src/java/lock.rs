@@ -20,7 +20,7 @@ unsafe extern "C" {
 }
 
 /// Waits for the lock at `path`. It is released when the returned file is dropped or this process exits.
-pub(super) fn exclusive(path: &Path) -> File {
+pub(crate) fn exclusive(path: &Path) -> File {
     let file = File::create(path)
         .unwrap_or_else(|error| panic!("{} can't be written: {error}", path.display()));
     loop {

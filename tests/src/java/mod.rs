@@ -3,7 +3,7 @@
 //! The output goes to Cargo's target directory, next to a `stamp` file that holds the sources it was built from. While
 //! that file matches the sources, nothing is rebuilt. One process builds, and the others wait for it.
 
-mod lock;
+pub(crate) mod lock;
 
 use std::env;
 use std::fs;
@@ -37,6 +37,13 @@ pub const INTEROP: Project = Project {
         "src/main/java/keyway/interop/PeerConsumer.java",
         "src/main/java/keyway/interop/Contender.java",
     ],
+};
+
+/// Apicurio Registry, unpacked.
+pub const REGISTRY: Project = Project {
+    name: "registry",
+    goals: &["dependency:unpack-dependencies"],
+    sources: &["pom.xml"],
 };
 
 impl Project {
@@ -153,7 +160,7 @@ fn sources(project: &Project) -> String {
 }
 
 /// Returns Cargo's target directory: the closest ancestor of this program that has a `CACHEDIR.TAG`.
-fn target_directory() -> PathBuf {
+pub(crate) fn target_directory() -> PathBuf {
     let program = env::current_exe().expect("the test binary's path");
     let marked = |directory: &&Path| directory.join("CACHEDIR.TAG").is_file();
     program

@@ -1,0 +1,109 @@
+//! Express and Flask services get their JSON with the manual's command line.
+
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
+use keyway_tests::cluster::Cluster;
+use keyway_tests::command::run_json;
+use keyway_tests::peers;
+use serde_json::{Value, json};
+
+/// Returns the options that follow `--handler` in the manual's example.
+fn documented_options(token_file: &str) -> Vec<String> {
+    let manual = include_str!("../../cli/README.md");
+    let line = manual
+        .lines()
+        .find(|line| line.trim_start().starts_with("--content-type"));
+    let line = line
+        .expect("the example")
+        .replace("/run/secrets/token", token_file);
+    let (words, quoted) = line.split_once('\'').expect("a quoted header");
+    words
+        .split_whitespace()
+        .chain([quoted.trim_end_matches('\'')])
+        .map(str::to_owned)
+        .collect()
+}
+
+fn assert_service_gets_json(script: &str) {
+    let cluster = Cluster::start();
+    let topic = cluster.unique("orders");
+    cluster.create_topic(&topic, 1, &[]);
+    let orders = Vec::from_iter((0..6).map(|number| json!({"number": number, "name": "Zoë"})));
+    cluster.produce(
+        &topic,
+        orders.iter().map(|order| {
+            (
+                None,
+                Some(order["number"].to_string()),
+                format!("{order:#}"),
+            )
+        }),
+    );
+    let token = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&token, "s3cret\n").expect("the file is writable");
+
+    let mut service = peers::script(script)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("the interpreter is installed");
+    let mut lines = BufReader::new(service.stdout.take().expect("a pipe"))
+        .lines()
+        .map_while(Result::ok);
+    let url = format!(
+        "http://127.0.0.1:{}/orders",
+        lines.next().expect("the port")
+    );
+    let options = documented_options(token.path().to_str().expect("UTF-8"));
+    for more in [&[][..], &["--batch", "4"]] {
+        let group = cluster.unique("group");
+        let mut arguments = vec![
+            "run",
+            "-b",
+            cluster.bootstrap(),
+            "-G",
+            &group,
+            "-t",
+            &topic,
+            "--handler",
+            &url,
+        ];
+        arguments.extend(
+            options
+                .iter()
+                .map(String::as_str)
+                .chain(more.iter().copied()),
+        );
+        arguments.extend(["--until-idle", "1s", "--retry", "1"]);
+        let run = run_json(&arguments);
+        assert_eq!((run.code, &run.json["records"]), (0, &json!(6)), "{run:?}");
+    }
+    service
+        .wait()
+        .expect("the service exits when its stdin closes");
+
+    let (mut single, mut batched) = (Vec::new(), Vec::new());
+    for line in lines {
+        match serde_json::from_str(&line).expect("JSON") {
+            Value::Array(batch) => {
+                batched.extend(batch.iter().map(|record| record["value"].clone()))
+            }
+            order => single.push(order),
+        }
+    }
+    for mut received in [single, batched] {
+        received.sort_by_key(|order| order["number"].as_u64());
+        assert_eq!(received, orders);
+    }
+}
+
+#[test]
+fn express_gets_json() {
+    assert_service_gets_json("express_service.cjs");
+}
+
+#[test]
+fn flask_gets_json() {
+    assert_service_gets_json("flask_service.py");
+}
