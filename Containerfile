@@ -1,7 +1,8 @@
 # The `keyway` command in a container, built from this checkout:
 #
 #   docker build -t keyway -f Containerfile .
-#   docker run --rm keyway run --brokers kafka:9092 --group billing --topic orders --handler http:http://billing/records
+#   docker run --rm keyway run --brokers kafka:9092 --group billing --topic orders \
+#     --handler http://billing/records --content-type application/json
 #
 # It has TLS, SCRAM and zstd, and trusts what the base image's own store of certificates has: no `ssl.` property is needed.
 # It runs as a user without rights. SIGTERM ends it in good order: what runs is finished and committed, what is buffered is left
