@@ -87,7 +87,7 @@ fn assert_service_gets_json(script: &str) {
     for line in lines {
         match serde_json::from_str(&line).expect("JSON") {
             Value::Array(batch) => {
-                batched.extend(batch.iter().map(|record| record["value"].clone()))
+                batched.extend(batch.iter().map(|record| record["value"].clone()));
             }
             order => single.push(order),
         }

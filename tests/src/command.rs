@@ -24,7 +24,7 @@ pub fn keyway() -> &'static Path {
     })
 }
 
-/// Returns the path of this crate's example `member`, built like [`keyway`].
+/// Returns the path of this crate's example `member`, built like [`keyway()`].
 pub(crate) fn member() -> &'static Path {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     BUILT.get_or_init(|| build_target(&["--example", "member"], "examples/member"))
@@ -36,7 +36,7 @@ pub(crate) fn stream() -> &'static Path {
     BUILT.get_or_init(|| build_target(&["--example", "stream"], "examples/stream"))
 }
 
-/// Returns the path of one of the examples, built like [`keyway`].
+/// Returns the path of one of the examples, built like [`keyway()`].
 pub fn example_path(name: &str) -> PathBuf {
     build_target(&["--example", name], &format!("examples/{name}"))
 }

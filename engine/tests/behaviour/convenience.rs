@@ -289,7 +289,7 @@ fn group_takes_any_text() {
 
 #[test]
 fn framed_value_is_recognized() {
-    let error = |bytes| Utf8.decode(bytes).unwrap_err().to_string();
+    let error = |bytes| Utf8.decode(bytes).expect_err("invalid UTF-8").to_string();
     assert!(error(b"\0\0\0\0\x07\x80").contains("keyway-registry"));
     assert!(!error(b"text\x80").contains("keyway-registry"));
 }

@@ -1,6 +1,6 @@
 //! Logs in to Amazon MSK with the IAM credentials of the environment.
 
-use aws_msk_iam_sasl_signer::{SignerError, generate_auth_token};
+use aws_msk_iam_sasl_signer::generate_auth_token;
 use aws_types::region::Region;
 use keyway::{Builder, OauthToken};
 
@@ -14,8 +14,10 @@ pub fn with_iam(builder: Builder, region: Region) -> Builder {
         .oauth_token(move || token(region.clone()))
 }
 
-async fn token(region: Region) -> Result<OauthToken, SignerError> {
-    let (value, expiry_millis) = generate_auth_token(region).await?;
+async fn token(region: Region) -> Result<OauthToken, String> {
+    let (value, expiry_millis) = generate_auth_token(region)
+        .await
+        .map_err(|error| error.to_string())?;
     Ok(OauthToken {
         value,
         principal: "iam".to_owned(),

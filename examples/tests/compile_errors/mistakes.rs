@@ -16,7 +16,7 @@ async fn logic(_: Message<String, String>) {}
 fn main() {
     // error: pass it to `async_handler`
     let _ = Route::handler(borrowing);
-    // error: a handler can't return `impl Future<Output = ()>`
+    // error: a handler can't return `impl
     let _ = Route::handler(|record| owning(record.clone()));
     // error: pass it to `async_batch_handler`
     let _ = Route::batch_handler(batch);
