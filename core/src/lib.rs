@@ -87,8 +87,8 @@ pub use shared::ready_queue::{Next, Prefetch, QueueWorker, ReadyQueue, Staffing,
 pub use shared::running::{Running, RunningCall};
 pub use shared::work_queue::{Item, WorkQueue};
 pub use stats::{
-    AttemptError, Durations, ErrorKind, FailingLane, Lens, NextAttempt, PartitionSurvey, Survey,
-    Tally,
+    AttemptError, Durations, ErrorKind, FailingLane, Lens, LongLane, NextAttempt, PartitionSurvey,
+    Survey, Tally,
 };
 pub use status::{Counters, PartitionStatus, RouteStatus, Status};
 pub use transactions::{Carried, Staged, Transaction};

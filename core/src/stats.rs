@@ -17,7 +17,7 @@ use keyway_offsets::Offset;
 
 pub use self::histogram::Durations;
 pub(crate) use self::lane_snapshot::LaneScanner;
-pub use self::lane_snapshot::{FailingLane, NextAttempt, PartitionSurvey, Survey};
+pub use self::lane_snapshot::{FailingLane, LongLane, NextAttempt, PartitionSurvey, Survey};
 pub(crate) use self::timestamps::Timestamps;
 use crate::ids::{PartitionSlot, Timestamp};
 use crate::status::Counters;

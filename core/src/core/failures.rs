@@ -126,6 +126,11 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.breakers().limit_dead_letters(route, bound);
     }
 
+    /// Limits the route's dead letters without a success between them. Exceeding the limit opens its circuit breaker.
+    pub fn limit_dead_letter_streak(&mut self, route: RouteId, max: u32) {
+        self.breakers().limit_dead_letter_streak(route, max);
+    }
+
     /// Enables early probes: between the scheduled probes, the route's open circuit breaker also probes lanes that have
     /// never failed.
     pub fn enable_early_probes(&mut self, route: RouteId) {
@@ -194,6 +199,35 @@ impl<P, G: Gate<P>> Core<P, G> {
         index
             .map(|index| self.resume_lane_now(index, now))
             .is_some()
+    }
+
+    /// Event: an operator retries every failing record now, also those on hold. Returns their number.
+    pub fn retry_all(&mut self, now: Timestamp) -> usize {
+        if self.leases.is_stopping() {
+            return 0;
+        }
+        let mut count = 0;
+        for index in self.failure_handler().failing_lanes() {
+            // Dispatching an earlier lane may have shed this lane's record.
+            if self.failure_handler().failing_record(index).is_some() {
+                self.resume_lane_now(index, now);
+                count += 1;
+            }
+        }
+        count
+    }
+
+    /// Event: an operator has each open circuit breaker probe now. Returns their number.
+    pub fn probe_now(&mut self, now: Timestamp) -> usize {
+        let mut count = 0;
+        for route in (0..self.routes.len()).map(|index| RouteId(index as u16)) {
+            let circuit = self.routes[route.index()].circuit.as_mut();
+            if circuit.is_some_and(|circuit| circuit.expedite_probe(now)) {
+                self.after_results(route, now);
+                count += 1;
+            }
+        }
+        count
     }
 
     /// Returns the lane in which an operator may act on this record. There is none during shutdown.

@@ -176,6 +176,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             partitions: &self.partitions,
             routes: &self.routes,
             wall: self.stats.wall(),
+            lens: self.stats.lens(),
         };
         scanner.snapshot(hanging, max_failing, now)
     }

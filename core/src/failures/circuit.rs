@@ -24,10 +24,12 @@
 //!
 //! **Dead letters.** A dependency may reject every record permanently, which is not a failed attempt. So a route may
 //! have a rate limit on dead letters. A record over the limit is retried in the next period. The first such record in a
-//! period opens the breaker, and until it closes, a probe that ends as a dead letter counts as failed.
+//! period opens the breaker, and until it closes, a probe that ends as a dead letter counts as failed. A limit
+//! on dead letters in a row opens it in the same way.
 //!
 //! [`Core::enable_early_probes`]: crate::Core::enable_early_probes
 
+mod dead_letter_limits;
 mod detector;
 mod handler;
 mod policy;
@@ -38,6 +40,7 @@ use std::time::Duration;
 
 use keyway_offsets::Offset;
 
+use self::dead_letter_limits::{DeadLetterLimiter, DeadLetterStreak};
 use self::detector::{Attempt, OutageDetector};
 pub(crate) use self::detector::{FailureKind, SuccessCounters};
 pub(crate) use self::handler::{BreakerHandler, ReportEffect};
@@ -107,6 +110,7 @@ pub(crate) struct Circuit {
     /// True if failed attempts open the breaker, false if only dead letters do.
     opens_on_failures: bool,
     dead_letter_limiter: Option<DeadLetterLimiter>,
+    dead_letter_streak: Option<DeadLetterStreak>,
     /// True if the dead-letter rate limit opened the breaker.
     over_dead_letter_limit: bool,
     state: State,
@@ -130,6 +134,7 @@ impl Circuit {
             policy,
             opens_on_failures: true,
             dead_letter_limiter: None,
+            dead_letter_streak: None,
             over_dead_letter_limit: false,
             state: State::Closed,
             detector: OutageDetector::default(),
@@ -293,15 +298,20 @@ impl Circuit {
     /// Checks the dead-letter rate limit. Returns `None` if a dead letter may be written, or else the time until the
     /// limit allows more. Exceeding the limit may open the breaker.
     fn dead_letter_delay(&mut self, now: Timestamp) -> Option<Duration> {
-        let limiter = self.dead_letter_limiter.as_mut()?;
+        let limiter = self.dead_letter_limiter.as_mut();
         if self.over_dead_letter_limit {
-            return Some(limiter.remaining(now));
+            return Some(limiter.map_or(Duration::ZERO, |limiter| limiter.remaining(now)));
         }
-        let excess = limiter.request(now);
+        let (excess, remaining) = limiter.map_or((0, Duration::ZERO), |limiter| {
+            (limiter.request(now), limiter.remaining(now))
+        });
         if excess == 0 {
-            return None;
+            if self.dead_letter_streak.as_mut()?.admit(self.successes) {
+                return None;
+            }
+            self.trip_on_dead_letters(now);
+            return Some(Duration::ZERO);
         }
-        let remaining = limiter.remaining(now);
         // The first dead letter over the limit always opens the breaker, so that the operator is alerted in each
         // period.
         let others_succeed = excess > 1
@@ -313,12 +323,28 @@ impl Circuit {
                 FailureKind::Repeated => false,
             };
         if !others_succeed {
-            self.over_dead_letter_limit = true;
-            if self.is_closed() {
-                self.trip(now);
-            }
+            self.trip_on_dead_letters(now);
         }
         Some(remaining)
+    }
+
+    fn trip_on_dead_letters(&mut self, now: Timestamp) {
+        self.over_dead_letter_limit = true;
+        if self.is_closed() {
+            self.trip(now);
+        }
+    }
+
+    /// Makes the next scheduled probe due now. Returns false if the breaker is closed.
+    pub(crate) fn expedite_probe(&mut self, now: Timestamp) -> bool {
+        match &mut self.state {
+            State::Closed => return false,
+            State::Open { until: due }
+            | State::HalfOpen {
+                next_probe_at: due, ..
+            } => *due = now,
+        }
+        true
     }
 
     /// Returns true if any single result may change the breaker's state.
@@ -454,38 +480,4 @@ impl Circuit {
 
 fn probe_key(at: &TaskRef) -> (PartitionSlot, Offset, Epoch) {
     (at.slot, at.offset, at.epoch)
-}
-
-/// The rate limit on a route's dead letters: a fixed window that starts with its first dead letter.
-#[derive(Clone, Copy, Debug)]
-struct DeadLetterLimiter {
-    bound: LetterBound,
-    period_ends: Timestamp,
-    /// Dead letters requested in the current period, those over the limit included.
-    requested: u64,
-}
-
-impl DeadLetterLimiter {
-    fn new(bound: LetterBound) -> Self {
-        Self {
-            bound,
-            period_ends: Timestamp::ZERO,
-            requested: 0,
-        }
-    }
-
-    /// Counts a dead letter. Returns by how many it exceeds the period's limit; 0 if it may be written.
-    fn request(&mut self, now: Timestamp) -> u64 {
-        if now >= self.period_ends {
-            self.period_ends = now.after(self.bound.per);
-            self.requested = 0;
-        }
-        self.requested += 1;
-        self.requested.saturating_sub(self.bound.letters.into())
-    }
-
-    /// Returns the time until the next period can start.
-    fn remaining(&self, now: Timestamp) -> Duration {
-        self.period_ends.since(now)
-    }
 }

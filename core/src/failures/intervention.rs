@@ -22,15 +22,29 @@ pub enum GivenUp {
 impl<P> FailureHandler<'_, P> {
     /// Returns the lane whose first record is at `offset` and has failed.
     pub(crate) fn lane_failing_at(&self, slot: PartitionSlot, offset: Offset) -> Option<LaneIndex> {
-        let partition = self.partitions.get(slot.index())?;
+        let mut lanes = self.lanes.with_records();
+        let found = lanes
+            .find(|(index, lane)| lane.slot == slot && self.failing_record(*index) == Some(offset));
+        found.map(|(index, _)| index)
+    }
+
+    /// Returns all lanes whose first record has failed.
+    pub(crate) fn failing_lanes(&self) -> Vec<LaneIndex> {
+        let lanes = self.lanes.with_records().map(|(index, _)| index);
+        lanes
+            .filter(|index| self.failing_record(*index).is_some())
+            .collect()
+    }
+
+    /// Returns the offset of the lane's first record, if that has failed.
+    pub(crate) fn failing_record(&self, index: LaneIndex) -> Option<Offset> {
+        let lane = self.lanes.get(index);
+        let partition = &self.partitions[lane.slot.index()];
         if partition.phase != Phase::Assigned {
             return None;
         }
-        let (index, lane) = self.lanes.with_records().find(|(_, lane)| {
-            let first = || lane.first_failure(partition);
-            lane.slot == slot && first().is_some_and(|failure| failure.offset == offset)
-        })?;
-        (lane.in_flight > 0 || lane.front() == Some(offset)).then_some(index)
+        let offset = lane.first_failure(partition)?.offset;
+        (lane.in_flight > 0 || lane.front() == Some(offset)).then_some(offset)
     }
 
     /// Marks a lane's failing record to be given up, and returns what will happen to it.

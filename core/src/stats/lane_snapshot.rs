@@ -1,20 +1,28 @@
 //! A snapshot of the lanes: which are blocked by failures, and the time lag of the others.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_offsets::Offset;
 
-use super::WallClock;
+use super::{Lens, WallClock};
 use crate::config::Shape;
 use crate::failures::history::Failure;
 use crate::failures::retry::RetryPolicy;
 use crate::ids::{LaneIndex, PartitionSlot, Timestamp};
+use crate::overload::Pushback;
 use crate::partition::{Partition, Phase};
 use crate::scheduling::lanes::{Lane, LaneState, LaneTable};
 use crate::scheduling::route::Route;
 use crate::work::TaskRef;
+
+/// The max number of lanes in [`Survey::longest`].
+const MAX_LONG_LANES: usize = 5;
+
+/// The min number of records of a lane in [`Survey::longest`]. Shorter lanes come and go between two snapshots.
+const MIN_LONG_LANE_RECORDS: usize = 10;
 
 /// A snapshot of all lanes.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +38,22 @@ pub struct Survey {
     pub more_failing: usize,
     /// The number of records that wait behind each hanging call.
     pub behind_hanging: BTreeMap<(PartitionSlot, Offset), usize>,
+    /// The longest lanes whose first record has not failed, the longest first.
+    pub longest: Vec<LongLane>,
+}
+
+/// A lane with many records: a hot or slow key.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct LongLane {
+    /// The lane's partition.
+    pub slot: PartitionSlot,
+    /// The offset of its next record; `None` if no record waits in memory.
+    pub offset: Option<Offset>,
+    /// The key of that record, if it may be shown.
+    pub key: Option<Arc<str>>,
+    /// The number of its incomplete records.
+    pub records: usize,
 }
 
 /// A snapshot of one partition's lanes.
@@ -50,6 +74,8 @@ pub struct PartitionSurvey {
     /// The time lag: the age of the record at `first_moving` or, if there is none, of the last record received. `None`
     /// if the record has no timestamp.
     pub age: Option<Duration>,
+    /// The error of a record that waits for an unavailable dependency.
+    pub unavailable: Option<Arc<str>>,
 }
 
 /// A lane whose first record has failed.
@@ -74,6 +100,8 @@ pub struct FailingLane {
     pub next: NextAttempt,
     /// The retry policy of the record's route.
     pub policy: RetryPolicy,
+    /// The number of lanes, listed or not, with this error that are also on hold or also not. It includes this one.
+    pub similar: usize,
 }
 
 /// The next attempt at a record that has failed.
@@ -103,9 +131,9 @@ impl PartitionSurvey {
     }
 }
 
-/// Adds an entry to a heap that keeps the `max_failing` smallest entries.
-fn keep_smallest<T: Ord>(heap: &mut BinaryHeap<T>, entry: T, max_failing: usize) {
-    if heap.len() < max_failing {
+/// Adds an entry to a heap that keeps the `max` smallest entries.
+fn keep_smallest<T: Ord>(heap: &mut BinaryHeap<T>, entry: T, max: usize) {
+    if heap.len() < max {
         heap.push(entry);
     } else if let Some(mut greatest) = heap.peek_mut().filter(|greatest| entry < **greatest) {
         *greatest = entry;
@@ -117,6 +145,7 @@ pub(crate) struct LaneScanner<'a, P> {
     pub(crate) partitions: &'a [Partition<P>],
     pub(crate) routes: &'a [Route<P>],
     pub(crate) wall: WallClock,
+    pub(crate) lens: &'a Lens<P>,
 }
 
 impl<P> LaneScanner<'_, P> {
@@ -132,7 +161,7 @@ impl<P> LaneScanner<'_, P> {
             ..Survey::default()
         };
         let hung = self.hung_lanes(hanging, &mut survey);
-        let mut worst = BinaryHeap::new();
+        let (mut worst, mut longest) = (BinaryHeap::new(), BinaryHeap::new());
         let mut has_delayed = vec![false; self.partitions.len()];
         for (index, lane) in self.lanes.with_records() {
             let partition = &self.partitions[lane.slot.index()];
@@ -140,8 +169,18 @@ impl<P> LaneScanner<'_, P> {
             if partition.phase != Phase::Assigned {
                 continue;
             }
-            if let Some(failure) = lane.first_failure(partition) {
-                found.record_failing(failure, self.records_behind_first(lane));
+            if lane.retry_at > now && found.unavailable.is_none() {
+                found.unavailable = self.unavailable_error(lane, partition);
+            }
+            let (failure, behind) = (
+                lane.first_failure(partition),
+                self.records_behind_first(lane),
+            );
+            if failure.is_none() && behind + 1 >= MIN_LONG_LANE_RECORDS {
+                keep_smallest(&mut longest, (Reverse(behind + 1), index), MAX_LONG_LANES);
+            }
+            if let Some(failure) = failure {
+                found.record_failing(failure, behind);
                 let will_retry = lane.retry_at != Timestamp::NEVER;
                 if !(will_retry
                     && (failure.is_dead_letter
@@ -189,7 +228,54 @@ impl<P> LaneScanner<'_, P> {
         survey.failing = worst
             .filter_map(|(_, _, index)| self.failing_lane(index))
             .collect();
+        self.count_similar(&mut survey.failing);
+        let longest = longest.into_sorted_vec().into_iter();
+        survey.longest = longest
+            .map(|(Reverse(records), index)| self.long_lane(index, records))
+            .collect();
         survey
+    }
+
+    /// Returns the error of the lane's next record, if that waits for an unavailable dependency.
+    fn unavailable_error(&self, lane: &Lane<P>, partition: &Partition<P>) -> Option<Arc<str>> {
+        let payload = &lane.waiting.front()?.task.payload;
+        let pushback = (self.routes[partition.route.index()].hooks.pushback)(payload)?;
+        let error = (self.lens.error)(payload).filter(|_| pushback == Pushback::Unavailable)?;
+        Some(error.text)
+    }
+
+    fn long_lane(&self, index: LaneIndex, records: usize) -> LongLane {
+        let lane = self.lanes.get(index);
+        let next = lane.waiting.front().map(|waiting| &waiting.task);
+        LongLane {
+            slot: lane.slot,
+            offset: next.map(|task| task.at.offset),
+            key: next.and_then(|task| (self.lens.key)(&task.payload)),
+            records,
+        }
+    }
+
+    /// Fills in [`FailingLane::similar`]. Only listed errors are counted, since each record may have its own.
+    fn count_similar(&self, listed: &mut [FailingLane]) {
+        if listed.is_empty() {
+            return;
+        }
+        let cause = |lane: &FailingLane| (lane.next == NextAttempt::Never, lane.error.clone());
+        let mut counts: BTreeMap<_, usize> = listed.iter().map(|lane| (cause(lane), 0)).collect();
+        for (_, lane) in self.lanes.with_records() {
+            let partition = &self.partitions[lane.slot.index()];
+            let failure = lane
+                .first_failure(partition)
+                .filter(|_| partition.phase == Phase::Assigned);
+            let cause =
+                failure.map(|failure| (lane.retry_at == Timestamp::NEVER, failure.error.clone()));
+            if let Some(count) = cause.and_then(|cause| counts.get_mut(&cause)) {
+                *count += 1;
+            }
+        }
+        for lane in listed {
+            lane.similar = counts[&cause(lane)];
+        }
     }
 
     /// Returns the number of records behind the lane's first one, including those left in the log.
@@ -276,6 +362,7 @@ impl<P> LaneScanner<'_, P> {
                 due => NextAttempt::Due(due),
             },
             policy: self.routes[partition.route.index()].config.retry,
+            similar: 1,
         })
     }
 }

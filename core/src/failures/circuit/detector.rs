@@ -45,6 +45,10 @@ pub(crate) struct SuccessCounters {
 }
 
 impl SuccessCounters {
+    pub(super) fn total(self) -> u64 {
+        self.without_failure + self.after_failure
+    }
+
     pub(super) fn add(&mut self, count: usize, had_failed: bool) {
         match had_failed {
             true => self.after_failure += count as u64,

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::detector::Attempt;
 use super::probes::ProbeCandidates;
 use super::{
-    Circuit, CircuitState, DeadLetterLimiter, EARLY_PROBE_INTERVAL, FailureEffect, FailureKind,
-    LetterBound, State,
+    Circuit, CircuitState, DeadLetterLimiter, DeadLetterStreak, EARLY_PROBE_INTERVAL,
+    FailureEffect, FailureKind, LetterBound, State,
 };
 use crate::command::Command;
 use crate::config::RouteConfig;
@@ -79,6 +79,14 @@ impl<P> BreakerHandler<'_, P> {
         circuit
             .get_or_insert_with(Circuit::for_dead_letters_only)
             .dead_letter_limiter = Some(DeadLetterLimiter::new(bound));
+    }
+
+    /// Limits the route's dead letters in a row. Exceeding the limit opens its circuit breaker.
+    pub(crate) fn limit_dead_letter_streak(&mut self, route: RouteId, max: u32) {
+        let circuit = &mut self.routes[route.index()].circuit;
+        circuit
+            .get_or_insert_with(Circuit::for_dead_letters_only)
+            .dead_letter_streak = Some(DeadLetterStreak::new(max));
     }
 
     /// Half-opens the route's breaker if a probe is due.
