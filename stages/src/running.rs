@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
-use keyway::{ClientConfig, Engine, StartError};
+use keyway::{Answer, ClientConfig, Engine, StartError};
 
 use crate::application::Application;
 use crate::error::StageError;
@@ -106,6 +106,47 @@ impl Running {
     pub fn engine(&self, stage: &str) -> Option<&Engine> {
         self.engines()
             .find_map(|(name, engine)| (name == stage).then_some(engine))
+    }
+
+    /// Responds to an HTTP request for the whole application, like [`Engine::answer`]. `/metrics` has the series of all
+    /// stages, and `/live` and `/ready` fail if those of any stage do. A stage's own paths and page are below `/STAGE/`.
+    #[doc(alias("respond", "http", "metrics"))]
+    pub fn answer(&self, method: &str, path_and_query: &str) -> Answer {
+        let target = path_and_query.trim_start_matches('/');
+        let (first, rest) = target.split_at(target.find(['/', '?']).unwrap_or(target.len()));
+        let is_own_path = matches!(first, "metrics" | "live" | "ready") && !rest.starts_with('/');
+        if let Some(engine) = self.engine(first).filter(|_| !is_own_path) {
+            return engine.answer(method, rest);
+        }
+        match first {
+            _ if !["GET", "HEAD"].contains(&&*method.to_ascii_uppercase()) => {
+                Answer::text(405, "only GET and HEAD are allowed")
+            }
+            "metrics" => Engine::combined_metrics(self.engines().map(|(_, engine)| engine)),
+            "live" | "ready" => {
+                let answers = self
+                    .engines()
+                    .map(|(name, engine)| (name, engine.answer(method, target)));
+                let failed: String = answers
+                    .filter(|(_, answer)| answer.status != 200)
+                    .map(|(name, answer)| format!("{name}: {}", answer.body))
+                    .collect();
+                match failed.is_empty() {
+                    true => Answer::text(200, first),
+                    false => Answer::text(503, failed),
+                }
+            }
+            _ => {
+                let pages: String = self
+                    .engines()
+                    .map(|(name, _)| format!(", /{name}/"))
+                    .collect();
+                Answer::text(
+                    404,
+                    format!("no such path: there are /metrics, /live, /ready{pages}"),
+                )
+            }
+        }
     }
 
     /// Returns true if every stage has joined its group, has restored its state, and is healthy.

@@ -17,7 +17,9 @@ use self::request::GROUP;
 pub(crate) use self::sender::TokenSource;
 use crate::api::errors::build::MAX_DURATION;
 use crate::api::errors::group::GroupError;
-use crate::kafka::{self, AdminClient, ClientError, OauthToken, TopicPartition, token_provider};
+use crate::kafka::{
+    self, AdminClient, ClientError, MemberAssignment, OauthToken, TopicPartition, token_provider,
+};
 use rdkafka::ClientConfig;
 
 pub use rewrite::{NotRewritten, Rewrite};
@@ -98,6 +100,8 @@ pub struct GroupState {
     pub name: String,
     /// The number of members. A crashed member counts until its session times out.
     pub members: usize,
+    /// Each member with its partitions.
+    pub assignments: Vec<MemberAssignment>,
 }
 
 /// Whether a group has active members.
@@ -127,6 +131,7 @@ impl GroupState {
         Self {
             name,
             members: described.members,
+            assignments: described.assignments.clone(),
         }
     }
 
@@ -218,6 +223,31 @@ impl Group {
         Ok(GroupState::of(&described))
     }
 
+    /// Returns the topics visible to this client in which the group has committed offsets, sorted. A topic that has just
+    /// been deleted may be among them.
+    ///
+    /// With [`OpenTransactions::LookPast`] the cost follows the group's partitions, and otherwise the cluster's.
+    ///
+    /// # Errors
+    /// When the request times out.
+    pub fn topics(&self) -> Result<Vec<String>, GroupError> {
+        // The coordinator's list lacks the topics whose first commit is in an open transaction.
+        if self.transactions == OpenTransactions::LookPast {
+            if let Some(topics) =
+                self.query(GROUP, "the group's commits", AdminClient::committed_topics)?
+            {
+                return Ok(Vec::from_iter(topics));
+            }
+        }
+        let mut topics: Vec<_> = self
+            .commits()?
+            .iter()
+            .map(|(partition, _)| partition.topic.to_string())
+            .collect();
+        topics.dedup();
+        Ok(topics)
+    }
+
     /// Returns the group's committed offsets in all topics visible to this client, sorted by topic and partition.
     /// Partitions without a committed offset are omitted.
     ///
@@ -277,6 +307,7 @@ mod tests {
 
     fn state(name: &str, members: usize) -> GroupState {
         GroupState::of(&kafka::Description {
+            assignments: Vec::new(),
             state: name.to_owned(),
             members,
             rights: kafka::Rights::default(),

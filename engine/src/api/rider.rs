@@ -158,7 +158,7 @@ impl RiderSettings {
         };
         let state = guarded("the `rider_state` function", assigned, || make(assigned));
         Some(state.unwrap_or_else(|| {
-            count_supplier_failure("panicked");
+            count_supplier_failure(&assigned.partition, "panicked");
             StateCell::lost()
         }))
     }
@@ -186,6 +186,7 @@ fn guarded<T>(what: &str, assigned: &Assigned, call: impl FnOnce() -> T) -> Opti
 }
 
 /// Counts a failure of the application's rider supplier or state.
-pub(crate) fn count_supplier_failure(reason: &'static str) {
+pub(crate) fn count_supplier_failure(partition: &TopicPartition, reason: &'static str) {
+    metrics::count_metadata_loss(&partition.topic, partition.partition, "supplier_failed");
     metrics::count_one(metrics::RIDER_SUPPLIER_FAILURES, reason);
 }

@@ -18,5 +18,7 @@ mod text;
 
 pub(crate) use self::labels::Labels;
 pub use self::names::*;
-pub(crate) use self::registry::{Registry, count_one, inherited, sample, series};
+pub(crate) use self::registry::{
+    Registry, count_metadata_loss, count_one, inherited, sample, series,
+};
 pub use self::text::Text;

@@ -50,6 +50,8 @@ anchors! {
     DEAD_LETTERS_BLOCKED = "dead-letters-blocked";
     /// Outputs can't be sent, or only in smaller batches.
     OUTPUTS_REFUSED = "outputs-refused";
+    /// A group with members completes none of its remaining records.
+    NO_PROGRESS = "no-progress";
     /// Consumer lag is growing.
     FALLS_BEHIND = "falls-behind";
     /// The hole map is full, or the broker's metadata limit is lower than configured.

@@ -186,6 +186,8 @@ pub(crate) enum Response {
     TopicIdsFetched(TopicIdsFetched),
     /// The number of partitions of all subscribed topics; `None` if no broker responded.
     PartitionsCounted(Option<usize>),
+    /// The log end offsets of the partitions whose leaders responded.
+    LogEndsFetched(Vec<(TopicPartition, i64)>),
     /// The result of writing outputs or a dead letter.
     Written(WriterReply),
     /// A background thread has panicked.

@@ -129,6 +129,8 @@ pub(crate) struct Settings {
     pub(crate) user_client: ClientConfig,
     pub(crate) metric_labels: Labels,
     pub(crate) log_keys: bool,
+    /// Whether the command serves its admin API; `None` in the library.
+    pub(crate) admin_api: Option<bool>,
     pub(crate) tracer: Option<Arc<Tracer>>,
     pub(crate) token_provider: Option<TokenProvider>,
 }

@@ -111,6 +111,7 @@ impl Keyway {
             hooks: Hooks::default(),
             metric_labels: Labels::default(),
             log_keys: false,
+            admin_api: None,
             trace: None,
             token_provider: None,
         }
@@ -188,6 +189,7 @@ pub struct Builder {
     hooks: Hooks,
     metric_labels: Labels,
     log_keys: bool,
+    pub(super) admin_api: Option<bool>,
     trace: Option<TraceSettings>,
     token_provider: Option<TokenProvider>,
 }

@@ -1,5 +1,7 @@
 //! Parsers and checks that the `keyway` command shares with the library, so that each exists once. Not under semver.
 
+use std::time::Duration;
+
 use crate::admin::Group;
 use crate::api::errors::build::BuildError;
 use crate::api::errors::group::GroupError;
@@ -9,7 +11,10 @@ pub use crate::config::units::adaptive;
 pub use crate::config::units::durations::{duration, span, timeout};
 pub use crate::config::units::numbers::{count, number, rate};
 pub use crate::config::units::sizes::bytes_per_second;
-use crate::engine::builder::Keyway;
+use crate::engine::builder::{Builder, Keyway};
+pub use crate::status::lag_trend::{Lag, LagTrends, Trend};
+use crate::status::snapshot::{Trouble, TroubleKind};
+pub use crate::status::verdict::{Level, Observation, Subject, Verdict, number as with_separators};
 
 /// Suggests the intended name for a misspelt one.
 pub fn nearest<'n>(wanted: &str, names: impl Iterator<Item = &'n str>) -> Option<&'n str> {
@@ -60,4 +65,15 @@ pub fn translate_jaas(client: &mut rdkafka::ClientConfig) {
 /// Returns true if the bytes start like the wire format of a schema registry.
 pub fn looks_framed(bytes: &[u8]) -> bool {
     crate::api::decode::looks_framed(bytes)
+}
+
+/// Returns a problem without details.
+pub fn trouble(kind: TroubleKind, lasting: Duration) -> Trouble {
+    Trouble::new(kind, lasting)
+}
+
+/// Makes the status page name the command's options, and its admin API if that is enabled.
+pub fn serve_as_command(mut builder: Builder, has_admin_api: bool) -> Builder {
+    builder.admin_api = Some(has_admin_api);
+    builder
 }

@@ -26,7 +26,7 @@ use crate::api::handler::Handler;
 use crate::api::hooks::{Receipt, Sender};
 use crate::api::output::Output;
 use crate::base::clock::Clock;
-use crate::base::metrics::inherited;
+use crate::base::metrics::{Registry, inherited};
 use crate::base::panics::caught;
 use crate::cluster::kafka::writer::{ProducerKind, Producers};
 use crate::cluster::kafka::{KafkaCluster, KafkaThreads};
@@ -40,13 +40,15 @@ use crate::member::{
 };
 use crate::status::health::Health;
 use crate::status::http::Answer;
-use crate::status::intervention::{Action, Intervention, InterventionError, Reply, Request};
+use crate::status::intervention::{
+    Action, BulkAction, Intervention, InterventionError, Reply, Request,
+};
 use crate::status::snapshot::{SharedStatus, Status};
 use crate::workers::{ReportSender, RouteContext, Wake, WorkerPool, reports};
 
 /// A running engine.
 ///
-/// Its methods never wait, except [`Engine::wait`], [`Engine::commit`], [`Engine::give_up`] and [`Engine::retry_now`].
+/// Its methods never wait, except [`Engine::wait`], [`Engine::commit`], [`Engine::give_up`] and those that retry or probe.
 /// Dropping it asks the engine to stop within 10 s, and does not wait either.
 #[derive(Debug)]
 pub struct Engine {
@@ -159,6 +161,15 @@ impl Engine {
             .answer(method, path_and_query, self.end.is_set())
     }
 
+    /// Returns one response for `/metrics` with the series of several engines. Each needs a
+    /// [`metric_label`](crate::Builder::metric_label) of its own.
+    pub fn combined_metrics<'e>(engines: impl IntoIterator<Item = &'e Self>) -> Answer {
+        let registries = engines
+            .into_iter()
+            .map(|engine| &*engine.shared_status.metrics);
+        Answer::metrics(Registry::combined_text(registries))
+    }
+
     /// Gives up on a record that is failing or on hold, to unblock its key. It becomes a dead letter, regardless of the
     /// retry policy and [`DeadLetters::at_most`](crate::DeadLetters::at_most). **Without a dead-letter topic it is
     /// skipped.** Blocks until the engine's thread has responded, for at most 3 s.
@@ -181,8 +192,31 @@ impl Engine {
     }
 
     fn intervene(&self, action: Action, record: &RecordId) -> Reply {
-        let (request, pending) = Request::new(action, record, self.clock.now());
+        let (request, pending) = Request::new((action, record.clone()), self.clock.now());
         self.inbox.send(Inbound::Intervene(request));
+        pending.wait()
+    }
+
+    /// Retries every record that is failing or on hold, like [`Engine::retry_now`]. Returns their number.
+    ///
+    /// # Errors
+    /// If the engine is stopping, or does not respond within 3 s.
+    pub fn retry_all(&self) -> Result<usize, InterventionError> {
+        self.intervene_in_bulk(BulkAction::RetryAll)
+    }
+
+    /// Makes each open circuit breaker probe now, instead of at its next scheduled time. Returns their number.
+    ///
+    /// # Errors
+    /// As [`Engine::retry_all`].
+    #[doc(alias = "half_open")]
+    pub fn probe_now(&self) -> Result<usize, InterventionError> {
+        self.intervene_in_bulk(BulkAction::Probe)
+    }
+
+    fn intervene_in_bulk(&self, action: BulkAction) -> Reply<usize> {
+        let (request, pending) = Request::new(action, self.clock.now());
+        self.inbox.send(Inbound::InterveneInBulk(request));
         pending.wait()
     }
 

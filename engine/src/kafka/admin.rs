@@ -3,6 +3,7 @@
 
 mod coordinator;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -177,6 +178,15 @@ impl AdminClient {
     pub(crate) fn describe(&self, timeout: Duration) -> Result<Description, ClientError> {
         self.coordinator
             .describe(self.client(), self.group_id(), false, timeout)
+    }
+
+    /// Fetches the topics in which the group has committed offsets; `None` if the brokers can't tell.
+    pub(crate) fn committed_topics(
+        &self,
+        timeout: Duration,
+    ) -> Result<Option<BTreeSet<String>>, ClientError> {
+        self.coordinator
+            .committed_topics(self.client(), self.group_id(), timeout)
     }
 
     /// Fetches this client's authorized operations on the group from the coordinator.

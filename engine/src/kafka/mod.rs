@@ -79,9 +79,9 @@ pub(crate) use group::{
     max_commit_lifetime,
 };
 pub(crate) use keyway_causal::TopicId;
-pub(crate) use native::{Description, NativeRecord, Outgoing, RawHeader};
+pub(crate) use native::{Description, NativeRecord, OffsetSpec, Outgoing, RawHeader};
 pub(crate) use native::{Failure as NativeFailure, MockCluster};
-pub use native::{Rights, partition_of};
+pub use native::{MemberAssignment, Rights, partition_of};
 pub(crate) use producer::{DeliveryReport, NotWritten, OutputEnds, Producer, ProducerTokens};
 pub(crate) use record::{PartitionToken, RecordParts, Timestamp};
 pub(crate) use scan::{Polled, Scan};

@@ -12,7 +12,7 @@ use crate::api::hooks::{self, Prepared, SendRequest};
 use crate::base::replies::Replies;
 use crate::cluster::Response;
 use crate::config::limits::Change;
-use crate::status::intervention::Request;
+use crate::status::intervention::{BulkAction, Request};
 use crate::workers::Wake;
 
 /// A message to the member.
@@ -39,6 +39,8 @@ pub(crate) enum Inbound {
     Resume(PauseTarget),
     /// The user retries a failing record, or gives up on it.
     Intervene(Request),
+    /// The user retries all failing records, or probes the open circuit breakers.
+    InterveneInBulk(Request<BulkAction, usize>),
     /// The user changes a rate or concurrency limit.
     Limit(Change),
     /// Exit immediately, as in a crash.

@@ -145,15 +145,17 @@ impl<C: Cluster> Member<C> {
                 Inbound::Pause(target) => self.set_paused(&target, true, now),
                 Inbound::Resume(target) => self.set_paused(&target, false, now),
                 Inbound::Intervene(request) => {
-                    let reply = self.records.intervene(
-                        &mut self.core,
-                        &mut self.cx,
-                        &request,
-                        self.shutdown.is_in_progress(),
-                        now,
-                    );
-                    // The caller may have stopped waiting.
-                    let _ = request.reply.send(reply);
+                    request.serve(self.shutdown.is_in_progress(), now, |(action, record)| {
+                        self.records
+                            .intervene(&mut self.core, &mut self.cx, action, &record)
+                    });
+                }
+                Inbound::InterveneInBulk(request) => {
+                    request.serve(self.shutdown.is_in_progress(), now, |action| {
+                        Ok(self
+                            .records
+                            .intervene_in_bulk(&mut self.core, &mut self.cx, action))
+                    });
                 }
                 Inbound::Limit(change) => self.change_limit(&change, now),
                 Inbound::Abandon => self.shutdown.abandon(),
@@ -342,6 +344,10 @@ impl<C: Cluster> Member<C> {
         }
         self.records
             .update_group_share(&mut self.cluster, &self.cx, now);
+        if !self.shutdown.is_in_progress() {
+            self.health
+                .refresh_log_ends(&mut self.cluster, &self.cx, now);
+        }
         self.cx.shared.log_limiter().log_due_summaries(now);
         self.publish_status(now);
         // The interval starts after publishing, so that slow snapshots don't run back to back.

@@ -50,6 +50,7 @@ impl<C: Cluster> Member<C> {
             Response::TopicsListed(response) => self.on_topic_list(response, now),
             Response::TopicIdsFetched(response) => self.on_topic_ids(&response, now),
             Response::PartitionsCounted(total) => self.records.on_partitions_counted(total, now),
+            Response::LogEndsFetched(ends) => self.health.on_log_ends(ends),
             Response::Written(reply) => {
                 self.writes
                     .on_writer_reply(&mut self.core, &self.cx, reply, now);

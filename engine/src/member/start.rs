@@ -132,6 +132,9 @@ fn new_core(settings: &Settings, leases: Arc<Leases>) -> EngineCore {
         if let Some(bound) = letters.and_then(DeadLetters::bound) {
             core.bound_letters(RouteId(route), bound);
         }
+        if let Some(max) = letters.and_then(DeadLetters::max_in_a_row) {
+            core.limit_dead_letter_streak(RouteId(route), max);
+        }
         if settings.circuit.is_some_and(|its| its.has_early_probes()) {
             core.enable_early_probes(RouteId(route));
         }

@@ -23,6 +23,8 @@ pub enum Intervention {
     AfterAttempt,
     /// The next attempt, or the next write of the record's dead letter, is due or running.
     Retried,
+    /// The next attempt is due, but does not start yet: the circuit breaker is open, or the partition is paused.
+    Queued,
 }
 
 impl fmt::Display for Intervention {
@@ -36,6 +38,7 @@ impl fmt::Display for Intervention {
             }
             Self::AfterAttempt => "an attempt is running: the record is given up if that fails",
             Self::Retried => "the record is tried again now",
+Self::Queued => "the retry is queued, but does not start while the circuit breaker is open or the partition is paused",
         })
     }
 }
@@ -60,40 +63,65 @@ pub enum InterventionError {
     TimedOut,
 }
 
-pub(crate) type Reply = Result<Intervention, InterventionError>;
+pub(crate) type Reply<T = Intervention> = Result<T, InterventionError>;
 
+/// An action on one record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action {
     GiveUp,
     Retry,
 }
 
+/// An action on the whole member. Its reply is the number of records or circuit breakers that it affects.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum BulkAction {
+    RetryAll,
+    Probe,
+}
+
 #[derive(Debug)]
-pub(crate) struct Request {
-    pub(crate) action: Action,
-    pub(crate) record: RecordId,
-    pub(crate) deadline: Timestamp,
-    pub(crate) reply: Sender<Reply>,
+pub(crate) struct Request<A = (Action, RecordId), T = Intervention> {
+    action: A,
+    deadline: Timestamp,
+    reply: Sender<Reply<T>>,
 }
 
 /// The caller's handle to a pending reply.
-pub(crate) struct Pending(Receiver<Reply>);
+pub(crate) struct Pending<T = Intervention>(Receiver<Reply<T>>);
 
-impl Request {
-    pub(crate) fn new(action: Action, record: &RecordId, now: Timestamp) -> (Self, Pending) {
+impl<A, T> Request<A, T> {
+    pub(crate) fn new(action: A, now: Timestamp) -> (Self, Pending<T>) {
         let (reply, pending) = crossbeam_channel::bounded(1);
-        let request = Self {
-            action,
-            record: record.clone(),
-            deadline: now.after(PICKUP_TIMEOUT),
-            reply,
+        let deadline = now.after(PICKUP_TIMEOUT);
+        (
+            Self {
+                action,
+                deadline,
+                reply,
+            },
+            Pending(pending),
+        )
+    }
+
+    /// Replies with the result of `execute`, unless the request is too late or the member is stopping.
+    pub(crate) fn serve(
+        self,
+        is_stopping: bool,
+        now: Timestamp,
+        execute: impl FnOnce(A) -> Reply<T>,
+    ) {
+        let reply = match (now > self.deadline, is_stopping) {
+            (true, _) => Err(InterventionError::TimedOut),
+            (false, true) => Err(InterventionError::Ended),
+            (false, false) => execute(self.action),
         };
-        (request, Pending(pending))
+        // The caller may have stopped waiting.
+        let _ = self.reply.send(reply);
     }
 }
 
-impl Pending {
-    pub(crate) fn wait(self) -> Reply {
+impl<T> Pending<T> {
+    pub(crate) fn wait(self) -> Reply<T> {
         // Wait one second longer, so that the reply to an accepted request arrives in time.
         match self.0.recv_timeout(PICKUP_TIMEOUT + Duration::from_secs(1)) {
             Ok(reply) => reply,

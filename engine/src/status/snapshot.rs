@@ -23,6 +23,7 @@ use crate::api::hooks::Preparing;
 use crate::config::circuit_breaker::CircuitStatus;
 use crate::kafka::{ClientError, TopicPartition};
 use crate::status::health::Health;
+use crate::status::lag_trend::Trend;
 
 /// A snapshot of the engine, at most a quarter of a second old.
 #[derive(Clone, Debug, Default)]
@@ -126,6 +127,11 @@ pub struct Status {
     pub troubles: Vec<Trouble>,
     /// The number of further problems that are not listed.
     pub more_troubles: usize,
+    /// The longest lanes whose first record has not failed: hot or slow keys.
+    pub(crate) longest_lanes: Vec<LongLane>,
+    /// The number of partitions of all subscribed topics, once it is known.
+    pub(crate) group_partitions: Option<usize>,
+    pub(crate) trend: Option<Trend>,
     /// True if the member has been ready at some time.
     pub(crate) was_ready: bool,
     pub(crate) started: Timestamp,
@@ -133,6 +139,16 @@ pub struct Status {
     pub(crate) at_millis: i64,
     pub(crate) history: History,
     pub(crate) member_info: Arc<MemberInfo>,
+}
+
+/// A lane with many records.
+#[derive(Clone, Debug)]
+pub(crate) struct LongLane {
+    pub(crate) partition: TopicPartition,
+    /// The offset of its next record, and that record's key if keys are shown.
+    pub(crate) offset: Option<i64>,
+    pub(crate) key: Option<Arc<str>>,
+    pub(crate) records: usize,
 }
 
 /// The status of one route.
@@ -194,8 +210,8 @@ pub struct PartitionStatus {
     pub highest_complete: i64,
     /// Incomplete offsets between `base` and `highest_complete`. With deferred keys, it is an estimate.
     pub holes: u64,
-    /// The log end offset, as of the last fetch; it does not advance while nothing is fetched. `None` before the first
-    /// fetch.
+    /// The log end offset, as of the last fetch. While nothing is fetched, it is requested every 5 s. `None` before the
+    /// first response.
     pub log_end: Option<i64>,
     /// True if fetching has reached the end of the log, which is the last stable offset while a transaction is open.
     /// False while the partition is paused. The records that were fetched may still be incomplete.
@@ -282,6 +298,11 @@ impl PartitionStatus {
         Some(u64::try_from(self.log_end?.saturating_sub(self.committed?)).unwrap_or(0))
     }
 
+    /// Returns true if the partition can't advance until its hole map shrinks.
+    pub(crate) fn is_map_full(&self) -> bool {
+        self.blocked_by_map || (self.lanes_behind_map > 0 && self.running == 0)
+    }
+
     /// Returns the [`PAUSE_REASONS`] that apply: why the partition is not fetched, or why no record above its highest
     /// complete offset starts.
     pub(crate) fn pause_reasons(&self, reserve_open: bool) -> impl Iterator<Item = &'static str> {
@@ -294,7 +315,7 @@ impl PartitionStatus {
         [
             (self.paused_by_user, user),
             (self.paused, by_buffers),
-            (self.blocked_by_map, map),
+            (self.is_map_full(), map),
         ]
         .into_iter()
         .filter_map(|(holds, reason)| holds.then_some(reason))

@@ -473,7 +473,13 @@ impl Cluster for MemoryCluster {
 
     fn topic_query(&mut self, query: TopicQuery) {
         let response = match query {
-            TopicQuery::PartitionCount => {
+            TopicQuery::LogEnds(partitions) => {
+                let end = |partition: &TopicPartition| {
+                    (partition.clone(), self.log.end_offset(partition).get())
+                };
+                Response::LogEndsFetched(partitions.iter().map(end).collect())
+            }
+            TopicQuery::PartitionCount { .. } => {
                 let topics = self
                     .log
                     .topics()

@@ -1,6 +1,6 @@
 //! The problems listed in `Status::troubles`: each kind appears with its details, and disappears on recovery.
 
-use keyway::{Circuit, CommitMode, DeadLetters, Exhausted, Record, Retry};
+use keyway::{Circuit, CommitMode, DeadLetters, Exhausted, Outcome, Record, Retry};
 use serde_json::json;
 
 use super::status_helpers::{
@@ -153,17 +153,30 @@ fn open_breaker_fails_only_strict_probe() {
 #[test]
 fn falls_behind_only_while_lag_grows() {
     let mut engine = engine(scripted_builder());
-    for _ in 0..50 {
+    for _ in 0..110 {
         feed(&mut engine, &[("hot", ""); 3]);
         engine.advance(SECOND);
     }
     let trouble = &json_of(&mut engine, "/status")["troubles"][0];
     assert_json_contains(
         trouble,
-        json!({"kind": "falls_behind", "partitions": [0], "behind": 100, "growth_per_s": 2.0}),
+        json!({"kind": "falls_behind", "partitions": [0], "behind": 220, "growth_per_s": 2.0}),
     );
-    assert_eq!(problem_kinds(engine.advance(40 * SECOND)), [""; 0]);
-    assert_eq!(engine.status().late(), Some(MINUTE));
+    assert_eq!(
+        problem_kinds(engine.advance(40 * SECOND)),
+        ["falls_behind"],
+        "hysteresis"
+    );
+    let status = json_of(engine.advance(80 * SECOND), "/status");
+    assert_eq!(status["troubles"], json!([]));
+    assert_json_contains(
+        &status["verdict"],
+        json!({"level": "good", "cause": "backlog"}),
+    );
+    assert_json_contains(
+        &status["recent"],
+        json!({"growth_per_s": -1.0, "catch_up_s": 100}),
+    );
 }
 
 #[test]
@@ -182,4 +195,64 @@ fn problem_limit_does_not_hide_full_map() {
     let status = engine.advance(2 * MINUTE).status();
     assert_eq!(problem_kinds(&mut engine)[98..], ["key_fails", "map_full"]);
     assert_eq!(99 + status.more_troubles, status.keys_failing());
+}
+
+#[test]
+fn dead_letters_are_a_problem_by_their_share() {
+    for mode in [CommitMode::default(), CommitMode::Transactional(SECOND)] {
+        let builder = base_builder()
+            .commit_mode(mode)
+            .dead_letters(DeadLetters::headers("dead"));
+        let mut engine = engine(builder.handler(reject_bad));
+        let mut feed_minute = |bad_of_ten| {
+            for second in 0..60 {
+                engine
+                    .feed(
+                        "t",
+                        0,
+                        "key",
+                        if second % 10 < bad_of_ten { "bad" } else { "" },
+                    )
+                    .advance(SECOND);
+            }
+            let troubles = engine.status().troubles.clone();
+            troubles
+                .first()
+                .map(|trouble| (trouble.kind.name(), trouble.error.clone()))
+        };
+        assert_eq!(feed_minute(3), None, "{mode:?}");
+        assert_eq!(
+            feed_minute(8),
+            Some(("dead_lettering", Some("rejected".to_owned()))),
+            "{mode:?}"
+        );
+        assert_eq!(feed_minute(0), None, "{mode:?}");
+    }
+}
+
+fn reject_bad(record: &Record) -> Outcome {
+    match record.value() {
+        Some(b"bad") => Outcome::DeadLetter("rejected".into()),
+        _ => Outcome::Done,
+    }
+}
+
+#[test]
+fn slow_series_of_dead_letters_stops_the_route() {
+    let letters = DeadLetters::headers("dead")
+        .at_most(100, MINUTE)
+        .at_most_in_a_row(20);
+    let mut engine = engine(base_builder().dead_letters(letters).handler(reject_bad));
+    for key in 0..30 {
+        engine.feed("t", 0, key.to_string(), "bad").advance(SECOND);
+    }
+    assert_eq!(engine.dead_letters().len(), 20);
+    assert_eq!(
+        problem_kinds(&mut engine),
+        ["circuit_open", "dead_lettering"]
+    );
+
+    // One success shows that the records are at fault.
+    engine.feed("t", 0, "good", "").advance(2 * MINUTE);
+    assert_eq!((engine.dead_letters().len(), engine.buffered()), (30, 0));
 }

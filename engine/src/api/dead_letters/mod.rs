@@ -36,6 +36,7 @@ pub struct DeadLetters {
     topic: Arc<str>,
     form: DeadLetterFormat,
     bound: Option<LetterBound>,
+    max_in_a_row: Option<u32>,
 }
 
 /// Where a dead letter stores its failure metadata.
@@ -70,6 +71,7 @@ impl DeadLetters {
             topic: topic.into().into(),
             form: DeadLetterFormat::Headers,
             bound: None,
+            max_in_a_row: None,
         }
     }
 
@@ -119,6 +121,22 @@ impl DeadLetters {
             }),
             ..self
         }
+    }
+
+    /// Limits the number of dead letters without a success between them. Default: no limit.
+    ///
+    /// It stops a route whose every record fails, even at a rate below [`at_most`](Self::at_most), and in the same way.
+    #[must_use]
+    #[doc(alias = "consecutive")]
+    pub fn at_most_in_a_row(self, letters: u32) -> Self {
+        Self {
+            max_in_a_row: Some(letters),
+            ..self
+        }
+    }
+
+    pub(crate) fn max_in_a_row(&self) -> Option<u32> {
+        self.max_in_a_row
     }
 
     pub(crate) fn bound(&self) -> Option<LetterBound> {

@@ -122,7 +122,7 @@ metrics! {
     LAG_SECONDS = "keyway_lag_seconds", Gauge [topic, partition];
     /// Log end offset minus committed offset: consumer lag as Kafka's tools report it.
     COMMITTED_LAG = "keyway_committed_lag_offsets", Gauge [topic, partition];
-    /// Incomplete offsets of a partition, up to the log end offset of the last fetch.
+    /// Incomplete offsets of a partition, up to the log end offset.
     LAG = "keyway_lag_offsets", Gauge [topic, partition];
     /// Incomplete offsets of all assigned partitions.
     LAG_TOTAL = "keyway_lag_total_offsets", Gauge;
@@ -234,6 +234,9 @@ metrics! {
     METADATA_DISCARDED = "keyway_metadata_discarded_total", Counter [reason: bad_text unknown_magic kafka_streams truncated
         trailing bad_length bad_run bad_zstd too_large not_canonical bad_check unknown_selector nested_envelope bad_envelope past_log_end
         no_leader_epoch];
+    /// Riders and hole maps that were lost, by partition. A series exists from its first loss on.
+    METADATA_LOSSES = "keyway_metadata_losses_total", Counter [topic, partition, kind: rider_dropped supplier_failed map_stripped
+        map_discarded];
     /// Hole maps omitted from a commit because they did not fit.
     METADATA_STRIPPED = "keyway_metadata_stripped_total", Counter;
     /// Bytes of each rider in an acknowledged commit.
@@ -276,6 +279,10 @@ metrics! {
     CLIENT_ERRORS = "keyway_client_errors_total", Counter [kind: transient denied fatal];
     /// Time that assigned partitions have waited for their committed offsets, or 0.
     RESTORING = "keyway_restoring_seconds", Gauge;
+    /// The level of the status page's verdict: 0 good or not yet known, 1 warn, 2 bad.
+    SEVERITY = "keyway_severity", Gauge;
+    /// 1 for each kind of problem that the status lists, 0 for the others.
+    TROUBLE = "keyway_trouble", Gauge [kind];
     /// 1 while the member is ready, else 0.
     READY = "keyway_ready", Gauge;
     /// 1 for each reason why the member is not ready, 0 for the others. The reasons are those of `NotReady::name`.

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::names::{ALL, Kind, metric};
+use super::names::{ALL, Kind, METADATA_LOSSES, metric};
 use super::series::Series;
 use super::{Labels, Text, facades};
 
@@ -105,11 +105,15 @@ impl Registry {
 
     /// Returns all series as Prometheus text.
     pub(crate) fn text(&self) -> String {
+        Self::combined_text([self])
+    }
+
+    /// Returns the series of several registries as Prometheus text, with each metric described once.
+    pub(crate) fn combined_text<'r>(registries: impl IntoIterator<Item = &'r Self>) -> String {
+        let mut all: Vec<_> = registries.into_iter().flat_map(Self::all_series).collect();
+        all.sort_by_key(|series| series.metric.name);
         let mut text = Text::default();
-        for family in self
-            .all_series()
-            .chunk_by(|one, next| one.metric.name == next.metric.name)
-        {
+        for family in all.chunk_by(|one, next| one.metric.name == next.metric.name) {
             let metric = family[0].metric;
             text.begin(metric.name, metric.kind, metric.help);
             family.iter().for_each(|series| series.write(&mut text));
@@ -146,6 +150,11 @@ pub(crate) fn remove(series: &Arc<Series>) {
 /// Adds one to the counter whose label has this value.
 pub(crate) fn count_one(name: &'static str, value: &'static str) {
     series(name, &[value]).add(1.0);
+}
+
+/// Counts a lost rider or hole map of a partition.
+pub(crate) fn count_metadata_loss(topic: &str, partition: i32, kind: &'static str) {
+    series(METADATA_LOSSES, &[topic, &partition.to_string(), kind]).add(1.0);
 }
 
 /// Sets a gauge.

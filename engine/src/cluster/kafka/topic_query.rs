@@ -9,15 +9,17 @@ use keyway_core::Timestamp;
 use crate::api::subscription::{Match, Subscription};
 use crate::base::replies::Replies;
 use crate::cluster::Response;
-use crate::kafka::{GroupClient, TopicIdentity};
+use crate::kafka::{GroupClient, OffsetSpec, TopicIdentity, TopicPartition};
 
 /// A topic metadata query.
 #[derive(Debug)]
 pub(crate) enum TopicQuery {
     /// Lists the cluster's topics, from any broker.
     Topics { requested_at: Timestamp },
-    /// Counts the partitions of the subscribed topics.
-    PartitionCount,
+    /// Counts the partitions of the subscribed topics. Unless records wait for the count, it has a short timeout.
+    PartitionCount { is_awaited: bool },
+    /// Fetches the log end offsets of these partitions.
+    LogEnds(Vec<TopicPartition>),
     /// Fetches the ids of these topics. A topic that was deleted and recreated has a new id.
     Ids {
         topics: Vec<Arc<str>>,
@@ -56,6 +58,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// connection may not be open yet.
 const PATTERN_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The timeout for log end offsets. The request may wait behind a fetch on the same connection.
+const LOG_END_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The thread that fetches topic metadata.
 pub(crate) struct TopicFetcher {
     pub(crate) group: GroupClient,
@@ -72,7 +77,12 @@ impl TopicFetcher {
                     requested_at,
                     found: self.topics(),
                 }),
-                TopicQuery::PartitionCount => Response::PartitionsCounted(self.partition_count()),
+                TopicQuery::PartitionCount { is_awaited } => {
+                    Response::PartitionsCounted(self.partition_count(is_awaited))
+                }
+                TopicQuery::LogEnds(partitions) => {
+                    Response::LogEndsFetched(self.log_ends(&partitions))
+                }
                 TopicQuery::Ids {
                     topics,
                     requested_at,
@@ -87,8 +97,22 @@ impl TopicFetcher {
         }
     }
 
-    fn partition_count(&self) -> Option<usize> {
-        let partitions = self.group.partitions(PATTERN_REQUEST_TIMEOUT).ok()?;
+    fn log_ends(&self, partitions: &[TopicPartition]) -> Vec<(TopicPartition, i64)> {
+        let ends = self
+            .group
+            .log_positions(partitions, OffsetSpec::Latest, LOG_END_TIMEOUT);
+        let ends = ends.unwrap_or_default().into_iter();
+        ends.filter_map(|(partition, end)| Some((partition, end.ok()?.0)))
+            .collect()
+    }
+
+    fn partition_count(&self, is_awaited: bool) -> Option<usize> {
+        let timeout = if is_awaited {
+            PATTERN_REQUEST_TIMEOUT
+        } else {
+            REQUEST_TIMEOUT
+        };
+        let partitions = self.group.partitions(timeout).ok()?;
         let topics = partitions.chunk_by(|one, other| one.topic == other.topic);
         Some(
             topics

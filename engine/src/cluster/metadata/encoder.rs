@@ -55,9 +55,15 @@ pub(crate) struct EncodedMetadata {
 
 impl EncodedMetadata {
     /// Updates the metrics after the broker has stored this metadata.
-    pub(crate) fn record_stored(&self, limits: &Limits) {
+    pub(crate) fn record_stored(&self, partition: &TopicPartition, limits: &Limits) {
+        let count_loss =
+            |kind| metrics::count_metadata_loss(&partition.topic, partition.partition, kind);
+        if self.text.stripped {
+            count_loss("map_stripped");
+        }
         if let Some(reason) = self.drop_reason {
             metrics::count_one(metrics::RIDER_DROPPED, reason);
+            count_loss("rider_dropped");
         }
         if let Some(bytes) = self.rider.bytes() {
             metrics::sample(metrics::RIDER_BYTES, bytes.len() as f64);
@@ -229,7 +235,7 @@ impl MetadataEncoder {
         reason: &'static str,
         error: &str,
     ) -> &'static str {
-        count_supplier_failure(reason);
+        count_supplier_failure(name, reason);
         let now = Instant::now();
         if self
             .warned_at

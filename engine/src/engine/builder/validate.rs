@@ -238,6 +238,7 @@ impl Builder {
                 user_client: self.client,
                 metric_labels: self.metric_labels,
                 log_keys: self.log_keys,
+                admin_api: self.admin_api,
                 tracer,
                 token_provider: self.token_provider,
             },

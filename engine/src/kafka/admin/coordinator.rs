@@ -17,6 +17,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 const NOT_FOUND: i32 = Rd::RD_KAFKA_RESP_ERR_GROUP_ID_NOT_FOUND as i32;
 
+const UNSUPPORTED: [i32; 2] = [
+    Rd::RD_KAFKA_RESP_ERR__UNSUPPORTED_FEATURE as i32,
+    Rd::RD_KAFKA_RESP_ERR_UNSUPPORTED_VERSION as i32,
+];
+
 /// The id of the broker that last described the group.
 #[derive(Default)]
 pub(super) struct Coordinator(Mutex<Option<i32>>);
@@ -76,6 +81,34 @@ impl Coordinator {
         }
     }
 
+    /// Returns the topics in which the group has committed offsets; `None` if the brokers can't describe groups, like
+    /// librdkafka's mock broker.
+    pub(super) fn committed_topics(
+        &self,
+        client: &Client,
+        group: &str,
+        timeout: Duration,
+    ) -> Result<Option<BTreeSet<String>>, ClientError> {
+        let start = Instant::now();
+        let mut cached = self.replace(None);
+        if cached.is_none() {
+            match self.describe(client, group, false, timeout) {
+                Err(error) if UNSUPPORTED.contains(&error.code().map_or(0, |code| code.number)) => {
+                    return Ok(None);
+                }
+                described => described?,
+            };
+            cached = self.replace(None);
+        }
+        // Another thread may have taken the id meanwhile. The caller retries after a timeout.
+        let broker = cached.ok_or_else(ClientError::timed_out)?;
+        let topics =
+            client.committed_topics(group, broker, timeout.saturating_sub(start.elapsed()));
+        let topics = topics.map_err(ClientError::of)?;
+        self.replace(Some(broker));
+        Ok(Some(topics))
+    }
+
     fn replace(&self, broker: Option<i32>) -> Option<i32> {
         let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::replace(&mut cached, broker)
@@ -86,6 +119,7 @@ fn dead_group() -> Description {
     Description {
         state: "Dead".to_owned(),
         members: 0,
+        assignments: Vec::new(),
         rights: Rights::default(),
     }
 }

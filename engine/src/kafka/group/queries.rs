@@ -131,7 +131,7 @@ impl GroupClient {
     }
 
     /// Returns one offset of each partition's log, with its leader epoch.
-    pub(in crate::kafka) fn log_positions(
+    pub(crate) fn log_positions(
         &self,
         partitions: &[TopicPartition],
         spec: OffsetSpec,

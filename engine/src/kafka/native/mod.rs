@@ -45,5 +45,6 @@ pub(crate) use properties::property_names;
 pub(crate) use queries::OffsetSpec;
 pub use queries::acls::Rights;
 pub(crate) use queries::describe::Description;
+pub use queries::describe::MemberAssignment;
 pub(crate) use raw::{Failure, name_of};
 pub(crate) use transactions::{GroupMetadata, StepFailure};

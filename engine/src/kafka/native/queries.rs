@@ -145,7 +145,7 @@ impl Client {
     ///
     /// librdkafka waits for a coordinator, and retries twice while an open transaction holds offsets of a partition.
     ///
-    /// The admin request for a group's offsets is not used here. It has the use after free that `describe.rs` explains.
+    /// The admin request for a group's offsets is not used here, since it needs the coordinator's id (`describe.rs`).
     pub(crate) fn committed(
         &self,
         partitions: &mut PartitionList,

@@ -57,6 +57,7 @@ impl CircuitLog {
                     topic,
                     at_most = limit.map(|limit| limit.letters),
                     per = limit.map(|limit| tracing::field::debug(limit.per)),
+                    in_a_row = slots.route_dead_letters(route).and_then(DeadLetters::max_in_a_row),
                     open_for = ?another,
                     latest = writes.last_dead_letter_cause(route).map(|error| logged_error(error)),
                     runbook = runbook::DEAD_LETTERS,

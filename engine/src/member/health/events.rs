@@ -54,7 +54,10 @@ impl OngoingIssues {
             let is_first_report = known.is_none()
                 && matches!(
                     kind,
-                    TroubleKind::FallsBehind | TroubleKind::MapFull | TroubleKind::RetentionAtRisk
+                    TroubleKind::DeadLettering
+                        | TroubleKind::FallsBehind
+                        | TroubleKind::MapFull
+                        | TroubleKind::RetentionAtRisk
                 );
             if is_repeat_due(current.entry(kind).or_insert(known.unwrap_or(now)), now)
                 || is_first_report

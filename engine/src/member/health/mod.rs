@@ -7,10 +7,13 @@
 
 mod circuits;
 mod client_errors;
+mod dead_letter_share;
 mod deferred;
 mod events;
-mod lag_trends;
+mod lag;
 mod latched_errors;
+mod log_ends;
+mod outages;
 mod readiness;
 mod snapshot;
 mod troubles;
@@ -24,9 +27,11 @@ use keyway_core::{
 };
 
 use self::circuits::CircuitLog;
+use self::dead_letter_share::DeadLetterShares;
 use self::events::OngoingIssues;
-use self::lag_trends::LagTrends;
 use self::latched_errors::{LatchedErrors, Probe};
+use self::log_ends::LogEnds;
+use self::outages::Outages;
 use self::snapshot::SnapshotBuilder;
 use self::troubles::{MAX_TROUBLES, TroubleFinder};
 use super::context::Context;
@@ -42,6 +47,7 @@ use crate::cluster::kafka::topic_query::{FoundTopics, TopicIdsFetched};
 use crate::config::resolved::Settings;
 use crate::kafka::{ClientError, TopicPartition};
 use crate::status::health::NotReady;
+use crate::status::lag_trend::LagTrends;
 use crate::status::metrics::publish::MetricsPublisher;
 use crate::status::snapshot::{History, Sample, SharedStatus, Status};
 
@@ -58,6 +64,9 @@ pub(crate) struct HealthMonitor {
     circuits: CircuitLog,
     history: History,
     lag_trends: LagTrends,
+    log_ends: LogEnds,
+    dead_letter_shares: DeadLetterShares,
+    outages: Outages,
     troubles: TroubleFinder,
     ongoing: OngoingIssues,
     started_at: Timestamp,
@@ -95,6 +104,9 @@ impl HealthMonitor {
             circuits: CircuitLog::default(),
             history: History::default(),
             lag_trends: LagTrends::default(),
+            log_ends: LogEnds::default(),
+            dead_letter_shares: DeadLetterShares::default(),
+            outages: Outages::default(),
             troubles: TroubleFinder::default(),
             ongoing: OngoingIssues::default(),
             started_at: now,
@@ -203,6 +215,24 @@ impl HealthMonitor {
         }
     }
 
+    /// Requests the log end offsets of the partitions that are not being fetched, if that is due.
+    pub(crate) fn refresh_log_ends(
+        &mut self,
+        cluster: &mut impl Cluster,
+        cx: &Context,
+        now: Timestamp,
+    ) {
+        self.log_ends.refresh(
+            cx.slots.assigned().map(|(_, partition)| partition),
+            cluster,
+            now,
+        );
+    }
+
+    pub(crate) fn on_log_ends(&mut self, ends: Vec<(TopicPartition, i64)>) {
+        self.log_ends.on_response(ends);
+    }
+
     pub(crate) fn is_status_due(&self, now: Timestamp) -> bool {
         now.since(self.published_at) >= STATUS_INTERVAL
     }
@@ -223,6 +253,7 @@ impl HealthMonitor {
         let topic_and_route = |slot| (&cx.slots.partition(slot).topic, cx.slots.route(slot));
         for (slot, counters) in core.take_tallies() {
             let (topic, route) = topic_and_route(slot);
+            self.dead_letter_shares.add(topic, &counters, now);
             self.metrics
                 .topics
                 .topic_entry(topic, route, now)
@@ -258,6 +289,7 @@ impl HealthMonitor {
             view,
             cx,
             latched: &self.latched,
+            log_ends: &self.log_ends,
             now,
         };
         let mut status = Status {
@@ -268,9 +300,14 @@ impl HealthMonitor {
             ..builder.build(core_status, &mut lanes, stuck)
         };
         self.add_sample(&mut status, now);
-        let lagging = self.lag_trends.troubles(&status, now);
+        let mut of_topics = lag::troubles(&self.lag_trends, &status, now.since(self.started_at));
+        of_topics.extend(
+            self.dead_letter_shares
+                .troubles(&cx.slots, view.writes, now),
+        );
+        of_topics.extend(self.outages.troubles(&status, &lanes, now));
         self.troubles
-            .fill_troubles(&mut status, &cx.slots, view.writes, &lanes, lagging, now);
+            .fill_troubles(&mut status, &cx.slots, view.writes, &lanes, of_topics, now);
         self.ongoing.track_troubles(cx, &status, now);
         self.ongoing.track_not_ready(&status.health.not_ready, now);
         for event in cx.take_events() {
@@ -297,8 +334,9 @@ impl HealthMonitor {
         self.was_ready |= reasons.all(|reason| matches!(reason, NotReady::CircuitOpen { .. }));
         (status.was_ready, status.started) = (self.was_ready, self.started_at);
         if self.history.record_sample(Sample::of(status, now)) {
-            self.lag_trends.add_sample(status, now);
+            lag::add_sample(&mut self.lag_trends, status, now.since(self.started_at));
         }
+        status.trend = self.lag_trends.total();
     }
 
     /// Returns for how long the member has been idle and caught up. Receiving no records is not enough, because fetches

@@ -16,6 +16,7 @@ impl<C> SnapshotBuilder<'_, C> {
             cx,
             latched,
             now,
+            ..
         } = *self;
         let partitions = view.partitions;
         let mut not_ready = Vec::new();

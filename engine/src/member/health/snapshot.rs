@@ -9,16 +9,18 @@ use keyway_offsets::Offset;
 use super::MemberView;
 use super::deferred::deferred_status;
 use super::latched_errors::LatchedErrors;
+use super::log_ends::LogEnds;
 use crate::cluster::Cluster;
 use crate::config::circuit_breaker::CircuitStatus;
 use crate::member::context::Context;
-use crate::status::snapshot::{PartitionStatus, RouteStatus, Status, Window};
+use crate::status::snapshot::{LongLane, PartitionStatus, RouteStatus, Status, Window};
 
 /// The inputs of one snapshot.
 pub(super) struct SnapshotBuilder<'a, C> {
     pub(super) view: &'a MemberView<'a, C>,
     pub(super) cx: &'a Context,
     pub(super) latched: &'a LatchedErrors,
+    pub(super) log_ends: &'a LogEnds,
     pub(super) now: Timestamp,
 }
 
@@ -68,7 +70,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
         let running = self.view.records.calls().offsets_in_slot(part.slot);
         let (committed, log_end) = (
             part.committed.map(Offset::get),
-            self.view.cluster.log_end(partition),
+            self.log_ends.get(partition, self.view.cluster),
         );
         // Records that have not been fetched are no older than the last fetched one.
         let has_unfetched = (part.paused || part.paused_by_user || self.view.core.is_full())
@@ -164,6 +166,17 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
             expired: counters.expired,
             superseded: counters.superseded,
             group_share: view.records.group_share(),
+            group_partitions: view.records.group_partitions(),
+            longest_lanes: lane_snapshot
+                .longest
+                .drain(..)
+                .map(|lane| LongLane {
+                    partition: cx.slots.partition(lane.slot).clone(),
+                    offset: lane.offset.map(Offset::get),
+                    key: lane.key,
+                    records: lane.records,
+                })
+                .collect(),
             retries_due: core.retries_due,
             stuck: calls.stuck_count(),
             replaced: calls.replaced_count(),

@@ -27,15 +27,15 @@ pub(super) struct TroubleFinder {
 }
 
 impl TroubleFinder {
-    /// Fills in `status.troubles`, the most severe problem first. `lagging` has the topics whose consumer lag is
-    /// growing.
+    /// Fills in `status.troubles`, the most severe problem first. `of_topics` has the problems that are found by
+    /// comparing snapshots.
     pub(super) fn fill_troubles(
         &mut self,
         status: &mut Status,
         slots: &Slots,
         writes: &Writes,
         lanes: &Survey,
-        lagging: Vec<Trouble>,
+        of_topics: Vec<Trouble>,
         now: Timestamp,
     ) {
         self.previous_start_times = std::mem::take(&mut self.current_start_times);
@@ -52,7 +52,7 @@ impl TroubleFinder {
             troubles.extend(self.open_circuit_trouble(route, status, lanes, now));
         }
         for part in &status.partitions {
-            if part.blocked_by_map || (part.lanes_behind_map > 0 && part.running == 0) {
+            if part.is_map_full() {
                 let full = self.ongoing_trouble(TroubleKind::MapFull, part.slot.index(), now);
                 troubles.push(Trouble {
                     behind: part.lag(),
@@ -61,7 +61,7 @@ impl TroubleFinder {
             }
             troubles.extend(self.deferred_troubles(part, now));
         }
-        troubles.extend(lagging);
+        troubles.extend(of_topics);
         troubles.extend(
             status
                 .health
@@ -199,6 +199,7 @@ fn failing_key_trouble(slots: &Slots, lane: &FailingLane, now: Timestamp) -> Tro
         error: lane.error.as_deref().map(shown_error),
         behind: Some(lane.behind as u64),
         attempt: Some(lane.attempt),
+        similar: Some(lane.similar),
         attempts: policy.attempts.map(u32::from),
         ..Trouble::new(TroubleKind::OnHold, now.since(lane.since)).at(partition, lane.offset.get())
     };

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use keyway_core::{GivenUp, TaskRef, Timestamp};
+use keyway_core::{CircuitState, GivenUp, PartitionSlot, TaskRef};
 use keyway_offsets::Offset;
 use keyway_rider::StateFault;
 
 use super::Records;
+use crate::api::context::RecordId;
 use crate::api::record::{Message, Record};
 use crate::api::rider as riders;
 use crate::base::log_limit::{LineKind, log};
@@ -14,7 +15,7 @@ use crate::base::runbook;
 use crate::kafka::TopicPartition;
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
-use crate::status::intervention::{Action, Intervention, InterventionError, Reply, Request};
+use crate::status::intervention::{Action, BulkAction, Intervention, InterventionError, Reply};
 
 impl Records {
     /// Executes an operator's request to retry or give up on a failing record.
@@ -22,17 +23,9 @@ impl Records {
         &mut self,
         core: &mut EngineCore,
         cx: &mut Context,
-        request: &Request,
-        is_stopping: bool,
-        now: Timestamp,
+        action: Action,
+        record: &RecordId,
     ) -> Reply {
-        if now > request.deadline {
-            return Err(InterventionError::TimedOut);
-        }
-        if is_stopping {
-            return Err(InterventionError::Ended);
-        }
-        let record = &request.record;
         let partition = TopicPartition::new(&*record.topic, record.partition);
         let (slot, _) = cx
             .slots
@@ -40,7 +33,7 @@ impl Records {
             .ok_or(InterventionError::NotAssigned)?;
         let offset = Offset::new(record.offset).ok_or(InterventionError::NotFailing)?;
         let now = self.drain_reports(core, cx);
-        let (kind, effect) = match request.action {
+        let (kind, effect) = match action {
             Action::GiveUp => (
                 "given_up",
                 core.give_up_record(slot, offset, now).map(to_intervention),
@@ -48,13 +41,44 @@ impl Records {
             Action::Retry => (
                 "retried",
                 core.retry_record(slot, offset, now)
-                    .then_some(Intervention::Retried),
+                    .then(|| retry_effect(core, cx, slot)),
             ),
         };
         let effect = effect.ok_or(InterventionError::NotFailing)?;
         tracing::info!(topic = record.topic, %partition, offset = record.offset, "operator request: {effect}");
         cx.record_event(kind, format!("{record}: {effect}"));
         Ok(effect)
+    }
+
+    /// Executes an operator's request for the whole member. Returns the number of affected records or circuit breakers.
+    pub(crate) fn intervene_in_bulk(
+        &mut self,
+        core: &mut EngineCore,
+        cx: &mut Context,
+        action: BulkAction,
+    ) -> usize {
+        let now = self.drain_reports(core, cx);
+        let (count, kind, what) = match action {
+            BulkAction::RetryAll => (core.retry_all(now), "retried", "failing records retried"),
+            BulkAction::Probe => (core.probe_now(now), "probed", "circuit breakers probed"),
+        };
+        tracing::info!("operator request: {what}: {count}");
+        cx.record_event(kind, format!("{what}: {count}"));
+        count
+    }
+}
+
+/// Returns whether a retry that is due can start.
+fn retry_effect(core: &EngineCore, cx: &Context, slot: PartitionSlot) -> Intervention {
+    let status = core.status();
+    let circuit = status.routes[cx.slots.route(slot).index()].circuit;
+    let is_paused = status
+        .partitions
+        .iter()
+        .any(|part| part.slot == slot && part.paused_by_user);
+    match is_paused || circuit.is_some_and(|state| state != CircuitState::Closed) {
+        true => Intervention::Queued,
+        false => Intervention::Retried,
     }
 }
 
@@ -110,8 +134,8 @@ pub(crate) fn log_on_hold(cx: &Context, at: &TaskRef, key: Option<&str>, without
 /// Logs that a partition's commits no longer carry its rider state.
 pub(crate) fn log_rider_state_lost(partition: &TopicPartition, offset: Offset, fault: StateFault) {
     match fault {
-        StateFault::Panicked => riders::count_supplier_failure("state_panicked"),
-        StateFault::WrongType => riders::count_supplier_failure("wrong_update"),
+        StateFault::Panicked => riders::count_supplier_failure(partition, "state_panicked"),
+        StateFault::WrongType => riders::count_supplier_failure(partition, "wrong_update"),
         // The partition has no rider state: none is configured, or its factory panicked, which has already been logged.
         _ => {
             tracing::error!(

@@ -1,4 +1,5 @@
-//! This member's share of the group's rate limit: its partitions, out of all that the group subscribes to.
+//! This member's share of the group: its partitions, out of all that the group subscribes to. The status shows it, and
+//! the group's rate limit is divided by it.
 
 use std::time::Duration;
 
@@ -14,9 +15,14 @@ const RECOUNT_INTERVAL: Duration = Duration::from_secs(60);
 /// The delay before a failed count is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// The time between two counts, failed or not, if only the status needs them. Each lists all topics of the cluster.
+const STATUS_RECOUNT_INTERVAL: Duration = Duration::from_secs(300);
+
 /// Tracks the two numbers.
 #[derive(Debug, Default)]
 pub(super) struct GroupShare {
+    /// True if the group has a rate limit.
+    limits_rate: bool,
     assigned: usize,
     total: Option<usize>,
     /// When to count next; `None` while a count is in flight.
@@ -24,8 +30,9 @@ pub(super) struct GroupShare {
 }
 
 impl GroupShare {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(limits_rate: bool) -> Self {
         Self {
+            limits_rate,
             count_at: Some(Timestamp::ZERO),
             ..Self::default()
         }
@@ -34,12 +41,17 @@ impl GroupShare {
     /// Sets the number of assigned partitions, and requests a count if it has changed or one is due.
     pub(super) fn update(&mut self, assigned: usize, cluster: &mut impl Cluster, now: Timestamp) {
         let has_changed = std::mem::replace(&mut self.assigned, assigned) != assigned;
+        if assigned == 0 && !self.limits_rate {
+            return;
+        }
         if self
             .count_at
             .take_if(|at| has_changed || *at <= now)
             .is_some()
         {
-            cluster.topic_query(TopicQuery::PartitionCount);
+            cluster.topic_query(TopicQuery::PartitionCount {
+                is_awaited: self.limits_rate,
+            });
         }
     }
 
@@ -48,12 +60,21 @@ impl GroupShare {
         // A broker that has just started may not list all topics.
         let total = total.filter(|total| *total >= self.assigned.max(1));
         self.total = total.or(self.total);
-        self.count_at = Some(now.after(total.map_or(RETRY_DELAY, |_| RECOUNT_INTERVAL)));
+        self.count_at = Some(now.after(match (self.limits_rate, total) {
+            (false, _) => STATUS_RECOUNT_INTERVAL,
+            (true, Some(_)) => RECOUNT_INTERVAL,
+            (true, None) => RETRY_DELAY,
+        }));
     }
 
-    /// Returns the share from 0 to 1. It is 0 until the partitions have been counted.
-    pub(super) fn fraction(&self) -> f64 {
+    pub(super) fn total(&self) -> Option<usize> {
         self.total
-            .map_or(0.0, |total| (self.assigned as f64 / total as f64).min(1.0))
+    }
+
+    /// Returns the share of the group's rate limit from 0 to 1, if there is one. It is 0 until the partitions have been
+    /// counted.
+    pub(super) fn fraction(&self) -> Option<f64> {
+        let of = |total| (self.assigned as f64 / total as f64).min(1.0);
+        self.limits_rate.then(|| self.total.map_or(0.0, of))
     }
 }

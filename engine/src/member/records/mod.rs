@@ -55,8 +55,7 @@ pub(crate) struct Records {
     pools: Vec<WorkerPool>,
     streams: Vec<OpenStream>,
     rate_limits: RateLimits,
-    /// Set if the group has a rate limit.
-    group_share: Option<GroupShare>,
+    group_share: GroupShare,
     reports: Reports,
     poll_state: PollState,
     lanes: LaneAssigner,
@@ -91,7 +90,7 @@ impl Records {
             pools,
             streams: settings.routes.iter().filter_map(open_stream).collect(),
             rate_limits,
-            group_share: settings.group_rate.map(|_| GroupShare::new()),
+            group_share: GroupShare::new(settings.group_rate.is_some()),
             reports,
             poll_state: PollState::default(),
             lanes: LaneAssigner::new(settings, seed),
@@ -116,21 +115,29 @@ impl Records {
         cx: &Context,
         now: Timestamp,
     ) {
-        if let Some(share) = &mut self.group_share {
-            share.update(cx.slots.assigned().count(), cluster, now);
-            self.rate_limits.set_group_share(share.fraction(), now);
-        }
+        self.group_share
+            .update(cx.slots.assigned().count(), cluster, now);
+        self.apply_group_share(now);
     }
 
     pub(crate) fn on_partitions_counted(&mut self, total: Option<usize>, now: Timestamp) {
-        if let Some(share) = &mut self.group_share {
-            share.on_counted(total, now);
-            self.rate_limits.set_group_share(share.fraction(), now);
+        self.group_share.on_counted(total, now);
+        self.apply_group_share(now);
+    }
+
+    fn apply_group_share(&mut self, now: Timestamp) {
+        if let Some(fraction) = self.group_share.fraction() {
+            self.rate_limits.set_group_share(fraction, now);
         }
     }
 
+    /// Returns the number of partitions of all subscribed topics, once they have been counted.
+    pub(crate) fn group_partitions(&self) -> Option<usize> {
+        self.group_share.total()
+    }
+
     pub(crate) fn group_share(&self) -> Option<f64> {
-        self.group_share.as_ref().map(GroupShare::fraction)
+        self.group_share.fraction()
     }
 
     pub(crate) fn deferred(&self) -> &DeferredKeys {

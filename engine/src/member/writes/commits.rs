@@ -150,6 +150,7 @@ impl Writes {
         }
         for staged in stored_records(&response.finished, &response.staged) {
             if let Carried::Letter { payload, .. } = &staged.carried {
+                self.record_dead_letter_cause(cx, &staged.at, payload);
                 let key = payload.logged_key(&cx.shared);
                 self.dead_letter_errors
                     .on_written(cx, &staged.at, key.as_deref(), now);

@@ -19,7 +19,7 @@ use crate::member::context::Context;
 /// Why records became dead letters, and why dead letters can't be written.
 #[derive(Default)]
 pub(super) struct DeadLetterErrors {
-    /// The handler error of the latest dead letter on each route that limits them. It is logged when the limit is exceeded.
+    /// The handler error of the latest dead letter on each route.
     last_causes: HashMap<RouteId, Arc<str>>,
     /// The error of the last write, and since when writes have been failing.
     write_error: Option<(ClientError, Timestamp)>,
@@ -104,15 +104,21 @@ impl Writes {
             );
             return None;
         };
-        if topic.bound().is_some() {
-            let route = cx.slots.route(letter.at.slot);
-            let cause = letter
-                .payload
-                .failures()
-                .map(|failures| (route, failures.error));
-            self.dead_letter_errors.last_causes.extend(cause);
-        }
+        self.record_dead_letter_cause(cx, &letter.at, &letter.payload);
         Some(topic)
+    }
+
+    /// Keeps the handler error of a record that becomes a dead letter.
+    pub(super) fn record_dead_letter_cause(
+        &mut self,
+        cx: &Context,
+        at: &TaskRef,
+        payload: &Message,
+    ) {
+        let cause = payload
+            .failures()
+            .map(|failures| (cx.slots.route(at.slot), failures.error));
+        self.dead_letter_errors.last_causes.extend(cause);
     }
 
     /// Queues a dead letter for the next [`Writes::flush`].

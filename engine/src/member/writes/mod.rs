@@ -152,7 +152,7 @@ impl Writes {
         self.dead_letter_errors.write_error()
     }
 
-    /// Returns the handler error of a route's latest dead letter, if the route limits its dead letters.
+    /// Returns the handler error of a route's latest dead letter.
     pub(crate) fn last_dead_letter_cause(&self, route: RouteId) -> Option<&Arc<str>> {
         self.dead_letter_errors.last_cause(route)
     }

@@ -9,9 +9,10 @@ use crate::config::circuit_breaker::CircuitStatus;
 use crate::kafka::TopicPartition;
 use crate::status::health::{Health, NotReady};
 use crate::status::snapshot::{
-    Event, History, MemberInfo, PartitionStatus, RouteStatus, SAMPLE_INTERVAL, Sample, Status,
-    Trouble,
+    Event, History, LongLane, MemberInfo, PartitionStatus, RouteStatus, SAMPLE_INTERVAL, Sample,
+    Status, Trouble,
 };
+use crate::status::verdict::{Level, Verdict};
 
 /// Number of values in each history series: ten minutes.
 const HISTORY_VALUES: usize = 60;
@@ -43,10 +44,14 @@ pub(super) fn status(status: &Status, health: &Health, detailed: Option<&TopicPa
         "ready": super::is_ready(health, status.was_ready),
         "stopping": status.stopping,
         "totals": totals_json(status),
-        "recent": recent_stats_json(&status.history),
+        "recent": recent_stats_json(status),
         "limits": limits_json(member_info, status),
         "history": history_json(&status.history),
     });
+    all["verdict"] = Verdict::of_member(status, health).to_json();
+    all["admin_api"] = member_info.admin_api.into();
+    all["group_partitions"] = status.group_partitions.into();
+    all["longest_lanes"] = status.longest_lanes.iter().map(lane_json).collect();
     all["not_ready"] = health.not_ready.iter().map(reason).collect();
     all["routes"] = status
         .routes
@@ -92,11 +97,16 @@ fn totals_json(status: &Status) -> Value {
     })
 }
 
-fn recent_stats_json(history: &History) -> Value {
+fn recent_stats_json(status: &Status) -> Value {
+    let history = &status.history;
+    let previous = history.sample_before(SAMPLE_INTERVAL);
     let (latest, calls) = (&history.latest, history.recent_call_durations());
     let [minute, hour] = [60, 3600].map(|time| history.sample_before(Duration::from_secs(time)));
     json!({
-        "done_per_s": round_to_hundredths(latest.rate_since(history.sample_before(SAMPLE_INTERVAL))),
+        "done_per_s": round_to_hundredths(latest.rate_since(previous)),
+        "dead_letters_per_s": round_to_hundredths(latest.dead_letter_rate_since(previous)),
+        "growth_per_s": status.trend.and_then(|trend| trend.growth).map(round_to_hundredths),
+        "catch_up_s": status.trend.and_then(|trend| trend.catch_up()).map(|time| time.as_secs()),
         "failed_last_minute": latest.failed - minute.failed,
         "dead_letters_last_hour": latest.dead_letters - hour.dead_letters,
         "attempt_p50_s": calls.quantile(0.5).map(seconds),
@@ -144,7 +154,7 @@ fn trouble_json(trouble: &Trouble) -> Value {
     });
     json!({
         "kind": trouble.kind.name(),
-        "level": if trouble.is_bad() { "bad" } else { "warn" },
+        "level": Level::of(trouble).name(),
         "runbook": trouble.kind.runbook(),
         "topic": trouble.topic.as_deref(),
         "partition": trouble.partition().map(|only| only.partition),
@@ -154,12 +164,23 @@ fn trouble_json(trouble: &Trouble) -> Value {
         "since_s": seconds(trouble.lasting),
         "behind": trouble.behind,
         "error": trouble.error,
+        "similar": trouble.similar,
         "attempt": trouble.attempt,
         "attempts": trouble.attempts,
         "next_attempt_s": trouble.next_attempt.map(seconds),
         "then": then,
         "then_in_s": trouble.then_in.map(seconds),
         "growth_per_s": trouble.growth.map(round_to_hundredths),
+    })
+}
+
+fn lane_json(lane: &LongLane) -> Value {
+    json!({
+        "topic": &*lane.partition.topic,
+        "partition": lane.partition.partition,
+        "offset": lane.offset,
+        "key": lane.key.as_deref(),
+        "records": lane.records,
     })
 }
 

@@ -14,8 +14,9 @@ use crate::base::metrics::*;
 use crate::kafka::TopicPartition;
 use crate::status::health::NotReady;
 use crate::status::snapshot::{
-    LIMIT_REASONS, PAUSE_REASONS, PartitionStatus, RouteStatus, SharedStatus, Status,
+    LIMIT_REASONS, PAUSE_REASONS, PartitionStatus, RouteStatus, SharedStatus, Status, TroubleKind,
 };
+use crate::status::verdict::Verdict;
 
 /// How often all series are registered with the metrics recorders again, so that a recorder installed after the
 /// engine's start sees them too. With thousands of partitions this takes milliseconds.
@@ -70,6 +71,7 @@ impl MetricsPublisher {
             publish_causal(causal);
         }
         publish_readiness_and_pauses(status);
+        publish_verdict(status);
         if self
             .registered_at
             .is_none_or(|at| now.since(at) >= REGISTER_INTERVAL)
@@ -83,6 +85,9 @@ impl MetricsPublisher {
     pub(crate) fn clear_partition_metrics(&mut self) {
         self.lags.publish(std::iter::empty());
         self.topics.clear_gauges();
+        for kind in TroubleKind::OF_MEMBERS {
+            series(TROUBLE, &[kind.name()]).set(0.0);
+        }
     }
 }
 
@@ -160,7 +165,7 @@ fn lag_values(part: &PartitionStatus) -> (&TopicPartition, [Option<f64>; 3]) {
 /// Publishes the gauges of records, bytes, calls and wait times.
 fn publish_load(status: &Status) {
     let parts = status.partitions.iter();
-    let blocked = parts.clone().filter(|part| part.blocked_by_map);
+    let blocked = parts.clone().filter(|part| part.is_map_full());
     let paced = parts.clone().filter(|part| part.paced);
     let held = |route: &&RouteStatus| route.is_circuit_open();
     for (name, value) in [
@@ -220,6 +225,16 @@ fn publish_causal(causal: &CausalStatus) {
     }
     let longest = causal.longest_hold.unwrap_or_default();
     set_gauge(CAUSAL_LONGEST_HOLD, longest.as_secs_f64());
+}
+
+/// Publishes the verdict's level and the problems behind it.
+fn publish_verdict(status: &Status) {
+    let level = Verdict::of_member(status, &status.health).level;
+    set_gauge(SEVERITY, level.severity().unwrap_or(0).into());
+    for kind in TroubleKind::OF_MEMBERS {
+        let is_present = status.troubles.iter().any(|trouble| trouble.kind == kind);
+        series(TROUBLE, &[kind.name()]).set(is_present.into());
+    }
 }
 
 /// Publishes readiness and pause reasons.

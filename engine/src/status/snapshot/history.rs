@@ -44,8 +44,16 @@ impl Sample {
 
     /// Returns the throughput in records per second since an earlier sample.
     pub(crate) fn rate_since(&self, earlier: &Self) -> f64 {
-        let time = self.at.since(earlier.at).max(Duration::from_secs(1));
-        (self.done - earlier.done) as f64 / time.as_secs_f64()
+        (self.done - earlier.done) as f64 / self.seconds_since(earlier)
+    }
+
+    /// Returns the part of that throughput that became dead letters.
+    pub(crate) fn dead_letter_rate_since(&self, earlier: &Self) -> f64 {
+        (self.dead_letters - earlier.dead_letters) as f64 / self.seconds_since(earlier)
+    }
+
+    fn seconds_since(&self, earlier: &Self) -> f64 {
+        self.at.since(earlier.at).as_secs_f64().max(1.0)
     }
 }
 

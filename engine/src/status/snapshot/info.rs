@@ -16,6 +16,8 @@ pub(crate) struct MemberInfo {
     pub(crate) dead_letter_topics: Vec<Option<String>>,
     pub(crate) shows_keys: bool,
     pub(crate) defers_keys: bool,
+    /// Whether the command serves its admin API; `None` in the library.
+    pub(crate) admin_api: Option<bool>,
     pub(crate) buffer_limit_bytes: usize,
     pub(crate) commit_every: Duration,
 }
@@ -40,6 +42,7 @@ impl MemberInfo {
                 .map(|letters| Some(letters?.topic().to_owned()))
                 .collect(),
             shows_keys: settings.log_keys,
+            admin_api: settings.admin_api,
             defers_keys: settings.key_isolation.defers_keys,
             buffer_limit_bytes: settings.buffers.total_bytes,
             commit_every: settings.commit.interval,

@@ -47,6 +47,9 @@ pub struct Trouble {
     pub then_in: Option<Duration>,
     /// The growth of consumer lag, in offsets per second.
     pub growth: Option<f64>,
+    /// For a key that is failing or on hold, the number of keys with the same kind and error, including this one and
+    /// those that are not listed.
+    pub similar: Option<usize>,
 }
 
 /// The kind of a [`Trouble`]. Kinds are ordered, the worst first.
@@ -57,6 +60,12 @@ pub enum TroubleKind {
     Denied,
     /// A route's circuit breaker is open, so only probes run.
     CircuitOpen,
+    /// At least half of a topic's latest records became dead letters.
+    DeadLettering,
+    /// Records wait for a dependency that is [unavailable](crate::Failure::unavailable).
+    DependencyUnavailable,
+    /// A group has members and remaining records, and completes none. Only `keyway group serve` reports it.
+    NoProgress,
     /// The next records of a partition can't be read.
     Unreadable,
     /// Dead letters can't be written.
@@ -80,15 +89,52 @@ pub enum TroubleKind {
     CallHangs,
     /// The first record of a key has failed, and is being retried.
     KeyFails,
+    /// A committed offset does not advance. Only `keyway group serve` reports it.
+    CommitStands,
 }
 
 impl TroubleKind {
+    /// The kinds that a member reports.
+    pub(crate) const OF_MEMBERS: [Self; 15] = [
+        Self::Denied,
+        Self::CircuitOpen,
+        Self::DeadLettering,
+        Self::DependencyUnavailable,
+        Self::Unreadable,
+        Self::DeadLettersBlocked,
+        Self::OutputsRefused,
+        Self::OnHold,
+        Self::RetentionAtRisk,
+        Self::MetadataNotStored,
+        Self::MapFull,
+        Self::CatchUpFails,
+        Self::FallsBehind,
+        Self::CallHangs,
+        Self::KeyFails,
+    ];
+
     /// Returns the JSON name, the runbook anchor and the description.
     fn labels(self) -> [&'static str; 3] {
         use runbook::*;
         match self {
             Self::Denied => ["denied", DENIED, "access is denied"],
             Self::CircuitOpen => ["circuit_open", CIRCUIT_OPEN, "a circuit breaker is open"],
+            Self::DeadLettering => [
+                "dead_lettering",
+                DEAD_LETTERS,
+                "most records become dead letters",
+            ],
+            Self::DependencyUnavailable => [
+                "dependency_unavailable",
+                DEPENDENCY_UNAVAILABLE,
+                "a dependency is unavailable",
+            ],
+            Self::NoProgress => ["no_progress", NO_PROGRESS, "nothing is being processed"],
+            Self::CommitStands => [
+                "commit_stands",
+                A_KEY_FAILS,
+                "a committed offset is not advancing",
+            ],
             Self::Unreadable => ["unreadable", UNREADABLE, "records can't be read"],
             Self::DeadLettersBlocked => [
                 "dead_letters_blocked",
@@ -153,6 +199,7 @@ impl Trouble {
             then: None,
             then_in: None,
             growth: None,
+            similar: None,
         }
     }
 
@@ -170,6 +217,11 @@ impl Trouble {
     pub(crate) fn with_error(self, error: impl fmt::Display) -> Self {
         let error = Some(error.to_string());
         Self { error, ..self }
+    }
+
+    /// Returns true if the record's key continues after the last attempt, without an operator.
+    pub(crate) fn ends_by_itself(&self) -> bool {
+        matches!(self.then, Some(Exhausted::DeadLetter | Exhausted::Skip))
     }
 
     /// Returns the affected partition, if there is exactly one.

@@ -9,7 +9,9 @@ use crate::api::output::Output;
 use crate::kafka::TopicPartition;
 use crate::member::{Inbound, PauseTarget};
 use crate::status::http::Answer;
-use crate::status::intervention::{Action, Intervention, InterventionError, Reply, Request};
+use crate::status::intervention::{
+    Action, BulkAction, Intervention, InterventionError, Reply, Request,
+};
 use crate::status::snapshot::Status;
 
 impl TestEngine {
@@ -46,6 +48,22 @@ impl TestEngine {
         self.intervene(Action::Retry, record)
     }
 
+    /// Retries all failing records with the next [`run`](Self::run), and returns their number.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`Engine::retry_all`](crate::Engine::retry_all).
+    pub fn retry_all(&mut self) -> Result<usize, InterventionError> {
+        self.request(BulkAction::RetryAll, Inbound::InterveneInBulk)
+    }
+
+    /// Makes the open circuit breakers probe with the next [`run`](Self::run), and returns their number.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`Engine::probe_now`](crate::Engine::probe_now).
+    pub fn probe_now(&mut self) -> Result<usize, InterventionError> {
+        self.request(BulkAction::Probe, Inbound::InterveneInBulk)
+    }
+
     /// Pauses partitions, as [`Engine::pause`](crate::Engine::pause) does, until they are resumed or the engine
     /// restarts.
     pub fn pause(&mut self, partitions: &[TopicPartition]) -> &mut Self {
@@ -72,11 +90,15 @@ impl TestEngine {
     }
 
     fn intervene(&mut self, action: Action, record: &RecordId) -> Reply {
+        self.request((action, record.clone()), Inbound::Intervene)
+    }
+
+    fn request<A, T>(&mut self, action: A, message: fn(Request<A, T>) -> Inbound) -> Reply<T> {
         // Let the member first process any partition loss that the test has just caused.
         self.step_member(false);
         let member = self.member.as_ref().ok_or(InterventionError::Ended)?;
-        let (request, pending) = Request::new(action, record, self.timestamp());
-        member.send_message(Inbound::Intervene(request));
+        let (request, pending) = Request::new(action, self.timestamp());
+        member.send_message(message(request));
         self.step_member(false);
         pending.wait()
     }

@@ -74,7 +74,7 @@ impl CommitBuilder {
         offset: &CommitOffset<'_>,
     ) {
         self.owned.record_stored(part, &encoded.rider, offset);
-        encoded.record_stored(&plan.limits);
+        encoded.record_stored(&offset.tp, &plan.limits);
         if let Some(observer) = &self.observer {
             guarded(|| observer.committed(&offset.tp, offset.offset, offset.metadata));
         }

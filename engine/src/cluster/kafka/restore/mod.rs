@@ -308,6 +308,7 @@ impl Restorer {
             }));
         }
         metrics::count_one(metrics::METADATA_DISCARDED, discarded.reason);
+        metrics::count_metadata_loss(&partition.topic, partition.partition, "map_discarded");
         tracing::warn!(
             topic = &*partition.topic,
             %partition,

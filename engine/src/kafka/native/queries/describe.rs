@@ -1,9 +1,10 @@
-//! `DescribeConsumerGroups`, always addressed to a broker by its id.
+//! `DescribeConsumerGroups` and `ListConsumerGroupOffsets`, always addressed to a broker by its id.
 //!
 //! Without an id librdkafka (2.16.0, issue 4605) looks up the coordinator itself. If the request times out before that broker
 //! is connected, the lookup lives on, and later uses the freed request (`rd_kafka_admin_coord_request`). Every admin request to
 //! a coordinator has this bug, and one that names its broker never enters that code.
 
+use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::ptr;
 use std::time::Duration;
@@ -11,7 +12,10 @@ use std::time::Duration;
 use rdkafka_sys::{self as sys, rd_kafka_admin_op_t};
 
 use super::acls::Rights;
-use super::{Client, Event, Failure, Options, Queue, array, event_result, raw};
+use super::{
+    Client, Event, Failure, Options, Queue, array, event_result, list, raw, wait_for_result,
+};
+use crate::kafka::TopicPartition;
 
 /// A group as its coordinator describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,8 +24,23 @@ pub(crate) struct Description {
     pub(crate) state: String,
     /// The number of members. A crashed member counts until its session times out.
     pub(crate) members: usize,
+    /// Each member with its partitions.
+    pub(crate) assignments: Vec<MemberAssignment>,
     /// This client's authorized operations on the group.
     pub(crate) rights: Rights,
+}
+
+/// A member of a group, and the partitions that it owns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[doc(alias = "MemberDescription")]
+pub struct MemberAssignment {
+    /// The member's `client.id`.
+    pub client_id: String,
+    /// The address from which it is connected to the coordinator.
+    pub host: String,
+    /// Its partitions. They may be missing while the group rebalances.
+    pub partitions: Vec<TopicPartition>,
 }
 
 /// Requests to describe one group, each to another broker. librdkafka discards results that arrive after this is dropped.
@@ -45,6 +64,52 @@ impl Client {
             with_rights,
             queue: Queue::new(self),
         })
+    }
+
+    /// Returns the topics in which a group has committed offsets, sorted. `coordinator` is the broker to ask.
+    pub(crate) fn committed_topics(
+        &self,
+        group: &str,
+        coordinator: i32,
+        timeout: Duration,
+    ) -> Result<BTreeSet<String>, Failure> {
+        let operation = rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_LISTCONSUMERGROUPOFFSETS;
+        let options = Options::new(self, operation, timeout)?;
+        options.set_broker(coordinator)?;
+        let (group, queue) = (raw::c_string(group)?, Queue::new(self));
+        // SAFETY: live client, C string, options and queue. A null list means all partitions. The request is copied, and
+        // is destroyed once.
+        unsafe {
+            let mut request =
+                sys::rd_kafka_ListConsumerGroupOffsets_new(group.as_ptr(), ptr::null());
+            sys::rd_kafka_ListConsumerGroupOffsets(
+                self.handle(),
+                ptr::from_mut(&mut request),
+                1,
+                options.0.as_ptr(),
+                queue.0.as_ptr(),
+            );
+            sys::rd_kafka_ListConsumerGroupOffsets_destroy(request);
+        }
+        let event = wait_for_result(&queue, timeout)?;
+        let mut topics = BTreeSet::new();
+        // SAFETY: the result and all that it points to belong to the event, which lives to the end.
+        unsafe {
+            let result = sys::rd_kafka_event_ListConsumerGroupOffsets_result(event.0.as_ptr());
+            let mut count = 0;
+            let groups = match result.is_null() {
+                true => ptr::null_mut(),
+                false => sys::rd_kafka_ListConsumerGroupOffsets_result_groups(result, &mut count),
+            };
+            for &group in array(groups.cast_const(), count) {
+                raw::peek_error(sys::rd_kafka_group_result_error(group))?;
+                let partitions = list::elements(sys::rd_kafka_group_result_partitions(group));
+                let committed =
+                    partitions.filter(|partition| partition.offset >= 0 || partition.code != 0);
+                topics.extend(committed.map(|partition| partition.topic.into_owned()));
+            }
+        }
+        Ok(topics)
     }
 }
 
@@ -100,11 +165,38 @@ fn read(event: &Event) -> Result<Description, Failure> {
         raw::peek_error(sys::rd_kafka_ConsumerGroupDescription_error(group))?;
         let operations =
             sys::rd_kafka_ConsumerGroupDescription_authorized_operations(group, &mut count);
+        let members = sys::rd_kafka_ConsumerGroupDescription_member_count(group);
+        let member =
+            |index| read_member(sys::rd_kafka_ConsumerGroupDescription_member(group, index));
         Ok(Description {
             state: raw::owned(raw::group_state_name(raw::group_state(group)))
                 .unwrap_or_else(|| "Unknown".to_owned()),
-            members: sys::rd_kafka_ConsumerGroupDescription_member_count(group),
+            members,
+            assignments: (0..members).map(member).collect(),
             rights: Rights::of(operations, count),
         })
+    }
+}
+
+/// # Safety
+/// `member` points to a description that lives during the call.
+unsafe fn read_member(member: *const sys::rd_kafka_MemberDescription_t) -> MemberAssignment {
+    // SAFETY: alive, as the caller guarantees; its strings and its assignment belong to it, and are copied.
+    unsafe {
+        let assignment = sys::rd_kafka_MemberDescription_assignment(member);
+        let partitions = match assignment.is_null() {
+            true => ptr::null(),
+            false => sys::rd_kafka_MemberAssignment_partitions(assignment),
+        };
+        let host = raw::owned(sys::rd_kafka_MemberDescription_host(member)).unwrap_or_default();
+        MemberAssignment {
+            client_id: raw::owned(sys::rd_kafka_MemberDescription_client_id(member))
+                .unwrap_or_default(),
+            // Brokers send Java's form of an address without a name: `/10.0.0.7`.
+            host: host.trim_start_matches('/').to_owned(),
+            partitions: list::elements(partitions)
+                .map(|element| TopicPartition::new(&*element.topic, element.partition))
+                .collect(),
+        }
     }
 }

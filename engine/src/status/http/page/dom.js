@@ -1,6 +1,6 @@
 // Makes an element. Children may be nested in arrays; `null` and `false` are left out, also among the attributes.
 function tag(name, attributes, ...children) {
-  const isDrawn = name === "svg" || name === "path";
+  const isDrawn = ["svg", "path", "rect", "title"].includes(name);
   const element = isDrawn ? document.createElementNS("http://www.w3.org/2000/svg", name) : document.createElement(name);
   const isThere = value => value != null && value !== false;
   for (const [key, value] of Object.entries(attributes)) if (isThere(value)) element.setAttribute(key, value);

@@ -27,7 +27,11 @@ async function refresh() {
     if (latest && latest.version !== status.version) return location.reload();
     [latest, view.silence] = [status, null];
   } catch (error) {
-    view.silence = ["bad", "Keyway is not responding", `${error.message}. Retrying.${latest ? ` The values shown are from ${clock(latest.at_ms)}.` : ""}`];
+    view.silence = {
+      level: "bad",
+      headline: "Keyway is not responding",
+      explanation: `${error.message}. Retrying.${latest ? ` The values shown are from ${clock(latest.at_ms)}.` : ""}`,
+    };
   }
   setTimeout(refresh, EVERY_MS);
   draw();

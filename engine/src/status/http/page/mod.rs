@@ -3,7 +3,7 @@
 //! The page shows the status of one member, or of whole groups when `keyway group serve` serves it.
 //!
 //! - `dom.js` creates and updates elements. Every string becomes a text node there, so none can become markup
-//! - `words.js` formats numbers, and describes problems in sentences
+//! - `words.js` formats numbers, and describes problems in sentences. The verdict comes from the server
 //! - `sections.js` has the parts of the page, from top to bottom
 //! - `main.js` polls the status, and handles user input
 

@@ -13,37 +13,51 @@ const pairs = rows => tag("dl", {}, rows.map(([name, value]) => [tag("dt", {}, n
 const runbook = anchor => tag("span", {}, `runbook: ${anchor}`);
 
 const header = (name, facts, state) => tag("header", {class: "line"},
-  tag("h1", {}, name), facts.map(fact => tag("span", {}, fact)), tag("span", {class: "right"}, state));
+  tag("h1", {}, name), facts.filter(Boolean).map(fact => tag("span", {}, fact)), tag("span", {class: "right"}, state));
 
-const verdict = ([tone, headline, explanation]) =>
-  tag("div", {id: "verdict", class: tone}, tag("h2", {"aria-live": "polite"}, headline), tag("p", {}, explanation));
+// The server derives the verdict, so that all tools agree.
+const verdict = ({level, headline, explanation}) =>
+  tag("div", {id: "verdict", class: level}, tag("h2", {"aria-live": "polite"}, headline), tag("p", {}, explanation));
 
-// Draws up to 60 values, the latest at the right edge. An unknown value leaves a gap.
-function curve(values) {
-  const top = Math.max(...values) || 1;
+// Draws up to 60 values that are `every` seconds apart, the latest at the right edge. An unknown value leaves a gap.
+function curve(values, every, format) {
+  const top = Math.max(0, ...values), x = index => 60 - values.length + index;
   const step = (value, index) => value == null ? "" :
-    `${values[index - 1] == null ? "M" : "L"}${60 - values.length + index} ${(10 - 9 * value / top).toFixed(2)}h0`;
-  return tag("svg", {viewBox: "0 0 60 11", preserveAspectRatio: "none", "aria-hidden": true}, tag("path", {d: values.map(step).join("")}));
+    `${values[index - 1] == null ? "M" : "L"}${x(index) + 0.5} ${(10 - 9 * value / (top || 1)).toFixed(2)}h0`;
+  const age = index => index === values.length - 1 ? "latest" : `${time((values.length - 1 - index) * every)} earlier`;
+  const point = (value, index) => tag("rect", {x: x(index), width: 1, height: 11}, tag("title", {}, `${format(value)}, ${age(index)}`));
+  return [
+    tag("svg", {viewBox: "0 0 60 11", preserveAspectRatio: "none", "aria-hidden": true}, tag("path", {d: values.map(step).join("")}), values.map(point)),
+    tag("small", {class: "scale"}, tag("span", {}, `last ${time(60 * every)}`), tag("span", {}, `0 to ${format(top)}`)),
+  ];
 }
 
-const figure = (name, value, below, history, isBad) => tag("div", {class: isBad ? "figure bad" : "figure"},
-  tag("small", {}, name), tag("b", {}, value), tag("small", {}, below), curve(history));
+const figure = (name, value, below, chart, isBad) => tag("div", {class: isBad ? "figure bad" : "figure"},
+  tag("small", {}, name), tag("b", {}, value), tag("small", {}, below), chart);
 
 const figures = ({recent, totals, history}, ...more) => tag("div", {id: "figures", class: "figures"},
-  figure("Throughput", number(recent.done_per_s), "records/s", history.done),
-  figure("Remaining", number(totals.remaining), `committed lag ${number(totals.committed_lag)}`, history.remaining),
+  figure("Throughput", number(recent.done_per_s), `records/s${recent.dead_letters_per_s ? `, ${number(recent.dead_letters_per_s)} as dead letters` : ""}`,
+    curve(history.done, history.every_s, number), recent.dead_letters_per_s > recent.done_per_s / 2),
+  figure("Remaining", number(totals.remaining), `committed lag ${number(totals.committed_lag)}`, curve(history.remaining, history.every_s, number)),
   more);
 
 const memberFigures = ({recent, totals, history}) => [
-  figure("Time lag", time(totals.late_s), "without stuck keys", history.late_s),
+  figure("Time lag", time(totals.late_s), "without stuck keys", curve(history.late_s, history.every_s, time)),
   figure("In flight", `${number(totals.calls)} of ${number(totals.calls_limit)}`,
-    recent.attempt_p50_s == null ? "no recent calls" : `p50 ${time(recent.attempt_p50_s)}, p99 ${time(recent.attempt_p99_s)}`, history.calls),
-  figure("Failed attempts", number(recent.failed_last_minute), "in the last minute", history.failed, history.failed.some(Boolean)),
-  figure("Dead letters", number(recent.dead_letters_last_hour), "in the last hour", history.dead_letters, history.dead_letters.some(Boolean)),
+    recent.attempt_p50_s == null ? "no recent calls" : `p50 ${time(recent.attempt_p50_s)}, p99 ${time(recent.attempt_p99_s)}`,
+    curve(history.calls, history.every_s, number)),
+  figure("Failed attempts", number(recent.failed_last_minute), "in the last minute", curve(history.failed, history.every_s, number), history.failed.some(Boolean)),
+  figure("Dead letters", number(recent.dead_letters_last_hour), "in the last hour",
+    curve(history.dead_letters, history.every_s, number), history.dead_letters.some(Boolean)),
+];
+
+const offered = ({text, command, isLossy}, isFirst) => [
+  tag("p", {}, isFirst && tag("b", {}, "What you can do. "), text),
+  command && tag("div", {class: "command"}, tag("code", {}, command), !isLossy && tag("button", {"data-does": "copy"}, "Copy")),
 ];
 
 function troubleCard(trouble, status) {
-  const {title, facts, next, advice, command} = describe(trouble, status);
+  const {title, facts, next, advice, actions = []} = describe(trouble, status);
   const place = trouble.offset == null ? trouble.topic : `${nameOf(trouble)}, offset ${trouble.offset}`;
   return tag("article", {id: encodeURIComponent(`${trouble.kind}/${place}`), class: `pair ${trouble.level}`},
     tag("div", {},
@@ -53,15 +67,19 @@ function troubleCard(trouble, status) {
       trouble.error && tag("code", {class: "error"}, trouble.error)),
     tag("div", {},
       tag("p", {}, tag("b", {}, "What happens next. "), next),
-      tag("p", {}, tag("b", {}, "What you can do. "), advice),
-      command && tag("div", {class: "command"}, tag("code", {}, command), tag("button", {"data-does": "copy"}, "Copy"))));
+      [...advice ? [{text: advice}] : [], ...actions].map((step, index) => offered(step, index === 0))));
 }
 
+// Keeps one of the keys that share a card.
+const withoutSimilar = troubles => troubles.filter((trouble, index) => !(trouble.similar >= MIN_SIMILAR) ||
+  index === troubles.findIndex(other => other.kind === trouble.kind && other.error === trouble.error));
+
 function troubles(status, view) {
-  const all = status.troubles, shown = view.showsAll ? all : all.slice(0, FIRST_TROUBLES), total = status.totals.troubles;
+  const all = withoutSimilar(status.troubles), shown = view.showsAll ? all : all.slice(0, FIRST_TROUBLES), total = status.totals.troubles;
+  const covered = shown.reduce((sum, {similar}) => sum + (similar >= MIN_SIMILAR ? similar : 1), 0);
   const reasons = (status.not_ready ?? []).filter(({reason}) => !all.some(trouble => trouble.kind === reason));
   if (!all.length && !reasons.length) return null;
-  return section("troubles", "Needs attention", shown.length < total && `the worst ${shown.length} of ${number(total)}`,
+  return section("troubles", "Needs attention", covered < total && `the worst ${number(covered)} of ${number(total)}`,
     reasons.map((reason, index) => tag("article", {id: `reason-${index}`, class: "warn"}, tag("h3", {}, reason.text), runbook(reason.runbook))),
     shown.map(trouble => troubleCard(trouble, status)),
     all.length > FIRST_TROUBLES && tag("button", {id: "more", "data-does": "more"}, view.showsAll ? "Show fewer" : `Show ${all.length}`));
@@ -82,9 +100,9 @@ function deferredKeys({keys, keys_limit: limit, remaining, oldest_s: oldest, rat
 // Returns the partitions, each with the tone and the note of its worst trouble.
 function withNotes(status) {
   const noted = status.troubles.map(trouble => ({...trouble, note: describe(trouble, status).note})).filter(({note}) => note);
-  const concerns = (trouble, {topic, partition}) => trouble.kind === "circuit_open"
-    ? trouble.topic === topic || status.routes.length === 1
-    : trouble.topic === topic && (trouble.partition === partition || trouble.partitions?.includes(partition));
+  const concerns = (trouble, {topic, partition}) => trouble.topic == null
+    ? trouble.kind === "no_progress" || status.routes?.length === 1
+    : trouble.topic === topic && (!trouble.partitions.length || trouble.partitions.includes(partition));
   const preparing = work => work && `being prepared${work.total ? `: ${Math.floor(100 * work.done / work.total)} %` : ""}`;
   return status.partitions.map(partition => {
     const worst = noted.find(trouble => concerns(trouble, partition));
@@ -123,23 +141,28 @@ function partitions(status, view, columns, legend) {
     rows.length > 0 && tag("p", {class: "line wide"}, Object.entries(legend).map(([cell, text]) => tag("span", {}, tag("i", {class: cell}), text))));
 }
 
-const limits = ({limits, shows_keys}) => section("limits", "Limits", null, pairs([
+const longestLanes = ({longest_lanes: lanes}) => lanes.length > 0 && section("lanes", "Longest lanes", "hot or slow keys: each runs one record at a time",
+  table(lanes, [["partition", nameOf], ["key", lane => lane.key ?? "not shown"], ["records", lane => number(lane.records)], ["next offset", lane => lane.offset ?? UNKNOWN]]));
+
+const limits = ({limits, shows_keys, admin_api}) => section("limits", "Limits", null, pairs([
   ["buffers", `${number(limits.buffered_bytes / 2 ** 20)} of ${number(limits.buffer_limit_bytes / 2 ** 20)} MiB${limits.full ? "; fetching is paused" : ""}`],
   ["hole map", `${number(limits.metadata_chars)} of ${number(limits.metadata_limit_chars)} characters in the fullest partition`],
   ["commits", (limits.commit_every_s ? `every ${time(limits.commit_every_s)}` : "after each change") +
     (limits.commit_age_s ? `; finished work has waited ${time(limits.commit_age_s)} for one` : "")],
-  ["keys", shows_keys ? "shown" : "hidden; --log-keys or Builder::log_keys shows them"],
+  ["keys", shows_keys ? "shown" : `hidden; ${setting({admin_api}, "--log-keys", "Builder::log_keys")} shows them`],
 ]));
 
 const footer = () => tag("footer", {id: "links", class: "line"},
   ["status", "metrics", "ready", "live"].map(path => tag("a", {href: HERE + path}, path)), tag("span", {}, "runbook: docs/runbook.md in Keyway's source"));
 
 const memberPage = (status, view) => [
-  header(status.group, [status.topics.join(", "), `member ${status.member}`, `Keyway ${status.version}, up ${time(status.up_s)}`],
+  header(status.group, [status.topics.join(", "), `member ${status.member}`, status.group_partitions &&
+    `${number(status.partitions.length)} of the group's ${count(status.group_partitions, "partition")}`, `Keyway ${status.version}, up ${time(status.up_s)}`],
     `${status.ready ? "ready" : "not ready"} at ${clock(status.at_ms)}`),
-  verdict(view.silence ?? verdictOfMember(status)),
+  verdict(view.silence ?? status.verdict),
   figures(status, memberFigures(status)),
   troubles(status, view),
+  longestLanes(status),
   partitions(status, view, MEMBER_COLUMNS, CELLS),
   tag("div", {id: "past", class: "pair"},
     section("events", "Events", null, pairs(status.events.map(event => [clock(event.at_ms), event.text]).reverse())),
@@ -147,28 +170,27 @@ const memberPage = (status, view) => [
 ];
 
 const groupPage = (group, view, hasOthers) => [
-  header(group.group, [group.state, count(group.members, "member"), hasOthers && tag("a", {href: "#"}, "all groups")], `read at ${clock(group.at_ms)}`),
-  verdict(view.silence ?? verdictOfGroup(group)),
+  header(group.group, [group.state, count(group.members, "member"),
+    group.left_topics.length > 0 && `no longer reads ${group.left_topics.join(", ")}`, hasOthers && tag("a", {href: "#"}, "all groups")], `read at ${clock(group.at_ms)}`),
+  verdict(view.silence ?? group.verdict),
   figures(group),
   troubles(group, view),
-  partitions(group, view, [["holes", row => number(row.holes), "wide"]], COMMITTED_CELLS),
+  partitions(group, view, [["holes", row => number(row.holes), "wide"], ["member", row => ownerOf(row) ?? UNKNOWN, "member"]], COMMITTED_CELLS),
 ];
 
 function groupsPage({groups, error, ready, version, at_ms}, view) {
   const anchor = group => `#${encodeURIComponent(group.group)}`;
   const chosen = groups.length === 1 && !error ? groups[0] : groups.find(group => anchor(group) === location.hash);
   if (chosen) return groupPage(chosen, view, groups.length > 1);
-  const rows = groups.map(group => {
-    const [tone, note] = verdictOfGroup(group);
-    return {...group, ...group.totals, tone, note};
-  });
-  const troubled = rows.filter(row => row.tone !== "good").length;
-  const overall = error ? ["bad", "Not all groups can be read", error]
-    : !ready ? ["warn", "Reading the groups", ""]
-    : [troubled ? "warn" : "good", troubled ? `Check ${count(troubled, "group")}` : "Nothing is stuck", `${count(rows.length, "group")} in all.`];
+  const rows = groups.map(group => ({...group, ...group.totals, tone: group.verdict.level, note: group.verdict.headline}));
+  const worst = ["bad", "warn", "unknown"].find(tone => rows.some(row => row.tone === tone));
+  const troubled = rows.filter(row => ["bad", "warn"].includes(row.tone)).length;
+  const [level, headline, explanation] = error ? ["bad", "Not all groups can be read", error]
+    : !ready || worst === "unknown" ? ["unknown", "Reading the groups", ""]
+    : [worst ?? "good", troubled ? `Check ${count(troubled, "group")}` : "Nothing is stuck", `${count(rows.length, "group")} in all.`];
   return [
     header("Groups", [`Keyway ${version}`], `at ${clock(at_ms)}`),
-    verdict(view.silence ?? overall),
+    verdict(view.silence ?? {level, headline, explanation}),
     section("groups", "Groups", null,
       table(rows, [["group", row => tag("a", {href: anchor(row)}, row.group)], STATE, ...LEFT, ["members", row => number(row.members), "wide"]])),
   ];

@@ -7,6 +7,7 @@ const number = value => value == null ? UNKNOWN : THOUSANDS.format(value < 10 ? 
 const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
 const clock = millis => new Date(millis).toLocaleTimeString("en-GB");
 const nameOf = place => `${place.topic}-${place.partition}`;
+const ownerOf = partition => partition?.member && `${partition.member.client_id} at ${partition.member.host}`;
 const quoted = word => /^[\w.:\/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
 
 function time(seconds) {
@@ -34,10 +35,35 @@ const keyOf = trouble => trouble.key == null ? "A key" : `Key “${trouble.key}�
 const behindIt = trouble => `Waiting behind it: ${count(trouble.behind, "record")}.`;
 const attempts = trouble => `Attempt ${trouble.attempt}${trouble.attempts ? ` of ${trouble.attempts}` : ""} has failed. ${behindIt(trouble)}`;
 
-function request(action, {topic, partition, offset}) {
-  const address = `${HERE}${action}/${encodeURIComponent(topic)}/${partition}/${offset}`;
-  return `curl -X POST -H "Authorization: Bearer $(cat TOKENFILE)" ${quoted(address)}`;
+// Names a setting as the reader knows it: an option of the command, or a method of the library.
+const setting = ({admin_api}, option, method) => admin_api == null ? method : option;
+
+// The sentence and the command for an operator's action. Only commands that lose nothing get a Copy button.
+function action(status, text, path, method, isLossy = false) {
+  if (status.admin_api == null) return {text: `${text} with ${method}.`};
+  if (!status.admin_api) return {text: `${text} through the admin API, which needs --http-admin.`};
+  return {text: `${text}:`, command: `curl -X POST -H "Authorization: Bearer $(cat TOKENFILE)" ${quoted(HERE + path)}`, isLossy};
 }
+
+function recordActions({topic, partition, offset}, status) {
+  const record = `${encodeURIComponent(topic)}/${partition}/${offset}`;
+  const route = status.routes.find(route => route.topic === topic) ?? status.routes.find(route => route.topic == null);
+  const target = route?.dead_letter_topic;
+  const giveUp = target ? `Or move it to ${target}, so that its key continues` : "Or discard the record. There is no dead-letter topic, so no copy is kept if you give it up";
+  return [
+    action(status, "Fix the cause, then retry the record", `retry/${record}`, "Engine::retry_now"),
+    action(status, giveUp, `give-up/${record}`, "Engine::give_up", !target),
+  ];
+}
+
+// From this many keys with one error on, they share a card.
+const MIN_SIMILAR = 3;
+
+const similarKeys = (trouble, status, state) => trouble.similar >= MIN_SIMILAR && {
+  title: `${number(trouble.similar)} keys are ${state} with the same error`,
+  facts: `For example ${trouble.key == null ? "this record" : `key “${trouble.key}”`}. ${attempts(trouble)}`,
+  actions: [action(status, "Fix their common cause, then retry all keys", "retry", "Engine::retry_all")],
+};
 
 // The sentences for each kind of trouble. `note` stands in the row of its partition.
 const TROUBLES = {
@@ -46,14 +72,35 @@ const TROUBLES = {
     next: "The request is retried until access is granted. No restart is needed.",
     advice: "Grant the ACL, renew the credential or create the topic that the error names.",
   }),
-  circuit_open: (trouble, {routes}) => ({
-    title: routes.some(route => route.topic === trouble.topic && route.circuit === "too_many_dead_letters")
+  circuit_open: (trouble, status) => ({
+    title: status.routes.some(route => route.topic === trouble.topic && route.circuit === "too_many_dead_letters")
       ? "Dead letters have reached their limit, so no more records start"
       : "Circuit breaker open: attempts fail, so no more records start",
     facts: `Waiting: ${count(trouble.behind, "record")}. They use no attempts meanwhile.`,
     next: `One record runs as a probe${trouble.next_attempt_s ? ` in ${time(trouble.next_attempt_s)}` : ""}. If it succeeds, the breaker closes.`,
     advice: "Check the service that the handler calls.",
+    actions: [action(status, "Once it works, you can probe at once", "probe", "Engine::probe_now")],
     note: "circuit breaker open",
+  }),
+  dead_lettering: () => ({
+    title: "Most records become dead letters",
+    next: "They count as complete, and their keys continue without them.",
+    advice: "Fix what the error names, such as an expired credential. Then send them again with keyway dead-letters replay.",
+    note: "dead letters",
+  }),
+  dependency_unavailable: trouble => ({
+    title: "Records wait for a dependency",
+    facts: `Remaining: ${count(trouble.behind, "record")}. They use no attempts meanwhile.`,
+    next: "They run again every second.",
+    advice: "Fix what the error names. No restart is needed.",
+    note: "a dependency is down",
+  }),
+  no_progress: trouble => ({
+    title: "No record completes in any partition",
+    facts: `Waiting: ${count(trouble.behind, "record")}. None is lost.`,
+    next: "The members continue by themselves when the cause is gone.",
+    advice: "Check the service that the handler calls. The page or the log of any member has the error. Don't skip records: they are probably not at fault.",
+    note: "nothing completes",
   }),
   unreadable: () => ({
     title: "A partition can't be read",
@@ -72,13 +119,13 @@ const TROUBLES = {
     next: "A record is not complete until its outputs are written.",
     advice: "Check that the topic exists, and that this member may write to it.",
   }),
-  on_hold: trouble => ({
+  on_hold: (trouble, status) => ({
     title: `${keyOf(trouble)} is on hold`,
     facts: attempts(trouble),
     next: "The key stays blocked until you retry or skip the record, or the partition is reassigned.",
-    advice: "Fix the cause, then retry with Engine::retry_now or, with --http-admin:",
-    command: request("retry", trouble),
+    actions: recordActions(trouble, status),
     note: "a key is on hold",
+    ...similarKeys(trouble, status, "on hold"),
   }),
   retention_at_risk: trouble => ({
     title: "Retention may delete the records of a deferred key",
@@ -92,11 +139,11 @@ const TROUBLES = {
     next: "After a restart or rebalance, all records above the committed offset run again.",
     advice: "Use a broker that stores offset metadata, or make the handler idempotent.",
   }),
-  map_full: (trouble, {defers_keys}) => ({
+  map_full: (trouble, status) => ({
     title: "A hole map is full",
     facts: `Blocked by it: ${count(trouble.behind, "record")}.`,
     next: "Later records start when earlier ones are done.",
-    advice: `Fix the oldest record, or give it up.${defers_keys ? "" : " With --defer-keys or Builder::defer_keys, one key does not fill the map."}`,
+    advice: `Fix the oldest record, or give it up.${status.defers_keys ? "" : ` With ${setting(status, "--defer-keys", "Builder::defer_keys")}, one key does not fill the map.`}`,
     note: "the hole map is full",
   }),
   catch_up_fails: trouble => ({
@@ -106,15 +153,16 @@ const TROUBLES = {
     advice: "Check that the brokers accept a second connection from this member.",
     note: "catch-up reads fail",
   }),
-  falls_behind: (trouble, {totals, routes = []}) => ({
+  falls_behind: (trouble, {totals, routes}) => ({
     title: trouble.partitions.length === 1 ? "Consumer lag is growing in one partition" : `Consumer lag is growing in ${number(trouble.partitions.length)} partitions`,
     facts: `Remaining: ${count(trouble.behind, "record")}${trouble.growth_per_s > 0 ? `, and ${number(trouble.growth_per_s)} more each second` : ""}.`,
     next: "The backlog grows as long as records arrive faster than they complete.",
-    advice: routes.some(route => ["rejections", "latency"].includes(route.limit_reason))
+    advice: !routes ? "Open the page of a member: it shows whether its workers are busy, and its longest lanes."
+      : routes.some(route => ["rejections", "latency"].includes(route.limit_reason))
       ? "A dependency is at its capacity, so the concurrency was lowered. More members won't help."
       : totals.calls >= 0.9 * totals.calls_limit
       ? "Concurrency is at its limit: raise it, or add members."
-      : "Workers are idle: look for a hot key, a rate limit or a pause.",
+      : "Workers are idle: look for a hot key among the longest lanes, or for a rate limit.",
     note: "lag is growing",
   }),
   call_hangs: trouble => ({
@@ -124,62 +172,21 @@ const TROUBLES = {
     advice: "Restart this member to run the record again, and give the handler a timeout.",
     note: "a call is stuck",
   }),
-  key_fails: trouble => ({
+  key_fails: (trouble, status) => ({
     title: `${keyOf(trouble)} is failing`,
     facts: attempts(trouble),
     next: nextAttempt(trouble),
-    advice: "Fix the cause. Or give the record up with Engine::give_up or, with --http-admin:",
-    command: request("give-up", trouble),
+    actions: recordActions(trouble, status),
     note: "a key is failing",
+    ...similarKeys(trouble, status, "failing"),
   }),
-  commit_stands: (trouble, {group}) => ({
+  commit_stands: (trouble, {partitions}) => ({
     title: "A committed offset is not advancing",
     facts: `Also remaining in this partition: ${count(trouble.behind, "record")}.`,
     next: "Kafka's lag grows until this record is done. Records that are done above it stay done.",
-    advice: "The page or the log of its member has the error. To give the record up, stop the group, run this, and then again with --yes:",
-    command: `keyway group complete --brokers BROKERS --group ${quoted(group)} --record ${quoted(`${trouble.topic}/${trouble.partition}/${trouble.offset}`)}`,
+    advice: `Open the page or the log of ${ownerOf(partitions.find(partition => nameOf(partition) === nameOf(trouble))) ?? "its member"}: it has the error, and can retry the record.`,
     note: "the commit is not advancing",
   }),
 };
 
 const describe = (trouble, status) => TROUBLES[trouble.kind](trouble, status);
-
-// Returns the tone, the headline and its explanation: whether the reader may go back to bed.
-function verdictOfMember(status) {
-  const {troubles, totals, partitions} = status, [reason] = status.not_ready;
-  if (!status.live) return ["bad", "The engine is not running", reason?.text ?? "Its thread is stalled. Restart this member."];
-  if (status.stopping) return ["warn", "This member is stopping", "It finishes running records, commits, and leaves the group."];
-  const worst = troubles.find(trouble => trouble.kind !== "key_fails");
-  if (reason && worst?.level !== "bad") {
-    return [["unassigned", "restoring", "preparing"].includes(reason.reason) ? "warn" : "bad", "This member is not ready", reason.text];
-  }
-  if (worst) {
-    const {title, next} = describe(worst, status), more = totals.troubles - 1;
-    return [troubles[0].level, title, `${next}${more ? ` Below: ${count(more, "more problem")}.` : ""}`];
-  }
-  const paused = partitions.filter(partition => partition.paused.includes("user")).length;
-  if (paused) return ["warn", `Paused on request: ${count(paused, "partition")}`, "No record starts there until they are resumed."];
-  if (troubles.length) return verdictOfFailingKeys(status);
-  if (!partitions.length) return ["good", "This member has no partitions", "It is on standby until the group assigns it some."];
-  if (totals.late_s > 60) return ["warn", `Working on a backlog, ${time(totals.late_s)} behind`, `Nothing fails. Remaining: ${count(totals.remaining, "record")}.`];
-  return ["good", "All is well", `No failures and no growing lag in ${count(partitions.length, "partition")}.`];
-}
-
-function verdictOfFailingKeys({troubles: [first], totals, recent}) {
-  if (totals.keys_failing > 1) {
-    const others = recent.done_per_s > 0 ? "The others continue" : "No other records complete";
-    return [first.level, `${number(totals.keys_failing)} keys are stuck. ${others}`, "Compare their errors: if they are alike, check the service that the handler calls."];
-  }
-  const endsByItself = ["dead_letter", "skip"].includes(first.then);
-  const urgency = endsByItself ? "It can wait until morning." : "It needs you unless an attempt succeeds.";
-  return [endsByItself ? "warn" : first.level, "One key is stuck. The others continue", `${urgency} ${nextAttempt(first)}`];
-}
-
-function verdictOfGroup(group) {
-  const error = group.error ?? group.partitions.find(partition => partition.error)?.error;
-  if (error) return ["bad", group.error ? "The group can't be read" : "A partition can't be read", error];
-  const left = `Remaining: ${count(group.totals.remaining, "record")}. Committed lag: ${number(group.totals.committed_lag)}.`;
-  if (group.members === 0) return [group.totals.remaining ? "warn" : "good", "The group is stopped", left];
-  if (group.troubles.length) return ["warn", `A record is stuck in ${count(group.totals.troubles, "partition")}`, left];
-  return ["good", "Nothing is stuck", left];
-}

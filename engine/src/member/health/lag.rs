@@ -1,0 +1,45 @@
+//! Passes the lag of the member's partitions to [`LagTrends`].
+
+use std::time::Duration;
+
+use crate::status::lag_trend::{Lag, LagTrends};
+use crate::status::snapshot::{PartitionStatus, Status, Trouble};
+
+/// Returns a partition's lag without the records of failing keys. `None` if lag is expected, because the user has
+/// paused the partition or its circuit breaker is open.
+fn lag_of(part: &PartitionStatus, status: &Status) -> Option<Lag> {
+    if part.paused_by_user || status.routes[part.route.index()].is_circuit_open() {
+        return None;
+    }
+    let (remaining, failing) = (
+        part.lag()?,
+        (part.keys_failing + part.behind_failures) as u64,
+    );
+    Some(Lag {
+        backlog: remaining.saturating_sub(failing),
+        done: part.log_end?.unsigned_abs().saturating_sub(remaining),
+        time_lag: part.late,
+    })
+}
+
+pub(super) fn add_sample(trends: &mut LagTrends, status: &Status, now: Duration) {
+    let parts = status.partitions.iter();
+    trends.update(
+        parts.filter_map(|part| Some((&part.partition, lag_of(part, status)?))),
+        now,
+    );
+}
+
+/// Returns one problem for each topic that has partitions with growing lag.
+pub(super) fn troubles(trends: &LagTrends, status: &Status, now: Duration) -> Vec<Trouble> {
+    trends.troubles(
+        |partition| {
+            let part = status
+                .partitions
+                .iter()
+                .find(|part| part.partition == *partition)?;
+            Some(lag_of(part, status)?.backlog)
+        },
+        now,
+    )
+}

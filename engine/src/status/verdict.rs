@@ -1,0 +1,396 @@
+//! The verdict: one level and one cause for a member or a group.
+//!
+//! The status pages, `keyway top`, the log and the severity metrics all show this result, and decide nothing themselves.
+//!
+//! ```text
+//!   a member's status --.
+//!                       +--> Observation --> Verdict
+//!   a group's commits --'
+//! ```
+
+mod wording;
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+pub use self::wording::number;
+use self::wording::{count, time, trend_sentence};
+use crate::status::health::{Health, NotReady};
+use crate::status::lag_trend::{MIN_BACKLOG, Trend};
+use crate::status::snapshot::{SAMPLE_INTERVAL, Status, Trouble, TroubleKind};
+
+/// A backlog is reported if it is more work than this, and its time lag is longer.
+const REPORTED_BACKLOG: Duration = Duration::from_secs(60);
+
+/// The min number of offsets in a reported backlog. Fewer are the records in flight of a slow handler.
+const MIN_REPORTED_OFFSETS: u64 = 20;
+
+/// A backlog is no warning if it is no more work than this, and does not grow.
+const TOLERATED_BACKLOG: Duration = Duration::from_secs(600);
+
+/// How urgent a verdict is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Level {
+    /// Nothing needs attention.
+    Good,
+    /// There are too few samples to tell.
+    Unknown,
+    /// Something may resolve by itself.
+    Warn,
+    /// Something needs an operator.
+    Bad,
+}
+
+impl Level {
+    /// Returns its name in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Good => "good",
+            Self::Unknown => "unknown",
+            Self::Warn => "warn",
+            Self::Bad => "bad",
+        }
+    }
+
+    /// Returns its value in the severity metrics.
+    pub fn severity(self) -> Option<u8> {
+        match self {
+            Self::Good => Some(0),
+            Self::Unknown => None,
+            Self::Warn => Some(1),
+            Self::Bad => Some(2),
+        }
+    }
+
+    /// Returns the level of a problem.
+    pub fn of(trouble: &Trouble) -> Self {
+        if trouble.is_bad() {
+            Self::Bad
+        } else {
+            Self::Warn
+        }
+    }
+}
+
+/// The result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Verdict {
+    /// How urgent it is.
+    pub level: Level,
+    /// A kind of problem, a readiness reason, or one of the other causes in `docs/status.md`.
+    pub cause: &'static str,
+    /// A few words.
+    pub headline: String,
+    /// A few sentences, with the affected topic and the error.
+    pub explanation: String,
+}
+
+/// What is known about a member or a group.
+#[derive(Debug)]
+pub struct Observation<'a> {
+    /// What only a member or only a group has.
+    pub subject: Subject<'a>,
+    /// The problems, the worst first.
+    pub troubles: &'a [Trouble],
+    /// The number of problems, including those that are not listed.
+    pub trouble_count: usize,
+    /// The number of partitions.
+    pub partitions: usize,
+    /// Incomplete offsets.
+    pub remaining: u64,
+    /// The trend of the lag, once it is known.
+    pub trend: Option<Trend>,
+}
+
+/// Who is observed.
+#[derive(Clone, Copy, Debug)]
+pub enum Subject<'a> {
+    /// A member, by its own status.
+    Member(&'a Status, &'a Health),
+    /// A group, by its commits.
+    Group {
+        /// The number of members.
+        members: usize,
+        /// Consumer lag as Kafka's tools report it.
+        committed_lag: u64,
+        /// Why the group or one of its partitions can't be read.
+        error: Option<&'a str>,
+    },
+}
+
+impl Verdict {
+    fn new(
+        level: Level,
+        cause: &'static str,
+        headline: impl Into<String>,
+        explanation: impl Into<String>,
+    ) -> Self {
+        Self {
+            level,
+            cause,
+            headline: headline.into(),
+            explanation: explanation.into(),
+        }
+    }
+
+    /// Returns the verdict of a member.
+    pub fn of_member(status: &Status, health: &Health) -> Self {
+        Self::of(&Observation {
+            subject: Subject::Member(status, health),
+            troubles: &status.troubles,
+            trouble_count: status.troubles.len() + status.more_troubles,
+            partitions: status.partitions.len(),
+            remaining: status.lag(),
+            trend: status.trend,
+        })
+    }
+
+    /// Returns the verdict of the first rule that applies.
+    pub fn of(seen: &Observation<'_>) -> Self {
+        let rules = [not_running, worst_trouble, paused, failing_keys, backlog];
+        rules
+            .iter()
+            .find_map(|rule| rule(seen))
+            .unwrap_or_else(|| healthy(seen))
+    }
+
+    /// Returns it as the field `verdict` of `/status`.
+    pub fn to_json(&self) -> Value {
+        json!({"level": self.level.name(), "cause": self.cause, "headline": self.headline, "explanation": self.explanation})
+    }
+}
+
+fn not_running(seen: &Observation<'_>) -> Option<Verdict> {
+    let (status, health) = match seen.subject {
+        Subject::Member(status, health) => (status, health),
+        Subject::Group {
+            error: Some(error), ..
+        } => {
+            return Some(Verdict::new(
+                Level::Bad,
+                "unreadable",
+                "The group can't be read completely",
+                error,
+            ));
+        }
+        Subject::Group { members: 0, .. } => {
+            let level = if seen.remaining > 0 {
+                Level::Warn
+            } else {
+                Level::Good
+            };
+            return Some(Verdict::new(
+                level,
+                "stopped",
+                "The group is stopped",
+                remaining(seen),
+            ));
+        }
+        Subject::Group { .. } => return None,
+    };
+    let reason = health.not_ready.first();
+    if !health.alive {
+        let why = reason.map_or(
+            "Its thread is stalled. Restart this member.".to_owned(),
+            NotReady::to_string,
+        );
+        return Some(Verdict::new(
+            Level::Bad,
+            "ended",
+            "The engine is not running",
+            why,
+        ));
+    }
+    if status.stopping {
+        let next = "It finishes running records, commits, and leaves the group.";
+        return Some(Verdict::new(
+            Level::Warn,
+            "stopping",
+            "This member is stopping",
+            next,
+        ));
+    }
+    // A problem that makes the member not ready has more to say than the reason.
+    let reason =
+        reason.filter(|_| !worst_beside_failing_keys(seen).is_some_and(Trouble::is_bad))?;
+    let level = match reason {
+        NotReady::Unassigned | NotReady::Restoring { .. } | NotReady::Preparing { .. } => {
+            Level::Warn
+        }
+        _ => Level::Bad,
+    };
+    Some(Verdict::new(
+        level,
+        reason.name(),
+        "This member is not ready",
+        reason.to_string(),
+    ))
+}
+
+fn worst_beside_failing_keys<'a>(seen: &Observation<'a>) -> Option<&'a Trouble> {
+    seen.troubles
+        .iter()
+        .find(|trouble| trouble.kind != TroubleKind::KeyFails)
+}
+
+fn worst_trouble(seen: &Observation<'_>) -> Option<Verdict> {
+    let worst = worst_beside_failing_keys(seen)?;
+    let mut explanation = match worst.kind {
+        TroubleKind::FallsBehind => format!("{} {}", remaining(seen), trend_sentence(seen.trend)),
+        TroubleKind::NoProgress => format!(
+            "No record has completed for {}. {}",
+            time(worst.lasting),
+            remaining(seen)
+        ),
+        _ => wording::cause(worst),
+    };
+    let others = seen
+        .trouble_count
+        .saturating_sub(worst.similar.unwrap_or(1));
+    if others > 0 {
+        explanation += &format!(
+            " There {} {}.",
+            if others == 1 { "is" } else { "are" },
+            count(others as u64, "more problem")
+        );
+    }
+    Some(Verdict::new(
+        Level::of(&seen.troubles[0]),
+        worst.kind.name(),
+        wording::headline(worst),
+        explanation,
+    ))
+}
+
+fn paused(seen: &Observation<'_>) -> Option<Verdict> {
+    let Subject::Member(status, _) = seen.subject else {
+        return None;
+    };
+    let paused = status
+        .partitions
+        .iter()
+        .filter(|part| part.paused_by_user)
+        .count();
+    (paused > 0).then(|| {
+        let headline = format!("Paused on request: {}", count(paused as u64, "partition"));
+        let explanation = format!(
+            "No record starts there until they are resumed. {}",
+            remaining(seen)
+        );
+        Verdict::new(Level::Warn, "paused", headline, explanation)
+    })
+}
+
+fn failing_keys(seen: &Observation<'_>) -> Option<Verdict> {
+    let (Subject::Member(status, _), Some(first)) = (seen.subject, seen.troubles.first()) else {
+        return None;
+    };
+    let (keys, cause) = (status.keys_failing(), wording::cause(first));
+    if keys > 1 {
+        let history = &status.history;
+        let others = match history
+            .latest
+            .rate_since(history.sample_before(SAMPLE_INTERVAL))
+            > 0.0
+        {
+            true => "The others continue",
+            false => "No other records complete",
+        };
+        let headline = format!("{} are stuck. {others}", count(keys as u64, "key"));
+        return Some(Verdict::new(
+            Level::of(first),
+            first.kind.name(),
+            headline,
+            cause,
+        ));
+    }
+    let (level, urgency) = match first.ends_by_itself() {
+        true => (Level::Warn, "Its key continues after the last attempt."),
+        false => (Level::of(first), "It needs you unless an attempt succeeds."),
+    };
+    let headline = "One key is stuck. The others continue";
+    Some(Verdict::new(
+        level,
+        first.kind.name(),
+        headline,
+        format!("{cause} {urgency}"),
+    ))
+}
+
+fn backlog(seen: &Observation<'_>) -> Option<Verdict> {
+    let time_lag = match seen.subject {
+        Subject::Member(status, _) => status.late(),
+        Subject::Group { .. } => None,
+    };
+    if seen.remaining < MIN_REPORTED_OFFSETS
+        || time_lag.is_some_and(|time_lag| time_lag <= REPORTED_BACKLOG)
+    {
+        return None;
+    }
+    let explanation = format!("{} {}", remaining(seen), trend_sentence(seen.trend));
+    let Some(trend) = seen.trend else {
+        return (seen.remaining >= MIN_BACKLOG).then(|| {
+            Verdict::new(
+                Level::Unknown,
+                "backlog",
+                "Measuring the trend of the lag",
+                explanation,
+            )
+        });
+    };
+    let can_do = |within: Duration| trend.backlog as f64 <= trend.throughput * within.as_secs_f64();
+    if trend.backlog < MIN_REPORTED_OFFSETS || can_do(REPORTED_BACKLOG) {
+        return None;
+    }
+    let level = if can_do(TOLERATED_BACKLOG) {
+        Level::Good
+    } else {
+        Level::Warn
+    };
+    Some(Verdict::new(
+        level,
+        "backlog",
+        "Working on a backlog",
+        explanation,
+    ))
+}
+
+fn healthy(seen: &Observation<'_>) -> Verdict {
+    let partitions = count(seen.partitions as u64, "partition");
+    let (headline, explanation) = match seen.subject {
+        Subject::Group { .. } => ("Nothing is stuck", remaining(seen)),
+        Subject::Member(..) if seen.partitions == 0 => (
+            "This member has no partitions",
+            "It is on standby until the group assigns it some.".to_owned(),
+        ),
+        Subject::Member(status, _) => {
+            match status.group_partitions.filter(|all| *all > seen.partitions) {
+                Some(all) => (
+                    "All is well on this member",
+                    format!(
+                        "It has {} of the group's {}, with no failures and no growing lag.",
+                        seen.partitions,
+                        count(all as u64, "partition")
+                    ),
+                ),
+                None => (
+                    "All is well",
+                    format!("No failures and no growing lag in {partitions}."),
+                ),
+            }
+        }
+    };
+    Verdict::new(Level::Good, "healthy", headline, explanation)
+}
+
+fn remaining(seen: &Observation<'_>) -> String {
+    let remaining = count(seen.remaining, "record");
+    match seen.subject {
+        Subject::Member(..) => format!("Remaining: {remaining}."),
+        Subject::Group { committed_lag, .. } => format!(
+            "Remaining: {remaining}. Committed lag: {}.",
+            number(committed_lag)
+        ),
+    }
+}
