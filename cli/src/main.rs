@@ -35,7 +35,12 @@ use crate::output::log;
 /// Exit code 0 for success, 1 for a negative result, 2 for invalid options or input. Logs go to stderr; RUST_LOG sets
 /// the log levels.
 #[derive(Debug, Parser)]
-#[command(name = "keyway", version, arg_required_else_help = true)]
+#[command(
+    name = "keyway",
+    version,
+    arg_required_else_help = true,
+    max_term_width = 100
+)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -47,6 +52,17 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    Run(CommandLine),
+    /// Show what a consumer group has committed, or change it while the group is stopped
+    #[command(subcommand)]
+    Group(group::Command),
+    /// Show or replay the records of a dead-letter topic
+    #[command(subcommand)]
+    DeadLetters(dead_letters::Command),
+    Top(top::Args),
+    /// Check or show the configuration of "keyway run"
+    #[command(subcommand)]
+    Config(config::Command),
     /// Decode or encode the metadata string of a committed offset
     #[command(subcommand)]
     Metadata(metadata::Command),
@@ -59,17 +75,6 @@ enum Command {
     /// Decode or encode the header that lists a record's causes
     #[command(subcommand)]
     Causes(causes::Command),
-    /// Show what a consumer group has committed, or change it while the group is stopped
-    #[command(subcommand)]
-    Group(group::Command),
-    /// Show or replay the records of a dead-letter topic
-    #[command(subcommand)]
-    DeadLetters(dead_letters::Command),
-    Top(top::Args),
-    Run(CommandLine),
-    /// Check or show the configuration of "keyway run"
-    #[command(subcommand)]
-    Config(config::Command),
     /// Print a shell completion script
     ///
     /// For bash, add this to ~/.bashrc: source <(keyway completions bash)
@@ -99,7 +104,7 @@ fn main() -> ExitCode {
         Command::Causes(command) => causes::execute(command),
         Command::Group(command) => group::execute(&command, cli.json),
         Command::Top(args) => top::execute(&args, cli.json),
-        Command::DeadLetters(command) => dead_letters::execute(&command, cli.json),
+        Command::DeadLetters(command) => dead_letters::execute(command, cli.json),
         Command::Run(command_line) => run::execute(command_line, cli.json),
         Command::Config(command) => config::execute(&command, cli.json),
         Command::Completions { shell } => manual::completions(Cli::command(), shell),

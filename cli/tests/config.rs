@@ -219,7 +219,7 @@ fn check_is_offline_without_connect() {
 
 #[test]
 fn shipped_configs_pass_the_check() {
-    let secret = temp_file("secret");
+    let secret = temp_file("a-secret-of-sufficient-length");
     for (path, begin, end) in [
         ("deploy/compose/keyway.toml", None, "\0"),
         ("deploy/kubernetes.yml", Some("keyway.toml: |\n"), "\n---"),
@@ -228,6 +228,7 @@ fn shipped_configs_pass_the_check() {
         let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path))
             .unwrap();
         let text = text.replace("/run/secrets/kafka", secret.path().to_str().unwrap());
+        let text = text.replace("/run/secrets/keyway/token", secret.path().to_str().unwrap());
         let parts: Vec<&str> =
             begin.map_or(vec![&text], |begin| text.split(begin).skip(1).collect());
         assert!(!parts.is_empty(), "{path}");

@@ -14,7 +14,9 @@ const BEARER: &str = "Authorization: Bearer 0123456789abcdef";
 /// Options for one record that fails and then waits for its retry.
 const STUCK_RUN: &str = "run --generate 1,1,1 --handler fail:1 --retry 1h,1,1h,9";
 
-const ADMIN_REQUESTS: [&str; 6] = [
+const ADMIN_REQUESTS: [&str; 8] = [
+    "POST /retry",
+    "POST /probe",
     "POST /give-up/generated/0/0",
     "POST /retry/generated/0/0",
     "POST /pause",
@@ -246,4 +248,23 @@ fn rejects_weak_token() {
         );
         assert_eq!(output(&run).status.code(), Some(2));
     }
+}
+
+#[test]
+fn rejections_are_logged_and_bulk_requests_report_their_effect() {
+    let run = with_token(STUCK_RUN);
+    run.wait_for_status("/troubles/0/attempt", 1);
+    assert_eq!(run.send_request("POST /stop?token=hunter2", &[], "").0, 401);
+    let line = run.wait_for_log("an admin request was rejected");
+    assert!(
+        line.contains("stop") && line.contains("401") && !line.contains("hunter2"),
+        "{line}"
+    );
+    assert_eq!(run.send_request("POST /probe", &[BEARER], "").0, 409);
+    let (_, response) = run.send_request("POST /retry", &[BEARER], "");
+    assert!(
+        response.contains("1 failing record: tried again now"),
+        "{response}"
+    );
+    run.wait_for_status("/troubles/0/attempt", 2);
 }

@@ -1,4 +1,4 @@
-//! Shell completions and man pages.
+//! Help, shell completions and man pages.
 
 use std::process::Command;
 
@@ -28,4 +28,33 @@ fn each_subcommand_has_a_man_page() {
     assert_eq!(page("keyway.1").as_bytes(), output("man").stdout);
     assert!(page("keyway-run.1").contains("SIGTERM"));
     assert!(page("keyway-config-check.1").contains(r"\-\-connect"));
+}
+
+#[test]
+fn help_of_run_is_grouped_and_narrow() {
+    let help = |arguments| String::from_utf8(output(arguments).stdout).unwrap();
+    for text in [help("run -h"), help("run --help"), help("-h")] {
+        assert!(
+            text.lines().all(|line| line.chars().count() <= 100),
+            "{text}"
+        );
+    }
+    let short = help("run -h");
+    // An option that `options/help.rs` does not list ends up here.
+    let (_, ungrouped) = short.split_once("Options:\n").unwrap();
+    assert_eq!(
+        ungrouped.split("\n\n").next().unwrap().lines().count(),
+        2,
+        "{short}"
+    );
+    assert!(short.contains("\nFailures:\n") && short.contains("\nExamples:\n"));
+    let top = help("-h");
+    let commands = top
+        .lines()
+        .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
+        .filter(|name| !name.is_empty());
+    assert_eq!(
+        Vec::from_iter(commands.take(4)),
+        ["run", "group", "dead-letters", "top"]
+    );
 }

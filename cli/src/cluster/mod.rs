@@ -1,20 +1,22 @@
 //! Shared code of the commands that query a cluster: connection options, admin clients and error reporting.
 
 pub(crate) mod compaction;
+pub(crate) mod members;
 pub(crate) mod monitor;
 pub(crate) mod polling;
 pub(crate) mod position;
 pub(crate) mod topic_ids;
 
 use std::io;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use keyway::ClientConfig;
 use keyway::group::{Group, GroupError, OpenTransactions};
 use serde::Serialize;
 
 use crate::login::{Connection, Login};
+use crate::options::sources::ServiceSettings;
 use crate::output::error::CliError;
 use crate::output::{NamedError, exit, print_json};
 use crate::parse;
@@ -37,6 +39,11 @@ pub(crate) struct Target {
 /// Options for connecting to the cluster.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ClusterArgs {
+    /// Read the brokers, the login and the group from the TOML file of "keyway run". Its KEYWAY_* variables apply too,
+    /// and these options override both
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+
     /// Bootstrap brokers
     #[arg(long, value_name = "HOST:PORT,..", short_alias = 'b', aliases = ["bootstrap-server", "bootstrap-servers"])]
     brokers: Option<String>,
@@ -55,6 +62,11 @@ pub(crate) struct ClusterArgs {
 impl Target {
     pub(crate) fn timeout(&self) -> Duration {
         self.cluster_args.timeout
+    }
+
+    /// Returns the dead-letter topic in the service's file or variables.
+    pub(crate) fn dead_letter_topic(&self) -> Result<Option<String>, CliError> {
+        Ok(self.cluster_args.service_settings()?.dead_letter_topic)
     }
 
     /// Opens the group given in the options, or `default_group` if there is none.
@@ -95,6 +107,10 @@ impl Target {
 }
 
 impl ClusterArgs {
+    fn service_settings(&self) -> Result<ServiceSettings, CliError> {
+        ServiceSettings::read(self.file.as_deref())
+    }
+
     /// Reads the client properties once, for querying many groups.
     pub(crate) fn admin_clients(&self) -> Result<AdminClients, CommandError> {
         Ok(AdminClients {
@@ -108,8 +124,14 @@ impl ClusterArgs {
         group: Option<&str>,
         default_group: Option<&str>,
     ) -> Result<Connection, CommandError> {
-        let mut client = ClientConfig::new();
-        if let Some(name) = default_group {
+        let ServiceSettings {
+            mut client,
+            group: service_group,
+            login,
+            ..
+        } = self.service_settings()?;
+        // A command with a default group must not use the service's.
+        if let Some(name) = default_group.or(service_group.as_deref()) {
             client.set(GROUP, name);
         }
         self.properties.set(&mut client)?;
@@ -118,7 +140,7 @@ impl ClusterArgs {
                 client.set(property, value);
             }
         }
-        let connection = self.login.connection(client)?;
+        let connection = self.login.or(&login).connection(client)?;
         properties::require_brokers_and_group(&connection.client)?;
         Ok(connection)
     }

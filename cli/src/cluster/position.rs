@@ -5,7 +5,7 @@
 //!       |###.####..#########|..................|      remaining: the dots. Kafka lag: all of it
 //! ```
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
 use keyway::causality::Shard;
@@ -15,6 +15,7 @@ use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset, Progress};
 use keyway_rider::{Metadata, Rider};
 
 use super::CommandError;
+use super::members::Owner;
 use super::topic_ids::{self, TopicIds};
 use crate::output::NamedError;
 
@@ -30,6 +31,8 @@ pub(crate) struct PartitionPosition {
     /// The whole hole map with the offsets of deferred keys, if it can be decoded.
     pub(crate) progress: Option<Progress>,
     pub(crate) log: Result<Range<i64>, GroupError>,
+    /// The member that has the partition, if that is known.
+    pub(crate) owner: Option<Owner>,
 }
 
 /// Fetches the positions of all partitions of `topics`, sorted. If `topics` is empty, uses the topics in which the
@@ -38,17 +41,15 @@ pub(crate) fn fetch_positions(
     group: &Group,
     topics: &[String],
 ) -> Result<Vec<PartitionPosition>, GroupError> {
-    let mut partitions = group.all_partitions()?;
-    if !topics.is_empty() {
-        partitions.retain(|tp| topics.iter().any(|topic| **topic == *tp.topic));
+    let topics = match topics.is_empty() {
+        true => BTreeSet::from_iter(group.topics()?),
+        false => topics.iter().cloned().collect(),
+    };
+    let mut partitions = Vec::new();
+    for topic in &topics {
+        partitions.extend(group.partitions_of(topic)?);
     }
-    let mut commits = group.commits_of(&partitions)?;
-    if topics.is_empty() {
-        let committed = commits.iter().filter(|(_, commit)| *commit != Ok(None));
-        let consumed: HashSet<_> = committed.map(|(tp, _)| tp.topic.clone()).collect();
-        commits.retain(|(tp, _)| consumed.contains(&tp.topic));
-        partitions.retain(|tp| consumed.contains(&tp.topic));
-    }
+    let commits = group.commits_of(&partitions)?;
     // Fetch the log ranges after the commits: logs only grow, so no commit is then beyond its log end offset.
     let logs = group
         .log_ranges(&partitions)
@@ -164,6 +165,7 @@ impl PartitionPosition {
             commit,
             metadata,
             log,
+            owner: None,
         }
     }
 

@@ -21,6 +21,10 @@ pub(super) struct Filter {
     #[arg(long, value_name = "TIME", help_heading = HELP_HEADING, allow_hyphen_values = true, value_parser = parse::start::millis)]
     since: Option<i64>,
 
+    /// Only dead letters whose last failure was before this time
+    #[arg(long, value_name = "TIME", help_heading = HELP_HEADING, allow_hyphen_values = true, value_parser = parse::start::millis)]
+    until: Option<i64>,
+
     /// Only dead letters with this key: its text, or 0x and its bytes in hexadecimal
     #[arg(long, value_name = "KEY", help_heading = HELP_HEADING)]
     key: Vec<String>,
@@ -50,6 +54,9 @@ impl Filter {
         ];
         self.since
             .is_none_or(|since| failed_at(dlq_record, dead_letter) >= Some(since))
+            && self
+                .until
+                .is_none_or(|until| failed_at(dlq_record, dead_letter).is_some_and(|at| at < until))
             && any(&self.record, |name| {
                 positions.contains(&(&name.topic, name.partition, name.offset))
             })

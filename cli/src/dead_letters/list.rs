@@ -3,17 +3,19 @@
 use std::ops::ControlFlow;
 use std::process::ExitCode;
 
+use keyway::TopicPartition;
 use keyway::group::OpenTransactions;
 use serde::Serialize;
 
 use super::filter::Filter;
+use super::progress::{Pass, committed, default_group, is_complete};
 use super::summary::summary;
 use super::{
     DeadLetterJson, HiddenOffset, OtherRecord, READER_GROUP, TopicArgs, for_each_record,
-    format_bytes,
+    format_bytes, format_time,
 };
 use crate::cluster::CommandError;
-use crate::output::table::{Row, pluralize, table, truncated};
+use crate::output::table::{Row, or_unknown, pluralize, table, truncated};
 use crate::output::{escape, exit, print_json, print_text};
 use crate::parse;
 
@@ -21,7 +23,7 @@ use crate::parse;
 ///
 /// Prints {"topic":..,"letters":[{"partition":..,"offset":..,"record":{"topic":..,"partition":..,"offset":..},
 /// "timestamp":..,"attempts":..,"first_failure":..,"last_failure":..,"error":..,"group":..,"member":..,
-/// "replays":..,"key":"<hex>"|null,"value_bytes":..},..],"others":[{"partition":..,"offset":..,"reason":..}],"more":false,
+/// "replays":..,"key":"<hex>"|null,"key_text":..,"value_bytes":..,"replayed":false},..],"others":[{"partition":..,"offset":..,"reason":..}],"more":false,
 /// "hidden":[{"partition":..,"offset":..}]}.
 ///
 /// Times are milliseconds since 1970. "others" are records in the topic that are not dead letters. "replays" is how
@@ -32,10 +34,14 @@ use crate::parse;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    topic_args: TopicArgs,
+    pub(super) topic_args: TopicArgs,
 
     #[command(flatten)]
     filter: Filter,
+
+    /// The group in which replays store their progress, for the column REPLAYED [default: keyway-replay.TOPIC]
+    #[arg(long, value_name = "GROUP")]
+    progress_group: Option<String>,
 
     /// Count the dead letters per error instead. Prints
     /// {"topic":..,"total":N,"errors":[{"error":..,"count":N,"first":..,
@@ -73,7 +79,7 @@ pub(super) fn list(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
         more: false,
         hidden: Vec::new(),
     };
-    report.hidden = for_each_record(&group, partitions, |record, decoded| {
+    report.hidden = for_each_record(&group, partitions.clone(), |record, decoded| {
         let is_match = decoded
             .as_ref()
             .is_ok_and(|dead_letter| args.filter.matches(record, dead_letter));
@@ -92,6 +98,11 @@ pub(super) fn list(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
         }
         ControlFlow::Continue(())
     })?;
+    if mark_replayed(args, &partitions, &mut report.letters).is_err() {
+        eprintln!(
+            "keyway: which dead letters were replayed is unknown, since the progress group can't be read"
+        );
+    }
     // Partitions arrive in the order in which their brokers respond.
     report
         .letters
@@ -107,6 +118,35 @@ pub(super) fn list(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
         true => exit::SUCCESS,
         false => exit::negative(),
     })
+}
+
+/// Marks the dead letters that a replay has committed as sent.
+fn mark_replayed(
+    args: &Args,
+    partitions: &[TopicPartition],
+    letters: &mut [DeadLetterJson],
+) -> Result<(), CommandError> {
+    let name = args
+        .progress_group
+        .clone()
+        .unwrap_or_else(|| default_group(&args.topic_args.topic));
+    for pass in [Pass::First, Pass::Again] {
+        let mut of_pass = letters
+            .iter_mut()
+            .filter(|letter| Pass::after(letter.replays) == pass)
+            .peekable();
+        if of_pass.peek().is_some() {
+            let group = args
+                .topic_args
+                .target
+                .open_named(&pass.group(&name), OpenTransactions::LookPast)?;
+            let sent = committed(&group, partitions)?;
+            for letter in of_pass {
+                letter.replayed = Some(is_complete(&sent, (letter.partition, letter.offset)));
+            }
+        }
+    }
+    Ok(())
 }
 
 impl Report<'_> {
@@ -128,6 +168,12 @@ impl Report<'_> {
                 letter
                     .attempts
                     .map_or_else(String::new, |attempts| attempts.to_string()),
+                or_unknown(format_time(letter.last_failure)),
+                or_unknown(
+                    letter
+                        .replayed
+                        .map(|replayed| if replayed { "yes" } else { "no" }),
+                ),
                 letter.error.clone().unwrap_or_default(),
             ]
             .map(|cell| truncated(&cell))
@@ -135,7 +181,18 @@ impl Report<'_> {
             below: Vec::new(),
         };
         let rows: Vec<Row> = self.letters.iter().map(row).collect();
-        let mut text = table(&["LETTER", "RECORD", "KEY", "ATTEMPTS", "ERROR"], &rows);
+        let mut text = table(
+            &[
+                "LETTER",
+                "RECORD",
+                "KEY",
+                "ATTEMPTS",
+                "FAILED AT",
+                "REPLAYED",
+                "ERROR",
+            ],
+            &rows,
+        );
         for other in &self.others {
             text.push_str(&format!(
                 "{}/{} is not a dead letter: {}\n",

@@ -2,6 +2,7 @@
 
 mod filter;
 mod list;
+mod progress;
 mod replay;
 mod show;
 mod summary;
@@ -18,6 +19,7 @@ use keyway::group::{Group, GroupError, OpenTransactions};
 use serde::Serialize;
 
 use crate::cluster::{CommandError, Target, finish_command};
+use crate::output::error::CliError;
 use crate::parse;
 
 /// The `group.id` for reading the topic. The group has no members and no commits.
@@ -38,8 +40,12 @@ struct TopicArgs {
     #[command(flatten)]
     target: Target,
 
-    /// The dead-letter topic
-    #[arg(long, value_name = "TOPIC", short_alias = 't')]
+    /// The dead-letter topic [default: the one in --file]
+    #[arg(long = "topic", value_name = "TOPIC", short_alias = 't')]
+    named_topic: Option<String>,
+
+    /// The topic in effect, once [`TopicArgs::resolve`] has run.
+    #[arg(skip)]
     topic: String,
 
     /// How long to wait for an open transaction in the topic, which hides all later records. With the usual transaction
@@ -49,6 +55,16 @@ struct TopicArgs {
 }
 
 impl TopicArgs {
+    /// Takes the topic from the option, or else from the service's settings.
+    fn resolve(&mut self) -> Result<(), CommandError> {
+        let topic = match self.named_topic.take() {
+            None => self.target.dead_letter_topic()?,
+            named => named,
+        };
+        self.topic = topic.ok_or_else(|| CliError::BadInput("--topic is missing".to_owned()))?;
+        Ok(())
+    }
+
     /// Opens a client that reads the topic as group `default_group`, unless --group is given.
     fn open(
         &self,
@@ -69,12 +85,21 @@ impl TopicArgs {
     }
 }
 
-pub(crate) fn execute(command: &Command, json: bool) -> ExitCode {
+pub(crate) fn execute(command: Command, json: bool) -> ExitCode {
     let json = json || !io::stdout().is_terminal();
     let done = match command {
-        Command::List(args) => list::list(args, json),
-        Command::Show(args) => show::show(args, json),
-        Command::Replay(args) => replay::replay(args, json),
+        Command::List(mut args) => args
+            .topic_args
+            .resolve()
+            .and_then(|()| list::list(&args, json)),
+        Command::Show(mut args) => args
+            .topic_args
+            .resolve()
+            .and_then(|()| show::show(&args, json)),
+        Command::Replay(mut args) => args
+            .topic_args
+            .resolve()
+            .and_then(|()| replay::replay(&args, json)),
     };
     finish_command(done, json)
 }
@@ -135,7 +160,13 @@ struct DeadLetterJson {
     replays: u32,
     /// The key in hexadecimal.
     key: Option<String>,
+    /// The key as text, if it is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_text: Option<String>,
     value_bytes: Option<usize>,
+    /// Whether a replay has sent it; `None` if that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replayed: Option<bool>,
 }
 
 /// The original topic, partition and offset of a dead-lettered record.
@@ -180,6 +211,8 @@ impl DeadLetterJson {
             headers_unreadable,
             replays: dead_letter.replays(),
             key: dead_letter.key.map(hex::encode),
+            key_text: text_of(dead_letter.key),
+            replayed: None,
             value_bytes: dead_letter.value.map(<[u8]>::len),
         }
     }
@@ -201,6 +234,20 @@ impl OtherRecord {
             reason,
         }
     }
+}
+
+/// Returns the bytes as text, if they are UTF-8.
+fn text_of(bytes: Option<&[u8]>) -> Option<String> {
+    std::str::from_utf8(bytes?).ok().map(str::to_owned)
+}
+
+/// Formats milliseconds since 1970 as a time in UTC, to the second.
+fn format_time(millis: Option<i64>) -> Option<String> {
+    Some(
+        jiff::Timestamp::from_second(millis? / 1_000)
+            .ok()?
+            .to_string(),
+    )
 }
 
 /// Shows bytes as text if they are text without control characters, else in hexadecimal.

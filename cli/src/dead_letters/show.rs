@@ -5,21 +5,24 @@ use std::ops::ControlFlow;
 use std::process::ExitCode;
 
 use keyway::dead_letters::DeadLetter;
-use keyway::group::OpenTransactions;
+use keyway::group::{Group, OpenTransactions};
 use keyway::{Reason, TopicPartition};
 use keyway_registry::{Registry, VALUE_SCHEMA_ID_HEADER};
 use serde::Serialize;
 
-use super::{DeadLetterJson, READER_GROUP, TopicArgs, format_bytes};
+use super::{
+    DeadLetterJson, READER_GROUP, TopicArgs, for_each_record, format_bytes, format_time, text_of,
+};
 use crate::cluster::CommandError;
 use crate::output::{escape, exit, print_json, print_text};
+use crate::parse::{self, RecordPosition};
 use crate::registry::RegistryOption;
 
 /// Show one dead letter: the original record, with its headers in order, and why it failed
 ///
 /// Prints the same fields as list, and "value":"<hex>"|null,"headers":[["name","<hex>"|null],..]. These are the
 /// record's own headers in their order, with duplicates. If a header's name is not text, it is shown in hexadecimal
-/// after 0x.
+/// after 0x. "value_text" and "headers_text" have the values that are UTF-8 as text.
 ///
 /// With --schema-registry it adds "decoded":<JSON>, or "decode_error":"..".
 ///
@@ -27,18 +30,83 @@ use crate::registry::RegistryOption;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    topic_args: TopicArgs,
+    pub(super) topic_args: TopicArgs,
 
-    /// Partition of the dead letter
+    /// A name that list prints: the dead letter's PARTITION/OFFSET, or its record's TOPIC/PARTITION/OFFSET. A record
+    /// that failed several times shows its latest dead letter
+    #[arg(value_name = "NAME", value_parser = Name::parse, required_unless_present_all = ["partition", "offset"], conflicts_with_all = ["partition", "offset"])]
+    name: Option<Name>,
+
+    /// Partition of the dead letter, instead of its name
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(i32).range(0..))]
-    partition: i32,
+    partition: Option<i32>,
 
-    /// Offset of the dead letter
+    /// Offset of the dead letter, instead of its name
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(0..))]
-    offset: i64,
+    offset: Option<i64>,
 
     #[command(flatten)]
     registry: RegistryOption,
+}
+
+/// The position of a dead letter, or of its original record.
+#[derive(Clone, Debug)]
+enum Name {
+    Letter(i32, i64),
+    Record(RecordPosition),
+}
+
+impl Name {
+    fn parse(text: &str) -> Result<Self, String> {
+        let numbers = text
+            .trim()
+            .split_once('/')
+            .and_then(|(partition, offset)| Some((partition.parse().ok()?, offset.parse().ok()?)));
+        match numbers {
+            Some((partition @ 0.., offset @ 0..)) => Ok(Self::Letter(partition, offset)),
+            _ => parse::record(text)
+                .map(Self::Record)
+                .map_err(|_| "a name like 0/17 or orders/4/5112".to_owned()),
+        }
+    }
+}
+
+/// Returns the partition and offset of the dead letter that the options name.
+fn locate(args: &Args, group: &Group) -> Result<(i32, i64), CommandError> {
+    let record = match &args.name {
+        None => return Ok(args.partition.zip(args.offset).unwrap_or_default()),
+        Some(Name::Letter(partition, offset)) => return Ok((*partition, *offset)),
+        Some(Name::Record(record)) if record.topic == args.topic_args.topic => {
+            return Ok((record.partition, record.offset));
+        }
+        Some(Name::Record(record)) => record,
+    };
+    let (wanted, mut latest) = ((&record.topic, record.partition, record.offset), None);
+    for_each_record(
+        group,
+        args.topic_args.partitions(group)?,
+        |letter, decoded| {
+            if decoded.is_ok_and(|DeadLetter { story, .. }| {
+                (&story.topic, story.partition, story.offset) == wanted
+            }) {
+                latest = latest.max(Some((
+                    letter.timestamp(),
+                    letter.partition(),
+                    letter.offset(),
+                )));
+            }
+            ControlFlow::Continue(())
+        },
+    )?;
+    let missing = || {
+        no_such_record(format!(
+            "there is no dead letter of {}/{}/{}",
+            wanted.0, wanted.1, wanted.2
+        ))
+    };
+    latest
+        .map(|(_, partition, offset)| (partition, offset))
+        .ok_or_else(missing)
 }
 
 /// The value as the schema registry decodes it.
@@ -77,6 +145,11 @@ struct Report {
     letter: DeadLetterJson,
     value: Option<String>,
     headers: Vec<(String, Option<String>)>,
+    /// The value as text, if it is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_text: Option<String>,
+    /// The value of each header as text; `None` if it is null or not UTF-8.
+    headers_text: Vec<Option<String>>,
     #[serde(flatten)]
     decoded: Option<Decoded>,
     #[serde(skip)]
@@ -93,13 +166,14 @@ pub(super) fn show(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
     let group = args
         .topic_args
         .open(READER_GROUP, OpenTransactions::LookPast)?;
-    let partition = TopicPartition::new(&*args.topic_args.topic, args.partition);
+    let (number, offset) = locate(args, &group)?;
+    let partition = TopicPartition::new(&*args.topic_args.topic, number);
     if !args.topic_args.partitions(&group)?.contains(&partition) {
         return Err(no_such_record(format!("there is no partition {partition}")));
     }
     let mut found = None;
-    group.read(&[(partition.clone(), args.offset)], |record| {
-        if record.offset() == args.offset {
+    group.read(&[(partition.clone(), offset)], |record| {
+        if record.offset() == offset {
             let decoded = DeadLetter::open(record);
             found = Some(decoded.map(|dead_letter| {
                 Report::of(
@@ -111,7 +185,7 @@ pub(super) fn show(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
         }
         ControlFlow::Break(())
     })?;
-    let position = format!("{partition} at offset {}", args.offset);
+    let position = format!("{partition} at offset {offset}");
     let report = match found {
         Some(Ok(report)) => report,
         Some(Err(why)) => {
@@ -153,6 +227,12 @@ impl Report {
         Self {
             value: dead_letter.value.map(hex::encode),
             headers: headers.collect(),
+            value_text: text_of(dead_letter.value),
+            headers_text: dead_letter
+                .headers
+                .iter()
+                .map(|header| text_of(header.value()))
+                .collect(),
             text: to_text(&letter, dead_letter, decoded.as_ref()),
             decoded,
             letter,
@@ -175,12 +255,15 @@ fn to_text(
         "record",
         format!("{}/{}/{}", failure.topic, failure.partition, failure.offset),
     );
-    let number = |number: Option<i64>| number.map(|number| number.to_string());
+
     for (name, value) in [
-        ("timestamp", number(failure.timestamp)),
-        ("attempts", number(failure.attempts.map(i64::from))),
-        ("first failure", number(failure.first_failure)),
-        ("last failure", number(failure.last_failure)),
+        ("timestamp", format_time(failure.timestamp)),
+        (
+            "attempts",
+            failure.attempts.map(|attempts| attempts.to_string()),
+        ),
+        ("first failure", format_time(failure.first_failure)),
+        ("last failure", format_time(failure.last_failure)),
         ("error", failure.error.clone()),
         ("group", failure.group.clone()),
         ("member", failure.member.clone()),

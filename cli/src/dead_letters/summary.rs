@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::process::ExitCode;
 
-use jiff::Timestamp;
 use keyway::group::OpenTransactions;
 use serde::Serialize;
 
 use super::filter::{Filter, failed_at};
-use super::{HiddenOffset, READER_GROUP, TopicArgs, for_each_record};
+use super::{HiddenOffset, READER_GROUP, TopicArgs, for_each_record, format_time};
 use crate::cluster::CommandError;
 use crate::output::table::{Row, or_unknown, pluralize, table, truncated};
 use crate::output::{exit, print_json, print_text};
@@ -121,9 +120,7 @@ fn grouping_key(error: &str) -> &str {
 
 impl Report<'_> {
     fn to_text(&self) -> String {
-        let time = |millis: Option<i64>| {
-            or_unknown(millis.and_then(|millis| Timestamp::from_second(millis / 1_000).ok()))
-        };
+        let time = |millis| or_unknown(format_time(millis));
         let row = |entry: &ErrorCount| Row {
             cells: vec![
                 format!("{} x", entry.count),

@@ -9,6 +9,7 @@ use keyway::group::GroupError;
 use serde::Serialize;
 
 use super::{CommandError, NamedError, print_json, print_text};
+use crate::cluster::members::{LeftTopics, set_owners};
 use crate::cluster::position::{fetch_positions, totals};
 use crate::cluster::{AdminClients, ClusterArgs};
 use crate::output::exit;
@@ -91,7 +92,12 @@ impl GroupSummary {
 
     fn read(&mut self, admin_clients: &AdminClients) -> Result<(), GroupError> {
         let group = admin_clients.group(&self.group)?;
-        let positions = fetch_positions(&group, &[])?;
+        let mut positions = fetch_positions(&group, &[])?;
+        let state = group.state();
+        if let Ok(state) = &state {
+            set_owners(&mut positions, state);
+            LeftTopics::default().remove_from(&mut positions, state);
+        }
         self.topics = positions
             .iter()
             .map(|entry| entry.tp.topic.to_string())
@@ -99,7 +105,7 @@ impl GroupSummary {
         self.topics.dedup();
         (self.remaining, self.lag) = totals(&positions);
         self.hole_maps = Some(positions.iter().filter(|entry| entry.has_map()).count());
-        let state = group.state()?;
+        let state = state?;
         (self.state, self.members) = (Some(state.name), Some(state.members));
         positions
             .into_iter()

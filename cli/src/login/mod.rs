@@ -51,6 +51,25 @@ pub(crate) struct Connection {
 }
 
 impl Login {
+    pub(crate) fn new(
+        oauth_token_file: Option<PathBuf>,
+        oauth_token_command: Option<String>,
+    ) -> Self {
+        Self {
+            oauth_token_file,
+            oauth_token_command,
+        }
+    }
+
+    /// Returns this login if it names a source of tokens, and otherwise `fallback`.
+    pub(crate) fn or<'l>(&'l self, fallback: &'l Self) -> &'l Self {
+        if self.oauth_token_file.is_some() || self.oauth_token_command.is_some() {
+            self
+        } else {
+            fallback
+        }
+    }
+
     /// Takes the login properties out of `client`, since librdkafka is built without an HTTP client and rejects them.
     pub(crate) fn connection(&self, mut client: ClientConfig) -> Result<Connection, CliError> {
         keyway::for_command::translate_jaas(&mut client);

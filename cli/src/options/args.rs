@@ -41,8 +41,6 @@ pub(crate) const MOCK: &str = "mock";
 /// not be committed, or the engine stopped with an error.
 ///
 /// Exit code 2: the options are invalid.
-///
-/// Try it without a broker: keyway run --brokers mock --handler sleep:2ms --concurrency 200 --until-idle 1s
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Bootstrap brokers, or "mock" for an in-process broker that --generate fills

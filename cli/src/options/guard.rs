@@ -30,6 +30,11 @@ pub(crate) struct Guard {
     #[arg(long, value_name = "N/min|off", value_parser = parse_dead_letter_limit)]
     max_dead_letters: Option<Switch<u32>>,
 
+    /// Pause in the same way after N dead letters without a success between them, however slowly they come. It does not
+    /// apply with --records and --until-idle [default: 20 with exec: and http: unless --max-dead-letters is set, else off]
+    #[arg(long, value_name = "N|off", value_parser = parse_streak_limit)]
+    max_dead_letters_in_a_row: Option<Switch<u32>>,
+
     /// Accept an --output that is also consumed, so that each record sent comes back as a new one
     #[arg(long)]
     pub(crate) allow_loop: bool,
@@ -45,6 +50,9 @@ pub(crate) enum Switch<T> {
 /// The default limit of dead letters per minute. Isolated bad records or a burst from one bad producer stay below it;
 /// an outage reaches it within seconds.
 const DEFAULT_DEAD_LETTER_LIMIT: u32 = 100;
+
+/// The default limit of dead letters in a row: as many failures as open the circuit breaker.
+const DEFAULT_STREAK_LIMIT: u32 = 20;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -76,6 +84,13 @@ fn parse_dead_letter_limit(text: &str) -> Result<Switch<u32>, String> {
     let dead_letters = rate.and_then(Result::ok).ok_or(EXPECTED)?;
     let dead_letters = u32::try_from(dead_letters.records_per_minute()).map_err(|_| EXPECTED)?;
     Ok(Switch::On(dead_letters))
+}
+
+fn parse_streak_limit(text: &str) -> Result<Switch<u32>, String> {
+    match is_off(text) {
+        true => Ok(Switch::Off),
+        false => parse::count(text).map(Switch::On),
+    }
 }
 
 pub(crate) fn is_off(text: &str) -> bool {
@@ -132,15 +147,31 @@ impl Guard {
         }
     }
 
-    /// Applies the dead-letter rate limit, unless the run must terminate on its own and so can't pause.
+    /// Applies the limits on dead letters, unless the run must terminate on its own and so can't pause.
     pub(crate) fn apply_dead_letter_limit(
         &self,
         args: &args::Args,
         dead_letters: DeadLetters,
     ) -> DeadLetters {
-        match self.dead_letter_limit(args) {
+        let dead_letters = match self.dead_letter_limit(args) {
             Some(max) if !is_finite(args) => dead_letters.at_most(max, MINUTE),
             _ => dead_letters,
+        };
+        match self.streak_limit(args) {
+            Some(max) => dead_letters.at_most_in_a_row(max),
+            None => dead_letters,
+        }
+    }
+
+    /// Returns the `--max-dead-letters-in-a-row` that is in effect.
+    pub(crate) fn streak_limit(&self, args: &args::Args) -> Option<u32> {
+        match self.max_dead_letters_in_a_row {
+            _ if is_finite(args) => None,
+            Some(Switch::Off) => None,
+            Some(Switch::On(max)) => Some(max),
+            // Whoever has set a rate has decided how many dead letters are acceptable.
+            None => (uses_external_service(args) && self.max_dead_letters.is_none())
+                .then_some(DEFAULT_STREAK_LIMIT),
         }
     }
 

@@ -7,6 +7,7 @@
 pub(crate) mod args;
 mod client;
 pub(crate) mod guard;
+mod help;
 mod mock_broker;
 mod overload;
 mod plan;
@@ -64,13 +65,19 @@ impl Options {
     }
 
     /// Returns the options whose defaults depend on other options, each with its effective default.
-    pub(crate) fn dependent_defaults(&self) -> [(&'static str, String); 3] {
+    pub(crate) fn dependent_defaults(&self) -> [(&'static str, String); 4] {
         let Self { args, guard, .. } = self;
         let retry = Retries::text(Default::default(), args.dead_letter.is_some());
         [
             ("retry", retry),
             ("circuit", guard.circuit_text(args)),
             ("max-dead-letters", guard.dead_letter_limit_text(args)),
+            (
+                "max-dead-letters-in-a-row",
+                guard
+                    .streak_limit(args)
+                    .map_or("off".to_owned(), |max| max.to_string()),
+            ),
         ]
     }
 }

@@ -129,7 +129,10 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
     let builder = options
         .overload
         .apply(builder, args.dead_letter.is_some())?;
-    options.traces.apply(builder)
+    options.traces.apply(keyway::for_command::serve_as_command(
+        builder,
+        options.serve.has_admin_api(),
+    ))
 }
 
 /// Returns the settings of causal delivery from the options.

@@ -16,7 +16,7 @@ pub(crate) struct Serve {
     #[arg(long, value_name = "[IP:]PORT|off", default_value = "off", value_parser = address)]
     http: Switch<SocketAddr>,
 
-    /// Accept POST /give-up/TOPIC/PARTITION/OFFSET, /retry/.., /pause, /resume, /limits and /stop from clients that
+    /// Accept POST /give-up/TOPIC/PARTITION/OFFSET, /retry/.., /retry, /probe, /pause, /resume, /limits and /stop from clients that
     /// send the token in this file as "Authorization: Bearer TOKEN". Without it nothing can be changed over HTTP
     #[arg(long, value_name = "TOKENFILE")]
     http_admin: Option<PathBuf>,
@@ -35,6 +35,10 @@ fn address(text: &str) -> Result<Switch<SocketAddr>, String> {
 }
 
 impl Serve {
+    pub(crate) fn has_admin_api(&self) -> bool {
+        self.http_admin.is_some()
+    }
+
     /// Reads the admin token, if --http-admin is set.
     pub(crate) fn token(&self) -> Result<Option<Token>, CliError> {
         if self.http_admin.is_some() && self.http == Switch::Off {

@@ -69,13 +69,7 @@ pub(crate) fn or_unknown(value: Option<impl Display>) -> String {
     value.map_or_else(|| "?".to_owned(), |value| value.to_string())
 }
 
-/// Formats a number with thousands separators: `79,076`.
-pub(crate) fn with_separators(number: u64) -> String {
-    match number / 1_000 {
-        0 => number.to_string(),
-        thousands => format!("{},{:03}", with_separators(thousands), number % 1_000),
-    }
-}
+pub(crate) use keyway::for_command::with_separators;
 
 /// Formats a count with its noun: `1 partition`, `2 partitions`.
 pub(crate) fn pluralize(count: usize, noun: &str) -> String {

@@ -8,14 +8,16 @@ use std::sync::mpsc::SyncSender;
 use keyway::{Answer, Engine, Intervention, InterventionError, RecordId, TopicPartition};
 use serde_json::Value;
 
+use super::rejections::RejectionLog;
 use super::tuning::RuntimeLimits;
 use crate::http::{Request, Token, text};
 use crate::options::guard::is_off;
+use crate::output::table::pluralize;
 use crate::parse::{self, RecordPosition};
 use crate::supervisor::signals::Signal;
 
-const ENDPOINTS_HINT: &str = "the admin endpoints are /give-up/TOPIC/PARTITION/OFFSET, /retry/TOPIC/PARTITION/OFFSET, /pause, /resume, \
-     /limits and /stop";
+const ENDPOINTS_HINT: &str = "the admin endpoints are /give-up/TOPIC/PARTITION/OFFSET, /retry/TOPIC/PARTITION/OFFSET, /retry, /probe, /pause, \
+    /resume, /limits and /stop";
 
 /// A confirmation message, or the error response.
 type AdminResult = Result<String, Answer>;
@@ -26,6 +28,7 @@ pub(super) struct Admin {
     pub(super) token: Option<Token>,
     pub(super) tuning: RuntimeLimits,
     pub(super) signals: SyncSender<Signal>,
+    pub(super) rejections: RejectionLog,
 }
 
 impl Admin {
@@ -33,21 +36,22 @@ impl Admin {
         if request.method != "POST" {
             return self.engine.answer(&request.method, &request.target);
         }
-        let Some(token) = &self.token else {
-            return text(
+        let authorized = match &self.token {
+            Some(token) => token.authorize(request),
+            None => Err(text(
                 403,
                 "nothing can be changed here: this member runs without --http-admin TOKENFILE",
-            );
+            )),
         };
-        match token
-            .authorize(request)
-            .and_then(|()| self.apply_request(request))
-        {
+        match authorized.and_then(|()| self.apply_request(request)) {
             Ok(done) => {
                 tracing::info!("admin request: {done}");
                 text(200, done)
             }
-            Err(error) => error,
+            Err(error) => {
+                self.rejections.log(&request.target, &error);
+                error
+            }
         }
     }
 
@@ -60,6 +64,8 @@ impl Admin {
         let parameters = Parameters::of(query, &request.body)?;
         match path.split_once('/').unwrap_or((path, "")) {
             ("give-up", record) => self.intervene(record, parameters, Engine::give_up),
+            ("retry", "") => self.retry_all(parameters),
+            ("probe", "") => self.probe(parameters),
             ("retry", record) => self.intervene(record, parameters, Engine::retry_now),
             ("pause", "") => self.pause(parameters),
             ("resume", "") => self.resume(parameters),
@@ -100,6 +106,31 @@ impl Admin {
             text(status, format!("{record}: {error}"))
         })?;
         Ok(format!("{record}: {done}"))
+    }
+
+    fn retry_all(&self, parameters: Parameters) -> AdminResult {
+        parameters.take_only([])?;
+        let count = self.engine.retry_all().map_err(|error| text(503, error))?;
+        let status = self.engine.status();
+        let is_held = status
+            .routes
+            .iter()
+            .any(|route| route.circuit.is_some_and(|circuit| circuit.holds()));
+        let effect = match is_held || status.partitions.iter().any(|part| part.paused_by_user) {
+            true => {
+                "queued: no retry starts while its circuit breaker is open or its partition is paused"
+            }
+            false => "tried again now",
+        };
+        Ok(format!("{}: {effect}", pluralize(count, "failing record")))
+    }
+
+    fn probe(&self, parameters: Parameters) -> AdminResult {
+        parameters.take_only([])?;
+        match self.engine.probe_now().map_err(|error| text(503, error))? {
+            0 => Err(text(409, "no circuit breaker waits for a probe")),
+            _ => Ok("a probe is due now: the circuit breaker closes if it succeeds".to_owned()),
+        }
     }
 
     fn pause(&self, parameters: Parameters) -> AdminResult {

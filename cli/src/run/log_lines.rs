@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use keyway::Status;
+use keyway::for_command::Verdict;
 
 use crate::options::Options;
 use crate::output::table::with_separators;
@@ -48,7 +49,12 @@ impl PeriodicLog {
     /// Logs the statistics of the last minute, if the interval has elapsed.
     pub(super) fn poll(&mut self, status: &Status) {
         if let Some(line) = self.line(status, Instant::now()) {
-            tracing::info!("{line}");
+            let verdict = Verdict::of_member(status, &status.health);
+            tracing::info!(
+                verdict = verdict.level.name(),
+                cause = verdict.cause,
+                "{line}"
+            );
         }
     }
 

@@ -11,6 +11,7 @@ mod events;
 mod log_lines;
 mod observer;
 mod record_file;
+mod rejections;
 mod resumed;
 mod summary;
 mod tuning;
@@ -97,6 +98,7 @@ fn run(command_line: CommandLine, json: bool) -> Result<ExitCode, CliError> {
         token: plan.token,
         tuning,
         signals: sender,
+        rejections: rejections::RejectionLog::default(),
     };
     let server = listener.map(|listener| listener.serve(move |request| admin.respond(request)));
     let server = server.transpose()?;

@@ -3,6 +3,8 @@
 use super::status::{Problem, Source, Status};
 use super::terminal::Key;
 
+const NO_RECORD: &str = "select a record of a member first";
+
 /// An admin request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AdminRequest {
@@ -54,6 +56,8 @@ pub(super) struct Controls {
     mode: Mode,
     filter: String,
     selected: Option<ProblemId>,
+    /// True while the selected problem fills the screen.
+    pub(super) shows_detail: bool,
     /// The status message from the last key press.
     pub(super) message: String,
 }
@@ -132,6 +136,8 @@ impl Controls {
                 return Some(Action::Send(request));
             }
             (Mode::Confirming(..), _) => self.message += "nothing was changed",
+            (Mode::Watching, Key::Escape) if self.shows_detail => self.shows_detail = false,
+            (Mode::Watching, Key::Enter) => self.shows_detail = !self.shows_detail,
             (_, Key::Escape) => self.filter.clear(),
             (Mode::Filtering, Key::Char(typed)) => {
                 self.filter.push(typed);
@@ -144,7 +150,7 @@ impl Controls {
             (_, Key::Char('/')) => self.mode = Mode::Filtering,
             (_, Key::Up | Key::Char('k')) => self.move_selection(sources, -1),
             (_, Key::Down | Key::Char('j')) => self.move_selection(sources, 1),
-            (_, Key::Char(key @ ('g' | 'r' | 'p'))) => match self.request(key, sources) {
+            (_, Key::Char(key @ ('g' | 'r' | 'R' | 'p'))) => match self.request(key, sources) {
                 Ok((Some(prompt), request)) => self.mode = Mode::Confirming(prompt, request),
                 Ok((None, request)) => return Some(Action::Send(request)),
                 Err(reason) => self.message += reason,
@@ -179,35 +185,53 @@ impl Controls {
                 },
             ));
         }
+        if key == 'R' {
+            let sources: Vec<_> = members().map(|(source, _)| source).collect();
+            let prompt = format!("retry all failing records of {} member(s)?", sources.len());
+            return Ok((
+                Some(prompt),
+                AdminRequest {
+                    sources,
+                    path: "/retry".to_owned(),
+                },
+            ));
+        }
         let listed = self.problems(sources);
-        let selected = self
-            .row(&listed)
-            .map(|row| &listed[row])
-            .filter(|item| item.status.member.is_some());
-        let (source, record) = selected
-            .and_then(|item| Some((item.source, item.problem.record()?)))
-            .ok_or("select a record of a member first")?;
-        let (verb, prompt) = match key {
-            'g' => (
-                "give-up",
-                Some(format!(
-                    "give up {record}? Without a dead-letter topic it is skipped."
-                )),
-            ),
-            _ => ("retry", None),
+        let selected = self.row(&listed).map(|row| &listed[row]);
+        let ProblemRow {
+            source,
+            status,
+            problem,
+        } = selected
+            .filter(|item| item.status.member.is_some())
+            .ok_or(NO_RECORD)?;
+        let (prompt, path) = match (key, problem.record()) {
+            ('r', None) if problem.kind == "circuit_open" => (None, "/probe".to_owned()),
+            (_, None) => return Err(NO_RECORD),
+            ('g', Some(record)) => {
+                let prompt = match status.dead_letter_topic(problem.topic.as_deref()) {
+                    Some(topic) => format!("give up {record}? It goes to {topic}."),
+                    None => {
+                        format!("DISCARD {record}? No copy is kept: there is no dead-letter topic.")
+                    }
+                };
+                (Some(prompt), format!("/give-up/{record}"))
+            }
+            (_, Some(record)) => (None, format!("/retry/{record}")),
         };
         Ok((
             prompt,
             AdminRequest {
-                sources: vec![source],
-                path: format!("/{verb}/{record}"),
+                sources: vec![*source],
+                path,
             },
         ))
     }
 
     /// Returns the screen's last line.
     pub(super) fn prompt(&self) -> String {
-        const KEYS: &str = "q quit  j/k select  g give up  r retry now  p pause/resume  / filter";
+        const KEYS: &str =
+            "q quit  j/k select  Enter details  r/R retry/all  g give up  p pause  / filter";
         match &self.mode {
             Mode::Confirming(prompt, _) => format!("[y/N] {prompt}"),
             Mode::Filtering => format!("/{}_", self.filter),

@@ -9,6 +9,7 @@
 //! The loop never waits for a server, so keys still work while a member is unreachable.
 
 mod controls;
+mod detail;
 mod remote;
 mod screen;
 mod status;
@@ -40,24 +41,25 @@ use crate::output::{exit, print_json, print_text};
 
 /// Monitor members or a group in the terminal: remaining work, stuck records and their errors
 ///
-/// Pass the --http address of each member, or that of keyway group serve. With --brokers and --group it reads the
+/// Pass the --http address of each member, or that of keyway group serve. With --brokers and --group, or --file, it reads the
 /// group's commits instead, which contain no keys or errors.
 ///
-/// Keys: q quits, the arrows select a problem, / filters. With --http-admin, g gives up on the selected record, r
-/// retries it now, and p pauses or resumes all members.
+/// Keys: q quits, the arrows select a problem, Enter shows its details, / filters. With --http-admin, r retries the
+/// selected record or probes the selected circuit breaker, R retries all records, g gives up on the selected one, and p
+/// pauses or resumes all members.
 ///
 /// Without a terminal it prints one screen. With --json it prints {"sources":[{"source":..,"status":..,"error":..}]}.
 /// In both cases the exit code is 1 if a source can't be read.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Addresses of status pages: http://HOST:PORT, HOST:PORT, or a port of this machine
-    #[arg(value_name = "URL", required_unless_present = "group", conflicts_with_all = ["group", "brokers"])]
+    #[arg(value_name = "URL", conflicts_with_all = ["group", "brokers", "file"])]
     urls: Vec<String>,
 
     #[command(flatten)]
     target: Target,
 
-    /// File with the members' admin token, for the keys g, r and p
+    /// File with the members' admin token, for the keys r, R, g and p
     #[arg(long, value_name = "TOKENFILE", conflicts_with = "group")]
     http_admin: Option<PathBuf>,
 

@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::controls::{Controls, ProblemRow};
-use super::status::{Partition, Source, Status};
+use super::detail;
+use super::status::{Lane, Partition, Source, Status};
 use super::terminal::{Line, Style};
 use crate::output::table::{or_unknown, pluralize, printable, with_separators};
 
@@ -14,6 +15,12 @@ const PLAIN_COLUMNS: usize = 100;
 /// The state letters in a partition's offset window, worst first, each with the character that is drawn for it.
 const CELL_SYMBOLS: [(char, char); 5] =
     [('f', 'F'), ('w', 'w'), ('r', 'r'), ('u', '.'), ('d', '#')];
+
+/// The max number of lines of one verdict.
+const MAX_VERDICT_LINES: usize = 2;
+
+/// The max number of long lanes that are shown.
+const MAX_LANES: usize = 3;
 
 const LEGEND: &str = "# done  F failing  w waiting  r running  . not reached";
 
@@ -34,7 +41,11 @@ pub(super) fn render_for_terminal(
     rows: usize,
 ) -> Vec<Line> {
     let capacity = rows.saturating_sub(2);
-    let mut lines = render_body(sources, controls, columns, capacity);
+    let listed = controls.problems(sources);
+    let mut lines = match controls.row(&listed).filter(|_| controls.shows_detail) {
+        Some(row) => detail::render(&listed[row], columns),
+        None => render_body(sources, controls, columns, capacity),
+    };
     lines.resize(capacity, blank_line());
     lines.push((Style::Warn, controls.message.clone()));
     lines.push((Style::Bold, controls.prompt()));
@@ -89,6 +100,11 @@ fn render_body(sources: &[Source], controls: &Controls, columns: usize, rows: us
         ));
     }
 
+    let lanes = longest_lanes(groups.values().flatten().copied());
+    if !lanes.is_empty() {
+        lines.push(blank_line());
+        lines.extend(lanes);
+    }
     let mut shown = Vec::new();
     for status in groups.values().flatten() {
         let passes = |item: &&Partition| {
@@ -195,6 +211,7 @@ fn group_header(parts: &[&Status], columns: usize) -> Vec<Line> {
         both if both.len() <= columns => vec![(Style::Bold, both)],
         _ => vec![(Style::Bold, title), (Style::Bold, statistics)],
     };
+    lines.extend(verdict_lines(parts, columns));
     for status in parts {
         let member = or_unknown(status.member.as_ref());
         lines.extend(
@@ -205,6 +222,67 @@ fn group_header(parts: &[&Status], columns: usize) -> Vec<Line> {
         );
     }
     lines
+}
+
+/// Renders each verdict that is not good, or else the first one's headline.
+fn verdict_lines(parts: &[&Status], columns: usize) -> Vec<Line> {
+    let verdicts = || {
+        parts
+            .iter()
+            .filter_map(|status| Some((status, status.verdict.as_ref()?)))
+    };
+    let mut lines = Vec::new();
+    for (status, verdict) in verdicts().filter(|(_, verdict)| verdict.level != "good") {
+        let member = status
+            .member
+            .as_ref()
+            .map(|member| format!("{member}: "))
+            .unwrap_or_default();
+        let style = match verdict.level.as_str() {
+            "bad" => Style::Bad,
+            "warn" => Style::Warn,
+            _ => Style::Plain,
+        };
+        let text = format!("{member}{}. {}", verdict.headline, verdict.explanation);
+        // The detail view has the whole error.
+        lines.extend(
+            detail::wrap(&text, columns.saturating_sub(2))
+                .into_iter()
+                .take(MAX_VERDICT_LINES)
+                .map(|line| (style, format!("  {line}"))),
+        );
+    }
+    if lines.is_empty() {
+        lines.extend(verdicts().next().map(|(_, verdict)| {
+            (
+                Style::Plain,
+                format!("  {}", verdict.headline.trim_end_matches(" on this member")),
+            )
+        }));
+    }
+    lines
+}
+
+/// Renders the longest lanes of all members.
+fn longest_lanes<'s>(statuses: impl Iterator<Item = &'s Status>) -> Vec<Line> {
+    let mut lanes: Vec<_> = statuses.flat_map(|status| &status.longest_lanes).collect();
+    lanes.sort_by_key(|lane| Reverse(lane.records));
+    let line = |lane: &&Lane| {
+        let key = lane
+            .key
+            .as_ref()
+            .map_or("one key".to_owned(), |key| format!("key {key}"));
+        (
+            Style::Plain,
+            format!(
+                "{}-{}: {} records of {key}",
+                lane.topic,
+                lane.partition,
+                with_separators(lane.records)
+            ),
+        )
+    };
+    lanes.iter().take(MAX_LANES).map(line).collect()
 }
 
 fn problem(listed: &ProblemRow<'_>, label: &str, is_selected: bool) -> [Line; 2] {
@@ -243,8 +321,7 @@ fn problem(listed: &ProblemRow<'_>, label: &str, is_selected: bool) -> [Line; 2]
         }),
         listed
             .status
-            .member
-            .as_ref()
+            .owner_of(it)
             .map(|member| format!("on {member}")),
         Some(format!("runbook: {}", it.runbook)),
     ]);
@@ -286,8 +363,13 @@ fn partitions(mut all: Vec<(String, &Partition)>, columns: usize, rows: usize) -
         } else {
             ""
         };
+        let owner = item
+            .member
+            .as_ref()
+            .map(|owner| format!("{owner}  "))
+            .unwrap_or_default();
         let text = format!(
-            "{name:width$} {:>10} remaining  {paused}",
+            "{name:width$} {:>10} remaining  {paused}{owner}",
             or_unknown(item.remaining.map(with_separators))
         );
         let capacity = columns.saturating_sub(text.len());
@@ -334,7 +416,7 @@ fn join_present<const N: usize>(parts: [Option<String>; N]) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join("  ")
 }
 
-fn format_duration(seconds: f64) -> String {
+pub(super) fn format_duration(seconds: f64) -> String {
     match seconds {
         ..10.0 => format!("{seconds:.1} s"),
         ..120.0 => format!("{seconds:.0} s"),

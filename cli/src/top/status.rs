@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::cluster::members::Owner;
+
 pub(super) const NOT_A_STATUS_ERROR: &str =
     "the response is not a Keyway status: pass the --http address of a member";
 
@@ -28,10 +30,37 @@ pub(super) struct Status {
     error: Option<String>,
     #[serde(default)]
     pub(super) not_ready: Vec<NotReady>,
+    /// Missing from members before 0.1.2.
+    pub(super) verdict: Option<Verdict>,
+    #[serde(default)]
+    pub(super) longest_lanes: Vec<Lane>,
+    #[serde(default)]
+    routes: Vec<Route>,
     pub(super) totals: Totals,
     pub(super) recent: RecentRates,
     pub(super) troubles: Vec<Problem>,
     pub(super) partitions: Vec<Partition>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Verdict {
+    pub(super) level: String,
+    pub(super) headline: String,
+    pub(super) explanation: String,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Lane {
+    pub(super) topic: String,
+    pub(super) partition: i32,
+    pub(super) key: Option<String>,
+    pub(super) records: u64,
+}
+
+#[derive(Debug, Deserialize)]
+struct Route {
+    topic: Option<String>,
+    dead_letter_topic: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -79,6 +108,8 @@ pub(super) struct Partition {
     pub(super) partition: i32,
     pub(super) remaining: Option<u64>,
     pub(super) window: Option<String>,
+    /// The owner, in a group's status.
+    pub(super) member: Option<Owner>,
     pub(super) error: Option<String>,
     #[serde(default)]
     pub(super) paused: Vec<String>,
@@ -115,6 +146,32 @@ impl Source {
         error
             .or_else(|| self.statuses.iter().find_map(of_group))
             .map_or(Ok(()), Err)
+    }
+}
+
+impl Status {
+    /// Returns the dead-letter topic for the records of a topic.
+    pub(super) fn dead_letter_topic(&self, topic: Option<&str>) -> Option<&str> {
+        let route_of = |topic| {
+            self.routes
+                .iter()
+                .find(|route| route.topic.as_deref() == topic)
+        };
+        route_of(topic)
+            .or_else(|| route_of(None))?
+            .dead_letter_topic
+            .as_deref()
+    }
+
+    /// Returns the member that has a problem's partition.
+    pub(super) fn owner_of(&self, problem: &Problem) -> Option<String> {
+        let mut partitions = self.partitions.iter();
+        let partition = partitions.find(|it| {
+            Some(&it.topic) == problem.topic.as_ref() && Some(it.partition) == problem.partition
+        });
+        self.member
+            .clone()
+            .or_else(|| Some(partition?.member.as_ref()?.to_string()))
     }
 }
 

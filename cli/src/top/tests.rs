@@ -91,3 +91,25 @@ fn small_screen_keeps_selection_and_failures() {
     }
     assert_eq!(screen::window("ddddfwduu", 3), "#F.");
 }
+
+#[test]
+fn details_fit_80_columns() {
+    let error = "connection refused ".repeat(20) + "the end";
+    let mut sources = [member(0, [7])];
+    sources[0].statuses[0].troubles[0].error = Some(error);
+    let mut controls = Controls::new(true);
+    typed(&mut controls, &sources, "\r");
+    let lines = screen::render_for_terminal(&sources, &controls, 80, 24);
+    assert!(lines.iter().all(|(_, text)| text.len() <= 80), "{lines:?}");
+    assert!(
+        lines.iter().any(|(_, text)| text.ends_with("the end")),
+        "{lines:?}"
+    );
+
+    typed(&mut controls, &sources, "g");
+    assert!(controls.prompt().contains("No copy is kept"));
+    assert_eq!(
+        typed(&mut controls, &sources, "nRy"),
+        request(&[0], "/retry")
+    );
+}

@@ -28,14 +28,13 @@ use std::time::Duration;
 use keyway::dead_letters::DeadLetter;
 use keyway::group::{Group, GroupError, OpenTransactions};
 use keyway::{Outcome, Output, Rate, Record, StartAt, Status, TopicPartition};
-use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset};
-use keyway_rider::{Metadata, read_for};
 
 use self::filtered::{Replay, Selection};
 use self::report::Report;
 use super::filter::Filter;
+use super::progress::{Pass, committed, default_group, is_complete};
 use super::{TopicArgs, for_each_record};
-use crate::cluster::topic_ids::{self, TopicIds};
+
 use crate::cluster::{CommandError, polling};
 use crate::output::error::CliError;
 use crate::output::progress::Progress;
@@ -79,7 +78,7 @@ const DEFERRED_DELAY: Duration = Duration::from_secs(366 * 24 * 3_600);
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    topic_args: TopicArgs,
+    pub(super) topic_args: TopicArgs,
 
     /// Send the records to this topic instead. Their keys decide the partition
     #[arg(long, value_name = "TOPIC")]
@@ -113,32 +112,6 @@ pub(crate) struct Args {
     /// Send the records. Without this option nothing is sent
     #[arg(long)]
     yes: bool,
-}
-
-/// A replay has up to two passes, each with its own progress group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Pass {
-    /// Dead letters of records that were replayed before. This pass runs first, because its records are older.
-    Again,
-    /// All other dead letters.
-    First,
-}
-
-impl Pass {
-    fn of(dead_letter: &DeadLetter<'_>) -> Self {
-        match dead_letter.replays() {
-            0 => Self::First,
-            _ => Self::Again,
-        }
-    }
-
-    /// Returns the name of the group that stores this pass's progress.
-    fn group(self, group: &str) -> String {
-        match self {
-            Self::First => group.to_owned(),
-            Self::Again => format!("{group}.again"),
-        }
-    }
 }
 
 /// The dead letters that a replay has to send.
@@ -175,16 +148,13 @@ pub(super) fn replay(args: &Args, json: bool) -> Result<ExitCode, CommandError> 
     })
 }
 
-fn default_group(topic: &str) -> String {
-    format!("keyway-replay.{topic}")
-}
-
 /// Opens the group of the first pass, after checking each group that the replay would commit for.
 fn open_progress_group(args: &Args) -> Result<Group, CommandError> {
     let TopicArgs {
         target,
         topic,
         wait,
+        ..
     } = &args.topic_args;
     let name = match &args.progress_group {
         Some(name) => name.clone(),
@@ -273,13 +243,6 @@ fn plan_replay(args: &Args, group: &Group) -> Result<(ReplayPlan, Report), Comma
     Ok((plan, report))
 }
 
-/// Returns true if a group has committed this record as complete.
-fn is_complete(committed: &BTreeMap<i32, HoleMap>, (partition, offset): (i32, i64)) -> bool {
-    Offset::new(offset)
-        .zip(committed.get(&partition))
-        .is_some_and(|(offset, map)| map.is_complete(offset))
-}
-
 fn ends(group: &Group, partitions: &[TopicPartition]) -> Result<BTreeMap<i32, i64>, CommandError> {
     let ends = group.log_ends(partitions)?.into_iter();
     let ends = ends.map(|(partition, end)| match end {
@@ -290,33 +253,6 @@ fn ends(group: &Group, partitions: &[TopicPartition]) -> Result<BTreeMap<i32, i6
         })),
     });
     ends.collect()
-}
-
-/// Returns the group's committed hole map for each of these partitions.
-fn committed(
-    group: &Group,
-    partitions: &[TopicPartition],
-) -> Result<BTreeMap<i32, HoleMap>, CommandError> {
-    let mut committed = BTreeMap::new();
-    let mut ids = TopicIds::new(group);
-    for (partition, commit) in group.commits()? {
-        if let (true, Ok(commit)) = (partitions.contains(&partition), commit) {
-            let Some(base) = Offset::new(commit.offset) else {
-                continue;
-            };
-            let text = &commit.metadata;
-            let bound = topic_ids::partition(&partition, ids.for_map(&partition, text));
-            let map = match read_for(&bound, base, text, DEFAULT_MAX_WINDOW) {
-                Metadata {
-                    map: Ok(decoded), ..
-                } => decoded.map,
-                // The hole map is unreadable: start at the committed offset, as the engine does by default.
-                Metadata { .. } => HoleMap::caught_up(base),
-            };
-            committed.insert(partition.partition, map);
-        }
-    }
-    Ok(committed)
 }
 
 /// Sends the records that match the filters; a dry run only checks the preconditions. Returns false if a signal

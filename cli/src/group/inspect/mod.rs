@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use self::partition::Partition;
 use super::{CommandError, Target, finish_command, print_json, print_text};
+use crate::cluster::members::{LeftTopics, set_owners};
 use crate::cluster::polling;
 use crate::cluster::position::{PartitionPosition, fetch_positions_checked, totals};
 use crate::output::exit;
@@ -21,7 +22,7 @@ use crate::output::table::{Row, or_unknown, pluralize, table};
 /// Moves the cursor home and clears the screen.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
-/// Show a group's committed offsets, remaining work, holes and riders, and whether it is live
+/// Show a group's committed offsets, remaining work, holes and riders, and each partition's member
 ///
 /// REMAINING counts the incomplete offsets. KAFKA LAG is the log end offset minus the committed offset: it includes all
 /// finished records above a stuck one. The records of deferred keys are an estimate.
@@ -72,6 +73,9 @@ struct Report {
     partitions: Vec<Partition>,
     /// The partitions of the group's topics that have no commit.
     uncommitted: Vec<Partition>,
+    /// The topics in which the group has commits, but which no member reads. They are not counted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    left_topics: Vec<String>,
     /// The stages of the application with this name, if no such group has committed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     stages: Vec<stages::Stage>,
@@ -102,8 +106,15 @@ pub(super) fn inspect(args: &Args, json: bool) -> Result<ExitCode, CommandError>
 
 /// Queries the group once and prints the result.
 fn query_and_print(group: &Group, args: &Args, json: bool) -> Result<ExitCode, CommandError> {
-    let positions = fetch_positions_checked(group, &args.topics)?;
+    let mut positions = fetch_positions_checked(group, &args.topics)?;
     let state = group.state();
+    let mut left_topics = LeftTopics::default();
+    if let Ok(state) = &state {
+        set_owners(&mut positions, state);
+        if args.topics.is_empty() {
+            left_topics.remove_from(&mut positions, state);
+        }
+    }
     let log_error = positions
         .iter()
         .find_map(|position| position.log.as_ref().err());
@@ -111,6 +122,7 @@ fn query_and_print(group: &Group, args: &Args, json: bool) -> Result<ExitCode, C
         tracing::warn!("{error}");
     }
     let mut report = Report::new(group.id(), state, &positions);
+    report.left_topics = left_topics.names();
     for position in &positions {
         let is_healthy = position.remaining() == Some(0)
             && position.lag().unwrap_or(0) == 0
@@ -121,7 +133,8 @@ fn query_and_print(group: &Group, args: &Args, json: bool) -> Result<ExitCode, C
             (false, false) => report.partitions.push(Partition::of(position, args.limit)),
         }
     }
-    let found = !positions.iter().all(PartitionPosition::is_uncommitted);
+    let found =
+        !positions.iter().all(PartitionPosition::is_uncommitted) || !report.left_topics.is_empty();
     if !found && report.live == Some(false) {
         report.stages = stages::of(group);
     }
@@ -180,6 +193,7 @@ impl Report {
             lag,
             partitions: Vec::new(),
             uncommitted: Vec::new(),
+            left_topics: Vec::new(),
             stages: Vec::new(),
             hidden_count: 0,
         }
@@ -212,6 +226,12 @@ impl Report {
             text += &format!(
                 "not shown: {} with nothing remaining\n",
                 pluralize(self.hidden_count, "partition")
+            );
+        }
+        if !self.left_topics.is_empty() {
+            text += &format!(
+                "not counted, since no member reads them: {}\n",
+                self.left_topics.join(", ")
             );
         }
         if !self.stages.is_empty() {

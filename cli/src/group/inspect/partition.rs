@@ -5,6 +5,7 @@ use keyway::causality::{Position, Shard};
 use keyway_offsets::{HoleMap, picture};
 use serde::Serialize;
 
+use crate::cluster::members::Owner;
 use crate::cluster::position::{PartitionPosition, holes};
 use crate::group::{RiderJson, utf16_len};
 use crate::output::NamedError;
@@ -22,6 +23,8 @@ const DIAGRAM_WIDTH: u32 = 60;
 pub(super) struct Partition {
     topic: String,
     partition: i32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    member: Option<Owner>,
     committed: Option<i64>,
     leader_epoch: Option<i32>,
     log_end: Option<i64>,
@@ -75,6 +78,7 @@ impl Partition {
         let mut partition = Self {
             topic: position.tp.topic.to_string(),
             partition: position.tp.partition,
+            member: position.owner.clone(),
             committed: commit.map(|commit| commit.offset),
             leader_epoch: commit.and_then(|commit| commit.leader_epoch),
             log_end: position.log_end(),
@@ -131,10 +135,14 @@ impl Partition {
             or_unknown(self.log_end),
             or_unknown(self.remaining),
         ];
+        let member = self
+            .member
+            .as_ref()
+            .map(|member| format!("member: {member}"));
         if is_uncommitted {
             return Row {
                 cells,
-                ..Row::default()
+                below: Vec::from_iter(member),
             };
         }
         let rider = match &self.rider {
@@ -162,8 +170,9 @@ impl Partition {
         let error = self.error.as_ref().map(NamedError::to_string);
         Row {
             cells,
-            below: picture
+            below: member
                 .into_iter()
+                .chain(picture)
                 .chain(self.deferred.as_ref().map(DeferredJson::to_text))
                 .chain(self.causal_shard.as_ref().map(ShardJson::to_text))
                 .chain(error)

@@ -21,7 +21,7 @@ use clap::builder::NonEmptyStringValueParser;
 use keyway::group::Group;
 
 use self::snapshots::Snapshots;
-use crate::cluster::monitor::GroupMonitor;
+use crate::cluster::monitor::{GroupMonitor, GroupSnapshot};
 use crate::cluster::{AdminClients, ClusterArgs, CommandError, polling};
 use crate::output::exit;
 use crate::{http, parse};
@@ -187,7 +187,7 @@ fn poll_group(
     stopped: &Receiver<Infallible>,
 ) {
     let mut monitor = GroupMonitor::new(&filter.topics, !filter.groups.is_empty(), filter.every);
-    let (mut wait, mut has_failed) = (Duration::ZERO, false);
+    let (mut wait, mut has_failed, mut logged_cause) = (Duration::ZERO, false, None);
     while stopped.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
         let started = Instant::now();
         let snapshot = monitor.read(group);
@@ -197,10 +197,26 @@ fn poll_group(
             _ => {}
         }
         has_failed = snapshot.error.is_some();
+        let cause =
+            (snapshot.severity > Some(0) && !has_failed).then(|| snapshot.verdict["cause"].clone());
+        if cause != logged_cause && !has_failed {
+            log_verdict(&snapshot);
+            logged_cause = cause;
+        }
         if let Some(slot) = lock(snapshots).groups.get_mut(group.id()) {
             *slot = Some(snapshot);
         }
         wait = filter.every.saturating_sub(started.elapsed());
+    }
+}
+
+fn log_verdict(snapshot: &GroupSnapshot) {
+    let [cause, headline, explanation] = ["cause", "headline", "explanation"]
+        .map(|field| snapshot.verdict[field].as_str().unwrap_or_default());
+    let group = &snapshot.group;
+    match snapshot.severity {
+        Some(1..) => tracing::warn!(group, cause, explanation, "{headline}"),
+        _ => tracing::info!(group, cause, explanation, "{headline}"),
     }
 }
 

@@ -87,6 +87,11 @@ impl Snapshots {
         );
         self.sample_groups(&mut text, |snapshot| snapshot.members);
         text.gauge(
+            "keyway_group_severity",
+            "The level of the group's verdict: 0 good, 1 warn, 2 bad.",
+        );
+        self.sample_groups(&mut text, |snapshot| snapshot.severity.map(usize::from));
+        text.gauge(
             "keyway_group_up",
             "1 if the last poll of the group succeeded for every partition, else 0.",
         );

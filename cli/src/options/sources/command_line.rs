@@ -11,7 +11,7 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
 use super::environment;
 use super::layer::{Layer, Setting, Source};
-use crate::options::Options;
+use crate::options::{Options, help};
 
 /// The name of the option for the configuration file.
 pub(super) const FILE: &str = "file";
@@ -23,7 +23,7 @@ pub(crate) struct CommandLine(ArgMatches);
 
 impl Args for CommandLine {
     fn augment_args(command: Command) -> Command {
-        Options::augment_args(command).mut_args(|option| option.requires(Resettable::Reset))
+        help::arrange(without_dependencies(command))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -45,12 +45,10 @@ impl FromArgMatches for CommandLine {
 impl CommandLine {
     /// Returns the path of the configuration file, from the option or an environment variable.
     pub(crate) fn file(&self) -> Option<PathBuf> {
-        let of = |prefix| {
-            env::var_os(environment::variable(prefix, FILE)).filter(|path| !path.is_empty())
-        };
-        let of_variable = || of(environment::PREFIX).or_else(|| of(environment::DEFAULT_PREFIX));
-        let command_line = self.0.get_one::<PathBuf>(FILE).cloned();
-        command_line.or_else(|| of_variable().map(PathBuf::from))
+        self.0
+            .get_one::<PathBuf>(FILE)
+            .cloned()
+            .or_else(file_of_environment)
     }
 
     pub(super) fn layer(&self, definitions: &OptionDefinitions) -> Layer {
@@ -71,12 +69,21 @@ impl CommandLine {
     }
 }
 
+/// Returns the configuration file that an environment variable names.
+pub(super) fn file_of_environment() -> Option<PathBuf> {
+    let of =
+        |prefix| env::var_os(environment::variable(prefix, FILE)).filter(|path| !path.is_empty());
+    of(environment::PREFIX)
+        .or_else(|| of(environment::DEFAULT_PREFIX))
+        .map(PathBuf::from)
+}
+
 /// The definitions of the options.
 pub(crate) struct OptionDefinitions(Command);
 
 impl OptionDefinitions {
     pub(crate) fn new() -> Self {
-        Self(CommandLine::augment_args(bare_command()))
+        Self(without_dependencies(bare_command()))
     }
 
     /// Returns the options that have a long name, with that name.
@@ -124,6 +131,10 @@ impl OptionDefinitions {
 /// Parses a complete command line, enforcing conflicts and dependencies between options.
 pub(super) fn parse(words: &[OsString]) -> Result<Options, clap::Error> {
     Options::from_arg_matches(&Options::augment_args(bare_command()).try_get_matches_from(words)?)
+}
+
+fn without_dependencies(command: Command) -> Command {
+    Options::augment_args(command).mut_args(|option| option.requires(Resettable::Reset))
 }
 
 fn bare_command() -> Command {

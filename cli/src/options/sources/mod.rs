@@ -15,9 +15,11 @@ mod file;
 pub(crate) mod layer;
 mod omissions;
 mod resolved;
+mod service;
 mod tables;
 mod variables;
 
 pub(crate) use self::command_line::CommandLine;
 pub(crate) use self::layer::Source;
 pub(crate) use self::resolved::Resolved;
+pub(crate) use self::service::ServiceSettings;

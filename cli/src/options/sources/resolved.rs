@@ -109,7 +109,7 @@ fn defaults() -> Layer {
 }
 
 /// Reads the file of `--config` into the highest layer that names one, under that layer's own properties. Returns warnings.
-fn add_properties_file(layers: &mut [Layer]) -> Result<Vec<String>, CliError> {
+pub(super) fn add_properties_file(layers: &mut [Layer]) -> Result<Vec<String>, CliError> {
     for layer in layers.iter_mut().rev() {
         let Some(path) = layer.options.get(CONFIG).and_then(|it| it.values.first()) else {
             continue;

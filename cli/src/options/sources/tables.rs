@@ -25,6 +25,7 @@ const OPTIONS: &[(&str, &str, &str)] = &[
     ("handler.reject-status", "reject-status", ""),
     ("dead-letters.topic", "dead-letter", ""),
     ("dead-letters.at-most", "max-dead-letters", ""),
+    ("dead-letters.in-a-row", "max-dead-letters-in-a-row", ""),
     ("dead-letters.form", "dead-letter-form", ""),
     ("dead-letters.settle", "dead-letters-settle", ""),
 ];

@@ -1,18 +1,22 @@
-//! Polls a group periodically, and compares consecutive snapshots to compute rates and detect stalled commits.
+//! Polls a group periodically, and builds the snapshot that `group serve` and `top` show.
 
-use std::collections::{HashMap, VecDeque};
+mod progress;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
+use keyway::for_command::{Level, Observation, Subject, Verdict};
 use keyway::group::{Group, GroupError, Liveness};
-use keyway::{TopicPartition, Window};
+use keyway::{Trouble, Window};
 use serde::Serialize;
+use serde_json::Value;
 
-use crate::cluster::position::{PartitionPosition, fetch_positions, holes, totals};
-
-/// A committed offset that hasn't advanced for this long is reported as stalled: twelve commits at Kafka's default
-/// interval.
-const STALL_THRESHOLD: Duration = Duration::from_secs(60);
+use self::progress::{Findings, Progress};
+use super::members::{LeftTopics, Owner, set_owners};
+use super::position::{PartitionPosition, fetch_positions, holes, totals};
 
 /// The number of samples in the history, as in a member's status.
 const HISTORY_SAMPLES: usize = 60;
@@ -28,6 +32,11 @@ pub(crate) struct GroupSnapshot {
     pub(crate) members: Option<usize>,
     at_ms: i64,
     pub(crate) error: Option<String>,
+    pub(crate) verdict: Value,
+    #[serde(skip)]
+    pub(crate) severity: Option<u8>,
+    /// The topics in which the group has commits, but which it no longer reads. They are not counted.
+    left_topics: Vec<String>,
     pub(crate) totals: Totals,
     recent: RecentRates,
     troubles: Vec<Problem>,
@@ -50,6 +59,8 @@ pub(crate) struct Totals {
 #[derive(Debug, Default, Serialize)]
 struct RecentRates {
     done_per_s: Option<f64>,
+    growth_per_s: Option<f64>,
+    catch_up_s: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -57,11 +68,13 @@ struct Problem {
     kind: &'static str,
     level: &'static str,
     runbook: &'static str,
-    topic: String,
-    partition: i32,
-    offset: i64,
+    topic: Option<String>,
+    partition: Option<i32>,
+    partitions: Vec<i32>,
+    offset: Option<i64>,
     since_s: f64,
-    behind: u64,
+    behind: Option<u64>,
+    growth_per_s: Option<f64>,
     error: Option<String>,
 }
 
@@ -69,6 +82,7 @@ struct Problem {
 pub(crate) struct Partition {
     pub(crate) topic: String,
     pub(crate) partition: i32,
+    member: Option<Owner>,
     committed: Option<i64>,
     log_end: Option<i64>,
     pub(crate) remaining: Option<u64>,
@@ -86,22 +100,14 @@ struct History {
     remaining: VecDeque<Option<u64>>,
 }
 
-/// A partition's progress at the last poll that included it.
-struct PartitionProgress {
-    read_at: Instant,
-    committed: i64,
-    /// The log end offset minus the remaining offsets.
-    completed: u64,
-    /// When this committed offset was first seen while the group had members and remaining work.
-    stalled_since: Option<Instant>,
-}
-
 /// Polls one group, and keeps state between polls.
 pub(crate) struct GroupMonitor {
     topics: Vec<String>,
     /// True if `topics` are reported even when the group has no commits in them.
     has_explicit_topics: bool,
-    progress: HashMap<TopicPartition, PartitionProgress>,
+    started: Instant,
+    progress: Progress,
+    left_topics: LeftTopics,
     history: History,
 }
 
@@ -110,7 +116,9 @@ impl GroupMonitor {
         Self {
             topics: topics.to_vec(),
             has_explicit_topics,
-            progress: HashMap::new(),
+            started: Instant::now(),
+            progress: Progress::default(),
+            left_topics: LeftTopics::default(),
             history: History {
                 every_s: every.as_secs_f64(),
                 ..History::default()
@@ -158,14 +166,20 @@ impl GroupMonitor {
                     .any(|topic| **topic == *position.tp.topic)
         });
         let state = group.state()?;
-        let snapshot = match positions.is_empty() && self.has_explicit_topics {
+        set_owners(&mut positions, &state);
+        let has_commits = !positions.is_empty();
+        if self.topics.is_empty() {
+            self.left_topics.remove_from(&mut positions, &state);
+        }
+        let snapshot = match !has_commits && self.has_explicit_topics {
             true => GroupSnapshot::failed(
                 &"the group has no commit in a topic that exists: check the group and topic names",
             ),
-            false => self.compare(&positions, state.members > 0, Instant::now()),
+            false => self.compare(&positions, state.members, self.started.elapsed()),
         };
         Ok(GroupSnapshot {
             is_gone: state.liveness() == Liveness::Absent,
+            left_topics: self.left_topics.names(),
             state: Some(state.name),
             members: Some(state.members),
             ..snapshot
@@ -175,67 +189,52 @@ impl GroupMonitor {
     fn compare(
         &mut self,
         positions: &[PartitionPosition],
-        is_live: bool,
-        now: Instant,
+        members: usize,
+        now: Duration,
     ) -> GroupSnapshot {
         let (remaining, committed_lag) = totals(positions);
-        let mut snapshot = GroupSnapshot {
+        let Findings {
+            throughput,
+            trend,
+            troubles,
+        } = self.progress.compare(positions, members > 0, now);
+        let partitions: Vec<_> = positions.iter().map(Partition::of).collect();
+        let error = partitions
+            .iter()
+            .find_map(|partition| partition.error.as_deref());
+        let verdict = Verdict::of(&Observation {
+            subject: Subject::Group {
+                members,
+                committed_lag: committed_lag.unwrap_or(0),
+                error,
+            },
+            troubles: &troubles,
+            trouble_count: troubles.len(),
+            partitions: partitions.len(),
+            remaining: remaining.unwrap_or(0),
+            trend,
+        });
+        GroupSnapshot {
             totals: Totals {
                 remaining,
                 committed_lag,
-                troubles: 0,
+                troubles: troubles.len(),
             },
-            partitions: positions.iter().map(Partition::of).collect(),
-            ..GroupSnapshot::default()
-        };
-        let before = std::mem::take(&mut self.progress);
-        for position in positions {
-            let (Some(commit), Some(end), Some(partition_remaining)) = (
-                position.committed(),
-                position.log_end(),
-                position.remaining(),
-            ) else {
-                continue;
-            };
-            let (before, completed) = (
-                before.get(&position.tp),
-                end.unsigned_abs().saturating_sub(partition_remaining),
-            );
-            if let Some(before) = before.filter(|before| before.read_at < now) {
-                let done = completed.saturating_sub(before.completed) as f64;
-                *snapshot.recent.done_per_s.get_or_insert(0.0) +=
-                    done / (now - before.read_at).as_secs_f64();
-            }
-            // A lag of 1 is usually a transaction marker, which plain consumers never commit.
-            let has_work = is_live && partition_remaining > 0 && position.lag() > Some(1);
-            let unmoved = before.filter(|before| before.committed == commit.offset);
-            let stalled_since = has_work.then(|| {
-                unmoved
-                    .and_then(|progress_entry| progress_entry.stalled_since)
-                    .unwrap_or(now)
-            });
-            if let Some(since) = stalled_since.filter(|since| now - *since >= STALL_THRESHOLD) {
-                snapshot.troubles.push(Problem::stalled(
-                    &position.tp,
-                    commit.offset,
-                    now - since,
-                    partition_remaining,
-                ));
-            }
-            let progress_entry = PartitionProgress {
-                read_at: now,
-                committed: commit.offset,
-                completed,
-                stalled_since,
-            };
-            self.progress.insert(position.tp.clone(), progress_entry);
+            recent: RecentRates {
+                done_per_s: throughput,
+                growth_per_s: trend.and_then(|trend| trend.growth),
+                catch_up_s: trend
+                    .and_then(|trend| trend.catch_up())
+                    .map(|time| time.as_secs()),
+            },
+            troubles: troubles
+                .iter()
+                .take(MAX_PROBLEMS)
+                .map(Problem::of)
+                .collect(),
+            partitions,
+            ..GroupSnapshot::with_verdict(&verdict)
         }
-        snapshot
-            .troubles
-            .sort_by(|position, other| other.since_s.total_cmp(&position.since_s));
-        snapshot.totals.troubles = snapshot.troubles.len();
-        snapshot.troubles.truncate(MAX_PROBLEMS);
-        snapshot
     }
 }
 
@@ -249,29 +248,47 @@ impl GroupSnapshot {
     }
 
     fn failed(error: &impl ToString) -> Self {
+        let error = error.to_string();
+        let verdict = Verdict::of(&Observation {
+            subject: Subject::Group {
+                members: 0,
+                committed_lag: 0,
+                error: Some(&error),
+            },
+            troubles: &[],
+            trouble_count: 0,
+            partitions: 0,
+            remaining: 0,
+            trend: None,
+        });
         Self {
-            error: Some(error.to_string()),
+            error: Some(error),
+            ..Self::with_verdict(&verdict)
+        }
+    }
+
+    fn with_verdict(verdict: &Verdict) -> Self {
+        Self {
+            verdict: verdict.to_json(),
+            severity: verdict.level.severity(),
             ..Self::default()
         }
     }
 }
 
 impl Problem {
-    fn stalled(
-        tp: &TopicPartition,
-        offset: i64,
-        duration: Duration,
-        partition_remaining: u64,
-    ) -> Self {
+    fn of(trouble: &Trouble) -> Self {
         Self {
-            kind: "commit_stands",
-            level: "warn",
-            runbook: "a-key-fails",
-            topic: tp.topic.to_string(),
-            partition: tp.partition,
-            offset,
-            since_s: duration.as_secs_f64().round(),
-            behind: partition_remaining - 1,
+            kind: trouble.kind.name(),
+            level: Level::of(trouble).name(),
+            runbook: trouble.kind.runbook(),
+            topic: trouble.topic.as_deref().map(str::to_owned),
+            partition: trouble.partition().map(|only| only.partition),
+            partitions: trouble.partitions.clone(),
+            offset: trouble.offset,
+            since_s: trouble.lasting.as_secs_f64().round(),
+            behind: trouble.behind,
+            growth_per_s: trouble.growth,
             error: None,
         }
     }
@@ -288,6 +305,7 @@ impl Partition {
         Self {
             topic: position.tp.topic.to_string(),
             partition: position.tp.partition,
+            member: position.owner.clone(),
             committed: position.committed().map(|commit| commit.offset),
             log_end: position.log_end(),
             remaining: position.remaining(),
@@ -298,37 +316,6 @@ impl Partition {
                 .map_or(0, |progress| progress.key_offsets().len()),
             window: window.unwrap_or_default(),
             error: log_error.or(position.error().map(|error| error.detail)),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cluster::position::tests::{MAP, test_position};
-
-    #[test]
-    fn commit_stalls_after_a_minute_with_work() {
-        let (mut monitor, started) = (GroupMonitor::new(&[], true, Duration::ZERO), Instant::now());
-        for (second, commit, end, is_live, stalled, rate) in [
-            (0, (100, ""), 100, true, None, None),
-            (100, (100, ""), 110, false, None, Some(0.0)),
-            (200, (100, ""), 110, true, None, Some(0.0)),
-            (207, (100, MAP), 110, true, None, Some(1.0)),
-            (260, (100, MAP), 120, true, Some((60.0, 12)), Some(0.0)),
-            (261, (110, ""), 120, true, None, Some(3.0)),
-        ] {
-            let now = started + Duration::from_secs(second);
-            let snapshot = monitor.compare(&[test_position(Some(commit), 0..end)], is_live, now);
-            let found = snapshot
-                .troubles
-                .first()
-                .map(|position| (position.since_s, position.behind));
-            assert_eq!(
-                (found, snapshot.recent.done_per_s),
-                (stalled, rate),
-                "at {second} s"
-            );
         }
     }
 }

@@ -1,0 +1,164 @@
+//! Compares consecutive polls of a group, to find its throughput, the trend of its lag and its problems.
+
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use keyway::for_command::{Lag, LagTrends, Trend, trouble};
+use keyway::{TopicPartition, Trouble, TroubleKind};
+
+use crate::cluster::position::PartitionPosition;
+
+/// A committed offset that hasn't advanced for this long is reported as stalled: twelve commits at Kafka's default
+/// interval.
+const STALL_THRESHOLD: Duration = Duration::from_secs(60);
+
+/// Fewer remaining records than this in a single partition are what one stuck key leaves in a quiet topic.
+const MIN_RECORDS_OF_OUTAGE: u64 = 20;
+
+/// What a poll shows beside the previous ones.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    /// Offsets completed per second since the previous poll.
+    pub(super) throughput: Option<f64>,
+    pub(super) trend: Option<Trend>,
+    /// The worst first.
+    pub(super) troubles: Vec<Trouble>,
+}
+
+/// A partition's progress at the last poll that included it.
+struct PartitionProgress {
+    read_at: Duration,
+    committed: i64,
+    /// The log end offset minus the remaining offsets.
+    completed: u64,
+    remaining: u64,
+    /// When this committed offset was first seen while the group had members and remaining work.
+    stalled_since: Option<Duration>,
+}
+
+/// A group's progress. Times count from any fixed origin.
+#[derive(Default)]
+pub(super) struct Progress {
+    partitions: HashMap<TopicPartition, PartitionProgress>,
+    trends: LagTrends,
+    /// When an offset was last seen to complete.
+    advanced_at: Duration,
+}
+
+impl Progress {
+    pub(super) fn compare(
+        &mut self,
+        positions: &[PartitionPosition],
+        is_live: bool,
+        now: Duration,
+    ) -> Findings {
+        let throughput = self.advance(positions, is_live, now);
+        let mut stalled: Vec<_> = self
+            .partitions
+            .iter()
+            .filter_map(|(tp, progress)| {
+                let lasting = now - progress.stalled_since?;
+                (lasting >= STALL_THRESHOLD).then_some((tp, progress, lasting))
+            })
+            .collect();
+        stalled.sort_by_key(|(tp, _, lasting)| (Reverse(*lasting), *tp));
+
+        // A stalled partition's lag grows because of the stuck record, which is a problem of its own.
+        let explained: HashSet<_> = stalled.iter().map(|(tp, ..)| *tp).collect();
+        let moving = self
+            .partitions
+            .iter()
+            .filter(|(tp, _)| is_live && !explained.contains(tp));
+        let lag = |progress: &PartitionProgress| Lag {
+            backlog: progress.remaining,
+            done: progress.completed,
+            time_lag: None,
+        };
+        self.trends
+            .update(moving.map(|(tp, progress)| (tp, lag(progress))), now);
+        let mut troubles = self
+            .trends
+            .troubles(|tp| Some(self.partitions.get(tp)?.remaining), now);
+
+        let remaining: u64 = self
+            .partitions
+            .values()
+            .map(|progress| progress.remaining)
+            .sum();
+        let idle_for = stalled
+            .first()
+            .map_or(Duration::ZERO, |(.., lasting)| *lasting)
+            .min(now - self.advanced_at);
+        if idle_for >= STALL_THRESHOLD && (stalled.len() > 1 || remaining >= MIN_RECORDS_OF_OUTAGE)
+        {
+            // No single record is to blame, so none is named.
+            let mut outage = trouble(TroubleKind::NoProgress, idle_for);
+            outage.behind = Some(remaining);
+            troubles = vec![outage];
+        } else {
+            troubles.extend(stalled.iter().map(|(tp, progress, lasting)| {
+                let mut stall = trouble(TroubleKind::CommitStands, *lasting);
+                (stall.topic, stall.partitions) = (Some(Arc::clone(&tp.topic)), vec![tp.partition]);
+                (stall.offset, stall.behind) =
+                    (Some(progress.committed), Some(progress.remaining - 1));
+                stall
+            }));
+        }
+        Findings {
+            throughput,
+            trend: self.trends.total(),
+            troubles,
+        }
+    }
+
+    /// Replaces each partition's progress, and returns the throughput.
+    fn advance(
+        &mut self,
+        positions: &[PartitionPosition],
+        is_live: bool,
+        now: Duration,
+    ) -> Option<f64> {
+        let (previous, mut throughput) = (std::mem::take(&mut self.partitions), None);
+        for position in positions {
+            let (Some(commit), Some(end), Some(remaining)) = (
+                position.committed(),
+                position.log_end(),
+                position.remaining(),
+            ) else {
+                continue;
+            };
+            let completed = end.unsigned_abs().saturating_sub(remaining);
+            let committed = commit.offset;
+            let before = previous.get(&position.tp);
+            if let Some(before) = before.filter(|before| before.read_at < now) {
+                let done = completed.saturating_sub(before.completed);
+                *throughput.get_or_insert(0.0) +=
+                    done as f64 / (now - before.read_at).as_secs_f64();
+                if done > 0 {
+                    self.advanced_at = now;
+                }
+            }
+            // A lag of 1 is usually a transaction marker, which plain consumers never commit.
+            let has_work = is_live && remaining > 0 && end - committed > 1;
+            let unmoved = before.filter(|before| before.committed == committed);
+            let stalled_since = has_work.then(|| {
+                unmoved
+                    .and_then(|before| before.stalled_since)
+                    .unwrap_or(now)
+            });
+            self.partitions.insert(
+                position.tp.clone(),
+                PartitionProgress {
+                    read_at: now,
+                    committed,
+                    completed,
+                    remaining,
+                    stalled_since,
+                },
+            );
+        }
+        throughput
+    }
+}

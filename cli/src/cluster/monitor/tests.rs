@@ -1,0 +1,103 @@
+//! A group's verdict in each incident, from a series of polls.
+
+use serde_json::json;
+
+use super::*;
+use crate::cluster::position::tests::{MAP, test_position};
+
+fn monitor() -> GroupMonitor {
+    GroupMonitor::new(&[], true, Duration::ZERO)
+}
+
+/// Polls every 10 s for `seconds`. `state` returns the committed offset and the log end offset at each second.
+fn polls(seconds: i64, state: impl Fn(i64) -> (i64, i64)) -> Vec<Value> {
+    let mut monitor = monitor();
+    let poll = |second: i64| {
+        let (committed, end) = state(second);
+        let positions = [test_position(Some((committed, "")), 0..end)];
+        json!(monitor.compare(&positions, 3, Duration::from_secs(second.unsigned_abs())))
+    };
+    (0..=seconds).step_by(10).map(poll).collect()
+}
+
+#[track_caller]
+fn assert_verdict(snapshot: &Value, [level, cause, words]: [&str; 3]) {
+    let verdict = &snapshot["verdict"];
+    assert_eq!(
+        [&verdict["level"], &verdict["cause"]],
+        [level, cause],
+        "{verdict}"
+    );
+    assert!(verdict.to_string().contains(words), "{verdict}");
+}
+
+#[test]
+fn commit_stalls_after_a_minute_with_work() {
+    let mut monitor = monitor();
+    for (second, commit, end, members, stalled, rate) in [
+        (0, (100, ""), 100, 1, None, None),
+        (100, (100, ""), 110, 0, None, Some(0.0)),
+        (200, (100, ""), 110, 1, None, Some(0.0)),
+        (207, (100, MAP), 110, 1, None, Some(1.0)),
+        (
+            260,
+            (100, MAP),
+            120,
+            1,
+            Some(("commit_stands", 60.0, Some(12))),
+            Some(0.0),
+        ),
+        (261, (110, ""), 120, 1, None, Some(3.0)),
+    ] {
+        let positions = [test_position(Some(commit), 0..end)];
+        let snapshot = monitor.compare(&positions, members, Duration::from_secs(second));
+        let found = snapshot
+            .troubles
+            .first()
+            .map(|problem| (problem.kind, problem.since_s, problem.behind));
+        assert_eq!(
+            (found, snapshot.recent.done_per_s),
+            (stalled, rate),
+            "at {second} s"
+        );
+    }
+}
+
+#[test]
+fn outage_is_bad_and_blames_no_record() {
+    let polls = polls(90, |second| {
+        (if second < 80 { 500 } else { 600 }, 502 + 5 * second)
+    });
+    assert_verdict(
+        &polls[7],
+        ["bad", "no_progress", "No record has completed for 70 s"],
+    );
+    assert_eq!(polls[7]["totals"]["troubles"], 1);
+    assert_eq!(polls[7]["troubles"][0]["offset"], Value::Null);
+    assert_ne!(polls[8]["verdict"]["level"], "bad");
+}
+
+#[test]
+fn backlog_shows_its_trend() {
+    let growing = polls(60, |second| (100 * second, 1_260_000 + 110 * second));
+    assert_verdict(&growing[0], ["unknown", "backlog", "Measuring"]);
+    assert_verdict(&growing[6], ["warn", "falls_behind", "grows by 10/s"]);
+    assert_verdict(&growing[6], ["warn", "falls_behind", "it would take 3.5 h"]);
+
+    let shrinking = polls(60, |second| (100 * second, 1_260_000 + 50 * second));
+    assert_verdict(
+        &shrinking[6],
+        ["warn", "backlog", "will be gone in about 7.0 h"],
+    );
+    assert_eq!(shrinking[6]["recent"]["catch_up_s"], 25_140);
+}
+
+#[test]
+fn hour_with_bursts_raises_no_warning() {
+    // 20 records arrive each second, and 9,000 more every five minutes. The group completes up to 200 a second.
+    let end = |second: i64| 20 * second + 9_000 * (second / 300);
+    let committed = |second: i64| (0..second).fold(0, |done, second| end(second).min(done + 200));
+    for poll in polls(3_600, |second| (committed(second), end(second))) {
+        assert_eq!(poll["verdict"]["level"], "good", "{}", poll["verdict"]);
+    }
+}
