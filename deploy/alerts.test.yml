@@ -196,3 +196,81 @@ tests:
             exp_annotations:
               summary: 'billing: records wait because a hole map is too long'
               runbook: docs/runbook.md#map-full
+
+  - name: a topic that is dead-lettered pages
+    interval: 1m
+    input_series:
+      - {series: 'keyway_trouble{job="billing",kind="dead_lettering"}', values: '0x5 1x5'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: KeywayDeadLettering, exp_alerts: []}
+      - eval_time: 8m
+        alertname: KeywayDeadLettering
+        exp_alerts:
+          - exp_labels: {job: billing, severity: page}
+            exp_annotations:
+              summary: 'billing: most records become dead letters'
+              runbook: docs/runbook.md#dead-letters
+
+  - name: an unavailable dependency pages
+    interval: 1m
+    input_series:
+      - {series: 'keyway_trouble{job="billing",kind="dependency_unavailable"}', values: '0x5 1x5'}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: KeywayDependencyUnavailable, exp_alerts: []}
+      - eval_time: 9m
+        alertname: KeywayDependencyUnavailable
+        exp_alerts:
+          - exp_labels: {job: billing, severity: page}
+            exp_annotations:
+              summary: 'billing: records wait for a dependency, such as a schema registry'
+              runbook: docs/runbook.md#dependency-unavailable
+
+  - name: a group without progress pages, and one with a stuck record does not
+    interval: 1m
+    input_series:
+      - {series: 'keyway_group_severity{group="billing"}', values: '1x10 2x10'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: KeywayGroupUnhealthy, exp_alerts: []}
+      - eval_time: 17m
+        alertname: KeywayGroupUnhealthy
+        exp_alerts:
+          - exp_labels: {group: billing, severity: page}
+            exp_annotations:
+              summary: 'billing: the group processes nothing, or can not be read'
+              runbook: docs/runbook.md#no-progress
+
+  - name: old timestamps do not page while the member keeps up
+    interval: 1m
+    input_series:
+      - {series: 'keyway_lag_seconds{job="billing",topic="orders"}', values: '900x20'}
+      - {series: 'keyway_severity{job="billing"}', values: '0x20'}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: KeywayFallsBehind, exp_alerts: []}
+
+  - name: the first rider_dropped names its partition
+    interval: 1m
+    input_series:
+      - {series: 'keyway_metadata_losses_total{job="billing",topic="orders",partition="4",kind="rider_dropped"}', values: '_x20 1x20'}
+    alert_rule_test:
+      - {eval_time: 35m, alertname: KeywayRiderLost, exp_alerts: []}
+      - eval_time: 21m
+        alertname: KeywayRiderLost
+        exp_alerts:
+          - exp_labels: {job: billing, topic: orders, partition: "4", kind: rider_dropped, severity: ticket}
+            exp_annotations:
+              summary: 'billing: orders-4 was committed without its rider (rider_dropped)'
+              runbook: docs/runbook.md#rider-dropped
+
+  - name: the first map_discarded names its partition
+    interval: 1m
+    input_series:
+      - {series: 'keyway_metadata_losses_total{job="billing",topic="orders",partition="4",kind="map_discarded"}', values: '_x20 1x20'}
+    alert_rule_test:
+      - {eval_time: 35m, alertname: KeywayHoleMapLost, exp_alerts: []}
+      - eval_time: 21m
+        alertname: KeywayHoleMapLost
+        exp_alerts:
+          - exp_labels: {job: billing, topic: orders, partition: "4", kind: map_discarded, severity: ticket}
+            exp_annotations:
+              summary: 'billing: orders-4 lost its hole map, so finished records may run again (map_discarded)'
+              runbook: docs/runbook.md#metadata-discarded

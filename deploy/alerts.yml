@@ -19,12 +19,38 @@ groups:
           summary: '{{ $labels.job }}: the circuit breaker of {{ $labels.topic }} is open because most attempts fail'
           runbook: 'docs/runbook.md#circuit-open'
 
-      # This lag ignores stuck keys, and shrinks while a replay catches up.
+      - alert: KeywayDeadLettering
+        expr: max by (job) (keyway_trouble{kind="dead_lettering"}) == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: '{{ $labels.job }}: most records become dead letters'
+          runbook: 'docs/runbook.md#dead-letters'
+
+      - alert: KeywayDependencyUnavailable
+        expr: max by (job) (keyway_trouble{kind="dependency_unavailable"}) == 1
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: '{{ $labels.job }}: records wait for a dependency, such as a schema registry'
+          runbook: 'docs/runbook.md#dependency-unavailable'
+
+      # From `keyway group serve`, which also sees a group whose members can't be scraped.
+      - alert: KeywayGroupUnhealthy
+        expr: max by (group) (keyway_group_severity) == 2
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: '{{ $labels.group }}: the group processes nothing, or can not be read'
+          runbook: 'docs/runbook.md#no-progress'
+
+      # This lag ignores stuck keys, and shrinks while a replay catches up. The last line excludes old timestamps.
       - alert: KeywayFallsBehind
         expr: |
           max by (job, topic) (keyway_lag_seconds) > 600
           and max by (job, topic) (keyway_lag_seconds) >= max by (job, topic) (keyway_lag_seconds offset 5m)
           unless max by (job, topic) (keyway_circuit_open) == 1
+          unless on (job) max by (job) (keyway_severity) == 0
         for: 5m
         labels: {severity: page}
         annotations:
@@ -111,3 +137,27 @@ groups:
         annotations:
           summary: '{{ $labels.job }}: records wait because a hole map is too long'
           runbook: 'docs/runbook.md#map-full'
+
+      # The series begins with its first loss, which the second line catches.
+      - alert: KeywayRiderLost
+        expr: |
+          sum by (job, topic, partition, kind) (increase(keyway_metadata_losses_total{kind=~"rider_dropped|supplier_failed"}[10m])) > 0
+          or sum by (job, topic, partition, kind) (
+            keyway_metadata_losses_total{kind=~"rider_dropped|supplier_failed"} unless last_over_time(keyway_metadata_losses_total[1h] offset 10m)
+          ) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $labels.job }}: {{ $labels.topic }}-{{ $labels.partition }} was committed without its rider ({{ $labels.kind }})'
+          runbook: 'docs/runbook.md#rider-dropped'
+
+      # The series begins with its first loss, which the second line catches.
+      - alert: KeywayHoleMapLost
+        expr: |
+          sum by (job, topic, partition, kind) (increase(keyway_metadata_losses_total{kind=~"map_stripped|map_discarded"}[10m])) > 0
+          or sum by (job, topic, partition, kind) (
+            keyway_metadata_losses_total{kind=~"map_stripped|map_discarded"} unless last_over_time(keyway_metadata_losses_total[1h] offset 10m)
+          ) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $labels.job }}: {{ $labels.topic }}-{{ $labels.partition }} lost its hole map, so finished records may run again ({{ $labels.kind }})'
+          runbook: 'docs/runbook.md#metadata-discarded'

@@ -1,4 +1,5 @@
 # Members of the group `billing`, and one pod that reports on the whole group. See docs/deployment.md.
+# First: kubectl create secret generic billing-admin --from-literal=token="$(openssl rand -hex 16)"
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -9,6 +10,8 @@ data:
     group = "billing"
     topics = ["orders"]
     log = "json"
+    http = "0.0.0.0:9464"
+    http-admin = "/run/secrets/keyway/token"
     defer-keys = true
     grace = "25s" # 5 s less than terminationGracePeriodSeconds
 
@@ -50,7 +53,7 @@ spec:
           image: keyway:local # replace with your build of the Containerfile
           args: [run]
           env:
-            # As a variable, so that "kubectl exec .. -- keyway config show" finds it too.
+            # As a variable, so that "kubectl exec .. -- keyway group inspect" and the other tools find it too.
             - { name: KEYWAY_FILE, value: /etc/keyway/keyway.toml }
           ports:
             - { name: http, containerPort: 9464 }
@@ -63,8 +66,10 @@ spec:
           securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
           volumeMounts:
             - { name: config, mountPath: /etc/keyway, readOnly: true }
+            - { name: admin, mountPath: /run/secrets/keyway, readOnly: true }
       volumes:
         - { name: config, configMap: { name: billing } }
+        - { name: admin, secret: { secretName: billing-admin } }
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -83,7 +88,7 @@ spec:
       containers:
         - name: keyway
           image: keyway:local
-          args: [group, serve, --brokers, "kafka:9092", --group, billing, --http, "0.0.0.0:9464"]
+          args: [group, serve, --file, /etc/keyway/keyway.toml, --group, billing, --http, "0.0.0.0:9464"]
           ports:
             - { name: http, containerPort: 9464 }
           livenessProbe: { httpGet: { path: /live, port: http }, periodSeconds: 10, timeoutSeconds: 5 }
@@ -91,3 +96,7 @@ spec:
             requests: { cpu: 10m, memory: 32Mi }
             limits: { memory: 128Mi }
           securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+          volumeMounts:
+            - { name: config, mountPath: /etc/keyway, readOnly: true }
+      volumes:
+        - { name: config, configMap: { name: billing } }
