@@ -103,6 +103,7 @@ fn list_summarizes_and_filters() {
         ("--error busy", 75),
         ("--key k1 --key 0x6b32", 20),
         ("--since 2020-01-01T00:01:00Z --error 422", 10),
+        ("--until 2020-01-01T00:01:00Z --error 422", 15),
         (&format!("--record {}/0/57", dlq.source_topic), 1),
     ] {
         let listed = dlq.run(&format!("list {filters}"));
@@ -112,6 +113,36 @@ fn list_summarizes_and_filters() {
             "{filters}"
         );
     }
+}
+
+#[test]
+fn list_marks_replays_and_show_takes_its_names() {
+    let dlq = DlqFixture::new(1, 4, |n| n % 2 > 0);
+    assert_eq!(dlq.run("replay --error 503 --yes").json["replayed"], 2);
+    let listed = dlq
+        .run(&format!("list --progress-group {}", dlq.world.group))
+        .json;
+    let letters = listed["letters"].as_array().expect("a list");
+    assert_eq!(
+        Vec::from_iter(letters.iter().map(|letter| &letter["replayed"])),
+        [false, true, false, true]
+    );
+    for name in [
+        "0/3".to_owned(),
+        format!("{}/0/3", dlq.source_topic),
+        format!("{}/0/3", dlq.world.topic),
+    ] {
+        let shown = dlq.run(&format!("show {name}")).json;
+        assert_eq!(
+            [&shown["key"], &shown["key_text"], &shown["value_text"]],
+            ["6b33", "k3", "3"],
+            "{name}"
+        );
+    }
+    assert_eq!(
+        dlq.run("show other/0/3").json["error"]["name"],
+        "no_such_record"
+    );
 }
 
 /// A replay must commit exactly the dead letters that it sent, and not those that it filtered out.

@@ -26,6 +26,7 @@ mod holes;
 mod hooks;
 mod identity;
 mod idle;
+mod incidents;
 mod keep_alive;
 mod keyed_state;
 mod lag;

@@ -95,12 +95,6 @@ fn until_redrawn(browser: &Browser) {
     });
 }
 
-fn assert_fits_a_phone(browser: &Browser) {
-    let phone = json!({"width": 360, "height": 740, "deviceScaleFactor": 1, "mobile": true});
-    browser.devtools("Emulation.setDeviceMetricsOverride", &phone);
-    assert_eq!(browser.eval("document.documentElement.scrollWidth"), 360);
-}
-
 /// Evaluates to the background's luminance and the lowest contrast ratio of any text, as WCAG 2 defines them.
 const CONTRAST_SCRIPT: &str = r"(() => {
     const linear = value => value <= 0.04045 ? value / 12.92 : ((value + 0.055) / 1.055) ** 2.4;
@@ -141,7 +135,7 @@ fn stuck_key_is_shown_until_it_recovers() {
         assert_eq!(background > 0.5, is_bright);
         assert!(contrast >= 4.5, "{scheme}: {contrast}");
     }
-    assert_fits_a_phone(browser);
+    browser.assert_fits_a_phone();
 
     fs::remove_file(fixture.files.path().join("error")).expect("the error file exists");
     browser.until_shown("#verdict", "All is well");
@@ -168,12 +162,12 @@ fn topic_key_and_error_are_escaped() {
     }
     assert_eq!(browser.count("img"), 0);
     assert_eq!(browser.eval("'ran' in window"), false);
-    assert_fits_a_phone(browser);
+    browser.assert_fits_a_phone();
 }
 
 #[test]
 fn large_page_is_fast_and_keyboard_accessible() {
-    let fixture = Fixture::new("orders", 500, "no address", &[]);
+    let fixture = Fixture::new("orders", 500, "no address", &["--retry=1"]);
     let browser = &fixture.browser;
     fixture.poison("orders", 77, "customer-17");
     assert!(
@@ -200,8 +194,17 @@ fn large_page_is_fast_and_keyboard_accessible() {
         (browser.count(".cells i"), browser.count("tbody tr")),
         (500, 1)
     );
-    assert_fits_a_phone(browser);
+    browser.assert_fits_a_phone();
 
+    // Giving up would discard the record, so only the retry can be copied.
+    assert_eq!(
+        (browser.count(".command"), browser.count(".command button")),
+        (2, 1)
+    );
+    browser.until_shown("#troubles", "no copy is kept");
+    assert!(!browser.text("body").contains("::"), "no Rust names");
+    browser.screenshot("give-up-phone");
+    fs::remove_file(fixture.files.path().join("error")).expect("the error file exists");
     tab_to(browser, "button");
     browser.press(ENTER);
     until_redrawn(browser);
@@ -242,5 +245,5 @@ fn group_page_shows_remaining_records() {
     browser.press(ENTER);
     browser.until_shown("#verdict", "The group is stopped");
     browser.until_shown("#verdict", "Remaining: 1 record. Committed lag: 97.");
-    assert_fits_a_phone(&browser);
+    browser.assert_fits_a_phone();
 }

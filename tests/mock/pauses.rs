@@ -87,3 +87,20 @@ fn pause_applies_to_later_assignment() {
     run.until_done(20);
     run.stop();
 }
+
+#[test]
+fn lag_grows_while_a_partition_is_paused() {
+    let world = World::filled(10);
+    let run = world.start(|builder| builder.handler(|_: &Record| ()));
+    run.until_done(10);
+    run.engine.pause_all();
+    run.until_status("the pause", |status| {
+        status.partitions.iter().all(|part| part.paused_by_user)
+    });
+    // A fetch that was in flight may still see the first records.
+    for waiting in [100, 200] {
+        world.produce(100, 10);
+        run.until_status("the lag", |status| status.lag() == waiting);
+    }
+    run.stop();
+}

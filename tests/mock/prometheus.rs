@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use keyway::testing::TestEngine;
+use keyway::testing::{MockBroker, TestEngine};
 use keyway::{Builder, Causal, ClientConfig, DeadLetters, Keyway, Outcome, Record};
+use keyway_tests::http_process::HttpProcess;
 use keyway_tests::{listeners, telemetry, wait};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use serde_json::json;
@@ -88,12 +89,46 @@ fn alerts_pass_tests_and_use_known_metrics() {
         Some(&in_repository("deploy/alerts.test.yml")),
         Stdio::null(),
     );
-    let alerts = fs::read_to_string(in_repository("deploy/alerts.yml")).expect("the alerts");
-    let words = alerts.split(|c: char| c != '_' && !c.is_alphanumeric());
-    let all = missing_metrics("");
-    for name in words.filter(|word| word.starts_with("keyway_")) {
-        assert!(all.iter().any(|known| known == name), "{name}");
+    assert_metrics_exist(
+        &fs::read_to_string(in_repository("deploy/alerts.yml")).expect("the alerts"),
+    );
+}
+
+/// Asserts that a member or `keyway group serve` has each metric that `queries` name.
+#[track_caller]
+fn assert_metrics_exist(queries: &str) {
+    let broker = MockBroker::start(1).expect("a broker");
+    let of_groups = HttpProcess::start(&broker.bootstrap(), &[]).get("/metrics");
+    let mut known = missing_metrics("");
+    known.extend(described_metrics(&of_groups).into_iter().map(str::to_owned));
+    let words = queries.split(|c: char| c != '_' && !c.is_alphanumeric());
+    let names: Vec<_> = words.filter(|word| word.starts_with("keyway_")).collect();
+    assert!(!names.is_empty(), "{queries}");
+    for name in names {
+        assert!(
+            known
+                .iter()
+                .any(|known| known == name.trim_end_matches("_bucket")),
+            "{name}"
+        );
     }
+}
+
+#[test]
+fn dashboard_queries_are_valid_and_use_known_metrics() {
+    let text = fs::read_to_string(in_repository("deploy/grafana.json")).expect("the dashboard");
+    assert_metrics_exist(&text);
+    let dashboard: serde_json::Value =
+        serde_json::from_str(&text.replace("$__rate_interval", "1m")).expect("JSON");
+    let panels = dashboard["panels"].as_array().expect("panels").iter();
+    let targets = panels.flat_map(|panel| panel["targets"].as_array().expect("queries"));
+    let rules: Vec<_> = targets
+        .enumerate()
+        .map(|(index, target)| json!({"record": format!("query{index}"), "expr": target["expr"]}))
+        .collect();
+    let file =
+        temp_file_with(&json!({"groups": [{"name": "dashboard", "rules": rules}]}).to_string());
+    promtool(["check", "rules"], Some(file.path()), Stdio::null());
 }
 
 /// The alert gets the values of a real engine, scraped before and after its first dead letter.
@@ -158,10 +193,11 @@ fn exporters_have_all_metrics_per_engine() {
         }
     });
     for text in texts {
-        // An in-memory log has no brokers. The next test covers these two metrics.
+        // An in-memory log has no brokers. The next test covers their two metrics. Nothing was lost.
         assert_eq!(
             missing_metrics(&text),
             [
+                keyway::metrics::METADATA_LOSSES,
                 keyway::metrics::CLIENT_THROTTLED,
                 keyway::metrics::CLIENT_ROUND_TRIP
             ]
@@ -194,7 +230,7 @@ fn real_client_metrics_are_complete_and_valid() {
     let is_complete_text = |text: &String| {
         missing_metrics(text)
             .iter()
-            .all(|name| name.contains("causal"))
+            .all(|name| name.contains("causal") || name == keyway::metrics::METADATA_LOSSES)
     };
     let text = wait::until("all metrics", WAIT_TIMEOUT, || {
         Some(run.engine.answer("GET", "/metrics").body).filter(is_complete_text)

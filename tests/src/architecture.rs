@@ -30,9 +30,9 @@ const CLI: Layers = &[
     &["http"],
     &["codec", "login", "registry"],
     &["supervisor"],
-    &["cluster"],
     &["handlers"],
     &["options"],
+    &["cluster"],
     &["usage"],
     &[
         "blocks",

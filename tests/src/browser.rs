@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -144,6 +145,32 @@ impl Browser {
             "/actions",
             &json!({"actions": [{"type": "key", "id": "keys", "actions": actions}]}),
         );
+    }
+
+    /// Asserts that the page needs no horizontal scrolling on a phone, and keeps that width.
+    #[track_caller]
+    pub fn assert_fits_a_phone(&self) {
+        let phone = json!({"width": 360, "height": 740, "deviceScaleFactor": 1, "mobile": true});
+        self.devtools("Emulation.setDeviceMetricsOverride", &phone);
+        assert_eq!(self.eval("document.documentElement.scrollWidth"), 360);
+    }
+
+    /// Saves a screenshot in the folder `$KEYWAY_SCREENSHOTS`, if that is set.
+    pub fn screenshot(&self, name: &str) {
+        if let Some(folder) = std::env::var_os("KEYWAY_SCREENSHOTS") {
+            let shot = self.devtools(
+                "Page.captureScreenshot",
+                &json!({"captureBeyondViewport": true}),
+            );
+            let png = BASE64_STANDARD
+                .decode(shot["data"].as_str().expect("an image"))
+                .expect("base64");
+            fs::write(
+                std::path::Path::new(&folder).join(format!("{name}.png")),
+                png,
+            )
+            .expect("a writable folder");
+        }
     }
 
     /// Sends a command of the Chrome DevTools Protocol.

@@ -186,3 +186,38 @@ fn forum_example_orders_each_thread() {
     let stdout = command::example("stages_forum", &["--brokers", Cluster::start().bootstrap()]);
     assert!(stdout.contains("Each of 100 threads"), "{stdout}");
 }
+
+#[test]
+fn one_endpoint_serves_all_stages() {
+    let fixture = Fixture::new(&[COMPACT]);
+    fixture.produce_words(&[("a", "x")]);
+    let running = fixture
+        .start(concatenating_stage())
+        .expect("the application starts");
+    fixture.wait_for_texts(&running, 1);
+    let (name, engine) = running.engines().next().expect("a stage");
+    assert!(
+        running
+            .answer("GET", "/metrics")
+            .body
+            .contains("keyway_ready{stage=")
+    );
+    assert_eq!(running.answer("GET", "/live").status, 200);
+    assert!(
+        running
+            .answer("GET", &format!("/{name}/status"))
+            .body
+            .contains("verdict")
+    );
+    assert_eq!(running.answer("GET", "/other").status, 404);
+    // A metric is described once, however many engines have it.
+    let twice = keyway::Engine::combined_metrics([engine, engine]).body;
+    assert_eq!(
+        (
+            twice.matches("# TYPE keyway_ready ").count(),
+            twice.matches("\nkeyway_ready{").count()
+        ),
+        (1, 2)
+    );
+    stop(running);
+}
