@@ -129,6 +129,9 @@ fn documented_example_matches_status_fields() {
         .find_map(|block| block.strip_prefix("json"));
     let example = serde_json::from_str(example.expect("an example")).expect("JSON");
     let mut engine = engine(scripted_builder());
+    for _ in 0..20 {
+        engine.feed("t", 0, "hot", "");
+    }
     engine.feed("t", 0, "ann", "fail").advance(5 * SECOND);
     engine.stop(SECOND).expect("a requested stop");
     assert_eq!(
