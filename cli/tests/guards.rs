@@ -54,19 +54,21 @@ fn nothing_in_flight(events: &[Event]) -> bool {
 
 // Without the limit, all 5,000 records become dead letters and the exit code is 0.
 #[test]
-fn dead_letters_stop_at_default_limit() {
+fn dead_letters_stop_at_default_limits() {
     let handler = rejecting_server();
-    let options = format!("--retry 1ms,1,1ms,5 {DLQ_OPTIONS}");
-    let mut run = Run::with_args(&["--handler", &handler], &options);
-    run.wait_until("the dead-letter limit", |events| {
-        count_events(events, "dead") >= 100 && nothing_in_flight(events)
-    });
-    run.signal("TERM");
-    let (status, _, events) = run.wait_for_exit();
-    assert_eq!(
-        (status.code(), count_events(&events, "dead")),
-        (Some(1), 100)
-    );
+    for (option, limit) in [("", 20), ("--max-dead-letters-in-a-row off ", 100)] {
+        let options = format!("{option}--retry 1ms,1,1ms,5 {DLQ_OPTIONS}");
+        let mut run = Run::with_args(&["--handler", &handler], &options);
+        run.wait_until("the dead-letter limit", |events| {
+            count_events(events, "dead") >= limit && nothing_in_flight(events)
+        });
+        run.signal("TERM");
+        let (status, _, events) = run.wait_for_exit();
+        assert_eq!(
+            (status.code(), count_events(&events, "dead")),
+            (Some(1), limit)
+        );
+    }
 }
 
 #[test]

@@ -15,10 +15,10 @@ const BEARER: &str = "Authorization: Bearer 0123456789abcdef";
 const STUCK_RUN: &str = "run --generate 1,1,1 --handler fail:1 --retry 1h,1,1h,9";
 
 const ADMIN_REQUESTS: [&str; 8] = [
-    "POST /retry",
-    "POST /probe",
     "POST /give-up/generated/0/0",
     "POST /retry/generated/0/0",
+    "POST /retry",
+    "POST /probe",
     "POST /pause",
     "POST /resume",
     "POST /limits?rate=1",
