@@ -169,7 +169,8 @@ impl<P> LaneScanner<'_, P> {
             if partition.phase != Phase::Assigned {
                 continue;
             }
-            if lane.retry_at > now && found.unavailable.is_none() {
+            // A snapshot is often taken when a timer has woken the member, just before the retry starts.
+            if matches!(lane.state, LaneState::Due(_)) && found.unavailable.is_none() {
                 found.unavailable = self.unavailable_error(lane, partition);
             }
             let (failure, behind) = (
