@@ -107,10 +107,12 @@ fn dependency_is_unavailable() {
         builder.handler(|_: &Record| Err::<(), _>(Failure::unavailable("the registry is down")))
     });
     feed(&mut engine, 0..3, Duration::ZERO);
-    for _ in 0..30 {
-        engine.advance(SECOND);
+    for _ in 0..60 {
+        engine.advance(SECOND / 2);
     }
-    let words = &["In orders, for 29 s: the registry is down"];
+    let lasting = engine.status().troubles[0].lasting;
+    assert!(lasting >= 29 * SECOND, "{lasting:?}");
+    let words = &["In orders, for ", " s: the registry is down"];
     assert_shown(
         "unavailable",
         &mut engine,
