@@ -108,6 +108,7 @@ impl<P> BackPressure<'_, P> {
             return false;
         }
         partition.paused_by_user = false;
+        partition.forget_log_end();
         if !partition.paused {
             self.commands.push_back(Command::Resume(slot));
         }

@@ -94,6 +94,9 @@ impl<P> FailureHandler<'_, P> {
         let partition = &mut self.partitions[at.slot.index()];
         if partition.phase == Phase::Assigned {
             self.lanes.get_mut(at.lane).returned.push(waiting);
+            if self.routes[partition.route.index()].is_sequential() {
+                partition.sequence.record_waiting(at.offset, at.lane);
+            }
         } else {
             self.buffers
                 .release_record(&mut partition.buffered, at.bytes);

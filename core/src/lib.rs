@@ -79,6 +79,7 @@ pub use mutant::{Mutant, mutated};
 pub use overload::{Adaptive, LimitReason};
 #[doc(hidden)]
 pub use overload::{OverloadHooks, OverloadPolicy, Pushback};
+pub use scheduling::merge::{MAX_MERGE_WAIT, MergePlace};
 pub use scheduling::ordering::{LaneNames, Ordering};
 pub use scheduling::rate_limit::{Pace, Turn, Whose};
 pub use shared::leases::{Leases, MAX_SLOTS};

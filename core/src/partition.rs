@@ -12,6 +12,7 @@ use crate::ids::{Epoch, RouteId, Timestamp};
 use crate::mutant::{Mutant, mutated};
 use crate::scheduling::backlog::Backlog;
 use crate::scheduling::queue::PartitionQueue;
+use crate::scheduling::sequence::SequenceState;
 use crate::stats::Timestamps;
 use crate::transactions::StagedRecords;
 use crate::writes::WriteKind;
@@ -48,6 +49,7 @@ pub(crate) struct Partition<P> {
     pub(crate) staged_records: StagedRecords<P>,
     pub(crate) queue: PartitionQueue,
     pub(crate) backlog: Backlog<P>,
+    pub(crate) sequence: SequenceState,
     /// Records received and not complete.
     pub(crate) buffered: Buffered,
     /// The next expected offset at the last call of `visit_lingering`.
@@ -89,6 +91,7 @@ impl<P> Partition<P> {
             staged_records: StagedRecords::default(),
             queue: PartitionQueue::default(),
             backlog: Backlog::default(),
+            sequence: SequenceState::default(),
             buffered: Buffered::default(),
             long_lived_below: Offset::ZERO,
             in_flight: 0,

@@ -121,6 +121,10 @@ impl<P> Stats<P> {
         self.wall = WallClock { ahead_millis };
     }
 
+    pub(crate) fn timestamp_of(&self, payload: &P) -> Option<i64> {
+        (self.lens.timestamp)(payload)
+    }
+
     pub(crate) fn add_slot(&mut self) {
         self.per_partition.push(Tally::default());
     }

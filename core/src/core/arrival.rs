@@ -19,6 +19,8 @@ use crate::mutant::{Mutant, mutated};
 use crate::partition::Phase;
 use crate::scheduling::backlog;
 use crate::scheduling::lanes::Waiting;
+use crate::scheduling::merge::Merge;
+use crate::scheduling::route::Route;
 use crate::work::{Task, TaskRef};
 
 impl<P, G: Gate<P>> Core<P, G> {
@@ -43,7 +45,10 @@ impl<P, G: Gate<P>> Core<P, G> {
         let route = partition.route;
         let before = partition.version();
         let was_at_threshold = self.buffers.are_at_pause_threshold();
-        self.buffers.update_share_mode(self.awaiting_causes.len());
+        self.update_share_mode();
+        if let Some((merge, first)) = self.routes[route.index()].merge().zip(arrivals.first()) {
+            merge.record_arrival(&mut self.partitions[slot.index()], first.offset, now);
+        }
         let fast_path = self.dispatcher().has_fast_path(route);
         let fetch_pause =
             self.routes[route.index()]
@@ -65,6 +70,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         waits |= self.handle_gaps(slot, before, now);
         if waits {
+            self.lane_queue().queue_partition(slot);
             self.fill_workers(route, now);
             self.dispatcher().serve_quiet_partition(route, slot, now);
         }
@@ -142,7 +148,9 @@ impl<P, G: Gate<P>> Core<P, G> {
                 && !route.config.batch.is_some_and(|batch| batch.same_lane)
                 && !route.shedding.policy().latest_wins
         };
-        !partition.backlog.is_empty() || (partition.queue.has_ready_lanes() && begins())
+        !partition.backlog.is_empty()
+            || self.routes[partition.route.index()].is_sequential()
+            || (partition.queue.has_ready_lanes() && begins())
     }
 
     /// Registers a record in its partition and at the gate. Returns the id of its lane, its task, and true if it awaits
@@ -217,7 +225,8 @@ impl<P, G: Gate<P>> Core<P, G> {
             let before = partition.version();
             let route = partition.route;
             partition.tracker.complete_below(position);
-            if self.handle_gaps(slot, before, now) {
+            let is_merged = partition.record_log_end(position);
+            if self.handle_gaps(slot, before, now) || is_merged {
                 self.dispatch_ready(route, now);
             }
             self.pass_gate(now);
@@ -273,6 +282,8 @@ impl<P, G: Gate<P>> Core<P, G> {
         };
         if self.lanes.get_mut(index).release_from_gate(offset) {
             self.queue_lane(index, now);
+        } else {
+            self.lane_queue().record_waiting(slot, offset, index);
         }
         true
     }
@@ -286,13 +297,25 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Returns true if no partition should be fetched.
     pub fn is_full(&self) -> bool {
-        self.buffers.are_full() && !self.waits_for_unfetched_causes()
+        self.buffers.are_full() && !self.waits_for_unfetched_records()
     }
 
-    /// Returns true if every buffered record waits for causes that were not fetched yet. Waiting would then free no
-    /// capacity.
-    fn waits_for_unfetched_causes(&self) -> bool {
-        !self.awaiting_causes.is_empty() && self.is_all_quiet() && self.staging.records() == 0
+    /// Returns true if every buffered record waits for causes, or for a merged partition, that were not fetched yet.
+    /// Waiting would then free no capacity.
+    fn waits_for_unfetched_records(&self) -> bool {
+        let mut merges = self.routes.iter().filter_map(Route::merge);
+        let waits = !self.awaiting_causes.is_empty() || merges.any(Merge::awaits_fetch);
+        waits && self.is_all_quiet() && self.staging.records() == 0
+    }
+
+    /// Tells the buffers how many records wait for other partitions. In a merge, all of them may.
+    fn update_share_mode(&mut self) {
+        let has_merge = self.routes.iter().any(|route| route.merge().is_some());
+        self.buffers.update_share_mode(if has_merge {
+            usize::MAX
+        } else {
+            self.awaiting_causes.len()
+        });
     }
 
     /// Returns how many records to fetch so that they fit: half of the free bytes, divided by the mean record size.
@@ -310,7 +333,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub(super) fn review_buffers(&mut self, now: Timestamp) {
         let is_saturated = self.routes.iter().all(|route| !route.queue.is_empty());
         self.buffers.review_reserve(is_saturated, now);
-        self.buffers.update_share_mode(self.awaiting_causes.len());
+        self.update_share_mode();
         self.back_pressure().resume_all_if_due(now);
     }
 

@@ -1,11 +1,15 @@
 //! Drives scheduling: queues lanes, dispatches them, and applies changes to concurrency and limits.
 
+use std::time::Duration;
+
 use super::Core;
 use crate::config::BatchConfig;
 use crate::gate::Gate;
 use crate::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp};
 use crate::mutant::{Mutant, mutated};
+use crate::scheduling::merge::{Merge, MergePlace};
 use crate::scheduling::rate_limit::Pace;
+use crate::scheduling::route::Route;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Queues a lane that has nothing in flight, or writes the dead letter that is due at its front.
@@ -128,6 +132,43 @@ impl<P, G: Gate<P>> Core<P, G> {
     #[doc(hidden)]
     pub fn use_ready_queue(&mut self, route: RouteId) {
         self.routes[route.index()].pool.has_ready_queue = true;
+    }
+
+    /// Makes each partition's records start one after the other, lowest ready offset first. Call it before any record
+    /// arrives. It has no effect without transactions, on a pool, or with batches.
+    #[doc(hidden)]
+    pub fn dispatch_sequentially(&mut self, route: RouteId) {
+        let state = &mut self.routes[route.index()];
+        if self.config.commit.transactional && state.is_pinned() && state.config.batch.is_none() {
+            state.sequencing = Some(Default::default());
+        }
+    }
+
+    /// Merges the partitions of this many topics by timestamp, on a route with sequential dispatch.
+    #[doc(hidden)]
+    pub fn merge_by_timestamp(&mut self, route: RouteId, topics: usize, idle_wait: Duration) {
+        if let Some(sequencing) = &mut self.routes[route.index()].sequencing {
+            sequencing.merge = Some(Merge::new(topics, idle_wait));
+        }
+    }
+
+    /// Adds a partition to its route's merge. Call it after each [`Core::assigned`].
+    #[doc(hidden)]
+    pub fn join_merge(&mut self, slot: PartitionSlot, place: MergePlace) {
+        let partition = &mut self.partitions[slot.index()];
+        if let Some(merge) = self.routes[partition.route.index()].merge_mut() {
+            merge.join(slot, partition, place);
+        }
+    }
+
+    /// Returns the partitions that a merge has stopped waiting for since the last call.
+    #[doc(hidden)]
+    pub fn take_merge_timeouts(&mut self) -> Vec<MergePlace> {
+        self.routes
+            .iter_mut()
+            .filter_map(Route::merge_mut)
+            .flat_map(Merge::take_timeouts)
+            .collect()
     }
 
     /// Returns how many calls a route may have in flight, including those that replace hanging calls.

@@ -49,6 +49,10 @@ impl<P> Backlog<P> {
         self.records.is_empty()
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.records.len()
+    }
+
     pub(crate) fn front(&self) -> Option<&Task<P>> {
         self.records.front().map(|(_, task)| task)
     }

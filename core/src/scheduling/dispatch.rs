@@ -77,6 +77,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let state = &self.routes[route.index()];
         state.config.batch.is_none()
             && state.is_pinned()
+            && !state.is_sequential()
             && has_capacity
             && !self.is_metered(route)
             && !self.leases.is_halted()
@@ -122,6 +123,9 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     /// Dispatches ready records while the route's workers have capacity. Not for routes with batches.
     pub(crate) fn fill_workers(&mut self, route: RouteId, now: Timestamp) {
         match self.routes[route.index()].config.shape {
+            Shape::Pinned { .. } if self.routes[route.index()].is_sequential() => {
+                self.fill_sequentially(route, now);
+            }
             Shape::Pinned { .. } => self.fill_pinned(route, now),
             Shape::Pool { .. } => self.fill_pool(route, now),
         }
@@ -193,10 +197,9 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let epoch = self.partitions[lane.slot.index()].epoch;
         if state.is_pinned()
             && state.config.batch.is_none()
-            && !lane.failed
-            && lane.returned.is_empty()
+            && !state.is_sequential()
+            && lane.may_continue(epoch)
             && !lane.waiting.is_empty()
-            && lane.in_flight_epoch == epoch
             && !self.leases.is_stopping()
         {
             self.dispatch_lane(route, index, worker, now);
@@ -261,35 +264,43 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
                 return None;
             }
             let (slot, index) = self.queue().front(route)?;
-            let front = self.lanes.get(index).waiting.front();
-            let at = front.map(|waiting| &waiting.task.at);
-            let Some(at) = at.filter(|at| self.partitions[slot.index()].hole_map_allows(at.offset))
-            else {
-                self.queue().block_front(slot, Blocker::HoleMap);
-                continue;
-            };
-            if !self.start_limit.allows(at) {
-                self.queue().block_front(slot, Blocker::StartLimit);
-                continue;
+            if self.clear_to_start(route, slot, index, now) {
+                return Some(index);
             }
-            match self.obstacle(route, index, now) {
-                None => {}
-                Some(Obstacle::Delayed(until)) => {
-                    self.queue().block_front(slot, Blocker::Delay(until));
-                    continue;
-                }
-                Some(Obstacle::Shed(reason)) => {
-                    self.shed_front(route, index, reason, now);
-                    continue;
-                }
-            }
-            match self.check_rate_limit_if_capacity(route, index, now) {
-                Turn::Start => return Some(index),
+        }
+    }
+
+    /// Returns true if no limit blocks a partition's first ready lane. Otherwise applies that limit.
+    #[inline]
+    pub(super) fn clear_to_start(
+        &mut self,
+        route: RouteId,
+        slot: PartitionSlot,
+        index: LaneIndex,
+        now: Timestamp,
+    ) -> bool {
+        let front = self.lanes.get(index).waiting.front();
+        let at = front.map(|waiting| &waiting.task.at);
+        let Some(at) = at.filter(|at| self.partitions[slot.index()].hole_map_allows(at.offset))
+        else {
+            self.queue().block_front(slot, Blocker::HoleMap);
+            return false;
+        };
+        if !self.start_limit.allows(at) {
+            self.queue().block_front(slot, Blocker::StartLimit);
+            return false;
+        }
+        match self.obstacle(route, index, now) {
+            Some(Obstacle::Delayed(until)) => self.queue().block_front(slot, Blocker::Delay(until)),
+            Some(Obstacle::Shed(reason)) => self.shed_front(route, index, reason, now),
+            None => match self.check_rate_limit_if_capacity(route, index, now) {
+                Turn::Start => return true,
                 Turn::Wait { until, whose, .. } => {
                     self.apply_rate_limit_delay(route, slot, until, whose);
                 }
-            }
+            },
         }
+        false
     }
 
     #[inline]
@@ -387,7 +398,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         match whose {
             Whose::Lane => self.queue().block_front(slot, Blocker::RateLimit(until)),
             Whose::Partition => {
-                self.queue().delay_partition(route, slot, until);
+                self.queue().delay_partition(slot, until);
                 self.rate_limiter.delay_partition(slot, until);
             }
             Whose::Member => {
@@ -467,7 +478,7 @@ impl StartLimit {
     }
 
     #[inline]
-    fn is_exhausted(&self) -> bool {
+    pub(super) fn is_exhausted(&self) -> bool {
         self.remaining == Some(0)
     }
 

@@ -126,10 +126,12 @@ impl<P> Lane<P> {
 
     /// Returns true if a new record may be dispatched directly behind the lane's in-flight records.
     pub(crate) fn may_append(&self, epoch: Epoch) -> bool {
-        self.in_flight_epoch == epoch
-            && !self.failed
-            && self.waiting.is_empty()
-            && self.returned.is_empty()
+        self.may_continue(epoch) && self.waiting.is_empty()
+    }
+
+    /// Returns true if the lane's waiting records may be dispatched behind its in-flight records.
+    pub(crate) fn may_continue(&self, epoch: Epoch) -> bool {
+        self.in_flight_epoch == epoch && !self.failed && self.returned.is_empty()
     }
 
     /// Records that a record must be retried or dead-lettered, and closes the lane.

@@ -2,7 +2,8 @@
 //!
 //! The ready queue has two levels. A [`RouteQueue`] serves partitions round-robin, and each [`PartitionQueue`] serves
 //! its lanes in FIFO order, and then takes more from the partition's [backlog](super::backlog). Their fields are private,
-//! so this module alone decides the order of lanes.
+//! so this module alone decides the order of lanes. With [sequential dispatch](super::sequence), ready lanes are sorted
+//! by offset instead.
 //!
 //! | [`LaneState`] | the lane is in | it is queued again by |
 //! |---|---|---|
@@ -56,6 +57,10 @@ impl PartitionQueue {
         !self.ready.is_empty()
     }
 
+    pub(super) fn first_ready(&self) -> Option<LaneIndex> {
+        self.ready.front().copied()
+    }
+
     pub(crate) fn lanes_behind_map(&self) -> usize {
         self.blocked_by_map.len()
     }
@@ -100,6 +105,10 @@ impl RouteQueue {
 
     pub(super) fn len(&self) -> usize {
         self.slots.len()
+    }
+
+    pub(super) fn slots(&self) -> impl Iterator<Item = PartitionSlot> {
+        self.slots.iter().copied()
     }
 
     /// Moves a partition that has just joined the queue to its head. Returns false if it is not the last one.
@@ -175,7 +184,14 @@ impl<P> LaneQueue<'_, P> {
             partition.queue.blocked_by_map.insert(offset, index);
         } else {
             lane.state = LaneState::Ready;
-            partition.queue.ready.push_back(index);
+            let ready = &mut partition.queue.ready;
+            match self.routes[partition.route.index()].is_sequential() {
+                true => ready.insert(
+                    ready.partition_point(|other| self.lanes.get(*other).front() < Some(offset)),
+                    index,
+                ),
+                false => ready.push_back(index),
+            }
             self.queue_partition(slot);
         }
         None
@@ -206,11 +222,8 @@ impl<P> LaneQueue<'_, P> {
     #[inline]
     pub(crate) fn queue_partition(&mut self, slot: PartitionSlot) {
         let partition = &mut self.partitions[slot.index()];
-        let has_work = partition.queue.has_ready_lanes() || partition.may_advance_backlog();
-        let queue = &mut partition.queue;
-        let waits = partition.paused_by_user || queue.is_rate_limited();
-        if !queue.in_route_queue && !waits && has_work {
-            queue.in_route_queue = true;
+        if !partition.queue.in_route_queue && partition.wants_turn() {
+            partition.queue.in_route_queue = true;
             self.routes[partition.route.index()]
                 .queue
                 .slots
@@ -223,7 +236,9 @@ impl<P> LaneQueue<'_, P> {
         let partition = &mut self.partitions[slot.index()];
         if std::mem::take(&mut partition.queue.in_route_queue) {
             let queue = &mut self.routes[partition.route.index()].queue;
-            queue.slots.retain(|queued| *queued != slot);
+            if let Some(position) = queue.slots.iter().position(|queued| *queued == slot) {
+                queue.slots.remove(position);
+            }
         }
     }
 
@@ -306,17 +321,10 @@ impl<P> LaneQueue<'_, P> {
         }
     }
 
-    /// Takes the route's first partition, `slot`, out of the queue for a rate-limit delay.
-    pub(super) fn delay_partition(
-        &mut self,
-        route: RouteId,
-        slot: PartitionSlot,
-        until: Timestamp,
-    ) {
-        let queue = &mut self.partitions[slot.index()].queue;
-        queue.rate_limited_until = Some(until);
-        queue.in_route_queue = false;
-        self.routes[route.index()].queue.slots.pop_front();
+    /// Takes a partition out of its route's queue for a rate-limit delay.
+    pub(super) fn delay_partition(&mut self, slot: PartitionSlot, until: Timestamp) {
+        self.partitions[slot.index()].queue.rate_limited_until = Some(until);
+        self.remove_partition(slot);
     }
 
     /// Queues a partition whose rate-limit delay ended at `until`. Ignores timers of assignments that have ended.
@@ -419,7 +427,7 @@ impl<P> LaneQueue<'_, P> {
     }
 
     #[inline]
-    fn take_oldest(&mut self, slot: PartitionSlot) -> Option<Task<P>> {
+    pub(super) fn take_oldest(&mut self, slot: PartitionSlot) -> Option<Task<P>> {
         let (id, mut task) = self.partitions[slot.index()].backlog.pop()?;
         task.at.lane = self.lanes.get_or_insert(id, slot);
         Some(task)
@@ -428,18 +436,43 @@ impl<P> LaneQueue<'_, P> {
     /// Appends a record from the backlog to its lane.
     #[inline]
     pub(crate) fn add_to_lane(&mut self, task: Task<P>) {
-        let index = task.at.lane;
+        let (at, index) = (task.at, task.at.lane);
         if self.lanes.get_mut(index).append(Waiting::new(task)) {
             // A new lane has neither a retry delay nor a dead letter.
             self.enqueue(index, Timestamp::ZERO);
+        } else if self.lanes.get(index).waiting.len() == 1 {
+            self.record_waiting(at.slot, at.offset, index);
+        }
+    }
+
+    /// Records that a record has become the next one of a lane that may be in flight, and so in no queue.
+    #[inline]
+    pub(crate) fn record_waiting(&mut self, slot: PartitionSlot, offset: Offset, index: LaneIndex) {
+        let partition = &mut self.partitions[slot.index()];
+        if self.routes[partition.route.index()].is_sequential()
+            && self.lanes.get(index).in_flight > 0
+        {
+            partition.sequence.record_waiting(offset, index);
         }
     }
 }
 
 impl<P> Partition<P> {
+    /// Returns true unless the partition is paused by the user or rate-limited.
+    #[inline]
+    pub(super) fn may_start(&self) -> bool {
+        !self.paused_by_user && !self.queue.is_rate_limited()
+    }
+
+    /// Returns true if the partition belongs in its route's queue.
+    #[inline]
+    pub(super) fn wants_turn(&self) -> bool {
+        self.may_start() && (self.queue.has_ready_lanes() || self.may_advance_backlog())
+    }
+
     /// Returns true if the backlog has records that may start. If the hole map blocks an older record, it blocks them too.
     #[inline]
-    fn may_advance_backlog(&self) -> bool {
+    pub(super) fn may_advance_backlog(&self) -> bool {
         let first_blocked = self.queue.blocked_by_map.first_key_value();
         let is_allowed =
             |oldest: &Task<P>| first_blocked.is_none_or(|(blocked, _)| *blocked > oldest.at.offset);

@@ -9,8 +9,10 @@ use std::time::Duration;
 use super::dispatch::TaskVectors;
 use super::in_flight::InFlight;
 use super::lanes::Lane;
+use super::merge::Merge;
 use super::pool::PoolLoad;
 use super::queue::RouteQueue;
+use super::sequence::Sequencing;
 use super::service_time::ServiceTime;
 use crate::command::Command;
 use crate::config::{BatchConfig, RouteConfig, Shape};
@@ -91,6 +93,8 @@ pub(crate) struct Route<P> {
     /// Extra concurrency that replaces hanging calls.
     extra_concurrency: u32,
     pub(crate) queue: RouteQueue,
+    /// Set if the records of a partition start one after the other.
+    pub(crate) sequencing: Option<Sequencing>,
     /// The deadline of the batch that is filling up.
     pub(super) batch_due: Option<Timestamp>,
     /// True if a batch is ready but no worker has capacity. It then waits for a report instead of a deadline.
@@ -118,6 +122,7 @@ impl<P> Route<P> {
             configured_concurrency: calls,
             extra_concurrency: 0,
             queue: RouteQueue::default(),
+            sequencing: None,
             batch_due: None,
             batch_waits_for_capacity: false,
         }
@@ -182,9 +187,10 @@ impl<P> Route<P> {
             .is_some_and(Circuit::needs_each_result)
     }
 
-    /// Returns true if the circuit breaker lets a ready lane be dispatched by `until`.
+    /// Returns true if the circuit breaker and a merge let a ready lane be dispatched by `until`.
     pub(crate) fn may_dispatch_by(&self, until: Timestamp) -> bool {
         !self.queue.is_empty()
+            && !self.merge().is_some_and(|merge| merge.waits_beyond(until))
             && (self.allowed_by_breaker() > 0
                 || self
                     .circuit
@@ -230,7 +236,15 @@ impl<P> Route<P> {
 
     /// Returns the worker for the next lane, or `None` while all are full.
     pub(crate) fn choose_worker(&mut self) -> Option<WorkerIndex> {
-        if !self.service.prefers_idle_worker() && self.has_capacity(self.preferred) {
+        self.choose_worker_for(1)
+    }
+
+    /// Returns the worker for this many records, which is an idle one if they don't fit at the preferred worker.
+    #[inline]
+    pub(crate) fn choose_worker_for(&mut self, records: usize) -> Option<WorkerIndex> {
+        if !self.service.prefers_idle_worker()
+            && self.capacity(self.preferred) as usize >= records.max(1)
+        {
             return Some(self.preferred);
         }
         while let Some(worker) = self.idle.pop() {
@@ -354,6 +368,19 @@ impl<P> Route<P> {
         matches!(self.config.shape, Shape::Pinned { .. })
     }
 
+    #[inline]
+    pub(crate) fn is_sequential(&self) -> bool {
+        self.sequencing.is_some()
+    }
+
+    pub(crate) fn merge(&self) -> Option<&Merge> {
+        self.sequencing.as_ref()?.merge.as_ref()
+    }
+
+    pub(crate) fn merge_mut(&mut self) -> Option<&mut Merge> {
+        self.sequencing.as_mut()?.merge.as_mut()
+    }
+
     pub(crate) fn worker(&self, worker: WorkerIndex) -> &Worker<P> {
         &self.workers[worker.index()]
     }
@@ -441,7 +468,7 @@ impl<P> Route<P> {
         self.is_breaker_tripped() && !mutated(Mutant::NothingForgiven)
     }
 
-    /// Returns when a batch, a probe or a change of the limit is next due.
+    /// Returns when a batch, a probe, a change of the limit or the end of a merge's wait is next due.
     pub(crate) fn deadline(&self) -> Timestamp {
         let batch = self.batch_due.filter(|_| !self.batch_waits_for_capacity);
         let circuit = self.circuit.as_ref().filter(|_| !self.queue.is_empty());
@@ -450,6 +477,7 @@ impl<P> Route<P> {
             .unwrap_or(Timestamp::NEVER)
             .min(probe)
             .min(self.limit.deadline())
+            .min(self.merge().map_or(Timestamp::NEVER, Merge::deadline))
     }
 
     pub(crate) fn status(&self, route: RouteId) -> RouteStatus {
