@@ -274,3 +274,17 @@ tests:
             exp_annotations:
               summary: 'billing: orders-4 lost its hole map, so finished records may run again (map_discarded)'
               runbook: docs/runbook.md#metadata-discarded
+
+  - name: a record waits for its causes
+    interval: 1m
+    input_series:
+      - {series: 'keyway_causal_longest_hold_seconds{job="billing"}', values: '0+60x20'}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: KeywayCausalHold, exp_alerts: []}
+      - eval_time: 17m
+        alertname: KeywayCausalHold
+        exp_alerts:
+          - exp_labels: {job: billing, severity: ticket}
+            exp_annotations:
+              summary: 'billing: a record has waited for its causes for over 15 minutes'
+              runbook: docs/runbook.md#causal-delivery

@@ -161,3 +161,11 @@ groups:
         annotations:
           summary: '{{ $labels.job }}: {{ $labels.topic }}-{{ $labels.partition }} lost its hole map, so finished records may run again ({{ $labels.kind }})'
           runbook: 'docs/runbook.md#metadata-discarded'
+
+      # A held record is only in memory. If retention deletes it first, a restarted member stops.
+      - alert: KeywayCausalHold
+        expr: max by (job) (keyway_causal_longest_hold_seconds) > 900
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $labels.job }}: a record has waited for its causes for over 15 minutes'
+          runbook: 'docs/runbook.md#causal-delivery'

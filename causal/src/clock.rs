@@ -35,7 +35,7 @@ use crate::header::{HEADER, ReservedHeader, check_names, find_causes};
 ///
 /// Observe a record when you receive it, before you send anything caused by it, and only with the offset at which you
 /// received it. Consumers wait for each observed offset, and would wait forever for an offset that has no record, such
-/// as the log end offset. Don't observe records that you send; they become causes once a consumer receives them.
+/// as the log end offset. To order your own sends, use [`record_sent`](Self::record_sent).
 ///
 /// Two clocks in one program are independent: [`absorb`](Self::absorb) merges one into the other.
 ///
@@ -85,6 +85,45 @@ impl CausalClock {
         }
         self.frontier.merge(channel, position);
         Ok(())
+    }
+
+    /// Makes a record that this program has sent a cause of its later sends, given the partition and offset from the
+    /// broker's acknowledgement.
+    ///
+    /// For a record of a transaction, call this only once the transaction has committed. So records of one transaction
+    /// can't be causes of each other.
+    pub fn record_sent(&mut self, channel: Channel, position: Position) {
+        self.frontier.merge(channel, position);
+    }
+
+    /// Returns true if this clock has observed everything that `token` has. For read-your-writes, a writer hands out its
+    /// clock as a token, and a view answers once its own clock covers that.
+    ///
+    /// A clock keeps the highest offset per partition. So the view must observe a record only once it has applied that
+    /// record, all earlier ones of the partition, and their causes.
+    ///
+    /// ```
+    /// use keyway_causal::{CausalClock, Channel, Position};
+    ///
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let orders = Channel::new("5b6f1c1b0e0f4c6f9d8a7b6c5d4e3f2a".parse()?, 0).ok_or("no such partition")?;
+    /// let acknowledged = Position::new(41).ok_or("no such offset")?;
+    /// let (mut writer, mut view) = (CausalClock::new(), CausalClock::new());
+    /// writer.record_sent(orders, acknowledged);
+    /// let token = CausalClock::resume(&writer.stamp())?;
+    ///
+    /// assert!(!view.covers(&token));
+    /// view.observe(orders, acknowledged, [("trace", None)])?;
+    /// assert!(view.covers(&token));
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[doc(alias = "dominates")]
+    pub fn covers(&self, token: &Self) -> bool {
+        token
+            .frontier
+            .iter()
+            .all(|(channel, position)| self.frontier.covers(channel, position))
     }
 
     /// Merges everything that another clock has observed into this one.

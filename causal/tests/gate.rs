@@ -183,17 +183,52 @@ fn c37_shard_stays_dirty_until_acked() {
 }
 
 #[test]
-fn c39_oversized_shard_stops_member() {
+fn c39_oversized_shard_is_flagged_as_lost() {
     let mut gate = gate(CausalConfig::default(), &[]);
     assign_partition(&mut gate, None, Rider::None);
     let many: Vec<_> = (0..200).map(|n| (9, n, i64::from(n) << 40)).collect();
     gate.admit(SLOT, offset(0), &mut stamped_record(&many));
-    assert!(Gate::<StampedRecord>::riders_fit(&mut gate, 3_069));
-    assert!(!Gate::<StampedRecord>::riders_fit(&mut gate, 100));
+    assert!(Gate::<StampedRecord>::riders_fit(&mut gate, 3_069) && gate.may_stamp().is_ok());
+    assert!(Gate::<StampedRecord>::riders_fit(&mut gate, 100));
+    // The loss outlasts a reload of the commits, which may not show it yet.
+    gate.read_group(&[]);
+    let stored = Shard::decode(&Gate::<StampedRecord>::rider(&mut gate, SLOT).unwrap()).unwrap();
+    assert!(stored.is_lossy && stored.learned.is_empty() && gate.take_stop().is_none());
+    assert!(matches!(
+        gate.may_stamp(),
+        Err(StampError::FrontierLost { .. })
+    ));
+
+    assert!(!Gate::<StampedRecord>::riders_fit(&mut gate, 10));
     assert!(matches!(
         gate.take_stop(),
-        Some(CausalStop::ShardTooLarge { budget: 100, .. })
+        Some(CausalStop::ShardTooLarge { budget: 10, .. })
     ));
+}
+
+#[test]
+fn forgotten_topic_leaves_shards_and_stamps_unless_it_is_consumed() {
+    let mut gate = CausalGate::new(CausalConfig::default());
+    gate.forget_topic(topic(9));
+    gate.forget_topic(topic(1));
+    gate.add_topic("one", topic(1), 2);
+    gate.bind(SLOT, channel(1, 0));
+    let stored = shard(causes(&[(8, 0, 1), (9, 0, 1)]), false);
+    gate.read_group(&[committed(0, 5, stored.clone())]);
+    assign_partition(&mut gate, Some(5), stored);
+    assert!(Gate::<StampedRecord>::owes_rider(&gate, SLOT));
+    gate.admit(
+        SLOT,
+        offset(5),
+        &mut stamped_record(&[(1, 1, 3), (9, 0, 7)]),
+    );
+    let rider = Gate::<StampedRecord>::rider(&mut gate, SLOT).unwrap();
+    assert_eq!(Shard::decode(&rider).unwrap().learned, causes(&[(8, 0, 1)]));
+    let stamp = Causes::decode(&gate.stamp().unwrap()).unwrap();
+    assert_eq!(
+        (stamp.get(channel(9, 0)), stamp.get(channel(1, 1))),
+        (None, Some(at(3)))
+    );
 }
 
 #[test]

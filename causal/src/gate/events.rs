@@ -125,8 +125,18 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
 
     fn riders_fit(&mut self, capacity: usize) -> bool {
         self.config.shard_budget = capacity;
-        let largest = self.frontier.largest_shard();
-        match largest.filter(|(_, bytes)| *bytes > capacity) {
+        let oversized = |gate: &Self| {
+            gate.frontier
+                .largest_shard()
+                .filter(|(_, bytes)| *bytes > capacity)
+        };
+        let Some((channel, _)) = oversized(self) else {
+            return true;
+        };
+        // Only sends need the offsets of other topics, so a group that sends nothing continues without them.
+        self.frontier.drop_shard_entries();
+        self.losses.record_overflow(channel);
+        match oversized(self) {
             None => true,
             Some((channel, bytes)) => {
                 self.request_stop(CausalStop::ShardTooLarge {

@@ -14,6 +14,7 @@
 //! own partition's commit says how far they are complete. Offsets in other topics would be lost when the process exits.
 //! So they are stored in the commit of some owned partition, and that partition's next owner inherits them.
 
+use std::collections::BTreeSet;
 use std::iter;
 use std::sync::Arc;
 
@@ -38,6 +39,10 @@ pub(super) struct Frontier {
     stamp: Option<Arc<[u8]>>,
     /// True if any shard has changed since [`Frontier::take_has_changes`] was last called.
     has_changes: bool,
+    /// True once a shard has outgrown the offset metadata. No entries are added to shards from then on.
+    has_overflowed: bool,
+    /// Topics that the user has declared deleted. Their entries are not merged, unless the group consumes them.
+    forgotten: BTreeSet<TopicId>,
 }
 
 /// The causal state of one partition that this member owns.
@@ -106,6 +111,9 @@ impl Frontier {
         entries: impl Iterator<Item = (u32, Position)> + Clone,
         is_gated: bool,
     ) -> bool {
+        if !is_gated && self.forgotten.contains(&topic) {
+            return false;
+        }
         let channels = self.known.len();
         if mutated(Mutant::MergeTakesLatest) {
             for (partition, _) in entries.clone() {
@@ -180,7 +188,13 @@ impl Frontier {
         if self.slots.len() <= slot.index() {
             self.slots.resize_with(slot.index() + 1, || None);
         }
-        let is_up_to_date = |shard: &Shard| !(shard.is_lossy && is_accepted);
+        let is_kept = |channel: Channel| {
+            is_gated(channel.topic()) || !self.forgotten.contains(&channel.topic())
+        };
+        let is_up_to_date = |shard: &Shard| {
+            !(shard.is_lossy && is_accepted)
+                && shard.learned.iter().all(|(channel, _)| is_kept(channel))
+        };
         let is_written = shard.as_ref().is_some_and(is_up_to_date);
         let mut shard = shard.unwrap_or_else(|| Shard {
             topic: channel.topic(),
@@ -189,6 +203,7 @@ impl Frontier {
             learned: Causes::default(),
             is_lossy: false,
         });
+        shard.learned.retain(|channel, _| is_kept(channel));
         let known: Vec<_> = shard.learned.iter().collect();
         if let Some(position) = shard.highest_complete {
             self.merge_offset(channel, position, true);
@@ -252,6 +267,21 @@ impl Frontier {
         }
     }
 
+    /// Ignores a topic's entries from now on, unless the group consumes it.
+    pub(super) fn ignore_topic(&mut self, topic: TopicId) {
+        self.forgotten.insert(topic);
+    }
+
+    /// Removes the offsets of other topics from all shards, because they don't fit. They stay in the frontier.
+    pub(super) fn drop_shard_entries(&mut self) {
+        self.has_overflowed = true;
+        self.shard_of_channel.clear();
+        for owned in self.slots.iter_mut().flatten() {
+            owned.shard.learned = Causes::default();
+        }
+        self.mark_all_dirty();
+    }
+
     /// Assigns each frontier entry that no commit stores yet to an owned partition, whose next commit will store it.
     pub(super) fn assign_all_to_shards(&mut self, is_gated: impl Fn(TopicId) -> bool) {
         let outside = self.known.iter();
@@ -266,7 +296,10 @@ impl Frontier {
     /// Stores a frontier entry in the shard (commit metadata) of an owned partition, unless another member's commit
     /// already covers the entry. An existing entry stays in its shard; a new entry goes into the smallest shard.
     fn assign_to_shard(&mut self, channel: Channel, position: Position) {
-        if self.in_foreign_shards.covers(channel, position) || mutated(Mutant::LearnedNotWritten) {
+        if self.has_overflowed
+            || self.in_foreign_shards.covers(channel, position)
+            || mutated(Mutant::LearnedNotWritten)
+        {
             return;
         }
         let slots = self.slots.iter().enumerate();

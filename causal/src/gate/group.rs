@@ -128,6 +128,12 @@ impl CausalGate {
         self.check_header_size();
     }
 
+    /// Leaves a topic that the group does not consume out of the frontier, the commits and outgoing headers. Call this
+    /// before the first assignment.
+    pub fn forget_topic(&mut self, topic: TopicId) {
+        self.frontier.ignore_topic(topic);
+    }
+
     /// Removes a topic whose deletion is confirmed: no record waits for the topic any more, and outgoing causes headers
     /// omit it.
     pub fn topic_deleted(&mut self, topic: TopicId) {

@@ -20,6 +20,8 @@ pub(super) struct Losses {
     /// Partitions in which a record with an undecodable header was accepted. Rereading the group's commits does not
     /// recover those causes.
     headers: BTreeSet<Channel>,
+    /// The partition whose causal state outgrew the offset metadata. No commit of this member stores foreign offsets since.
+    overflowed: Option<Channel>,
 }
 
 impl Losses {
@@ -53,9 +55,18 @@ impl Losses {
         self.headers.insert(channel);
     }
 
+    /// Records that the partition's causal state did not fit into its commit.
+    pub(super) fn record_overflow(&mut self, channel: Channel) {
+        self.overflowed = Some(channel);
+    }
+
     /// Returns a partition whose causal state was lost, if there is one.
     pub(super) fn first(&self) -> Option<Channel> {
-        self.shards.first().or(self.headers.first()).copied()
+        self.shards
+            .first()
+            .or(self.headers.first())
+            .copied()
+            .or(self.overflowed)
     }
 
     /// Checks that a causes header built now would include all causes, or that the user has accepted the loss

@@ -53,11 +53,10 @@ pub enum CausalStop {
         /// The maximum header size in bytes.
         budget: usize,
     },
-    /// The causal state that this member stores in its commits no longer fits in the offset metadata.
+    /// The offset metadata is too small for causal state, even without the offsets of other topics.
     #[error(
-        "the commit of {channel} needs {bytes} bytes for its causal shard (the group's positions in other topics), \
-         but only {budget} fit: raise the brokers' offset.metadata.max.bytes and the metadata limit, or give the \
-         group more partitions"
+        "the commit of {channel} needs {bytes} bytes for its causal shard, \
+         but only {budget} fit: raise the brokers' offset.metadata.max.bytes and the metadata limit"
     )]
     ShardTooLarge {
         /// The partition whose commit needs the most space.
@@ -116,8 +115,9 @@ pub enum StampError {
     NotRead,
     /// Part of the group's stored causal state (its frontier) is lost, so outgoing headers would omit causes.
     #[error(
-        "the commit of {channel} carries no causal shard, so the group's positions in other topics may be lost: \
-         nothing is sent until you accept the loss"
+        "the commit of {channel} carries no complete causal shard, so the group's positions in other topics may be lost: \
+         nothing is sent until you accept the loss or rebuild them. If they outgrew the offset metadata, first raise the \
+         metadata limit or forget deleted topics"
     )]
     FrontierLost {
         /// A partition whose commit stores no causal state.

@@ -123,7 +123,7 @@ fn c9_oversized_frontier_stops_member() {
 }
 
 #[test]
-fn c39_oversized_shard_stops_member() {
+fn c39_oversized_shard_blocks_only_sends() {
     let mut bench = Bench::with(Setup {
         cap_chars: 80,
         ..Setup::default()
@@ -133,6 +133,6 @@ fn c39_oversized_shard_stops_member() {
         .map(|topic| (crate::bench::channel(topic, 0), 1))
         .collect();
     bench.deliver(A0, &[(0, &many)]);
-    assert!(bench.plan(None).is_none());
-    assert!(matches!(bench.stop, Some(CausalStop::ShardTooLarge { .. })));
+    assert!(bench.plan(None).is_some() && bench.stop.is_none());
+    assert!(bench.core.gate().may_stamp().is_err());
 }
