@@ -27,6 +27,8 @@ pub use base::metrics;
 #[cfg(feature = "serde")]
 #[doc(hidden)]
 pub use engine::for_command;
+#[doc(hidden)]
+pub use engine::for_stages;
 
 pub use keyway_causal as causality;
 pub use keyway_core::{Adaptive, Exhausted, LimitReason, Ordering};

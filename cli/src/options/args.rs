@@ -70,6 +70,10 @@ pub(crate) struct Args {
     #[arg(long)]
     pub(crate) defer_keys: bool,
 
+    /// Ignore the timer records that a Keyway stage writes to its source topic
+    #[arg(long)]
+    pub(crate) skip_wakes: bool,
+
     /// Rate limit for reading the backlog of deferred keys [default: 16MiB/s, or twice the group consumer's rate if
     /// that is higher]
     #[arg(long, value_name = "SIZE/s", value_parser = keyway::for_command::bytes_per_second)]
@@ -209,6 +213,10 @@ pub(crate) struct Args {
     /// already processed
     #[arg(long, requires = "causal")]
     pub(crate) skip_joined: bool,
+
+    /// With --causal: leave this deleted topic, which the group does not consume, out of commits and headers. May be repeated
+    #[arg(long, value_name = "TOPIC-ID", requires = "causal")]
+    pub(crate) forget_topic: Vec<keyway::causality::TopicId>,
 
     /// With --causal: treat this record, whose header can't be decoded, as having no causes. May be repeated
     #[arg(long, value_name = "TOPIC-PARTITION@OFFSET", value_parser = parse::record, requires = "causal")]

@@ -81,6 +81,7 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
         .log_keys(options.log_keys)
         .route(route)
         .defer_keys(args.defer_keys)
+        .skip_wakes(args.skip_wakes)
         .map_format(match args.map_format {
             MapFormat::Compact => keyway::MapFormat::Compact,
             MapFormat::Java => keyway::MapFormat::Java,
@@ -151,6 +152,9 @@ fn causal(args: &args::Args) -> Result<Causal, CliError> {
     }
     if args.skip_joined {
         causal = causal.skip_joined();
+    }
+    for id in &args.forget_topic {
+        causal = causal.forget_topic(*id);
     }
     for record in &args.accept_undecodable {
         causal = causal.accept_undecodable(&record.topic, record.partition, record.offset);

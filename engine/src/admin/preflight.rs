@@ -54,6 +54,20 @@ impl Group {
         })
     }
 
+    /// Creates a topic before a start. Returns false if it exists.
+    pub(crate) fn create_topic(
+        &self,
+        name: &str,
+        partitions: u32,
+        settings: &[(&'static str, &'static str)],
+    ) -> Result<bool, GroupError> {
+        let (name, settings) = (name.to_owned(), settings.to_vec());
+        let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
+        self.query(CLUSTER, "a new topic", move |admin, remaining| {
+            admin.create_topic(&name, partitions, &settings, remaining)
+        })
+    }
+
     /// Returns the topics that an engine would read now with this name or [pattern](crate::Builder::topic_pattern),
     /// sorted. A pattern that [`Builder::build`](crate::Builder::build) rejects matches nothing.
     ///

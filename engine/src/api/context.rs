@@ -119,6 +119,7 @@ pub(crate) struct Shared {
     /// status shows.
     keeps_long_errors: bool,
     logs_keys: bool,
+    handles_wakes: bool,
     tracer: Option<Arc<Tracer>>,
     /// True if outputs wait for a transaction.
     stages_outputs: bool,
@@ -140,6 +141,7 @@ impl Shared {
             clock,
             keeps_long_errors: false,
             logs_keys: false,
+            handles_wakes: false,
             tracer: None,
             stages_outputs: false,
             stages_done_records: false,
@@ -164,6 +166,18 @@ impl Shared {
     /// Sets whether log lines include record keys.
     pub(crate) fn logging_keys(self, logs_keys: bool) -> Self {
         Self { logs_keys, ..self }
+    }
+
+    /// Sets whether the handler expects the timer records of stages.
+    pub(crate) fn handling_wakes(self, handles_wakes: bool) -> Self {
+        Self {
+            handles_wakes,
+            ..self
+        }
+    }
+
+    pub(crate) fn handles_wakes(&self) -> bool {
+        self.handles_wakes
     }
 
     pub(crate) fn logs_keys(&self) -> bool {

@@ -17,3 +17,4 @@ pub(crate) mod rider;
 pub(crate) mod stream;
 pub(crate) mod subscription;
 pub mod trace;
+pub(crate) mod wake;

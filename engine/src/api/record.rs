@@ -107,6 +107,16 @@ impl Record {
         self.shared.stages_outputs()
     }
 
+    /// Returns the scheduled time if the record is a wake.
+    pub(crate) fn wake_time(&self) -> Option<i64> {
+        super::wake::wake_time(self.message.native())
+    }
+
+    /// Returns true for a wake that the handler does not know about.
+    pub(crate) fn is_unexpected_wake(&self) -> bool {
+        !self.shared.handles_wakes() && self.wake_time().is_some()
+    }
+
     /// Returns true if a log line about the record is within the log rate limit, and so is not demoted to DEBUG.
     pub(crate) fn should_log(&self, line: LineKind, latest: &str) -> bool {
         let now = self.shared.clock().now();

@@ -80,6 +80,8 @@ anchors! {
     RIDER_DROPPED = "rider-dropped";
     /// Causal delivery waits for a topic, skips records, has lost its frontier, or nears its size limit.
     CAUSAL_DELIVERY = "causal-delivery";
+    /// A stage has stopped, its producers use different partitioners, or its merge has timed out.
+    STAGES = "stages";
     /// A setting or an address has no effect, or a pattern does not match what it seems to.
     SETTINGS = "settings";
     /// A thread can't be started, or the tokio runtime is blocked or gone.

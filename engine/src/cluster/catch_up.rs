@@ -7,6 +7,7 @@ use keyway_core::{Arrival, CatchUp};
 use keyway_offsets::Offset;
 
 use crate::api::record::Message;
+use crate::api::wake::wake_time;
 use crate::config::budget::buffered_bytes;
 use crate::kafka::{ClientError, NativeRecord, TopicPartition};
 
@@ -30,6 +31,7 @@ pub(crate) enum CatchUpResponse {
 pub(crate) struct Read {
     pub(crate) partition: TopicPartition,
     pub(crate) range: CatchUp<Message>,
+    pub(crate) skips_wakes: bool,
     /// The read ends once it has fetched this many bytes.
     pub(crate) max_bytes: u64,
     /// The bytes of all keys and values that were fetched for it.
@@ -83,7 +85,9 @@ impl Read {
         };
         let (leader_epoch, hash) = (
             record.leader_epoch(),
-            record.ordering_hash(self.range.selector()),
+            record
+                .ordering_hash(self.range.selector())
+                .filter(|_| !self.skips_wakes || wake_time(record).is_none()),
         );
         self.range
             .offer(offset, leader_epoch, hash, |lane| Arrival {

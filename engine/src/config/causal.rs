@@ -11,7 +11,7 @@
 //!                                                        reader --> brokers
 //! ```
 
-use keyway_causal::CausalConfig;
+use keyway_causal::{CausalConfig, TopicId};
 use rdkafka::ClientConfig;
 
 use crate::kafka::{AdminClient, ClientError};
@@ -29,6 +29,7 @@ pub struct Causal {
     pub(crate) config: CausalConfig,
     pub(crate) dead_letters_settle: bool,
     pub(crate) rebuild_lost_frontier: bool,
+    pub(crate) forgotten_topics: Vec<TopicId>,
 }
 
 impl Causal {
@@ -76,6 +77,17 @@ impl Causal {
     #[must_use]
     pub fn skip_joined(mut self) -> Self {
         self.config.skip_joined = true;
+        self
+    }
+
+    /// Leaves a deleted topic out of the group's commits and of the headers that it sends. Kafka's clients can't look a
+    /// topic up by id, so the deletion of one that the group does not consume goes unnoticed. Keep the setting while
+    /// received headers name the topic. It has no effect on a consumed topic.
+    ///
+    /// If the topic still exists, its consumers may process this group's outputs before their causes.
+    #[must_use]
+    pub fn forget_topic(mut self, id: TopicId) -> Self {
+        self.forgotten_topics.push(id);
         self
     }
 

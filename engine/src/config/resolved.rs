@@ -22,6 +22,7 @@ use crate::config::causal::CausalSettings;
 use crate::config::key_isolation::{KeyIsolation, KeyOffsetSupport};
 use crate::config::limits::{self, Change, Rate};
 use crate::config::route::RoutePlan;
+use crate::config::sequencing::Sequencing;
 use crate::config::transactional_id::TransactionalId;
 use crate::kafka::{Prepared, TokenProvider};
 
@@ -131,6 +132,10 @@ pub(crate) struct Settings {
     pub(crate) log_keys: bool,
     /// Whether the command serves its admin API; `None` in the library.
     pub(crate) admin_api: Option<bool>,
+    pub(crate) sequencing: Option<Sequencing>,
+    pub(crate) skips_wakes: bool,
+    /// True if the handler is that of a stage with wakes.
+    pub(crate) handles_wakes: bool,
     pub(crate) tracer: Option<Arc<Tracer>>,
     pub(crate) token_provider: Option<TokenProvider>,
 }
@@ -181,6 +186,7 @@ impl Settings {
         let shared = Shared::with_clock(leases, clock)
             .keeping_long_errors(self.has_dead_letters())
             .logging_keys(self.log_keys)
+            .handling_wakes(self.handles_wakes)
             .with_tracer(self.tracer.clone())
             .staging_outputs(self.commit.transactional)
             .staging_done_records(self.stages_done_records && self.commit.transactional)

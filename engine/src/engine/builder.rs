@@ -37,6 +37,7 @@ use crate::config::key_isolation::KeyIsolation;
 use crate::config::limits::Rate;
 use crate::config::resolved::{CommitMode, MapsWithoutEpoch, Settings, StartAt};
 use crate::config::route::{Route, RouteSettings};
+use crate::config::sequencing::Sequencing;
 use crate::config::transactional_id::TransactionalId;
 use crate::engine::Engine;
 use crate::kafka::{ConfigError, TokenProvider};
@@ -112,6 +113,9 @@ impl Keyway {
             metric_labels: Labels::default(),
             log_keys: false,
             admin_api: None,
+            sequencing: None,
+            skips_wakes: false,
+            handles_wakes: false,
             trace: None,
             token_provider: None,
         }
@@ -152,7 +156,7 @@ impl Keyway {
 /// routes have in common.
 #[must_use]
 pub struct Builder {
-    client: ClientConfig,
+    pub(super) client: ClientConfig,
     /// The error to report if `enable.auto.commit` was enabled through the builder.
     auto_commit_error: Option<ConfigError>,
     topics: Vec<String>,
@@ -190,6 +194,9 @@ pub struct Builder {
     metric_labels: Labels,
     log_keys: bool,
     pub(super) admin_api: Option<bool>,
+    pub(super) sequencing: Option<Sequencing>,
+    skips_wakes: bool,
+    pub(super) handles_wakes: bool,
     trace: Option<TraceSettings>,
     token_provider: Option<TokenProvider>,
 }

@@ -3,6 +3,7 @@
 pub(crate) mod builder;
 #[cfg(feature = "serde")]
 pub mod for_command;
+pub mod for_stages;
 #[cfg(feature = "signal")]
 pub(crate) mod signal;
 mod startup_log;

@@ -235,6 +235,19 @@ impl AdminClient {
             .map_err(ClientError::of)
     }
 
+    /// Creates a topic. Returns false if it exists.
+    pub(crate) fn create_topic(
+        &self,
+        name: &str,
+        partitions: i32,
+        settings: &[(&str, &str)],
+        timeout: Duration,
+    ) -> Result<bool, ClientError> {
+        self.client()
+            .create_topic(name, partitions, settings, timeout)
+            .map_err(ClientError::of)
+    }
+
     /// Returns any broker if the metadata lists no live controller, as with the mock broker. librdkafka would otherwise
     /// wait for one until the timeout.
     fn controller_substitute(&self, timeout: Duration) -> Result<Option<i32>, ClientError> {

@@ -81,7 +81,7 @@ pub(crate) use group::{
 pub(crate) use keyway_causal::TopicId;
 pub(crate) use native::{Description, NativeRecord, OffsetSpec, Outgoing, RawHeader};
 pub(crate) use native::{Failure as NativeFailure, MockCluster};
-pub use native::{MemberAssignment, Rights, partition_of};
+pub use native::{MemberAssignment, Rights, crc32_partition_of, partition_of};
 pub(crate) use producer::{DeliveryReport, NotWritten, OutputEnds, Producer, ProducerTokens};
 pub(crate) use record::{PartitionToken, RecordParts, Timestamp};
 pub(crate) use scan::{Polled, Scan};

@@ -2,9 +2,7 @@
 
 use std::collections::HashMap;
 
-use keyway_causal::{
-    CarriesCauses, CausalConfig, CausalGate, CausesError, HeaderValue, find_value,
-};
+use keyway_causal::{CarriesCauses, CausalGate, CausesError, HeaderValue, find_value};
 use keyway_core::{Admission, Core, Gate, PartitionSlot, Restored};
 use keyway_offsets::Offset;
 
@@ -66,9 +64,9 @@ impl HoldEvents {
 
 impl EngineGate {
     /// Creates a causal gate. If `observed`, it records hold and release events.
-    pub(crate) fn causal(config: CausalConfig, observed: bool) -> Self {
+    pub(crate) fn causal(gate: CausalGate, observed: bool) -> Self {
         let events = observed.then(HoldEvents::default);
-        Self::Causal(Box::new(CausalGate::new(config)), events)
+        Self::Causal(Box::new(gate), events)
     }
 
     pub(crate) fn as_causal(&self) -> Option<&CausalGate> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keyway_causal::CausalConfig;
+use keyway_causal::{CausalConfig, CausalGate};
 use keyway_core::{Core, CoreConfig, Leases, RouteId};
 use keyway_offsets::Limits;
 
@@ -17,6 +17,7 @@ use super::writes::Writes;
 use super::{Inbound, Inbox, Member, RefreshSchedule};
 use crate::api::context::Shared;
 use crate::api::dead_letters::DeadLetters;
+use crate::api::errors::build::MAX_DURATION;
 use crate::api::observer::Observer;
 use crate::api::record::Message;
 use crate::cluster::Cluster;
@@ -122,6 +123,17 @@ fn new_core(settings: &Settings, leases: Arc<Leases>) -> EngineCore {
     if let Some(limit) = settings.record_limit {
         core.limit_starts(limit);
     }
+    if let Some(sequencing) = &settings.sequencing {
+        let route = RouteId(settings.default_route.unwrap_or(0) as u16);
+        core.dispatch_sequentially(route);
+        if sequencing.has_merge() {
+            core.merge_by_timestamp(
+                route,
+                sequencing.merged_topics.len(),
+                sequencing.idle_wait.min(MAX_DURATION),
+            );
+        }
+    }
     for (route, settings) in (0..).zip(&settings.routes) {
         core.overload_control().configure(
             RouteId(route),
@@ -148,5 +160,9 @@ fn new_gate(settings: &CausalSettings, limits: &Limits, observed: bool) -> Engin
         shard_budget: keyway_rider::most_bytes(limits),
         ..settings.causal.config.clone()
     };
-    EngineGate::causal(config, observed)
+    let mut gate = CausalGate::new(config);
+    for topic in &settings.causal.forgotten_topics {
+        gate.forget_topic(*topic);
+    }
+    EngineGate::causal(gate, observed)
 }

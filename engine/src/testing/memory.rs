@@ -17,6 +17,7 @@
 //! | sessions and offsets never expire, so there is no lease and no keep-alive commit without [`Builder::lease`](crate::Builder::lease) | both do |
 //! | partitions are read one after the other, by name | their records come in any order |
 
+mod interleave;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,6 +28,7 @@ use keyway_causal::{Channel, GroupPartition, TopicId};
 use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, Timestamp};
 use keyway_offsets::Offset;
 
+use self::interleave::OutputOrder;
 use crate::api::context::Shared;
 use crate::api::hooks::Preparers;
 use crate::api::observer::Observer;
@@ -64,7 +66,7 @@ pub fn topic_id(topic: &str) -> TopicId {
 struct Reader {
     position: Offset,
     is_paused: bool,
-    /// The log end offset last reported as an EOF event; cleared by a seek.
+    /// The log end offset last reported as an EOF event; cleared by a seek or a resume.
     reported_eof: Option<Offset>,
 }
 
@@ -99,6 +101,7 @@ pub(crate) struct MemoryCluster {
     readers: BTreeMap<TopicPartition, Reader>,
     /// The end offsets written by the current transaction.
     ends: OutputEnds,
+    output_order: OutputOrder,
     subscription: Arc<Subscription>,
     start: StartAt,
     max_window: u64,
@@ -130,6 +133,7 @@ impl MemoryCluster {
             is_rebalancing: false,
             readers: BTreeMap::new(),
             ends: OutputEnds::new(),
+            output_order: OutputOrder::of(settings),
             subscription: Arc::clone(&settings.subscription),
             start: settings.start,
             max_window: settings.limits.max_window,
@@ -400,6 +404,7 @@ impl Cluster for MemoryCluster {
         for name in partitions {
             if let Some(reader) = self.readers.get_mut(name) {
                 reader.is_paused = false;
+                reader.reported_eof = None;
             }
         }
         Ok(())

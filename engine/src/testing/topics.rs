@@ -24,6 +24,8 @@ pub(super) struct PartitionLogs {
     pub(super) partitions: BTreeMap<TopicPartition, Vec<RecordParts>>,
     /// The partition and offset of each record, in the order of writing.
     pub(super) write_order: Vec<(TopicPartition, i64)>,
+    /// The seed of [`Topics::shuffle`], and how many numbers were drawn from it.
+    pub(super) seed: Option<(u64, u64)>,
 }
 
 impl Topics {
@@ -34,6 +36,22 @@ impl Topics {
 
     pub(super) fn create(&self, partition: TopicPartition) {
         self.lock().partitions.entry(partition).or_default();
+    }
+
+    /// Shuffles items that race with each other on a real cluster, if the test has set a seed.
+    pub(crate) fn shuffle<T>(&self, items: &mut [T]) {
+        let Some((seed, draws)) = &mut self.lock().seed else {
+            return;
+        };
+        for last in (1..items.len()).rev() {
+            *draws += 1;
+            // Murmur2 gives a seed the same order with every compiler and on every platform.
+            let bytes = [seed.to_be_bytes(), draws.to_be_bytes()];
+            items.swap(
+                last,
+                partition_of(bytes.as_flattened(), last as u32 + 1) as usize,
+            );
+        }
     }
 
     /// Returns the number of partitions of a topic.

@@ -13,6 +13,7 @@ use crate::api::outcome::Outcome;
 use crate::api::output::{self, Output};
 use crate::api::record::{Message, Record};
 use crate::api::trace::{OpenSpan, Traced};
+use crate::api::wake::SKIP_WAKES_HINT;
 use crate::base::error_text::logged_error;
 use crate::base::log_limit::{LineKind, log};
 use crate::base::panics::{PANICKED, caught, guarded};
@@ -129,6 +130,7 @@ impl AttemptResult {
             return (Finished { at, verdict }, shared);
         }
         let mut result = self.stop_if_output_loop(&record);
+        result.explain_wake(&record);
         match is_traced.then(|| record.replace_spans(None)).flatten() {
             Some(Traced::Attempt(attempt)) => {
                 result.log_and_notify_in_span(&attempt, observer, &record);
@@ -138,6 +140,21 @@ impl AttemptResult {
         let (payload, shared) = record.into_parts();
         let verdict = result.into_verdict(payload, &shared);
         (Finished { at, verdict }, shared)
+    }
+
+    /// Names the setting that helps, if the handler has failed on a stage's timer record.
+    fn explain_wake(&mut self, record: &Record) {
+        let (Self::Failed { error, .. }
+        | Self::Aborted { error }
+        | Self::GivenUp { error }
+        | Self::DeadLetter { error }
+        | Self::Stop { reason: error }) = self
+        else {
+            return;
+        };
+        if record.is_unexpected_wake() {
+            *error = format!("{error} ({SKIP_WAKES_HINT})");
+        }
     }
 
     /// Stops the engine instead of sending outputs that this group would consume again in an infinite loop.

@@ -37,4 +37,5 @@ mod streams;
 mod transactions;
 mod troubles;
 mod versions;
+mod wakes;
 mod world;

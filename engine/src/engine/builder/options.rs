@@ -159,6 +159,14 @@ impl Builder {
         self
     }
 
+    /// Ignores the timer records that a stage with wakes writes to its source topic: those with a null value and the header
+    /// `keyway.wake`. They are committed without reaching the handler. Default: off, since a program that copies or replays
+    /// the topic needs them.
+    pub fn skip_wakes(mut self, skips: bool) -> Self {
+        self.skips_wakes = skips;
+        self
+    }
+
     /// Sets how many offsets may lie between the lowest incomplete and the highest complete one. Default: 2^28.
     pub fn max_window(mut self, offsets: u64) -> Self {
         self.max_window = offsets;

@@ -19,6 +19,7 @@ use crate::config::budget::{MIN_MEMORY_BUDGET, MemoryBudget};
 use crate::config::causal::{Causal, CausalSettings};
 use crate::config::key_isolation::KeyOffsetSupport;
 use crate::config::resolved::{CommitMode, MIN_LEASE, Settings, StartAt};
+use crate::config::route::LaneRule;
 use crate::config::route::RoutePlan;
 use crate::config::transactional_id::TransactionalId;
 use crate::kafka::{
@@ -198,6 +199,15 @@ impl Builder {
             client: self.client.clone(),
         });
         let tracer = self.trace.map(|trace| Tracer::new(trace, &self.client));
+        let is_unordered = routes.iter().all(|route| {
+            matches!(
+                route.lanes,
+                LaneRule::Ordering(keyway_core::Ordering::Unordered)
+            )
+        });
+        let sequencing = self
+            .sequencing
+            .filter(|sequencing| sequencing.has_merge() || !is_unordered);
         let is_keyed = routes.iter().any(|route| route.needs.is_keyed);
         let keyway = Keyway {
             settings: Settings {
@@ -239,6 +249,9 @@ impl Builder {
                 metric_labels: self.metric_labels,
                 log_keys: self.log_keys,
                 admin_api: self.admin_api,
+                sequencing,
+                skips_wakes: self.skips_wakes,
+                handles_wakes: self.handles_wakes,
                 tracer,
                 token_provider: self.token_provider,
             },

@@ -39,7 +39,7 @@ pub(crate) use list::{Element, PartitionList};
 pub(crate) use message::HeaderSource;
 pub(crate) use message::NativeRecord;
 pub(crate) use mock::MockCluster;
-pub use partitioner::partition_of;
+pub use partitioner::{crc32_partition_of, partition_of};
 pub(crate) use producer::{NativeProducer, Outgoing, ProducerEvent, RawHeader};
 pub(crate) use properties::property_names;
 pub(crate) use queries::OffsetSpec;

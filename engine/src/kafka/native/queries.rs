@@ -6,6 +6,7 @@
 //! An admin request to a coordinator must name its broker, or librdkafka can use freed memory (`describe.rs`).
 
 pub(super) mod acls;
+mod create;
 pub(super) mod describe;
 
 use std::ptr::{self, NonNull};

@@ -15,6 +15,8 @@ use rdkafka_sys::{
 unsafe extern "C" {
     #[link_name = "rd_kafka_event_error"]
     pub(super) fn event_error_code(event: *mut rd_kafka_event_t) -> c_int;
+    #[link_name = "rd_kafka_topic_result_error"]
+    pub(super) fn topic_result_code(result: *const rdkafka_sys::rd_kafka_topic_result_t) -> c_int;
     #[link_name = "rd_kafka_committed"]
     pub(super) fn committed(
         client: *mut rd_kafka_t,

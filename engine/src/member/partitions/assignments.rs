@@ -73,6 +73,7 @@ impl Partitions {
         if let Some(state) = self.riders.deliver_restored_rider(&assigned) {
             core.attach_state(slot, state);
         }
+        self.join_merge(core, slot, partition);
         if self.pauses.contains(partition) {
             core.pause_by_user(slot);
         }

@@ -12,6 +12,7 @@ mod assignments;
 mod causal;
 mod keep_alive;
 mod lease;
+mod merges;
 mod pauses;
 mod preparations;
 mod rebalance;
@@ -56,6 +57,7 @@ use crate::cluster::kafka::restore::ResolvedStart;
 use crate::cluster::kafka::topic_query::{FoundTopics, TopicIdsFetched, TopicQuery, TopicsListed};
 use crate::cluster::owned::OwnedPartitions;
 use crate::config::resolved::Settings;
+use crate::config::sequencing::Sequencing;
 use crate::kafka::{ClientError, TopicPartition};
 use crate::status::health::NotReady;
 
@@ -74,6 +76,7 @@ pub(crate) struct Partitions {
     /// The assignments as the commit threads see them.
     owned: Arc<OwnedPartitions>,
     riders: RiderSettings,
+    sequencing: Sequencing,
     /// True if assignments get fencing tokens. False for a static member: its restart does not bump the group's generation,
     /// so the token would not increase.
     has_fences: bool,
@@ -103,6 +106,7 @@ impl Partitions {
             lease: Lease::start::<C>(settings, core, now),
             owned,
             riders: settings.riders.clone(),
+            sequencing: settings.sequencing.clone().unwrap_or_default(),
             has_fences: settings.client.client.get("group.instance.id").is_none(),
         }
     }

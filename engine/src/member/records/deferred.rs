@@ -36,6 +36,7 @@ pub(crate) struct DeferredKeys {
     /// By route.
     support: Vec<KeyOffsetSupport>,
     is_reading: bool,
+    skips_wakes: bool,
     budget: ReadBudget,
     fetched_bytes: u64,
     /// The partitions whose last read failed.
@@ -98,6 +99,7 @@ impl DeferredKeys {
         Self {
             support,
             is_reading: false,
+            skips_wakes: settings.skips_wakes,
             budget: ReadBudget {
                 configured_rate: settings.key_isolation.catch_up_rate,
                 ..ReadBudget::default()
@@ -145,6 +147,7 @@ impl DeferredKeys {
             cluster.catch_up(CatchUpJob::Read(Box::new(Read {
                 partition: cx.slots.partition(range.slot()).clone(),
                 range,
+                skips_wakes: self.skips_wakes,
                 max_bytes: (self.budget.rate() * RATE_WINDOW.as_secs_f64()) as u64,
                 fetched_bytes: 0,
                 error: None,

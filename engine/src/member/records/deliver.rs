@@ -13,6 +13,7 @@ use keyway_offsets::Offset;
 use super::Records;
 use crate::api::errors::stop::StopReason;
 use crate::api::record::Message;
+use crate::api::wake::wake_time;
 use crate::cluster::Cluster;
 use crate::kafka::{NativeRecord, TopicPartition};
 use crate::member::context::Context;
@@ -141,6 +142,10 @@ impl Records {
             let Some(offset) = Offset::new(record.offset()) else {
                 continue;
             };
+            if self.skips_wakes && wake_time(&record).is_some() {
+                // The core takes the offset for a gap in the log.
+                continue;
+            }
             match self.lanes.arrival(cx, slot, offset, record) {
                 Ok(arrival) => self.delivery.arrivals.push(arrival),
                 Err(reason) => return Some((reason, UndeliveredRecord { assignment, offset })),

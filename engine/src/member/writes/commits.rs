@@ -75,6 +75,7 @@ impl Writes {
             letters: dead_letter_topics.collect(),
             origin: self.origin(cluster),
             stamp,
+            keeps_staging_order: self.keeps_staging_order,
             transaction,
         };
         self.begin_commit_span(cx, &job.transaction.plan);

@@ -28,6 +28,7 @@ use crate::api::trace::OpenSpan;
 use crate::cluster::Cluster;
 use crate::cluster::kafka::writer::{Job, WriterReply};
 use crate::config::resolved::Settings;
+use crate::config::sequencing::Sequencing;
 use crate::kafka::{ClientError, TopicPartition};
 
 /// The member's writes in flight, and the errors of recent ones.
@@ -45,6 +46,8 @@ pub(crate) struct Writes {
     output_errors: OutputErrors,
     dead_letter_errors: DeadLetterErrors,
     metadata_loss: MetadataLoss,
+    /// True if outputs keep their order across partitions: with causal delivery, or a merge by timestamp.
+    keeps_staging_order: bool,
 }
 
 impl Writes {
@@ -64,6 +67,11 @@ impl Writes {
             output_errors: OutputErrors::default(),
             dead_letter_errors: DeadLetterErrors::default(),
             metadata_loss: MetadataLoss::new(settings),
+            keeps_staging_order: settings.causal.is_some()
+                || settings
+                    .sequencing
+                    .as_ref()
+                    .is_some_and(Sequencing::has_merge),
         }
     }
 

@@ -72,6 +72,14 @@ impl TestCluster {
         self
     }
 
+    /// Makes the order of writes depend on `seed` wherever it is a race on a real cluster: between engines, and within a
+    /// transaction between partitions and keys. By default engines run by name, and write partition by partition.
+    #[doc(alias = "seed")]
+    pub fn shuffle(&mut self, seed: u64) -> &mut Self {
+        self.topics.lock().seed = Some((seed, 0));
+        self
+    }
+
     /// Starts the engine of the builder's group, with all partitions of its topics. If the group has an engine, that
     /// one crashes, and the new one resumes from the group's commits.
     ///
@@ -211,7 +219,9 @@ impl TestCluster {
         for _ in 0..MAX_STEPS {
             self.assign_new_partitions();
             let before = self.write_count();
-            for engine in self.engines.values_mut() {
+            let mut engines = Vec::from_iter(self.engines.values_mut());
+            self.topics.shuffle(&mut engines);
+            for engine in engines {
                 step(engine);
             }
             if self.write_count() == before {

@@ -8,6 +8,7 @@ use keyway_core::{
 };
 
 use super::MemoryCluster;
+use super::interleave::interleave;
 use crate::api::dead_letters::{DeadLetters, Origin, OutgoingDeadLetter};
 use crate::api::hooks::SendError;
 use crate::api::output::Output;
@@ -193,6 +194,7 @@ impl MemoryCluster {
             letters,
             origin,
             stamp,
+            keeps_staging_order,
         } = job;
         let all = staged.iter_mut().flatten();
         let rejections: Vec<_> = all
@@ -207,10 +209,14 @@ impl MemoryCluster {
         self.ends.clear();
         let finished = match rejections.is_empty() && !is_lost && !is_aborted {
             true => {
-                let partitions = staged.iter_mut().zip(&letters);
+                let partitions = staged.iter_mut().zip(names.iter().zip(&letters));
                 let records = partitions
-                    .flat_map(|(staged, to)| staged.iter_mut().map(move |staged| (staged, to)));
-                for (staged, to) in in_writing_order(records, &stamp) {
+                    .flat_map(|(staged, of)| staged.iter_mut().map(move |staged| (staged, of)));
+                let records =
+                    in_writing_order(records, keeps_staging_order).map(|(staged, (name, to))| {
+                        (self.output_order.stream(name, staged), (staged, to))
+                    });
+                for (staged, to) in interleave(&self.log.records, records) {
                     self.write_staged(staged, to.as_ref(), &origin, &stamp);
                 }
                 self.store_commit(&plan, &names, &encoding, None)

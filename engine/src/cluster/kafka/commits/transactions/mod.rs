@@ -73,6 +73,8 @@ pub(crate) struct TransactionJob {
     pub(crate) letters: Vec<Option<DeadLetters>>,
     pub(crate) origin: Origin,
     pub(crate) stamp: Stamp,
+    /// True if records are written as they were staged, instead of partition by partition.
+    pub(crate) keeps_staging_order: bool,
 }
 
 /// The jobs of a [`Transactor`].
@@ -185,7 +187,13 @@ impl Transactor {
         let started = Instant::now();
         let Transaction { plan, staged } = job.transaction;
         let names = job.names;
-        let mut writes = StagedWrites::new(staged, job.letters, job.origin, job.stamp);
+        let mut writes = StagedWrites::new(
+            staged,
+            job.letters,
+            job.origin,
+            job.stamp,
+            job.keeps_staging_order,
+        );
         let encoded = self
             .commit_builder
             .build_metadata(&plan, &names, &job.encoding);

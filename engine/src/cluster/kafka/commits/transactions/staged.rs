@@ -20,6 +20,7 @@ pub(super) struct StagedWrites {
     partitions: Vec<PartitionWrites>,
     origin: Origin,
     stamp: Stamp,
+    keeps_staging_order: bool,
 }
 
 /// The staged records of one partition of the plan.
@@ -38,6 +39,7 @@ impl StagedWrites {
         dead_letters: Vec<Option<DeadLetters>>,
         origin: Origin,
         stamp: Stamp,
+        keeps_staging_order: bool,
     ) -> Self {
         let partitions = staged.into_iter().zip(dead_letters);
         let partitions = partitions.map(|(staged, dead_letters)| PartitionWrites {
@@ -49,6 +51,7 @@ impl StagedWrites {
             partitions: partitions.collect(),
             origin,
             stamp,
+            keeps_staging_order,
         }
     }
 
@@ -74,7 +77,7 @@ impl StagedWrites {
             let staged = part.staged.iter();
             staged.map(|staged| (staged, part.dead_letters.as_ref()))
         });
-        in_writing_order(records, &self.stamp)
+        in_writing_order(records, self.keeps_staging_order)
     }
 
     /// Like [`records`](Self::records), but mutable.
@@ -87,7 +90,7 @@ impl StagedWrites {
             let staged = part.staged.iter_mut();
             staged.map(move |staged| (staged, dead_letters))
         });
-        in_writing_order(records, &self.stamp)
+        in_writing_order(records, self.keeps_staging_order)
     }
 
     /// Returns the topics that the partition at this index of the plan writes to, with duplicates.
@@ -119,14 +122,14 @@ impl StagedWrites {
     }
 }
 
-/// Puts a transaction's records, which arrive grouped by partition, in write order. With causal delivery a transaction
-/// may hold a record and its cause from another partition, whose outputs must be written first.
+/// Puts a transaction's records, which arrive grouped by partition, in write order. With causal delivery or a merge,
+/// a record may follow one from another partition, whose outputs must be written first.
 pub(crate) fn in_writing_order<S: Deref<Target = Staged<Message>>, T>(
     mut records: impl Iterator<Item = (S, T)>,
-    stamp: &Stamp,
+    keeps_staging_order: bool,
 ) -> impl Iterator<Item = (S, T)> {
     let mut sorted = Vec::new();
-    if stamp.is_some() {
+    if keeps_staging_order {
         sorted.extend(&mut records);
         sorted.sort_by_key(|(staged, _)| staged.order());
     }
