@@ -57,7 +57,7 @@ pub enum Fault {
     #[error("{0}")]
     Declaration(String),
     /// Topics do not exist, or this client is not authorized to describe them.
-    #[error("these topics are missing: {}. Create them, or grant the Describe ACL on them. A changelog needs \
+    #[error("these topics are missing: {}. Create them, as with `Application::create_topics`, or grant the Describe ACL on them. A changelog needs \
          cleanup.policy=compact and as many partitions as its source", .0.join(", "))]
     MissingTopics(Vec<String>),
     /// A changelog's partition count differs from its source's.
@@ -172,6 +172,15 @@ pub enum Fault {
         "the store has failed: {0}. Its files may be deleted, since the changelog has all state"
     )]
     Store(#[from] StoreError),
+    /// [`Application::create_topics`](crate::Application::create_topics) has failed.
+    #[error("the topic `{topic}` was not created: {error}")]
+    #[non_exhaustive]
+    TopicNotCreated {
+        /// The topic's name in the cluster.
+        topic: String,
+        /// The cluster's error.
+        error: Box<GroupError>,
+    },
     /// The cluster did not respond, or rejected a request.
     #[error(transparent)]
     Cluster(#[from] GroupError),

@@ -2,6 +2,7 @@
 #![cfg_attr(keyway_no_test_kit, allow(dead_code, unused_imports))]
 
 mod application;
+mod assignor;
 pub mod changelog;
 mod error;
 mod fold;
@@ -9,6 +10,8 @@ mod fold;
 mod harness;
 mod logic;
 mod message;
+mod partitioner;
+mod required_topics;
 mod running;
 mod source_watch;
 mod stage;
@@ -26,10 +29,12 @@ pub use keyway::{Causal, ClientConfig, Reason};
 
 pub use application::Application;
 pub use error::{Fault, StageError};
-pub use fold::Restore;
+pub use fold::{QueryError, Restore};
 #[cfg(not(keyway_no_test_kit))]
 pub use harness::Harness;
 pub use message::{Message, Tick, Wake};
+pub use partitioner::Partitioner;
+pub use required_topics::RequiredTopic;
 pub use running::Running;
 pub use stage::Stage;
 pub use state::State;

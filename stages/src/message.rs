@@ -3,6 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use keyway::Record;
+use keyway::causality::RESERVED_PREFIX;
 use keyway::decode::Undecodable;
 
 use crate::time::from_unix_millis;
@@ -22,6 +23,8 @@ pub struct Message<K, V> {
     pub partition: i32,
     /// The record's offset.
     pub offset: i64,
+    /// The record's headers in their order, without those of causal delivery. A value is `None` if it is null.
+    pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
 impl<K, V> Message<K, V> {
@@ -33,6 +36,7 @@ impl<K, V> Message<K, V> {
             time: UNIX_EPOCH,
             partition: 0,
             offset: 0,
+            headers: Vec::new(),
         }
     }
 
@@ -40,6 +44,28 @@ impl<K, V> Message<K, V> {
     #[must_use]
     pub fn at(self, time: SystemTime) -> Self {
         Self { time, ..self }
+    }
+
+    /// Returns the value of the last header with this name, unless it is missing or null.
+    pub fn header(&self, name: &str) -> Option<&[u8]> {
+        let (_, value) = self
+            .headers
+            .iter()
+            .rfind(|(other, _)| other == name.as_bytes())?;
+        value.as_deref()
+    }
+
+    /// Replaces the key and the value, and keeps the time and the headers for [`Topic::forward`].
+    pub fn map<L, W>(self, change: impl FnOnce(K, V) -> (L, W)) -> Message<L, W> {
+        let (key, value) = change(self.key, self.value);
+        Message {
+            key,
+            value,
+            time: self.time,
+            partition: self.partition,
+            offset: self.offset,
+            headers: self.headers,
+        }
     }
 }
 
@@ -54,8 +80,21 @@ impl<K: Codec, V: Codec> Topic<K, V> {
             time: record.timestamp().map_or(UNIX_EPOCH, from_unix_millis),
             partition: record.partition(),
             offset: record.offset(),
+            headers: headers_of(record),
         })
     }
+}
+
+/// Returns no headers if they are malformed, so that logic that needs none still runs.
+fn headers_of(record: &Record) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+    let mut copied = Vec::new();
+    if let Ok(headers) = record.headers() {
+        let own =
+            headers.filter(|header| !header.name_bytes().starts_with(RESERVED_PREFIX.as_bytes()));
+        copied
+            .extend(own.map(|header| (header.name_bytes().into(), header.value().map(Vec::from))));
+    }
+    copied
 }
 
 /// A per-key timer that has fired, scheduled with [`Step::wake_at`](crate::Step::wake_at).

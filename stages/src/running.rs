@@ -13,9 +13,12 @@ use keyway::{Answer, ClientConfig, Engine, StartError};
 
 use crate::application::Application;
 use crate::error::StageError;
-use crate::fold::Restore;
+use crate::fold::{QueryError, Restore};
+use crate::partitioner::Partitioner;
 use crate::source_watch;
+use crate::state::State;
 use crate::time::Clock;
+use crate::topic::Codec;
 use crate::topics;
 use crate::wiring::Wiring;
 
@@ -43,7 +46,7 @@ impl Application {
             let wiring = Wiring::new(&self, stage, &Clock::System, |changelog| {
                 metadata[changelog]
             });
-            let keyway = wiring.builder(&self, stage, client, cores).build();
+            let keyway = wiring.builder(&self, stage, client, cores)?.build();
             built.push((
                 keyway.map_err(|error| StageError::new(&wiring.group, error))?,
                 wiring,
@@ -61,6 +64,7 @@ impl Application {
             timers: start_timers(&stages).map_err(no_thread)?,
             _source_watch: source_watch::start(group, &stages).map_err(no_thread)?,
             stages,
+            application: self,
         })
     }
 }
@@ -69,12 +73,15 @@ impl Application {
 fn start_timers(stages: &[(Arc<Wiring>, Arc<Engine>)]) -> std::io::Result<mpsc::Sender<()>> {
     let (alive, dropped) = mpsc::channel();
     let timed = stages.iter().filter(|(wiring, _)| wiring.has_timers());
-    let timed = Vec::from_iter(timed.map(|(wiring, engine)| (Arc::clone(wiring), engine.sender())));
+    let timed = Vec::from_iter(
+        timed.map(|(wiring, engine)| (Arc::clone(wiring), engine.sender(), Arc::downgrade(engine))),
+    );
     if !timed.is_empty() {
         let send = move || {
             while dropped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                for (wiring, sender) in &timed {
-                    wiring.send_due_timers(sender);
+                for (wiring, sender, engine) in &timed {
+                    let status = engine.upgrade().map(|engine| engine.status());
+                    wiring.send_due_timers(sender, status.as_deref());
                 }
             }
         };
@@ -92,6 +99,7 @@ pub struct Running {
     stages: Vec<(Arc<Wiring>, Arc<Engine>)>,
     timers: mpsc::Sender<()>,
     _source_watch: mpsc::Sender<()>,
+    application: Application,
 }
 
 impl Running {
@@ -153,6 +161,27 @@ impl Running {
     pub fn is_ready(&self) -> bool {
         self.engines().all(|(_, engine)| engine.health().is_ready())
             && self.restores().iter().all(|restore| restore.is_done)
+    }
+
+    /// Returns a key's committed state; `None` if it has none. `key` is in its encoded form, and `partitioner` is that of
+    /// the producers of the fold's source. It reads the local store, and sends no request.
+    ///
+    /// A member that has lost the partition and not noticed yet returns an outdated state.
+    ///
+    /// # Errors
+    /// If the key's partition is another member's or is being restored, or the state can't be read.
+    #[doc(alias("interactive query", "store"))]
+    pub fn state<C: Codec>(
+        &self,
+        state: &State<C>,
+        key: impl AsRef<[u8]>,
+        partitioner: Partitioner,
+    ) -> Result<Option<C::Output>, QueryError> {
+        let changelog = self.application.topic(state.name);
+        let mut folds = self.stages.iter().flat_map(|(wiring, _)| wiring.folds());
+        let fold = folds.find(|fold| fold.has_changelog(&changelog));
+        fold.ok_or(QueryError::UnknownState(state.name))?
+            .query(state, key.as_ref(), partitioner)
     }
 
     /// Returns the restore of each assigned partition of each fold, finished or not.

@@ -8,6 +8,7 @@ use keyway::Builder;
 
 use crate::logic::{FoldLogic, Handler, TypedFold, WakeFn, catch_panic};
 use crate::message::{Message, Tick, Wake};
+use crate::partitioner::Partitioner;
 use crate::state::State;
 use crate::step::{IntoEmissions, IntoStep};
 use crate::time::read_tick;
@@ -19,6 +20,9 @@ const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 /// Processing logic wired to topics. A stage is one engine and one consumer group, `application.stage`, so it
 /// progresses and fails independently of the others.
 ///
+/// A source partition's messages run one after the other, and their emissions keep that order, whatever their keys. Only
+/// a message that fails or waits for its causes is overtaken, by those of other keys.
+///
 /// An `Err` or a panic in the logic is not retried. The message is put on hold: its key is blocked, and other keys
 /// continue. For dead letters see [`Stage::configure`].
 #[derive(Clone)]
@@ -28,7 +32,17 @@ pub struct Stage {
     pub(crate) sources: Vec<(&'static str, Logic)>,
     pub(crate) sinks: Vec<&'static str>,
     pub(crate) commit_interval: Duration,
+    pub(crate) order: Order,
+    pub(crate) partitioner: Option<Partitioner>,
     pub(crate) settings: Vec<Arc<dyn Fn(Builder) -> Builder + Send + Sync>>,
+}
+
+/// Which of a stage's messages run one after the other, and keep their order in its sinks.
+#[derive(Clone, Copy)]
+pub(crate) enum Order {
+    Key,
+    Partition,
+    Timestamp { idle_wait: Duration },
 }
 
 /// The logic of one source.
@@ -54,6 +68,8 @@ impl Stage {
             sources: Vec::new(),
             sinks: Vec::new(),
             commit_interval: COMMIT_INTERVAL,
+            order: Order::Partition,
+            partitioner: None,
             settings: Vec::new(),
         }
     }
@@ -89,7 +105,8 @@ impl Stage {
     /// [`Step::wake_at`](crate::Step::wake_at) is reached.
     ///
     /// A wake is a record that the stage writes to `source`, with a null value and the header
-    /// [`WAKE_HEADER`](crate::WAKE_HEADER). Other stages skip it; other consumers of the topic must do the same.
+    /// [`WAKE_HEADER`](crate::WAKE_HEADER). Other stages skip it. Other consumers of the topic must do the same,
+    /// as with [`Builder::skip_wakes`].
     #[doc(alias = "timers")]
     pub fn fold_with_wakes<K, V, C, R, W>(
         self,
@@ -155,6 +172,34 @@ impl Stage {
         self
     }
 
+    /// Takes the messages of all sources in timestamp order, among the partitions of the same number. Of equal timestamps,
+    /// the source that was declared first goes first. Ticks are not included.
+    ///
+    /// While a source has no new message, those of the others wait for `idle_wait` after they were fetched. Choose more than
+    /// a producer needs from taking a timestamp to having its record stored. A source with a backlog is awaited for up to
+    /// 60 s.
+    ///
+    /// The sources need the same partition count. The stage uses the `range` assignor, and does not start with another.
+    #[doc(alias("merge", "join", "max.task.idle.ms"))]
+    pub fn in_timestamp_order(mut self, idle_wait: Duration) -> Self {
+        self.order = Order::Timestamp { idle_wait };
+        self
+    }
+
+    /// Runs the keys of a partition in parallel, for CPU-heavy logic. Emissions then keep only the order of their *source*
+    /// key, so those that get another key may overtake each other. Replaces [`in_timestamp_order`](Self::in_timestamp_order).
+    pub fn parallel_keys(mut self) -> Self {
+        self.order = Order::Key;
+        self
+    }
+
+    /// Sets the partitioner of the stage's sinks, which must be that of their other producers. Default: the client's
+    /// property `partitioner`, or else [`Partitioner::Murmur2`].
+    pub fn partitioner(mut self, partitioner: Partitioner) -> Self {
+        self.partitioner = Some(partitioner);
+        self
+    }
+
     /// Sets the time between two transactions. A longer interval delays emissions, and writes a busy key's state less
     /// often. Default: 100 ms.
     pub fn commit_interval(mut self, interval: Duration) -> Self {
@@ -196,6 +241,19 @@ impl Stage {
                 Logic::Fold { changelog, logic } => Some((*source, *changelog, &**logic)),
                 Logic::Handler(_) | Logic::Ticks { .. } => None,
             })
+    }
+
+    /// Returns the sources that are merged by timestamp; none if there would be only one.
+    pub(crate) fn merged_sources(&self) -> impl Iterator<Item = &'static str> {
+        let sources = self
+            .sources
+            .iter()
+            .filter(|(_, logic)| !matches!(logic, Logic::Ticks { .. }));
+        let has_merge =
+            matches!(self.order, Order::Timestamp { .. }) && sources.clone().count() > 1;
+        sources
+            .map(|(source, _)| *source)
+            .filter(move |_| has_merge)
     }
 
     /// Returns all topics that the stage reads or writes, as they were declared.

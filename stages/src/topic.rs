@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use keyway::decode::{Decode, Encode};
 use keyway::{Output, Reason};
 
+use crate::message::Message;
 use crate::time::to_unix_millis;
 
 /// A codec that reads and writes one type: [`Utf8`](crate::Utf8), [`Bytes`](crate::Bytes), [`Json`](crate::Json),
@@ -36,8 +37,8 @@ impl<K: Codec, V: Codec> Topic<K, V> {
         self.name
     }
 
-    /// Creates a record for this topic, which is sent if the logic returns it. Its key determines its partition, as in
-    /// Java's producer. If encoding fails, the message whose logic returns the emission fails.
+    /// Creates a record for this topic, which is sent if the logic returns it. Its key determines its partition, by the
+    /// stage's [`Partitioner`](crate::Partitioner). If encoding fails, the message whose logic returns the emission fails.
     pub fn send(&self, key: K::Output, value: V::Output) -> Emission {
         let encode = || Ok((self.key.encode(&key)?, self.value.encode(&value)?));
         Emission {
@@ -45,6 +46,16 @@ impl<K: Codec, V: Codec> Topic<K, V> {
             encoded: encode(),
             headers: Vec::new(),
             timestamp: None,
+        }
+    }
+
+    /// Like [`send`](Self::send), with the message's time and headers. To re-key or convert it, use [`Message::map`] first.
+    #[doc(alias("copy", "repartition"))]
+    pub fn forward(&self, message: Message<K::Output, V::Output>) -> Emission {
+        Emission {
+            headers: message.headers,
+            timestamp: Some(to_unix_millis(message.time)).filter(|millis| *millis > 0),
+            ..self.send(message.key, message.value)
         }
     }
 }

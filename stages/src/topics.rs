@@ -65,6 +65,7 @@ pub(crate) fn check(
     let mut metadata = BTreeMap::new();
     for stage in application.enabled_stages() {
         let failed = |fault| StageError::new(&application.group(stage), fault);
+        cluster.check_merge(stage).map_err(failed)?;
         for (source, changelog, logic) in stage.folds() {
             if logic.has_wake_handler() {
                 cluster.check_wakes(source).map_err(failed)?;
@@ -76,6 +77,15 @@ pub(crate) fn check(
         }
     }
     Ok(metadata)
+}
+
+/// Returns the partition count of each topic that the client may describe.
+pub(crate) fn partition_counts(group: &Group) -> Result<BTreeMap<Arc<str>, usize>, Fault> {
+    let mut counts = BTreeMap::new();
+    for partition in group.all_partitions()? {
+        *counts.entry(partition.topic).or_default() += 1;
+    }
+    Ok(counts)
 }
 
 /// Repeats `fetch` for up to `timeout` while it reports missing topics.
@@ -107,10 +117,7 @@ struct Topics<'a> {
 impl<'a> Topics<'a> {
     /// Fetches the cluster's topics, which must include those of the stages that run.
     fn fetch(application: &'a Application, group: &'a Group) -> Result<Self, Fault> {
-        let mut partitions = BTreeMap::new();
-        for partition in group.all_partitions()? {
-            *partitions.entry(partition.topic).or_default() += 1;
-        }
+        let partitions = partition_counts(group)?;
         let topics = application.enabled_stages().flat_map(Stage::topics);
         let topics = topics.map(|topic| application.topic(topic));
         let missing = topics.filter(|topic| !partitions.contains_key(topic));
@@ -160,6 +167,20 @@ impl<'a> Topics<'a> {
     fn may_lose_keys(&self, topic: &str) -> bool {
         let policy = self.setting(topic, "cleanup.policy");
         policy.is_some_and(|policy| policy.trim() != "compact")
+    }
+
+    fn check_merge(&self, stage: &Stage) -> Result<(), Fault> {
+        let counts = Vec::from_iter(
+            stage
+                .merged_sources()
+                .map(|source| (self.application.topic(source), self.partitions(source))),
+        );
+        match counts.windows(2).find(|pair| pair[0].1 != pair[1].1) {
+            Some([(one, has), (other, needs)]) => Err(Fault::Declaration(format!(
+                "`{one}` has {has} partition(s) and `{other}` has {needs}, but `in_timestamp_order` needs equal counts: let a stage forward one of them to a topic that matches"
+            ))),
+            _ => Ok(()),
+        }
     }
 
     fn check_wakes(&self, source: &str) -> Result<(), Fault> {

@@ -6,22 +6,22 @@
 
 use std::sync::{Arc, OnceLock};
 
+use keyway::for_stages::{Sequencing, handle_wakes, sequence};
 use keyway::hooks::{Completing, Preparation, Sender, Stored};
 use keyway::{
     Builder, ClientConfig, CommitMode, Keyway, Observer, Ordering, Outcome, Output, Reason, Record,
-    StartAt, StopReason, TopicPartition,
+    StartAt, Status, StopReason, TopicPartition,
 };
 
 use crate::application::Application;
+use crate::assignor::with_assignor;
 use crate::error::{Fault, StageError};
 use crate::fold::{Fold, Restore};
 use crate::logic::{Handler, LogicError};
-use crate::stage::{Logic, Stage};
+use crate::stage::{Logic, Order, Stage};
 use crate::time::{Clock, Ticks, scheduled_wake_time};
 use crate::topic::Emission;
 use crate::topics::ChangelogMetadata;
-
-const ASSIGNOR: &str = "partition.assignment.strategy";
 
 /// A stage's runtime state, for the lifetime of one engine.
 pub(crate) struct Wiring {
@@ -84,19 +84,15 @@ impl Wiring {
         stage: &Stage,
         client: &ClientConfig,
         cores: u32,
-    ) -> Builder {
+    ) -> Result<Builder, StageError> {
         let mut builder = Keyway::builder(client.clone())
             .concurrency(cores)
             .metric_label("stage", &self.group);
         if client.get("auto.offset.reset").is_none() {
             builder = builder.start_at(StartAt::Earliest);
         }
-        let is_classic = client
-            .get("group.protocol")
-            .is_none_or(|protocol| protocol.eq_ignore_ascii_case("classic"));
-        if is_classic && client.get(ASSIGNOR).is_none() {
-            // librdkafka's default revokes all partitions at each rebalance, and all their state would be restored.
-            builder = builder.property(ASSIGNOR, "cooperative-sticky");
+        if let Some(partitioner) = stage.partitioner {
+            builder = builder.property("partitioner", partitioner.property());
         }
         if let Some(id) = client.get("transactional.id") {
             // With the same `transactional.id`, the stages would fence each other.
@@ -111,19 +107,40 @@ impl Wiring {
         for change in &stage.settings {
             builder = change(builder);
         }
+        let merged_topics = Vec::from_iter(
+            stage
+                .merged_sources()
+                .map(|source| application.topic(source)),
+        );
+        builder = with_assignor(builder, !merged_topics.is_empty())
+            .map_err(|fault| StageError::new(&self.group, fault))?;
+        builder = match stage.order {
+            Order::Key => builder,
+            Order::Partition => sequence(builder, Sequencing::default()),
+            Order::Timestamp { idle_wait } => sequence(
+                builder,
+                Sequencing {
+                    merged_topics,
+                    idle_wait,
+                },
+            ),
+        };
+        if self.folds().any(Fold::has_wake_handler) {
+            builder = handle_wakes(builder);
+        }
         let [handling, preparing, committing, observing] = [self; 4].map(Arc::clone);
         if stage.folds().next().is_some() {
             builder = builder
                 .ordering(Ordering::Key)
                 .commit_outputs(move |commit| committing.write_changelog(commit));
         }
-        builder
+        Ok(builder
             .group(&self.group)
             .topics(self.sources.iter().map(|(topic, _)| &**topic))
             .commit_mode(CommitMode::Transactional(stage.commit_interval))
             .handler(move |record: &Record| handling.handle(record))
             .prepare(move |_, preparation| Arc::clone(&preparing).prepare(preparation))
-            .add_observer(StageObserver(observing))
+            .add_observer(StageObserver(observing)))
     }
 
     fn source(&self, topic: &str) -> Option<&Source> {
@@ -236,8 +253,8 @@ impl Wiring {
     }
 
     /// Sends the timer records (ticks and wakes) that are due. Returns when to call again: immediately, while any are
-    /// in flight.
-    pub(crate) fn send_due_timers(&self, sender: &Sender) -> Option<i64> {
+    /// in flight. `status` tells which partitions are behind.
+    pub(crate) fn send_due_timers(&self, sender: &Sender, status: Option<&Status>) -> Option<i64> {
         let now = self.clock.now();
         let next = self
             .sources
@@ -245,12 +262,12 @@ impl Wiring {
             .filter_map(|(topic, source)| match source {
                 Source::Handler(_) => None,
                 Source::Ticks(ticks, _) => ticks.send_due_timers(topic, sender, now),
-                Source::Fold(fold) => fold.send_due_timers(topic, sender, now),
+                Source::Fold(fold) => fold.send_due_timers(topic, sender, status, now),
             });
         next.min()
     }
 
-    fn folds(&self) -> impl Iterator<Item = &Fold> {
+    pub(crate) fn folds(&self) -> impl Iterator<Item = &Fold> {
         self.sources.iter().filter_map(|(_, source)| match source {
             Source::Fold(fold) => Some(fold),
             Source::Handler(_) | Source::Ticks(..) => None,

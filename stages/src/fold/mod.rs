@@ -5,15 +5,19 @@ mod checkpoint;
 mod committed;
 mod partition;
 mod partition_count;
+mod partitioner_check;
+mod query;
 mod restore;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, RwLock};
 
 use keyway::hooks::{Completing, Sender, Stored};
-use keyway::{Output, Reason, Record, TopicPartition};
+use keyway::{Output, Reason, Record, Status, TopicPartition};
 
 use self::partition::Partition;
+use self::partitioner_check::PartitionerCheck;
+pub use self::query::QueryError;
 pub use self::restore::Restore;
 use crate::application::Application;
 use crate::changelog::Entry;
@@ -45,6 +49,7 @@ struct PartitionCell {
     partition: RwLock<Option<Arc<Partition>>>,
     /// The restore's progress; set from the assignment until the partition is revoked.
     restore: Mutex<Option<Restore>>,
+    partitioners: PartitionerCheck,
 }
 
 impl Fold {
@@ -103,8 +108,12 @@ impl Fold {
             return Err(Reason::from("the partition is no longer assigned to this member").into());
         };
         let woken = scheduled_wake_time(record);
-        if let Some(millis) = woken {
-            partition.committed.wakes().record_arrival(key, millis);
+        match woken {
+            Some(millis) => partition
+                .committed
+                .wakes()
+                .record_arrival(key, millis, offset),
+            None => self.check_partitioners(record, key),
         }
         let stored = partition.entry_before(key, offset).map_err(Fault::Store)?;
         let before = stored.as_deref().map(Entry::read).transpose();
@@ -137,6 +146,26 @@ impl Fold {
         Ok(outputs)
     }
 
+    fn check_partitioners(&self, record: &Record, key: &[u8]) {
+        let (cell, partition) = (self.partition_cell(record.partition()), record.partition());
+        if cell.is_some_and(|cell| {
+            cell.partitioners
+                .detects_mix(key, record.offset(), partition, self.partitions())
+        }) {
+            tracing::warn!(
+                topic = record.topic(),
+                partition = %format_args!("{}-{partition}", record.topic()),
+                runbook = "stages",
+                "the source's producers use different partitioners, murmur2 and CRC32, so a key may have two states: set \
+                 `partitioner=murmur2_random` in the producers built on librdkafka, or `Stage::partitioner` in the stages that write here"
+            );
+        }
+    }
+
+    pub(crate) fn has_changelog(&self, name: &str) -> bool {
+        *self.changelog == *name
+    }
+
     /// Drops the state versions written by this record and by later records of its key.
     pub(crate) fn roll_back(&self, record: &Record) {
         if let Some((partition, key)) = self.partition_of(record).zip(record.key()) {
@@ -155,7 +184,15 @@ impl Fold {
 
     pub(crate) fn store(&self, commit: &Stored<'_>, now: i64) -> Result<(), StoreError> {
         let partition = self.partition(commit.partition().partition);
-        partition.map_or(Ok(()), |partition| partition.store(commit, now))
+        let Some(partition) = partition else {
+            return Ok(());
+        };
+        partition.store(commit, now)?;
+        partition
+            .committed
+            .wakes()
+            .record_commit(|offset, key| commit.is_complete_for(offset, Some(key)));
+        Ok(())
     }
 
     pub(crate) fn close(&self, partition: i32) {
@@ -172,6 +209,7 @@ impl Fold {
         &self,
         source: &Arc<str>,
         sender: &Sender,
+        status: Option<&Status>,
         now: i64,
     ) -> Option<i64> {
         if !self.has_wake_handler() {
@@ -180,10 +218,10 @@ impl Fold {
         let next = (0..self.partition_cells.len() as i32).filter_map(|number| {
             let partition = self.partition(number)?;
             let to = Output::to(Arc::clone(source)).partition(number);
-            partition
-                .committed
-                .wakes()
-                .send_due_timers(&to, sender, now)
+            let mut wakes = partition.committed.wakes();
+            let is_behind =
+                status.is_some_and(|status| wakes.backlog.is_far_behind(status, source, number));
+            wakes.send_due_timers(&to, sender, is_behind, now)
         });
         next.min()
     }

@@ -89,6 +89,14 @@ pub struct Harness {
 }
 
 impl Harness {
+    /// Makes the order of emissions depend on `seed` wherever it is a race on a real cluster: between stages, between source
+    /// partitions, and with [`Stage::parallel_keys`] between keys. Run a test with several seeds to find such races.
+    #[doc(alias = "seed")]
+    pub fn shuffle(&mut self, seed: u64) -> &mut Self {
+        self.cluster.shuffle(seed);
+        self
+    }
+
     /// Appends a record to its topic, as a producer would. Nothing runs before [`run`](Self::run).
     ///
     /// # Panics
@@ -208,7 +216,7 @@ impl Harness {
         let wiring = Wiring::new(&self.application, stage, &clock, |_| self.metadata);
         // One call at a time, so that a test's order does not depend on the machine.
         let builder = wiring.builder(&self.application, stage, &ClientConfig::new(), 1);
-        let started = self.cluster.start(builder);
+        let started = self.cluster.start(or_panic(builder));
         or_panic(started.map_err(|error| StageError::new(&wiring.group, error)));
         wiring
     }
@@ -223,7 +231,7 @@ impl Harness {
                 .engines()
                 .filter(|(_, engine)| engine.ended().is_none());
             let next = running
-                .filter_map(|(wiring, engine)| wiring.send_due_timers(&engine.sender()))
+                .filter_map(|(wiring, engine)| wiring.send_due_timers(&engine.sender(), None))
                 .min();
             if next.is_none_or(|next| next > now) {
                 return next;

@@ -5,6 +5,7 @@
 mod changelog;
 mod declarations;
 mod model;
+mod order;
 mod outages;
 mod rollback;
 mod semantics;
