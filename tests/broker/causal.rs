@@ -197,6 +197,105 @@ fn has_waiting_records(status: &Status, records: usize) -> bool {
 }
 
 #[test]
+fn producer_orders_its_own_sends_across_topics() {
+    const PAIRS: usize = 200;
+    let forum = ForumFixture::new();
+    let mut clock = CausalClock::new();
+    let questions =
+        (0..PAIRS).map(|number| (Some(QUESTION_PARTITION), Some(number.to_string()), "?"));
+    let answers = forum
+        .world
+        .cluster
+        .produce(&forum.world.topic, questions)
+        .into_iter()
+        .enumerate()
+        .map(|(number, sent)| {
+            let (channel, position) =
+                cause_at(forum.question_topic_id, sent.partition, sent.offset);
+            clock.record_sent(channel, position);
+            Written::from((Some(ANSWER_PARTITION), Some(number.to_string()), "!"))
+                .header(HEADER, Some(&clock.stamp()))
+        });
+    forum
+        .world
+        .cluster
+        .produce(&forum.answer_topic, Vec::from_iter(answers));
+
+    // Questions are slow, so without causes the answers would come first.
+    let questions = forum.world.topic.clone();
+    let member = forum
+        .member("only")
+        .with(|builder| {
+            builder.handler(move |record: &Record| {
+                std::thread::sleep(Duration::from_millis(if record.topic() == questions {
+                    10
+                } else {
+                    0
+                }));
+            })
+        })
+        .start();
+    member.until_completed(2 * PAIRS);
+    member.end();
+    for offset in 0..PAIRS as i64 {
+        let started =
+            forum.event_indices(Kind::Start, &forum.answer_topic, (ANSWER_PARTITION, offset));
+        assert!(
+            forum.until_done(&forum.world.topic, (QUESTION_PARTITION, offset)) < started[0],
+            "{offset}"
+        );
+    }
+}
+
+#[test]
+fn group_that_only_consumes_passes_a_header_of_700_topics() {
+    let forum = ForumFixture::new();
+    let topic = |number: u128| TopicId::new(number.to_be_bytes()).expect("not zero");
+    let wide = clock_after(&Vec::from_iter(
+        (1..=700).map(|number| cause_at(topic(number), 0, FOREIGN_OFFSET)),
+    ));
+    for name in ["first", "restarted"] {
+        forum.produce_answer("wide", &wide);
+        forum.produce_answer("next", &CausalClock::new());
+        let member = forum.member(name).start();
+        member.until_completed(2);
+        member.end();
+    }
+    let committed = forum
+        .world
+        .cluster
+        .committed(&forum.world.group, &forum.answer_topic);
+    assert!(
+        committed
+            .iter()
+            .any(|commit| (commit.partition, commit.offset) == (ANSWER_PARTITION, 4)),
+        "{committed:?}"
+    );
+
+    forum.produce_question(QUESTION_PARTITION);
+    let reason = forum.copying_member("sending").start().join_failed();
+    assert!(
+        matches!(
+            reason,
+            StopReason::SendingRefused(StampError::FrontierLost { .. })
+        ),
+        "{reason:?}"
+    );
+
+    // A rebuild without the deleted topics lets the group send again.
+    let causal = (1..=700).map(topic).fold(
+        Causal::default().rebuild_lost_frontier(),
+        Causal::forget_topic,
+    );
+    let member = forum.copying_member_with("rebuilt", causal).start();
+    assert_eq!(
+        causes_of(&forum.until_outputs(1)[0]).get(cause_at(topic(1), 0, 0).0),
+        None
+    );
+    member.end();
+}
+
+#[test]
 fn only_the_effect_waits_for_its_cause() {
     let forum = ForumFixture::new();
     let world = &forum.world;

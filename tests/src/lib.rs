@@ -41,6 +41,8 @@ mod pages {
     mod state {}
     #[doc = include_str!("../../docs/stages-time.md")]
     mod time {}
+    #[doc = include_str!("../../docs/stages-joins.md")]
+    mod joins {}
     #[doc = include_str!("../../docs/schema-registry.md")]
     mod schema_registry {}
 }

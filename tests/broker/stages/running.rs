@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use keyway::{DeadLetters, Exhausted, Observer, Record, Retry};
-use keyway_stages::Fault;
+use keyway_stages::{Fault, Partitioner, QueryError};
 use keyway_tests::command;
 
 use super::*;
@@ -76,7 +76,7 @@ fn oversized_output_rolls_back_state() {
 }
 
 #[test]
-fn different_keys_step_concurrently() {
+fn parallel_keys_step_concurrently() {
     let fixture = Fixture::new(&[COMPACT]);
     let inside = AtomicUsize::new(0);
     let meet = move |text, word| {
@@ -87,7 +87,10 @@ fn different_keys_step_concurrently() {
         join(text, word)
     };
     fixture.produce_words(&[("a", "x"), ("b", "x")]);
-    let stage = Stage::named("s").fold(WORDS, STATE, meet).sink(TEXTS);
+    let stage = Stage::named("s")
+        .fold(WORDS, STATE, meet)
+        .sink(TEXTS)
+        .parallel_keys();
     let running = fixture
         .start(stage.configure(|engine| engine.concurrency(2)))
         .expect("the application starts");
@@ -220,4 +223,94 @@ fn one_endpoint_serves_all_stages() {
         (1, 2)
     );
     stop(running);
+}
+
+#[test]
+fn created_topics_match_their_sources() {
+    let fixture = Fixture::empty();
+    fixture.create("words", 2, &[]);
+    let others = Topic::new("others", Utf8, Utf8);
+    let stage = concatenating_stage()
+        .on(others, |_| ())
+        .ticks("ticks", Duration::from_secs(60), |_| ())
+        .in_timestamp_order(Duration::ZERO);
+    let (application, client) = (fixture.application().stage(stage), fixture.cluster.client());
+    let expected = [("others", 2), ("state", 2), ("texts", 5), ("ticks", 1)];
+    assert_eq!(
+        application
+            .create_topics(&client, 5)
+            .expect("the topics are created"),
+        expected.map(|(name, _)| fixture.topic(name))
+    );
+    assert_eq!(
+        application
+            .create_topics(&client, 7)
+            .expect("the topics exist"),
+        [""; 0]
+    );
+    // The start checks that the changelog is compacted.
+    stop(application.start(&client).expect("the application starts"));
+    for (name, partitions) in expected {
+        assert_eq!(
+            fixture.cluster.partitions(&fixture.topic(name)),
+            partitions,
+            "{name}"
+        );
+    }
+
+    let unequal = Stage::named("s")
+        .on(WORDS, |_| ())
+        .on(TEXTS, |_| ())
+        .in_timestamp_order(Duration::ZERO);
+    let error = fixture.start(unequal).expect_err("the start is rejected");
+    assert!(error.to_string().contains("needs equal counts"), "{error}");
+    let invalid = Stage::named("s").on(Topic::new("no spaces", Utf8, Utf8), |_| ());
+    let error = fixture
+        .application()
+        .stage(invalid)
+        .create_topics(&client, 1)
+        .expect_err("the name is invalid");
+    assert!(
+        matches!(error.fault(), Fault::TopicNotCreated { .. }),
+        "{error}"
+    );
+}
+
+#[test]
+fn state_is_read_from_the_owner_and_sinks_follow_their_partitioner() {
+    let fixture = Fixture::empty();
+    fixture.create("words", 1, &[]);
+    fixture.create("texts", 12, &[]);
+    fixture.create("state", 1, &[COMPACT]);
+    fixture.produce_words(&[("foobar", "x")]);
+    let start = || {
+        fixture
+            .start(concatenating_stage().partitioner(Partitioner::Crc32))
+            .expect("the application starts")
+    };
+    let (owner, query) = (start(), |running: &Running, key| {
+        running.state(&STATE, key, Partitioner::Murmur2)
+    });
+    // The CRC32 of `foobar` is 0x9ef61f95. Murmur2 chooses partition 6.
+    assert_eq!(
+        fixture.read(&owner, "texts", 1)[0].partition,
+        (0x9ef6_1f95_u32 % 12) as i32
+    );
+    wait::until("the state", WAIT_TIMEOUT, || {
+        (query(&owner, "foobar") == Ok(Some("x".into()))).then_some(())
+    });
+    assert_eq!(query(&owner, "other"), Ok(None));
+    assert_eq!(
+        owner.state(&State::new("other", Utf8), "foobar", Partitioner::Murmur2),
+        Err(QueryError::UnknownState("other"))
+    );
+    let second = start();
+    wait::until("one owner", WAIT_TIMEOUT, || {
+        let answers = [&owner, &second].map(|running| query(running, "foobar"));
+        (answers.contains(&Ok(Some("x".into())))
+            && answers.contains(&Err(QueryError::NotAssigned { partition: 0 })))
+        .then_some(())
+    });
+    stop(second);
+    stop(owner);
 }

@@ -6,6 +6,8 @@
 //! `fault-member brokers=.. fold=APPLICATION marks=FOLDER protocol=.. [store=FOLDER] [crash=POINT:N]` runs a fold
 //! instead (`fold.rs`). Arguments with a dot in their name are client properties.
 //!
+//! `fault-member brokers=.. recipe=NAME application=.. protocol=.. [kill-after=RECORDS]` runs one of `recipes.rs`.
+//!
 //! With `outage=FILE [output=TOPIC]`, or `defer=true` for a fold, some keys are slow or fail, and are deferred
 //! (`bad_keys.rs`).
 //!
@@ -18,6 +20,8 @@ mod bad_keys;
 #[path = "../../../cli/src/run/events.rs"]
 mod events;
 mod fold;
+mod join;
+mod recipes;
 mod sum;
 
 use std::collections::HashMap;
@@ -30,7 +34,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use keyway::{Engine, Keyway, Observer, Record, StartAt, TopicPartition};
+use keyway::{ClientConfig, Engine, Keyway, Observer, Record, StartAt, TopicPartition};
+use keyway_stages::Application;
 use keyway_tests::cluster;
 use keyway_tests::crash_point::{CrashPoint, Point};
 use keyway_tests::wait;
@@ -136,6 +141,17 @@ fn main() -> ExitCode {
     for (name, value) in arguments.iter().filter(|(name, _)| name.contains('.')) {
         client.set(name, value);
     }
+    if let Some(recipe) = arguments.get("recipe") {
+        tracing_subscriber::fmt().with_writer(io::stderr).init();
+        let kill_after = arguments
+            .get("kill-after")
+            .map(|records| records.parse().expect("a number"));
+        return run_recipe(
+            recipes::application(recipe, argument("application")),
+            &client,
+            kill_after,
+        );
+    }
     let crash_at = arguments
         .get("crash")
         .map(|text| text.parse().expect("a valid crash point"));
@@ -191,6 +207,27 @@ fn main() -> ExitCode {
     }
     let engine = builder.build().expect("a valid configuration").start();
     run_until_stopped(&engine.expect("the engine starts"), &mut signals)
+}
+
+/// Runs until a stage fails, or the first stage has committed `kill_after` records.
+fn run_recipe(
+    application: Application,
+    client: &ClientConfig,
+    kill_after: Option<u64>,
+) -> ExitCode {
+    application
+        .create_topics(client, 3)
+        .expect("the topics are created");
+    let running = application.start(client).expect("the application starts");
+    let (_, first) = running.engines().next().expect("a stage");
+    let end = wait::until("a stage fails", MAX_LIFETIME, || {
+        if kill_after.is_some_and(|records| first.status().completed >= records) {
+            crash();
+        }
+        running.ended()
+    });
+    eprintln!("the application stopped: {end:?}");
+    ExitCode::FAILURE
 }
 
 fn run_until_stopped(engine: &Engine, signals: &mut Signals) -> ExitCode {

@@ -1,0 +1,67 @@
+//! The applications of `recipes.rs`: re-keying and copying, the manual's join, and a fold with wakes.
+
+use std::thread;
+use std::time::Duration;
+
+use keyway_stages::{Application, Json, Message, Stage, State, Step, Topic, Utf8, json};
+
+use crate::join::with_join;
+
+const SOURCE: Topic<Utf8, Utf8> = Topic::new("source", Utf8, Utf8);
+const REKEYED: Topic<Utf8, Utf8> = Topic::new("rekeyed", Utf8, Utf8);
+const FOLDED: Topic<Utf8, Utf8> = Topic::new("folded", Utf8, Utf8);
+const COPY: Topic<Utf8, Utf8> = Topic::new("copy", Utf8, Utf8);
+const VISITS: Topic<Utf8, Json<u64>> = Topic::new("visits", Utf8, json());
+const COUNTS: State<Json<u64>> = State::new("counts", json());
+
+/// Returns a new key, and the message's position. The value `poison` fails.
+fn rekey(message: &Message<String, String>) -> Result<(String, String), &'static str> {
+    if message.offset % 2_000 == 1_000 {
+        // After a slow call, the engine takes back the records that are queued at its worker.
+        thread::sleep(Duration::from_millis(5));
+    }
+    let position = format!("{} {}", message.partition, message.offset);
+    (message.value != "poison")
+        .then(|| ((message.offset % 5).to_string(), position))
+        .ok_or("poison")
+}
+
+/// Returns a recipe's application, whose topics begin with `name`.
+pub(crate) fn application(recipe: &str, name: &str) -> Application {
+    let prefix = format!("{name}.");
+    let application = Application::named(name).topic_names(move |topic| format!("{prefix}{topic}"));
+    let workers = |stage: Stage| stage.configure(|engine| engine.concurrency(4));
+    match recipe {
+        "rekey" => {
+            let handler =
+                |message| rekey(&message).map(|(key, position)| REKEYED.send(key, position));
+            let step = |count: u64, message| {
+                rekey(&message)
+                    .map(|(key, position)| Step::to(count + 1).send(FOLDED.send(key, position)))
+            };
+            application
+                .stage(workers(
+                    Stage::named("handler").on(SOURCE, handler).sink(REKEYED),
+                ))
+                .stage(workers(
+                    Stage::named("fold").fold(SOURCE, COUNTS, step).sink(FOLDED),
+                ))
+                .stage(
+                    Stage::named("copy")
+                        .on(SOURCE, |message| COPY.forward(message))
+                        .sink(COPY),
+                )
+        }
+        "join" => with_join(application),
+        "wakes" => {
+            let visits = Stage::named("visits").fold_with_wakes(
+                SOURCE,
+                COUNTS,
+                |clicks, click| Step::to(clicks + 1).wake_at(click.time + Duration::from_secs(60)),
+                |clicks, wake| Step::clear().send(VISITS.send(wake.key, clicks)),
+            );
+            application.stage(visits.sink(VISITS))
+        }
+        other => panic!("no recipe `{other}`"),
+    }
+}
