@@ -207,6 +207,20 @@ fn c39_oversized_shard_is_flagged_as_lost() {
 }
 
 #[test]
+fn default_shard_holds_120_topics_of_one_partition() {
+    for (topics, fits) in [(120, true), (150, false)] {
+        let mut gate = gate(CausalConfig::default(), &[]);
+        assign_partition(&mut gate, None, Rider::None);
+        let entries: Vec<_> = (2..2 + topics)
+            .map(|topic| (topic, 0, 1_000_000_000))
+            .collect();
+        gate.admit(SLOT, offset(0), &mut stamped_record(&entries));
+        assert!(Gate::<StampedRecord>::riders_fit(&mut gate, 3_069));
+        assert_eq!(gate.may_stamp().is_ok(), fits, "{topics}");
+    }
+}
+
+#[test]
 fn forgotten_topic_leaves_shards_and_stamps_unless_it_is_consumed() {
     let mut gate = CausalGate::new(CausalConfig::default());
     gate.forget_topic(topic(9));

@@ -144,12 +144,14 @@ fn retention_is_reported_before_and_after() {
         metric(&member, "keyway_offsets_deleted_total").filter(|deleted| *deleted > 0.0)
     });
     assert!((495.0..=505.0).contains(&deleted), "{deleted}");
-    assert!(
+    // The counter rises at once, and the event appears with the next status snapshot.
+    wait::until("the event", WAIT_TIMEOUT, || {
         member
             .answer("GET", "/status")
             .body
             .contains("records_deleted")
-    );
+            .then_some(())
+    });
 
     world.forget(|record: &Produced| is_bad(record.offset) && (1..1_500).contains(&record.offset));
     world.heal();

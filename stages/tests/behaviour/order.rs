@@ -78,6 +78,23 @@ fn rekeyed_emissions_keep_the_partitions_order_around_a_failed_key() {
 }
 
 #[test]
+fn other_keys_keep_their_order_while_a_stuck_key_is_deferred() {
+    let mut test = application_of(
+        rekeying().configure(|engine| engine.defer_keys(true).partition_buffer(100)),
+    )
+    .test();
+    test.send(WORDS.send("stuck".into(), "fail".into()));
+    for number in 0..1_000 {
+        test.send(WORDS.send("stuck".into(), "blocked".into()));
+        test.send(WORDS.send((number % 7).to_string(), number.to_string()));
+    }
+    assert_eq!(
+        values(test.advance(SECOND * 60)),
+        Vec::from_iter((0..1_000).map(|number| number.to_string()))
+    );
+}
+
+#[test]
 fn seed_exposes_the_race_of_parallel_keys() {
     let single_worker = || {
         rekeying()

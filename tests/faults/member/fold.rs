@@ -83,6 +83,12 @@ impl CrashPointWatcher {
                     .dead_letters(DeadLetters::headers(&dead))
                     .observer(watcher.clone())
             });
+        // Only where keys run in parallel does a slow one fall behind the others.
+        let stage = if defers_keys {
+            stage.parallel_keys()
+        } else {
+            stage
+        };
         let application = Application::named(name)
             .stage(stage)
             .stores(WatchedStore(stores, self));
