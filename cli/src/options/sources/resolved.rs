@@ -15,6 +15,23 @@ use crate::properties::{self, Properties};
 /// The option that names a file of properties.
 const CONFIG: &str = "config";
 
+/// Returns the default variables, the file's layer and the overriding variables, in rising precedence.
+pub(super) fn read_file_and_variables(
+    path: Option<&Path>,
+    definitions: &OptionDefinitions,
+) -> Result<(Variables, Layer, Variables), CliError> {
+    let file = path.map(|path| file::read(path, definitions));
+    let file = file
+        .transpose()
+        .map_err(CliError::BadInput)?
+        .unwrap_or_default();
+    let read = |prefix| {
+        Variables::read(definitions, prefix, &file.interpolated).map_err(CliError::BadInput)
+    };
+    let (defaults, overrides) = (read(DEFAULT_PREFIX)?, read(PREFIX)?);
+    Ok((defaults, file.layer, overrides))
+}
+
 /// The options of a run, and where each comes from.
 pub(crate) struct Resolved {
     pub(crate) options: Options,
@@ -27,21 +44,12 @@ impl Resolved {
     /// Reads the file and the environment, and overrides them with the command line.
     pub(crate) fn of(command_line: &CommandLine) -> Result<Self, CliError> {
         let definitions = OptionDefinitions::new();
-        let file = command_line
-            .file()
-            .map(|path| file::read(&path, &definitions));
-        let file = file
-            .transpose()
-            .map_err(CliError::BadInput)?
-            .unwrap_or_default();
-        let read = |prefix| {
-            Variables::read(&definitions, prefix, &file.interpolated).map_err(CliError::BadInput)
-        };
-        let (defaults_env, overrides_env) = (read(DEFAULT_PREFIX)?, read(PREFIX)?);
+        let (defaults_env, file, overrides_env) =
+            read_file_and_variables(command_line.file().as_deref(), &definitions)?;
         let mut warnings = [defaults_env.warnings, overrides_env.warnings].concat();
         let mut layers = [
             defaults_env.layer,
-            file.layer,
+            file,
             overrides_env.layer,
             command_line.layer(&definitions),
         ];

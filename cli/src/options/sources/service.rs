@@ -7,10 +7,8 @@ use std::path::{Path, PathBuf};
 use keyway::ClientConfig;
 
 use super::command_line::{OptionDefinitions, file_of_environment};
-use super::environment::{DEFAULT_PREFIX, PREFIX, Variables};
-use super::file;
 use super::layer::{Layer, Setting};
-use super::resolved::add_properties_file;
+use super::resolved::{add_properties_file, read_file_and_variables};
 use crate::login::Login;
 use crate::output::error::CliError;
 use crate::properties::{BROKERS, GROUP};
@@ -32,16 +30,8 @@ impl ServiceSettings {
     pub(crate) fn read(path: Option<&Path>) -> Result<Self, CliError> {
         let definitions = OptionDefinitions::new();
         let path = path.map(Path::to_owned).or_else(file_of_environment);
-        let file = path.map(|path| file::read(&path, &definitions));
-        let file = file
-            .transpose()
-            .map_err(CliError::BadInput)?
-            .unwrap_or_default();
-        let read = |prefix| {
-            Variables::read(&definitions, prefix, &file.interpolated).map_err(CliError::BadInput)
-        };
-        let (defaults, overrides) = (read(DEFAULT_PREFIX)?, read(PREFIX)?);
-        let mut layers = [defaults.layer, file.layer, overrides.layer];
+        let (defaults, file, overrides) = read_file_and_variables(path.as_deref(), &definitions)?;
+        let mut layers = [defaults.layer, file, overrides.layer];
         add_properties_file(&mut layers)?;
         let mut settings = Layer::default();
         for layer in layers {
