@@ -221,7 +221,7 @@ fn default_shard_holds_120_topics_of_one_partition() {
 }
 
 #[test]
-fn forgotten_topic_leaves_shards_and_stamps_unless_it_is_consumed() {
+fn forgotten_topic_is_dropped_unless_consumed() {
     let mut gate = CausalGate::new(CausalConfig::default());
     gate.forget_topic(topic(9));
     gate.forget_topic(topic(1));

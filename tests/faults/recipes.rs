@@ -133,7 +133,7 @@ impl Fixture {
 }
 
 #[test]
-fn rekeyed_emissions_keep_their_order_and_a_copy_its_time_and_headers() {
+fn rekeying_keeps_order_and_copying_keeps_metadata() {
     const POISON: usize = 5_000;
     let fixture = Fixture::new("rekey", &["source"], &["handler", "fold", "copy"]);
     let value = |number: usize| {

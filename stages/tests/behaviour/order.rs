@@ -70,7 +70,7 @@ fn run_rekeyed(stage: Stage, seed: u64) -> (Vec<String>, Vec<String>) {
 }
 
 #[test]
-fn rekeyed_emissions_keep_the_partitions_order_around_a_failed_key() {
+fn rekeying_keeps_order_around_a_failed_key() {
     for seed in 0..20 {
         let (emitted, expected) = run_rekeyed(rekeying(), seed);
         assert_eq!(emitted, expected, "seed {seed}");
@@ -165,7 +165,7 @@ fn merge_is_complete_with_buffers_smaller_than_the_backlog() {
 }
 
 #[test]
-fn merge_waits_for_a_paused_source_and_a_minute_for_a_missing_one() {
+fn merge_waits_for_paused_and_missing_sources() {
     let mut test = application_of(merging()).test();
     let others = [TopicPartition::new("others", 0)];
     test.run().engine("s").pause(&others).run();

@@ -277,7 +277,7 @@ fn created_topics_match_their_sources() {
 }
 
 #[test]
-fn state_is_read_from_the_owner_and_sinks_follow_their_partitioner() {
+fn owner_answers_queries_and_sinks_use_crc32() {
     let fixture = Fixture::empty();
     fixture.create("words", 1, &[]);
     fixture.create("texts", 12, &[]);
