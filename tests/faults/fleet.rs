@@ -414,3 +414,17 @@ pub(crate) fn sleep_millis(millis: u64) {
         (Instant::now() >= at).then_some(())
     });
 }
+
+/// Returns the number of records in a backlog.
+pub(crate) fn backlog() -> usize {
+    keyway_tests::random::number("KEYWAY_FAULT_RECORDS").map_or(20_000, |records| records as usize)
+}
+
+/// Returns the protocol that `KEYWAY_GROUP_PROTOCOL` selects, with the `range` assignor if it is the classic one.
+pub(crate) fn default_protocol() -> Protocol {
+    if Protocol::consumer_is_default() {
+        Protocol::Consumer
+    } else {
+        Protocol::Range
+    }
+}

@@ -13,15 +13,10 @@ use keyway_tests::command::Running;
 use keyway_tests::wait;
 use keyway_tests::world::Protocol;
 
-use crate::fleet::WAIT_TIMEOUT;
+use crate::fleet::{WAIT_TIMEOUT, backlog, default_protocol};
 
 const PARTITIONS: u32 = 3;
 const KEYS: usize = 997;
-
-fn backlog() -> usize {
-    let records = std::env::var("KEYWAY_FAULT_RECORDS").ok();
-    records.map_or(20_000, |records| records.parse().expect("a number"))
-}
 
 /// Returns a record of the backlog: one per millisecond, from an hour ago.
 fn record(start: i64, number: usize, value: String) -> Record {
@@ -76,16 +71,11 @@ impl Fixture {
         format!("{}.{name}", self.name)
     }
 
-    /// Starts the application. It kills itself once it has committed `kill_after` records.
+    /// Starts the application. It kills itself once a stage has started `kill_after` records.
     fn start(&self, kill_after: Option<usize>) -> Running {
-        let protocol = if Protocol::consumer_is_default() {
-            Protocol::Consumer
-        } else {
-            Protocol::Range
-        };
         let mut arguments = vec![
             format!("brokers={}", self.cluster.bootstrap()),
-            format!("protocol={protocol}"),
+            format!("protocol={}", default_protocol()),
             format!("recipe={}", self.recipe),
             format!("application={}", self.name),
             format!("transactional.id={}", self.name),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_stages::{Application, Json, Message, Stage, State, Step, Topic, Utf8, json};
+use keyway_stages::{Json, Message, Stage, State, Step, Topic, Utf8, json};
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]
@@ -39,7 +39,7 @@ fn join(mut customer: Customer, event: Message<String, Event>) -> Step<Customer>
     Step::to(customer).send_all(joined)
 }
 
-pub(crate) fn with_join(application: Application) -> Application {
+pub(crate) fn join_stages() -> [Stage; 2] {
     let merging = Stage::named("merging")
         .on(CUSTOMERS, |message| {
             EVENTS.forward(message.map(|id, name| (id, Event::Customer(name))))
@@ -52,5 +52,5 @@ pub(crate) fn with_join(application: Application) -> Application {
     let joining = Stage::named("joining")
         .fold(EVENTS, STATE, join)
         .sink(JOINED);
-    application.stage(merging).stage(joining)
+    [merging, joining]
 }

@@ -1,7 +1,7 @@
 //! A member process for the fault suite: an engine with an event log, which kills itself at a given crash point.
 //!
 //! `fault-member brokers=.. group=.. topic=.. events=FILE protocol=range|cooperative|consumer work=MILLIS
-//! [crash=POINT:N]`
+//! [crash=POINT:N] [kill-after=RECORDS] [causal=true]`. `topic` may be a comma-separated list.
 //!
 //! `fault-member brokers=.. fold=APPLICATION marks=FOLDER protocol=.. [store=FOLDER] [crash=POINT:N]` runs a fold
 //! instead (`fold.rs`). Arguments with a dot in their name are client properties.
@@ -14,13 +14,14 @@
 //! The observer is called before an event has any effect outside the process, so killing the process from the observer
 //! hits the point exactly. SIGTERM starts a drain.
 
-// Reuses the command's event log writer, so that the format has one implementation.
 mod bad_keys;
+// Reuses the command's event log writer, so that the format has one implementation.
 #[allow(dead_code, reason = "the command uses the rest")]
 #[path = "../../../cli/src/run/events.rs"]
 mod events;
 mod fold;
 mod join;
+mod kill_switch;
 mod recipes;
 mod sum;
 
@@ -34,7 +35,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use keyway::{ClientConfig, Engine, Keyway, Observer, Record, StartAt, TopicPartition};
+use keyway::{Causal, ClientConfig, Engine, Keyway, Observer, Record, StartAt, TopicPartition};
 use keyway_stages::Application;
 use keyway_tests::cluster;
 use keyway_tests::crash_point::{CrashPoint, Point};
@@ -47,6 +48,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::prelude::*;
 
 use events::EventLog;
+use kill_switch::KillSwitch;
 
 /// The deadline for the drain after SIGTERM.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -141,15 +143,16 @@ fn main() -> ExitCode {
     for (name, value) in arguments.iter().filter(|(name, _)| name.contains('.')) {
         client.set(name, value);
     }
+    let kill_switch = KillSwitch::new(
+        arguments
+            .get("kill-after")
+            .map(|records| records.parse().expect("a number")),
+    );
     if let Some(recipe) = arguments.get("recipe") {
         tracing_subscriber::fmt().with_writer(io::stderr).init();
-        let kill_after = arguments
-            .get("kill-after")
-            .map(|records| records.parse().expect("a number"));
         return run_recipe(
-            recipes::application(recipe, argument("application")),
+            recipes::application(recipe, argument("application"), &kill_switch),
             &client,
-            kill_after,
         );
     }
     let crash_at = arguments
@@ -184,7 +187,7 @@ fn main() -> ExitCode {
     let work = Duration::from_millis(argument("work").parse().expect("a number"));
     let mut builder = Keyway::builder(client)
         .group(argument("group"))
-        .topics([argument("topic")])
+        .topics(argument("topic").split(','))
         .start_at(StartAt::Earliest)
         .commit_interval(Duration::from_millis(100))
         .concurrency(4)
@@ -193,7 +196,11 @@ fn main() -> ExitCode {
                 .expect("the event log can be written"),
             trigger: Arc::clone(&trigger),
         })
+        .add_observer(kill_switch.observer())
         .handler(move |_: &Record| thread::sleep(work));
+    if arguments.contains_key("causal") {
+        builder = builder.causal(Causal::default());
+    }
     if let Some(outage) = arguments.get("outage") {
         let output = arguments.get("output").map(|topic| topic.as_str().into());
         builder = bad_keys::configure(builder, outage.into(), output);
@@ -209,23 +216,13 @@ fn main() -> ExitCode {
     run_until_stopped(&engine.expect("the engine starts"), &mut signals)
 }
 
-/// Runs until a stage fails, or the first stage has committed `kill_after` records.
-fn run_recipe(
-    application: Application,
-    client: &ClientConfig,
-    kill_after: Option<u64>,
-) -> ExitCode {
+/// Runs until a stage fails.
+fn run_recipe(application: Application, client: &ClientConfig) -> ExitCode {
     application
         .create_topics(client, 3)
         .expect("the topics are created");
     let running = application.start(client).expect("the application starts");
-    let (_, first) = running.engines().next().expect("a stage");
-    let end = wait::until("a stage fails", MAX_LIFETIME, || {
-        if kill_after.is_some_and(|records| first.status().completed >= records) {
-            crash();
-        }
-        running.ended()
-    });
+    let end = wait::until("a stage fails", MAX_LIFETIME, || running.ended());
     eprintln!("the application stopped: {end:?}");
     ExitCode::FAILURE
 }

@@ -1,11 +1,13 @@
 //! The applications of `recipes.rs`: re-keying and copying, the manual's join, and a fold with wakes.
 
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use keyway_stages::{Application, Json, Message, Stage, State, Step, Topic, Utf8, json};
 
-use crate::join::with_join;
+use crate::join::join_stages;
+use crate::kill_switch::KillSwitch;
 
 const SOURCE: Topic<Utf8, Utf8> = Topic::new("source", Utf8, Utf8);
 const REKEYED: Topic<Utf8, Utf8> = Topic::new("rekeyed", Utf8, Utf8);
@@ -27,9 +29,17 @@ fn rekey(message: &Message<String, String>) -> Result<(String, String), &'static
 }
 
 /// Returns a recipe's application, whose topics begin with `name`.
-pub(crate) fn application(recipe: &str, name: &str) -> Application {
+pub(crate) fn application(recipe: &str, name: &str, kill_switch: &Arc<KillSwitch>) -> Application {
     let prefix = format!("{name}.");
     let application = Application::named(name).topic_names(move |topic| format!("{prefix}{topic}"));
+    let observed = stages(recipe).into_iter().map(|stage| {
+        let observer = kill_switch.observer();
+        stage.configure(move |engine| engine.add_observer(observer.clone()))
+    });
+    observed.fold(application, Application::stage)
+}
+
+fn stages(recipe: &str) -> Vec<Stage> {
     let workers = |stage: Stage| stage.configure(|engine| engine.concurrency(4));
     match recipe {
         "rekey" => {
@@ -39,20 +49,15 @@ pub(crate) fn application(recipe: &str, name: &str) -> Application {
                 rekey(&message)
                     .map(|(key, position)| Step::to(count + 1).send(FOLDED.send(key, position)))
             };
-            application
-                .stage(workers(
-                    Stage::named("handler").on(SOURCE, handler).sink(REKEYED),
-                ))
-                .stage(workers(
-                    Stage::named("fold").fold(SOURCE, COUNTS, step).sink(FOLDED),
-                ))
-                .stage(
-                    Stage::named("copy")
-                        .on(SOURCE, |message| COPY.forward(message))
-                        .sink(COPY),
-                )
+            vec![
+                workers(Stage::named("handler").on(SOURCE, handler).sink(REKEYED)),
+                workers(Stage::named("fold").fold(SOURCE, COUNTS, step).sink(FOLDED)),
+                Stage::named("copy")
+                    .on(SOURCE, |message| COPY.forward(message))
+                    .sink(COPY),
+            ]
         }
-        "join" => with_join(application),
+        "join" => join_stages().into(),
         "wakes" => {
             let visits = Stage::named("visits").fold_with_wakes(
                 SOURCE,
@@ -60,7 +65,7 @@ pub(crate) fn application(recipe: &str, name: &str) -> Application {
                 |clicks, click| Step::to(clicks + 1).wake_at(click.time + Duration::from_secs(60)),
                 |clicks, wake| Step::clear().send(VISITS.send(wake.key, clicks)),
             );
-            application.stage(visits.sink(VISITS))
+            vec![visits.sink(VISITS)]
         }
         other => panic!("no recipe `{other}`"),
     }
