@@ -9,7 +9,7 @@
 //! | `paused` | a member is paused for longer than its session, and then resumes |
 //! | `rounds` | all of these at random, from a seed, while records keep arriving |
 //! | `exactly_once` | a `pipeline` of three members with an output for each record, under all of these faults (a short test, and a long one that is ignored by default) |
-//! | `causal` | three members of `keyway run --causal` that process chains of records, and are killed and replaced |
+//! | `causal` | three members of `keyway run --causal` that process chains of records, and are killed and replaced. One member on a backlog: two SIGKILLs |
 //! | `folds` | a fold of `keyway-stages`: killed at each crash point, and rebalanced during a restore (short tests, and a long one that is ignored by default) |
 //! | `recipes` | re-keying, copying, the manual's join and wakes of `keyway-stages`, on a backlog: two SIGKILLs each |
 //! | `deferred_keys` | members with deferred keys, killed while those fail and while they catch up: plain, in transactions, and with a fold |
@@ -19,7 +19,7 @@
 //! | variable | effect |
 //! |---|---|
 //! | `KEYWAY_FAULT_ROUNDS` | the number of rounds, and of kills in `kills`: 3 by default, 1 in `causal`, `deferred_keys`, `latest_wins` and `exactly_once` |
-//! | `KEYWAY_FAULT_RECORDS` | the records per round of `exactly_once`: 2,000 by default, 200,000 in the long test. The backlog of `recipes`: 20,000 |
+//! | `KEYWAY_FAULT_RECORDS` | the records per round of `exactly_once`: 2,000 by default, 200,000 in the long test. The backlog of `recipes` and `causal`: 20,000 |
 //! | `KEYWAY_FAULT_SEED` | the seed of a run to repeat. Each run prints its own |
 //! | `KEYWAY_GROUP_PROTOCOL` | limits the protocols that a seed draws from, so repeat a run with the same value |
 

@@ -4,6 +4,7 @@
 //! Three members of a group consume three topics, to which two producers write causal chains: questions, answers,
 //! answers to answers, and answers to the members' own outputs.
 
+mod backlog;
 mod chains;
 mod members;
 mod oracle;
