@@ -141,6 +141,9 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Event: time passed. Starts retries that are due, and plans a commit that is due.
     pub fn tick(&mut self, now: Timestamp) {
+        if self.lease.is_resume_due() {
+            self.resume_lease(now);
+        }
         self.check_lease(now);
         self.review_buffers(now);
         self.dispatcher().end_rate_limit_delays(now);

@@ -27,15 +27,18 @@ pub(crate) struct MembershipLease {
     length: Option<Duration>,
     until: Timestamp,
     expired_at: Option<Timestamp>,
+    /// True if the lease was renewed, and stays expired until the next tick.
+    is_resume_due: bool,
     /// Lanes whose attempts were in flight at an expiry, and so were cancelled.
     interrupted: BTreeSet<LaneIndex>,
 }
 
 impl MembershipLease {
-    /// Returns when a valid lease expires.
+    /// Returns when a valid lease expires, or a renewed one resumes.
     pub(crate) fn deadline(&self) -> Timestamp {
         match (self.length, self.expired_at) {
             (Some(_), None) => self.until,
+            _ if self.is_resume_due => Timestamp::ZERO,
             _ => Timestamp::NEVER,
         }
     }
@@ -77,8 +80,21 @@ impl MembershipLease {
         self.expired_at
     }
 
-    pub(crate) fn clear_expiry(&mut self) {
-        self.expired_at = None;
+    pub(crate) fn postpone_resume(&mut self) {
+        self.is_resume_due = true;
+    }
+
+    pub(crate) fn is_resume_due(&self) -> bool {
+        self.is_resume_due
+    }
+
+    /// Ends the expiry, and returns the new deadline; `None` if that has passed too.
+    pub(crate) fn resume(&mut self, now: Timestamp) -> Option<Timestamp> {
+        self.is_resume_due = false;
+        (now < self.until).then(|| {
+            self.expired_at = None;
+            self.until
+        })
     }
 
     /// Marks the lease as expired, and closes every lane that has records in flight.

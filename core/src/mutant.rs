@@ -168,6 +168,24 @@ pub enum Mutant {
     BacklogOvertaken,
     /// A run that yields to another partition is queued again in reverse order.
     YieldedBackwards,
+    /// A sequence's next record goes to any worker, although earlier ones are in flight.
+    SequenceSpansWorkers,
+    /// A sequence's ready lanes start in the order in which they became ready.
+    ReadyLanesUnsorted,
+    /// A probe starts before earlier records of its sequence that have never failed.
+    ProbeOvertakesSequence,
+    /// After an expiry of the lease, a sequence continues before its in-flight records have returned.
+    SequenceContinuesAfterExpiry,
+    /// A sequence passes a lane that waits for an attempt of an ended assignment.
+    SequencePassesStaleLane,
+    /// A merge prefers its first input, whatever the timestamps are.
+    MergeIgnoresTimestamps,
+    /// A merge does not wait for an input that is at its log end.
+    MergeSkipsIdleWait,
+    /// A merge does not wait for an input that has unfetched records.
+    MergeIgnoresUnfetched,
+    /// An input that its hole map blocks counts as idle.
+    MergeIgnoresHoleMap,
     /// A restored key's unread range ends one offset early.
     RestoredRangeShort,
     /// A deferred key's record is dropped if the restored map counts it as complete.
@@ -306,6 +324,15 @@ impl Mutant {
         Mutant::MemberNotSignalled,
         Mutant::BacklogOvertaken,
         Mutant::YieldedBackwards,
+        Mutant::SequenceSpansWorkers,
+        Mutant::ReadyLanesUnsorted,
+        Mutant::ProbeOvertakesSequence,
+        Mutant::SequenceContinuesAfterExpiry,
+        Mutant::SequencePassesStaleLane,
+        Mutant::MergeIgnoresTimestamps,
+        Mutant::MergeSkipsIdleWait,
+        Mutant::MergeIgnoresUnfetched,
+        Mutant::MergeIgnoresHoleMap,
     ];
 
     /// The mutants of key isolation, which have an effect only while keys are deferred.

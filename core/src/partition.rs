@@ -130,7 +130,10 @@ impl<P> Partition<P> {
 
     /// Ends the assignment and clears everything about it.
     pub(crate) fn vacate(&mut self) {
-        *self = Self::vacant(self.route);
+        *self = Self {
+            sequence: self.sequence.after_assignment(self.in_flight),
+            ..Self::vacant(self.route)
+        };
     }
 
     /// Returns the counter of records whose outputs, or dead letters, are in flight.

@@ -27,6 +27,7 @@ mod restore;
 mod retries;
 mod riders;
 mod runs;
+mod sequence;
 mod shutdown;
 mod slots;
 mod support;

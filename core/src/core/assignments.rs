@@ -145,6 +145,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.drop_waiting(slot);
         self.staging_handler().drop_staged(slot);
         self.partitions[slot.index()].vacate();
+        if let Some(merge) = self.routes[self.partitions[slot.index()].route.index()].merge_mut() {
+            merge.record_departure();
+        }
         self.commits.clear_pending_commit(slot);
         self.gate.ended(slot);
         self.buffers.end_assignment();
@@ -219,7 +222,20 @@ impl<P, G: Gate<P>> Core<P, G> {
             // The extension failed because a worker marked the lease as expired a moment ago. Handle that expiry, then
             // resume.
             self.expire_lease(now);
-            self.lease.clear_expiry();
+            self.resume_lease(now);
+        }
+    }
+
+    /// Lets records start again, if the expired lease was renewed.
+    ///
+    /// A sequence first needs its queued records taken back. Otherwise its worker could start one behind those that it
+    /// has declined. The next tick then resumes.
+    pub(super) fn resume_lease(&mut self, now: Timestamp) {
+        let takes_back_sequence = |command: &Command<P>| matches!(command, Command::TakeBack { route, .. } if self.routes[route.index()].is_sequential());
+        if self.commands.iter().any(takes_back_sequence) {
+            return self.lease.postpone_resume();
+        }
+        if let Some(until) = self.lease.resume(now) {
             self.leases.resume_membership(until);
             self.dispatch_all(now);
         }
@@ -244,6 +260,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         self.leases.expire_membership();
         self.lease.expire(&mut self.lanes, now);
+        for partition in &mut self.partitions {
+            partition.sequence.interrupt();
+        }
         self.recall_all();
         for (route, state) in (0..).map(RouteId).zip(&self.routes) {
             for (worker, _) in state

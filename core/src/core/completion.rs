@@ -174,6 +174,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.complete(run, now);
         } else {
             self.stats.counters.late_results += run.len() as u64;
+            self.partitions[first.slot.index()]
+                .sequence
+                .record_stale_results(run.len());
             run.iter()
                 .for_each(|at| self.buffers.release_stale(at.bytes));
         }
@@ -215,6 +218,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
         } else {
             self.stats.counters.late_results += 1;
+            self.partitions[at.slot.index()]
+                .sequence
+                .record_stale_results(1);
             // The worker stopped running this lane after the failure, so the lane must be reopened even though the
             // result is stale.
             let started = !matches!(verdict, Verdict::Returned { .. });

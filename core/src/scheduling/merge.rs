@@ -7,7 +7,7 @@
 //! |---|---|
 //! | is at its log end | until the idle wait has passed since their record arrived |
 //! | is paused, as during a restore | until it is resumed |
-//! | has unfetched records, or is not assigned | at most [`MAX_MERGE_WAIT`] |
+//! | has unfetched records, is blocked by its hole map, or is not assigned | at most [`MAX_MERGE_WAIT`] |
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -18,6 +18,7 @@ use super::dispatch::Dispatcher;
 use super::sequence::Next;
 use crate::gate::Gate;
 use crate::ids::{PartitionSlot, RouteId, Timestamp};
+use crate::mutant::{Mutant, mutated};
 use crate::partition::{Partition, Phase};
 
 /// The max wait for an input that delivers nothing although it is not at its log end. It outlasts a leader election and
@@ -123,6 +124,12 @@ impl Merge {
         });
     }
 
+    /// Makes a dispatch due, after an assignment has ended. The others may have waited for it without a deadline, if it
+    /// was paused.
+    pub(crate) fn record_departure(&mut self) {
+        self.idle_until = Timestamp::ZERO;
+    }
+
     /// Begins the idle wait of the records from `first` on.
     pub(crate) fn record_arrival<P>(
         &self,
@@ -201,8 +208,8 @@ impl<P> Partition<P> {
         self.sequence.merge_input.as_ref().map(|input| input.place)
     }
 
-    /// Returns true if everything in the log was received, as far as is known.
-    fn is_at_log_end(&self) -> bool {
+    /// Returns true if everything in the log was received, as far as is known, and the hole map blocks none of it.
+    fn is_idle(&self) -> bool {
         let end = self
             .sequence
             .merge_input
@@ -210,6 +217,7 @@ impl<P> Partition<P> {
             .and_then(|input| input.log_end);
         self.phase == Phase::Assigned
             && !self.paused
+            && (self.queue.lanes_behind_map() == 0 || mutated(Mutant::MergeIgnoresHoleMap))
             && end.is_some_and(|end| end >= self.tracker.next())
     }
 }
@@ -258,13 +266,20 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             if let Some((slot, next)) = next {
                 let task = self.task_at(slot, next)?;
                 let timestamp = self.stats.timestamp_of(&task.payload);
-                if oldest.is_none_or(|(lowest, ..)| timestamp < lowest) {
+                if oldest.is_none_or(|(lowest, ..)| {
+                    timestamp < lowest && !mutated(Mutant::MergeIgnoresTimestamps)
+                }) {
                     oldest = Some((timestamp, task.at.offset, slot, next));
+                }
+                // A retry is no progress of its input. Otherwise a stuck key would restart the wait again and again.
+                if matches!(next, Next::ReadyLane(lane) if self.lanes.get(lane).has_failed_front())
+                {
+                    continue;
                 }
             } else if state.is_some_and(|state| !state.may_start()) {
                 is_paused = true;
-            } else if state.is_some_and(Partition::is_at_log_end) {
-                has_idle_input = true;
+            } else if state.is_some_and(Partition::is_idle) {
+                has_idle_input = !mutated(Mutant::MergeSkipsIdleWait);
             } else {
                 unfetched.push(place);
                 continue;
@@ -277,7 +292,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let (_, offset, slot, next) = oldest.filter(|_| !is_paused)?;
         let merge = self.routes[route.index()].merge_mut()?;
         unfetched.retain(|place| merge.must_await(*place, now));
-        if !unfetched.is_empty() {
+        if !unfetched.is_empty() && !mutated(Mutant::MergeIgnoresUnfetched) {
             return None;
         }
         let input = self.partitions[slot.index()]

@@ -185,7 +185,9 @@ impl<P> LaneQueue<'_, P> {
         } else {
             lane.state = LaneState::Ready;
             let ready = &mut partition.queue.ready;
-            match self.routes[partition.route.index()].is_sequential() {
+            match self.routes[partition.route.index()].is_sequential()
+                && !mutated(Mutant::ReadyLanesUnsorted)
+            {
                 true => ready.insert(
                     ready.partition_point(|other| self.lanes.get(*other).front() < Some(offset)),
                     index,
@@ -302,6 +304,10 @@ impl<P> LaneQueue<'_, P> {
             Blocker::StartLimit => {
                 lane.state = LaneState::StartLimited;
                 queue.start_limited.push(index);
+            }
+            Blocker::Backoff(until) => {
+                lane.state = LaneState::Due(until);
+                self.retries.push(until, index);
             }
             Blocker::Delay(until) => {
                 lane.state = LaneState::Delayed(until);
@@ -485,6 +491,8 @@ impl<P> Partition<P> {
 pub(super) enum Blocker {
     HoleMap,
     StartLimit,
+    /// The record has failed, and its retry waits until this time.
+    Backoff(Timestamp),
     /// The record is delayed until this time.
     Delay(Timestamp),
     /// The rate limiter delays the lane until this time.

@@ -9,23 +9,33 @@
 //! | the first waiting record of an in-flight lane | in [`SequenceState::in_flight_lanes`] |
 //! | the first record of a ready lane | sorted by offset in the ready queue |
 //! | the oldest record of the backlog | where all new records wait |
+//!
+//! A circuit breaker's probe keeps this order: it passes only lanes that have failed.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::time::Duration;
 
 use keyway_offsets::Offset;
 
 use super::dispatch::Dispatcher;
 use super::lanes::Lane;
 use super::merge::{Merge, MergeInput};
+use super::queue::Blocker;
 use crate::gate::Gate;
 use crate::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp, WorkerIndex};
+use crate::mutant::{Mutant, mutated};
 use crate::work::Task;
+
+/// How long a failed lane waits after it has made way for a probe.
+const PROBE_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The state of a route with sequential dispatch.
 #[derive(Debug, Default)]
 pub(crate) struct Sequencing {
     pub(crate) merge: Option<Merge>,
+    /// The lane that the circuit breaker has chosen for its next probe.
+    pub(crate) probe: Option<LaneIndex>,
     /// A scratch buffer for the partitions that one pass serves.
     turns: Vec<PartitionSlot>,
 }
@@ -35,6 +45,10 @@ pub(crate) struct Sequencing {
 pub(crate) struct SequenceState {
     /// The worker that has the partition's in-flight records, if there are any.
     worker: Option<WorkerIndex>,
+    /// True if the worker may have declined in-flight records. Nothing more starts before all of them have returned.
+    is_interrupted: bool,
+    /// The number of in-flight records of ended assignments. Their lanes must wait for them, so the whole sequence does.
+    stale_records: usize,
     /// Records that wait in a lane with records in flight. Such lanes are in no queue. Outdated entries are skipped.
     in_flight_lanes: BinaryHeap<Reverse<(Offset, LaneIndex)>>,
     /// Set if the partition is merged with others.
@@ -42,6 +56,23 @@ pub(crate) struct SequenceState {
 }
 
 impl SequenceState {
+    /// Returns the state for the slot's next assignment, after one has ended with records `in_flight`.
+    pub(crate) fn after_assignment(&self, in_flight: usize) -> Self {
+        Self {
+            stale_records: self.stale_records + in_flight,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn record_stale_results(&mut self, records: usize) {
+        self.stale_records = self.stale_records.saturating_sub(records);
+    }
+
+    /// Records that the membership lease has expired.
+    pub(crate) fn interrupt(&mut self) {
+        self.is_interrupted = !mutated(Mutant::SequenceContinuesAfterExpiry);
+    }
+
     /// Records that the record at `offset` waits in a lane that has records in flight.
     pub(crate) fn record_waiting(&mut self, offset: Offset, lane: LaneIndex) {
         self.in_flight_lanes.push(Reverse((offset, lane)));
@@ -106,6 +137,9 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         slots: &[PartitionSlot],
         now: Timestamp,
     ) -> bool {
+        if self.awaits_interrupted_records(slots) {
+            return false;
+        }
         let partitions = slots.iter().map(|slot| &self.partitions[slot.index()]);
         let in_flight: usize = partitions
             .clone()
@@ -116,7 +150,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             .map(|partition| partition.backlog.len())
             .sum();
         let mut worker = partitions
-            .filter(|partition| partition.in_flight > 0)
+            .filter(|partition| partition.in_flight > 0 && !mutated(Mutant::SequenceSpansWorkers))
             .find_map(|partition| partition.sequence.worker);
         // A sequence that shares its worker gets no more there, so that it can move to an idle one.
         if worker.is_some_and(|worker| {
@@ -144,6 +178,33 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             }
         }
         has_started
+    }
+
+    /// Returns true while records of the sequence are in flight that were dispatched before the lease expired, or under an
+    /// earlier assignment.
+    fn awaits_interrupted_records(&mut self, slots: &[PartitionSlot]) -> bool {
+        slots.iter().any(|slot| {
+            let partition = &mut self.partitions[slot.index()];
+            partition.sequence.is_interrupted &= partition.in_flight > 0;
+            partition.sequence.is_interrupted
+                || (partition.sequence.stale_records > 0
+                    && !mutated(Mutant::SequencePassesStaleLane))
+        })
+    }
+
+    /// Returns true if the lane has failed, and the circuit breaker wants to probe another one.
+    #[inline]
+    fn makes_way_for_probe(&self, route: RouteId, index: LaneIndex) -> bool {
+        let state = &self.routes[route.index()];
+        state
+            .circuit
+            .as_ref()
+            .is_some_and(|circuit| !circuit.is_closed())
+            && self.lanes.get(index).has_failed_front()
+            && state
+                .sequencing
+                .as_ref()
+                .is_some_and(|sequencing| sequencing.probe != Some(index))
     }
 
     /// Returns where the partition's next record is; `None` if none is ready.
@@ -207,6 +268,11 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let epoch = self.partitions[slot.index()].epoch;
         let index = match next {
             Next::Backlog => return self.start_oldest((route, slot), worker, pending),
+            Next::ReadyLane(index) if self.makes_way_for_probe(route, index) => {
+                self.queue()
+                    .block_front(slot, Blocker::Backoff(now.after(PROBE_BACKOFF)));
+                return Start::PassedOver;
+            }
             Next::ReadyLane(index) if !self.clear_to_start(route, slot, index, now) => {
                 return Start::PassedOver;
             }

@@ -9,6 +9,7 @@ use keyway_offsets::{HoleMap, Offset, OffsetRange};
 use crate::member::Entry;
 use crate::record::Lane;
 use crate::rider::RiderChecksum;
+use crate::sequence::SequenceModel;
 
 /// A finished record whose transaction is not committed yet.
 #[derive(Clone, Copy, Debug)]
@@ -72,6 +73,7 @@ pub(crate) struct Assignment {
     pub(crate) stored: Option<Entry>,
     /// True while the partition is being revoked. Then no record starts.
     pub(crate) revoking: bool,
+    pub(crate) sequence: SequenceModel,
 }
 
 impl Assignment {
@@ -108,6 +110,7 @@ impl Assignment {
             planned_base: None,
             stored: None,
             revoking: false,
+            sequence: SequenceModel::default(),
         }
     }
 

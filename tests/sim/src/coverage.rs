@@ -105,6 +105,9 @@ crate::events! {
     Marker: "a fetch skipped an offset without a record",
     CompactedHole: "an incomplete record was compacted away",
     RetainedIncomplete: "retention deleted an incomplete record",
+    BlockedLanePassed: "a sequence passed a blocked lane",
+    Merged: "a merge dispatched a record",
+    MergeTimedOut: "a merge stopped waiting for an input",
     DeepQueue: "a worker had several records queued",
     SlowHandler: "an attempt took longer than a millisecond",
 }

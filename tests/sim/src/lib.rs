@@ -15,6 +15,7 @@ mod record;
 mod rider;
 mod runner;
 mod scenario;
+mod sequence;
 mod steps;
 mod world;
 

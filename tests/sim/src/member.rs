@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use keyway_core::{
-    Admission, CircuitState, Command, CommitPlan, Core, DeadLetter, Gate, LaneNames, Leases,
+    Admission, CircuitState, Command, CommitPlan, Core, DeadLetter, Gate, LaneNames, Leases, Lens,
     PartitionSlot, RouteId, Sending, Shape, Staged, Timestamp, WorkerIndex,
 };
 use keyway_offsets::Offset;
@@ -14,9 +14,10 @@ use crate::invariants::{Check, slots};
 use crate::membership::Membership;
 use crate::pool::Pool;
 use crate::rate_limiter::{FixedRateLimiter, Permits};
-use crate::record::Payload;
+use crate::record::{Payload, timestamp_of};
 use crate::runner::Runner;
 use crate::scenario::Scenario;
+use crate::sequence::Sequencing;
 
 /// A gate that holds marked records until a step releases them.
 #[derive(Debug)]
@@ -143,6 +144,8 @@ pub(crate) struct Member {
     pub(crate) shutdown_commit_tries: u32,
     /// The time of the last commit attempt during a revoke or shutdown.
     pub(crate) last_commit_try_at: Option<Timestamp>,
+    /// The time of the last assignment. It restarts a merge's waits.
+    pub(crate) last_assigned_at: Timestamp,
 }
 
 impl Member {
@@ -167,6 +170,17 @@ impl Member {
             if seed % 2 == 0 {
                 core.enable_early_probes(RouteId(route as u16));
             }
+            if scenario.sequencing != Sequencing::None {
+                core.dispatch_sequentially(RouteId(route as u16));
+            }
+        }
+        if let Sequencing::Merge { idle_wait } = scenario.sequencing {
+            core.merge_by_timestamp(RouteId(0), scenario.partitions, idle_wait);
+            core.set_lens(Lens {
+                timestamp: |record| Some(timestamp_of(record.partition, record.offset)),
+                error: |_| None,
+                key: |_| None,
+            });
         }
         let lease = scenario.timeouts.and_then(|timeouts| timeouts.lease);
         if let Some(lease) = lease {
@@ -212,6 +226,7 @@ impl Member {
             permits: None,
             shutdown_commit_tries: 0,
             last_commit_try_at: None,
+            last_assigned_at: Timestamp::ZERO,
         };
         // The other members get their rate limit in a later step.
         if scenario.rate_limits.is_set() && seed % 3 > 0 {

@@ -42,3 +42,8 @@ pub(crate) fn key_bytes(key: usize) -> Vec<u8> {
         vec![key as u8]
     }
 }
+
+/// Returns a record's timestamp. Those of different partitions interleave, and are never equal.
+pub(crate) fn timestamp_of(partition: usize, offset: i64) -> i64 {
+    offset * 4 + partition as i64
+}

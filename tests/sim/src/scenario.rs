@@ -15,6 +15,7 @@ use keyway_rider::MapFormat;
 use crate::driver::Rng;
 use crate::membership::Timeouts;
 use crate::rate_limiter::RateLimitIntervals;
+use crate::sequence::Sequencing;
 
 /// The probability of each kind of failure, per mille.
 #[derive(Clone, Copy, Debug)]
@@ -91,6 +92,7 @@ pub(crate) struct Scenario {
     pub(crate) dead_letter_limit: Option<LetterBound>,
     /// Set if sessions and committed offsets expire.
     pub(crate) timeouts: Option<Timeouts>,
+    pub(crate) sequencing: Sequencing,
 }
 
 impl Scenario {
@@ -104,7 +106,38 @@ impl Scenario {
                 per: Duration::from_micros(rng.pick(&[500, 20_000])),
             });
         }
+        if scenario.transactional() && rng.chance(500) {
+            scenario.make_sequential(rng);
+        }
         scenario
+    }
+
+    /// Enables sequential dispatch, with the kind of route that stages use.
+    fn make_sequential(&mut self, rng: &mut Rng) {
+        for route in &mut self.core.routes {
+            route.shape = Shape::Pinned {
+                workers: rng.between(1, 3) as u32,
+            };
+            route.batch = None;
+        }
+        // These limits let other lanes pass, and the model does not know which lane they block.
+        self.rate_limits.every_third_record = None;
+        self.start_limit_rate = 0;
+        self.sequencing = Sequencing::Partition;
+        if self.partitions > 1 && rng.chance(500) {
+            let idle_wait = Duration::from_micros(rng.pick(&[0, 500, 20_000]));
+            self.sequencing = Sequencing::Merge { idle_wait };
+            self.core.routes.truncate(1);
+            self.position_reports = true;
+            // A run would spend its steps on keep-alive commits and probes before a wait for an input times out.
+            self.timeouts = None;
+            if let Some(circuit) = &mut self.core.routes[0].circuit {
+                (circuit.open_for, circuit.longest) =
+                    (Duration::from_secs(1), Duration::from_secs(4));
+            }
+        } else if rng.chance(500) {
+            self.timeouts = Some(Timeouts::draw(rng));
+        }
     }
 
     /// Returns the map format that members start with. Each is used in half of the scenarios.
@@ -166,6 +199,7 @@ impl Scenario {
             weights: draw_weights(rng),
             dead_letter_limit: None,
             timeouts: rng.chance(300).then(|| Timeouts::draw(rng)),
+            sequencing: Sequencing::None,
         }
     }
 

@@ -4,9 +4,13 @@
 //! alternate between the lane with the newest record and positions spread over all ready lanes of the route. Most
 //! probes sample only lanes that have never failed. The others sample all lanes, so that a good lane which failed
 //! during an outage is reached too.
+//!
+//! With sequential dispatch, the chosen lane passes only failed lanes. An earlier record that has never failed becomes
+//! the probe instead.
 
 use super::BreakerHandler;
-use crate::ids::RouteId;
+use crate::ids::{LaneIndex, RouteId};
+use crate::mutant::{Mutant, mutated};
 use crate::scheduling::queue::QueuePosition;
 
 /// The lanes from which a probe is chosen.
@@ -54,27 +58,32 @@ impl<P> BreakerHandler<'_, P> {
             return false;
         };
         let count = *circuit.sampler.count(candidates);
-        let Some(position) = self.sample(route, candidates, count) else {
+        let Some((position, lane)) = self.sample(route, candidates, count) else {
             return false;
         };
         let state = &mut self.routes[route.index()];
-        state.queue.promote(self.partitions, position);
+        match &mut state.sequencing {
+            Some(sequencing) if !mutated(Mutant::ProbeOvertakesSequence) => {
+                sequencing.probe = Some(lane);
+            }
+            _ => state.queue.promote(self.partitions, position),
+        }
         if let Some(circuit) = &mut state.circuit {
             *circuit.sampler.count(candidates) = count.wrapping_add(1);
         }
         true
     }
 
-    /// Returns the queue position of the lane to use for probe number `count`.
+    /// Returns the lane to use for probe number `count`, and its queue position.
     fn sample(
         &self,
         route: RouteId,
         candidates: ProbeCandidates,
         count: u32,
-    ) -> Option<QueuePosition> {
+    ) -> Option<(QueuePosition, LaneIndex)> {
         let queue = &self.routes[route.index()].queue;
         let ready = queue.ready_lanes(self.partitions, |partition| !partition.paused_by_user);
-        let ready = ready.map(|(position, index)| (position, self.lanes.get(index)));
+        let ready = ready.map(|(position, index)| ((position, index), self.lanes.get(index)));
         let mut ready = ready
             .filter(|(_, lane)| candidates == ProbeCandidates::All || lane.failures.is_empty());
         let chosen = if count % 2 == 0 {
@@ -84,6 +93,6 @@ impl<P> BreakerHandler<'_, P> {
             let position = (ready.clone().count() as u64 * fraction) >> 32;
             ready.nth(position as usize)
         };
-        chosen.map(|(found_at, _)| found_at)
+        chosen.map(|(found, _)| found)
     }
 }

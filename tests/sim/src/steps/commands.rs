@@ -1,13 +1,16 @@
 //! Executes the core's commands and checks each of them.
 
 use keyway_core::{
-    CircuitState, Command, CommitPlan, RouteId, Shape, Transaction, Work, WorkerIndex,
+    CircuitState, Command, CommitPlan, RouteId, Shape, Task, Transaction, Work, WorkerIndex,
 };
 
 use crate::coverage::Event;
-use crate::invariants::{Check, base, dispatch, ensure, exactly_once, plans, snapshot};
+use crate::invariants::{
+    Check, base, dispatch, ensure, exactly_once, merge, plans, sequence, snapshot,
+};
 use crate::member::{Request, StagedByPartition};
 use crate::record::{Lane, Payload};
+use crate::sequence::Sequencing;
 use crate::world::World;
 
 /// Executes all commands of a member's core.
@@ -87,6 +90,9 @@ pub(super) fn execute_commands(world: &mut World, index: usize) -> Check {
     if let Some(keep_alive) = world.members[index].core.next_keep_alive() {
         super::membership::send_keep_alive(world, index, keep_alive)?;
     }
+    if !world.members[index].core.take_merge_timeouts().is_empty() {
+        world.coverage.hit(Event::MergeTimedOut);
+    }
     world.members[index].staff_pools();
     for (route, worker) in taken_back {
         if let Shape::Pool { .. } = world.scenario.core.routes[route.index()].shape {
@@ -162,8 +168,11 @@ fn dispatch(
         Work::Batch(tasks) => (tasks, true),
     };
     for task in tasks {
+        dispatch::check_task(&world.members[index], task, world.now)?;
+        if let Some(worker) = worker {
+            dispatch_in_sequence(world, index, task, worker)?;
+        }
         let member = &mut world.members[index];
-        dispatch::check_task(member, task, world.now)?;
         member.in_flight += 1;
         member.membership.on_dispatch(&task.at);
         if task.at.attempt == 1 {
@@ -206,6 +215,38 @@ fn dispatch(
     };
     if let Some(spent) = spent {
         member.core.recycle(spent);
+    }
+    Ok(())
+}
+
+fn dispatch_in_sequence(
+    world: &mut World,
+    index: usize,
+    task: &Task<Payload>,
+    worker: WorkerIndex,
+) -> Check {
+    let member = &mut world.members[index];
+    match world.scenario.sequencing {
+        Sequencing::None => return Ok(()),
+        Sequencing::Partition => sequence::check_worker(
+            &member.partitions[task.payload.partition].assignment,
+            worker,
+        )?,
+        Sequencing::Merge { idle_wait } => {
+            world.coverage.hit(Event::Merged);
+            let inputs = member
+                .partitions
+                .iter()
+                .filter_map(|input| input.assignment.as_ref());
+            sequence::check_worker(inputs, worker)?;
+            merge::check_dispatch(member, &task.payload, idle_wait, world.now)?;
+        }
+    }
+    if let Some(assignment) = member.current(task.at.slot, task.at.epoch) {
+        if assignment.waiting().next() < Some(task.payload.offset) {
+            world.coverage.hit(Event::BlockedLanePassed);
+        }
+        assignment.record_sequential_dispatch(task.payload.offset, worker);
     }
     Ok(())
 }

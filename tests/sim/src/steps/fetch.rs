@@ -10,6 +10,7 @@ use crate::coverage::Event;
 use crate::invariants::Check;
 use crate::member::{Fetched, Mode};
 use crate::record::{Lane, Payload, key_bytes};
+use crate::sequence::Sequencing;
 use crate::world::World;
 
 /// The maximum number of undelivered fetches per partition.
@@ -68,6 +69,9 @@ pub(super) fn resume(world: &mut World, index: usize, partition: usize) -> Check
     let member = &mut world.members[index];
     member.partitions[partition].paused_by_user = false;
     let slot = member.slot_of(partition);
+    if let Some(assignment) = member.assignment(slot) {
+        assignment.sequence.log_end = None;
+    }
     member.core.resume_by_user(slot, now);
     execute_commands(world, index)
 }
@@ -147,6 +151,7 @@ pub(super) fn deliver(world: &mut World, index: usize, partition: usize) -> Chec
     for (offset, lane, entry) in arrived.drain(..taken) {
         match member.current(slot, fetched.epoch) {
             Some(assignment) if !assignment.revoking => {
+                assignment.sequence.arrived_at.entry(offset).or_insert(now);
                 if assignment.receive(offset, lane, entry.bytes) && entry.waits_at_gate {
                     assignment.held_by_gate.insert(offset);
                     world.coverage.hit(Event::WaitedAtGate);
@@ -164,7 +169,12 @@ pub(super) fn deliver(world: &mut World, index: usize, partition: usize) -> Chec
         slot.inbox.retain(|behind| behind.epoch != fetched.epoch);
         return execute_commands(world, index);
     }
-    if world.scenario.position_reports {
+    // A merge takes the reported position for the log end, as the engine reports no other.
+    let is_reported = match world.scenario.sequencing {
+        Sequencing::Merge { .. } => fetched.position == world.broker.logs[partition].end(),
+        _ => world.scenario.position_reports,
+    };
+    if is_reported {
         let position = offset_of(fetched.position);
         member
             .core
@@ -172,6 +182,7 @@ pub(super) fn deliver(world: &mut World, index: usize, partition: usize) -> Chec
         if let Some(assignment) = member.current(slot, fetched.epoch) {
             if !assignment.revoking {
                 assignment.position_reached(fetched.position);
+                assignment.sequence.log_end = Some(fetched.position);
             }
         }
     }

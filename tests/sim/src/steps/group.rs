@@ -172,6 +172,14 @@ pub(super) fn assign(world: &mut World, partition: usize) -> Check {
     member.confirm_membership(now, now);
     let epoch = member.core.assigned(slot, &restored, now);
     member.core.topic_identified(slot);
+    member.last_assigned_at = now;
+    member.core.join_merge(
+        slot,
+        keyway_core::MergePlace {
+            partition: 0,
+            topic: partition,
+        },
+    );
     let rider_state = RiderChecksum::restored(&restored.rider);
     if world.scenario.core.riders == RiderSource::State {
         member

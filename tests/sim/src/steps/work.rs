@@ -15,9 +15,10 @@ use super::commands::execute_commands;
 use crate::assignment::Assignment;
 use crate::coverage::Event;
 use crate::history::{Attempt, PartitionHistory};
-use crate::invariants::{Check, expiry, order, recall, replay};
+use crate::invariants::{Check, expiry, order, recall, replay, sequence};
 use crate::record::Payload;
 use crate::scenario::Scenario;
+use crate::sequence::Sequencing;
 use crate::world::World;
 
 pub(super) fn enabled(world: &World, into: &mut Vec<(Step, u32)>) {
@@ -129,6 +130,9 @@ pub(super) fn take_next_item(world: &mut World, m: usize, r: usize) -> Check {
         };
         order::check_start(&world.history, assignment, lane, attempt, &batch)?;
         replay::check_start(assignment, offset)?;
+        if world.scenario.sequencing != Sequencing::None {
+            sequence::check_start(assignment, offset)?;
+        }
         if world.history.partitions[payload.partition]
             .finished
             .contains(&offset)
@@ -277,6 +281,8 @@ fn record_outcome(world: &mut World, m: usize, task: &Task<Payload>, call: u64, 
         if let Some(assignment) = world.members[m].current(task.at.slot, task.at.epoch) {
             assignment.finish(offset);
         }
+    } else if let Some(assignment) = world.members[m].current(task.at.slot, task.at.epoch) {
+        assignment.record_failure(offset);
     }
 }
 
@@ -489,6 +495,13 @@ impl World {
         let transactional = self.scenario.transactional();
         let is_attributable = !batch_failed || reported.iter().filter(started).count() <= 1;
         for (at, reported) in reported {
+            let is_failure = matches!(
+                reported,
+                Reported::Failed { .. } | Reported::GivenUp | Reported::DeadLetter | Reported::Stop
+            );
+            if let Some(assignment) = member.current(at.slot, at.epoch).filter(|_| is_failure) {
+                assignment.record_failure(at.offset.get());
+            }
             member.on_record_returned(at, matches!(reported, Reported::Unstarted));
             let offset = at.offset.get();
             let partition = member.partition_of(at.slot);

@@ -1,0 +1,95 @@
+//! Sequential dispatch and the timestamp merge, in cases that the simulator can't observe or rarely reaches.
+
+use std::time::Duration;
+
+use keyway_core::{MAX_MERGE_WAIT, MergePlace, PartitionSlot, RouteId};
+
+use crate::support::{Fixture, pinned};
+
+fn sequential(partitions: u32) -> Fixture {
+    let mut config = pinned(1);
+    config.commit.transactional = true;
+    let mut fixture = Fixture::with_partitions(config, partitions);
+    fixture.core.dispatch_sequentially(RouteId(0));
+    fixture
+}
+
+/// Returns a merge of two inputs.
+fn merged() -> Fixture {
+    let mut fixture = sequential(2);
+    fixture
+        .core
+        .merge_by_timestamp(RouteId(0), 2, Duration::ZERO);
+    for topic in 0..2 {
+        fixture.core.join_merge(
+            PartitionSlot(topic as u32),
+            MergePlace {
+                partition: 0,
+                topic,
+            },
+        );
+    }
+    fixture
+}
+
+/// The simulator takes records back in the same step. A real worker would start the next one meanwhile.
+#[test]
+fn lease_resumes_only_after_the_queue_is_taken_back() {
+    const LEASE: Duration = Duration::from_secs(10);
+    let mut fixture = sequential(1);
+    fixture.with(|core, now| {
+        core.require_lease(LEASE, now);
+        core.renew_lease(now, now);
+    });
+    fixture.warm_up(0, 20);
+    fixture.arrive(&[(20, "a"), (21, "b")]);
+    assert_eq!(fixture.running(), [20, 21]);
+
+    // The worker is the first to notice the expiry, and declines record 20.
+    fixture.now = fixture.now.after(LEASE);
+    assert!(!fixture.leases.is_member_at(fixture.now));
+    fixture.with(|core, now| core.renew_lease(now, now));
+    assert!(fixture.leases.is_membership_expired() && fixture.core.next_deadline() <= fixture.now);
+
+    fixture.take_back(&[21]);
+    fixture.advance_clock(Duration::ZERO);
+    assert!(fixture.leases.is_member_at(fixture.now));
+    assert_eq!(fixture.running(), [20]);
+    fixture.return_unstarted(&[20]);
+    assert_eq!(
+        fixture.dispatched.last().expect("a dispatch").offsets,
+        [20, 21]
+    );
+}
+
+#[test]
+fn retries_do_not_extend_the_wait_for_an_input() {
+    let mut fixture = merged();
+    // Neither input reaches its log end. Timestamps are equal, so the first input goes first.
+    fixture.arrive_at(0, &[(0, "stuck")]);
+    fixture.arrive_at(1, &[(0, "other")]);
+    for _ in 0..2 {
+        assert_eq!(
+            (fixture.running(), fixture.running_of(1)),
+            (vec![0], vec![])
+        );
+        fixture.fail(&[0]);
+        fixture.advance_clock(MAX_MERGE_WAIT / 2);
+    }
+    fixture.fail(&[0]);
+    assert_eq!(fixture.running_of(1), [0]);
+}
+
+#[test]
+fn revoke_of_a_paused_input_bounds_the_wait() {
+    let mut fixture = merged();
+    fixture.with(|core, _| core.pause_by_user(PartitionSlot(1)));
+    fixture.arrive(&[(0, "a")]);
+    fixture.with(|core, _| core.revoked(PartitionSlot(1)));
+    for _ in 0..2 {
+        let deadline = fixture.core.next_deadline();
+        assert!(deadline <= fixture.now.after(MAX_MERGE_WAIT));
+        fixture.advance_clock(deadline.since(fixture.now));
+    }
+    assert_eq!(fixture.running(), [0]);
+}
