@@ -33,7 +33,8 @@ pub struct Stage {
     pub(crate) sinks: Vec<&'static str>,
     pub(crate) commit_interval: Duration,
     pub(crate) order: Order,
-    pub(crate) partitioner: Option<Partitioner>,
+    /// The sinks that have their own partitioner.
+    pub(crate) partitioners: Vec<(&'static str, Partitioner)>,
     pub(crate) settings: Vec<Arc<dyn Fn(Builder) -> Builder + Send + Sync>>,
 }
 
@@ -69,7 +70,7 @@ impl Stage {
             sinks: Vec::new(),
             commit_interval: COMMIT_INTERVAL,
             order: Order::Partition,
-            partitioner: None,
+            partitioners: Vec::new(),
             settings: Vec::new(),
         }
     }
@@ -169,6 +170,8 @@ impl Stage {
     /// Declares a topic that the logic sends to. An emission to any other stops the stage.
     pub fn sink<K: Codec, V: Codec>(mut self, sink: Topic<K, V>) -> Self {
         self.sinks.push(sink.name);
+        self.partitioners
+            .extend(sink.partitioner.map(|partitioner| (sink.name, partitioner)));
         self
     }
 
@@ -190,13 +193,6 @@ impl Stage {
     /// key, so those that get another key may overtake each other. Replaces [`in_timestamp_order`](Self::in_timestamp_order).
     pub fn parallel_keys(mut self) -> Self {
         self.order = Order::Key;
-        self
-    }
-
-    /// Sets the partitioner of the stage's sinks, which must be that of their other producers. Default: the client's
-    /// property `partitioner`, or else [`Partitioner::Murmur2`].
-    pub fn partitioner(mut self, partitioner: Partitioner) -> Self {
-        self.partitioner = Some(partitioner);
         self
     }
 

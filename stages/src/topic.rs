@@ -8,6 +8,7 @@ use keyway::decode::{Decode, Encode};
 use keyway::{Output, Reason};
 
 use crate::message::Message;
+use crate::partitioner::Partitioner;
 use crate::time::to_unix_millis;
 
 /// A codec that reads and writes one type: [`Utf8`](crate::Utf8), [`Bytes`](crate::Bytes), [`Json`](crate::Json),
@@ -23,13 +24,27 @@ pub struct Topic<K, V> {
     pub(crate) name: &'static str,
     pub(crate) key: K,
     pub(crate) value: V,
+    pub(crate) partitioner: Option<Partitioner>,
 }
 
 impl<K: Codec, V: Codec> Topic<K, V> {
     /// Declares a topic. For names that differ between environments see
     /// [`Application::topic_names`](crate::Application::topic_names).
     pub const fn new(name: &'static str, key: K, value: V) -> Self {
-        Self { name, key, value }
+        Self {
+            name,
+            key,
+            value,
+            partitioner: None,
+        }
+    }
+
+    /// Sets how a stage with this [sink](crate::Stage::sink) chooses a key's partition. It must match the topic's other
+    /// producers. Default: the client's property `partitioner`, or else [`Partitioner::Murmur2`].
+    #[must_use]
+    pub const fn partitioner(mut self, partitioner: Partitioner) -> Self {
+        self.partitioner = Some(partitioner);
+        self
     }
 
     /// Returns the name as it was declared.
@@ -38,7 +53,7 @@ impl<K: Codec, V: Codec> Topic<K, V> {
     }
 
     /// Creates a record for this topic, which is sent if the logic returns it. Its key determines its partition, by the
-    /// stage's [`Partitioner`](crate::Partitioner). If encoding fails, the message whose logic returns the emission fails.
+    /// topic's [partitioner](Self::partitioner). If encoding fails, the message whose logic returns the emission fails.
     pub fn send(&self, key: K::Output, value: V::Output) -> Emission {
         let encode = || Ok((self.key.encode(&key)?, self.value.encode(&value)?));
         Emission {

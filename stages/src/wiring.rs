@@ -6,7 +6,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use keyway::for_stages::{Sequencing, handle_wakes, sequence};
+use keyway::for_stages::{Sequencing, handle_wakes, sequence, set_partitioner};
 use keyway::hooks::{Completing, Preparation, Sender, Stored};
 use keyway::{
     Builder, ClientConfig, CommitMode, Keyway, Observer, Ordering, Outcome, Output, Reason, Record,
@@ -91,8 +91,8 @@ impl Wiring {
         if client.get("auto.offset.reset").is_none() {
             builder = builder.start_at(StartAt::Earliest);
         }
-        if let Some(partitioner) = stage.partitioner {
-            builder = builder.property("partitioner", partitioner.property());
+        for (sink, partitioner) in &stage.partitioners {
+            builder = set_partitioner(builder, &application.topic(sink), partitioner.property());
         }
         if let Some(id) = client.get("transactional.id") {
             // With the same `transactional.id`, the stages would fence each other.

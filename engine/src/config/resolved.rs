@@ -1,5 +1,6 @@
 //! The validated configuration, and its public enums.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,6 +90,9 @@ impl Default for CommitMode {
     }
 }
 
+/// The property `partitioner` for single topics of transactional outputs.
+pub(crate) type Partitioners = BTreeMap<Arc<str>, &'static str>;
+
 /// Minimum membership lease: three commit round trips must fit into it.
 pub(crate) const MIN_LEASE: Duration = Duration::from_secs(1);
 
@@ -136,6 +140,7 @@ pub(crate) struct Settings {
     pub(crate) skips_wakes: bool,
     /// True if the handler is that of a stage with wakes.
     pub(crate) handles_wakes: bool,
+    pub(crate) partitioners: Partitioners,
     pub(crate) tracer: Option<Arc<Tracer>>,
     pub(crate) token_provider: Option<TokenProvider>,
 }

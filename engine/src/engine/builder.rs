@@ -35,7 +35,7 @@ use crate::config::budget::DEFAULT_MEMORY_BUDGET;
 use crate::config::causal::Causal;
 use crate::config::key_isolation::KeyIsolation;
 use crate::config::limits::Rate;
-use crate::config::resolved::{CommitMode, MapsWithoutEpoch, Settings, StartAt};
+use crate::config::resolved::{CommitMode, MapsWithoutEpoch, Partitioners, Settings, StartAt};
 use crate::config::route::{Route, RouteSettings};
 use crate::config::sequencing::Sequencing;
 use crate::config::transactional_id::TransactionalId;
@@ -116,6 +116,7 @@ impl Keyway {
             sequencing: None,
             skips_wakes: false,
             handles_wakes: false,
+            partitioners: Partitioners::new(),
             trace: None,
             token_provider: None,
         }
@@ -197,6 +198,7 @@ pub struct Builder {
     pub(super) sequencing: Option<Sequencing>,
     skips_wakes: bool,
     pub(super) handles_wakes: bool,
+    pub(super) partitioners: Partitioners,
     trace: Option<TraceSettings>,
     token_provider: Option<TokenProvider>,
 }

@@ -20,6 +20,12 @@ pub fn handle_wakes(mut builder: Builder) -> Builder {
     builder.skip_wakes(false)
 }
 
+/// Sets the property `partitioner` for the transactional outputs to one topic.
+pub fn set_partitioner(mut builder: Builder, topic: &str, partitioner: &'static str) -> Builder {
+    builder.partitioners.insert(topic.into(), partitioner);
+    builder
+}
+
 /// Returns the scheduled time in Unix milliseconds, if the record is a wake.
 pub fn wake_time(record: &Record) -> Option<i64> {
     record.wake_time()

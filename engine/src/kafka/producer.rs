@@ -155,6 +155,20 @@ impl Producer {
         })
     }
 
+    /// Sets the property `partitioner` for one topic. Call it before the first message.
+    ///
+    /// # Errors
+    /// When librdkafka rejects the topic's name or the partitioner.
+    pub(crate) fn set_partitioner(
+        &self,
+        topic: &str,
+        partitioner: &str,
+    ) -> Result<(), ClientError> {
+        self.native
+            .set_partitioner(topic, partitioner)
+            .map_err(ClientError::of)
+    }
+
     /// Sets the function to call when librdkafka needs a token. Every poll may call it, and so does every step of a
     /// transaction: the first step is the first to need a token.
     pub(crate) fn on_token_refresh(&mut self, request: impl Fn() + Send + 'static) {

@@ -157,7 +157,7 @@ impl Fold {
                 partition = %format_args!("{}-{partition}", record.topic()),
                 runbook = "stages",
                 "the source's producers use different partitioners, murmur2 and CRC32, so a key may have two states: set \
-                 `partitioner=murmur2_random` in the producers built on librdkafka, or `Stage::partitioner` in the stages that write here"
+                 `partitioner=murmur2_random` in the producers built on librdkafka, or `Topic::partitioner` in the stages that write here"
             );
         }
     }

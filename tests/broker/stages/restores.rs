@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use keyway_stages::changelog::Entry;
-use keyway_stages::{Fjall, Restore};
+use keyway_stages::{Fjall, Partitioner, QueryError, Restore};
 
 use super::*;
 use crate::reader::OpenTransaction;
@@ -74,6 +74,10 @@ fn restore_waits_for_open_transaction() {
             .then_some(())
     });
     assert!(!running.is_ready() && !running.restores()[0].is_done);
+    assert_eq!(
+        running.state(&STATE, "a", Partitioner::Murmur2),
+        Err(QueryError::Restoring { partition: 0 })
+    );
     open.abort();
     assert_eq!(fixture.wait_for_texts(&running, 2), ["x", "hiddeny"]);
     wait::until("the application is ready", WAIT_TIMEOUT, || {

@@ -277,25 +277,36 @@ fn created_topics_match_their_sources() {
 }
 
 #[test]
-fn owner_answers_queries_and_sinks_use_crc32() {
+fn each_sink_has_its_own_partitioner() {
+    const CRC32: Topic<Utf8, Utf8> =
+        Topic::new("crc32", Utf8, Utf8).partitioner(Partitioner::Crc32);
     let fixture = Fixture::empty();
-    fixture.create("words", 1, &[]);
-    fixture.create("texts", 12, &[]);
-    fixture.create("state", 1, &[COMPACT]);
+    for (topic, partitions) in [("words", 1), ("texts", 12), ("crc32", 12)] {
+        fixture.create(topic, partitions, &[]);
+    }
+    fixture.produce_words(&[("foobar", "x")]);
+    let copy = |word: Word| vec![CRC32.forward(word.clone()), TEXTS.forward(word)];
+    let stage = Stage::named("s").on(WORDS, copy).sink(CRC32).sink(TEXTS);
+    let running = fixture.start(stage).expect("the application starts");
+    let partitions = ["crc32", "texts"].map(|sink| fixture.read(&running, sink, 1)[0].partition);
+    // The CRC32 of `foobar` is 0x9ef61f95. Murmur2 chooses partition 6.
+    assert_eq!(partitions, [(0x9ef6_1f95_u32 % 12) as i32, 6]);
+    stop(running);
+}
+
+#[test]
+fn only_the_owner_answers_queries() {
+    let fixture = Fixture::new(&[COMPACT]);
     fixture.produce_words(&[("foobar", "x")]);
     let start = || {
         fixture
-            .start(concatenating_stage().partitioner(Partitioner::Crc32))
+            .start(concatenating_stage())
             .expect("the application starts")
     };
     let (owner, query) = (start(), |running: &Running, key| {
         running.state(&STATE, key, Partitioner::Murmur2)
     });
-    // The CRC32 of `foobar` is 0x9ef61f95. Murmur2 chooses partition 6.
-    assert_eq!(
-        fixture.read(&owner, "texts", 1)[0].partition,
-        (0x9ef6_1f95_u32 % 12) as i32
-    );
+
     wait::until("the state", WAIT_TIMEOUT, || {
         (query(&owner, "foobar") == Ok(Some("x".into()))).then_some(())
     });

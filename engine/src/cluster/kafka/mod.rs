@@ -195,7 +195,8 @@ impl KafkaThreads<'_> {
                 client.clone(),
                 settings.token_provider.clone(),
                 self.runtime.clone(),
-            ),
+            )
+            .with_partitioners(settings.partitioners.clone()),
             former: id.former,
             is_stable: id.is_stable,
             group: self.group.clone(),

@@ -252,6 +252,7 @@ impl Builder {
                 sequencing,
                 skips_wakes: self.skips_wakes,
                 handles_wakes: self.handles_wakes,
+                partitioners: self.partitioners,
                 tracer,
                 token_provider: self.token_provider,
             },

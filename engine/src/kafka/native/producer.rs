@@ -5,12 +5,13 @@
 
 use std::ffi::{c_char, c_void};
 use std::ptr::{self, NonNull};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use rdkafka::ClientConfig;
 use rdkafka_sys::{
-    self as sys, rd_kafka_headers_t, rd_kafka_t, rd_kafka_type_t, rd_kafka_vtype_t as Vtype,
-    rd_kafka_vu_t,
+    self as sys, rd_kafka_headers_t, rd_kafka_t, rd_kafka_topic_t, rd_kafka_type_t,
+    rd_kafka_vtype_t as Vtype, rd_kafka_vu_t,
 };
 use smallvec::SmallVec;
 
@@ -29,6 +30,8 @@ pub(crate) struct NativeProducer {
     queue: Option<Queue>,
     /// The log callback's data, which must live as long as the handle.
     callbacks: Box<Callbacks>,
+    /// The topics with their own partitioner. librdkafka keeps a topic's configuration while it has a reference.
+    topics: Mutex<Vec<NonNull<rd_kafka_topic_t>>>,
 }
 
 // SAFETY: librdkafka's handles and queues may be used from any thread.
@@ -100,11 +103,45 @@ impl NativeProducer {
             handle,
             queue: queue.map(Queue),
             callbacks,
+            topics: Mutex::default(),
         })
     }
 
     pub(super) fn handle(&self) -> *mut rd_kafka_t {
         self.handle.as_ptr()
+    }
+
+    /// Sets the property `partitioner` for one topic. It has no effect once the producer has used the topic.
+    pub(crate) fn set_partitioner(&self, topic: &str, partitioner: &str) -> Result<(), Failure> {
+        let (name, value) = (raw::c_string(topic)?, raw::c_string(partitioner)?);
+        let mut text = ErrorText::new();
+        // SAFETY: a live producer, C strings that are copied, and a buffer of the given size. The configuration is ours to
+        // destroy until `rd_kafka_topic_new`, which takes it even if it fails.
+        let topic = unsafe {
+            let config = sys::rd_kafka_default_topic_conf_dup(self.handle());
+            let result = sys::rd_kafka_topic_conf_set(
+                config,
+                c"partitioner".as_ptr(),
+                value.as_ptr(),
+                text.as_mut_ptr(),
+                text.capacity(),
+            );
+            if result != sys::rd_kafka_conf_res_t::RD_KAFKA_CONF_OK {
+                sys::rd_kafka_topic_conf_destroy(config);
+                return Err(Failure::invalid(text.read()));
+            }
+            NonNull::new(sys::rd_kafka_topic_new(
+                self.handle(),
+                name.as_ptr(),
+                config,
+            ))
+        };
+        let topic = topic.ok_or_else(|| Failure::invalid("librdkafka rejects the topic's name"))?;
+        self.topics
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push(topic);
+        Ok(())
     }
 
     /// Passes a message to librdkafka, which copies it. Its delivery report carries `number`, unless this call fails.
@@ -246,6 +283,15 @@ impl Drop for NativeProducer {
     /// Discards messages that were not sent, and blocks until librdkafka has ended its threads.
     fn drop(&mut self) {
         self.queue = None;
+        for topic in self
+            .topics
+            .get_mut()
+            .unwrap_or_else(PoisonError::into_inner)
+            .drain(..)
+        {
+            // SAFETY: owned, and destroyed once, before its producer.
+            unsafe { sys::rd_kafka_topic_destroy(topic.as_ptr()) };
+        }
         // SAFETY: owned, destroyed once; its queue is gone. Purged messages have no reader any more.
         unsafe {
             sys::rd_kafka_purge(

@@ -8,6 +8,7 @@ use rdkafka::config::RDKafkaLogLevel;
 use tokio::runtime::Handle;
 
 use crate::base::runbook;
+use crate::config::resolved::Partitioners;
 use crate::kafka::token_refresh::TokenRefresher;
 use crate::kafka::{ClientError, DeliveryReport, OutputEnds, Producer, StepError, TokenProvider};
 
@@ -39,6 +40,7 @@ pub(crate) struct Producers {
     config: ClientConfig,
     provider: Option<TokenProvider>,
     runtime: Option<Handle>,
+    partitioners: Partitioners,
     /// `None` before the first message, and after a producer was discarded.
     current: Option<Producer>,
     backoff: ReplaceBackoff,
@@ -79,8 +81,16 @@ impl Producers {
             config,
             provider,
             runtime,
+            partitioners: Partitioners::new(),
             current: None,
             backoff: ReplaceBackoff::default(),
+        }
+    }
+
+    pub(crate) fn with_partitioners(self, partitioners: Partitioners) -> Self {
+        Self {
+            partitioners,
+            ..self
         }
     }
 
@@ -187,7 +197,13 @@ impl Producers {
         if self.current.is_none() {
             self.backoff.check_elapsed()?;
             let token_refresh = self.provider.is_some();
-            let producer = Self::create(&self.kind, &self.config, token_refresh);
+            let producer =
+                Self::create(&self.kind, &self.config, token_refresh).and_then(|producer| {
+                    for (topic, partitioner) in &self.partitioners {
+                        producer.set_partitioner(topic, partitioner)?;
+                    }
+                    Ok(producer)
+                });
             let mut producer =
                 producer.inspect_err(|error| self.backoff.record_discard(Some(error.clone())))?;
             self.backoff.created_at = Some(Instant::now());
