@@ -17,6 +17,7 @@ pub struct HttpProcess {
     pub process: Running,
     /// The address that it listens on.
     pub address: String,
+    log: tempfile::NamedTempFile,
 }
 
 impl HttpProcess {
@@ -48,7 +49,16 @@ impl HttpProcess {
                 .filter_map(|url| url.split_once('/'));
             Some(urls.find(|(_, path)| !path.starts_with('*'))?.0.to_owned())
         });
-        Self { process, address }
+        Self {
+            process,
+            address,
+            log,
+        }
+    }
+
+    /// Returns what the process has logged so far.
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.log.path()).expect("the log")
     }
 
     /// Returns the response body of a `GET`.

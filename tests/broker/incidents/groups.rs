@@ -5,7 +5,7 @@ use std::time::Duration;
 use std::{env, fs};
 
 use keyway_tests::cluster::{Cluster, Config};
-use keyway_tests::command::{Running, run_json};
+use keyway_tests::command::run_json;
 use keyway_tests::http_process::HttpProcess;
 use keyway_tests::wait;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
@@ -230,7 +230,6 @@ fn tools_read_the_file_of_the_service() {
 /// Returns the bytes that `group serve` exchanges with the brokers in one poll of one group, on average. The start is
 /// left out: each client lists the cluster once, to find its coordinator.
 fn bytes_per_poll(cluster: &Cluster, groups: usize) -> usize {
-    let log = tempfile::NamedTempFile::new().expect("a file");
     let program = keyway_tests::command::keyway().to_str().expect("text");
     let arguments = [
         "RUST_LOG=debug",
@@ -239,27 +238,21 @@ fn bytes_per_poll(cluster: &Cluster, groups: usize) -> usize {
         "serve",
         "--brokers",
         cluster.bootstrap(),
-        "--http=0",
         "--every=1s",
         "--timeout=60s",
         "-Xdebug=protocol",
     ];
-    let served = Running::program_logged(
-        Path::new("env"),
-        &arguments,
-        log.reopen().expect("the path exists"),
-    );
-    // Each poll lists offsets twice: the log starts and the log ends.
-    let text = wait::until("six polls of each group", VERDICT_TIMEOUT, || {
-        let text = fs::read_to_string(&log).ok()?;
-        let polls = text.split("Received ListOffsetsResponse").count() / 2;
-        (polls > 6 * groups).then_some(text)
+    let served = HttpProcess::program(Path::new("env"), &arguments);
+    wait::until("the first poll of each group", VERDICT_TIMEOUT, || {
+        (served.status()["ready"] == true).then_some(())
     });
-    served.kill();
-    let steady: Vec<_> = text
-        .split("Received ListOffsetsResponse")
-        .skip(2 * 3 * groups)
-        .collect();
+    let start = served.log().len();
+    // Each poll lists offsets twice: the log starts and the log ends.
+    let (steady, polls) = wait::until("three more polls of each group", VERDICT_TIMEOUT, || {
+        let steady = served.log().split_off(start);
+        let polls = steady.matches("Received ListOffsetsResponse").count() / 2;
+        (polls >= 3 * groups).then_some((steady, polls))
+    });
     let size = |line: &str| {
         line.split_once(" bytes")?
             .0
@@ -268,12 +261,7 @@ fn bytes_per_poll(cluster: &Cluster, groups: usize) -> usize {
             .parse::<usize>()
             .ok()
     };
-    let bytes: usize = steady
-        .iter()
-        .flat_map(|part| part.lines())
-        .filter_map(size)
-        .sum();
-    bytes / (steady.len() / 2)
+    steady.lines().filter_map(size).sum::<usize>() / polls
 }
 
 /// `KEYWAY_SERVE_SCALE=100` gives 100 groups and 5,000 other partitions.
