@@ -113,6 +113,28 @@ fn stuck_key_stalls_its_partition_by_default() {
 }
 
 #[test]
+fn catch_up_read_skips_wakes() {
+    let service = Service::default();
+    let mut engine = service.stuck(|builder| builder.skip_wakes(true));
+    engine.feed_record(
+        TestRecord::new("t", 0)
+            .key("bad")
+            .header("keyway.wake", "17"),
+    );
+    engine.feed_record(TestRecord::new("t", 0).key("bad").value("last"));
+    engine.advance(SECOND);
+    assert!(deferred(&mut engine).is_some());
+    service.heal();
+    engine.advance(MINUTE);
+    let done = service.done();
+    assert_eq!(
+        (done.contains(&RECORDS), done.last()),
+        (false, Some(&(RECORDS + 1)))
+    );
+    assert_eq!(committed_offset(&engine, 0), Some(RECORDS + 2));
+}
+
+#[test]
 fn other_keys_pass_a_stuck_key() {
     let service = Service::default();
     let mut engine = service.stuck(|builder| builder);
