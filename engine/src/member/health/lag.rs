@@ -1,5 +1,7 @@
 //! Passes the lag of the member's partitions to [`LagTrends`].
 
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::status::lag_trend::{Lag, LagTrends};
@@ -32,14 +34,11 @@ pub(super) fn add_sample(trends: &mut LagTrends, status: &Status, now: Duration)
 
 /// Returns one problem for each topic that has partitions with growing lag.
 pub(super) fn troubles(trends: &LagTrends, status: &Status, now: Duration) -> Vec<Trouble> {
+    let parts = LazyCell::new(|| {
+        BTreeMap::from_iter(status.partitions.iter().map(|part| (&part.partition, part)))
+    });
     trends.troubles(
-        |partition| {
-            let part = status
-                .partitions
-                .iter()
-                .find(|part| part.partition == *partition)?;
-            Some(lag_of(part, status)?.backlog)
-        },
+        |partition| Some(lag_of(parts.get(partition)?, status)?.backlog),
         now,
     )
 }
