@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use keyway_core::{MAX_MERGE_WAIT, MergePlace, PartitionSlot, RouteId};
+use keyway_core::{
+    CircuitPolicy, CircuitState, CoreConfig, MAX_MERGE_WAIT, MergePlace, PartitionSlot, RouteId,
+};
 
-use crate::support::{Fixture, pinned};
+use crate::support::{Fixture, RETRY_DELAY, pinned};
 
-fn sequential(partitions: u32) -> Fixture {
-    let mut config = pinned(1);
+fn sequential(mut config: CoreConfig, partitions: u32) -> Fixture {
     config.commit.transactional = true;
     let mut fixture = Fixture::with_partitions(config, partitions);
     fixture.core.dispatch_sequentially(RouteId(0));
@@ -16,7 +17,7 @@ fn sequential(partitions: u32) -> Fixture {
 
 /// Returns a merge of two inputs.
 fn merged() -> Fixture {
-    let mut fixture = sequential(2);
+    let mut fixture = sequential(pinned(1), 2);
     fixture
         .core
         .merge_by_timestamp(RouteId(0), 2, Duration::ZERO);
@@ -36,7 +37,7 @@ fn merged() -> Fixture {
 #[test]
 fn lease_resumes_only_after_the_queue_is_taken_back() {
     const LEASE: Duration = Duration::from_secs(10);
-    let mut fixture = sequential(1);
+    let mut fixture = sequential(pinned(1), 1);
     fixture.with(|core, now| {
         core.require_lease(LEASE, now);
         core.renew_lease(now, now);
@@ -91,5 +92,47 @@ fn revoke_of_a_paused_input_bounds_the_wait() {
         assert!(deadline <= fixture.now.after(MAX_MERGE_WAIT));
         fixture.advance_clock(deadline.since(fixture.now));
     }
+    assert_eq!(fixture.running(), [0]);
+}
+
+const OPEN_FOR: Duration = Duration::from_secs(1);
+
+/// Returns two sequences whose circuit breaker was opened by record 0 of the first. The second has a hanging call.
+fn tripped() -> Fixture {
+    let mut config = pinned(2);
+    config.routes[0].circuit = Some(CircuitPolicy {
+        of_last: 1,
+        at_least: 1,
+        open_for: OPEN_FOR,
+        probes: 1,
+        ..CircuitPolicy::default()
+    });
+    let mut fixture = sequential(config, 2);
+    fixture.arrive_at(1, &[(0, "hanging"), (1, "queued")]);
+    fixture.arrive(&[(0, "bad")]);
+    while fixture.circuit_states.is_empty() {
+        fixture.fail(&[0]);
+        fixture.advance_clock(RETRY_DELAY);
+    }
+    fixture
+}
+
+#[test]
+fn probe_is_the_first_record_that_has_not_failed() {
+    let mut fixture = tripped();
+    fixture.arrive(&[(1, "a"), (2, "b")]);
+    fixture.advance_clock(OPEN_FOR);
+    assert_eq!(fixture.running(), [1]);
+    fixture.done(&[1]);
+    assert_eq!(fixture.circuit_states.last(), Some(&CircuitState::Closed));
+}
+
+#[test]
+fn failed_record_replaces_a_blocked_probe() {
+    let mut fixture = tripped();
+    fixture.arrive_at(1, &[(2, "a")]);
+    fixture.advance_clock(OPEN_FOR);
+    assert!(fixture.running().is_empty());
+    fixture.advance_clock(OPEN_FOR / 2);
     assert_eq!(fixture.running(), [0]);
 }

@@ -61,6 +61,14 @@ impl PartitionQueue {
         self.ready.front().copied()
     }
 
+    /// Returns true if the hole map blocks a record below `offset`, and so that offset too.
+    #[inline]
+    pub(super) fn has_blocked_below(&self, offset: Offset) -> bool {
+        self.blocked_by_map
+            .first_key_value()
+            .is_some_and(|(blocked, _)| *blocked < offset)
+    }
+
     pub(crate) fn lanes_behind_map(&self) -> usize {
         self.blocked_by_map.len()
     }
@@ -479,10 +487,9 @@ impl<P> Partition<P> {
     /// Returns true if the backlog has records that may start. If the hole map blocks an older record, it blocks them too.
     #[inline]
     pub(super) fn may_advance_backlog(&self) -> bool {
-        let first_blocked = self.queue.blocked_by_map.first_key_value();
-        let is_allowed =
-            |oldest: &Task<P>| first_blocked.is_none_or(|(blocked, _)| *blocked > oldest.at.offset);
-        self.backlog.front().is_some_and(is_allowed)
+        self.backlog
+            .front()
+            .is_some_and(|oldest| !self.queue.has_blocked_below(oldest.at.offset))
     }
 }
 

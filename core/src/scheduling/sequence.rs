@@ -36,6 +36,8 @@ pub(crate) struct Sequencing {
     pub(crate) merge: Option<Merge>,
     /// The lane that the circuit breaker has chosen for its next probe.
     pub(crate) probe: Option<LaneIndex>,
+    /// When a failed lane first made way for a probe that has not started yet.
+    awaits_probe_since: Option<Timestamp>,
     /// A scratch buffer for the partitions that one pass serves.
     turns: Vec<PartitionSlot>,
 }
@@ -192,22 +194,25 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         })
     }
 
-    /// Returns true if the lane has failed, and the circuit breaker wants to probe another one.
+    /// Returns true if the lane has failed, and the circuit breaker wants to probe another one. If no probe has started
+    /// by the end of the backoff, the other one is blocked, and this lane takes its place.
     #[inline]
-    fn makes_way_for_probe(&self, route: RouteId, index: LaneIndex) -> bool {
-        let state = &self.routes[route.index()];
-        state
-            .circuit
-            .as_ref()
-            .is_some_and(|circuit| !circuit.is_closed())
-            && self.lanes.get(index).has_failed_front()
-            && state
-                .sequencing
-                .as_ref()
-                .is_some_and(|sequencing| sequencing.probe != Some(index))
+    fn makes_way_for_probe(&mut self, route: RouteId, index: LaneIndex, now: Timestamp) -> bool {
+        let state = &mut self.routes[route.index()];
+        if !state.is_breaker_tripped() || !self.lanes.get(index).has_failed_front() {
+            return false;
+        }
+        state.sequencing.as_mut().is_some_and(|sequencing| {
+            sequencing.probe != Some(index)
+                && now
+                    < sequencing
+                        .awaits_probe_since
+                        .get_or_insert(now)
+                        .after(PROBE_BACKOFF)
+        })
     }
 
-    /// Returns where the partition's next record is; `None` if none is ready.
+    /// Returns where the partition's next record is; `None` if none is ready, or the hole map blocks an earlier one.
     #[inline]
     pub(super) fn next_record(&mut self, slot: PartitionSlot) -> Option<Next> {
         let partition = &mut self.partitions[slot.index()];
@@ -236,7 +241,9 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             .into_iter()
             .flatten()
             .min_by_key(|(offset, _)| *offset);
-        lowest.map(|(_, next)| next)
+        lowest
+            .filter(|(offset, _)| !partition.queue.has_blocked_below(*offset))
+            .map(|(_, next)| next)
     }
 
     /// Returns the record that [`Self::next_record`] has found.
@@ -268,7 +275,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let epoch = self.partitions[slot.index()].epoch;
         let index = match next {
             Next::Backlog => return self.start_oldest((route, slot), worker, pending),
-            Next::ReadyLane(index) if self.makes_way_for_probe(route, index) => {
+            Next::ReadyLane(index) if self.makes_way_for_probe(route, index, now) => {
                 self.queue()
                     .block_front(slot, Blocker::Backoff(now.after(PROBE_BACKOFF)));
                 return Start::PassedOver;
@@ -296,7 +303,11 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
                 .sequence
                 .record_waiting(offset, index);
         }
-        self.routes[route.index()].record_start(std::slice::from_ref(&waiting.task));
+        let state = &mut self.routes[route.index()];
+        state.record_start(std::slice::from_ref(&waiting.task));
+        if let Some(sequencing) = &mut state.sequencing {
+            sequencing.awaits_probe_since = None;
+        }
         self.assign_in_sequence(route, worker, waiting.task)
     }
 
