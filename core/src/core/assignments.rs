@@ -231,7 +231,10 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// A sequence first needs its queued records taken back. Otherwise its worker could start one behind those that it
     /// has declined. The next tick then resumes.
     pub(super) fn resume_lease(&mut self, now: Timestamp) {
-        let takes_back_sequence = |command: &Command<P>| matches!(command, Command::TakeBack { route, .. } if self.routes[route.index()].is_sequential());
+        let takes_back_sequence = |command: &Command<P>| match command {
+            Command::TakeBack { route, .. } => self.routes[route.index()].is_sequential(),
+            _ => false,
+        };
         if self.commands.iter().any(takes_back_sequence) {
             return self.lease.postpone_resume();
         }

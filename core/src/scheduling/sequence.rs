@@ -202,14 +202,13 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         if !state.is_breaker_tripped() || !self.lanes.get(index).has_failed_front() {
             return false;
         }
-        state.sequencing.as_mut().is_some_and(|sequencing| {
-            sequencing.probe != Some(index)
-                && now
-                    < sequencing
-                        .awaits_probe_since
-                        .get_or_insert(now)
-                        .after(PROBE_BACKOFF)
-        })
+        match &mut state.sequencing {
+            Some(sequencing) if sequencing.probe != Some(index) => {
+                let since = sequencing.awaits_probe_since.get_or_insert(now);
+                now < since.after(PROBE_BACKOFF)
+            }
+            _ => false,
+        }
     }
 
     /// Returns where the partition's next record is; `None` if none is ready, or the hole map blocks an earlier one.
