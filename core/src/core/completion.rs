@@ -173,17 +173,21 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.partitions[first.slot.index()].in_flight -= run.len();
             self.complete(run, now);
         } else {
-            self.stats.counters.late_results += run.len() as u64;
-            self.partitions[first.slot.index()]
-                .sequence
-                .record_stale_results(run.len());
-            run.iter()
-                .for_each(|at| self.buffers.release_stale(at.bytes));
+            run.iter().for_each(|at| self.discard_late_result(at));
         }
         for at in run {
             self.lanes.get_mut(at.lane).in_flight -= 1;
             self.after_result(route, at.lane, now);
         }
+    }
+
+    /// Accounts for a record that has returned after its assignment ended.
+    fn discard_late_result(&mut self, at: &TaskRef) {
+        self.stats.counters.late_results += 1;
+        self.partitions[at.slot.index()]
+            .sequence
+            .record_stale_result();
+        self.buffers.release_stale(at.bytes);
     }
 
     /// Returns true if the record's assignment is still current, so that its result counts.
@@ -217,15 +221,11 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.apply_handler_result(at, verdict, failed_batch_size, uncounted, now);
             }
         } else {
-            self.stats.counters.late_results += 1;
-            self.partitions[at.slot.index()]
-                .sequence
-                .record_stale_results(1);
+            self.discard_late_result(&at);
             // The worker stopped running this lane after the failure, so the lane must be reopened even though the
             // result is stale.
             let started = !matches!(verdict, Verdict::Returned { .. });
             self.lanes.get_mut(at.lane).failed |= started && verdict.closes_lane();
-            self.buffers.release_stale(at.bytes);
         }
         self.after_result(route, at.lane, now);
     }

@@ -47,6 +47,12 @@ impl<P> Lane<P> {
             .binary_search_by_key(&offset, |failure| failure.offset)
     }
 
+    /// Returns true if the lane's first record has failed before.
+    pub(crate) fn has_failed_front(&self) -> bool {
+        self.front()
+            .is_some_and(|offset| self.failure_index(offset).is_ok())
+    }
+
     /// Returns the route's success counters at the record's last failure; `None` if the record has not failed.
     pub(crate) fn successes_at_failure(&self, offset: Offset) -> Option<SuccessCounters> {
         let found_at = self.failure_index(offset).ok()?;

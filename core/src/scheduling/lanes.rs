@@ -134,13 +134,6 @@ impl<P> Lane<P> {
         self.in_flight_epoch == epoch && !self.failed && self.returned.is_empty()
     }
 
-    /// Returns true if the lane's first record has failed before.
-    pub(crate) fn has_failed_front(&self) -> bool {
-        self.failures
-            .iter()
-            .any(|failure| Some(failure.offset) == self.front())
-    }
-
     /// Records that a record must be retried or dead-lettered, and closes the lane.
     pub(crate) fn mark_failed(&mut self, offset: Offset) {
         self.failed = true;

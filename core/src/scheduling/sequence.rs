@@ -66,8 +66,8 @@ impl SequenceState {
         }
     }
 
-    pub(crate) fn record_stale_results(&mut self, records: usize) {
-        self.stale_records = self.stale_records.saturating_sub(records);
+    pub(crate) fn record_stale_result(&mut self) {
+        self.stale_records = self.stale_records.saturating_sub(1);
     }
 
     /// Records that the membership lease has expired.
