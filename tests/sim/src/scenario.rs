@@ -128,7 +128,6 @@ impl Scenario {
             let idle_wait = Duration::from_micros(rng.pick(&[0, 500, 20_000]));
             self.sequencing = Sequencing::Merge { idle_wait };
             self.core.routes.truncate(1);
-            self.position_reports = true;
             // A run would spend its steps on keep-alive commits and probes before a wait for an input times out.
             self.timeouts = None;
             if let Some(circuit) = &mut self.core.routes[0].circuit {

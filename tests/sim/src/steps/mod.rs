@@ -10,6 +10,7 @@ mod log;
 mod membership;
 mod outputs;
 mod pool;
+mod reports;
 mod time;
 pub(crate) mod transactions;
 mod work;
@@ -119,7 +120,7 @@ pub(crate) fn execute(world: &mut World, step: Step) -> Check {
             world.members[m].runners[r].send();
             Ok(())
         }
-        Step::Report(m, r) => work::report(world, m, r),
+        Step::Report(m, r) => reports::report(world, m, r),
         Step::Reclaim(m, r) => work::take_back(world, m, r),
         Step::Collect(m, route) => pool::collect(world, m, route),
         Step::SetRateLimit(m) => pool::set_rate_limit(world, m),

@@ -7,7 +7,7 @@ use keyway_core::{Sending, Sent, TaskRef, Timestamp};
 
 use super::Step;
 use super::commands::execute_commands;
-use super::work::give_up;
+use super::reports::give_up;
 use crate::assignment::Assignment;
 use crate::coverage::Event;
 use crate::invariants::{Check, ensure};

@@ -4,7 +4,7 @@ use keyway_core::{RouteId, WorkerIndex};
 
 use super::Step;
 use super::commands::execute_commands;
-use super::work::deliver_report;
+use super::reports::deliver_report;
 use crate::coverage::Event;
 use crate::invariants::Check;
 use crate::world::World;

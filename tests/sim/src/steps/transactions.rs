@@ -6,7 +6,7 @@ use keyway_offsets::{HoleMap, Offset};
 use super::commands::execute_commands;
 use super::commit::{commit_result, committed_map, finished, read, store};
 use super::outputs::{revoke_permit, schedule_retry};
-use super::work::give_up;
+use super::reports::give_up;
 use crate::coverage::Event;
 use crate::invariants::{Check, exactly_once};
 use crate::member::{Entry, Request, StagedByPartition};

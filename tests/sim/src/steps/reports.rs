@@ -1,0 +1,315 @@
+//! The step that delivers a worker's report to the core, and its effect on the reference model.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use keyway_core::{
+    CircuitState, Exhausted, PartitionSlot, Report, RouteId, TaskRef, Timestamp, Verdict,
+};
+use keyway_offsets::Offset;
+
+use super::commands::execute_commands;
+use crate::assignment::Assignment;
+use crate::coverage::Event;
+use crate::history::PartitionHistory;
+use crate::invariants::Check;
+use crate::record::Payload;
+use crate::world::World;
+
+/// The result of a record in a report.
+enum Reported {
+    Complete {
+        updates: bool,
+    },
+    Outputs,
+    Staged {
+        updates: bool,
+        bytes: u32,
+    },
+    /// Outputs that are not sent, since an earlier record runs again.
+    HeldBack,
+    Unstarted,
+    Failed {
+        after: Option<Duration>,
+    },
+    GivenUp,
+    DeadLetter,
+    Stop,
+}
+
+impl Reported {
+    fn of(verdict: &Verdict<Payload>) -> Self {
+        match verdict {
+            Verdict::Done | Verdict::Skipped => Reported::Complete { updates: false },
+            Verdict::DoneWith(_) => Reported::Complete { updates: true },
+            Verdict::Outputs { .. } => Reported::Outputs,
+            Verdict::Staged { update, bytes, .. } => Reported::Staged {
+                updates: update.is_some(),
+                bytes: *bytes,
+            },
+            Verdict::Returned { .. } => Reported::Unstarted,
+            Verdict::Failed { after, .. } => Reported::Failed { after: *after },
+            Verdict::GiveUp { .. } => Reported::GivenUp,
+            Verdict::DeadLetter { .. } => Reported::DeadLetter,
+            Verdict::Stop { .. } => Reported::Stop,
+        }
+    }
+}
+
+/// Delivers a worker's next report.
+pub(super) fn report(world: &mut World, m: usize, r: usize) -> Check {
+    let report = world.members[m].runners[r].outbox.pop_front();
+    report.map_or(Ok(()), |report| deliver_report(world, m, report))
+}
+
+/// Delivers a report to the core.
+pub(super) fn deliver_report(world: &mut World, m: usize, mut report: Report<Payload>) -> Check {
+    let now = world.now;
+    let member = &mut world.members[m];
+    let (route, mut batch_failed) = (report.route, report.batch_failed);
+    let finished = report.finished.iter();
+    let mut reported: Vec<_> = finished
+        .map(|end| (end.at, Reported::of(&end.verdict)))
+        .collect();
+    member.check_lease_expiry(now);
+    for (at, reported) in &mut reported {
+        let is_failure = matches!(
+            reported,
+            Reported::Failed { .. } | Reported::GivenUp | Reported::DeadLetter
+        );
+        if is_failure && member.membership.is_cancelled(at) {
+            world.coverage.hit(Event::AttemptCancelled);
+            (*reported, batch_failed) = (Reported::Unstarted, false);
+        }
+    }
+    if let Some(permits) = &member.permits {
+        // A failed record may get its next rate limit permit before the whole report is applied, so revoke its old
+        // permit first.
+        let failed = reported.iter().filter(|(_, reported)| {
+            matches!(
+                reported,
+                Reported::Failed { .. } | Reported::GivenUp | Reported::DeadLetter
+            )
+        });
+        failed.for_each(|(at, _)| permits.revoke(at));
+    }
+    let opened = member.core.counters().circuits_opened;
+    let was_stopped = member.circuits[route.index()] != CircuitState::Closed;
+    let done = take_done_prefix(&mut report);
+    member.core.completed_after(done, report, now);
+    let opens = member.core.counters().circuits_opened > opened;
+    if opens {
+        world.refund_waiting_attempts(m, route);
+        world.members[m].expect_recall(|partition| world.scenario.route(partition) == route);
+    }
+    let held_back = world.members[m].held_back();
+    for (at, reported) in &mut reported {
+        if held_back.contains(&(at.slot, at.offset.get())) {
+            *reported = Reported::HeldBack;
+        }
+    }
+    let (dead_letter_requests, by_failures) = world.members[m].requested_dead_letters(route);
+    let circuit = CircuitChange {
+        dead_letter_requests,
+        opens,
+        was_already_tripped: was_stopped || by_failures,
+    };
+    world.apply_report_to_model(m, route, &reported, batch_failed, circuit);
+    if !held_back.is_empty() {
+        world.members[m].sync_highest_complete();
+    }
+    world.drop_finished_runs(m);
+    execute_commands(world, m)
+}
+
+/// Removes the leading run of successful records from a pinned worker's report. Returns their number, which is all that
+/// the engine's workers report about them.
+fn take_done_prefix(report: &mut Report<Payload>) -> usize {
+    let results = report.finished.iter();
+    let done = match report.worker {
+        Some(_) => results
+            .take_while(|end| end.verdict == Verdict::Done)
+            .count(),
+        None => 0,
+    };
+    report.finished.drain(..done);
+    done
+}
+
+/// The effect of a report on its route's circuit breaker.
+struct CircuitChange {
+    /// Records for which the core requests a dead letter.
+    dead_letter_requests: BTreeSet<(PartitionSlot, i64)>,
+    /// True if this report opened the circuit breaker.
+    opens: bool,
+    /// True if the circuit breaker was not closed when the report arrived.
+    was_already_tripped: bool,
+}
+
+impl World {
+    /// Mirrors the attempts that the core refunds to waiting records when the route's circuit breaker opens. Any other
+    /// change of an attempt number fails the next dispatch check.
+    fn refund_waiting_attempts(&mut self, m: usize, route: RouteId) {
+        self.coverage.hit(Event::CircuitOpened);
+        let member = &mut self.members[m];
+        for (partition, slot) in member.partitions.iter_mut().enumerate() {
+            let (Some(id), Some(assignment)) = (slot.slot, &mut slot.assignment) else {
+                continue;
+            };
+            if self.scenario.route(partition) != route {
+                continue;
+            }
+            for (offset, (spent, due)) in &mut assignment.retries {
+                let is_in_flight =
+                    assignment.in_flight.contains(offset) || assignment.sending.contains(offset);
+                let waits = !is_in_flight && *due != Timestamp::NEVER;
+                let next = Offset::new(*offset).and_then(|at| member.core.next_attempt(id, at));
+                if waits && next == Some(*spent) {
+                    *spent -= 1;
+                    member.starts_left = match *spent {
+                        0 => member.starts_left.map(|left| left + 1),
+                        _ => member.starts_left,
+                    };
+                }
+            }
+        }
+    }
+
+    fn apply_report_to_model(
+        &mut self,
+        m: usize,
+        route: RouteId,
+        reported: &[(TaskRef, Reported)],
+        batch_failed: bool,
+        circuit: CircuitChange,
+    ) {
+        let mut is_stopped = circuit.was_already_tripped;
+        let now = self.now;
+        let member = &mut self.members[m];
+        let policy = self.scenario.core.routes[route.index()].retry;
+        let started = |reported: &&(TaskRef, Reported)| !matches!(reported.1, Reported::Unstarted);
+        // If a batch failed as a whole, the error can't be attributed to one record.
+        let transactional = self.scenario.transactional();
+        let is_attributable = !batch_failed || reported.iter().filter(started).count() <= 1;
+        for (at, reported) in reported {
+            let is_failure = matches!(
+                reported,
+                Reported::Failed { .. } | Reported::GivenUp | Reported::DeadLetter | Reported::Stop
+            );
+            if let Some(assignment) = member.current(at.slot, at.epoch).filter(|_| is_failure) {
+                assignment.record_failure(at.offset.get());
+            }
+            member.on_record_returned(at, matches!(reported, Reported::Unstarted));
+            let offset = at.offset.get();
+            let partition = member.partition_of(at.slot);
+            let is_refunded =
+                circuit.opens && member.core.next_attempt(at.slot, at.offset) == Some(at.attempt);
+            let Some(assignment) = member.current(at.slot, at.epoch) else {
+                continue;
+            };
+            let is_last = is_attributable && policy.is_last(at.attempt) && !is_stopped;
+            let needs_dead_letter = match reported {
+                Reported::DeadLetter => true,
+                Reported::GivenUp => policy.exhausted == Exhausted::DeadLetter,
+                Reported::Failed { .. } => is_last && policy.exhausted == Exhausted::DeadLetter,
+                _ => false,
+            };
+            // A dead letter over the limit may stop the route, and its record is retried.
+            let is_deferred = needs_dead_letter
+                && !transactional
+                && !circuit.dead_letter_requests.contains(&(at.slot, offset));
+            is_stopped |= is_deferred && circuit.opens;
+            let due = match reported {
+                _ if is_deferred => {
+                    self.coverage.hit(Event::DeadLetterOverLimit);
+                    now.after(policy.delay(at))
+                }
+                Reported::Complete { updates } if transactional => {
+                    assignment.stage(offset, *updates, 0);
+                    continue;
+                }
+                Reported::HeldBack => {
+                    assignment.mark_for_rerun(offset);
+                    continue;
+                }
+                Reported::Staged { updates, bytes } => {
+                    assignment.stage(offset, *updates, *bytes);
+                    continue;
+                }
+                Reported::Complete { updates } => {
+                    if *updates {
+                        assignment.rider_state.add(offset);
+                    }
+                    assignment.complete(offset);
+                    continue;
+                }
+                Reported::Outputs | Reported::Unstarted => continue,
+                Reported::Failed { .. } if is_last => {
+                    let past = &mut self.history.partitions[partition];
+                    give_up(policy.exhausted, offset, assignment, past, transactional)
+                }
+                Reported::GivenUp => {
+                    let past = &mut self.history.partitions[partition];
+                    give_up(policy.exhausted, offset, assignment, past, transactional)
+                }
+                Reported::DeadLetter => {
+                    let past = &mut self.history.partitions[partition];
+                    give_up(
+                        Exhausted::DeadLetter,
+                        offset,
+                        assignment,
+                        past,
+                        transactional,
+                    )
+                }
+                Reported::Failed { after } => now.after(after.unwrap_or_else(|| policy.delay(at))),
+                Reported::Stop => Timestamp::NEVER,
+            };
+            let spent = assignment
+                .retries
+                .get(&offset)
+                .map_or(0, |(spent, _)| *spent);
+            // Attempts that failed before a dead letter opened the circuit breaker may be refunded, like those of all
+            // waiting records.
+            let is_not_counted = is_stopped || (is_refunded && !is_last);
+            if is_deferred || (is_not_counted && matches!(reported, Reported::Failed { .. })) {
+                assignment.retries.insert(offset, (spent, due));
+                if spent == 0 {
+                    member.starts_left = member.starts_left.map(|left| left + 1);
+                }
+                self.coverage.hit(Event::AttemptNotCounted);
+            } else {
+                assignment.retries.insert(offset, (spent + 1, due));
+            }
+        }
+    }
+}
+
+/// Applies the policy for exhausted retries. Returns the time of the record's next attempt, which is never.
+pub(super) fn give_up(
+    exhausted: Exhausted,
+    offset: i64,
+    assignment: &mut Assignment,
+    past: &mut PartitionHistory,
+    transactional: bool,
+) -> Timestamp {
+    match exhausted {
+        Exhausted::Skip if transactional => {
+            assignment.stage(offset, false, 0);
+        }
+        Exhausted::DeadLetter if transactional => {
+            assignment.dead_lettered.insert(offset);
+            assignment.maybe_staged_dead_letters.insert(offset);
+        }
+        Exhausted::Skip => {
+            assignment.finish(offset);
+            assignment.complete(offset);
+            past.finished.insert(offset);
+        }
+        Exhausted::DeadLetter => {
+            assignment.dead_lettered.insert(offset);
+        }
+        _ => {}
+    }
+    Timestamp::NEVER
+}
