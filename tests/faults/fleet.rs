@@ -422,9 +422,5 @@ pub(crate) fn backlog() -> usize {
 
 /// Returns the protocol that `KEYWAY_GROUP_PROTOCOL` selects, with the `range` assignor if it is the classic one.
 pub(crate) fn default_protocol() -> Protocol {
-    if Protocol::consumer_is_default() {
-        Protocol::Consumer
-    } else {
-        Protocol::Range
-    }
+    Protocol::selected()[0]
 }
