@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
 """Writes Rust that uses each public item of a release with its exact type. See README.md.
 
-    signatures.py FOLDER_OF_RUSTDOC_JSON OUTPUT_FOLDER
+    signatures.py FOLDER_OF_RUSTDOC_JSON OUTPUT_FOLDER [OUTPUT_FOLDER_OF_AN_EARLIER_RELEASE ..]
+
+Uses that an earlier release already has are left out.
 """
 import json
 import pathlib
@@ -256,4 +258,6 @@ for name, crate in CRATES.items():
                 print(f"{path}: left out a use of {hidden}", file=sys.stderr)
         if len(lines) == before:
             lines.append(f"const _: () = {{ use {path}; }};")
-    pathlib.Path(sys.argv[2], f"{name}.rs").write_text("\n".join(lines) + "\n")
+    earlier = "".join(path.read_text() for folder in sys.argv[3:] for path in pathlib.Path(folder).glob(f"{name}.rs"))
+    if new := [line for line in lines[1:] if line not in earlier]:
+        pathlib.Path(sys.argv[2], f"{name}.rs").write_text("\n".join(lines[:1] + new) + "\n")

@@ -18,4 +18,5 @@ pub mod runs;
 pub mod settings;
 pub mod totals;
 pub mod v0_1_1;
+pub mod v0_1_2;
 pub mod watching;

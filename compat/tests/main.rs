@@ -12,4 +12,5 @@ mod replays;
 mod runs;
 mod stored;
 mod v0_1_1;
+mod v0_1_2;
 mod write;

@@ -17,7 +17,7 @@ use super::{store, stored};
 const SECOND: Duration = Duration::from_secs(1);
 const SENDER: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
-fn orders() -> Builder {
+pub fn orders() -> Builder {
     Keyway::connect("127.0.0.1:1")
         .group("billing")
         .topics(["orders"])
@@ -112,7 +112,7 @@ fn outputs_carry_the_trace_context() {
 }
 
 /// Adds the path of each field, with its type unless it is null.
-fn add_fields(names: &mut BTreeSet<String>, path: &str, value: &Value) {
+pub fn add_fields(names: &mut BTreeSet<String>, path: &str, value: &Value) {
     names.insert(path.to_owned());
     let kind = match value {
         Value::Object(object) => {

@@ -10,7 +10,7 @@ use super::{store, stored, unhex};
 
 const TOPIC_ID: &str = "00112233445566778899aabbccddeeff";
 
-fn partition(number: i32) -> Partition<'static> {
+pub fn partition(number: i32) -> Partition<'static> {
     let id = unhex(&json!(TOPIC_ID)).expect("hex");
     Partition {
         topic: "orders",

@@ -28,7 +28,7 @@ const TOPICS: [&str; 6] = [
 const ELAPSED: Duration = Duration::from_secs(40 * 60);
 
 /// Ann's visit ends after two clicks. Bob's has one click, and its wake is ten minutes away.
-fn recorded_run(application: Application) -> Harness {
+pub fn recorded_run(application: Application) -> Harness {
     let mut test = application.test();
     let click = |name: &str| CLICKS.send(name.into(), "/".into());
     test.send(click("ann")).send(click("ann"));
@@ -37,7 +37,7 @@ fn recorded_run(application: Application) -> Harness {
     test
 }
 
-fn records(test: &mut Harness) -> Vec<Value> {
+pub fn records(test: &mut Harness) -> Vec<Value> {
     let describe = |record: Record| {
         let headers = record.headers().expect("headers");
         let headers = headers.map(|header| json!([header.name(), header.value().map(hex)]));
@@ -53,7 +53,7 @@ fn records(test: &mut Harness) -> Vec<Value> {
 }
 
 /// Returns a cluster with the stored records, in which each stage's group has committed all its input.
-fn after_the_release() -> Harness {
+fn after_the_release(stored: Vec<Value>) -> Harness {
     let raw = |name| {
         Topic::new(
             name,
@@ -67,7 +67,7 @@ fn after_the_release() -> Harness {
         .stage(skipping("history", VISITS.name(), HISTORY.name()))
         .stage(skipping("reports", TICKS, REPORTS.name()))
         .test();
-    for record in stored("stages.jsonl") {
+    for record in stored {
         let mut output = Output::to(record["topic"].as_str().expect("a topic"));
         output = output.key(unhex(&record["key"]).expect("a key"));
         if let Some(value) = unhex(&record["value"]) {
@@ -85,7 +85,11 @@ fn after_the_release() -> Harness {
 
 #[test]
 fn stages_resume_from_stored_changelogs() {
-    let mut test = after_the_release();
+    assert_stages_resume_from(stored("stages.jsonl"));
+}
+
+pub fn assert_stages_resume_from(stored: Vec<Value>) {
+    let mut test = after_the_release(stored);
     test.redeploy(site::application()).run();
     assert_eq!(test.emissions(&REPORTS).len(), 1, "no second tick");
 
@@ -103,8 +107,11 @@ fn stages_resume_from_stored_changelogs() {
 /// So members of 0.1.1 can share a group with today's. Headers may be added.
 #[test]
 fn stages_write_the_same_records() {
+    assert_stages_write(stored("stages.jsonl"));
+}
+
+pub fn assert_stages_write(stored: Vec<Value>) {
     let written = records(&mut recorded_run(site::application()));
-    let stored = stored("stages.jsonl");
     assert_eq!(written.len(), stored.len());
     for (written, stored) in written.iter().zip(&stored) {
         for field in ["topic", "key", "value"] {
