@@ -181,7 +181,7 @@ fn plain_consumer_takes_over_without_loss() {
 }
 
 #[test]
-fn previous_release_takes_over_without_loss() {
+fn release_without_key_offsets_takes_over_without_loss() {
     let world = stopped_with_deferred_key();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let (events, records) = (folder.path().join("events"), RECORDS.to_string());
@@ -203,7 +203,7 @@ fn previous_release_takes_over_without_loss() {
         ],
         &["--events", events.to_str().expect("a UTF-8 path")],
     ];
-    let member = Running::program(released::keyway(), &arguments.concat());
+    let member = Running::program(released::V0_1_1.keyway(), &arguments.concat());
     assert!(member.join(WAIT_TIMEOUT).success());
     assert_eq!(EventLog::read(&events).count(Kind::Done), RECORDS);
     assert_eq!(world.committed()[0].offset, RECORDS as i64);

@@ -1,4 +1,4 @@
-//! The `keyway` command of the previous release, built from this repository's history.
+//! The `keyway` commands of earlier releases, built from this repository's history.
 
 use std::env;
 use std::fs;
@@ -8,41 +8,62 @@ use std::sync::OnceLock;
 
 use crate::command::{cargo, profile_dir};
 
-const VERSION: &str = "0.1.1";
-const RELEASE_COMMIT: &str = "11a998830632";
+/// The environment variable that names a folder with prebuilt binaries `keyway-VERSION`, for a checkout without git
+/// history.
+const COMMANDS_ENV_VAR: &str = "KEYWAY_RELEASED_COMMANDS";
 
-/// The environment variable that names a prebuilt binary of the release, for a checkout without git history.
-const COMMAND_ENV_VAR: &str = "KEYWAY_RELEASED_COMMAND";
+/// A released version.
+#[derive(Debug)]
+pub struct Release {
+    version: &'static str,
+    commit: &'static str,
+    command: OnceLock<PathBuf>,
+}
 
-/// Returns the path of release 0.1.1's command. The first call in a target directory builds it.
-///
-/// # Panics
-/// If the clone lacks the release's commit, or the build fails.
-pub fn keyway() -> &'static Path {
-    static PATH: OnceLock<PathBuf> = OnceLock::new();
-    PATH.get_or_init(|| {
-        if let Some(named) = env::var_os(COMMAND_ENV_VAR) {
-            return named.into();
+/// The last release that writes Java's format by default, and can't read key offsets.
+pub static V0_1_1: Release = Release::new("0.1.1", "11a998830632");
+
+/// The previous release.
+pub static V0_1_2: Release = Release::new("0.1.2", "9a7e50c03676");
+
+impl Release {
+    const fn new(version: &'static str, commit: &'static str) -> Self {
+        Self {
+            version,
+            commit,
+            command: OnceLock::new(),
         }
-        let name = format!("keyway-{RELEASE_COMMIT}");
-        let path = profile_dir().join("examples").join(&name);
-        if !path.exists() {
-            build(&name);
-        }
-        path
-    })
+    }
+
+    /// Returns the path of the release's command. The first call in a target directory builds it.
+    ///
+    /// # Panics
+    /// If the clone lacks the release's commit, or the build fails.
+    pub fn keyway(&self) -> &Path {
+        self.command.get_or_init(|| {
+            if let Some(folder) = env::var_os(COMMANDS_ENV_VAR) {
+                return Path::new(&folder).join(format!("keyway-{}", self.version));
+            }
+            let name = format!("keyway-{}", self.commit);
+            let path = profile_dir().join("examples").join(&name);
+            if !path.exists() {
+                build(self, &name);
+            }
+            path
+        })
+    }
 }
 
 /// Builds in the current target directory, so that only the release's own crates are compiled.
-fn build(name: &str) {
+fn build(release: &Release, name: &str) {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let tree = folder.path();
-    extract_release(tree);
-    // With a different version, the crates don't overwrite the current artifacts.
+    extract_release(release, tree);
+    // With their own version, the crates don't overwrite other artifacts. The manifest of 0.1.1 still says 0.1.0.
     edit_file(&tree.join("Cargo.toml"), |manifest| {
         manifest.replacen(
             "\nversion = \"0.1.0\"",
-            &format!("\nversion = \"{VERSION}\""),
+            &format!("\nversion = \"{}\"", release.version),
             1,
         )
     });
@@ -62,18 +83,19 @@ fn build(name: &str) {
     assert!(status.success(), "the build failed: {cargo:?}");
 }
 
-fn extract_release(tree: &Path) {
+fn extract_release(release: &Release, tree: &Path) {
+    let (version, commit) = (release.version, release.commit);
     let archive = tree.join("release.tar");
     let git = Command::new("git")
-        .args(["archive", RELEASE_COMMIT, "--output"])
+        .args(["archive", commit, "--output"])
         .arg(&archive)
         .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))
         .output()
         .expect("git is installed");
     assert!(
         git.status.success(),
-        "this tree lacks commit {RELEASE_COMMIT} (release {VERSION}). Run `git fetch --unshallow`, or set {COMMAND_ENV_VAR} to \
-         a build of that release: {}",
+        "this tree lacks commit {commit}. Run `git fetch --unshallow`, or set {COMMANDS_ENV_VAR} to a folder with a \
+         build named keyway-{version}: {}",
         String::from_utf8_lossy(&git.stderr)
     );
     let tar = Command::new("tar")

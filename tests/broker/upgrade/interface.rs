@@ -36,7 +36,10 @@ fn field_paths(path: &str, value: &Value) -> BTreeSet<String> {
 
 #[track_caller]
 fn assert_backward_compatible(describe: impl Fn(&Path) -> BTreeSet<String>) {
-    let (before, after) = (describe(released::keyway()), describe(command::keyway()));
+    let (before, after) = (
+        describe(released::V0_1_2.keyway()),
+        describe(command::keyway()),
+    );
     assert!(before.len() > 5, "{before:?}");
     assert_eq!(&before - &after, BTreeSet::new());
 }
@@ -48,7 +51,11 @@ fn tools_keep_their_json_and_metrics() {
     let world = World::on(&cluster, 1, &[]);
     world.fill(10 * KEYS, KEYS);
     let folder = tempfile::tempdir().expect("a temporary directory");
-    run_stuck(&world, released::keyway(), &folder.path().join("events"));
+    run_stuck(
+        &world,
+        released::V0_1_2.keyway(),
+        &folder.path().join("events"),
+    );
 
     let (brokers, group, topic) = (cluster.bootstrap(), &world.group, &world.topic);
     for name in ["parked", "dead"] {
@@ -56,7 +63,10 @@ fn tools_keep_their_json_and_metrics() {
     }
     let failing = "--handler fail:1 --retry 1 --dead-letter dead --records 3";
     let failing = format!("run --brokers {brokers} --group other --topic {topic} {failing}");
-    run_json_with(released::keyway(), &Vec::from_iter(failing.split(' ')));
+    run_json_with(
+        released::V0_1_2.keyway(),
+        &Vec::from_iter(failing.split(' ')),
+    );
 
     // Without `--yes` these change nothing.
     for line in [

@@ -1,4 +1,4 @@
-//! Upgrades and rollbacks between the current command and the real binary of the previous release.
+//! Upgrades and rollbacks between the current command and the real binaries of earlier releases.
 
 mod interface;
 
@@ -9,22 +9,26 @@ use keyway_tests::checker::{Evidence, verify};
 use keyway_tests::cluster::Produced;
 use keyway_tests::command::{self, Running, run_json_with};
 use keyway_tests::event_log::{EventLog, Kind};
-use keyway_tests::world::{CLEAN, WAIT_TIMEOUT, World};
+use keyway_tests::world::{CLEAN, WAIT_TIMEOUT, World, progress};
 use keyway_tests::{released, wait};
 
 const KEYS: usize = 20;
+/// Enough for the stuck key to fill half of the smallest buffer, with values of 8 kB.
+const RECORDS_PER_TAKEOVER: usize = 10_000;
 const RIDER: &str = "7269646572";
 
 /// A handler that fails every attempt for one key.
 const STUCK_KEY_HANDLER: &str = r#"exec:while read -r line; do case $line in
     *'"key":"key-0"'*) echo retry;; *) echo ok;; esac; done"#;
 
-/// `./check` runs this first, so that the binary is built while cargo's lock is free.
+/// `./check` runs this first, so that the binaries are built while cargo's lock is free.
 #[test]
-fn previous_release_builds() {
+fn earlier_releases_build() {
     let decode = ["metadata", "decode", "--committed", "100", "bAAK5gMA"];
-    let decoded = run_json_with(released::keyway(), &decode);
-    assert_eq!(decoded.json["highest_seen"], 109, "{decoded:?}");
+    for release in [&released::V0_1_1, &released::V0_1_2] {
+        let decoded = run_json_with(release.keyway(), &decode);
+        assert_eq!(decoded.json["highest_seen"], 109, "{decoded:?}");
+    }
 }
 
 /// Returns the arguments of `keyway run` for the world's group, with default options and a rider.
@@ -74,7 +78,7 @@ fn started_offsets(log: &EventLog) -> BTreeSet<i64> {
 
 #[test]
 fn rollback_and_upgrade_replay_nothing() {
-    let (current, previous) = (command::keyway(), released::keyway());
+    let (current, previous) = (command::keyway(), released::V0_1_1.keyway());
     let world = World::new(1);
     let folder = tempfile::tempdir().expect("a temporary directory");
     let is_stuck = |record: &Produced| record.offset % KEYS as i64 == 0;
@@ -112,21 +116,84 @@ fn rollback_and_upgrade_replay_nothing() {
         );
     }
 
-    // The key has recovered, and only its records remain.
-    let events = folder.path().join("last");
+    assert_only_stuck_records_remain(&world, previous, logs, &folder.path().join("last"));
+}
+
+/// Runs a member for which the key has recovered, and checks its events after the earlier `logs`.
+fn assert_only_stuck_records_remain(
+    world: &World<'_>,
+    program: &Path,
+    mut logs: Vec<EventLog>,
+    events: &Path,
+) {
+    let records = world.produced().len();
+    let remaining = (records / KEYS).to_string();
     let path = events.to_str().expect("a UTF-8 path");
     let last = run_arguments(
-        &world,
-        &["--handler", "noop", "--records", "30", "--events", path],
+        world,
+        &[
+            "--handler",
+            "noop",
+            "--records",
+            &remaining,
+            "--events",
+            path,
+        ],
     );
     assert!(
-        Running::program(previous, &last)
+        Running::program(program, &last)
             .join(WAIT_TIMEOUT)
             .success()
     );
-    logs.push(EventLog::read(&events));
+    logs.push(EventLog::read(events));
     let evidence = Evidence::of(logs, &world.topic, &world.produced());
     let evidence = evidence.after(&world.topic, &world.committed());
     let stats = verify(&evidence, &CLEAN).unwrap_or_else(|violations| panic!("{violations}"));
-    assert_eq!((stats.finished, stats.repeated), (30 * KEYS, 0));
+    assert_eq!((stats.finished, stats.repeated), (records, 0));
+}
+
+#[test]
+fn previous_release_shares_deferred_keys() {
+    let (current, previous) = (command::keyway(), released::V0_1_2.keyway());
+    let world = World::new(1);
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let events = |step: usize| folder.path().join(step.to_string());
+    // A small buffer, so that the stuck key is deferred.
+    let deferring = ["--defer-keys", "--memory-budget", "16MiB"];
+    let mut logs = Vec::new();
+
+    for program in [current, previous, current] {
+        let record = |n: usize| {
+            let value = if n % KEYS == 0 {
+                "x".repeat(8_000)
+            } else {
+                String::new()
+            };
+            (Some(0), Some(format!("key-{}", n % KEYS)), value)
+        };
+        let new = world.produce((0..RECORDS_PER_TAKEOVER).map(record));
+        let path = events(logs.len());
+        let path = path.to_str().expect("a UTF-8 path");
+        let options = [
+            &["--handler", STUCK_KEY_HANDLER, "--events", path][..],
+            &deferring,
+        ];
+        let member = Running::program(program, &run_arguments(&world, &options.concat()));
+        wait::until("a commit with a key offset", WAIT_TIMEOUT, || {
+            let progress = progress(&world.committed().pop()?);
+            let is_at_end = progress.map().base().get() > new.last()?.offset;
+            (progress.key_offsets().len() == 1 && is_at_end).then_some(())
+        });
+        member.signal("TERM");
+        assert_eq!(member.join(WAIT_TIMEOUT).code(), Some(0), "{program:?}");
+        let log = EventLog::read(Path::new(path));
+        let mut started = started_offsets(&log);
+        started.remove(&0);
+        let offsets = new.iter().map(|record| record.offset);
+        let expected = offsets.filter(|offset| offset % KEYS as i64 != 0).collect();
+        assert_eq!(started, expected, "{program:?}");
+        logs.push(log);
+    }
+
+    assert_only_stuck_records_remain(&world, previous, logs, &events(3));
 }
