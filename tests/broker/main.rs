@@ -56,6 +56,7 @@ mod topics;
 mod transactional_ids;
 mod transactions;
 mod truncation;
+mod unreachable_broker;
 mod upgrade;
 
 use std::time::Duration;

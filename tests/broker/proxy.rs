@@ -1,61 +1,106 @@
-//! A proxy between one client and a single-node cluster. It can simulate a network partition, or a broker that drops
+//! A proxy between one client and each node of a cluster. It can simulate a network partition, or a broker that drops
 //! offset metadata.
 
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
 
 use keyway_tests::cluster::Cluster;
 
 const HOST: &str = "127.0.0.1";
+
+pub(crate) const FETCH: i16 = 1;
+pub(crate) const OFFSET_COMMIT: i16 = 8;
 const OFFSET_FETCH: i16 = 9;
+const METADATA: i16 = 3;
 
 /// Stops accepting connections on drop.
 pub(crate) struct Proxy(Arc<ProxyState>);
 
 #[derive(Default)]
 struct ProxyState {
-    port: u16,
-    broker_port: u16,
-    is_disconnected: Mutex<bool>,
+    /// The port of the proxy and that of the broker, for each node.
+    ports: Vec<(u16, u16)>,
+    traffic: Mutex<Traffic>,
     reconnected: Condvar,
     drops_metadata: AtomicBool,
     is_closed: AtomicBool,
 }
 
+#[derive(Default)]
+struct Traffic {
+    /// The indices of the nodes that can't be reached.
+    disconnected: Vec<usize>,
+    /// The number of responses by API key and node.
+    responses: HashMap<(i16, usize), usize>,
+    /// The bodies of all Metadata responses.
+    metadata: Vec<u8>,
+}
+
 impl Proxy {
     pub(crate) fn start(cluster: &Cluster) -> Self {
-        let (_, broker_port) = cluster.bootstrap().rsplit_once(':').expect("host:port");
-        let listener = TcpListener::bind((HOST, 0)).expect("a free port");
-        let link = Arc::new(ProxyState {
-            port: listener.local_addr().expect("a bound listener").port(),
-            broker_port: broker_port.parse().expect("a single broker's port"),
-            ..ProxyState::default()
-        });
-        let shared = Arc::clone(&link);
-        thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                if shared.is_closed.load(Ordering::Relaxed) {
-                    return;
+        let (mut state, mut listeners) = (ProxyState::default(), Vec::new());
+        for broker in cluster.bootstrap().split(',') {
+            let (_, broker_port) = broker.rsplit_once(':').expect("host:port");
+            let listener = TcpListener::bind((HOST, 0)).expect("a free port");
+            let port = listener.local_addr().expect("a bound listener").port();
+            state
+                .ports
+                .push((port, broker_port.parse().expect("a port")));
+            listeners.push(listener);
+        }
+        let state = Arc::new(state);
+        for (node, listener) in listeners.into_iter().enumerate() {
+            let state = Arc::clone(&state);
+            thread::spawn(move || {
+                for client in listener.incoming().flatten() {
+                    if state.is_closed.load(Ordering::Relaxed) {
+                        return;
+                    }
+                    // The client reconnects after a failure.
+                    let _ = state.connect(node, client);
                 }
-                // The client reconnects after a failure.
-                let _ = shared.connect(client);
-            }
-        });
-        Self(link)
+            });
+        }
+        Self(state)
     }
 
+    /// Returns the value of `bootstrap.servers`.
     pub(crate) fn address(&self) -> String {
-        format!("{HOST}:{}", self.0.port)
+        let addresses = self
+            .0
+            .ports
+            .iter()
+            .map(|(port, _)| format!("{HOST}:{port}"));
+        Vec::from_iter(addresses).join(",")
     }
 
     /// While `true`, nothing is forwarded and no connection is closed, as when packets are dropped.
     pub(crate) fn set_disconnected(&self, is_disconnected: bool) {
-        *self.0.is_disconnected.lock().expect("an unpoisoned lock") = is_disconnected;
+        self.disconnect_only((0..self.0.ports.len()).filter(|_| is_disconnected));
+    }
+
+    /// Disconnects the nodes with these indices like [`set_disconnected`](Self::set_disconnected), and reconnects the others.
+    pub(crate) fn disconnect_only(&self, nodes: impl IntoIterator<Item = usize>) {
+        self.0.traffic().disconnected = nodes.into_iter().collect();
         self.0.reconnected.notify_all();
+    }
+
+    /// Returns the number of responses with this API key from each node.
+    pub(crate) fn responses(&self, api_key: i16) -> Vec<usize> {
+        let traffic = self.0.traffic();
+        let count = |node| traffic.responses.get(&(api_key, node)).copied();
+        Vec::from_iter((0..self.0.ports.len()).map(|node| count(node).unwrap_or(0)))
+    }
+
+    /// Returns true if a Metadata response has named this topic.
+    pub(crate) fn has_listed(&self, topic: &str) -> bool {
+        let traffic = self.0.traffic();
+        let mut windows = traffic.metadata.windows(topic.len());
+        windows.any(|bytes| bytes == topic.as_bytes())
     }
 
     /// From now on, strips the metadata from OffsetFetch responses.
@@ -68,31 +113,48 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         self.0.is_closed.store(true, Ordering::Relaxed);
         self.set_disconnected(false);
-        // Wakes the listener.
-        let _ = TcpStream::connect((HOST, self.0.port));
+        for (port, _) in &self.0.ports {
+            // Wakes the listener.
+            let _ = TcpStream::connect((HOST, *port));
+        }
     }
 }
 
 impl ProxyState {
-    fn connect(self: &Arc<Self>, client: TcpStream) -> io::Result<()> {
-        let broker = TcpStream::connect((HOST, self.broker_port))?;
+    fn traffic(&self) -> MutexGuard<'_, Traffic> {
+        self.traffic.lock().expect("an unpoisoned lock")
+    }
+
+    fn connect(self: &Arc<Self>, node: usize, client: TcpStream) -> io::Result<()> {
+        let broker = TcpStream::connect((HOST, self.ports[node].1))?;
         // The API key and version of each request in flight, by its correlation id.
         let requests = Arc::new(Mutex::new(HashMap::new()));
         let sent = Arc::clone(&requests);
-        self.forward(client.try_clone()?, broker.try_clone()?, move |request| {
-            let number = |at: usize| i16::from_be_bytes([request[at], request[at + 1]]);
-            let mut sent = sent.lock().expect("an unpoisoned lock");
-            sent.insert(request[4..8].to_vec(), (number(0), number(2)));
-        });
+        self.forward(
+            node,
+            client.try_clone()?,
+            broker.try_clone()?,
+            move |request| {
+                let number = |at: usize| i16::from_be_bytes([request[at], request[at + 1]]);
+                let mut sent = sent.lock().expect("an unpoisoned lock");
+                sent.insert(request[4..8].to_vec(), (number(0), number(2)));
+            },
+        );
         let link = Arc::clone(self);
-        self.forward(broker, client, move |response| {
+        self.forward(node, broker, client, move |response| {
             link.advertise_proxy(response);
             let request = requests
                 .lock()
                 .expect("an unpoisoned lock")
                 .remove(&response[..4]);
-            let drops_metadata = link.drops_metadata.load(Ordering::Relaxed);
-            if let (Some((OFFSET_FETCH, version)), true) = (request, drops_metadata) {
+            let Some((api_key, version)) = request else {
+                return;
+            };
+            *link.traffic().responses.entry((api_key, node)).or_default() += 1;
+            if api_key == METADATA {
+                link.traffic().metadata.extend(&*response);
+            }
+            if api_key == OFFSET_FETCH && link.drops_metadata.load(Ordering::Relaxed) {
                 assert!(matches!(version, 8 | 9), "OffsetFetch v{version}");
                 *response = without_metadata(response);
             }
@@ -103,6 +165,7 @@ impl ProxyState {
     /// Forwards frames until either side closes.
     fn forward(
         self: &Arc<Self>,
+        node: usize,
         mut from: TcpStream,
         mut to: TcpStream,
         change: impl Fn(&mut Vec<u8>) + Send + 'static,
@@ -116,11 +179,8 @@ impl ProxyState {
                 let mut frame = vec![0; u32::from_be_bytes(length) as usize];
                 from.read_exact(&mut frame)?;
                 change(&mut frame);
-                let is_disconnected = link.is_disconnected.lock().expect("an unpoisoned lock");
-                drop(
-                    link.reconnected
-                        .wait_while(is_disconnected, |is_disconnected| *is_disconnected),
-                );
+                let is_disconnected = |traffic: &mut Traffic| traffic.disconnected.contains(&node);
+                drop(link.reconnected.wait_while(link.traffic(), is_disconnected));
                 to.write_all(&[&(frame.len() as u32).to_be_bytes(), &frame[..]].concat())
             };
             while forward_frame().is_ok() {}
@@ -128,16 +188,18 @@ impl ProxyState {
         });
     }
 
-    /// Replaces the broker's advertised address with the proxy's. Every response encodes it as a host followed by a
+    /// Replaces the brokers' advertised addresses with the proxy's. Every response encodes one as a host followed by a
     /// 32-bit port.
     fn advertise_proxy(&self, response: &mut [u8]) {
         let address = |port: u16| [HOST.as_bytes(), &u32::from(port).to_be_bytes()].concat();
-        let (broker, proxy) = (address(self.broker_port), address(self.port));
-        while let Some(at) = response
-            .windows(broker.len())
-            .position(|bytes| bytes == broker)
-        {
-            response[at..at + proxy.len()].copy_from_slice(&proxy);
+        for (port, broker_port) in &self.ports {
+            let (broker, proxy) = (address(*broker_port), address(*port));
+            while let Some(at) = response
+                .windows(broker.len())
+                .position(|bytes| bytes == broker)
+            {
+                response[at..at + proxy.len()].copy_from_slice(&proxy);
+            }
         }
     }
 }

@@ -5,7 +5,6 @@ mod coordinator;
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -51,8 +50,6 @@ pub(crate) struct AdminClient {
     request_token: Option<TokenRequester>,
     errors: Mutex<AsyncErrors>,
     coordinator: Coordinator,
-    /// True once the cluster metadata has listed a live controller.
-    has_controller: AtomicBool,
 }
 
 /// Requests a token from the application's provider, without waiting for it.
@@ -118,7 +115,8 @@ impl AdminClient {
             effective.set_log_level(RDKafkaLogLevel::Info);
         }
         let group_id = effective.get("group.id").unwrap_or_default().to_owned();
-        let client = Client::open(&effective, request_token.is_some()).map_err(ClientError::of)?;
+        let client = Client::open(&effective, request_token.is_some(), Duration::ZERO)
+            .map_err(ClientError::of)?;
         let shared = SharedClient::new(client, group_id, false);
         let group = GroupClient::new(Arc::clone(&shared));
         Ok(Self {
@@ -128,7 +126,6 @@ impl AdminClient {
             request_token,
             errors: Mutex::default(),
             coordinator: Coordinator::default(),
-            has_controller: AtomicBool::new(false),
         })
     }
 
@@ -228,11 +225,7 @@ impl AdminClient {
         name: &str,
         timeout: Duration,
     ) -> Result<Option<String>, ClientError> {
-        let start = Instant::now();
-        let broker = self.controller_substitute(timeout)?;
-        self.client()
-            .topic_setting(topic, name, broker, timeout.saturating_sub(start.elapsed()))
-            .map_err(ClientError::of)
+        Ok(self.group.topic_settings(topic, timeout)?.remove(name))
     }
 
     /// Creates a topic. Returns false if it exists.
@@ -246,19 +239,6 @@ impl AdminClient {
         self.client()
             .create_topic(name, partitions, settings, timeout)
             .map_err(ClientError::of)
-    }
-
-    /// Returns any broker if the metadata lists no live controller, as with the mock broker. librdkafka would otherwise
-    /// wait for one until the timeout.
-    fn controller_substitute(&self, timeout: Duration) -> Result<Option<i32>, ClientError> {
-        if !self.has_controller.load(Ordering::Relaxed) {
-            let brokers = self.client().broker_ids(timeout).map_err(ClientError::of)?;
-            if !brokers.contains(&self.client().controller_id()) {
-                return Ok(brokers.first().copied());
-            }
-            self.has_controller.store(true, Ordering::Relaxed);
-        }
-        Ok(None)
     }
 
     /// Like [`GroupClient::committed`]. An open transaction on one partition delays the whole response.

@@ -135,7 +135,13 @@ impl Source {
     /// # Errors
     /// `Fatal` when librdkafka rejects the configuration.
     pub(crate) fn open(config: &SourceConfig) -> Result<(Self, GroupClient, Waker), ClientError> {
-        let client = Client::open(&config.client, config.token_refresh).map_err(ClientError::of)?;
+        let fetch_wait = super::configured_duration(&config.client, "fetch.wait.max.ms");
+        let client = Client::open(
+            &config.client,
+            config.token_refresh,
+            fetch_wait.unwrap_or_default(),
+        )
+        .map_err(ClientError::of)?;
         let property = |name| config.client.get(name).unwrap_or_default();
         let consumer_protocol = property("group.protocol").eq_ignore_ascii_case("consumer");
         let group_id = property("group.id").to_owned();

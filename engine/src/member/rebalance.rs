@@ -23,6 +23,7 @@ use crate::kafka::{Start, TopicPartition};
 impl<C: Cluster> Member<C> {
     pub(super) fn on_rebalance(&mut self, step: RebalanceStep, now: Timestamp) {
         self.partitions.on_coordinator_response();
+        self.records.on_rebalance();
         match &step {
             // An empty assignment does not prove membership: librdkafka sends one after each revoke, without contacting the
             // coordinator.

@@ -283,6 +283,18 @@ fn group_rate_follows_the_assignment() {
 }
 
 #[test]
+fn group_rate_recounts_after_each_rebalance() {
+    let mut engine = engine(noop().group_rate(Rate::per_second(100)));
+    assert_eq!(
+        engine.assign("t", 0).advance(SECOND).status().group_share,
+        Some(1.0)
+    );
+    // A partition is added, and this member gets it in exchange for the old one.
+    engine.revoke("t", 0).feed("t", 1, "a", "");
+    assert_eq!(engine.advance(SECOND).status().group_share, Some(0.5));
+}
+
+#[test]
 fn contradictory_policies_are_rejected() {
     let keyed = base_builder().keyed(|_| Ok(0), |_: &mut u8, _: &Record| ());
     for (builder, reason) in [

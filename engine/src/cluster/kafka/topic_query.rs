@@ -9,7 +9,7 @@ use keyway_core::Timestamp;
 use crate::api::subscription::{Match, Subscription};
 use crate::base::replies::Replies;
 use crate::cluster::Response;
-use crate::kafka::{GroupClient, OffsetSpec, TopicIdentity, TopicPartition};
+use crate::kafka::{ClientError, GroupClient, OffsetSpec, TopicIdentity, TopicPartition};
 
 /// A topic metadata query.
 #[derive(Debug)]
@@ -52,14 +52,11 @@ pub(crate) struct TopicIdsFetched {
 }
 
 /// The request timeout. A healthy broker responds in milliseconds.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The request timeout when the subscription has patterns. The response may list many thousands of topics, and the
 /// connection may not be open yet.
 const PATTERN_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The timeout for log end offsets. The request may wait behind a fetch on the same connection.
-const LOG_END_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The thread that fetches topic metadata.
 pub(crate) struct TopicFetcher {
@@ -100,7 +97,7 @@ impl TopicFetcher {
     fn log_ends(&self, partitions: &[TopicPartition]) -> Vec<(TopicPartition, i64)> {
         let ends = self
             .group
-            .log_positions(partitions, OffsetSpec::Latest, LOG_END_TIMEOUT);
+            .log_positions(partitions, OffsetSpec::Latest, REQUEST_TIMEOUT);
         let ends = ends.unwrap_or_default().into_iter();
         ends.filter_map(|(partition, end)| Some((partition, end.ok()?.0)))
             .collect()
@@ -112,14 +109,8 @@ impl TopicFetcher {
         } else {
             REQUEST_TIMEOUT
         };
-        let partitions = self.group.partitions(timeout).ok()?;
-        let topics = partitions.chunk_by(|one, other| one.topic == other.topic);
-        Some(
-            topics
-                .filter(|topic| self.subscription.reads(&topic[0].topic))
-                .map(<[_]>::len)
-                .sum(),
-        )
+        let partitions = subscribed_partitions(&self.group, &self.subscription, timeout);
+        Some(partitions.ok()?.len())
     }
 
     fn topics(&self) -> Option<FoundTopics> {
@@ -131,4 +122,19 @@ impl TopicFetcher {
         let matched = self.subscription.matches(&topics);
         Some(FoundTopics { topics, matched })
     }
+}
+
+/// Returns the partitions of the subscribed topics, sorted. Only a pattern needs a listing of all topics.
+pub(super) fn subscribed_partitions(
+    group: &GroupClient,
+    subscription: &Subscription,
+    timeout: Duration,
+) -> Result<Vec<TopicPartition>, ClientError> {
+    if !subscription.has_patterns() {
+        return group.partitions_of(subscription.names(), timeout);
+    }
+    let all = group.partitions(timeout)?;
+    let topics = all.chunk_by(|one, other| one.topic == other.topic);
+    let subscribed = topics.filter(|topic| subscription.reads(&topic[0].topic));
+    Ok(subscribed.flatten().cloned().collect())
 }

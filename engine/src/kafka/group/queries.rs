@@ -1,12 +1,12 @@
 //! Broker queries: committed offsets, log ranges and topic metadata.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::GroupClient;
 use crate::kafka::errors::ClientError;
-use crate::kafka::native::{Element, Failure, OffsetSpec, PartitionList};
+use crate::kafka::native::{Element, Failure, NativeTopic, OffsetSpec, PartitionList};
 use crate::kafka::{TopicId, TopicIdentity, TopicPartition};
 
 /// The offset that a group has committed for a partition.
@@ -97,12 +97,17 @@ impl GroupClient {
     ) -> Result<PerPartition<(LogRange, Option<i32>)>, ClientError> {
         let deadline = Instant::now() + timeout;
         let starts = self.log_positions(partitions, OffsetSpec::Earliest, timeout)?;
+        // An unreachable leader has used up the timeout, and must not cost the other partitions their results.
         let remaining = deadline.saturating_duration_since(Instant::now());
-        let ends = self.log_positions(partitions, OffsetSpec::Latest, remaining)?;
+        let reachable = starts.iter().filter(|(_, start)| start.is_ok());
+        let reachable = Vec::from_iter(reachable.map(|(tp, _)| tp.clone()));
+        let ends =
+            self.log_positions(&reachable, OffsetSpec::Latest, remaining.max(timeout / 4))?;
+        let mut ends = ends.into_iter().map(|(_, end)| end);
         let mut extents = Vec::with_capacity(partitions.len());
-        for ((tp, start), (_, end)) in starts.into_iter().zip(ends) {
+        for (tp, start) in starts {
             let extent = start.and_then(|(start, _)| {
-                let (end, leader_epoch) = end?;
+                let (end, leader_epoch) = ends.next().ok_or_else(ClientError::timed_out)??;
                 Ok((LogRange { start, end }, leader_epoch))
             });
             extents.push((tp, extent));
@@ -194,7 +199,26 @@ impl GroupClient {
         Ok(all)
     }
 
-    /// Returns the id of each of these topics. The mock broker does not respond.
+    /// Returns the partitions of those of these topics that exist and are authorized, sorted.
+    ///
+    /// # Errors
+    /// When no broker responds in time.
+    pub(crate) fn partitions_of(
+        &self,
+        topics: &[Arc<str>],
+        timeout: Duration,
+    ) -> Result<Vec<TopicPartition>, ClientError> {
+        let mut all = Vec::new();
+        for (topic, count) in self.describe_topics(topics, timeout, |topic| topic.partitions)? {
+            let topic = Arc::<str>::from(topic);
+            let numbers = (0..).take(count.unwrap_or(0));
+            all.extend(numbers.map(|number| TopicPartition::new(Arc::clone(&topic), number)));
+        }
+        all.sort_unstable();
+        Ok(all)
+    }
+
+    /// Returns the id of each of these topics.
     ///
     /// # Errors
     /// For the whole request if it times out; per topic if that is missing or not authorized.
@@ -203,18 +227,48 @@ impl GroupClient {
         topics: &[Arc<str>],
         timeout: Duration,
     ) -> Result<Vec<TopicIdentity>, ClientError> {
+        self.describe_topics(topics, timeout, |topic| topic_id_of(topic.id))
+    }
+
+    fn describe_topics<T>(
+        &self,
+        topics: &[Arc<str>],
+        timeout: Duration,
+        read: fn(NativeTopic) -> T,
+    ) -> Result<PerTopic<T>, ClientError> {
         let (client, _call) = self.enter()?;
-        let names: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
-        let ids = client.topic_ids(&names, timeout).map_err(ClientError::of)?;
-        let typed = |(topic, id): (String, Result<(i64, i64), Failure>)| {
-            let id = id
-                .map(topic_id_of)
-                .map_err(|failure| ClientError::about(failure, Some(&topic)));
-            (topic, id)
+        // librdkafka rejects a request that names a topic twice.
+        let names = BTreeSet::from_iter(topics.iter().map(|topic| &**topic));
+        let described = client.describe_topics(&Vec::from_iter(names), timeout);
+        let typed = |(name, topic): (String, Result<NativeTopic, Failure>)| {
+            let topic = topic.map_err(|failure| ClientError::about(failure, Some(&name)));
+            (name, topic.map(read))
         };
-        Ok(ids.into_iter().map(typed).collect())
+        Ok(described
+            .map_err(ClientError::of)?
+            .into_iter()
+            .map(typed)
+            .collect())
+    }
+
+    /// Returns a topic's configs by name; none if this client is not authorized to describe them.
+    ///
+    /// # Errors
+    /// When no broker responds in time.
+    pub(crate) fn topic_settings(
+        &self,
+        topic: &str,
+        timeout: Duration,
+    ) -> Result<HashMap<String, String>, ClientError> {
+        let (client, _call) = self.enter()?;
+        client
+            .topic_settings(topic, timeout)
+            .map_err(ClientError::of)
     }
 }
+
+/// The result of a query for each topic.
+type PerTopic<T> = Vec<(String, Result<T, ClientError>)>;
 
 /// Joins the halves of librdkafka's UUID. Brokers without topic ids send zeros, which yield `None`.
 fn topic_id_of((high, low): (i64, i64)) -> Option<TopicId> {

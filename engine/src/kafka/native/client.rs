@@ -11,6 +11,7 @@ use rdkafka_sys::{self as sys, rd_kafka_message_t, rd_kafka_queue_t, rd_kafka_t,
 
 use super::callbacks::{self, CallbackEvent, Callbacks};
 use super::message::NativeRecord;
+use super::queries::any_broker::AnyBroker;
 use super::raw::{self, ErrorText, Failure};
 use crate::kafka::config::consumer_config;
 use crate::kafka::config::diagnose;
@@ -25,6 +26,7 @@ pub(crate) struct Client {
     queue: NonNull<rd_kafka_queue_t>,
     close_queue: NonNull<rd_kafka_queue_t>,
     callbacks: Box<Callbacks>,
+    pub(super) any_broker: AnyBroker,
     closing: AtomicBool,
     destroyed: AtomicBool,
     /// The number of in-progress librdkafka calls from other threads.
@@ -73,7 +75,13 @@ pub(crate) struct MessageFailure {
 
 impl Client {
     /// Creates a consumer and takes its consumer queue, which delivers all records and events from then on.
-    pub(crate) fn open(config: &ClientConfig, token_refresh: bool) -> Result<Self, Failure> {
+    ///
+    /// `fetch_wait` is how long a broker may hold one of its fetches, and with it later requests on that connection.
+    pub(crate) fn open(
+        config: &ClientConfig,
+        token_refresh: bool,
+        fetch_wait: Duration,
+    ) -> Result<Self, Failure> {
         // librdkafka first validates all properties. Then the producer-only ones are removed.
         diagnose::native(config)?;
         let native = diagnose::native(&consumer_config(config))?;
@@ -110,6 +118,7 @@ impl Client {
             queue,
             close_queue,
             callbacks,
+            any_broker: AnyBroker::behind_fetches(fetch_wait),
             closing: AtomicBool::new(false),
             destroyed: AtomicBool::new(false),
             calls: AtomicUsize::new(0),

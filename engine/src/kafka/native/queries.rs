@@ -6,6 +6,7 @@
 //! An admin request to a coordinator must name its broker, or librdkafka can use freed memory (`describe.rs`).
 
 pub(super) mod acls;
+pub(super) mod any_broker;
 mod create;
 pub(super) mod describe;
 
@@ -19,6 +20,7 @@ use rdkafka_sys::{
 };
 
 use self::acls::Rights;
+use self::any_broker::AnyBroker;
 use super::client::Client;
 use super::group::{Event, Queue};
 use super::list::{self, Element, PartitionList};
@@ -47,8 +49,15 @@ impl OffsetSpec {
     }
 }
 
-/// A topic's name, and the two halves of its id.
-pub(crate) type NativeTopicId = (String, Result<(i64, i64), Failure>);
+/// What a broker knows about a topic.
+pub(crate) struct NativeTopic {
+    /// The two halves of its id.
+    pub(crate) id: (i64, i64),
+    pub(crate) partitions: usize,
+}
+
+/// A topic's name and description.
+type Described = (String, Result<NativeTopic, Failure>);
 
 /// The options of one request.
 struct Options(NonNull<rd_kafka_AdminOptions_t>);
@@ -237,66 +246,42 @@ impl Client {
         })
     }
 
-    /// Returns the controller's id in the latest metadata, or -1. Sends no request.
-    pub(crate) fn controller_id(&self) -> i32 {
-        // SAFETY: a live client.
-        unsafe { sys::rd_kafka_controllerid(self.handle(), 0) }
-    }
-
-    /// Requests the cluster metadata, which stays valid while `read` runs. The request covers all topics: otherwise
-    /// librdkafka (2.16.0) lets the broker auto-create the topics in its cache.
     fn read_metadata<T>(
         &self,
         timeout: Duration,
         read: impl FnOnce(*const sys::rd_kafka_metadata) -> T,
     ) -> Result<T, Failure> {
-        let mut metadata = ptr::null();
-        // SAFETY: a live client and an out-parameter for the response, which is written when the code is 0.
-        Failure::check(unsafe {
-            raw::metadata(
-                self.handle(),
-                1,
-                ptr::null_mut(),
-                &mut metadata,
-                raw::millis(timeout),
-            )
-        })?;
-        let found = read(metadata);
-        // SAFETY: the response is ours, and is destroyed once.
-        unsafe { sys::rd_kafka_metadata_destroy(metadata) };
-        Ok(found)
+        // SAFETY: a live client.
+        unsafe { read_metadata(self.handle(), timeout + self.any_broker.fetch_wait, read) }
     }
 
-    /// Returns each topic's id as its two halves, or an error if the topic is missing or not authorized.
-    pub(crate) fn topic_ids(
+    /// Describes each topic, or returns its error if it is missing or not authorized. Creates none.
+    pub(crate) fn describe_topics(
         &self,
         topics: &[&str],
         timeout: Duration,
-    ) -> Result<Vec<NativeTopicId>, Failure> {
+    ) -> Result<Vec<Described>, Failure> {
         let queue = Queue::new(self);
-        let mut ids = Vec::new();
+        let mut described = Vec::new();
         // SAFETY: a live client and its queue; a description is read while it lives.
         unsafe {
-            describe_topics(
-                self.handle(),
-                &queue,
-                topics,
-                false,
-                timeout,
-                |name, topic| {
-                    let error = raw::peek_error(sys::rd_kafka_TopicDescription_error(topic));
-                    let id = error.map(|()| {
-                        let id = sys::rd_kafka_TopicDescription_topic_id(topic);
-                        (
-                            sys::rd_kafka_Uuid_most_significant_bits(id),
-                            sys::rd_kafka_Uuid_least_significant_bits(id),
-                        )
-                    });
-                    ids.push((name, id));
-                },
-            )?;
+            let read = |name, topic| {
+                let error = raw::peek_error(sys::rd_kafka_TopicDescription_error(topic));
+                let topic = error.map(|()| {
+                    let (id, mut partitions) = (sys::rd_kafka_TopicDescription_topic_id(topic), 0);
+                    sys::rd_kafka_TopicDescription_partitions(topic, &mut partitions);
+                    let id = (
+                        sys::rd_kafka_Uuid_most_significant_bits(id),
+                        sys::rd_kafka_Uuid_least_significant_bits(id),
+                    );
+                    NativeTopic { id, partitions }
+                });
+                described.push((name, topic));
+            };
+            let (client, broker) = (self.handle(), &self.any_broker);
+            describe_topics(client, broker, &queue, topics, false, timeout, read)?;
         }
-        Ok(ids)
+        Ok(described)
     }
 
     /// Returns one offset of each partition's log. The list has [`OffsetSpec::as_offset`] in place of offsets.
@@ -306,6 +291,7 @@ impl Client {
         timeout: Duration,
         mut read: impl FnMut(Element<'_>) -> T,
     ) -> Result<Vec<T>, Failure> {
+        let timeout = timeout + self.any_broker.fetch_wait;
         let options = Options::new(
             self,
             rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_LISTOFFSETS,
@@ -383,6 +369,7 @@ impl NativeProducer {
         unsafe {
             describe_topics(
                 self.handle(),
+                &AnyBroker::default(),
                 &queue,
                 topics,
                 true,
@@ -401,6 +388,25 @@ impl NativeProducer {
 const TOPIC_DENIED: i32 =
     sys::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED as i32;
 
+/// Requests the cluster metadata, which stays valid while `read` runs. The request covers all topics: otherwise
+/// librdkafka (2.16.0) lets the broker auto-create the topics in its cache.
+///
+/// # Safety
+/// `client` is alive.
+unsafe fn read_metadata<T>(
+    client: *mut rd_kafka_t,
+    timeout: Duration,
+    read: impl FnOnce(*const sys::rd_kafka_metadata) -> T,
+) -> Result<T, Failure> {
+    let (mut metadata, timeout) = (ptr::null(), raw::millis(timeout));
+    // SAFETY: a live client and an out-parameter for the response, which is written when the code is 0.
+    Failure::check(unsafe { raw::metadata(client, 1, ptr::null_mut(), &mut metadata, timeout) })?;
+    let found = read(metadata);
+    // SAFETY: the response is ours, and is destroyed once.
+    unsafe { sys::rd_kafka_metadata_destroy(metadata) };
+    Ok(found)
+}
+
 /// Describes topics, and passes each description to `read`. With `rights`, descriptions include the authorized
 /// operations.
 ///
@@ -408,6 +414,7 @@ const TOPIC_DENIED: i32 =
 /// `client` is alive and `queue` its own.
 unsafe fn describe_topics(
     client: *mut rd_kafka_t,
+    broker: &AnyBroker,
     queue: &Queue,
     topics: &[&str],
     rights: bool,
@@ -420,15 +427,16 @@ unsafe fn describe_topics(
     let operation = rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS;
     // SAFETY: live client, options and array of C strings; the strings are copied, and so is the collection, which is
     // destroyed once.
-    unsafe {
-        let options = Options::of(client, operation, timeout)?;
-        options.include_rights(rights)?;
-        let collection =
-            sys::rd_kafka_TopicCollection_of_topic_names(pointers.as_mut_ptr(), pointers.len());
-        sys::rd_kafka_DescribeTopics(client, collection, options.0.as_ptr(), queue.0.as_ptr());
-        sys::rd_kafka_TopicCollection_destroy(collection);
-    }
-    let event = wait_for_result(queue, timeout)?;
+    let event = unsafe {
+        broker.request(client, queue, operation, timeout, |options| {
+            options.include_rights(rights)?;
+            let collection =
+                sys::rd_kafka_TopicCollection_of_topic_names(pointers.as_mut_ptr(), pointers.len());
+            sys::rd_kafka_DescribeTopics(client, collection, options.0.as_ptr(), queue.0.as_ptr());
+            sys::rd_kafka_TopicCollection_destroy(collection);
+            Ok(())
+        })
+    }?;
     // SAFETY: the result and all that it points to belong to the event, which lives to the end.
     unsafe {
         let result = sys::rd_kafka_event_DescribeTopics_result(event.0.as_ptr());

@@ -48,7 +48,7 @@ fn destroy_with_requests_in_flight() {
     let bootstrap = broker.bootstrap();
     let first = bootstrap.split(',').next().expect("two addresses");
     config.set("bootstrap.servers", first);
-    let client = Client::open(&config, false).expect("a client");
+    let client = Client::open(&config, false, Duration::ZERO).expect("a client");
     let mut list = PartitionList::with_capacity(8);
     for partition in 0..8 {
         list.push(TOPIC, partition, OffsetSpec::Latest.as_offset(), None, &[])

@@ -60,7 +60,12 @@ impl Partitions {
         if parts.iter().any(|part| part.topic_id.is_some()) {
             self.lease.request_sent(now);
         }
-        cluster.keep_alive(KeepAliveJob { plan, parts });
+        cluster.keep_alive(KeepAliveJob {
+            plan,
+            parts,
+            sent_at: now,
+            has_reached_coordinator: false,
+        });
     }
 
     pub(crate) fn on_keep_alive_response(
@@ -75,12 +80,13 @@ impl Partitions {
         let result = |assignment| *results.get(assignment).unwrap_or(&CommitAnswer::Denied);
         let results: Vec<_> = job.plan.partitions.iter().map(result).collect();
         tracing::trace!(plan = job.plan.id.0, ?results, "keep-alive finished");
-        // `CommitAnswer::Repeat` does not prove that the coordinator responded: the topic id request may have timed
-        // out.
+        // `CommitAnswer::Repeat` does not prove that the coordinator responded: the commit may not have been sent.
         let is_response =
             |result| !matches!(result, &CommitAnswer::Unknown | &CommitAnswer::Repeat);
         if results.iter().any(is_response) {
             self.lease.response_received();
+        } else if job.has_reached_coordinator {
+            self.lease.resent(job.sent_at);
         }
         self.renew_lease(core, now);
         core.keep_alive_finished(&job.plan, &results, now);

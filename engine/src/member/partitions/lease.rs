@@ -141,6 +141,12 @@ impl Lease {
         }
     }
 
+    /// Records that the coordinator was reachable at `sent_at`, although a commit still awaits its response.
+    pub(super) fn resent(&mut self, sent_at: Timestamp) {
+        self.response_received();
+        self.request_sent(sent_at);
+    }
+
     /// Records a response of the coordinator, even an error: the connection that carries the heartbeats works.
     pub(super) fn response_received(&mut self) {
         if let Some(renewal) = &mut self.self_renewal {

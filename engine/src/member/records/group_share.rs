@@ -15,7 +15,7 @@ const RECOUNT_INTERVAL: Duration = Duration::from_secs(60);
 /// The delay before a failed count is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The time between two counts, failed or not, if only the status needs them. Each lists all topics of the cluster.
+/// The time between two counts, failed or not, if only the status needs them. With a pattern, each lists all topics of the cluster.
 const STATUS_RECOUNT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Tracks the two numbers.
@@ -25,6 +25,8 @@ pub(super) struct GroupShare {
     limits_rate: bool,
     assigned: usize,
     total: Option<usize>,
+    /// True if there was a rebalance since the last count was requested.
+    is_stale: bool,
     /// When to count next; `None` while a count is in flight.
     count_at: Option<Timestamp>,
 }
@@ -38,17 +40,23 @@ impl GroupShare {
         }
     }
 
-    /// Sets the number of assigned partitions, and requests a count if it has changed or one is due.
+    /// Makes a count due, since a rebalance may be caused by new partitions.
+    pub(super) fn on_rebalance(&mut self) {
+        self.is_stale = true;
+    }
+
+    /// Sets the number of assigned partitions, and requests a count if one is due.
     pub(super) fn update(&mut self, assigned: usize, cluster: &mut impl Cluster, now: Timestamp) {
-        let has_changed = std::mem::replace(&mut self.assigned, assigned) != assigned;
+        self.assigned = assigned;
         if assigned == 0 && !self.limits_rate {
             return;
         }
         if self
             .count_at
-            .take_if(|at| has_changed || *at <= now)
+            .take_if(|at| self.is_stale || *at <= now)
             .is_some()
         {
+            self.is_stale = false;
             cluster.topic_query(TopicQuery::PartitionCount {
                 is_awaited: self.limits_rate,
             });

@@ -122,6 +122,10 @@ impl Records {
         self.apply_group_share(now);
     }
 
+    pub(crate) fn on_rebalance(&mut self) {
+        self.group_share.on_rebalance();
+    }
+
     pub(crate) fn on_partitions_counted(&mut self, total: Option<usize>, now: Timestamp) {
         self.group_share.on_counted(total, now);
         self.apply_group_share(now);

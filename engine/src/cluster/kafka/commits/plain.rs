@@ -92,7 +92,7 @@ impl Committer {
 
     fn keep_alive(&mut self, job: &mut KeepAliveJob) {
         let owned = Arc::clone(&self.commit_builder.owned);
-        let mut parts = job.with_confirmed_topic_ids(&self.group, &owned);
+        let mut parts = job.confirmed(&self.group, &owned, self.timeout);
         let proved_at = owned.membership_proved_at();
         self.resend(&mut parts);
         // librdkafka reports one topic's error for the whole request, which masks the coordinator's success for other

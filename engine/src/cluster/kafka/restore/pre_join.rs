@@ -23,6 +23,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::REQUEST_TIMEOUT;
 use crate::api::subscription::Subscription;
+use crate::cluster::kafka::topic_query::subscribed_partitions;
 use crate::kafka::{ClientError, GroupClient, TopicPartition};
 
 /// The max age at which a log may belong to a new topic: twice the time that members may take to discover a topic
@@ -50,17 +51,7 @@ impl PreJoinSnapshot {
         group: &GroupClient,
         subscription: &Subscription,
     ) -> Result<Self, ClientError> {
-        let mut partitions = group.partitions(REQUEST_TIMEOUT)?;
-        // Partitions are grouped by topic, so each topic is matched once.
-        let mut last: Option<(Arc<str>, bool)> = None;
-        partitions.retain(|TopicPartition { topic, .. }| match &last {
-            Some((known, reads)) if known == topic => *reads,
-            _ => {
-                let reads = subscription.reads(topic);
-                last = Some((Arc::clone(topic), reads));
-                reads
-            }
-        });
+        let mut partitions = subscribed_partitions(group, subscription, REQUEST_TIMEOUT)?;
         let mut snapshot = Self::default();
         for partition in &partitions {
             let count = snapshot

@@ -1,6 +1,6 @@
 //! Fetches the committed offsets and log ranges of the partitions to restore.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use keyway_offsets::Bound;
@@ -65,8 +65,7 @@ impl Restorer {
     ) -> HashMap<Arc<str>, Result<Option<[u8; 16]>, ClientError>> {
         let is_bound =
             |committed: &Committed| bound_of(&committed.metadata) == Some(Bound::TopicId);
-        // librdkafka rejects a request that names a topic twice.
-        let topics: BTreeSet<Arc<str>> = committed
+        let topics: Vec<Arc<str>> = committed
             .iter()
             .filter(|(_, committed)| committed.as_ref().is_ok_and(is_bound))
             .map(|(name, _)| Arc::clone(&name.topic))
@@ -74,7 +73,6 @@ impl Restorer {
         if topics.is_empty() {
             return HashMap::new();
         }
-        let topics: Vec<_> = topics.into_iter().collect();
         // A broker that can't return topic ids delays only the partitions that need one.
         let ids = match self.group.topic_ids(&topics, REQUEST_TIMEOUT) {
             Ok(ids) => ids,

@@ -1,5 +1,6 @@
 //! Queries for authorized operations and topic configs. None of them changes anything or creates a topic.
 
+use std::collections::HashMap;
 use std::ptr;
 use std::slice;
 use std::time::Duration;
@@ -9,9 +10,7 @@ use rdkafka_sys::rd_kafka_AclOperation_t::{
 };
 use rdkafka_sys::{self as sys, rd_kafka_ResourceType_t, rd_kafka_admin_op_t};
 
-use super::{
-    Client, Failure, Options, Queue, TOPIC_DENIED, array, describe_topics, raw, wait_for_result,
-};
+use super::{Client, Failure, Options, Queue, TOPIC_DENIED, array, describe_topics, raw};
 
 const NO_TOPIC: i32 = sys::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART as i32;
 
@@ -79,7 +78,15 @@ impl Client {
         // SAFETY: a live client and its queue; a description is read while it lives.
         unsafe {
             let read = |_, topic| rights = Some(Rights::of_topic(topic));
-            describe_topics(self.handle(), &queue, &[topic], true, timeout, read)?;
+            describe_topics(
+                self.handle(),
+                &self.any_broker,
+                &queue,
+                &[topic],
+                true,
+                timeout,
+                read,
+            )?;
         }
         match rights {
             Some(Err(failure)) if failure.code == NO_TOPIC => Ok(None),
@@ -87,56 +94,51 @@ impl Client {
         }
     }
 
-    /// Returns a topic config, or `None` if the broker does not show it to this client. The request goes to `broker`,
-    /// or else to the controller.
-    pub(crate) fn topic_setting(
+    /// Returns a topic's configs by name; none if the broker does not show them to this client.
+    pub(crate) fn topic_settings(
         &self,
         topic: &str,
-        name: &str,
-        broker: Option<i32>,
         timeout: Duration,
-    ) -> Result<Option<String>, Failure> {
+    ) -> Result<HashMap<String, String>, Failure> {
         let topic = raw::c_string(topic)?;
         let operation = rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECONFIGS;
-        let options = Options::new(self, operation, timeout)?;
-        broker.map_or(Ok(()), |broker| options.set_broker(broker))?;
-        let queue = Queue::new(self);
+        let (client, queue) = (self.handle(), Queue::new(self));
         // SAFETY: live client, C string, options and queue. The resource is not null, is copied, and is destroyed once.
-        unsafe {
+        let send = |options: &Options| unsafe {
             let kind = rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC;
             let mut resource = sys::rd_kafka_ConfigResource_new(kind, topic.as_ptr());
             if resource.is_null() {
                 return Err(Failure::invalid("a topic without a name"));
             }
             let (options, queue) = (options.0.as_ptr(), queue.0.as_ptr());
-            sys::rd_kafka_DescribeConfigs(
-                self.handle(),
-                ptr::from_mut(&mut resource),
-                1,
-                options,
-                queue,
-            );
+            sys::rd_kafka_DescribeConfigs(client, ptr::from_mut(&mut resource), 1, options, queue);
             sys::rd_kafka_ConfigResource_destroy(resource);
-        }
-        let event = wait_for_result(&queue, timeout)?;
-        // SAFETY: the result and all that it points to belong to the event, which lives to the end.
+            Ok(())
+        };
+        // SAFETY: a live client and its queue. The result and all that it points to belong to the event, which lives to
+        // the end.
         unsafe {
+            let event = self
+                .any_broker
+                .request(client, &queue, operation, timeout, send)?;
             let result = sys::rd_kafka_event_DescribeConfigs_result(event.0.as_ptr());
             if result.is_null() {
-                return Ok(None);
+                return Ok(HashMap::new());
             }
             let mut count = 0;
             let resources = sys::rd_kafka_DescribeConfigs_result_resources(result, &mut count);
             let Some(&resource) = array(resources.cast_const(), count).first() else {
-                return Ok(None);
+                return Ok(HashMap::new());
             };
             // A resource with an error has no entries.
             let entries = sys::rd_kafka_ConfigResource_configs(resource, &mut count);
-            let mut entries = array(entries.cast_const(), count).iter().copied();
-            let entry = entries.find(|&entry| {
-                raw::owned(sys::rd_kafka_ConfigEntry_name(entry)).as_deref() == Some(name)
-            });
-            Ok(entry.and_then(|entry| raw::owned(sys::rd_kafka_ConfigEntry_value(entry))))
+            let entries = array(entries.cast_const(), count)
+                .iter()
+                .filter_map(|&entry| {
+                    let name = raw::owned(sys::rd_kafka_ConfigEntry_name(entry))?;
+                    Some((name, raw::owned(sys::rd_kafka_ConfigEntry_value(entry))?))
+                });
+            Ok(entries.collect())
         }
     }
 }

@@ -296,7 +296,7 @@ impl Transactor {
     /// Sends a keep-alive commit in its own transaction, so that a fenced member can't overwrite its successor's
     /// offsets.
     fn keep_alive(&mut self, job: &mut KeepAliveJob) {
-        let mut parts = job.with_confirmed_topic_ids(&self.group, &self.commit_builder.owned);
+        let mut parts = job.confirmed(&self.group, &self.commit_builder.owned, self.timeout);
         if parts.is_empty() {
             return;
         }

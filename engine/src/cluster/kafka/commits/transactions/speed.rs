@@ -117,10 +117,9 @@ impl Transactor {
     }
 
     fn leaders_respond(&self, topics: &[Arc<str>]) -> bool {
-        let Ok(mut partitions) = self.group.partitions(LEADER_TIMEOUT) else {
+        let Ok(partitions) = self.group.partitions_of(topics, LEADER_TIMEOUT) else {
             return false;
         };
-        partitions.retain(|partition| topics.iter().any(|topic| **topic == *partition.topic));
         let ranges = self.group.log_range(&partitions, LEADER_TIMEOUT);
         ranges
             .is_ok_and(|ranges| !ranges.is_empty() && ranges.iter().all(|(_, range)| range.is_ok()))

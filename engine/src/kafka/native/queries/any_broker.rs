@@ -1,0 +1,76 @@
+//! Requests that any broker can serve, such as for topic ids and topic configs.
+//!
+//! librdkafka (2.16.0) sends them to the controller, and waits for that one broker until the timeout. KRaft brokers name a
+//! random live broker as the controller, which the client may need for nothing else and be unable to reach. So a request
+//! without a prompt response is repeated at a broker that has just responded, and later ones go there first.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use rdkafka_sys::{rd_kafka_admin_op_t, rd_kafka_t};
+
+use super::{Event, Failure, Options, Queue, event_result, read_metadata, wait_for_result};
+
+/// How long the first broker may take. Repeating a request costs a listing of the cluster's topics.
+const FIRST_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Chooses the broker for a client's requests.
+#[derive(Debug, Default)]
+pub(in crate::kafka::native) struct AnyBroker {
+    /// The broker to use instead of the controller.
+    preferred: Mutex<Option<i32>>,
+    /// How long a request may wait behind a fetch on the same connection, which is added to each timeout.
+    pub(in crate::kafka::native) fetch_wait: Duration,
+}
+
+impl AnyBroker {
+    pub(in crate::kafka::native) fn behind_fetches(fetch_wait: Duration) -> Self {
+        Self {
+            fetch_wait,
+            ..Self::default()
+        }
+    }
+
+    /// Calls `send` once or twice, and returns the first result that arrives on `queue`.
+    ///
+    /// # Safety
+    /// `client` is alive and `queue` its own.
+    pub(super) unsafe fn request(
+        &self,
+        client: *mut rd_kafka_t,
+        queue: &Queue,
+        operation: rd_kafka_admin_op_t,
+        timeout: Duration,
+        mut send: impl FnMut(&Options) -> Result<(), Failure>,
+    ) -> Result<Event, Failure> {
+        let started = Instant::now();
+        let remaining = || (timeout + 3 * self.fetch_wait).saturating_sub(started.elapsed());
+        let mut send_to = |broker: Option<i32>| {
+            // SAFETY: a live client, as the caller guarantees.
+            let options = unsafe { Options::of(client, operation, remaining()) }?;
+            broker.map_or(Ok(()), |broker| options.set_broker(broker))?;
+            send(&options)
+        };
+        let preferred = *self.preferred();
+        send_to(preferred)?;
+        let first_timeout = FIRST_BROKER_TIMEOUT.min(timeout / 4) + self.fetch_wait;
+        if let Some(event) = queue.next(first_timeout) {
+            return event_result(Some(event));
+        }
+        // SAFETY: a live client, and a field of the metadata while that lives.
+        let responder =
+            unsafe { read_metadata(client, remaining(), |metadata| (*metadata).orig_broker_id) };
+        // A bootstrap connection has no id.
+        if let Some(broker) = responder.ok().filter(|broker| *broker >= 0) {
+            *self.preferred() = Some(broker);
+            send_to(Some(broker))?;
+        }
+        wait_for_result(queue, remaining())
+    }
+
+    fn preferred(&self) -> MutexGuard<'_, Option<i32>> {
+        self.preferred
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
