@@ -112,6 +112,14 @@ impl Retry {
         self.up_to(self.policy.max.max(delay))
     }
 
+    /// Returns this attempt limit with the delays of `other`.
+    pub(crate) fn with_backoff_of(self, other: Self) -> Self {
+        Self {
+            attempts: self.attempts,
+            ..other.then(self.policy.exhausted)
+        }
+    }
+
     pub(crate) fn policy(&self) -> RetryPolicy {
         RetryPolicy {
             initial: self.policy.initial.min(MAX_DURATION),

@@ -103,6 +103,13 @@ pub(crate) struct HandlerRequirements {
     pub(crate) stream: Option<Arc<StreamSender>>,
 }
 
+impl HandlerRequirements {
+    /// Returns true if a timeout can end a call. A blocking call or a stream's pipeline can't be cancelled.
+    fn can_cancel(&self, handler: &Handler) -> bool {
+        matches!(handler, Handler::Async(_)) && self.stream.is_none()
+    }
+}
+
 /// The default of [`Route::stuck_after`]: longer than a handler's usual timeouts, and equal to Kafka's default
 /// `max.poll.interval.ms`.
 const DEFAULT_STUCK_AFTER: Duration = Duration::from_secs(300);
@@ -147,6 +154,16 @@ impl Route {
             own_settings,
             defaults,
         ))
+    }
+
+    /// Returns this route's handler with the settings of `previous`, except a timeout that it can't have.
+    pub(crate) fn with_settings_of(mut self, previous: Self) -> Self {
+        self.own_settings = previous.own_settings;
+        let handler = self.handler.as_ref();
+        if !handler.is_some_and(|handler| self.needs.can_cancel(handler)) {
+            self.own_settings.timeout = None;
+        }
+        self
     }
 
     /// Creates a route for a blocking function. It runs on a pool of threads, which are started on demand.
@@ -223,9 +240,7 @@ impl Route {
     pub fn stream() -> (Self, RecordStream) {
         let (sender, records) = StreamSender::new();
         let handler_sender = Arc::clone(&sender);
-        // Don't replace stuck calls: a stalled pipeline would not consume the extra records either.
-        let mut route =
-            Self::async_handler(move |record| handler_sender.offer(record)).replace_stuck(0);
+        let mut route = Self::async_handler(move |record| handler_sender.offer(record));
         route.needs.stream = Some(sender);
         (route, records)
     }
@@ -341,6 +356,7 @@ impl Route {
     /// min.
     pub fn retry(mut self, retry: Retry) -> Self {
         self.own_settings.retry = Some(retry);
+        self.own_settings.retry_delay = Some(retry);
         self
     }
 
@@ -415,9 +431,11 @@ impl Route {
         self
     }
 
-    /// Retries indefinitely with a fixed delay: short for [`Retry::every`].
-    pub fn retry_delay(self, delay: Duration) -> Self {
-        self.retry(Retry::every(delay))
+    /// Sets a fixed delay between attempts, as [`Retry::every`] has. The attempt limit, and what follows it, stay as an
+    /// earlier [`Route::retry`] or the builder's defaults set them.
+    pub fn retry_delay(mut self, delay: Duration) -> Self {
+        self.own_settings.retry_delay = Some(Retry::every(delay));
+        self
     }
 }
 

@@ -30,6 +30,7 @@ mod outputs;
 mod overload;
 mod riders;
 mod running;
+mod shorthands;
 mod shutdown;
 mod spans;
 mod status_helpers;

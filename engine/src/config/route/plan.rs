@@ -35,6 +35,9 @@ macro_rules! settings {
             pub(crate) fn names(&self) -> Vec<&'static str> {
                 let mut names = Vec::new();
                 $(names.extend(self.$name.is_some().then_some(stringify!($name)));)+
+                if self.retry.is_some() {
+                    names.retain(|name| *name != "retry_delay");
+                }
                 names
             }
         }
@@ -50,7 +53,9 @@ settings! {
     batch_bytes: usize,
     batch_wait: Duration,
     batch_same_lane: bool,
+    // Only the attempt limit of `retry` counts, and only the backoff of `retry_delay`. `Route::retry` sets both.
     retry: Retry,
+    retry_delay: Retry,
     circuit: Circuit,
     dead_letters: DeadLetters,
     allow_output_loops: bool,
@@ -93,9 +98,11 @@ impl RoutePlan {
         own: RouteSettings,
         defaults: &RouteSettings,
     ) -> Self {
-        let is_async = matches!(handler, Handler::Async(_)) && needs.stream.is_none();
-        // A default timeout applies only to async handlers: a blocking call or a stream's pipeline can't be cancelled.
-        let timeout = own.timeout.or(defaults.timeout.filter(|_| is_async));
+        let timeout = own
+            .timeout
+            .or(defaults.timeout.filter(|_| needs.can_cancel(&handler)));
+        // A stalled pipeline would not consume the extra records of replaced calls either.
+        let replace_stuck = own.replace_stuck.or(needs.stream.as_ref().map(|_| 0));
         let settings = own.or(defaults);
         let batch = BatchConfig::default();
         Self {
@@ -112,7 +119,8 @@ impl RoutePlan {
                 wait: settings.batch_wait.unwrap_or(batch.wait),
                 same_lane: settings.batch_same_lane.unwrap_or(batch.same_lane),
             },
-            retry: settings.retry.unwrap_or_default(),
+            retry: (settings.retry.unwrap_or_default())
+                .with_backoff_of(settings.retry_delay.unwrap_or_default()),
             timeout,
             single_task: settings.single_task.unwrap_or(false),
             circuit: settings.circuit,
@@ -121,7 +129,9 @@ impl RoutePlan {
                 key: settings.key_rate,
             },
             stuck_after: settings.stuck_after.unwrap_or(DEFAULT_STUCK_AFTER),
-            replace_stuck: settings.replace_stuck.unwrap_or(DEFAULT_REPLACE_STUCK),
+            replace_stuck: replace_stuck
+                .or(settings.replace_stuck)
+                .unwrap_or(DEFAULT_REPLACE_STUCK),
             dead_letters: settings.dead_letters,
             output_loops: settings.allow_output_loops.unwrap_or(false),
             overload: OverloadPolicy {

@@ -22,7 +22,7 @@ impl Builder {
         O: HandlerResult,
         F: Future<Output = O> + Send + 'static,
     {
-        self.route(Route::async_handler_with(state, handler))
+        self.with_handler_of(Route::async_handler_with(state, handler))
     }
 
     /// Sets an async handler that gets a clone of `state` with each batch; see [`Route::async_batch_handler_with`].
@@ -36,7 +36,7 @@ impl Builder {
         O: BatchHandlerResult,
         F: Future<Output = O> + Send + 'static,
     {
-        self.route(Route::async_batch_handler_with(state, handler))
+        self.with_handler_of(Route::async_batch_handler_with(state, handler))
     }
 
     /// Sets a handler that needs exclusive use of a resource, such as a connection; see [`Route::handler_with`].
@@ -45,7 +45,7 @@ impl Builder {
         init: impl Fn() -> Result<S, Failure> + Send + Sync + 'static,
         handler: impl Fn(&mut S, &Record) -> O + Send + Sync + 'static,
     ) -> Self {
-        self.route(Route::handler_with(init, handler))
+        self.with_handler_of(Route::handler_with(init, handler))
     }
 
     /// Sets a batch handler that needs exclusive use of a resource; see [`Route::batch_handler_with`].
@@ -54,7 +54,7 @@ impl Builder {
         init: impl Fn() -> Result<S, Failure> + Send + Sync + 'static,
         handler: impl Fn(&mut S, Vec<Record>) -> O + Send + Sync + 'static,
     ) -> Self {
-        self.route(Route::batch_handler_with(init, handler))
+        self.with_handler_of(Route::batch_handler_with(init, handler))
     }
 
     /// Sets a handler that gets the state of its record's key; see [`Route::keyed`].
@@ -63,12 +63,12 @@ impl Builder {
         load: impl Fn(&Record) -> Result<T, Failure> + Send + Sync + 'static,
         handler: impl Fn(&mut T, &Record) -> O + Send + Sync + 'static,
     ) -> Self {
-        self.route(Route::keyed(load, handler))
+        self.with_handler_of(Route::keyed(load, handler))
     }
 
     /// Hands the records of the default route to a [`RecordStream`] in place of a handler.
     pub fn stream(self) -> (Self, RecordStream) {
         let (route, records) = Route::stream();
-        (self.route(route), records)
+        (self.with_handler_of(route), records)
     }
 }

@@ -131,9 +131,13 @@ impl Builder {
         self
     }
 
-    /// Commits at this interval, without transactions: short for [`CommitMode::Periodic`]. Default: 1 s.
+    /// Commits at this interval. [`CommitMode::Transactional`] stays on; any other mode becomes [`CommitMode::Periodic`].
+    /// Default: 1 s.
     pub fn commit_interval(self, interval: Duration) -> Self {
-        self.commit_mode(CommitMode::Periodic(interval))
+        match self.commit {
+            CommitMode::Transactional(_) => self.commit_mode(CommitMode::Transactional(interval)),
+            _ => self.commit_mode(CommitMode::Periodic(interval)),
+        }
     }
 
     /// Sets how long to wait for the broker's response to a commit. After that the commit's outcome is unknown.

@@ -39,12 +39,20 @@ impl Builder {
         self
     }
 
+    /// Replaces the default route's handler, and keeps its settings.
+    pub(super) fn with_handler_of(mut self, route: Route) -> Self {
+        match self.route.take() {
+            Some(previous) => self.route(route.with_settings_of(previous)),
+            None => self.route(route),
+        }
+    }
+
     /// Sets a blocking handler, on a pool of threads, for the default route; see [`Route::handler`].
     pub fn handler<O: HandlerResult>(
         self,
         handler: impl Fn(&Record) -> O + Send + Sync + 'static,
     ) -> Self {
-        self.route(Route::handler(handler))
+        self.with_handler_of(Route::handler(handler))
     }
 
     /// Sets a CPU-bound handler, on a rayon pool, for the default route; see [`Route::cpu_handler`].
@@ -52,7 +60,7 @@ impl Builder {
         self,
         handler: impl Fn(&Record) -> O + Send + Sync + 'static,
     ) -> Self {
-        self.route(Route::cpu_handler(handler))
+        self.with_handler_of(Route::cpu_handler(handler))
     }
 
     /// Sets an async handler, on tokio, for the default route; see [`Route::async_handler`].
@@ -61,7 +69,7 @@ impl Builder {
         O: HandlerResult,
         F: Future<Output = O> + Send + 'static,
     {
-        self.route(Route::async_handler(handler))
+        self.with_handler_of(Route::async_handler(handler))
     }
 
     /// Sets a handler of batches, on a pool of threads, for the default route; see [`Route::batch_handler`].
@@ -69,7 +77,7 @@ impl Builder {
         self,
         handler: impl Fn(Vec<Record>) -> O + Send + Sync + 'static,
     ) -> Self {
-        self.route(Route::batch_handler(handler))
+        self.with_handler_of(Route::batch_handler(handler))
     }
 
     /// Sets a CPU-bound batch handler, on a rayon pool, for the default route; see [`Route::cpu_batch_handler`].
@@ -77,7 +85,7 @@ impl Builder {
         self,
         handler: impl Fn(Vec<Record>) -> O + Send + Sync + 'static,
     ) -> Self {
-        self.route(Route::cpu_batch_handler(handler))
+        self.with_handler_of(Route::cpu_batch_handler(handler))
     }
 
     /// Sets an async handler of batches, on tokio, for the default route; see [`Route::async_batch_handler`].
@@ -89,7 +97,7 @@ impl Builder {
         O: BatchHandlerResult,
         F: Future<Output = O> + Send + 'static,
     {
-        self.route(Route::async_batch_handler(handler))
+        self.with_handler_of(Route::async_batch_handler(handler))
     }
 
     /// Changes the settings that all routes have in common: the default route and those of [`Builder::topic`]. A route's own

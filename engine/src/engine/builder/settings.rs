@@ -10,7 +10,6 @@ use self::values::{ByteRate, Bytes, Fraction, Parsed};
 use super::Builder;
 use crate::config::circuit_breaker::Circuit;
 use crate::config::limits::Rate;
-use crate::config::resolved::CommitMode;
 use crate::config::retry::Retry;
 use crate::config::route::RouteSettings;
 use keyway_core::{Adaptive, Exhausted};
@@ -127,12 +126,7 @@ impl Builder {
         self = set_if_some(self, settings.memory, |it, Bytes(bytes)| {
             it.memory_budget(bytes)
         });
-        set_if_some(self, settings.commit_interval, |it, interval| {
-            match it.commit {
-                CommitMode::Transactional(_) => it.commit_mode(CommitMode::Transactional(interval)),
-                _ => it.commit_interval(interval),
-            }
-        })
+        set_if_some(self, settings.commit_interval, Self::commit_interval)
     }
 }
 
@@ -145,8 +139,10 @@ impl Settings {
             }
         }
         let retry = self.retry.map(|it| it.apply_to(route.retry));
+        let backoff = self.retry.map(|it| it.apply_to(route.retry_delay));
         let circuit = self.circuit.map(|it| it.apply_to(route.circuit));
         replace(&mut route.retry, retry, fill_unset);
+        replace(&mut route.retry_delay, backoff, fill_unset);
         replace(&mut route.circuit, circuit, fill_unset);
         replace(
             &mut route.adaptive,
@@ -221,7 +217,7 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
-    use crate::{ClientConfig, Keyway, Record, Route};
+    use crate::{ClientConfig, CommitMode, Keyway, Record, Route};
 
     const SECOND: Duration = Duration::from_secs(1);
 
