@@ -13,6 +13,7 @@ use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, Member, WAIT_TIMEOUT, World};
 
 use crate::STEP_TIMEOUT;
+use crate::proxy::Proxy;
 
 /// The limit for a call that must not block. A drop that waited for the engine would take at least 10 s.
 const MAX_DROP_TIME: Duration = Duration::from_secs(1);
@@ -162,11 +163,13 @@ fn shutdown_is_bounded_without_a_broker() {
     let cluster = Cluster::with(RESTARTABLE);
     let world = World::on(&cluster, 1, &[]);
     world.fill(100, 100);
+    let proxy = Proxy::start(&cluster);
     let start = |world: &World<'_>, name: &str| {
         let bounded = |builder: keyway::Builder| builder.commit_timeout(COMMIT_TIMEOUT);
         let one_hour = Duration::from_secs(3_600);
         world
             .member(name)
+            .property("bootstrap.servers", &proxy.address())
             .short_session()
             .with(bounded)
             .with(move |builder| builder.commit_interval(one_hour))
@@ -195,13 +198,15 @@ fn shutdown_is_bounded_without_a_broker() {
         assert_eq!((report.records, report.all_committed), (100, false));
     }
 
-    // Nothing is lost. Once the broker is back, all records run again, unless librdkafka still delivers the final commit
-    // that timed out.
+    // A client that is still closing would deliver its final commit, as `mock::shutdown::final_commit_may_arrive_late`
+    // shows. Without that, all records run again.
+    proxy.set_disconnected(true);
     cluster.start_node(1);
     let next = world.member("next").start();
-    world.until_committed();
+    world.until("all records run again", |seen| {
+        (0..100).all(|offset| seen.starts(0, offset) == 2)
+    });
     next.end();
-    world.seen(|seen| assert!((1..100).all(|offset| seen.starts(0, offset) == seen.starts(0, 0))));
     world.verify(&CLEAN);
 }
 

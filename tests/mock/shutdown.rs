@@ -220,3 +220,20 @@ fn record_limit_is_exact() {
     assert_eq!((report.records, run.seen.started().len()), (777, 777));
     assert!(report.all_committed);
 }
+
+/// The client outlives the engine until it has closed, and keeps trying to send what it has.
+#[test]
+fn final_commit_may_arrive_late() {
+    let world = World::filled(3);
+    let run = world.start(|builder| {
+        let builder = builder.commit_interval(Duration::from_secs(3_600));
+        builder.handler(|_: &Record| ())
+    });
+    run.until_done(3);
+    run.until_status("the first commit", |status| status.commits > 0);
+    keyway_tests::listeners::take_down(&world.broker);
+    run.engine.stop(Duration::ZERO);
+    assert!(!run.end().expect("a requested stop").all_committed);
+    world.broker.broker_up(1).expect("a broker 1");
+    world.until_committed(3);
+}

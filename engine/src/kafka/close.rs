@@ -1,16 +1,17 @@
 //! Client shutdown: leave the group, wait until nothing uses the client, then destroy it.
 //!
 //! ```text
-//!   Source::leave (bounded, on the member thread)
-//!        |
-//!   Source dropped --> closer thread: leave, if not done --> calls and records gone? --> destroy
-//!                                                              | timed out
-//!                                                              v
-//!                                                        leaked and logged
+//!   Source left or dropped --> closer thread: leave --> calls and records gone? --> destroy
+//!                                               |                 | timed out
+//!   Source::leave waits, up to its deadline <---'                 v
+//!                                                           leaked and logged
 //! ```
-//! The closer thread is never joined, since librdkafka can take long to destroy a client while a broker is unreachable.
+//! Only the closer thread calls librdkafka once the close has begun, and it is never joined. librdkafka (2.16.0) waits for
+//! its own thread without a timeout, and that drops a request unanswered if the close ends first
+//! (`rd_kafka_cgrp_op_serve`). It can also take long to destroy a client while a broker is unreachable.
 
 use std::mem;
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -101,22 +102,20 @@ impl CloseWatch {
     }
 }
 
-/// How long the closer thread tries to leave the group if the source has not finished leaving.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the closer thread tries to leave the group.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The poll timeout while leaving the group.
 const POLL_TIMEOUT: Duration = Duration::from_millis(20);
 /// How often the closer thread checks whether the client is still in use.
 const IN_USE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Leaves the group. No other thread may poll the client meanwhile.
-pub(super) fn leave(
+fn leave(
     shared: &SharedClient,
     rebalance: &mut Rebalance,
-    deadline: Instant,
     static_member: StaticMember,
 ) -> LeaveOutcome {
-    let client = shared.client();
-    shared.begin_leave();
+    let (client, deadline) = (shared.client(), Instant::now() + LEAVE_TIMEOUT);
     let mut poller = LeavePoller {
         shared,
         rebalance,
@@ -133,13 +132,10 @@ pub(super) fn leave(
             poller.poll(false);
         }
     }
-    // The closer thread may get here after an unfinished `leave`. librdkafka accepts only the first close call.
     if let Some(failure) = client.fatal() {
         return LeaveOutcome::Fatal(ClientError::of(failure));
     }
-    if !shared.begin_closing() {
-        poller.rebalance.respond_empty(shared, true);
-    } else if let Err(failure) = client.begin_close() {
+    if let Err(failure) = client.begin_close() {
         return LeaveOutcome::Fatal(ClientError::of(failure));
     }
     while !client.is_closed() {
@@ -193,12 +189,12 @@ impl LeavePoller<'_> {
 }
 
 /// How a dropped source leaves its group.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) enum LeaveMode {
-    /// Notifies the coordinator.
-    #[default]
-    Leave,
+    /// Notifies the coordinator, and reports the outcome if someone waits for it.
+    Leave(StaticMember, Option<Sender<LeaveOutcome>>),
     /// Sends nothing, like a crashed process. The group notices after the session timeout.
+    #[default]
     None,
 }
 
@@ -229,16 +225,12 @@ fn close(
     timeout: Duration,
     leave_mode: LeaveMode,
 ) {
-    match leave_mode {
-        LeaveMode::Leave => {
-            leave(
-                &shared,
-                &mut rebalance,
-                Instant::now() + LEAVE_TIMEOUT,
-                StaticMember::Stays,
-            );
-        }
-        LeaveMode::None => shared.begin_leave(),
+    // Waits for a group call of another thread that began before the leave.
+    drop(shared.lock());
+    if let LeaveMode::Leave(static_member, waiter) = leave_mode {
+        let outcome = leave(&shared, &mut rebalance, static_member);
+        // The waiter may have timed out.
+        let _ = waiter.map(|waiter| waiter.send(outcome));
     }
     let client = shared.client();
     client.reject_calls();

@@ -100,10 +100,7 @@ impl GroupClient {
         act: impl FnOnce(&Client) -> Result<T, NotSent>,
     ) -> Result<T, NotSent> {
         let (client, _call) = self.enter().map_err(|_| NotSent::Closed)?;
-        let leave_state = self.shared.lock();
-        if leave_state.has_begun() {
-            return Err(NotSent::Closed);
-        }
+        let _lock = self.shared.lock_unless_leaving().ok_or(NotSent::Closed)?;
         if !guard() {
             return Err(NotSent::Guard);
         }
@@ -116,6 +113,8 @@ impl GroupClient {
     /// Returns the current membership; `None` while this client is not in the group.
     pub(crate) fn membership(&self) -> Option<Membership> {
         let (client, _call) = self.enter().ok()?;
+        // A closing librdkafka may never respond.
+        let _lock = self.shared.lock_unless_leaving()?;
         joined(client)
     }
 

@@ -12,7 +12,7 @@ mod unreadable;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rdkafka::ClientConfig;
 use rdkafka_sys::rd_kafka_resp_err_t as Rd;
@@ -155,7 +155,7 @@ impl Source {
             truncations: HashMap::new(),
             topics: TopicNames::default(),
             fetched: FetchedBytes::default(),
-            leave_mode: LeaveMode::Leave,
+            leave_mode: LeaveMode::Leave(StaticMember::Stays, None),
             close_timeout: config.close_timeout,
             is_eager: true,
         };
@@ -377,8 +377,12 @@ impl Source {
     /// Commit before this call; later commits are rejected. Returns after `within` at the latest, and another thread
     /// finishes the rest.
     pub(crate) fn leave(mut self, within: Duration, static_member: StaticMember) -> LeaveOutcome {
-        let deadline = Instant::now() + within;
-        close::leave(&self.shared, &mut self.rebalance, deadline, static_member)
+        let (waiter, outcome) = std::sync::mpsc::channel();
+        self.leave_mode = LeaveMode::Leave(static_member, Some(waiter));
+        drop(self);
+        outcome
+            .recv_timeout(within)
+            .unwrap_or(LeaveOutcome::Unfinished)
     }
 
     /// Stops like a crashed process: releases no partitions and does not notify the coordinator.
@@ -393,7 +397,7 @@ impl Drop for Source {
             Arc::clone(&self.shared),
             std::mem::take(&mut self.rebalance),
             self.close_timeout,
-            self.leave_mode,
+            std::mem::take(&mut self.leave_mode),
         );
     }
 }

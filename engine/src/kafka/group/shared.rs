@@ -1,6 +1,6 @@
 //! The native client with its group lock.
 
-use std::mem;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -15,17 +15,10 @@ pub(in crate::kafka) struct SharedClient {
     group_id: String,
     has_consumer_protocol: bool,
     closing: Arc<Closing>,
-    leave_state: Mutex<LeaveState>,
+    group_lock: Mutex<()>,
+    is_leaving: AtomicBool,
     pub(super) in_doubt: InDoubtCommits,
     pub(super) request_limit: RequestLimit,
-}
-
-/// The client's progress in leaving its group.
-#[derive(Debug, Default)]
-pub(in crate::kafka) struct LeaveState {
-    has_begun: bool,
-    /// True once librdkafka was told to close the consumer.
-    is_closing: bool,
 }
 
 impl SharedClient {
@@ -39,7 +32,8 @@ impl SharedClient {
             group_id,
             has_consumer_protocol,
             closing: Arc::default(),
-            leave_state: Mutex::default(),
+            group_lock: Mutex::default(),
+            is_leaving: AtomicBool::new(false),
             in_doubt: InDoubtCommits::default(),
             request_limit: RequestLimit::default(),
         })
@@ -63,31 +57,28 @@ impl SharedClient {
     }
 
     /// Takes the group lock, which guards commit submission and assignment changes.
-    pub(in crate::kafka) fn lock(&self) -> MutexGuard<'_, LeaveState> {
-        self.leave_state
+    pub(in crate::kafka) fn lock(&self) -> MutexGuard<'_, ()> {
+        self.group_lock
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Rejects all further commits, since the client is leaving its group.
+    /// Rejects all further group calls of other threads, since the client is leaving its group. It does not take the group
+    /// lock, whose holder may be waiting for librdkafka.
     pub(in crate::kafka) fn begin_leave(&self) {
-        self.lock().has_begun = true;
+        self.is_leaving.store(true, Ordering::SeqCst);
     }
 
-    /// Returns true for the first caller, which must close the librdkafka consumer.
-    pub(in crate::kafka) fn begin_closing(&self) -> bool {
-        !mem::replace(&mut self.lock().is_closing, true)
+    /// Takes the group lock, unless the client is leaving its group.
+    pub(super) fn lock_unless_leaving(&self) -> Option<MutexGuard<'_, ()>> {
+        let is_leaving = || self.is_leaving.load(Ordering::SeqCst);
+        let lock = (!is_leaving()).then(|| self.lock());
+        lock.filter(|_| !is_leaving())
     }
 
     /// Drops the reply queues of timed-out commits, which must not outlive the client.
     pub(in crate::kafka) fn clear_in_doubt_commits(&self) {
         self.in_doubt.forget();
-    }
-}
-
-impl LeaveState {
-    pub(super) fn has_begun(&self) -> bool {
-        self.has_begun
     }
 }
 

@@ -201,3 +201,24 @@ fn open_rejects_unknown_property() {
         .expect_err("librdkafka knows its properties");
     assert!(error.to_string().contains("no.such.property"), "{error}");
 }
+
+/// librdkafka never responds to a group call that races with the end of its close. Here the group lock stands in for one.
+#[test]
+fn leave_is_bounded_while_a_call_hangs() {
+    let broker = broker(1);
+    let Consumer { source, group, .. } = Consumer::reading(&broker);
+    let watch = source.close_watch();
+    let (left, outcome) = mpsc::channel();
+    let guard = || {
+        thread::spawn(move || {
+            left.send(source.leave(Duration::from_millis(100), StaticMember::Stays))
+        });
+        assert_eq!(
+            outcome.recv_timeout(WAIT_TIMEOUT),
+            Ok(LeaveOutcome::Unfinished)
+        );
+        false
+    };
+    assert!(group.under_lock(guard, |_| Ok(())).is_err());
+    assert_eq!(watch.wait(WAIT_TIMEOUT), CloseState::Closed);
+}
