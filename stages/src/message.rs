@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use keyway::Record;
 use keyway::causality::RESERVED_PREFIX;
 use keyway::decode::Undecodable;
+use keyway::for_stages::CopiedSchemaIds;
 
 use crate::time::from_unix_millis;
 use crate::topic::{Codec, Topic};
@@ -25,6 +26,7 @@ pub struct Message<K, V> {
     pub offset: i64,
     /// The record's headers in their order, without those of causal delivery. A value is `None` if it is null.
     pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub(crate) schema_ids: CopiedSchemaIds,
 }
 
 impl<K, V> Message<K, V> {
@@ -37,6 +39,7 @@ impl<K, V> Message<K, V> {
             partition: 0,
             offset: 0,
             headers: Vec::new(),
+            schema_ids: CopiedSchemaIds::default(),
         }
     }
 
@@ -65,6 +68,7 @@ impl<K, V> Message<K, V> {
             partition: self.partition,
             offset: self.offset,
             headers: self.headers,
+            schema_ids: self.schema_ids,
         }
     }
 }
@@ -74,13 +78,18 @@ impl<K: Codec, V: Codec> Topic<K, V> {
         &self,
         record: &Record,
     ) -> Result<Message<K::Output, V::Output>, Undecodable> {
+        let (headers, mut schema_ids) = (headers_of(record), CopiedSchemaIds::default());
+        for (name, value) in &headers {
+            schema_ids.add(record, name, value.as_deref());
+        }
         Ok(Message {
             key: record.key_as(self.key.clone())?,
             value: record.value_as(self.value.clone())?,
             time: record.timestamp().map_or(UNIX_EPOCH, from_unix_millis),
             partition: record.partition(),
             offset: record.offset(),
-            headers: headers_of(record),
+            headers,
+            schema_ids,
         })
     }
 }

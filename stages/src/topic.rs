@@ -65,13 +65,23 @@ impl<K: Codec, V: Codec> Topic<K, V> {
     }
 
     /// Like [`send`](Self::send), with the message's time and headers. To re-key or convert it, use [`Message::map`] first.
+    ///
+    /// The headers `__key_schema_id` and `__value_schema_id` stay only if the key or the value encodes to the same bytes.
     #[doc(alias("copy", "repartition"))]
     pub fn forward(&self, message: Message<K::Output, V::Output>) -> Emission {
-        Emission {
+        let mut emission = Emission {
             headers: message.headers,
             timestamp: Some(to_unix_millis(message.time)).filter(|millis| *millis > 0),
             ..self.send(message.key, message.value)
+        };
+        if let Ok((key, value)) = &emission.encoded {
+            message.schema_ids.remove_stale(
+                &mut emission.headers,
+                key.as_deref(),
+                value.as_deref(),
+            );
         }
+        emission
     }
 }
 

@@ -1,9 +1,11 @@
 //! Outputs: records that a handler returns to have them sent.
 
+pub(crate) mod schema_ids;
 mod topics;
 
 use std::sync::Arc;
 
+use self::schema_ids::CopiedSchemaIds;
 pub(crate) use self::topics::OutputTopics;
 use crate::api::record::{Record, UnreadableHeaders};
 use crate::base::debug_text::debug_as_text;
@@ -31,9 +33,10 @@ pub struct Output {
     value: Option<Vec<u8>>,
     headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     timestamp: Option<i64>,
+    schema_ids: CopiedSchemaIds,
 }
 
-debug_as_text!(Output: topic, partition, timestamp; key, value, headers);
+debug_as_text!(Output: topic, partition, timestamp; key, value, headers; hide schema_ids);
 
 impl Output {
     /// Creates an output to this topic. Key and value are null until they are set. To avoid copying the name for each
@@ -46,6 +49,7 @@ impl Output {
             value: None,
             headers: Vec::new(),
             timestamp: None,
+            schema_ids: CopiedSchemaIds::default(),
         }
     }
 
@@ -147,13 +151,16 @@ impl Output {
         self
     }
 
-    /// Appends all headers of a record, unchanged.
+    /// Appends all headers of a record. `__key_schema_id` and `__value_schema_id` are sent only if the output has the
+    /// record's key or value, since readers would decode other bytes with the wrong schema.
     ///
     /// # Errors
     /// When the record's headers are malformed.
     pub fn headers_of(mut self, record: &Record) -> Result<Self, UnreadableHeaders> {
         let headers = record.headers()?;
         self.headers.extend(headers.map(|header| {
+            self.schema_ids
+                .add(record, header.name_bytes(), header.value());
             let value = header.value().map(<[u8]>::to_vec);
             (header.name_bytes().to_vec(), value)
         }));
@@ -214,9 +221,11 @@ impl Output {
     /// Returns the headers in the producer's format.
     pub(crate) fn raw_headers(&self) -> Vec<RawHeader<'_>> {
         let headers = self.headers.iter();
+        let mut headers =
+            Vec::from_iter(headers.map(|(name, value)| (name.as_slice(), value.as_deref())));
+        self.schema_ids
+            .remove_stale(&mut headers, self.key.as_deref(), self.value.as_deref());
         headers
-            .map(|(name, value)| (name.as_slice(), value.as_deref()))
-            .collect()
     }
 
     pub(crate) fn outgoing<'m>(&'m self, headers: &'m [RawHeader<'m>]) -> Outgoing<'m> {

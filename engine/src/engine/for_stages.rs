@@ -2,6 +2,7 @@
 
 use crate::admin::Group;
 use crate::api::errors::group::GroupError;
+pub use crate::api::output::schema_ids::CopiedSchemaIds;
 use crate::api::record::Record;
 pub use crate::api::wake::WAKE_HEADER;
 pub use crate::config::sequencing::Sequencing;

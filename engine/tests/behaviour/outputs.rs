@@ -183,3 +183,56 @@ fn crash_resends_uncommitted_outputs() {
     engine.run().crash().run();
     assert_eq!(output_values(&engine), ["1", "2", "2"]);
 }
+
+// It needs no broker: the outputs are built from the record alone.
+#[cfg(not(on_broker))]
+#[test]
+fn schema_id_header_stays_only_with_its_bytes() {
+    const KEY: &str = "__key_schema_id";
+    const VALUE: &str = "__value_schema_id";
+    type Make = fn(&Record) -> Result<Output, keyway::UnreadableHeaders>;
+    let cases: [(Make, &[&str]); 7] = [
+        (|it| Output::copy_of(it, "out"), &[KEY, "other", VALUE]),
+        (
+            |it| Ok(Output::copy_of(it, "out")?.value("new")),
+            &[KEY, "other"],
+        ),
+        (
+            |it| Ok(Output::copy_of(it, "out")?.key("new")),
+            &["other", VALUE],
+        ),
+        (
+            |it| Output::to("out").key_of(it).value("new").headers_of(it),
+            &[KEY, "other"],
+        ),
+        (
+            |it| Ok(Output::to("out").headers_of(it)?.key_of(it).value("v")),
+            &[KEY, "other", VALUE],
+        ),
+        (|it| Output::to("out").headers_of(it), &["other"]),
+        (
+            |it| {
+                Output::to("out")
+                    .value("new")
+                    .header(VALUE, "own")
+                    .headers_of(it)
+            },
+            &[VALUE, "other"],
+        ),
+    ];
+    for (make, expected) in cases {
+        let mut engine = engine(base_builder().handler(make));
+        let record = TestRecord::new("t", 0).key("k").value("v");
+        engine.feed_record(
+            record
+                .header(KEY, "1")
+                .header("other", "")
+                .header(VALUE, "2"),
+        );
+        let headers = engine.run().outputs()[0].headers.iter();
+        assert_eq!(
+            Vec::from_iter(headers.map(|(name, _)| String::from_utf8_lossy(name))),
+            expected
+        );
+    }
+}

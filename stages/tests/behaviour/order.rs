@@ -223,3 +223,40 @@ fn forward_keeps_time_and_headers() {
         (3, Some(&b"shop"[..]), None)
     );
 }
+
+#[test]
+fn forward_drops_the_schema_id_of_new_bytes() {
+    const KEY: &str = "__key_schema_id";
+    const VALUE: &str = "__value_schema_id";
+    type Change = fn(Word) -> Word;
+    let cases: [(Change, [bool; 2]); 4] = [
+        (|word| word, [true, true]),
+        (|word| word.map(|key, _| (key, "new".into())), [true, false]),
+        (
+            |word| word.map(|_, value| ("new".into(), value)),
+            [false, true],
+        ),
+        (
+            |mut word| {
+                word.value.push('!');
+                word
+            },
+            [true, false],
+        ),
+    ];
+    for (change, expected) in cases {
+        let stage = Stage::named("s").on(WORDS, move |word| TEXTS.forward(change(word)));
+        let mut test = application_of(stage.sink(TEXTS)).test();
+        test.send(
+            WORDS
+                .send("k".into(), "v".into())
+                .header(KEY, "1")
+                .header(VALUE, "2"),
+        );
+        let copy = test.run().messages(&TEXTS).remove(0);
+        assert_eq!(
+            [KEY, VALUE].map(|name| copy.header(name).is_some()),
+            expected
+        );
+    }
+}
