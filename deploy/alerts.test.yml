@@ -37,10 +37,11 @@ tests:
     alert_rule_test:
       - {eval_time: 31m, alertname: KeywayDeadLetter, exp_alerts: []}
 
-  - name: a deferred key pages at half of the retention
+  - name: a waiting record pages at half of the retention
     interval: 1m
     input_series:
       - {series: 'keyway_deferred_retention_used_ratio{job="billing",topic="orders"}', values: '0+0.01x60'}
+      - {series: 'keyway_retention_used_ratio{job="shipping",topic="orders"}', values: '0+0.01x60'}
     alert_rule_test:
       - {eval_time: 48m, alertname: KeywayRetentionAtRisk, exp_alerts: []}
       - eval_time: 53m
@@ -48,7 +49,11 @@ tests:
         exp_alerts:
           - exp_labels: {job: billing, severity: page, topic: orders}
             exp_annotations:
-              summary: 'billing: a deferred key of orders has used half of the retention'
+              summary: 'billing: an unprocessed record of orders has used half of the retention'
+              runbook: docs/runbook.md#retention-at-risk
+          - exp_labels: {job: shipping, severity: page, topic: orders}
+            exp_annotations:
+              summary: 'shipping: an unprocessed record of orders has used half of the retention'
               runbook: docs/runbook.md#retention-at-risk
 
   - name: deleted records page, whether found while running or at startup

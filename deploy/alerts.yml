@@ -75,12 +75,13 @@ groups:
           summary: '{{ $labels.job }}: records became dead letters'
           runbook: 'docs/runbook.md#dead-letters'
 
+      # Members before 0.1.3 have only the second gauge.
       - alert: KeywayRetentionAtRisk
-        expr: max by (job, topic) (keyway_deferred_retention_used_ratio) >= 0.5
+        expr: max by (job, topic) (keyway_retention_used_ratio >= 0.5 or keyway_deferred_retention_used_ratio >= 0.5)
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: '{{ $labels.job }}: a deferred key of {{ $labels.topic }} has used half of the retention'
+          summary: '{{ $labels.job }}: an unprocessed record of {{ $labels.topic }} has used half of the retention'
           runbook: 'docs/runbook.md#retention-at-risk'
 
       # The second line catches a loss that a member found at startup, before its first scrape.

@@ -424,3 +424,18 @@ fn produce_error_fails_the_attempt() {
         }
     }
 }
+
+#[test]
+fn summary_counts_shed_records() {
+    let shed = |options: &str| {
+        let (summary, _) =
+            Run::start(&format!("--generate 50,1,10 --records 50 {options}")).success();
+        ["expired", "superseded"].map(|name| summary[name].as_u64().expect(name) > 0)
+    };
+    assert_eq!(shed(""), [false, false]);
+    assert_eq!(
+        shed("--expire-after 1ms --handler sleep:20ms"),
+        [true, false]
+    );
+    assert_eq!(shed("--latest-wins --handler sleep:20ms"), [false, true]);
+}

@@ -6,6 +6,7 @@
 //! only part of a request.
 
 mod keep_alive;
+mod overflow;
 mod plan;
 mod response;
 pub(crate) mod rider;
@@ -16,6 +17,8 @@ use std::collections::VecDeque;
 
 pub use self::keep_alive::KeepAlive;
 pub(crate) use self::keep_alive::{KeepAliveHandler, KeepAliveState, KeepAlives};
+pub use self::overflow::CommitOverflow;
+pub(crate) use self::overflow::OverflowWatch;
 pub(crate) use self::schedule::Commits;
 pub(crate) use self::state::CommitState;
 use crate::command::Command;

@@ -77,6 +77,8 @@ pub(crate) struct Deferral<P> {
     /// The partition of the last catch-up read. Partitions are served round-robin.
     last_read: PartitionSlot,
     schedule: ReviewSchedule,
+    /// The records of deferred keys that are known to be deleted, until the caller takes the count.
+    pub(crate) deleted_records: u64,
 }
 
 impl<P> Default for Deferral<P> {
@@ -88,6 +90,7 @@ impl<P> Default for Deferral<P> {
             slots: BTreeSet::new(),
             last_read: PartitionSlot(0),
             schedule: ReviewSchedule::default(),
+            deleted_records: 0,
         }
     }
 }

@@ -57,6 +57,8 @@ pub use command::{
     Arrival, Command, CommitAnswer, CommitFinished, CommitPlan, CommitReason, PartitionAnswer,
     PartitionPlan, Restored, StopCause,
 };
+#[doc(hidden)]
+pub use commits::CommitOverflow;
 pub use commits::rider::{Missing, PlannedRider, RiderSource};
 pub use commits::{CommitMark, KeepAlive};
 pub use config::{BatchConfig, BufferConfig, CommitConfig, CoreConfig, RouteConfig, Shape};
@@ -79,7 +81,7 @@ pub use mutant::{Mutant, mutated};
 pub use overload::{Adaptive, LimitReason};
 #[doc(hidden)]
 pub use overload::{OverloadHooks, OverloadPolicy, Pushback};
-pub use scheduling::merge::{MAX_MERGE_WAIT, MergePlace};
+pub use scheduling::merge::{MAX_MERGE_WAIT, MergePlace, UpstreamBarrier};
 pub use scheduling::ordering::{LaneNames, Ordering};
 pub use scheduling::rate_limit::{Pace, Turn, Whose};
 pub use shared::leases::{Leases, MAX_SLOTS};

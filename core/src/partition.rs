@@ -6,7 +6,7 @@ use crate::back_pressure::buffers::Buffered;
 use crate::back_pressure::hole_map::HoleMapPressure;
 use crate::command::Restored;
 use crate::commits::rider::PartitionRider;
-use crate::commits::{CommitState, KeepAliveState};
+use crate::commits::{CommitState, KeepAliveState, OverflowWatch};
 use crate::deferral::keys::DeferredKeys;
 use crate::ids::{Epoch, RouteId, Timestamp};
 use crate::mutant::{Mutant, mutated};
@@ -37,6 +37,7 @@ pub(crate) struct Partition<P> {
     pub(crate) deferred: DeferredKeys,
     pub(crate) leader_epochs: LeaderEpochs,
     pub(crate) committed: CommitState,
+    pub(crate) overflow: OverflowWatch,
     /// The last known committed offset.
     pub(crate) committed_offset: Option<Offset>,
     /// The map and key offsets of the latest commit plan, if it has key offsets.
@@ -82,6 +83,7 @@ impl<P> Partition<P> {
             deferred: DeferredKeys::default(),
             leader_epochs: LeaderEpochs::default(),
             committed: CommitState::default(),
+            overflow: OverflowWatch::default(),
             committed_offset: None,
             planned_progress: None,
             keep_alive_state: KeepAliveState::default(),

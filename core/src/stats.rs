@@ -57,6 +57,15 @@ pub enum ErrorKind {
     Panicked,
 }
 
+/// The ends of the years 1970 and 1999, in Unix milliseconds.
+const END_OF_1970: i64 = 31_536_000_000;
+const END_OF_1999: i64 = 946_684_800_000;
+
+/// Returns true for a timestamp in 1970, unless the clock is a test's that starts there.
+fn is_implausible(timestamp: i64, wall_millis: i64) -> bool {
+    (0..END_OF_1970).contains(&timestamp) && wall_millis > END_OF_1999
+}
+
 /// Converts the core's time to Unix time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WallClock {
@@ -68,6 +77,11 @@ impl WallClock {
     pub(crate) fn millis(self, now: Timestamp) -> i64 {
         let millis = (now.as_nanos() / 1_000_000) as i64;
         self.ahead_millis.saturating_add(millis)
+    }
+
+    /// Like [`WallClock::age`], but `None` for a timestamp in 1970, which is usually one in seconds.
+    pub(crate) fn plausible_age(self, timestamp: i64, now: Timestamp) -> Option<Duration> {
+        (!is_implausible(timestamp, self.millis(now))).then(|| self.age(timestamp, now))
     }
 
     /// Returns the age of a timestamp; zero for one in the future.
@@ -169,6 +183,12 @@ impl<P> Stats<P> {
         self.partition_stats(at).dead_letters += 1;
     }
 
+    /// Counts a record that has expired, before its skip or its dead letter.
+    pub(crate) fn count_expired(&mut self, at: &TaskRef) {
+        self.counters.expired += 1;
+        self.partition_stats(at).expired += 1;
+    }
+
     /// Counts a failed attempt.
     pub(crate) fn count_failed(&mut self, at: &TaskRef, kind: ErrorKind, uncounted: bool) {
         self.counters.failed += 1;
@@ -219,6 +239,9 @@ pub struct Tally {
     /// Records that were skipped after a failed attempt, counted like `skipped`.
     #[doc(alias = "skipped after failure")]
     pub passed_over: u64,
+    /// Records that expired.
+    #[doc(hidden)]
+    pub expired: u64,
     /// Attempts that ended with an error.
     pub failed: u64,
     /// Attempts that timed out.
@@ -242,6 +265,7 @@ impl Tally {
         self.dead_letters += other.dead_letters;
         self.skipped += other.skipped;
         self.passed_over += other.passed_over;
+        self.expired += other.expired;
         self.failed += other.failed;
         self.timed_out += other.timed_out;
         self.panicked += other.panicked;

@@ -21,6 +21,7 @@ pub mod store;
 mod time;
 mod topic;
 mod topics;
+mod upstream;
 mod wiring;
 
 pub use keyway;

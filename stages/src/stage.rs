@@ -255,8 +255,12 @@ impl Stage {
     /// Returns all topics that the stage reads or writes, as they were declared.
     pub(crate) fn topics(&self) -> impl Iterator<Item = &'static str> {
         let sources = self.sources.iter().map(|(source, _)| *source);
+        sources.chain(self.written_topics())
+    }
+
+    pub(crate) fn written_topics(&self) -> impl Iterator<Item = &'static str> {
         let changelogs = self.folds().map(|(_, changelog, _)| changelog);
-        sources.chain(changelogs).chain(self.sinks.iter().copied())
+        changelogs.chain(self.sinks.iter().copied())
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use keyway::for_stages::{Sequencing, handle_wakes, sequence, set_partitioner};
+use keyway::for_stages::{Sequencing, UpstreamGroup, handle_wakes, sequence, set_partitioner};
 use keyway::hooks::{Completing, Preparation, Sender, Stored};
 use keyway::{
     Builder, ClientConfig, CommitMode, Keyway, Observer, Ordering, Outcome, Output, Reason, Record,
@@ -122,6 +122,7 @@ impl Wiring {
                 Sequencing {
                     merged_topics,
                     idle_wait,
+                    upstream: upstream_groups(application, stage),
                 },
             ),
         };
@@ -277,6 +278,27 @@ impl Wiring {
     pub(crate) fn restores(&self) -> impl Iterator<Item = Restore> {
         self.folds().flat_map(Fold::restores)
     }
+}
+
+/// Returns the groups that each merged source of a stage waits for.
+fn upstream_groups(application: &Application, merge: &Stage) -> Vec<Vec<UpstreamGroup>> {
+    let group = |stage: &Stage| UpstreamGroup {
+        id: application.group(stage),
+        sources: Vec::from_iter(
+            stage
+                .sources
+                .iter()
+                .map(|(source, _)| application.topic(source)),
+        ),
+    };
+    let of_source = |source| {
+        application
+            .upstream_of(merge, source)
+            .into_iter()
+            .map(group)
+            .collect()
+    };
+    merge.merged_sources().map(of_source).collect()
 }
 
 struct StageObserver(Arc<Wiring>);

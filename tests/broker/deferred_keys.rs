@@ -13,6 +13,7 @@ use keyway_tests::{released, wait};
 
 use crate::group::group;
 use crate::park::{plain_consumer, retry_topic};
+use crate::retention::until_trouble;
 
 const RECORDS: usize = 3_000;
 /// Every third record has the key `bad`.
@@ -140,10 +141,9 @@ fn retention_is_reported_before_and_after() {
     assert_eq!(metric(&member, "keyway_offsets_deleted_total"), Some(0.0));
 
     world.cluster.delete_records(&world.topic, 0, 1_500);
-    let deleted = wait::until("the counter", WAIT_TIMEOUT, || {
+    wait::until("the counter", WAIT_TIMEOUT, || {
         metric(&member, "keyway_offsets_deleted_total").filter(|deleted| *deleted > 0.0)
     });
-    assert!((495.0..=505.0).contains(&deleted), "{deleted}");
     // The counter rises at once, and the event appears with the next status snapshot.
     wait::until("the event", WAIT_TIMEOUT, || {
         member
@@ -156,8 +156,71 @@ fn retention_is_reported_before_and_after() {
     world.forget(|record: &Produced| is_bad(record.offset) && (1..1_500).contains(&record.offset));
     world.heal();
     until_caught_up(&world);
+    until_counted_as_deleted(&member, 499);
     member.end();
     world.verify(&CLEAN);
+}
+
+#[track_caller]
+fn until_counted_as_deleted(member: &Member, records: usize) {
+    wait::until("the counter", WAIT_TIMEOUT, || {
+        let deleted = metric(member, "keyway_offsets_deleted_total")?;
+        assert!(deleted <= records as f64, "{deleted} of {records}");
+        (deleted == records as f64).then_some(())
+    });
+}
+
+/// An estimate from the offsets would be too low for a key that comes early, and too high for one that comes late.
+#[test]
+fn deleted_records_of_an_uneven_key_are_counted() {
+    let early: fn(usize) -> bool = |n| n < 1_000 || n % 50 == 0;
+    let late: fn(usize) -> bool = |n| n > 2_000 || n % 50 == 0;
+    for (has_bad_key, restarts) in [(early, false), (early, true), (late, false), (late, true)] {
+        let world = World::new(1);
+        world.produce((0..RECORDS).map(|n| record(if has_bad_key(n) { 0 } else { 3 * n + 1 })));
+        world.fail(move |_, offset| has_bad_key(offset as usize));
+        let mut member = deferring(&world, "first").start();
+        until_deferred(&world);
+        member.until("one buffered record", |status| status.buffered == 1);
+        if restarts {
+            member.end();
+            world.cluster.delete_records(&world.topic, 0, 1_500);
+            member = deferring(&world, "second").start();
+        } else {
+            world.cluster.delete_records(&world.topic, 0, 1_500);
+        }
+        until_trouble(&member, "records_deleted");
+        world.heal();
+        until_caught_up(&world);
+        let deleted = (0..1_500).filter(|n| has_bad_key(*n)).count();
+        until_counted_as_deleted(&member, deleted - usize::from(!restarts));
+        member.end();
+    }
+}
+
+#[test]
+fn tombstone_retention_counts_from_the_first_failure() {
+    let config = [
+        ("cleanup.policy", "compact"),
+        ("delete.retention.ms", "12000"),
+    ];
+    let world = World::with_topic(1, &config);
+    // A compacted topic keeps old records, so their age is no risk.
+    let timestamp = Some(1_600_000_000_000);
+    world.produce((0..RECORDS).map(|n| Record {
+        timestamp,
+        ..record(n)
+    }));
+    world.fail(|_, offset| is_bad(offset));
+    let member = deferring(&world, "only").start();
+    until_trouble(&member, "retention_at_risk");
+    let used = metric(&member, "keyway_deferred_retention_used_ratio").expect("the gauge");
+    assert!((0.5..10.0).contains(&used), "{used}");
+    wait::until("the warning", WAIT_TIMEOUT, || {
+        let status = member.answer("GET", "/status").body;
+        status.contains("tombstones_at_risk").then_some(())
+    });
+    member.end();
 }
 
 #[test]
@@ -167,9 +230,7 @@ fn deletion_while_stopped_is_reported() {
     world.heal();
     let member = deferring(&world, "second").start();
     until_caught_up(&world);
-    wait::until("the counter", WAIT_TIMEOUT, || {
-        (metric(&member, "keyway_offsets_deleted_total") == Some(500.0)).then_some(())
-    });
+    until_counted_as_deleted(&member, 500);
     assert_eq!(member.end().records, 500);
 }
 

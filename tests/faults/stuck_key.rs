@@ -1,13 +1,14 @@
-//! The README's scenario: an async handler with 1,000 records in flight, one key that keeps failing, and a SIGKILL.
+//! The README's scenario: an async handler with 1,000 records in flight, key isolation, one key that keeps failing, and a
+//! SIGKILL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset};
+use keyway_offsets::Offset;
 use keyway_tests::event_log::{EventLog, Kind};
 use keyway_tests::member_process::MemberProcess;
 use keyway_tests::wait;
-use keyway_tests::world::{WAIT_TIMEOUT, World};
+use keyway_tests::world::{WAIT_TIMEOUT, World, progress};
 
 const KEYS: usize = 1_000;
 const STUCK_KEY: &str = "key-0";
@@ -27,6 +28,8 @@ fn start(world: &World<'_>, events: &Path) -> MemberProcess {
         format!("concurrency={KEYS}"),
         format!("poison={STUCK_KEY}"),
         "work=5000".to_owned(),
+        "defer=1".to_owned(),
+        "budget=32".to_owned(),
     ])
 }
 
@@ -38,32 +41,31 @@ fn produced_records(world: &World<'_>) -> BTreeSet<RecordId> {
 }
 
 /// Returns the records that the broker's commits mark as complete.
-fn committed_records(world: &World<'_>) -> BTreeSet<RecordId> {
-    let maps = world.committed().into_iter().map(|commit| {
-        let base = Offset::new(commit.offset).expect("a valid offset");
-        let metadata = keyway_rider::read(base, &commit.metadata, DEFAULT_MAX_WINDOW);
-        (
-            commit.partition,
-            metadata.map.expect("a valid hole map").map,
-        )
-    });
-    let maps = BTreeMap::from_iter(maps);
+fn committed_records(world: &World<'_>, stuck: &BTreeSet<RecordId>) -> BTreeSet<RecordId> {
+    let commits = world.committed();
+    let commits = BTreeMap::from_iter(commits.iter().map(|it| (it.partition, progress(it))));
     let mut records = produced_records(world);
-    records.retain(|(partition, offset)| {
+    records.retain(|record @ (partition, offset)| {
         let offset = Offset::new(*offset).expect("a valid offset");
-        maps.get(partition)
-            .is_some_and(|map| map.is_complete(offset))
+        let key = stuck.contains(record).then_some(STUCK_KEY.as_bytes());
+        let commit = commits.get(partition);
+        commit.is_some_and(|progress| progress.is_complete(offset, key))
     });
     records
 }
 
-fn until_incomplete(world: &World<'_>, records: usize) {
-    let expected = world.produced().len() - records;
-    wait::until(
-        &format!("{expected} committed records"),
-        WAIT_TIMEOUT,
-        || (committed_records(world).len() == expected).then_some(()),
-    );
+/// Waits until exactly these records are not committed.
+fn until_incomplete(world: &World<'_>, stuck: &BTreeSet<RecordId>) {
+    let expected = &produced_records(world) - stuck;
+    wait::until("the other records are committed", WAIT_TIMEOUT, || {
+        (committed_records(world, stuck) == expected).then_some(())
+    });
+}
+
+/// Produces records of each key, and returns those of the stuck one.
+fn fill(world: &World<'_>, records_per_key: usize) -> impl Iterator<Item = RecordId> {
+    let produced = world.fill(records_per_key * KEYS, KEYS).into_iter();
+    produced.step_by(KEYS).map(|it| (it.partition, it.offset))
 }
 
 /// Returns the records with an event of `kind`, asserting that each key's events are in offset order.
@@ -83,29 +85,47 @@ fn logged_records(events: &Path, kind: Kind) -> BTreeSet<RecordId> {
 
 #[test]
 fn sigkill_loses_and_repeats_nothing_committed() {
+    run_through_sigkill(0);
+}
+
+#[test]
+fn sigkill_with_a_deferred_key_repeats_nothing() {
+    run_through_sigkill(1_000);
+}
+
+/// The stuck key has a `backlog` of large records. A thousand of them exceed the buffer.
+fn run_through_sigkill(backlog: usize) {
     let world = World::new(2);
     let folder = tempfile::tempdir().expect("a temporary directory");
     let [before, after] = ["before", "after"].map(|name| folder.path().join(name));
-    world.fill(RECORDS_PER_KEY * KEYS, KEYS);
+    let large = world.produce((0..backlog).map(|_| (Some(0), Some(STUCK_KEY), "x".repeat(8_000))));
+    let mut stuck = BTreeSet::from_iter(large.iter().map(|it| (it.partition, it.offset)));
+    stuck.extend(fill(&world, RECORDS_PER_KEY));
     let mut first = start(&world, &before);
-    until_incomplete(&world, RECORDS_PER_KEY);
+    until_incomplete(&world, &stuck);
+    assert_eq!(
+        progress(&world.committed()[0]).key_offsets().len(),
+        backlog.min(1)
+    );
 
     // Handlers now take an hour, so every other key has a record in flight at the kill.
     first.send_command("work 3600000000");
     first.status();
-    world.fill(2 * KEYS, KEYS);
+    stuck.extend(fill(&world, 2));
     first.until("a record of each key in flight", WAIT_TIMEOUT, |status| {
         status["running"] == KEYS
     });
     first.kill();
-    let stored = committed_records(&world);
+    let stored = committed_records(&world, &stuck);
     assert_eq!(stored, logged_records(&before, Kind::Done));
 
     // The key is still stuck, and the others overtake it again.
     let mut second = start(&world, &after);
-    until_incomplete(&world, RECORDS_PER_KEY + 2);
+    until_incomplete(&world, &stuck);
     second.send_command("heal");
-    until_incomplete(&world, 0);
+    wait::until("all records are committed", WAIT_TIMEOUT, || {
+        (committed_records(&world, &stuck) == produced_records(&world)).then_some(())
+    });
     second.stop();
 
     let open = &produced_records(&world) - &stored;

@@ -22,13 +22,15 @@ struct Summary {
     rate: f64,
     commits: u64,
     failed: u64,
+    expired: u64,
+    superseded: u64,
     max_running: u64,
     fetched_bytes: u64,
     processed_bytes: u64,
 }
 
 impl Summary {
-    fn of_report(report: &Report, stats: &HandlerStats) -> Self {
+    fn of_report(report: &Report, status: &Status, stats: &HandlerStats) -> Self {
         Self {
             records: report.records,
             seconds: report.running.as_secs_f64(),
@@ -36,6 +38,8 @@ impl Summary {
             rate: rate(report.records, report.running),
             commits: report.commits,
             failed: report.failed,
+            expired: status.expired,
+            superseded: status.superseded,
             max_running: stats.max_running(),
             fetched_bytes: report.fetched_bytes,
             processed_bytes: stats.done_bytes(),
@@ -51,6 +55,8 @@ impl Summary {
             rate: rate(status.completed, elapsed),
             commits: status.commits,
             failed: status.failed,
+            expired: status.expired,
+            superseded: status.superseded,
             max_running: stats.max_running(),
             fetched_bytes: stats.done_bytes(),
             processed_bytes: stats.done_bytes(),
@@ -74,7 +80,7 @@ pub(super) fn print_and_exit_code(
     stats: &HandlerStats,
 ) -> ExitCode {
     let summary = match &end.result {
-        Ok(report) => Summary::of_report(report, stats),
+        Ok(report) => Summary::of_report(report, status, stats),
         Err(reason) => {
             print_error(reason);
             Summary::of_status(status, end.elapsed, stats)

@@ -7,8 +7,8 @@
 use keyway_offsets::Progress;
 use keyway_rider::most_bytes;
 
-use super::CommitHandler;
 use super::rider::PlannedRider;
+use super::{CommitHandler, CommitOverflow, OverflowWatch};
 use crate::command::{Command, CommitPlan, CommitReason, PartitionPlan};
 use crate::gate::Gate;
 use crate::ids::{PartitionSlot, PlanId, Timestamp};
@@ -81,7 +81,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             self.commits.mark_changed();
             return None;
         }
-        if !self.gate.riders_fit(most_bytes(self.commits.limits())) {
+        if self.commits.has_ended || !self.gate.riders_fit(most_bytes(self.commits.limits())) {
             return None;
         }
         let request = PlanRequest {
@@ -113,6 +113,12 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
                 Inclusion::Unneeded => continue,
             };
             let cover = self.select_for_commit(slot, bound, now);
+            match &cover {
+                Some(cover) if cover.staged.is_empty() => {}
+                Some(_) => self.partitions[slot.index()].overflow = OverflowWatch::default(),
+                None if reason == CommitReason::Periodic => self.check_overflow(slot, now),
+                None => {}
+            }
             stays_staged |= !self.partitions[slot.index()].committed.covers_all_staged();
             let Some(StagedSelection {
                 progress,
@@ -211,6 +217,25 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             .committed
             .record_coverage(covers_all_staged, retry_at);
         cover
+    }
+
+    /// Gives up on a partition that commits nothing, if waiting or running its records again has not helped.
+    fn check_overflow(&mut self, slot: PartitionSlot, now: Timestamp) {
+        let partition = &mut self.partitions[slot.index()];
+        let budget = HoleMapBudget::new(self.commits, self.gate.rider_chars(slot));
+        let finished = (&partition.tracker, &partition.deferred);
+        let chars = partition
+            .staged_records
+            .overflowing_chars(finished, &budget);
+        let is_active = partition.in_flight > 0 || partition.paused_by_user;
+        let version = partition.version();
+        let gives_up = partition
+            .overflow
+            .record_plan(chars.is_some(), is_active, version, now);
+        if let Some(chars) = chars.filter(|_| gives_up) {
+            let limit = self.commits.limits().cap_chars;
+            self.commits.overflow = Some(CommitOverflow { slot, chars, limit });
+        }
     }
 
     /// Builds one partition's part of the commit plan, and marks the partition's commit as in flight.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use keyway_offsets::Limits;
 use keyway_rider::MapFormat;
 
+use super::CommitOverflow;
 use crate::command::PartitionAnswer;
 use crate::ids::{PartitionSlot, PlanId, Timestamp};
 use crate::mutant::{Mutant, mutated};
@@ -30,6 +31,10 @@ pub(crate) struct Commits {
     may_have_changes: bool,
     /// Partitions with a pending commit, each with the time of the first commit attempt since its last successful one.
     pending_commits: BTreeMap<PartitionSlot, Timestamp>,
+    /// True once no further commit may be planned.
+    pub(crate) has_ended: bool,
+    /// Set when a partition gives up, until the caller takes it.
+    pub(crate) overflow: Option<CommitOverflow>,
 }
 
 /// After the broker rejects metadata as too large, the limit is lowered to this fraction of the rejected length: seven
@@ -49,6 +54,8 @@ impl Commits {
             next_commit_at: Timestamp::ZERO,
             may_have_changes: false,
             pending_commits: BTreeMap::new(),
+            has_ended: false,
+            overflow: None,
         }
     }
 

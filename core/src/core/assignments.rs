@@ -86,9 +86,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.end_assignment(slot);
         self.last_epoch += 1;
         let epoch = Epoch(self.last_epoch);
-        let progress = progress.clip_below(restored.start);
+        let (committed, progress) = (progress, progress.clip_below(restored.start));
         self.partitions[slot.index()].restore(epoch, restored, &progress);
-        self.deferral_handler().restore(slot, &progress);
+        self.deferral_handler().restore(slot, &progress, committed);
         let partition = &mut self.partitions[slot.index()];
         partition.measure_map(self.commits.format(), self.commits.limits());
         let base = partition.tracker.base();

@@ -104,6 +104,12 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
+    /// Plans no more commits, not even the final one, because they could store wrong results.
+    #[doc(hidden)]
+    pub fn end_commits(&mut self) {
+        self.commits.has_ended = true;
+    }
+
     /// Event: the response to the commit in flight has arrived.
     pub fn commit_finished(&mut self, finished: &CommitFinished, now: Timestamp) {
         if !self.commits.end(finished.plan) {
@@ -325,7 +331,9 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     fn needs_no_final_commit(&self, slot: PartitionSlot) -> bool {
-        self.is_clean(slot) || self.partitions[slot.index()].is_commit_futile()
+        self.commits.has_ended
+            || self.is_clean(slot)
+            || self.partitions[slot.index()].is_commit_futile()
     }
 
     fn slots(&self) -> impl Iterator<Item = PartitionSlot> + use<P, G> {

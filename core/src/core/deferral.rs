@@ -61,6 +61,13 @@ impl<P, G: Gate<P>> KeyIsolation<'_, P, G> {
         deleted
     }
 
+    /// Returns the exact number of records that were found to be deleted since the last call. A key adds one at first,
+    /// and the rest when it has read its remaining records.
+    #[doc(hidden)]
+    pub fn take_deleted_records(&mut self) -> u64 {
+        std::mem::take(&mut self.0.deferral.deleted_records)
+    }
+
     /// Defers a lane's key, or lets it rejoin, if that is safe. For the simulator, which bypasses the policy.
     pub fn toggle(&mut self, slot: PartitionSlot, lane: LaneId, now: Timestamp) {
         if self.0.partitions[slot.index()].deferred.contains(lane) {

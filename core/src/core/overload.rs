@@ -162,11 +162,13 @@ impl<P, G: Gate<P>> OverloadControl<'_, P, G> {
             std::mem::take(&mut shedding.skipped),
             std::mem::take(&mut shedding.unqueued),
         );
-        core.stats.counters.expired += std::mem::take(&mut shedding.dead_letters);
+        for at in shedding.dead_letters.drain(..) {
+            core.stats.count_expired(&at);
+        }
         let has_shed = !skipped.is_empty() || !lanes.is_empty();
         for (Task { at, payload }, reason) in skipped {
             match reason {
-                Shed::Expired { .. } => core.stats.counters.expired += 1,
+                Shed::Expired { .. } => core.stats.count_expired(&at),
                 Shed::Superseded => core.stats.counters.superseded += 1,
             }
             if !mutated(Mutant::ShedNotCompleted) {

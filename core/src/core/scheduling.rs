@@ -7,7 +7,7 @@ use crate::config::BatchConfig;
 use crate::gate::Gate;
 use crate::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp};
 use crate::mutant::{Mutant, mutated};
-use crate::scheduling::merge::{Merge, MergePlace};
+use crate::scheduling::merge::{Merge, MergePlace, UpstreamBarrier};
 use crate::scheduling::rate_limit::Pace;
 use crate::scheduling::route::Route;
 
@@ -150,6 +150,35 @@ impl<P, G: Gate<P>> Core<P, G> {
         if let Some(sequencing) = &mut self.routes[route.index()].sequencing {
             sequencing.merge = Some(Merge::new(topics, idle_wait));
         }
+    }
+
+    /// Declares that upstream stages write a merged topic, so that its log end alone does not make it idle.
+    #[doc(hidden)]
+    pub fn merge_after_upstream(&mut self, route: RouteId, topic: usize) {
+        if let Some(merge) = self.routes[route.index()].merge_mut() {
+            merge.with_upstream.insert(topic);
+        }
+    }
+
+    /// Returns a merged topic for which a record needs a barrier that begins now. Ignore it if one is in flight: the
+    /// request is repeated after [`Core::upstream_caught_up`].
+    #[doc(hidden)]
+    pub fn next_barrier_request(&mut self) -> Option<usize> {
+        let mut merges = self.routes.iter_mut().filter_map(Route::merge_mut);
+        merges.find_map(|merge| merge.barrier_requests.pop_first())
+    }
+
+    /// Event: a barrier has ended, with a result for each of its partitions that is assigned.
+    #[doc(hidden)]
+    pub fn upstream_caught_up(
+        &mut self,
+        barriers: &[(PartitionSlot, UpstreamBarrier)],
+        now: Timestamp,
+    ) {
+        for (slot, barrier) in barriers {
+            self.partitions[slot.index()].record_barrier(*barrier);
+        }
+        self.dispatch_all(now);
     }
 
     /// Adds a partition to its route's merge. Call it after each [`Core::assigned`].

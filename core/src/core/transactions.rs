@@ -6,6 +6,7 @@ use keyway_rider::Update;
 
 use super::Core;
 use crate::command::{CommitAnswer, CommitFinished, PartitionAnswer};
+use crate::commits::CommitOverflow;
 use crate::failures::dead_letter::DeadLetter;
 use crate::gate::Gate;
 use crate::ids::{PartitionSlot, Timestamp};
@@ -213,8 +214,17 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
             let stage = &mut self.partitions[index].staged_records;
             let back = stage.take_where(|staged| matches!(staged.carried, Carried::Outputs(_)));
+            if !back.is_empty() {
+                self.partitions[index].overflow.record_rollback();
+            }
             self.roll_back(slot, back, now);
         }
+    }
+
+    /// Returns a partition that can't progress under the metadata limit. The caller should stop.
+    #[doc(hidden)]
+    pub fn take_commit_overflow(&mut self) -> Option<CommitOverflow> {
+        self.commits.overflow.take()
     }
 
     /// Rolls staged records back to their lanes. Rejected outputs count as a failed attempt; rejected dead letters are

@@ -21,7 +21,13 @@ pub(crate) enum Intercepted<P> {
 
 impl<P> DeferralHandler<'_, P> {
     /// Sets up a new assignment, whose tracker was restored from the map of `progress`.
-    pub(crate) fn restore(&mut self, slot: PartitionSlot, progress: &Progress) {
+    /// `committed` is that progress before the deletion of records clipped it.
+    pub(crate) fn restore(
+        &mut self,
+        slot: PartitionSlot,
+        progress: &Progress,
+        committed: &Progress,
+    ) {
         let partition = &mut self.partitions[slot.index()];
         let (keys, map) = (&mut partition.deferred, progress.map());
         let route = self
@@ -39,10 +45,26 @@ impl<P> DeferralHandler<'_, P> {
         for stored in progress.key_offsets() {
             debug_assert!(keys.selector == *progress.selector());
             let lane = self.deferral.names.hashed(slot, stored.hash);
-            keys.insert(DeferredKey::restored(lane, stored, map.base()));
+            let mut key = DeferredKey::restored(lane, stored, map.base());
+            if self.routes[partition.route.index()]
+                .shedding
+                .policy()
+                .latest_wins
+            {
+                key.read_ahead_while_stuck();
+            }
+            keys.insert(key);
             keys.followed = keys.restored.clone();
             keys.reads.may_be_due = true;
             self.deferral.slots.insert(slot);
+        }
+        for stored in committed.key_offsets() {
+            self.deferral.deleted_records +=
+                match keys.get_mut(self.deferral.names.hashed(slot, stored.hash)) {
+                    Some(key) if key.start() > stored.offset => key.mark_deletion(),
+                    Some(_) => 0,
+                    None => stored.remaining,
+                };
         }
         self.deferral.wake();
     }
@@ -86,6 +108,7 @@ impl<P> DeferralHandler<'_, P> {
         partition.tracker.complete_below(offset.next());
         let is_next = key.unread().is_none() || mutated(Mutant::GroupConsumerOvertakesUnread);
         if is_next && key.capacity(share).accepts() {
+            key.count_loaded(is_restored.into());
             partition.leader_epochs.observe(arrival.leader_epoch);
             arrival.lane = lane;
             self.load(slot, arrival);

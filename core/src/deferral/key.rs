@@ -27,8 +27,14 @@ pub(super) struct DeferredKey {
     unread: Option<OffsetRange>,
     /// An estimate of the key's records in `unread`.
     unread_records: u64,
+    /// The key's records that were counted and never loaded. Unlike the estimate, it includes those that were deleted.
+    unloaded: u64,
+    /// True if records may have been deleted since the key last had none unread.
+    has_deletions: bool,
     /// The max number of unfinished records, apart from the key's share of the buffers. 1 for a stuck key.
     window: usize,
+    /// The window while the key is stuck.
+    stuck_window: usize,
     /// The number of discarded records that are still in flight. They must return before they are read again.
     pub(super) discarded_in_flight: usize,
     /// The key requests no read before this time. [`Timestamp::NEVER`] from its recovery until the next review.
@@ -49,7 +55,10 @@ impl DeferredKey {
             unfinished_bytes: 0,
             unread: None,
             unread_records: 0,
+            unloaded: 0,
+            has_deletions: false,
             window: usize::MAX,
+            stuck_window: 1,
             discarded_in_flight: 0,
             reads_after: Timestamp::ZERO,
             timestamp: None,
@@ -64,9 +73,15 @@ impl DeferredKey {
         Self {
             unread,
             unread_records: unread.map_or(0, |_| stored.remaining),
+            unloaded: stored.remaining,
             window: 1,
             ..Self::new(lane, stored.hash, stored.offset)
         }
+    }
+
+    /// Keeps records in memory behind one that fails, so that they can supersede it.
+    pub(super) fn read_ahead_while_stuck(&mut self) {
+        (self.window, self.stuck_window) = (usize::MAX, usize::MAX);
     }
 
     pub(super) fn start(&self) -> Offset {
@@ -162,7 +177,7 @@ impl DeferredKey {
     }
 
     pub(super) fn mark_stuck(&mut self) {
-        (self.window, self.reads_after) = (1, Timestamp::ZERO);
+        (self.window, self.reads_after) = (self.stuck_window, Timestamp::ZERO);
     }
 
     /// Takes over the lane's records just below `start`, the highest first.
@@ -185,6 +200,7 @@ impl DeferredKey {
     #[inline]
     pub(super) fn leave_unread(&mut self, offset: Offset, is_new: bool) {
         self.unread_records += u64::from(is_new || self.unread.is_none());
+        self.unloaded += u64::from(is_new);
         match &mut self.unread {
             Some(_) if mutated(Mutant::LastUnreadNotExtended) => {}
             Some(unread) => unread.last = offset,
@@ -199,6 +215,27 @@ impl DeferredKey {
             .and_then(|unread| OffsetRange::new(offset, unread.last));
         let remaining = self.unread_records.saturating_sub(records).max(1);
         self.unread_records = self.unread.map_or(0, |_| remaining);
+    }
+
+    /// Records that counted records were loaded.
+    pub(super) fn count_loaded(&mut self, records: u64) {
+        self.unloaded = self.unloaded.saturating_sub(records);
+    }
+
+    /// Records that some of the key's records were deleted. Returns how many to report now: one, the first time.
+    pub(super) fn mark_deletion(&mut self) -> u64 {
+        let reported = u64::from(!std::mem::replace(&mut self.has_deletions, true));
+        self.count_loaded(reported);
+        reported
+    }
+
+    /// Returns the deleted records that were not reported yet. Their number is known once the key has loaded all others.
+    pub(super) fn settle_deletions(&mut self) -> u64 {
+        if self.unread.is_some() {
+            return 0;
+        }
+        let missing = std::mem::take(&mut self.unloaded);
+        missing * u64::from(std::mem::take(&mut self.has_deletions))
     }
 
     /// Removes a finished record, or keeps it as staged until [`Self::commit`].
@@ -256,6 +293,7 @@ impl DeferredKey {
         self.unfinished.shrink_to(2 * kept);
         if let (Some(&first), Some(&last)) = (dropped.first(), dropped.last()) {
             self.unread_records += dropped.len() as u64;
+            self.unloaded += dropped.len() as u64;
             self.unread = Some(match self.unread {
                 Some(unread) if mutated(Mutant::EvictionKeepsFirstUnread) => unread,
                 Some(unread) => OffsetRange { first, ..unread },

@@ -193,6 +193,11 @@ impl DeferredKeys {
         }
     }
 
+    /// Returns the timestamp of each key's first record, where that is known.
+    pub(crate) fn timestamps(&self) -> impl Iterator<Item = i64> {
+        self.iter().filter_map(|key| key.timestamp)
+    }
+
     /// Records that the transaction of a staged record was committed.
     #[inline]
     pub(crate) fn commit(&mut self, lane: LaneId, offset: Offset) {
@@ -284,7 +289,7 @@ impl<P> Partition<P> {
             max_keys,
             buffered: keys.iter().map(|key| key.load().records).sum(),
             unread: keys.iter().map(DeferredKey::unread_records).sum(),
-            oldest_timestamp: keys.iter().filter_map(|key| key.timestamp).min(),
+            oldest_timestamp: keys.timestamps().min(),
             map: self.tracker.snapshot(),
         })
     }

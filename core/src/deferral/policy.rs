@@ -222,12 +222,16 @@ impl<P> DeferralHandler<'_, P> {
         let key = self.partitions[slot.index()].deferred.get(lane);
         let recovered = key.filter(|key| key.reads_after == Timestamp::NEVER);
         let gathers_until = recovered.map(|key| self.gathering_end(slot, key, now));
+        let has_seen_all = self.partitions[slot.index()].has_passed_restored_map();
         let keys = &mut self.partitions[slot.index()].deferred;
         keys.reads.gathers_until = gathers_until.unwrap_or(keys.reads.gathers_until);
         let Some(key) = keys.get_mut(lane) else {
             return;
         };
         key.reads_after = gathers_until.unwrap_or(key.reads_after);
+        if has_seen_all {
+            self.deferral.deleted_records += key.settle_deletions();
+        }
         match is_stuck {
             Some(true) => key.mark_stuck(),
             Some(false) => {}

@@ -199,6 +199,7 @@ impl<P> DeferralHandler<'_, P> {
         let keys = &mut self.partitions[slot.index()].deferred;
         if let Some(key) = keys.get_mut(part.lane) {
             key.advance_unread(stop, taken);
+            key.count_loaded(taken);
             keys.version += 1;
         }
     }
@@ -217,6 +218,7 @@ impl<P> DeferralHandler<'_, P> {
             let fraction = offsets.len() as f64 / unread.len() as f64;
             let records = ((key.unread_records() as f64 * fraction).round() as u64).max(1);
             key.advance_unread(log_start, records);
+            self.deferral.deleted_records += key.mark_deletion();
             Some(DeletedRecords {
                 offsets,
                 keys: 1,
@@ -231,6 +233,7 @@ impl<P> DeferralHandler<'_, P> {
             keys: all.keys + one.keys,
             records: all.records + one.records,
         })?;
+        self.deferral.wake();
         keys.version += 1;
         keys.reads = ReadState {
             may_be_due: true,

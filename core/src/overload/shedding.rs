@@ -12,7 +12,7 @@ use crate::ids::{LaneIndex, Timestamp};
 use crate::mutant::{Mutant, mutated};
 use crate::scheduling::lanes::Lane;
 use crate::stats::Stats;
-use crate::work::Task;
+use crate::work::{Task, TaskRef};
 
 /// A timestamp further ahead of the member's clock is taken for an error, and causes no delay. In milliseconds.
 const MAX_CLOCK_SKEW_MILLIS: i64 = 60_000;
@@ -43,8 +43,8 @@ pub(crate) struct Shedding<P> {
     pub(crate) skipped: Vec<(Task<P>, Shed)>,
     /// Lanes that have left the ready queue, because they are empty or begin with an expired dead letter.
     pub(crate) unqueued: Vec<LaneIndex>,
-    /// The number of those dead letters.
-    pub(crate) dead_letters: u64,
+    /// Those dead letters.
+    pub(crate) dead_letters: Vec<TaskRef>,
 }
 
 impl<P> Shedding<P> {
@@ -54,7 +54,7 @@ impl<P> Shedding<P> {
             is_enabled: !policy.delay.is_zero() || policy.expiry.is_some() || policy.latest_wins,
             skipped: Vec::new(),
             unqueued: Vec::new(),
-            dead_letters: 0,
+            dead_letters: Vec::new(),
         }
     }
 
@@ -107,7 +107,9 @@ impl<P> Shedding<P> {
             return Some(Obstacle::Shed(Shed::Superseded));
         }
         let (max_age, then) = self.policy.expiry?;
-        let age = stats.wall().age((stats.lens().timestamp)(first)?, now);
+        let age = stats
+            .wall()
+            .plausible_age((stats.lens().timestamp)(first)?, now)?;
         let is_dead_letter = then == Exhausted::DeadLetter;
         (age > max_age).then_some(Obstacle::Shed(Shed::Expired { is_dead_letter }))
     }

@@ -332,7 +332,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             // Marked as a retry, so that it does not count against the route's limit of dead letters.
             first.dead_letter_tries = 1;
             partition.dead_letters_waiting += 1;
-            state.shedding.dead_letters += 1;
+            state.shedding.dead_letters.push(at);
             lane.waiting.push_front(first);
         } else {
             state.shedding.skipped.push((first.task, reason));

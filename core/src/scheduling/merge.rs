@@ -6,10 +6,11 @@
 //! | the input | the others wait |
 //! |---|---|
 //! | is at its log end | until the idle wait has passed since their record arrived |
+//! | is at its log end, and written by an upstream stage | then until that stage has caught up; see [`UpstreamBarrier`] |
 //! | is paused, as during a restore | until it is resumed |
 //! | has unfetched records, is blocked by its hole map, or is not assigned | at most [`MAX_MERGE_WAIT`] |
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use keyway_offsets::Offset;
@@ -36,6 +37,17 @@ pub struct MergePlace {
     pub topic: usize,
 }
 
+/// The proof that a partition has, below `end`, everything that the upstream stages make of the records that they had to
+/// read at `began`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct UpstreamBarrier {
+    /// When the wait for the upstream stages began.
+    pub began: Timestamp,
+    /// The partition's log end after that wait.
+    pub end: Offset,
+}
+
 /// The merged sequences of a route.
 #[derive(Debug)]
 pub(crate) struct Merge {
@@ -49,6 +61,10 @@ pub(crate) struct Merge {
     timeout_at: Timestamp,
     /// Inputs whose wait has timed out since the last call of [`Merge::take_timeouts`].
     timeouts: Vec<MergePlace>,
+    /// The topics that an upstream stage writes.
+    pub(crate) with_upstream: BTreeSet<usize>,
+    /// Those of them for which a record needs a new barrier.
+    pub(crate) barrier_requests: BTreeSet<usize>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -65,22 +81,35 @@ pub(super) struct MergeInput {
     place: MergePlace,
     /// The last log end that the consumer has reached.
     log_end: Option<Offset>,
-    /// The first offset of each recent fetch, and when its idle wait ends.
+    barrier: Option<UpstreamBarrier>,
+    /// The first offset of each fetch, and when its idle wait ends.
     idle_waits: VecDeque<(Offset, Timestamp)>,
+    /// When the idle wait of the last fetch that was removed from `idle_waits` ends.
+    older_idle_until: Timestamp,
 }
 
 impl MergeInput {
-    /// Returns when the idle wait of the record at `offset` may end; `None` if it has ended.
-    fn idle_until(&mut self, offset: Offset, now: Timestamp) -> Option<Timestamp> {
+    /// Returns when the idle wait of the record at `offset` ends, at the latest.
+    fn idle_until(&self, offset: Offset) -> Timestamp {
+        let later = self
+            .idle_waits
+            .partition_point(|(first, _)| *first <= offset);
+        later
+            .checked_sub(1)
+            .map_or(self.older_idle_until, |fetch| self.idle_waits[fetch].1)
+    }
+
+    /// Forgets the fetches before the one of a record that starts, once their idle waits have ended.
+    fn record_start(&mut self, offset: Offset, now: Timestamp) {
         while self
             .idle_waits
-            .front()
-            .is_some_and(|(_, until)| *until <= now)
+            .get(1)
+            .is_some_and(|(next, _)| *next <= offset)
+            && self.idle_waits[0].1 <= now
         {
+            self.older_idle_until = self.idle_waits[0].1;
             self.idle_waits.pop_front();
         }
-        let (first, until) = *self.idle_waits.front()?;
-        (first <= offset).then_some(until)
     }
 }
 
@@ -93,6 +122,8 @@ impl Merge {
             idle_until: Timestamp::NEVER,
             timeout_at: Timestamp::NEVER,
             timeouts: Vec::new(),
+            with_upstream: BTreeSet::new(),
+            barrier_requests: BTreeSet::new(),
         }
     }
 
@@ -120,7 +151,9 @@ impl Merge {
         partition.sequence.merge_input = Some(MergeInput {
             place,
             log_end: None,
+            barrier: None,
             idle_waits: VecDeque::new(),
+            older_idle_until: Timestamp::ZERO,
         });
     }
 
@@ -138,7 +171,6 @@ impl Merge {
         now: Timestamp,
     ) {
         if let Some(input) = &mut partition.sequence.merge_input {
-            input.idle_until(first, now);
             input
                 .idle_waits
                 .push_back((first, now.after(self.idle_wait)));
@@ -172,6 +204,32 @@ impl Merge {
         self.groups.get_mut(&place.partition)?.get_mut(place.topic)
     }
 
+    /// Returns true while a record whose idle wait ends at `until` must wait for the idle inputs, which are given by topic.
+    fn must_await_idle(
+        &mut self,
+        idle: &[(usize, Option<UpstreamBarrier>)],
+        until: Timestamp,
+        now: Timestamp,
+    ) -> bool {
+        if idle.is_empty() || mutated(Mutant::MergeSkipsIdleWait) {
+            return false;
+        }
+        if now < until {
+            self.idle_until = self.idle_until.min(until);
+            return true;
+        }
+        let mut waits = false;
+        for (topic, barrier) in idle {
+            if self.with_upstream.contains(topic)
+                && barrier.is_none_or(|barrier| barrier.began < until)
+            {
+                self.barrier_requests.insert(*topic);
+                waits = true;
+            }
+        }
+        waits
+    }
+
     /// Returns true while the others must wait for an input's unfetched records.
     fn must_await(&mut self, place: MergePlace, now: Timestamp) -> bool {
         let Some(input) = self.input_mut(place) else {
@@ -196,6 +254,12 @@ impl<P> Partition<P> {
         input.map(|input| input.log_end = Some(end)).is_some()
     }
 
+    pub(crate) fn record_barrier(&mut self, barrier: UpstreamBarrier) {
+        if let Some(input) = &mut self.sequence.merge_input {
+            input.barrier = Some(barrier);
+        }
+    }
+
     /// Forgets the log end, since records may have been written while nothing was fetched. A resumed consumer reports it
     /// again.
     pub(crate) fn forget_log_end(&mut self) {
@@ -210,15 +274,14 @@ impl<P> Partition<P> {
 
     /// Returns true if everything in the log was received, as far as is known, and the hole map blocks none of it.
     fn is_idle(&self) -> bool {
-        let end = self
-            .sequence
-            .merge_input
-            .as_ref()
-            .and_then(|input| input.log_end);
+        let input = self.sequence.merge_input.as_ref();
+        let end = input.and_then(|input| input.log_end);
+        let barrier = input.and_then(|input| input.barrier);
         self.phase == Phase::Assigned
             && !self.paused
             && (self.queue.lanes_behind_map() == 0 || mutated(Mutant::MergeIgnoresHoleMap))
             && end.is_some_and(|end| end >= self.tracker.next())
+            && barrier.is_none_or(|barrier| barrier.end <= self.tracker.next())
     }
 }
 
@@ -257,7 +320,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     ) -> Option<(PartitionSlot, Next)> {
         let partition = self.partitions[member.index()].merge_place()?.partition;
         let mut oldest: Option<(Option<i64>, Offset, PartitionSlot, Next)> = None;
-        let (mut has_idle_input, mut is_paused, mut unfetched) = (false, false, Vec::new());
+        let (mut idle, mut is_paused, mut unfetched) = (Vec::new(), false, Vec::new());
         for topic in 0..self.routes[route.index()].merge()?.topics {
             let place = MergePlace { partition, topic };
             let slot = self.slot_at(route, place);
@@ -278,8 +341,9 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
                 }
             } else if state.is_some_and(|state| !state.may_start()) {
                 is_paused = true;
-            } else if state.is_some_and(Partition::is_idle) {
-                has_idle_input = !mutated(Mutant::MergeSkipsIdleWait);
+            } else if let Some(state) = state.filter(|state| state.is_idle()) {
+                let barrier = state.sequence.merge_input.as_ref()?.barrier;
+                idle.push((topic, barrier));
             } else {
                 unfetched.push(place);
                 continue;
@@ -299,10 +363,10 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             .sequence
             .merge_input
             .as_mut()?;
-        if let Some(until) = input.idle_until(offset, now).filter(|_| has_idle_input) {
-            merge.idle_until = merge.idle_until.min(until);
+        if merge.must_await_idle(&idle, input.idle_until(offset), now) {
             return None;
         }
+        input.record_start(offset, now);
         Some((slot, next))
     }
 }

@@ -76,6 +76,15 @@ pub struct PartitionSurvey {
     pub age: Option<Duration>,
     /// The error of a record that waits for an unavailable dependency.
     pub unavailable: Option<Arc<str>>,
+    /// The age of the oldest incomplete record that was received, unless its timestamp is missing or in 1970.
+    #[doc(hidden)]
+    pub oldest_age: Option<Duration>,
+    /// The same among the records of deferred keys.
+    #[doc(hidden)]
+    pub oldest_deferred_age: Option<Duration>,
+    /// True if a record of this assignment had a timestamp in 1970.
+    #[doc(hidden)]
+    pub has_timestamp_in_1970: bool,
 }
 
 /// A lane whose first record has failed.
@@ -212,6 +221,11 @@ impl<P> LaneScanner<'_, P> {
             if let Some(oldest) = partition.backlog.front() {
                 found.record_progressing(oldest.at.offset);
             }
+            let age = |timestamp| self.wall.plausible_age(timestamp, now);
+            found.oldest_deferred_age = partition.deferred.timestamps().filter_map(age).max();
+            let first = partition.timestamps.at_or_after(partition.tracker.base());
+            found.oldest_age = first.and_then(age).max(found.oldest_deferred_age);
+            found.has_timestamp_in_1970 = partition.timestamps.has_implausible;
             let timestamp = match found.first_moving {
                 Some(first) => partition.timestamps.at_or_after(first),
                 None => partition.timestamps.last(),

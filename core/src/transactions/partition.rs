@@ -128,6 +128,19 @@ impl<P> StagedRecords<P> {
         left.filter(|order| *order < bound).min()
     }
 
+    /// Returns the length of the metadata that commits all staged records, if it exceeds the budget and no lower record
+    /// can help: the lowest uncommitted record is staged, or even the last commit exceeds the budget.
+    pub(crate) fn overflowing_chars(
+        &self,
+        finished: FinishedRecords<'_>,
+        budget: &HoleMapBudget,
+    ) -> Option<usize> {
+        let [last_commit, all] =
+            [0, self.0.len()].map(|covered| self.progress_covering(finished, covered));
+        let waits_in_vain = last_commit.committed() < all.committed() || !budget.fits(&last_commit);
+        (!self.0.is_empty() && waits_in_vain && !budget.fits(&all)).then(|| budget.chars(&all))
+    }
+
     /// Returns the progress in which only the first `covered` staged records are complete.
     fn progress_covering(
         &self,
@@ -178,6 +191,7 @@ impl<P> StagedRecords<P> {
 pub(crate) struct HoleMapBudget {
     java: Limits,
     compact: Option<Limits>,
+    rider_chars: usize,
 }
 
 impl HoleMapBudget {
@@ -192,7 +206,14 @@ impl HoleMapBudget {
         Self {
             java: beside_rider(MapFormat::Java),
             compact: is_compact.then(|| beside_rider(MapFormat::Compact)),
+            rider_chars,
         }
+    }
+
+    /// Returns the length of the metadata that carries `progress` and the gate's rider.
+    fn chars(&self, progress: &Progress) -> usize {
+        let format = self.compact.map_or(MapFormat::Java, |_| MapFormat::Compact);
+        CommitMap::of_progress(format, progress, &self.java).inner_chars() + self.rider_chars
     }
 
     /// Returns true if the commit will carry `progress`. [`CommitMap::in_format`] uses Java's format where only that fits.

@@ -110,6 +110,9 @@ pub trait Observer: Send + Sync + 'static {
     }
 
     /// The broker stored a commit: `offset` is the next offset to read, and `metadata` is its offset metadata.
+    ///
+    /// With [deferred keys](crate::Builder::defer_keys), `keyway_rider::read` sees only the part of `metadata` below them.
+    /// Use [`stored`](Self::stored) to find out which records are complete.
     fn committed(&self, partition: &TopicPartition, offset: i64, metadata: &str) {
         let _ = (partition, offset, metadata);
     }

@@ -60,7 +60,11 @@ anchors! {
     METADATA_DISCARDED = "metadata-discarded";
     /// The broker acknowledges commits and drops their metadata.
     METADATA_NOT_STORED = "metadata-not-stored";
-    /// The records of deferred keys are approaching the end of the topic's retention.
+    /// Most records expire, or their timestamps are in 1970.
+    EXPIRING = "expiring";
+    /// Records of one key are in different lanes.
+    ORDER_CONFLICT = "order-conflict";
+    /// Incomplete records are approaching the end of the topic's retention.
     RETENTION_AT_RISK = "retention-at-risk";
     /// The catch-up consumer can't read the records of deferred keys.
     CATCH_UP_FAILS = "catch-up-fails";

@@ -9,18 +9,21 @@
 //! The member loop is generic over the cluster: [`Cluster::poll`] and the calls after it are on the hot path of every
 //! record, and static dispatch makes the trait free.
 
+pub(crate) mod barrier;
 pub(crate) mod catch_up;
 pub(crate) mod causal_header;
 pub(crate) mod kafka;
 pub(crate) mod metadata;
 pub(crate) mod owned;
+pub(crate) mod retention;
 pub(crate) mod start_error;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::catch_up::{CatchUpJob, CatchUpResponse};
+use self::barrier::Barrier;
+use self::catch_up::Read;
 use self::kafka::causal::reader::{CausalQuery, CausalResponse};
 use self::kafka::commits::{CommitJob, KeepAliveJob, Transacted, TransactionJob};
 use self::kafka::restore::{RestoreJob, RestoreResponse};
@@ -28,6 +31,7 @@ use self::kafka::sends::SendJob;
 use self::kafka::spawn::Defect;
 use self::kafka::topic_query::{TopicIdsFetched, TopicQuery, TopicsListed};
 use self::kafka::writer::{Job, WriterReply};
+use self::retention::Retention;
 use crate::api::hooks::Preparers;
 use crate::kafka::{
     ClientError, LeaveOutcome, Membership, NativeRecord, SourceEvent, Start, TopicPartition,
@@ -131,8 +135,11 @@ pub(crate) trait Cluster {
     /// Sends a query for causal delivery.
     fn causal_query(&mut self, query: CausalQuery);
 
-    /// Passes a job to the catch-up consumer, which is opened for the first one.
-    fn catch_up(&mut self, job: CatchUpJob);
+    /// Passes a read to the catch-up consumer, which is opened for the first one.
+    fn catch_up(&mut self, read: Box<Read>);
+
+    /// Polls a barrier until its wait is over.
+    fn await_barrier(&mut self, barrier: Box<Barrier>);
 
     /// Commits offsets.
     fn commit(&mut self, job: CommitJob);
@@ -178,8 +185,12 @@ pub(crate) enum Response {
     Restored(RestoreResponse),
     /// The response to a causal delivery query.
     Causal(CausalResponse),
-    /// The result of a job of the catch-up consumer.
-    CatchUp(CatchUpResponse),
+    /// A read of the catch-up consumer, with its result.
+    CatchUp(Box<Read>),
+    /// A barrier whose wait is over.
+    Barrier(Box<Barrier>),
+    /// The retention settings of a topic; `None` if they can't be read.
+    RetentionFetched(Arc<str>, Option<Retention>),
     /// The topics of the cluster.
     TopicsListed(TopicsListed),
     /// The ids of topics.

@@ -15,11 +15,32 @@ pub struct Sequencing {
     pub merged_topics: Vec<Arc<str>>,
     /// How long a record waits for a merged partition that is at its log end.
     pub idle_wait: Duration,
+    /// For each merged topic, the groups that write it, directly or through others. Each comes after those that it reads.
+    pub upstream: Vec<Vec<UpstreamGroup>>,
+}
+
+/// A consumer group whose outputs reach a merged topic.
+#[derive(Clone, Debug)]
+pub struct UpstreamGroup {
+    /// The `group.id`.
+    pub id: String,
+    /// The topics that the group reads.
+    pub sources: Vec<Arc<str>>,
 }
 
 impl Sequencing {
     pub(crate) fn has_merge(&self) -> bool {
         !self.merged_topics.is_empty()
+    }
+
+    /// Returns the index and the upstream groups of each merged topic that has some.
+    pub(crate) fn topics_with_upstream(
+        &self,
+    ) -> impl Iterator<Item = (usize, &Vec<UpstreamGroup>)> {
+        self.upstream
+            .iter()
+            .enumerate()
+            .filter(|(_, groups)| !groups.is_empty())
     }
 
     /// Returns the partition's place in its merge, if its topic is merged.

@@ -5,7 +5,7 @@ use crate::api::errors::group::GroupError;
 pub use crate::api::output::schema_ids::CopiedSchemaIds;
 use crate::api::record::Record;
 pub use crate::api::wake::WAKE_HEADER;
-pub use crate::config::sequencing::Sequencing;
+pub use crate::config::sequencing::{Sequencing, UpstreamGroup};
 use crate::engine::builder::Builder;
 pub use crate::kafka::crc32_partition_of;
 

@@ -68,16 +68,17 @@ impl NativeRecord {
     /// Returns the stable hash of the record's ordering key, if it has one.
     #[inline]
     pub(crate) fn ordering_hash(&self, selector: &KeySelector) -> Option<u64> {
-        let last_header = |name: &str| {
-            let headers = self.header_source().ok()?.iter();
-            headers
-                .filter(|(other, _)| *other == name.as_bytes())
-                .last()?
-                .1
-        };
-        selector
-            .select(self.key(), last_header)
-            .map(KeySelector::hash)
+        let ordering_key = selector.select(self.key(), |name| self.last_header(name));
+        ordering_key.map(KeySelector::hash)
+    }
+
+    /// Returns the value of the last header with this name, unless it is null or the headers are malformed.
+    pub(crate) fn last_header(&self, name: &str) -> Option<&[u8]> {
+        let headers = self.header_source().ok()?.iter();
+        headers
+            .filter(|(other, _)| *other == name.as_bytes())
+            .last()?
+            .1
     }
 
     /// Copies the record, so that it no longer keeps its fetched batch in memory.

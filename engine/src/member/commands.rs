@@ -1,8 +1,8 @@
 //! Executes the core's commands. This is the engine's only match on them.
 
 use keyway_core::{
-    Carried, Command, CommitFinished, DeadLetter, RouteId, Sending, Staged, Timestamp, Transaction,
-    WorkerIndex,
+    Carried, Command, CommitFinished, CommitOverflow, DeadLetter, RouteId, Sending, Staged,
+    Timestamp, Transaction, WorkerIndex,
 };
 
 use super::context::warn_on_error;
@@ -91,10 +91,23 @@ impl<C: Cluster> Member<C> {
                 }
             }
         }
+        if let Some(CommitOverflow { slot, chars, limit }) = self.core.take_commit_overflow() {
+            let partition = self.cx.slots.partition(slot).clone();
+            self.stop_with(
+                StopReason::CommitTooLarge {
+                    partition,
+                    chars,
+                    limit,
+                },
+                now,
+            );
+        }
         if let Some(plan) = self.core.next_keep_alive() {
             self.partitions
                 .send_keep_alive(&mut self.cluster, &self.cx, plan, now);
         }
+        self.partitions
+            .begin_barriers(&mut self.core, &mut self.cluster, &self.cx, now);
         self.records.flush_pools(&self.core);
         self.writes.flush(&mut self.cluster);
         self.execute_batched(batched, now);
@@ -187,7 +200,10 @@ impl<C: Cluster> Member<C> {
             }
             Ok(false) => self.abort_transaction(transaction, now),
             Err(reason) => {
-                self.core.nothing_may_be_written();
+                match reason {
+                    StopReason::KeylessQuery { .. } => self.core.end_commits(),
+                    _ => self.core.nothing_may_be_written(),
+                }
                 self.stop_with(reason, now);
                 self.abort_transaction(transaction, now);
             }

@@ -11,7 +11,7 @@ use crate::base::log_limit::LineKind;
 use crate::base::panics::guarded;
 use crate::base::runbook;
 use crate::kafka::{ClientError, TopicPartition};
-use crate::status::snapshot::Event;
+use crate::status::snapshot::{Event, Trouble};
 
 /// The max number of partitions that a status event lists by name.
 const MAX_LISTED_PARTITIONS: usize = 4;
@@ -23,6 +23,8 @@ pub(crate) struct Context {
     observer: Option<Arc<dyn Observer>>,
     /// Status events recorded since the last snapshot.
     events: Vec<Event>,
+    /// The problems of single moments that were recorded since the last snapshot.
+    incidents: Vec<Trouble>,
 }
 
 impl Context {
@@ -36,6 +38,7 @@ impl Context {
             shared,
             observer,
             events: Vec::new(),
+            incidents: Vec::new(),
         }
     }
 
@@ -73,6 +76,15 @@ impl Context {
             count => format!("{count} partitions are"),
         };
         self.record_event(verb, format!("{subject} {verb}"));
+    }
+
+    /// Records a problem that is over as soon as it occurs. The status lists it for an hour.
+    pub(super) fn record_incident(&mut self, trouble: Trouble) {
+        self.incidents.push(trouble);
+    }
+
+    pub(super) fn take_incidents(&mut self) -> Vec<Trouble> {
+        std::mem::take(&mut self.incidents)
     }
 
     pub(super) fn take_events(&mut self) -> Vec<Event> {

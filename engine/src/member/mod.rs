@@ -339,14 +339,13 @@ impl<C: Cluster> Member<C> {
         self.partitions
             .refresh_topic_ids_if_due(&mut self.cluster, now);
         let deferred = self.records.deferred_mut();
-        for (slot, deleted) in deferred.check(&mut self.core, &mut self.cluster, &self.cx, now) {
+        for (slot, deleted) in deferred.check(&mut self.core, &self.cluster, &self.cx, now) {
             report_deleted_unread(&mut self.cx, slot, &deleted);
         }
         self.records
             .update_group_share(&mut self.cluster, &self.cx, now);
         if !self.shutdown.is_in_progress() {
-            self.health
-                .refresh_log_ends(&mut self.cluster, &self.cx, now);
+            self.health.query_logs(&mut self.cluster, &self.cx, now);
         }
         self.cx.shared.log_limiter().log_due_summaries(now);
         self.publish_status(now);
@@ -360,6 +359,7 @@ impl<C: Cluster> Member<C> {
         let at_millis = self.cx.shared.clock().wall_millis();
         self.core.set_wall_time(at_millis, self.cx.now());
         self.collect_counters(now);
+        self.records.report_order_conflicts(&mut self.cx, now);
         self.partitions
             .report_merge_timeouts(&mut self.core, &mut self.cx);
         let causal = self.partitions.causal_status(&self.core, &self.cx, now);

@@ -39,17 +39,24 @@ impl<C: Cluster> Member<C> {
             }
             Response::Restored(response) => self.on_start_offsets(response, now),
             Response::Causal(response) => self.on_causal_response(response, now),
-            Response::CatchUp(response) => {
+            Response::CatchUp(read) => {
                 let deferred = self.records.deferred_mut();
                 if let Some((slot, deleted)) =
-                    deferred.on_response(&mut self.core, &self.cx, response, now)
+                    deferred.on_response(&mut self.core, &self.cx, *read, now)
                 {
                     report_deleted_unread(&mut self.cx, slot, &deleted);
                 }
             }
+            Response::Barrier(barrier) => {
+                self.partitions
+                    .on_barrier(&mut self.core, &mut self.cx, *barrier, now)
+            }
             Response::TopicsListed(response) => self.on_topic_list(response, now),
             Response::TopicIdsFetched(response) => self.on_topic_ids(&response, now),
             Response::PartitionsCounted(total) => self.records.on_partitions_counted(total, now),
+            Response::RetentionFetched(topic, retention) => {
+                self.health.on_retention(&topic, retention)
+            }
             Response::LogEndsFetched(ends) => self.health.on_log_ends(ends),
             Response::Written(reply) => {
                 self.writes
@@ -78,11 +85,18 @@ impl<C: Cluster> Member<C> {
         self.stop_on_error(result, now);
     }
 
+    /// Call it before the core has the response, and with it plans the next commit.
+    fn notify_stored(&mut self, finished: &CommitFinished, ends: &OutputEnds, now: Timestamp) {
+        if let Err(reason) = self.writes.notify_stored(&self.cx, finished, ends) {
+            self.core.end_commits();
+            self.stop_with(reason, now);
+        }
+    }
+
     fn on_commit_response(&mut self, finished: &CommitFinished, now: Timestamp) {
         self.writes.end_commit_span(&self.cx, finished, &[]);
         self.health.on_commit_finished(finished);
-        self.writes
-            .notify_stored(&self.cx, finished, &OutputEnds::new());
+        self.notify_stored(finished, &OutputEnds::new(), now);
         let mut parts = finished.partitions.iter();
         if parts.all(|part| part.answer != CommitAnswer::Unknown) {
             self.partitions.on_coordinator_response();
@@ -99,8 +113,7 @@ impl<C: Cluster> Member<C> {
         self.writes
             .end_commit_span(&self.cx, &response.finished, &response.staged);
         self.health.on_commit_finished(&response.finished);
-        self.writes
-            .notify_stored(&self.cx, &response.finished, &response.ends);
+        self.notify_stored(&response.finished, &response.ends, now);
         self.writes
             .on_transaction_finished(&self.cx, &mut response, now);
         if !response.got_no_response {

@@ -132,6 +132,9 @@ fn new_core(settings: &Settings, leases: Arc<Leases>) -> EngineCore {
                 sequencing.merged_topics.len(),
                 sequencing.idle_wait.min(MAX_DURATION),
             );
+            for (topic, _) in sequencing.topics_with_upstream() {
+                core.merge_after_upstream(route, topic);
+            }
         }
     }
     for (route, settings) in (0..).zip(&settings.routes) {

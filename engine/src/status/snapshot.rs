@@ -276,6 +276,8 @@ pub struct PartitionStatus {
     /// The completion state of the partition's offsets.
     pub window: Window,
     pub(crate) paused_by_delay: bool,
+    /// How much of the retention the oldest incomplete record has used, if that record is stuck or loses ground.
+    pub(crate) retention_used: Option<f64>,
     pub(crate) slot: PartitionSlot,
     pub(crate) route: RouteId,
 }

@@ -104,6 +104,10 @@ pub(crate) struct Log {
     pub(crate) records: Topics,
     /// True in a [`TestCluster`](super::TestCluster), where outputs become records.
     pub(crate) is_shared: bool,
+    /// The group's id in a [`TestCluster`](super::TestCluster), where other groups may read its commits.
+    pub(super) group: Option<String>,
+    /// Nothing is fetched before this time.
+    pub(crate) fetches_from: keyway_core::Timestamp,
     /// The start offsets of partitions without a commit.
     pub(crate) initial_offsets: BTreeMap<TopicPartition, Offset>,
     /// The number of commits that were stored.
@@ -172,6 +176,13 @@ impl Log {
         leader_epoch: Option<i32>,
         metadata: String,
     ) {
+        if let Some(group) = &self.group {
+            let commit = (offset, metadata.clone());
+            self.records
+                .lock()
+                .commits
+                .insert((group.clone(), partition.clone()), commit);
+        }
         let stored = CommitEntry {
             offset,
             leader_epoch,

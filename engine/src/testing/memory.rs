@@ -34,7 +34,8 @@ use crate::api::hooks::Preparers;
 use crate::api::observer::Observer;
 use crate::api::subscription::Subscription;
 use crate::base::replies::Replies;
-use crate::cluster::catch_up::{CatchUpJob, CatchUpResponse, Read, Retention};
+use crate::cluster::barrier::Barrier;
+use crate::cluster::catch_up::Read;
 use crate::cluster::kafka::causal::reader::{CausalQuery, CausalResponse, GroupSnapshot};
 use crate::cluster::kafka::commits::{CommitBuilder, CommitJob, KeepAliveJob, TransactionJob};
 use crate::cluster::kafka::restore::{PRE_JOIN_ID, ResolvedStart, RestoreJob, RestoreResponse};
@@ -114,6 +115,8 @@ pub(crate) struct MemoryCluster {
     pub(crate) is_active: bool,
     /// Commits in flight, each with the time at which it was sent.
     in_flight_commits: Vec<(Timestamp, InFlightCommit)>,
+    /// The barriers whose wait is not over.
+    barriers: Vec<Barrier>,
     /// Omits all topics from responses, like a broker that has just started.
     pub(crate) omits_topics: bool,
 }
@@ -147,6 +150,7 @@ impl MemoryCluster {
             made_progress: false,
             is_active: true,
             in_flight_commits: Vec::new(),
+            barriers: Vec::new(),
             omits_topics: false,
         }
     }
@@ -217,6 +221,15 @@ impl MemoryCluster {
                 break;
             };
             read.fetched_bytes += record.payload_bytes() as u64;
+        }
+    }
+
+    fn poll_barriers(&mut self) {
+        for mut barrier in std::mem::take(&mut self.barriers) {
+            match barrier.poll(&mut self.log.records, self.shared.clock().now()) {
+                true => self.reply(Response::Barrier(Box::new(barrier))),
+                false => self.barriers.push(barrier),
+            }
         }
     }
 
@@ -318,6 +331,10 @@ impl Cluster for MemoryCluster {
             return;
         }
         self.respond_to_commits(None);
+        self.poll_barriers();
+        if self.shared.clock().now() < self.log.fetches_from {
+            return;
+        }
         if self.is_rebalancing {
             // A client fetches nothing until a rebalance is acknowledged, not even from the partitions that it keeps.
             return;
@@ -484,6 +501,7 @@ impl Cluster for MemoryCluster {
                 };
                 Response::LogEndsFetched(partitions.iter().map(end).collect())
             }
+            TopicQuery::Retention(topic) => Response::RetentionFetched(topic, None),
             TopicQuery::PartitionCount { .. } => {
                 let topics = self
                     .log
@@ -564,15 +582,14 @@ impl Cluster for MemoryCluster {
         self.reply(Response::Causal(response));
     }
 
-    fn catch_up(&mut self, job: CatchUpJob) {
-        let response = match job {
-            CatchUpJob::Read(mut read) => {
-                self.read_again(&mut read);
-                CatchUpResponse::Read(read)
-            }
-            CatchUpJob::Retention(topic) => CatchUpResponse::Retention(topic, Retention::UNKNOWN),
-        };
-        self.reply(Response::CatchUp(response));
+    fn catch_up(&mut self, mut read: Box<Read>) {
+        self.read_again(&mut read);
+        self.reply(Response::CatchUp(read));
+    }
+
+    fn await_barrier(&mut self, barrier: Box<Barrier>) {
+        self.barriers.push(*barrier);
+        self.poll_barriers();
     }
 
     fn commit(&mut self, job: CommitJob) {

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use keyway_offsets::{HoleMap, Offset};
+
 use super::log::LEADER_EPOCH;
 use super::outputs::TestOutput;
 use crate::api::errors::group::GroupError;
@@ -11,6 +13,7 @@ use crate::api::hooks::{
     LogReader, Preparation, Preparers, Visit, Visited, Work, fatal_read_error,
 };
 use crate::api::record::Record;
+use crate::cluster::barrier::{UpstreamQueries, committed_map};
 use crate::kafka::{
     ClientError, NativeRecord, RecordParts, Timestamp, TopicPartition, partition_of,
 };
@@ -24,6 +27,8 @@ pub(super) struct PartitionLogs {
     pub(super) partitions: BTreeMap<TopicPartition, Vec<RecordParts>>,
     /// The partition and offset of each record, in the order of writing.
     pub(super) write_order: Vec<(TopicPartition, i64)>,
+    /// The offset and the metadata that each group has committed.
+    pub(super) commits: BTreeMap<(String, TopicPartition), (Offset, String)>,
     /// The seed of [`Topics::shuffle`], and how many numbers were drawn from it.
     pub(super) seed: Option<(u64, u64)>,
 }
@@ -114,6 +119,44 @@ impl Preparers for Topics {
 
     fn open(&self) -> Result<Box<dyn LogReader>, GroupError> {
         Ok(Box::new(self.clone()))
+    }
+}
+
+impl UpstreamQueries for Topics {
+    fn partitions(
+        &mut self,
+        _: &str,
+        topics: &[Arc<str>],
+    ) -> Result<Vec<TopicPartition>, ClientError> {
+        let logs = self.lock();
+        let partitions = logs
+            .partitions
+            .keys()
+            .filter(|name| topics.contains(&name.topic));
+        Ok(partitions.cloned().collect())
+    }
+
+    fn log_ends(
+        &mut self,
+        _: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<i64>, ClientError> {
+        let logs = self.lock();
+        let end = |name| logs.partitions.get(name).map_or(0, Vec::len) as i64;
+        Ok(partitions.iter().map(end).collect())
+    }
+
+    fn committed(
+        &mut self,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<Option<HoleMap>>, ClientError> {
+        let logs = self.lock();
+        let map = |name: &TopicPartition| {
+            let (offset, metadata) = logs.commits.get(&(group.to_owned(), name.clone()))?;
+            Some(committed_map(*offset, metadata.as_bytes()))
+        };
+        Ok(partitions.iter().map(map).collect())
     }
 }
 

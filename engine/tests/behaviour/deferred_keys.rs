@@ -12,7 +12,7 @@ use keyway::{
 };
 use serde_json::json;
 
-use super::status_helpers::{MINUTE, assert_json_contains, json_of, problem_kinds};
+use super::status_helpers::{MINUTE, assert_json_contains, json_of, metric, problem_kinds};
 use super::world::{SECOND, base_builder, committed_offset, echo, engine, output_values};
 
 const BUFFER: usize = 200;
@@ -96,12 +96,6 @@ fn feed(engine: &mut TestEngine) -> &mut TestEngine {
 
 fn deferred(engine: &mut TestEngine) -> Option<DeferredStatus> {
     engine.status().partitions[0].deferred.clone()
-}
-
-fn metric(engine: &mut TestEngine, series: &str) -> f64 {
-    let text = engine.answer("GET", "/metrics").body;
-    let line = text.lines().find_map(|line| line.strip_prefix(series));
-    line.expect(series).trim().parse().expect("a number")
 }
 
 #[test]
@@ -389,52 +383,158 @@ fn keyed_state_counts_each_record_once() {
     assert!(counts.map(|output| output.value.clone()).eq(expected));
 }
 
-/// What a hook reports for a record of the stuck key and for one of another: without the key, and with it.
-type Completeness = Arc<Mutex<[[bool; 2]; 2]>>;
+/// Calls a function with each stored commit.
+struct OnStored<F>(F);
 
-struct StoredProbe(Completeness);
-
-impl Observer for StoredProbe {
+impl<F: Fn(&Stored<'_>) + Send + Sync + 'static> Observer for OnStored<F> {
     fn stored(&self, commit: &Stored<'_>) {
-        *self.0.lock().expect("not poisoned") =
-            [(1_000, &b"bad"[..]), (1_001, b"key-1")].map(|(offset, key)| {
-                [
-                    commit.is_complete(offset),
-                    commit.is_complete_for(offset, Some(key)),
-                ]
-            });
+        (self.0)(commit);
+    }
+}
+
+/// The hooks that can ask whether a record is complete.
+const HOOKS: [&str; 3] = ["stored", "commit_outputs", "prepare"];
+
+/// Asks about an offset: without a key, or with one.
+type IsComplete<'a> = &'a dyn Fn(i64, Option<&[u8]>) -> bool;
+
+/// Restarts a transactional engine with a deferred key, and feeds a record to a new one. `hook` calls `ask`.
+fn restart_asking(hook: &str, ask: impl Fn(IsComplete<'_>) + Send + Sync + 'static) -> TestEngine {
+    let service = Service::default();
+    let transactional = |builder: Builder| builder.commit_mode(CommitMode::Transactional(SECOND));
+    let mut engine = service.stuck(transactional);
+    macro_rules! ask {
+        ($hook:expr) => {
+            ask(&|offset, key| match key {
+                Some(_) => $hook.is_complete_for(offset, key),
+                None => $hook.is_complete(offset),
+            })
+        };
+    }
+    let builder = transactional(service.builder());
+    let builder = match hook {
+        "stored" => builder.add_observer(OnStored(move |commit: &Stored<'_>| ask!(commit))),
+        "commit_outputs" => builder.commit_outputs(move |commit| {
+            ask!(commit);
+            Ok(())
+        }),
+        _ => builder.prepare(move |_, partition| {
+            ask!(partition);
+            partition.ready();
+        }),
+    };
+    engine.crash().restart_as(builder).expect("valid settings");
+    engine.feed("t", 0, "new", "").advance(MINUTE);
+    engine
+}
+
+#[test]
+fn hooks_with_the_key_get_an_exact_result() {
+    for hook in HOOKS {
+        let found = Arc::new(Mutex::new(None));
+        let results = Arc::clone(&found);
+        let engine = restart_asking(hook, move |is_complete| {
+            *results.lock().expect("not poisoned") = Some([
+                is_complete(1_000, Some(b"bad")),
+                is_complete(1_001, Some(b"key-1")),
+                // These are the same for every key.
+                is_complete(-1, None),
+                is_complete(2 * RECORDS, None),
+            ]);
+        });
+        assert_eq!(engine.ended(), None, "{hook}");
+        assert_eq!(
+            *found.lock().expect("not poisoned"),
+            Some([false, true, true, false]),
+            "{hook}"
+        );
     }
 }
 
 #[test]
-fn hooks_need_the_key_for_an_exact_result() {
-    let (service, stored, prepared) = (
-        Service::default(),
-        Completeness::default(),
-        Completeness::default(),
-    );
-    let mut engine =
-        service.stuck(|builder| builder.add_observer(StoredProbe(Arc::clone(&stored))));
-    let probe = Arc::clone(&prepared);
-    let builder = service.builder().prepare(move |_, partition| {
-        *probe.lock().expect("not poisoned") =
-            [(1_000, &b"bad"[..]), (1_001, b"key-1")].map(|(offset, key)| {
-                [
-                    partition.is_complete(offset),
-                    partition.is_complete_for(offset, Some(key)),
-                ]
-            });
-        partition.ready();
-    });
+fn keyless_query_stops_before_the_next_commit() {
+    for hook in HOOKS {
+        let mut engine = restart_asking(hook, |is_complete| _ = is_complete(1_001, None));
+        let reason = engine.ended().expect(hook).expect_err(hook).to_string();
+        assert!(
+            reason.contains("`is_complete_for`") && reason.contains("1001"),
+            "{reason}"
+        );
+
+        // Only `stored` is called after the commit of the new record.
+        let service = Service::default();
+        engine
+            .restart_as(service.builder())
+            .expect("valid settings")
+            .advance(MINUTE);
+        assert_eq!(service.done().is_empty(), hook == "stored", "{hook}");
+    }
+}
+
+#[test]
+fn keyless_query_forbids_the_final_commit() {
+    let service = Service::default();
+    let mut engine = service.stuck(|builder| builder);
+    let asking = OnStored(|commit: &Stored<'_>| _ = commit.is_complete(1));
     engine
         .crash()
-        .restart_as(builder)
+        .restart_as(service.builder().add_observer(asking))
+        .expect("valid settings");
+    engine
+        .hold_commits(true)
+        .feed("t", 0, "first", "")
+        .advance(2 * SECOND);
+    engine
+        .feed("t", 0, "second", "")
+        .run()
+        .hold_commits(false)
+        .advance(MINUTE);
+    assert!(matches!(engine.ended(), Some(Err(_))));
+
+    let next = Service::default();
+    engine
+        .restart_as(next.builder())
         .expect("valid settings")
-        .run();
-    for found in [stored, prepared] {
+        .advance(MINUTE);
+    assert_eq!(next.done(), [RECORDS + 1]);
+}
+
+/// Fails the records of the key `bad`, unless their value is `fixed`.
+fn fails_until_fixed(builder: Builder) -> Builder {
+    builder.handler(|record: &Record| match (record.key(), record.value()) {
+        (Some(b"bad"), value) if value != Some(b"fixed") => Err("it is broken"),
+        _ => Ok(()),
+    })
+}
+
+#[test]
+fn newest_record_supersedes_a_far_behind_one() {
+    for was_deferred_before in [false, true] {
+        let builder = || fails_until_fixed(deferring().max_window(RECORDS as u64 + 1_000));
+        let first = if was_deferred_before {
+            builder()
+        } else {
+            builder().latest_wins()
+        };
+        let mut engine = engine(first);
+        engine.feed("t", 0, "bad", "broken");
+        engine.feed_all("t", 0, (1..RECORDS).map(|key| (key.to_string(), "")));
+        engine.advance(MINUTE);
+        if was_deferred_before {
+            assert!(deferred(&mut engine).is_some());
+            engine
+                .crash()
+                .restart_as(builder().latest_wins())
+                .expect("valid settings")
+                .advance(MINUTE);
+        }
+        engine
+            .feed_all("t", 0, [("bad", "still broken"), ("bad", "fixed")])
+            .advance(MINUTE);
         assert_eq!(
-            *found.lock().expect("not poisoned"),
-            [[false, false], [false, true]]
+            committed_offset(&engine, 0),
+            Some(RECORDS + 2),
+            "{was_deferred_before}"
         );
     }
 }

@@ -3,8 +3,9 @@
 //! Every handler call takes one second, so a record's start time in seconds equals its index in its lane.
 
 use keyway::testing::{TestEngine, TestRecord};
-use keyway::{Builder, Ordering, Record};
+use keyway::{Builder, KeySelector, Ordering, Record};
 
+use super::status_helpers::{MINUTE, json_of, metric, problem_kinds};
 use super::world::{SECOND, base_builder, engine};
 
 fn one_second_calls() -> Builder {
@@ -78,4 +79,52 @@ fn lane_by_overrides_keys() {
     let mut engine = engine(one_second_calls().lane_by(|record: &Record| record.offset() % 2));
     feed(&mut engine, 2, 200);
     assert_schedule(&mut engine, 400, |offset| offset / 2);
+}
+
+/// Feeds two records of each key, `keys` offsets apart, to an engine that orders by the header `tenant`.
+fn with_tenants(keys: usize, tenant: impl Fn(usize, usize) -> Option<&'static str>) -> TestEngine {
+    let builder = base_builder().order_by(KeySelector::Header("tenant".into()));
+    let mut engine = engine(builder.handler(|_: &Record| ()));
+    for offset in 0..2 * keys {
+        let record = TestRecord::new("t", 0).key((offset % keys).to_string());
+        engine.feed_record(match tenant(offset % keys, offset / keys) {
+            Some(tenant) => record.header("tenant", tenant),
+            None => record,
+        });
+    }
+    engine.advance(MINUTE);
+    engine
+}
+
+#[test]
+fn key_in_two_lanes_is_a_problem() {
+    for (keys, affected) in [(1, 1), (100, 1), (250, 250), (30_000, 3_000)] {
+        for second in [None, Some("other")] {
+            let tenant = |key, round| {
+                if round == 1 && key < affected {
+                    second
+                } else {
+                    Some("one")
+                }
+            };
+            let mut engine = with_tenants(keys, tenant);
+            assert_eq!(
+                problem_kinds(&mut engine),
+                ["order_conflict"],
+                "{affected} of {keys}"
+            );
+            assert_eq!(json_of(&mut engine, "/status")["verdict"]["level"], "warn");
+            let without = metric(&mut engine, "keyway_records_without_order_header_total ");
+            assert_eq!(without, second.map_or(affected as f64, |_| 0.0));
+            if keys == 1 {
+                assert_eq!(problem_kinds(engine.advance(60 * MINUTE)), [""; 0]);
+            }
+        }
+    }
+}
+
+#[test]
+fn keys_that_keep_their_lane_are_no_problem() {
+    let mut engine = with_tenants(10_000, |key, _| [None, Some("one"), Some("other")][key % 3]);
+    assert_eq!(problem_kinds(&mut engine), [""; 0]);
 }

@@ -75,3 +75,10 @@ pub(crate) fn problem_kinds(engine: &mut TestEngine) -> Vec<&'static str> {
         .map(|trouble| trouble.kind.name())
         .collect()
 }
+
+/// Returns the value of the series that begins with this text.
+pub(crate) fn metric(engine: &mut TestEngine, series: &str) -> f64 {
+    let text = engine.answer("GET", "/metrics").body;
+    let line = text.lines().find_map(|line| line.strip_prefix(series));
+    line.expect(series).trim().parse().expect("a number")
+}

@@ -1,6 +1,7 @@
 //! The test harness: runs an application without a broker, with a real engine per stage, an in-memory log and a
 //! simulated clock.
 
+mod delays;
 mod results;
 
 use std::fmt;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use keyway::ClientConfig;
 use keyway::testing::{TestCluster, TestEngine};
 
+use self::delays::Delays;
 use crate::application::Application;
 use crate::error::StageError;
 use crate::stage::Stage;
@@ -63,6 +65,7 @@ impl Application {
             cluster,
             application: self.clone(),
             stages: Vec::new(),
+            delays: Delays::default(),
             metadata: ChangelogMetadata {
                 partitions: partitions as usize,
                 // A random topic id, so that a store left by an earlier test is not reused.
@@ -84,6 +87,7 @@ pub struct Harness {
     cluster: TestCluster,
     application: Application,
     stages: Vec<Arc<Wiring>>,
+    delays: Delays,
     clock: Arc<AtomicI64>,
     metadata: ChangelogMetadata,
 }
@@ -91,9 +95,13 @@ pub struct Harness {
 impl Harness {
     /// Makes the order of emissions depend on `seed` wherever it is a race on a real cluster: between stages, between source
     /// partitions, and with [`Stage::parallel_keys`] between keys. Run a test with several seeds to find such races.
+    ///
+    /// Each [`advance`](Self::advance) then also [delays](Self::delay) some of the stages that write the sources of a
+    /// merge, by up to half of its time.
     #[doc(alias = "seed")]
     pub fn shuffle(&mut self, seed: u64) -> &mut Self {
         self.cluster.shuffle(seed);
+        self.delays.set_seed(seed);
         self
     }
 
@@ -147,6 +155,7 @@ impl Harness {
         assert!(time <= MAX_ADVANCE, "advance by at most ten years");
         let from = self.read_clock();
         let until = from + whole_millis(time);
+        self.delay_at_random(time);
         loop {
             let next = self.run_until_idle().map_or(until, |next| next.min(until));
             or_panic(self.check_stages());
@@ -154,6 +163,7 @@ impl Harness {
             if now >= until {
                 return self;
             }
+            let next = self.delays.next_end(now).map_or(next, |end| end.min(next));
             let may_retry = self.engines().any(|(_, engine)| engine.buffered() > 0);
             let step = (now - from) / if may_retry { 100 } else { 1 };
             let step = step.max(MIN_STEP_MILLIS).min(next - now);

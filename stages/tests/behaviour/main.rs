@@ -11,4 +11,5 @@ mod rollback;
 mod semantics;
 mod stores;
 mod time;
+mod upstream;
 mod words;

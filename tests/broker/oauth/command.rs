@@ -1,8 +1,8 @@
 //! The command logs in by OIDC, by a file and by a command, with tokens that expire within seconds.
 
 use std::fs;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,7 +12,7 @@ use keyway::OauthToken;
 use keyway::group::{Group, OpenTransactions};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::command::{Running, run_json};
-use keyway_tests::world::WAIT_TIMEOUT;
+use keyway_tests::world::{WAIT_TIMEOUT, World};
 use keyway_tests::{http_service, wait};
 use serde_json::json;
 use tempfile::NamedTempFile;
@@ -345,4 +345,46 @@ fn providers_properties_file_works_as_downloaded() {
         run_json(&["group", "inspect", "--config", path, "g"]).json["remaining"],
         0
     );
+}
+
+/// Without a new token, an idle client's logins fail several times a second.
+#[test]
+fn idle_catch_up_consumer_renews_its_token() {
+    let cluster = Cluster::with(OAUTH_CLUSTER_CONFIG);
+    let world = World::on(&cluster, 1, &[]);
+    world.fill(1_000, 2);
+    world.fail(|_, offset| offset % 2 == 0);
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let (issuer, times) = (Issuer::default(), Arc::clone(&requests));
+    let provider = move || {
+        times.lock().expect("not poisoned").push(now());
+        let token = OauthToken {
+            value: issuer.token(),
+            principal: "reader".to_owned(),
+            lifetime_ms: (1_000 * (now() + LIFETIME_SECONDS)) as i64,
+            extensions: Vec::new(),
+        };
+        async { Ok::<_, String>(token) }
+    };
+    let member = world
+        .member("only")
+        .property("sasl.mechanism", "OAUTHBEARER");
+    let member = member.with(|it| {
+        it.oauth_token(provider)
+            .defer_keys(true)
+            .partition_buffer(100)
+    });
+    let member = member.start();
+    world.until_finished(500);
+    world.heal();
+    world.until_finished(1_000);
+
+    // One client asks once per 80 % of a lifetime, so three requests within a lifetime come from two clients.
+    requests.lock().expect("not poisoned").clear();
+    wait::until("renewals by both consumers", WAIT_TIMEOUT, || {
+        let times = requests.lock().expect("not poisoned");
+        let is_close = |times: &[u64]| times[2] - times[0] <= LIFETIME_SECONDS;
+        times.windows(3).any(is_close).then_some(())
+    });
+    member.end();
 }

@@ -1,6 +1,7 @@
 //! Stages on a real cluster: behaviour that their test harness can't simulate, and agreement with that harness.
 
 mod generated;
+mod joins;
 mod lost_state;
 mod restores;
 mod running;

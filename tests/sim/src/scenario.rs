@@ -109,6 +109,9 @@ impl Scenario {
         if scenario.transactional() && rng.chance(500) {
             scenario.make_sequential(rng);
         }
+        if scenario.lowers_broker_cap() {
+            scenario.favour_long_maps();
+        }
         scenario
     }
 
@@ -142,6 +145,36 @@ impl Scenario {
     /// Returns the map format that members start with. Each is used in half of the scenarios.
     pub(crate) fn map_format(&self) -> MapFormat {
         [MapFormat::Compact, MapFormat::Java][self.records % 2]
+    }
+
+    /// Returns true in a quarter of the transactional scenarios.
+    fn lowers_broker_cap(&self) -> bool {
+        self.transactional() && self.records % 4 == 1
+    }
+
+    /// Makes it likely that a crash leaves a map with more holes than one transaction has outputs.
+    fn favour_long_maps(&mut self) {
+        self.core.limits = Limits::default();
+        self.broker_cap = self.core.limits.cap_chars;
+        let buffers = &mut self.core.buffers;
+        (buffers.partition_records, buffers.total_records) = (10_000, 10_000);
+        (buffers.partition_bytes, buffers.total_bytes) = (1 << 20, 1 << 20);
+        buffers.output_bytes = 25;
+        for route in &mut self.core.routes {
+            (route.retry.initial, route.retry.max) =
+                (Duration::from_millis(20), Duration::from_millis(80));
+        }
+        (self.rates.outputs, self.rates.fail) = (900, 300);
+        // A keep-alive repeats the stored commit, which the broker would reject.
+        self.timeouts = None;
+        (self.fetch_max, self.keys, self.weights.crash) = (8, 6, 1);
+    }
+
+    /// After a crash, may lower the broker's limit below what the stored maps need.
+    pub(crate) fn lower_broker_cap(&mut self) {
+        if self.lowers_broker_cap() && self.broker_cap == self.core.limits.cap_chars {
+            self.broker_cap = 4;
+        }
     }
 
     fn draw_base(rng: &mut Rng) -> Self {

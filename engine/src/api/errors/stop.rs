@@ -203,6 +203,34 @@ pub enum StopReason {
         /// The feature that would give wrong results without the metadata.
         needed_by: &'static str,
     },
+    /// A hook called `is_complete` for a record whose completion depends on its key, because the partition has
+    /// [deferred keys](crate::Builder::defer_keys). Nothing was committed that depends on the result.
+    #[error(
+        "a hook called `is_complete` for offset {offset} of {partition}, which has deferred keys, so the result depends on \
+         the record's key: call `is_complete_for`, with `covered_by_key` and `settle_by_key` for `Versions`"
+    )]
+    #[non_exhaustive]
+    KeylessQuery {
+        /// The partition.
+        partition: TopicPartition,
+        /// The offset that the hook asked about.
+        offset: i64,
+    },
+    /// With transactions, a partition's hole map exceeds the [metadata limit](crate::Builder::metadata_limit), and the
+    /// records that would shorten it don't fit into one transaction. Nothing is lost.
+    #[error(
+        "the commit of {partition} needs {chars} characters of offset metadata, and the limit is {limit}: raise \
+         `metadata_limit` and the brokers' `offset.metadata.max.bytes` until the partition has caught up"
+    )]
+    #[non_exhaustive]
+    CommitTooLarge {
+        /// The partition.
+        partition: TopicPartition,
+        /// The length of the offset metadata.
+        chars: usize,
+        /// The limit, as it is configured or was learned from the broker.
+        limit: usize,
+    },
 }
 
 /// The reason why [`Engine::commit`](crate::Engine::commit) did not succeed.

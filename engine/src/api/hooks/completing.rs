@@ -4,8 +4,9 @@ use std::cell::RefCell;
 use std::fmt;
 
 use keyway_core::{Carried, Staged};
-use keyway_offsets::{HoleMap, Progress};
+use keyway_offsets::HoleMap;
 
+use super::Completeness;
 use crate::api::output::Output;
 use crate::api::record::Message;
 use crate::kafka::TopicPartition;
@@ -14,9 +15,7 @@ use crate::kafka::TopicPartition;
 /// [`Builder::commit_outputs`](crate::Builder::commit_outputs).
 pub struct Completing<'t> {
     partition: &'t TopicPartition,
-    map: &'t HoleMap,
-    /// Set if the partition has deferred keys.
-    progress: Option<&'t Progress>,
+    records: &'t Completeness,
     staged: &'t [Staged<Message>],
     /// The added outputs, each with its record's index in `staged`.
     added: RefCell<Vec<(usize, Output)>>,
@@ -25,14 +24,12 @@ pub struct Completing<'t> {
 impl<'t> Completing<'t> {
     pub(crate) fn new(
         partition: &'t TopicPartition,
-        map: &'t HoleMap,
-        progress: Option<&'t Progress>,
+        records: &'t Completeness,
         staged: &'t [Staged<Message>],
     ) -> Self {
         Self {
             partition,
-            map,
-            progress,
+            records,
             staged,
             added: RefCell::default(),
         }
@@ -49,26 +46,27 @@ impl<'t> Completing<'t> {
 
     /// Returns the offset that the transaction commits.
     pub fn offset(&self) -> i64 {
-        self.map.base().get()
+        self.map().base().get()
     }
 
     /// Returns the hole map that the transaction commits. It ends at the lowest offset of a deferred key.
     pub fn map(&self) -> &'t HoleMap {
-        self.map
+        &self.records.map
     }
 
     /// Returns true if this transaction or an earlier commit completes the record at `offset`.
     ///
-    /// With [deferred keys](crate::Builder::defer_keys), it returns false for all records from the lowest key offset on.
-    /// Use [`is_complete_for`](Self::is_complete_for) then.
+    /// With [deferred keys](crate::Builder::defer_keys), use [`is_complete_for`](Self::is_complete_for). If the result
+    /// depends on the key, this returns false and stops the engine with
+    /// [`StopReason::KeylessQuery`](crate::StopReason::KeylessQuery).
     pub fn is_complete(&self, offset: i64) -> bool {
-        super::is_complete(self.map, offset)
+        self.records.is_complete(offset)
     }
 
     /// Like [`is_complete`](Self::is_complete), and exact with deferred keys. `key` is the record's key or, on a route
     /// that [orders by a header](crate::Route::order_by), that header's value if it has one.
     pub fn is_complete_for(&self, offset: i64, key: Option<&[u8]>) -> bool {
-        super::is_complete_for(self.map, self.progress, offset, key)
+        self.records.is_complete_for(offset, key)
     }
 
     /// Returns the records that this transaction completes and whose handlers succeeded. Those of one key are in order.

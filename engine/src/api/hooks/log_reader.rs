@@ -176,11 +176,10 @@ mod tests {
     fn retry_resumes_after_the_markers_read() {
         let (markers, partition) = (MarkerOnlyLog::default(), TopicPartition::new("t", 0));
         let preparation = Preparation {
-            with_key_offsets: None,
             partition: partition.clone(),
             assignment: (PartitionSlot(0), Epoch(1)),
             committed: None,
-            map: HoleMap::caught_up(Offset::ZERO),
+            records: crate::api::hooks::Completeness::new(HoleMap::caught_up(Offset::ZERO), None),
             progress: Arc::default(),
             preparers: Arc::new(markers.clone()),
             logs: Mutex::default(),

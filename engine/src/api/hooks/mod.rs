@@ -11,6 +11,7 @@
 //! All hooks except `send` run on the engine's own thread, one at a time. No record is fetched or dispatched meanwhile,
 //! so keep them short.
 
+mod completeness;
 mod completing;
 mod log_reader;
 pub(crate) mod observers;
@@ -22,12 +23,12 @@ pub(crate) mod versions;
 use std::sync::Arc;
 
 use keyway_core::Epoch;
-use keyway_offsets::{self as offsets, HoleMap, Offset};
 
+pub(crate) use self::completeness::Completeness;
 pub use self::completing::{Completing, DoneRecord};
 pub(crate) use self::log_reader::{LogReader, Visit, Visited, fatal_read_error};
 pub use self::preparation::{Preparation, Preparing};
-pub(crate) use self::preparation::{Prepared, Preparers, Progress, Work};
+pub(crate) use self::preparation::{Prepared, Preparers, Progress, Work, not_prepared};
 pub(crate) use self::sender::SendRequest;
 pub use self::sender::{Receipt, SendError, Sender};
 pub use self::stored::Stored;
@@ -46,23 +47,6 @@ pub(crate) struct Hooks {
     pub(crate) commit_outputs: Option<Arc<CommitOutputsFn>>,
     /// The observers of [`Builder::add_observer`](crate::Builder::add_observer).
     pub(crate) observers: Vec<Arc<dyn Observer>>,
-}
-
-fn is_complete(map: &HoleMap, offset: i64) -> bool {
-    Offset::new(offset).map_or(offset < 0, |offset| map.is_complete(offset))
-}
-
-/// Like [`is_complete`], by `progress` if the partition has deferred keys.
-fn is_complete_for(
-    map: &HoleMap,
-    progress: Option<&offsets::Progress>,
-    offset: i64,
-    key: Option<&[u8]>,
-) -> bool {
-    match progress.zip(Offset::new(offset)) {
-        Some((progress, offset)) => progress.is_complete(offset, key),
-        None => is_complete(map, offset),
-    }
 }
 
 /// One assignment of one partition to this engine. A partition that is revoked and reassigned gets a new id.

@@ -6,10 +6,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use keyway_core::{Epoch, PartitionSlot};
-use keyway_offsets::{self as offsets, HoleMap};
+use keyway_offsets::HoleMap;
 
-use super::LogReader;
+use super::{Completeness, LogReader};
 use crate::api::errors::group::GroupError;
+use crate::api::errors::stop::StopReason;
 use crate::api::outcome::Reason;
 use crate::base::panics::{PANICKED, caught};
 use crate::base::replies::Replies;
@@ -25,9 +26,7 @@ pub struct Preparation {
     pub(crate) partition: TopicPartition,
     pub(crate) assignment: (PartitionSlot, Epoch),
     pub(crate) committed: Option<i64>,
-    pub(crate) map: HoleMap,
-    /// Set if the partition has deferred keys.
-    pub(crate) with_key_offsets: Option<offsets::Progress>,
+    pub(crate) records: Completeness,
     pub(crate) progress: Arc<Progress>,
     pub(crate) preparers: Arc<dyn Preparers>,
     /// The client of the previous read, cached for reuse.
@@ -48,7 +47,15 @@ pub(crate) struct Progress {
 #[derive(Debug)]
 pub(crate) struct Prepared {
     pub(crate) assignment: (PartitionSlot, Epoch),
-    pub(crate) result: Result<(), Reason>,
+    pub(crate) result: Result<(), StopReason>,
+}
+
+/// Returns the reason to stop after a preparation has failed.
+pub(crate) fn not_prepared(partition: &TopicPartition, reason: Reason) -> StopReason {
+    StopReason::NotPrepared {
+        partition: partition.clone(),
+        reason: reason.into(),
+    }
 }
 
 pub(crate) type Work = Box<dyn FnOnce(&Preparation) -> Result<(), Reason> + Send>;
@@ -76,21 +83,22 @@ impl Preparation {
     /// Returns the hole map from which the partition resumes. Its base is the first offset to be read. It ends at
     /// the lowest offset of a deferred key.
     pub fn map(&self) -> &HoleMap {
-        &self.map
+        &self.records.map
     }
 
     /// Returns true if this record will not run: it is complete, or lies before the partition's start.
     ///
-    /// With [deferred keys](crate::Builder::defer_keys), it returns false for all records from the lowest key offset on.
-    /// Use [`is_complete_for`](Self::is_complete_for) then.
+    /// With [deferred keys](crate::Builder::defer_keys), use [`is_complete_for`](Self::is_complete_for). If the result
+    /// depends on the key, this returns false and stops the engine with
+    /// [`StopReason::KeylessQuery`](crate::StopReason::KeylessQuery).
     pub fn is_complete(&self, offset: i64) -> bool {
-        super::is_complete(&self.map, offset)
+        self.records.is_complete(offset)
     }
 
     /// Like [`is_complete`](Self::is_complete), and exact with deferred keys. `key` is the record's key or, on a route
     /// that [orders by a header](crate::Route::order_by), that header's value if it has one.
     pub fn is_complete_for(&self, offset: i64, key: Option<&[u8]>) -> bool {
-        super::is_complete_for(&self.map, self.with_key_offsets.as_ref(), offset, key)
+        self.records.is_complete_for(offset, key)
     }
 
     /// Reports progress, in any unit, for the status. Cheap enough to call for each entry.
@@ -134,7 +142,9 @@ impl Preparation {
 
     fn end(&mut self, result: Result<(), Reason>) {
         if let Some(replies) = self.replies.take() {
-            let assignment = self.assignment;
+            let (assignment, partition) = (self.assignment, &self.partition);
+            let result = result.map_err(|reason| not_prepared(partition, reason));
+            let result = self.records.check(partition).and(result);
             replies.send(Prepared { assignment, result });
         }
     }

@@ -1,16 +1,15 @@
 //! A typed view of an acknowledged commit.
 
-use keyway_offsets::{HoleMap, Progress};
+use keyway_offsets::HoleMap;
 
+use super::Completeness;
 use crate::kafka::{OutputEnds, TopicPartition};
 
 /// One partition's part of a commit that the broker has stored; see [`Observer::stored`](crate::Observer::stored).
 #[derive(Clone, Copy, Debug)]
 pub struct Stored<'c> {
     pub(crate) partition: &'c TopicPartition,
-    pub(crate) map: &'c HoleMap,
-    /// Set if the partition has deferred keys.
-    pub(crate) progress: Option<&'c Progress>,
+    pub(crate) records: &'c Completeness,
     pub(crate) ends: &'c OutputEnds,
 }
 
@@ -22,27 +21,28 @@ impl<'c> Stored<'c> {
 
     /// Returns the committed offset: the lowest that is not complete.
     pub fn offset(&self) -> i64 {
-        self.map.base().get()
+        self.map().base().get()
     }
 
     /// Returns the hole map that the partition's next owner will restore: empty if it was too long to be stored.
     /// It ends at the lowest offset of a deferred key.
     pub fn map(&self) -> &'c HoleMap {
-        self.map
+        &self.records.map
     }
 
     /// Returns true if this commit says that the record is complete, so that it never runs again.
     ///
-    /// With [deferred keys](crate::Builder::defer_keys), it returns false for all records from the lowest key offset on.
-    /// Use [`is_complete_for`](Self::is_complete_for) then.
+    /// With [deferred keys](crate::Builder::defer_keys), use [`is_complete_for`](Self::is_complete_for). If the result
+    /// depends on the key, this returns false and stops the engine with
+    /// [`StopReason::KeylessQuery`](crate::StopReason::KeylessQuery).
     pub fn is_complete(&self, offset: i64) -> bool {
-        super::is_complete(self.map, offset)
+        self.records.is_complete(offset)
     }
 
     /// Like [`is_complete`](Self::is_complete), and exact with deferred keys. `key` is the record's key or, on a route
     /// that [orders by a header](crate::Route::order_by), that header's value if it has one.
     pub fn is_complete_for(&self, offset: i64, key: Option<&[u8]>) -> bool {
-        super::is_complete_for(self.map, self.progress, offset, key)
+        self.records.is_complete_for(offset, key)
     }
 
     /// Returns the offset after the last record that the commit's transaction produced to `partition`, counting the

@@ -105,6 +105,8 @@ metrics! {
     RECORDS_SKIPPED_COMPLETE = "keyway_records_skipped_complete_total", Counter;
     /// Incomplete offsets that were deleted from the log, usually by retention. Their records never run.
     OFFSETS_DELETED = "keyway_offsets_deleted_total", Counter;
+    /// Records without the header that orders their route. They are ordered by their key.
+    RECORDS_WITHOUT_ORDER_HEADER = "keyway_records_without_order_header_total", Counter;
     /// Failed attempts.
     ATTEMPTS_FAILED = "keyway_attempts_failed_total", Counter;
     /// Records whose last attempt failed.
@@ -126,6 +128,8 @@ metrics! {
     LAG = "keyway_lag_offsets", Gauge [topic, partition];
     /// Incomplete offsets of all assigned partitions.
     LAG_TOTAL = "keyway_lag_total_offsets", Gauge;
+    /// Fraction of the topic's retention that its oldest record has used if that is stuck or falls behind, or 0.
+    RETENTION_USED = "keyway_retention_used_ratio", Gauge [topic];
 
     // Key isolation
     /// Keys whose backlog is left in the log.

@@ -16,9 +16,10 @@ use keyway_core::Epoch;
 use keyway_offsets::Offset;
 use rdkafka::ClientConfig;
 
+use super::idle::next_job;
 use crate::admin::TokenSource;
 use crate::base::replies::Replies;
-use crate::cluster::catch_up::{CatchUpJob, CatchUpResponse, Read, Retention};
+use crate::cluster::catch_up::Read;
 use crate::kafka::{AdminClient, ClientError, LogRange, NativeRecord, Polled, Scan};
 
 /// The max wait for a response. The read then fails, and is retried.
@@ -43,7 +44,7 @@ const MAX_FETCH_BYTES: u32 = 256 << 10;
 pub(super) struct CatchUpConsumer {
     config: ClientConfig,
     tokens: Option<TokenSource>,
-    replies: Replies<CatchUpResponse>,
+    replies: Replies<Box<Read>>,
 }
 
 /// A position in one partition's log.
@@ -61,7 +62,7 @@ impl CatchUpConsumer {
         user: &ClientConfig,
         member: &ClientConfig,
         tokens: Option<TokenSource>,
-        replies: Replies<CatchUpResponse>,
+        replies: Replies<Box<Read>>,
     ) -> Self {
         let mut config = user.clone();
         let fetch_bytes = member
@@ -88,11 +89,14 @@ impl CatchUpConsumer {
     }
 
     /// Runs the thread until the job sender is dropped.
-    pub(super) fn run(self, jobs: &Receiver<CatchUpJob>) {
-        for job in jobs {
+    pub(super) fn run(self, jobs: &Receiver<Box<Read>>) {
+        for mut read in jobs {
             match self.open() {
-                Ok(client) => self.serve(&client, job, jobs),
-                Err(error) => self.fail(job, error),
+                Ok(client) => self.serve(&client, read, jobs),
+                Err(error) => {
+                    read.error = Some(error);
+                    self.replies.send(read);
+                }
             }
         }
     }
@@ -105,40 +109,16 @@ impl CatchUpConsumer {
         Ok(client)
     }
 
-    fn fail(&self, job: CatchUpJob, error: ClientError) {
-        self.replies.send(match job {
-            CatchUpJob::Read(mut read) => {
-                read.error = Some(error);
-                CatchUpResponse::Read(read)
-            }
-            CatchUpJob::Retention(topic) => CatchUpResponse::Retention(topic, Retention::UNKNOWN),
-        });
-    }
-
-    /// Executes jobs until none has come for a while.
-    fn serve(&self, client: &AdminClient, first: CatchUpJob, jobs: &Receiver<CatchUpJob>) {
+    /// Executes reads until none has come for a while.
+    fn serve(&self, client: &AdminClient, first: Box<Read>, jobs: &Receiver<Box<Read>>) {
         let (mut cursor, mut next) = (None, Some(first));
-        while let Some(job) = next {
-            self.replies.send(match job {
-                CatchUpJob::Read(mut read) => {
-                    execute(client, &mut cursor, &mut read);
-                    CatchUpResponse::Read(read)
-                }
-                CatchUpJob::Retention(topic) => {
-                    if cursor.is_none() {
-                        // The request may need a token.
-                        client.poll_events();
-                    }
-                    let setting =
-                        |name: &str| client.topic_setting(&topic, name, REQUEST_TIMEOUT).ok()?;
-                    let retention = Retention::of(setting).unwrap_or(Retention::UNKNOWN);
-                    CatchUpResponse::Retention(topic, retention)
-                }
-            });
+        while let Some(mut read) = next {
+            execute(client, &mut cursor, &mut read);
+            self.replies.send(read);
             next = jobs.recv_timeout(UNASSIGN_AFTER).ok().or_else(|| {
                 cursor = None;
                 client.unassign();
-                jobs.recv_timeout(CLOSE_AFTER).ok()
+                next_job(client, jobs, CLOSE_AFTER)
             });
         }
     }

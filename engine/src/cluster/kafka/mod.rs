@@ -10,13 +10,16 @@
 //! - `sends`: outputs without an input record
 //! - `prepare`: the application's work before a partition's first record
 //! - `catch_up`: the records of deferred keys
+//! - `barriers`: the progress of the groups upstream of a merge
 //! - `causal`: the queries of causal delivery
 
+mod barriers;
 mod catch_up;
 pub(crate) mod causal;
 pub(crate) mod commits;
 #[cfg(test)]
 mod fencing_tests;
+mod idle;
 mod prepare;
 pub(crate) mod restore;
 pub(crate) mod sends;
@@ -31,6 +34,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender};
 use tokio::runtime::Handle;
 
+use self::barriers::BarrierPoller;
 use self::catch_up::CatchUpConsumer;
 use self::causal::reader::{CausalQuery, CausalReader};
 use self::commits::{
@@ -47,7 +51,8 @@ use crate::admin::TokenSource;
 use crate::api::context::Shared;
 use crate::api::hooks::Preparers;
 use crate::base::replies::Replies;
-use crate::cluster::catch_up::CatchUpJob;
+use crate::cluster::barrier::Barrier;
+use crate::cluster::catch_up::Read;
 use crate::cluster::metadata::encoder::MetadataEncoder;
 use crate::cluster::metadata::runner::RiderRunner;
 use crate::cluster::owned::OwnedPartitions;
@@ -72,7 +77,8 @@ pub(crate) struct KafkaCluster {
     commits: Commits,
     writes: Sender<Vec<Job>>,
     sends: LazyThread<SendJob>,
-    catch_up: LazyThread<CatchUpJob>,
+    catch_up: LazyThread<Box<Read>>,
+    barriers: LazyThread<Box<Barrier>>,
     preparers: Arc<dyn Preparers>,
     /// The application's OAUTHBEARER token provider, if any.
     tokens: Option<TokenRefresher<GroupClient>>,
@@ -127,6 +133,13 @@ impl KafkaThreads<'_> {
             token_source.clone(),
             self.responses.map(Response::CatchUp),
         );
+        let barriers = BarrierPoller {
+            config: self.settings.user_client.clone(),
+            tokens: token_source.clone(),
+            clock: self.shared.clock().clone(),
+            replies: self.responses.map(Response::Barrier),
+            clients: Default::default(),
+        };
         let panics = self.responses.map(Response::Defect);
         let preparers = Arc::new(PreparingThreads {
             client: self.settings.user_client.clone(),
@@ -148,6 +161,9 @@ impl KafkaThreads<'_> {
             commits,
             writes,
             sends: LazyThread::new("keyway-send", panics.clone(), move |jobs| sends.run(jobs)),
+            barriers: LazyThread::new("keyway-barrier", panics.clone(), move |jobs| {
+                barriers.run(jobs)
+            }),
             catch_up: LazyThread::new("keyway-catch-up", panics, move |jobs| catch_up.run(jobs)),
             preparers,
             tokens,
@@ -371,8 +387,12 @@ impl Cluster for KafkaCluster {
         }
     }
 
-    fn catch_up(&mut self, job: CatchUpJob) {
-        self.catch_up.send(job);
+    fn catch_up(&mut self, read: Box<Read>) {
+        self.catch_up.send(read);
+    }
+
+    fn await_barrier(&mut self, barrier: Box<Barrier>) {
+        self.barriers.send(barrier);
     }
 
     fn commit(&mut self, job: CommitJob) {

@@ -9,6 +9,7 @@ use keyway_core::Timestamp;
 use crate::api::subscription::{Match, Subscription};
 use crate::base::replies::Replies;
 use crate::cluster::Response;
+use crate::cluster::retention::Retention;
 use crate::kafka::{ClientError, GroupClient, OffsetSpec, TopicIdentity, TopicPartition};
 
 /// A topic metadata query.
@@ -20,6 +21,8 @@ pub(crate) enum TopicQuery {
     PartitionCount { is_awaited: bool },
     /// Fetches the log end offsets of these partitions.
     LogEnds(Vec<TopicPartition>),
+    /// Fetches the retention settings of a topic.
+    Retention(Arc<str>),
     /// Fetches the ids of these topics. A topic that was deleted and recreated has a new id.
     Ids {
         topics: Vec<Arc<str>>,
@@ -79,6 +82,11 @@ impl TopicFetcher {
                 }
                 TopicQuery::LogEnds(partitions) => {
                     Response::LogEndsFetched(self.log_ends(&partitions))
+                }
+                TopicQuery::Retention(topic) => {
+                    let configs = self.group.topic_settings(&topic, REQUEST_TIMEOUT);
+                    let retention = configs.ok().and_then(|configs| Retention::of(&configs));
+                    Response::RetentionFetched(topic, retention)
                 }
                 TopicQuery::Ids {
                     topics,

@@ -30,7 +30,7 @@ use keyway_rider::MapFormat;
 /// | `expire-after`, `expired` | `"1h"`, and `"skip"` (the default) or `"dead-letter"` | [`Builder::expire_after`] |
 /// | `latest-wins` | `true` | [`Builder::latest_wins`] |
 /// | `memory` | `"256MiB"` | [`Builder::memory_budget`] |
-/// | `commit-interval` | `"1s"` | the interval of the [`CommitMode`]. A transactional mode stays transactional |
+/// | `commit-interval` | `"1s"` | the interval of the [`CommitMode`](crate::CommitMode). A transactional mode stays transactional |
 /// | `lease` | `"30s"` | [`Builder::lease`] |
 /// | `map-format` | `"compact"`, `"java"` | [`Builder::map_format`] |
 /// | `defer-keys` | `true` | [`Builder::defer_keys`] |

@@ -55,6 +55,7 @@ impl OngoingIssues {
                 && matches!(
                     kind,
                     TroubleKind::DeadLettering
+                        | TroubleKind::Expiring
                         | TroubleKind::FallsBehind
                         | TroubleKind::MapFull
                         | TroubleKind::RetentionAtRisk

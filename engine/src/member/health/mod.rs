@@ -7,16 +7,18 @@
 
 mod circuits;
 mod client_errors;
-mod dead_letter_share;
 mod deferred;
 mod events;
+mod incidents;
 mod lag;
 mod latched_errors;
 mod log_ends;
 mod outages;
 mod readiness;
+mod retention;
 mod snapshot;
 mod troubles;
+mod unhandled_share;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,13 +29,15 @@ use keyway_core::{
 };
 
 use self::circuits::CircuitLog;
-use self::dead_letter_share::DeadLetterShares;
 use self::events::OngoingIssues;
+use self::incidents::Incidents;
 use self::latched_errors::{LatchedErrors, Probe};
 use self::log_ends::LogEnds;
 use self::outages::Outages;
+use self::retention::RetentionWatch;
 use self::snapshot::SnapshotBuilder;
 use self::troubles::{MAX_TROUBLES, TroubleFinder};
+use self::unhandled_share::UnhandledShares;
 use super::context::Context;
 use super::gate::EngineCore;
 use super::partitions::Partitions;
@@ -44,6 +48,7 @@ use crate::api::subscription::Match;
 use crate::base::metrics;
 use crate::cluster::Cluster;
 use crate::cluster::kafka::topic_query::{FoundTopics, TopicIdsFetched};
+use crate::cluster::retention::Retention;
 use crate::config::resolved::Settings;
 use crate::kafka::{ClientError, TopicPartition};
 use crate::status::health::NotReady;
@@ -65,7 +70,9 @@ pub(crate) struct HealthMonitor {
     history: History,
     lag_trends: LagTrends,
     log_ends: LogEnds,
-    dead_letter_shares: DeadLetterShares,
+    retention: RetentionWatch,
+    incidents: Incidents,
+    unhandled_shares: UnhandledShares,
     outages: Outages,
     troubles: TroubleFinder,
     ongoing: OngoingIssues,
@@ -105,7 +112,9 @@ impl HealthMonitor {
             history: History::default(),
             lag_trends: LagTrends::default(),
             log_ends: LogEnds::default(),
-            dead_letter_shares: DeadLetterShares::default(),
+            retention: RetentionWatch::default(),
+            incidents: Incidents::default(),
+            unhandled_shares: UnhandledShares::default(),
             outages: Outages::default(),
             troubles: TroubleFinder::default(),
             ongoing: OngoingIssues::default(),
@@ -215,13 +224,9 @@ impl HealthMonitor {
         }
     }
 
-    /// Requests the log end offsets of the partitions that are not being fetched, if that is due.
-    pub(crate) fn refresh_log_ends(
-        &mut self,
-        cluster: &mut impl Cluster,
-        cx: &Context,
-        now: Timestamp,
-    ) {
+    /// Requests the log end offsets of the partitions that are not being fetched, and retention settings, if that is due.
+    pub(crate) fn query_logs(&mut self, cluster: &mut impl Cluster, cx: &Context, now: Timestamp) {
+        self.retention.refresh(cluster, now);
         self.log_ends.refresh(
             cx.slots.assigned().map(|(_, partition)| partition),
             cluster,
@@ -231,6 +236,10 @@ impl HealthMonitor {
 
     pub(crate) fn on_log_ends(&mut self, ends: Vec<(TopicPartition, i64)>) {
         self.log_ends.on_response(ends);
+    }
+
+    pub(crate) fn on_retention(&mut self, topic: &str, retention: Option<Retention>) {
+        self.retention.on_response(topic, retention);
     }
 
     pub(crate) fn is_status_due(&self, now: Timestamp) -> bool {
@@ -253,7 +262,7 @@ impl HealthMonitor {
         let topic_and_route = |slot| (&cx.slots.partition(slot).topic, cx.slots.route(slot));
         for (slot, counters) in core.take_tallies() {
             let (topic, route) = topic_and_route(slot);
-            self.dead_letter_shares.add(topic, &counters, now);
+            self.unhandled_shares.add(topic, &counters, now);
             self.metrics
                 .topics
                 .topic_entry(topic, route, now)
@@ -301,11 +310,13 @@ impl HealthMonitor {
         };
         self.add_sample(&mut status, now);
         let mut of_topics = lag::troubles(&self.lag_trends, &status, now.since(self.started_at));
-        of_topics.extend(
-            self.dead_letter_shares
-                .troubles(&cx.slots, view.writes, now),
-        );
+        of_topics.extend(self.unhandled_shares.troubles(&cx.slots, view.writes, now));
         of_topics.extend(self.outages.troubles(&status, &lanes, now));
+        of_topics.extend(
+            self.retention
+                .check(&mut status, &lanes, view.cluster, cx, now),
+        );
+        of_topics.extend(self.incidents.troubles(cx.take_incidents(), now));
         self.troubles
             .fill_troubles(&mut status, &cx.slots, view.writes, &lanes, of_topics, now);
         self.ongoing.track_troubles(cx, &status, now);

@@ -85,6 +85,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
             highest_complete: whole_map.highest_complete(),
             holes: whole_map.hole_count() + deferred.as_ref().map_or(0, |keys| keys.remaining),
             deferred,
+            retention_used: None,
             log_end,
             caught_up: self.view.cluster.is_caught_up(partition),
             identified: self.view.partitions.knows_topic_id(partition),

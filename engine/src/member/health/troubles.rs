@@ -59,7 +59,7 @@ impl TroubleFinder {
                     ..full.at(&part.partition, part.base)
                 });
             }
-            troubles.extend(self.deferred_troubles(part, now));
+            troubles.extend(catch_up_trouble(part));
         }
         troubles.extend(of_topics);
         troubles.extend(
@@ -90,27 +90,6 @@ impl TroubleFinder {
             .unwrap_or(&now);
         self.current_start_times.insert((kind, index), since);
         Trouble::new(kind, now.since(since))
-    }
-
-    fn deferred_troubles(&mut self, part: &PartitionStatus, now: Timestamp) -> Vec<Trouble> {
-        let Some(keys) = &part.deferred else {
-            return Vec::new();
-        };
-        let at_risk = keys
-            .is_retention_at_risk()
-            .then(|| self.ongoing_trouble(TroubleKind::RetentionAtRisk, part.slot.index(), now));
-        let unreadable = keys.error.as_ref().map(|error| {
-            Trouble::new(TroubleKind::CatchUpFails, keys.failing_for).with_error(error)
-        });
-        let complete = |trouble: Trouble| Trouble {
-            behind: Some(keys.remaining),
-            ..trouble.at(&part.partition, part.base)
-        };
-        at_risk
-            .into_iter()
-            .chain(unreadable)
-            .map(complete)
-            .collect()
     }
 
     fn not_ready_trouble(&mut self, reason: &NotReady, now: Timestamp) -> Option<Trouble> {
@@ -181,6 +160,16 @@ fn write_troubles(writes: &Writes, status: &Status, now: Timestamp) -> Vec<Troub
     let metadata =
         metadata.map(|since| Trouble::new(TroubleKind::MetadataNotStored, now.since(since)));
     outputs.chain(dead_letters).chain(metadata).collect()
+}
+
+fn catch_up_trouble(part: &PartitionStatus) -> Option<Trouble> {
+    let keys = part.deferred.as_ref()?;
+    let trouble =
+        Trouble::new(TroubleKind::CatchUpFails, keys.failing_for).with_error(keys.error.as_ref()?);
+    Some(Trouble {
+        behind: Some(keys.remaining),
+        ..trouble.at(&part.partition, part.base)
+    })
 }
 
 fn stuck_call_trouble(slots: &Slots, call: &Stuck, lanes: &Survey) -> Trouble {

@@ -1,12 +1,25 @@
-//! Tells the core which partitions are merged by timestamp, and reports those that a merge has stopped waiting for.
+//! Connects the core's merge by timestamp to the cluster: its partitions, its barriers, and the waits that time out.
 
-use keyway_core::{MAX_MERGE_WAIT, PartitionSlot};
+use keyway_core::{MAX_MERGE_WAIT, PartitionSlot, Timestamp, UpstreamBarrier};
+use keyway_offsets::Offset;
 
 use super::Partitions;
 use crate::base::runbook;
+use crate::cluster::Cluster;
+use crate::cluster::barrier::Barrier;
+use crate::config::sequencing::Sequencing;
 use crate::kafka::TopicPartition;
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
+
+pub(super) fn barriers(sequencing: Option<&Sequencing>) -> Vec<Barrier> {
+    let topics = sequencing
+        .into_iter()
+        .flat_map(Sequencing::topics_with_upstream);
+    topics
+        .map(|(topic, groups)| Barrier::new(topic, groups))
+        .collect()
+}
 
 impl Partitions {
     /// Adds a newly assigned partition to its merge, if its topic has one.
@@ -19,6 +32,67 @@ impl Partitions {
         if let Some(place) = self.sequencing.place_of(partition) {
             core.join_merge(slot, place);
         }
+    }
+
+    /// Begins the barriers that records wait for.
+    pub(crate) fn begin_barriers(
+        &mut self,
+        core: &mut EngineCore,
+        cluster: &mut impl Cluster,
+        cx: &Context,
+        now: Timestamp,
+    ) {
+        while let Some(topic) = core.next_barrier_request() {
+            let Some(index) = self
+                .barriers
+                .iter()
+                .position(|barrier| barrier.topic == topic)
+            else {
+                continue;
+            };
+            let mut barrier = Box::new(self.barriers.swap_remove(index));
+            let assigned = cx.slots.assigned().map(|(_, partition)| partition);
+            let merged = assigned
+                .filter(|partition| partition.topic == self.sequencing.merged_topics[topic]);
+            barrier.begin(merged.cloned(), now);
+            cluster.await_barrier(barrier);
+        }
+    }
+
+    pub(crate) fn on_barrier(
+        &mut self,
+        core: &mut EngineCore,
+        cx: &mut Context,
+        mut barrier: Barrier,
+        now: Timestamp,
+    ) {
+        let topic = &self.sequencing.merged_topics[barrier.topic];
+        for (group, error) in barrier.timeouts.drain(..) {
+            let cause = error.map_or_else(String::new, |error| format!(" ({error})"));
+            let text = format!(
+                "{group} has made no progress for {MAX_MERGE_WAIT:?}{cause}: the other sources continue without waiting for {topic}, out of timestamp order"
+            );
+            tracing::warn!(
+                topic = &**topic,
+                upstream = group,
+                runbook = runbook::STAGES,
+                "{text}"
+            );
+            cx.record_event("merge_timed_out", text);
+        }
+        let began = barrier.began;
+        let results = cx.slots.assigned().filter_map(|(slot, partition)| {
+            let (_, end) = barrier.ends.iter().find(|(name, _)| name == partition)?;
+            Some((
+                slot,
+                UpstreamBarrier {
+                    began,
+                    end: Offset::new(*end)?,
+                },
+            ))
+        });
+        core.upstream_caught_up(&Vec::from_iter(results), now);
+        self.barriers.push(barrier);
     }
 
     pub(crate) fn report_merge_timeouts(&self, core: &mut EngineCore, cx: &mut Context) {

@@ -52,6 +52,7 @@ use crate::api::rider::RiderSettings;
 use crate::api::subscription::{Match, Subscription};
 use crate::base::replies::Replies;
 use crate::cluster::Cluster;
+use crate::cluster::barrier::Barrier;
 use crate::cluster::kafka::causal::reader::CausalResponse;
 use crate::cluster::kafka::restore::ResolvedStart;
 use crate::cluster::kafka::topic_query::{FoundTopics, TopicIdsFetched, TopicQuery, TopicsListed};
@@ -77,6 +78,8 @@ pub(crate) struct Partitions {
     owned: Arc<OwnedPartitions>,
     riders: RiderSettings,
     sequencing: Sequencing,
+    /// The barriers of merged topics, except those in flight.
+    barriers: Vec<Barrier>,
     /// True if assignments get fencing tokens. False for a static member: its restart does not bump the group's generation,
     /// so the token would not increase.
     has_fences: bool,
@@ -106,6 +109,7 @@ impl Partitions {
             lease: Lease::start::<C>(settings, core, now),
             owned,
             riders: settings.riders.clone(),
+            barriers: merges::barriers(settings.sequencing.as_ref()),
             sequencing: settings.sequencing.clone().unwrap_or_default(),
             has_fences: settings.client.client.get("group.instance.id").is_none(),
         }
@@ -306,10 +310,7 @@ impl Partitions {
             return Ok(());
         }
         let partition = cx.slots.partition(slot);
-        prepared.result.map_err(|reason| StopReason::NotPrepared {
-            partition: partition.clone(),
-            reason: reason.into(),
-        })?;
+        prepared.result?;
         if let Some(since) = self.preparations.remove(slot) {
             tracing::info!(%partition, took = ?now.since(since), "the partition is prepared");
         }

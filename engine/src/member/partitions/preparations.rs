@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex};
 
 use keyway_core::{Epoch, PartitionSlot, Timestamp};
 
-use crate::api::hooks::{Hooks, Preparation, Prepared, Preparing, Progress};
+use crate::api::hooks::{
+    Completeness, Hooks, Preparation, Prepared, Preparing, Progress, not_prepared,
+};
 use crate::api::rider::Assigned;
 use crate::base::panics::{PANICKED, caught};
 use crate::base::replies::Replies;
@@ -60,8 +62,10 @@ impl Preparations {
             partition: assigned.partition.clone(),
             assignment,
             committed,
-            map: core.map(slot),
-            with_key_offsets: Some(core.progress(slot)).filter(|it| !it.key_offsets().is_empty()),
+            records: Completeness::new(
+                core.map(slot),
+                Some(core.progress(slot)).filter(|it| !it.key_offsets().is_empty()),
+            ),
             progress: Arc::clone(&progress),
             preparers: cluster.preparers(),
             logs: Mutex::default(),
@@ -71,7 +75,10 @@ impl Preparations {
         self.pending
             .insert(slot, PendingPreparation { since, progress });
         let panic = caught(|| prepare(assigned, preparation)).err()?;
-        let result = Err(format!("{PANICKED}{panic}").into());
+        let result = Err(not_prepared(
+            &assigned.partition,
+            format!("{PANICKED}{panic}").into(),
+        ));
         Some(Prepared { assignment, result })
     }
 

@@ -1,6 +1,7 @@
 //! Reports records that retention deleted before the group had processed them. They can't be recovered.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use keyway_core::{DeletedRecords, PartitionSlot};
 use keyway_offsets::{HoleMap, Offset, Progress};
@@ -9,6 +10,7 @@ use crate::base::metrics;
 use crate::base::runbook;
 use crate::cluster::kafka::restore::ResolvedStart;
 use crate::member::context::Context;
+use crate::status::snapshot::{Trouble, TroubleKind};
 
 /// The hole maps of partitions whose fetch offset is out of range, kept until the partitions restart. These maps are
 /// newer than the committed ones.
@@ -93,6 +95,10 @@ impl OutOfRangeMaps {
         if let Some(deleted) = DeletedRange::with_key_offsets(&progress, restored.start) {
             deleted.report(cx, slot);
         }
+        // The core counts the records of deferred keys.
+        if let Some(deleted) = DeletedRange::of(progress.map(), restored.start) {
+            metrics::series(metrics::OFFSETS_DELETED, &[]).add(deleted.count as f64);
+        }
     }
 }
 
@@ -123,10 +129,12 @@ impl DeletedRange {
             runbook = runbook::RECORDS_DELETED,
             "records were deleted before they were processed: continuing at the start of the log"
         );
-        metrics::series(metrics::OFFSETS_DELETED, &[]).add(count as f64);
         let text = format!(
             "{partition}: {count} unprocessed offsets from {first} to {last} were deleted from the log"
         );
+        let trouble =
+            Trouble::new(TroubleKind::RecordsDeleted, Duration::ZERO).at(partition, first);
+        cx.record_incident(trouble.with_error(&text));
         cx.record_event("records_deleted", text);
     }
 }

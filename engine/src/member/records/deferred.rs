@@ -1,8 +1,6 @@
-//! Deferred keys: passes the core's catch-up reads to the cluster, one at a time and within a rate limit, and watches
-//! the retention of their topics.
+//! Deferred keys: passes the core's catch-up reads to the cluster, one at a time and within a rate limit.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{DeletedRecords, LaneNames, PartitionSlot, RouteId, Timestamp};
@@ -10,9 +8,9 @@ use keyway_offsets::{Offset, Progress};
 
 use crate::api::errors::stop::StopReason;
 use crate::api::record::Message;
-use crate::base::runbook;
+use crate::base::{metrics, runbook};
 use crate::cluster::Cluster;
-use crate::cluster::catch_up::{CatchUpJob, CatchUpResponse, Read, Retention};
+use crate::cluster::catch_up::Read;
 use crate::config::key_isolation::KeyOffsetSupport;
 use crate::config::resolved::Settings;
 use crate::kafka::ClientError;
@@ -28,9 +26,6 @@ const GROUP_RATE_FACTOR: f64 = 2.0;
 /// The time over which rates are averaged, and for which unused budget is saved.
 const RATE_WINDOW: Duration = Duration::from_secs(1);
 
-/// How often the retention settings of a topic with deferred keys are fetched.
-const RETENTION_REFRESH: Duration = Duration::from_secs(300);
-
 /// The member's side of key isolation.
 pub(crate) struct DeferredKeys {
     /// By route.
@@ -41,8 +36,6 @@ pub(crate) struct DeferredKeys {
     fetched_bytes: u64,
     /// The partitions whose last read failed.
     failures: HashMap<PartitionSlot, ReadFailure>,
-    /// For each topic with deferred keys, its retention once it is known, and the time of the last request.
-    retentions: HashMap<Arc<str>, (Option<Retention>, Timestamp)>,
 }
 
 /// Consecutive failed reads of one partition.
@@ -91,9 +84,11 @@ impl DeferredKeys {
         let support = settings.key_offset_support();
         let mut isolation = core.key_isolation();
         isolation.set_hasher(LaneNames::new(seed), Message::ordering_hash);
-        for (route, support) in (0..).map(RouteId).zip(&support) {
+        for ((route, support), plan) in (0..).map(RouteId).zip(&support).zip(&settings.routes) {
             if let KeyOffsetSupport::Ordered(selector) = support {
-                isolation.order_by(route, selector.clone(), settings.key_isolation.defers_keys);
+                // With latest-wins a key has no backlog, and only a record in memory can supersede another.
+                let may_defer = settings.key_isolation.defers_keys && !plan.overload.latest_wins;
+                isolation.order_by(route, selector.clone(), may_defer);
             }
         }
         Self {
@@ -106,7 +101,6 @@ impl DeferredKeys {
             },
             fetched_bytes: 0,
             failures: HashMap::new(),
-            retentions: HashMap::new(),
         }
     }
 
@@ -144,7 +138,7 @@ impl DeferredKeys {
         }
         if let Some(range) = core.key_isolation().next_read(now) {
             self.is_reading = true;
-            cluster.catch_up(CatchUpJob::Read(Box::new(Read {
+            cluster.catch_up(Box::new(Read {
                 partition: cx.slots.partition(range.slot()).clone(),
                 range,
                 skips_wakes: self.skips_wakes,
@@ -152,7 +146,7 @@ impl DeferredKeys {
                 fetched_bytes: 0,
                 error: None,
                 log_start: None,
-            })));
+            }));
         }
     }
 
@@ -166,16 +160,9 @@ impl DeferredKeys {
         &mut self,
         core: &mut EngineCore,
         cx: &Context,
-        response: CatchUpResponse,
+        read: Read,
         now: Timestamp,
     ) -> Option<(PartitionSlot, DeletedRecords)> {
-        let read = match response {
-            CatchUpResponse::Read(read) => *read,
-            CatchUpResponse::Retention(topic, retention) => {
-                self.retentions.get_mut(&topic)?.0 = Some(retention);
-                return None;
-            }
-        };
         self.is_reading = false;
         self.fetched_bytes += read.fetched_bytes;
         self.budget.spend(read.fetched_bytes, now);
@@ -209,20 +196,20 @@ impl DeferredKeys {
     pub(crate) fn check(
         &mut self,
         core: &mut EngineCore,
-        cluster: &mut impl Cluster,
+        cluster: &impl Cluster,
         cx: &Context,
         now: Timestamp,
     ) -> Vec<(PartitionSlot, DeletedRecords)> {
+        let deleted = core.key_isolation().take_deleted_records();
+        if deleted > 0 {
+            metrics::series(metrics::OFFSETS_DELETED, &[]).add(deleted as f64);
+        }
         self.budget.observe_group(cluster.fetched_bytes(), now);
         let mut slots = Vec::from_iter(core.key_isolation().slots());
         slots.retain(|slot| cx.slots.epoch(*slot).is_some());
         self.failures.retain(|slot, _| slots.contains(slot));
-        self.retentions.retain(|_, (_, requested_at)| {
-            !slots.is_empty() || now.since(*requested_at) < RETENTION_REFRESH
-        });
         let deleted = slots.into_iter().filter_map(|slot| {
             let partition = cx.slots.partition(slot);
-            self.refresh_retention(cluster, &partition.topic, now);
             let log_start = Offset::new(cluster.log_start(partition)?)?;
             Some((
                 slot,
@@ -230,19 +217,6 @@ impl DeferredKeys {
             ))
         });
         deleted.collect()
-    }
-
-    fn refresh_retention(&mut self, cluster: &mut impl Cluster, topic: &Arc<str>, now: Timestamp) {
-        let known = self.retentions.get(topic);
-        if known.is_none_or(|(_, requested_at)| now.since(*requested_at) >= RETENTION_REFRESH) {
-            let retention = known.and_then(|(retention, _)| *retention);
-            self.retentions.insert(Arc::clone(topic), (retention, now));
-            cluster.catch_up(CatchUpJob::Retention(Arc::clone(topic)));
-        }
-    }
-
-    pub(crate) fn retention(&self, topic: &str) -> Option<Retention> {
-        self.retentions.get(topic)?.0
     }
 
     pub(crate) fn failure(&self, slot: PartitionSlot) -> Option<&ReadFailure> {

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use keyway_core::{Arrival, Epoch, LaneId, LaneIndex, LaneNames, Ordering, PartitionSlot, TaskRef};
-use keyway_offsets::Offset;
+use keyway_offsets::{KeySelector, Offset};
 
+use super::order_conflicts::OrderConflicts;
 use crate::api::context::Shared;
 use crate::api::errors::stop::StopReason;
 use crate::api::record::{Message, Record};
@@ -20,6 +21,7 @@ pub(super) struct LaneAssigner {
     /// The rule of each route.
     rules: Vec<LaneRule>,
     hasher: LaneNames,
+    pub(super) conflicts: OrderConflicts,
 }
 
 impl LaneAssigner {
@@ -28,12 +30,13 @@ impl LaneAssigner {
         Self {
             rules: routes.map(|route| route.lanes.clone()).collect(),
             hasher: LaneNames::new(seed),
+            conflicts: OrderConflicts::default(),
         }
     }
 
     /// Wraps a record for the core, with its lane and its size.
     pub(super) fn arrival(
-        &self,
+        &mut self,
         cx: &Context,
         slot: PartitionSlot,
         offset: Offset,
@@ -53,7 +56,7 @@ impl LaneAssigner {
 
     /// Returns the lane of a record, and the record.
     fn lane(
-        &self,
+        &mut self,
         cx: &Context,
         slot: PartitionSlot,
         offset: Offset,
@@ -65,10 +68,21 @@ impl LaneAssigner {
                 Ok((lane, Message::from(record)))
             }
             LaneRule::Selector(selector) => {
-                let lane = match record.ordering_hash(selector) {
-                    Some(hash) => self.hasher.hashed(slot, hash),
-                    None => self.hasher.lane(Ordering::Unordered, slot, offset, None),
-                };
+                let ordering_key = selector.select(record.key(), |name| {
+                    let header = record.last_header(name);
+                    if header.is_none() {
+                        self.conflicts.count_without_header();
+                    }
+                    header
+                });
+                let lane_of = |key| self.hasher.hashed(slot, KeySelector::hash(key));
+                let lane = ordering_key.map_or_else(
+                    || self.hasher.lane(Ordering::Unordered, slot, offset, None),
+                    lane_of,
+                );
+                if let (KeySelector::Header(_), Some(key)) = (selector, record.key()) {
+                    self.conflicts.observe(slot, offset, lane_of(key), lane);
+                }
                 Ok((lane, Message::from(record)))
             }
             LaneRule::Custom(lane_fn) => {

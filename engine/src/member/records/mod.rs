@@ -15,6 +15,7 @@ mod early;
 mod failures;
 mod group_share;
 mod lanes;
+mod order_conflicts;
 mod rate_limiter;
 mod receive;
 mod reports;
@@ -120,6 +121,10 @@ impl Records {
         self.group_share
             .update(cx.slots.assigned().count(), cluster, now);
         self.apply_group_share(now);
+    }
+
+    pub(crate) fn report_order_conflicts(&mut self, cx: &mut Context, now: Timestamp) {
+        self.lanes.conflicts.report(cx, now);
     }
 
     pub(crate) fn on_rebalance(&mut self) {

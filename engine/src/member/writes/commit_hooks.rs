@@ -12,10 +12,10 @@ use keyway_core::{
     Carried, CommitAnswer, CommitFinished, CommitPlan, PartitionPlan, PartitionSlot, Staged,
     Transaction,
 };
-use keyway_offsets::{HoleMap, Progress};
+use keyway_offsets::HoleMap;
 
 use crate::api::errors::stop::StopReason;
-use crate::api::hooks::{CommitOutputsFn, Completing, Stored};
+use crate::api::hooks::{CommitOutputsFn, Completeness, Completing, Stored};
 use crate::api::output::Output;
 use crate::api::record::Message;
 use crate::base::panics::{PANICKED, caught};
@@ -26,9 +26,8 @@ use crate::member::gate::EngineCore;
 /// The `commit_outputs` hook, and the hooks' state for the commit in flight.
 pub(super) struct CommitHooks {
     commit_outputs: Option<Arc<CommitOutputsFn>>,
-    /// The hole map of each partition in the commit in flight, and its progress if it has deferred keys. Kept only if
-    /// there is an observer.
-    hole_maps: BTreeMap<PartitionSlot, (HoleMap, Option<Progress>)>,
+    /// What the commit in flight completes in each partition. Kept only if there is an observer.
+    hole_maps: BTreeMap<PartitionSlot, Completeness>,
     /// For each output that the hook added, the index of its partition in the commit and the index of its record.
     added_outputs: Vec<(usize, usize)>,
 }
@@ -100,47 +99,48 @@ impl CommitHooks {
         if cx.observer().is_some() {
             let parts = plan.partitions.iter();
             self.hole_maps = parts
-                .map(|part| {
-                    (
-                        part.slot,
-                        (part.map.clone(), core.planned_progress(part).cloned()),
-                    )
-                })
+                .map(|part| (part.slot, planned_records(core, part)))
                 .collect();
         }
     }
 
     /// Notifies the observer of the partitions that a commit has stored, if they are still assigned.
+    ///
+    /// # Errors
+    /// If the observer's state may now be wrong.
     pub(super) fn notify_stored(
         &mut self,
         cx: &Context,
         finished: &CommitFinished,
         ends: &OutputEnds,
-    ) {
-        if cx.observer().is_none() {
-            return;
-        }
+    ) -> Result<(), StopReason> {
+        let mut result = Ok(());
         for part in &finished.partitions {
             let is_stored = part.answer == CommitAnswer::Stored
                 && cx.slots.epoch(part.slot) == Some(part.epoch);
             let Some(planned) = self.hole_maps.remove(&part.slot).filter(|_| is_stored) else {
                 continue;
             };
-            let (map, progress) = &match part.stripped {
-                true => (HoleMap::caught_up(planned.0.base()), None),
+            let records = &match part.stripped {
+                true => Completeness::new(HoleMap::caught_up(planned.map.base()), None),
                 false => planned,
             };
             let partition = cx.slots.partition(part.slot);
             cx.notify(|observer| {
                 observer.stored(&Stored {
                     partition,
-                    map,
-                    progress: progress.as_ref(),
+                    records,
                     ends,
                 });
             });
+            result = result.and(records.check(partition));
         }
+        result
     }
+}
+
+fn planned_records(core: &EngineCore, part: &PartitionPlan) -> Completeness {
+    Completeness::new(part.map.clone(), core.planned_progress(part).cloned())
 }
 
 /// Calls the hook for one partition. Returns its outputs, each with the index of its record.
@@ -152,7 +152,8 @@ fn call_hook(
     staged: &[Staged<Message>],
 ) -> Result<Vec<(usize, Output)>, StopReason> {
     let partition = cx.slots.partition(part.slot);
-    let completing = Completing::new(partition, &part.map, core.planned_progress(part), staged);
+    let records = planned_records(core, part);
+    let completing = Completing::new(partition, &records, staged);
     if completing.done().next().is_none() {
         return Ok(Vec::new());
     }
@@ -160,7 +161,9 @@ fn call_hook(
         partition: partition.clone(),
         reason,
     };
-    caught(|| hook(&completing))
+    let result = caught(|| hook(&completing));
+    records.check(partition)?;
+    result
         .map_err(|panic| stop(format!("{PANICKED}{panic}")))?
         .map_err(|reason| stop(reason.into()))?;
     let added_outputs = completing.into_added();

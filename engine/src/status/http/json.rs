@@ -200,6 +200,9 @@ fn partition_json(part: &PartitionStatus, status: &Status, is_detailed: bool) ->
         "paused": part.pause_reasons(status.reserve_open).collect::<Vec<_>>(),
         "window": part.window.cells(),
     });
+    if let Some(used) = part.retention_used {
+        value["retention_used"] = round_to_hundredths(used).into();
+    }
     if let Some(deferred) = &part.deferred {
         value["deferred"] = json!({
             "keys": deferred.keys,

@@ -39,7 +39,7 @@ pub(crate) struct TopicEntry {
 struct TopicSeries {
     /// The counter series, in the order in which `names.rs` lists their label values.
     counters: Vec<Arc<Series>>,
-    gauges: [Arc<Series>; 12],
+    gauges: [Arc<Series>; 13],
     histograms: [Arc<Series>; 2],
 }
 
@@ -52,6 +52,7 @@ struct PartitionSums {
     keys_deferred: usize,
     records_deferred: u64,
     oldest_deferred: Duration,
+    deferred_retention_used: f64,
     retention_used: f64,
 }
 
@@ -70,6 +71,7 @@ impl TopicSeries {
             CALLS_EFFECTIVE_LIMIT,
             CALLS_LATENCY_LIMIT,
             CIRCUIT_OPEN,
+            RETENTION_USED,
             KEYS_DEFERRED,
             RECORDS_DEFERRED,
             OLDEST_DEFERRED,
@@ -121,6 +123,7 @@ impl TopicSeries {
             effective,
             by_latency,
             circuit,
+            retention,
             deferred @ ..,
         ] = &self.gauges;
         keys.set(sums.keys_failing as f64);
@@ -131,11 +134,12 @@ impl TopicSeries {
         effective.set(route.limit);
         by_latency.set(route.latency_limit.unwrap_or(route.concurrency).into());
         circuit.set(route.is_circuit_open().into());
+        retention.set(sums.retention_used);
         let [keys, records, oldest, retention] = deferred;
         keys.set(sums.keys_deferred as f64);
         records.set(sums.records_deferred as f64);
         oldest.set(sums.oldest_deferred.as_secs_f64());
-        retention.set(sums.retention_used);
+        retention.set(sums.deferred_retention_used);
     }
 
     fn publish_histograms(&self, new: [Durations; 2], share: f64) {
@@ -180,14 +184,17 @@ impl TopicMetrics {
                 .max(part.failing_for.unwrap_or_default());
             sums.behind_failures += part.behind_failures;
             sums.calls += part.calls;
+            sums.retention_used = sums
+                .retention_used
+                .max(part.retention_used.unwrap_or_default());
             if let Some(deferred) = &part.deferred {
                 sums.keys_deferred += deferred.keys;
                 sums.records_deferred += deferred.remaining;
                 sums.oldest_deferred = sums
                     .oldest_deferred
                     .max(deferred.oldest.unwrap_or_default());
-                sums.retention_used = sums
-                    .retention_used
+                sums.deferred_retention_used = sums
+                    .deferred_retention_used
                     .max(deferred.retention_used.unwrap_or_default());
             }
         }

@@ -17,8 +17,8 @@ pub struct DeferredStatus {
     pub remaining: u64,
     /// The age of their oldest incomplete record, by its timestamp.
     pub oldest: Option<Duration>,
-    /// How much of the topic's retention that record has used. At 1 it may be deleted. `None` if it is not known, or the
-    /// retention is unlimited.
+    /// How much of the topic's retention that record has used. At 1 it may be deleted. On a compacted topic, the time
+    /// without progress counts against `delete.retention.ms`. `None` if it is not known, or the retention is unlimited.
     pub retention_used: Option<f64>,
     /// True if [`Builder::catch_up_rate`](crate::Builder::catch_up_rate) delays the next read of their records.
     pub rate_limited: bool,
@@ -26,11 +26,4 @@ pub struct DeferredStatus {
     pub error: Option<ClientError>,
     /// The time since the first of the consecutive failed reads.
     pub(crate) failing_for: Duration,
-}
-
-impl DeferredStatus {
-    /// Returns true once half of the retention is used. `deploy/alerts.yml` has the same threshold.
-    pub(crate) fn is_retention_at_risk(&self) -> bool {
-        self.retention_used >= Some(0.5)
-    }
 }

@@ -74,7 +74,9 @@ pub enum TroubleKind {
     OutputsRefused,
     /// A record stays incomplete after its last attempt.
     OnHold,
-    /// The oldest record of a deferred key has used half of its topic's retention.
+    /// Records were deleted within the last hour, before they were processed.
+    RecordsDeleted,
+    /// A record that is stuck or falls behind has used half of its topic's retention, or exists only in memory.
     RetentionAtRisk,
     /// The broker drops the metadata of commits, so hole maps are lost.
     MetadataNotStored,
@@ -82,6 +84,10 @@ pub enum TroubleKind {
     MapFull,
     /// The records of deferred keys can't be read.
     CatchUpFails,
+    /// At least half of a topic's latest records [expired](crate::Route::expire_after).
+    Expiring,
+    /// Within the last hour, records of one key had different values of the header that [orders](crate::Route::order_by) them.
+    OrderConflict,
     /// The consumer lag of some partitions is growing.
     #[doc(alias = "LagGrowing")]
     FallsBehind,
@@ -95,7 +101,7 @@ pub enum TroubleKind {
 
 impl TroubleKind {
     /// The kinds that a member reports.
-    pub(crate) const OF_MEMBERS: [Self; 15] = [
+    pub(crate) const OF_MEMBERS: [Self; 18] = [
         Self::Denied,
         Self::CircuitOpen,
         Self::DeadLettering,
@@ -104,10 +110,13 @@ impl TroubleKind {
         Self::DeadLettersBlocked,
         Self::OutputsRefused,
         Self::OnHold,
+        Self::RecordsDeleted,
         Self::RetentionAtRisk,
         Self::MetadataNotStored,
         Self::MapFull,
         Self::CatchUpFails,
+        Self::Expiring,
+        Self::OrderConflict,
         Self::FallsBehind,
         Self::CallHangs,
         Self::KeyFails,
@@ -151,12 +160,23 @@ impl TroubleKind {
             Self::RetentionAtRisk => [
                 "retention_at_risk",
                 RETENTION_AT_RISK,
-                "retention may delete the records of a deferred key",
+                "retention may delete unprocessed records",
             ],
             Self::CatchUpFails => [
                 "catch_up_fails",
                 CATCH_UP_FAILS,
                 "the records of deferred keys can't be read",
+            ],
+            Self::RecordsDeleted => [
+                "records_deleted",
+                RECORDS_DELETED,
+                "unprocessed records were deleted",
+            ],
+            Self::Expiring => ["expiring", EXPIRING, "most records expire"],
+            Self::OrderConflict => [
+                "order_conflict",
+                ORDER_CONFLICT,
+                "a key's records may run out of order",
             ],
             Self::MapFull => ["map_full", MAP_FULL, "a hole map is full"],
             Self::FallsBehind => ["falls_behind", FALLS_BEHIND, "consumer lag is growing"],

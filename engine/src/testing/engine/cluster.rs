@@ -99,7 +99,8 @@ impl TestCluster {
             engine.settings = settings.clone();
             engine.crash();
         });
-        let log = Log::sharing(&self.topics);
+        let mut log = Log::sharing(&self.topics);
+        log.group = Some(group.to_owned());
         let engine =
             engine.or_insert_with(|| TestEngine::with_log_and_clock(settings, log, &self.clock));
         for partition in engine.unseen_partitions() {
@@ -253,6 +254,12 @@ impl TestCluster {
 }
 
 impl TestEngine {
+    /// Fetches nothing for `time` from now. A longer delay that is in effect stays.
+    #[doc(hidden)]
+    pub fn delay_fetches(&mut self, time: Duration) {
+        self.log.fetches_from = self.log.fetches_from.max(self.timestamp().after(time));
+    }
+
     /// Returns the partitions of this engine's topics that its group has never been assigned.
     fn unseen_partitions(&self) -> Vec<TopicPartition> {
         let written = self.log.records.lock();

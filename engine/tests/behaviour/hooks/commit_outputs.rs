@@ -286,7 +286,7 @@ fn hook_failure_stops_without_committing() {
 #[test]
 fn commit_outputs_require_transactions() {
     let builder = base_builder()
-        .commit_interval(SECOND)
+        .commit_mode(CommitMode::Periodic(SECOND))
         .handler(echo)
         .commit_outputs(|_| Ok(()));
     assert_eq!(

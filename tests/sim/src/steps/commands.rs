@@ -87,6 +87,17 @@ pub(super) fn execute_commands(world: &mut World, index: usize) -> Check {
             }
         }
     }
+    if world.members[index].core.take_commit_overflow().is_some() {
+        world.coverage.hit(Event::CommitOverflowed);
+        // An operator raises the broker's limit, as the error says.
+        let limit = world.scenario.core.limits.cap_chars;
+        let is_lowered = world.members[index].core.status().limits.cap_chars < limit;
+        ensure(is_lowered, "liveness", || {
+            "a member gives up on a commit under the limit that back-pressure has kept".to_owned()
+        })?;
+        world.scenario.broker_cap = limit;
+        stops = true;
+    }
     if let Some(keep_alive) = world.members[index].core.next_keep_alive() {
         super::membership::send_keep_alive(world, index, keep_alive)?;
     }

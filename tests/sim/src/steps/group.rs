@@ -355,6 +355,7 @@ pub(super) fn crash(world: &mut World, m: usize) -> Check {
         world.delay_commit(generation, entries);
     }
     go_down(world, m);
+    world.scenario.lower_broker_cap();
     Ok(())
 }
 
@@ -413,9 +414,10 @@ pub(super) fn advance_shutdown(world: &mut World, m: usize) -> Check {
         {
             // Waiting for a commit with an unknown outcome does not use up a try.
             member.shutdown_commit_tries += u32::from(member.core.is_all_settled());
-            return Ok(());
+        } else {
+            member.shutdown_commit_tries += 1;
         }
-        member.shutdown_commit_tries += 1;
+        // Even a plan that commits nothing may roll records back.
         return execute_commands(world, m);
     }
     for partition in 0..world.scenario.partitions {

@@ -13,6 +13,7 @@ use crate::coverage::Event;
 use crate::invariants::{Check, ensure};
 use crate::member::Member;
 use crate::record::Payload;
+use crate::sequence::Sequencing;
 use crate::world::World;
 
 pub(super) fn enabled(world: &World, into: &mut Vec<(Step, u32)>) {
@@ -45,7 +46,17 @@ pub(super) fn on_request(world: &mut World, m: usize, sending: Sending<Payload>)
     };
     let member = &mut world.members[m];
     if let (true, Some(assignment)) = (sending.held_back, member.current(at.slot, at.epoch)) {
-        // The record was staged for a transaction, but an earlier record of its lane has to run again.
+        // The record was staged, but fits no hole map, or an earlier record of its lane has to run again.
+        let lane = assignment.lane_of(offset);
+        let mut earlier = assignment.incomplete.range(..offset);
+        if assignment.staged.contains_key(&offset)
+            && earlier.all(|at| assignment.lane_of(*at) != lane)
+        {
+            world.coverage.hit(match world.scenario.sequencing {
+                Sequencing::None => Event::RolledBackForCapacity,
+                _ => Event::SequenceRolledBackForCapacity,
+            });
+        }
         assignment.reopen(offset);
     }
     let is_due = member.current(at.slot, at.epoch).is_some_and(is_due);

@@ -127,12 +127,31 @@ const TROUBLES = {
     note: "a key is on hold",
     ...similarKeys(trouble, status, "on hold"),
   }),
+  records_deleted: () => ({
+    title: "Records were deleted before they were processed",
+    next: "They never run. This is listed for an hour.",
+    advice: "Recover them from their source if you need them, and raise the topic's retention.",
+    note: "records were deleted",
+  }),
   retention_at_risk: trouble => ({
-    title: "Retention may delete the records of a deferred key",
-    facts: `Its oldest record has used half of the topic's retention or more. Deferred here: ${count(trouble.behind, "record")}.`,
+    title: trouble.error ? "Records exist only in this member's memory" : "Retention may delete unprocessed records",
+    facts: `${trouble.error ? "Don't restart it." : "The oldest one has used half of the topic's retention or more."} Waiting: ${count(trouble.behind, "record")}.`,
     next: "Records that are deleted never run.",
-    advice: "Fix what blocks the key, raise the topic's retention, or move the records with keyway group park.",
+    advice: trouble.error ? "Fix what blocks the record, or give it up to keep it as a dead letter."
+      : "Fix what blocks or slows the records, raise the topic's retention, or move them with keyway group park.",
     note: "retention is near",
+  }),
+  expiring: () => ({
+    title: "Most records expire",
+    next: "They count as complete, and the handler never sees them.",
+    advice: "Check the consumer lag, and the clocks of the producers.",
+    note: "records expire",
+  }),
+  order_conflict: () => ({
+    title: "A key's records may run out of order",
+    next: "Records with different values of the header run in parallel. This is listed for an hour.",
+    advice: "Give all records of a key the same header, deletes included, or order by the key.",
+    note: "a key is in two lanes",
   }),
   metadata_not_stored: () => ({
     title: "The broker does not store commit metadata",

@@ -1,4 +1,4 @@
-//! Detects topics whose records mostly become dead letters. They count as complete, so throughput and lag look healthy.
+//! Detects topics whose records mostly become dead letters, or expire. They count as complete, so throughput and lag look healthy.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,35 +11,44 @@ use crate::member::slots::Slots;
 use crate::member::writes::Writes;
 use crate::status::snapshot::{Trouble, TroubleKind};
 
-/// The min number of dead letters in the window that are a problem, if they are at least half of it.
-const MIN_DEAD_LETTERS: u64 = 10;
+/// The min number of unhandled records in the window that are a problem, if they are at least half of it.
+const MIN_UNHANDLED: u64 = 10;
 
 /// The window has the records of this time, so that a short series of bad records in a busy topic is no problem.
 const MIN_WINDOW: Duration = Duration::from_secs(10);
 
 /// In a quiet topic the window extends until it has this many records..
-const MIN_WINDOW_RECORDS: u64 = 2 * MIN_DEAD_LETTERS;
+const MIN_WINDOW_RECORDS: u64 = 2 * MIN_UNHANDLED;
 
 /// ..or is this long.
 const MAX_WINDOW: Duration = Duration::from_secs(600);
 
-/// The latest completions of each topic.
+/// The latest completions of each topic, once for each kind of problem.
 #[derive(Default)]
-pub(super) struct DeadLetterShares(BTreeMap<Arc<str>, Window>);
+pub(super) struct UnhandledShares(BTreeMap<(TroubleKind, Arc<str>), Window>);
 
 #[derive(Default)]
 struct Window {
-    /// The time, the completed records and the dead letters among them, for each snapshot.
+    /// The time, the completed records and the unhandled ones among them, for each snapshot.
     steps: VecDeque<(Timestamp, u64, u64)>,
     completed: u64,
-    dead_letters: u64,
-    /// Since when the dead letters have been a problem.
+    unhandled: u64,
+    /// Since when the unhandled records have been a problem.
     since: Option<Timestamp>,
 }
 
 impl Window {
+    fn add(&mut self, completed: u64, unhandled: u64, now: Timestamp) {
+        self.completed += completed;
+        self.unhandled += unhandled;
+        match self.steps.back_mut() {
+            Some(step) if step.0 == now => *step = (now, step.1 + completed, step.2 + unhandled),
+            _ => self.steps.push_back((now, completed, unhandled)),
+        }
+    }
+
     fn advance(&mut self, now: Timestamp) {
-        while let Some(&(at, completed, dead_letters)) = self.steps.front() {
+        while let Some(&(at, completed, unhandled)) = self.steps.front() {
             let is_spare =
                 now.since(at) > MIN_WINDOW && self.completed - completed >= MIN_WINDOW_RECORDS;
             if !is_spare && now.since(at) <= MAX_WINDOW {
@@ -47,31 +56,24 @@ impl Window {
             }
             self.steps.pop_front();
             self.completed -= completed;
-            self.dead_letters -= dead_letters;
+            self.unhandled -= unhandled;
         }
-        let is_problem =
-            self.dead_letters >= MIN_DEAD_LETTERS && 2 * self.dead_letters >= self.completed;
+        let is_problem = self.unhandled >= MIN_UNHANDLED && 2 * self.unhandled >= self.completed;
         self.since = is_problem.then(|| self.since.unwrap_or(now));
     }
 }
 
-impl DeadLetterShares {
+impl UnhandledShares {
     /// Adds a partition's counters since the previous snapshot.
     pub(super) fn add(&mut self, topic: &Arc<str>, counters: &Tally, now: Timestamp) {
-        if counters.completed == 0 && counters.dead_letters == 0 {
-            return;
-        }
-        let window = self.0.entry(Arc::clone(topic)).or_default();
-        window.completed += counters.completed;
-        window.dead_letters += counters.dead_letters;
-        match window.steps.back_mut() {
-            Some((at, completed, dead_letters)) if *at == now => {
-                *completed += counters.completed;
-                *dead_letters += counters.dead_letters;
+        for (kind, unhandled) in [
+            (TroubleKind::DeadLettering, counters.dead_letters),
+            (TroubleKind::Expiring, counters.expired),
+        ] {
+            if counters.completed > 0 || unhandled > 0 {
+                let window = self.0.entry((kind, Arc::clone(topic))).or_default();
+                window.add(counters.completed, unhandled, now);
             }
-            _ => window
-                .steps
-                .push_back((now, counters.completed, counters.dead_letters)),
         }
     }
 
@@ -86,14 +88,15 @@ impl DeadLetterShares {
             window.advance(now);
             !window.steps.is_empty()
         });
-        let trouble = |(topic, window): (&Arc<str>, &Window)| {
+        let trouble = |((kind, topic), window): (&(TroubleKind, Arc<str>), &Window)| {
             let lasting = now.since(window.since?);
             Some(Trouble {
                 topic: Some(Arc::clone(topic)),
                 error: writes
                     .last_dead_letter_cause(slots.route_of(topic))
+                    .filter(|_| *kind == TroubleKind::DeadLettering)
                     .map(|error| shown_error(error)),
-                ..Trouble::new(TroubleKind::DeadLettering, lasting)
+                ..Trouble::new(*kind, lasting)
             })
         };
         self.0.iter().filter_map(trouble).collect()
