@@ -62,7 +62,7 @@ fn key_bindings_work_and_terminal_is_restored() {
     top.arg(&admin)
         .stdin(program.try_clone().unwrap())
         .stdout(program.try_clone().unwrap());
-    let mut top = top.spawn().unwrap();
+    let mut top = crate::common::KillOnDrop(top.spawn().unwrap());
     for (keys, shown) in [
         ("", "attempt 1/9"),
         ("r", "attempt 2/9"),
@@ -81,6 +81,6 @@ fn key_bindings_work_and_terminal_is_restored() {
                 .then_some(())
         });
     }
-    assert!(top.wait().unwrap().success());
+    assert!(top.0.wait().unwrap().success());
     assert_eq!(modes(), before);
 }

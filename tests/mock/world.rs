@@ -242,9 +242,7 @@ impl Run {
 
     /// Waits until the engine has stopped, for any reason.
     pub(crate) fn end(&self) -> Result<Report, StopReason> {
-        wait::until("the engine to stop", 3 * WAIT_TIMEOUT, || {
-            self.engine.ended()
-        })
+        wait::until_ended(&self.engine, 3 * WAIT_TIMEOUT)
     }
 
     /// Stops the engine gracefully.

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -19,7 +20,45 @@ pub const ENTER: &str = "\u{e007}";
 
 /// The shell script that runs chromedriver. It kills its whole process group when stdin closes, which also happens if
 /// the test process is killed.
-const DRIVER_SCRIPT: &str = "chromedriver --port=0 & read -r _; kill -s KILL 0";
+const DRIVER_SCRIPT: &str =
+    r#"{ "$0" --port=0; echo "exited with status $?"; } 2>&1 & read -r _; kill -s KILL 0"#;
+
+/// How often chromedriver is started. On a busy machine it may exit at once, as when its port is taken.
+const MAX_STARTS: usize = 5;
+
+/// Starts chromedriver, and returns it with its port. Starts it again if it exits or hangs.
+fn start_driver(program: &str, files: &Path) -> (Child, String) {
+    let mut outputs = String::new();
+    for start in 0..MAX_STARTS {
+        let log = files.join(format!("log-{start}"));
+        let mut driver = Command::new("sh")
+            .args(["-c", DRIVER_SCRIPT, program])
+            .env("TMPDIR", files)
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(fs::File::create(&log).expect("the folder is writable"))
+            .spawn()
+            .expect("sh is installed");
+        let output = || fs::read_to_string(&log).unwrap_or_default();
+        let port = wait::try_until(WAIT_TIMEOUT, || {
+            let text = output();
+            let port = text
+                .split_once("successfully on port ")
+                .and_then(|(_, rest)| rest.split_once('.'));
+            match text.contains("exited with status") {
+                true => Some(None),
+                false => port.map(|(port, _)| Some(port.to_owned())),
+            }
+        });
+        if let Some(port) = port.flatten() {
+            return (driver, port);
+        }
+        let _ = driver.wait();
+        eprintln!("chromedriver reported no port:\n{}", output());
+        outputs += &output();
+    }
+    panic!("chromedriver reported no port in {MAX_STARTS} starts:\n{outputs}");
+}
 
 /// A browser with one window. It exits when dropped.
 #[derive(Debug)]
@@ -39,23 +78,8 @@ impl Browser {
         let found = Command::new("chromedriver").arg("--version").output();
         found.expect("this test needs Chromium and chromedriver (Debian: chromium-driver)");
         let files = tempfile::tempdir().expect("a temporary folder");
-        let log = files.path().join("log");
-        let driver = Command::new("sh")
-            .args(["-c", DRIVER_SCRIPT])
-            .env("TMPDIR", files.path())
-            .process_group(0)
-            .stdin(Stdio::piped())
-            .stdout(fs::File::create(&log).expect("the folder is writable"))
-            .spawn()
-            .expect("sh is installed");
-        let session = wait::until("chromedriver's port", WAIT_TIMEOUT, || {
-            let text = fs::read_to_string(&log).ok()?;
-            let (port, _) = text
-                .split_once("successfully on port ")?
-                .1
-                .split_once('.')?;
-            Some(format!("http://127.0.0.1:{port}/session"))
-        });
+        let (driver, port) = start_driver("chromedriver", files.path());
+        let session = format!("http://127.0.0.1:{port}/session");
         let mut browser = Self {
             driver,
             session,
@@ -186,5 +210,25 @@ impl Drop for Browser {
     fn drop(&mut self) {
         // `wait` closes the driver's stdin first, which makes the driver exit.
         let _ = self.driver.wait();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn driver_that_exits_is_started_again() {
+        let files = tempfile::tempdir().expect("a temporary folder");
+        let program = files.path().join("driver");
+        let script = "#!/bin/sh\nmkdir \"$TMPDIR/started\" && exit 1\necho 'successfully on port 7.'\nexec sleep 600\n";
+        fs::write(&program, script).expect("the folder is writable");
+        fs::set_permissions(&program, fs::Permissions::from_mode(0o700))
+            .expect("it is this user's file");
+        let (mut driver, port) = start_driver(program.to_str().expect("UTF-8"), files.path());
+        driver.wait().expect("the process is accessible");
+        assert_eq!(port, "7");
     }
 }

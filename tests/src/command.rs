@@ -110,6 +110,7 @@ fn remove_variables(command: &mut Command, prefix: &str) {
 /// Returns a command with the run's default group protocol. The tests' own `KEYWAY_*` variables are removed, since
 /// `keyway` would read them as options.
 fn command(program: &Path, arguments: &[&str]) -> Command {
+    crate::hangup::reset_for_children();
     let mut command = Command::new(program);
     command
         .args(protocol::with_default(arguments))

@@ -11,6 +11,8 @@ pub mod command;
 pub mod container;
 pub mod crash_point;
 pub mod event_log;
+#[path = "../../cli/tests/common/hangup.rs"]
+mod hangup;
 mod hex;
 pub mod http_process;
 pub mod http_service;
@@ -29,6 +31,7 @@ pub mod schema_registry;
 pub mod telemetry;
 #[cfg(test)]
 mod test_targets;
+mod threads;
 pub mod wait;
 pub mod world;
 

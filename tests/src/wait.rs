@@ -6,14 +6,31 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use keyway::{Engine, Report, StopReason};
+
+use crate::threads;
+
 /// The polling interval.
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// Polls `condition` until it returns `Some`. Panics with `what` after `timeout`.
 #[track_caller]
 pub fn until<T>(what: &str, timeout: Duration, condition: impl FnMut() -> Option<T>) -> T {
-    try_until(timeout, condition)
-        .unwrap_or_else(|| panic!("timed out after {timeout:?} waiting for {what}"))
+    try_until(timeout, condition).unwrap_or_else(|| {
+        panic!(
+            "timed out after {timeout:?} waiting for {what}\n{}",
+            threads::waits()
+        )
+    })
+}
+
+/// Waits until the engine has stopped, for any reason. After `timeout`, panics with its status and its threads' stacks.
+#[track_caller]
+pub fn until_ended(engine: &Engine, timeout: Duration) -> Result<Report, StopReason> {
+    try_until(timeout, || engine.ended()).unwrap_or_else(|| {
+        let (status, waits, stacks) = (engine.status(), threads::waits(), threads::stacks());
+        panic!("timed out after {timeout:?} waiting for the engine to stop\n{status:#?}\n{waits}\n{stacks}")
+    })
 }
 
 /// Polls `condition` until it returns `Some`. Returns `None` after `timeout`.

@@ -1,9 +1,10 @@
 //! Helpers that run the real binary and parse its output.
 
+mod hangup;
 pub(crate) mod server;
 
 use std::collections::{BTreeSet, HashMap};
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
@@ -19,6 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns a `keyway` command with these space-separated arguments.
 pub(crate) fn keyway(arguments: &str) -> Command {
+    hangup::reset_for_children();
     let mut command = Command::new(env!("CARGO_BIN_EXE_keyway"));
     command.args(arguments.split_whitespace());
     // The command would otherwise pick up the test suite's variables, such as KEYWAY_BROKERS, and export spans to the
@@ -139,9 +141,20 @@ pub(crate) fn assert_error(response: &Value, name: &str) {
     );
 }
 
+/// A process that does not outlive a test that fails.
+pub(crate) struct KillOnDrop(pub(crate) Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        // The kill fails if the process has already exited, which is fine.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
 /// A `keyway run` process with the mock broker and an event log.
 pub(crate) struct Run {
-    child: Child,
+    child: KillOnDrop,
     events: PathBuf,
     _folder: TempDir,
 }
@@ -170,19 +183,19 @@ impl Run {
             .spawn()
             .unwrap();
         Self {
-            child,
+            child: KillOnDrop(child),
             events,
             _folder: folder,
         }
     }
 
     pub(crate) fn signal(&self, name: &str) {
-        signal(&self.child, name);
+        signal(&self.child.0, name);
     }
 
     /// Sends a signal to the process group of the command.
     pub(crate) fn signal_group(&self, name: &str) {
-        let group = format!("-{}", self.child.id());
+        let group = format!("-{}", self.child.0.id());
         let status = Command::new("sh")
             .args(["-c", "kill -s \"$0\" -- \"$1\"", name, &group])
             .status();
@@ -193,7 +206,7 @@ impl Run {
     /// signals may be coalesced.
     pub(crate) fn signal_until_exit(&mut self, max: usize) {
         for name in ["TERM", "INT"].into_iter().cycle().take(max) {
-            if self.child.try_wait().unwrap().is_some() {
+            if self.child.0.try_wait().unwrap().is_some() {
                 return;
             }
             self.signal(name);
@@ -222,7 +235,7 @@ impl Run {
                 Instant::now() < deadline,
                 "timed out waiting for: {description}"
             );
-            let ended = self.child.try_wait().unwrap();
+            let ended = self.child.0.try_wait().unwrap();
             assert!(
                 ended.is_none() || condition(&self.events()),
                 "{description}: the process exited first"
@@ -234,16 +247,14 @@ impl Run {
     /// Waits for the process to exit. Returns its status, its summary line if any, and all events.
     pub(crate) fn wait_for_exit(mut self) -> (ExitStatus, Option<Value>, Vec<Event>) {
         let deadline = Instant::now() + TIMEOUT;
-        while self.child.try_wait().unwrap().is_none() {
-            if Instant::now() > deadline {
-                self.child.kill().unwrap();
-                panic!("the run did not exit");
-            }
+        while self.child.0.try_wait().unwrap().is_none() {
+            assert!(Instant::now() < deadline, "the run did not exit");
             thread::sleep(Duration::from_millis(5));
         }
         let events = self.events();
-        let output = self.child.wait_with_output().unwrap();
-        let text = String::from_utf8(output.stdout).unwrap();
+        let mut text = String::new();
+        let mut stdout = self.child.0.stdout.take().unwrap();
+        stdout.read_to_string(&mut text).unwrap();
         assert!(
             text.lines().count() <= 1,
             "expected at most one line: {text}"
@@ -252,7 +263,7 @@ impl Run {
             .lines()
             .next()
             .map(|line| serde_json::from_str(line).unwrap());
-        (output.status, summary, events)
+        (self.child.0.wait().unwrap(), summary, events)
     }
 
     /// Like [`Run::wait_for_exit`], and asserts exit code 0.

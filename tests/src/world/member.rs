@@ -252,7 +252,7 @@ impl Member {
     /// Waits for the member to stop, gracefully or not.
     #[track_caller]
     pub fn wait_for_end(&self) -> Result<Report, StopReason> {
-        wait::until("the member to stop", WAIT_TIMEOUT, || self.engine.ended())
+        wait::until_ended(&self.engine, WAIT_TIMEOUT)
     }
 
     /// Ends the member as a crash would. The group notices after the session timeout: see
