@@ -165,6 +165,8 @@ impl Scenario {
                 (Duration::from_millis(20), Duration::from_millis(80));
         }
         (self.rates.outputs, self.rates.fail) = (900, 300);
+        // With a shorter backoff, a run would spend its steps before a stalled member gives up.
+        self.core.commit.backoff = Duration::from_millis(100);
         // A keep-alive repeats the stored commit, which the broker would reject.
         self.timeouts = None;
         (self.fetch_max, self.keys, self.weights.crash) = (8, 6, 1);

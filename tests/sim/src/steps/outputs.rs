@@ -58,6 +58,10 @@ pub(super) fn on_request(world: &mut World, m: usize, sending: Sending<Payload>)
             });
         }
         assignment.reopen(offset);
+        // One event may dispatch a record and then roll back those before it. The model has marked them by then.
+        if let Some(in_flight) = assignment.in_flight_at_rerun.get_mut(&offset) {
+            in_flight.extend(&assignment.in_flight);
+        }
     }
     let is_due = member.current(at.slot, at.epoch).is_some_and(is_due);
     ensure(is_due && is_same, "outputs", || {
