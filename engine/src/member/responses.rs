@@ -49,13 +49,13 @@ impl<C: Cluster> Member<C> {
             }
             Response::Barrier(barrier) => {
                 self.partitions
-                    .on_barrier(&mut self.core, &mut self.cx, *barrier, now)
+                    .on_barrier(&mut self.core, &mut self.cx, *barrier, now);
             }
             Response::TopicsListed(response) => self.on_topic_list(response, now),
             Response::TopicIdsFetched(response) => self.on_topic_ids(&response, now),
             Response::PartitionsCounted(total) => self.records.on_partitions_counted(total, now),
             Response::RetentionFetched(topic, retention) => {
-                self.health.on_retention(&topic, retention)
+                self.health.on_retention(&topic, retention);
             }
             Response::LogEndsFetched(ends) => self.health.on_log_ends(ends),
             Response::Written(reply) => {

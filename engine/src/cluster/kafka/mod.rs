@@ -162,7 +162,7 @@ impl KafkaThreads<'_> {
             writes,
             sends: LazyThread::new("keyway-send", panics.clone(), move |jobs| sends.run(jobs)),
             barriers: LazyThread::new("keyway-barrier", panics.clone(), move |jobs| {
-                barriers.run(jobs)
+                barriers.run(jobs);
             }),
             catch_up: LazyThread::new("keyway-catch-up", panics, move |jobs| catch_up.run(jobs)),
             preparers,
