@@ -48,7 +48,7 @@ impl World {
             position: core.position(SLOT).get(),
             // The commit says nothing about a log that starts above it.
             leader_epoch: leader_epoch
-                .filter(|_| end > self.log.start || restored.committed == Some(restored.start)),
+                .filter(|_| end > self.log.start || progress.committed() == restored.start),
             restored_end: end,
             ..Assignment::default()
         };
