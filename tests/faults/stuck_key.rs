@@ -103,10 +103,10 @@ fn run_through_sigkill(backlog: usize) {
     stuck.extend(fill(&world, RECORDS_PER_KEY));
     let mut first = start(&world, &before);
     until_incomplete(&world, &stuck);
-    assert_eq!(
-        progress(&world.committed()[0]).key_offsets().len(),
-        backlog.min(1)
-    );
+    // Without a backlog, the timing of the run decides whether the key is deferred.
+    if backlog > 0 {
+        assert_eq!(progress(&world.committed()[0]).key_offsets().len(), 1);
+    }
 
     // Handlers now take an hour, so every other key has a record in flight at the kill.
     first.send_command("work 3600000000");

@@ -17,10 +17,9 @@ const IDLE_WAIT: Duration = Duration::from_millis(500);
 
 /// Forwards each message, unless its value is `fail`.
 fn copying(name: &str, from: Texts, to: Texts) -> Stage {
-    let sink = to.clone();
     let stage = Stage::named(name).on(from, move |message| match &*message.value {
         "fail" => Err("it fails"),
-        _ => Ok(sink.forward(message)),
+        _ => Ok(to.forward(message)),
     });
     stage.sink(to)
 }
