@@ -9,8 +9,9 @@ mod gate;
 mod header;
 mod shard;
 mod topic;
-mod varint;
 mod view;
+
+use keyway_rider::varint;
 
 pub use causes::Causes;
 pub use channel::{Channel, MAX_PARTITION, NoPosition, Position};

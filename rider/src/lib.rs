@@ -8,6 +8,8 @@ mod metadata;
 mod rider;
 mod scrub;
 mod state;
+#[doc(hidden)]
+pub mod varint;
 
 pub use commit_text::{
     CommitMap, CommitText, Offer, Rung, guaranteed_bytes, most_bytes, rider_chars,

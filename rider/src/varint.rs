@@ -1,16 +1,16 @@
 //! Varints (unsigned LEB128). Only the minimal encoding is accepted.
 //!
-//! Values have at most 31 bits in the header, and up to 63 in a shard.
+//! Values have at most 31 bits in a causes header, and up to 63 in a causal shard.
 
 /// The payload bits in each byte.
 const BITS_PER_BYTE: u32 = 7;
 
 /// The continuation bit.
-pub(crate) const CONTINUATION_BIT: u8 = 0x80;
+pub const CONTINUATION_BIT: u8 = 0x80;
 
 /// The error from reading a varint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Error {
+pub enum Error {
     /// The bytes end before the number does.
     Truncated,
     /// The number ends with a zero byte, so there is a shorter form.
@@ -21,7 +21,7 @@ pub(crate) enum Error {
 
 /// Reads a number of at most `BITS` bits. Returns it with the bytes that follow.
 #[inline]
-pub(crate) fn read<const BITS: u32>(bytes: &[u8]) -> Result<(u64, &[u8]), Error> {
+pub fn read<const BITS: u32>(bytes: &[u8]) -> Result<(u64, &[u8]), Error> {
     match *bytes {
         [byte, ref rest @ ..] if byte < CONTINUATION_BIT => Ok((byte.into(), rest)),
         // Two-byte varints are common enough for a fast path.
@@ -33,6 +33,7 @@ pub(crate) fn read<const BITS: u32>(bytes: &[u8]) -> Result<(u64, &[u8]), Error>
     }
 }
 
+#[inline]
 fn read_long<const BITS: u32>(bytes: &[u8]) -> Result<(u64, &[u8]), Error> {
     let mut number = 0;
     let mut rest = bytes;
@@ -57,7 +58,8 @@ fn read_long<const BITS: u32>(bytes: &[u8]) -> Result<(u64, &[u8]), Error> {
 }
 
 /// Appends `number`.
-pub(crate) fn write(mut number: u64, to: &mut Vec<u8>) {
+#[inline]
+pub fn write(mut number: u64, to: &mut Vec<u8>) {
     while number >= CONTINUATION_BIT.into() {
         to.push(number as u8 | CONTINUATION_BIT);
         number >>= BITS_PER_BYTE;
@@ -66,7 +68,8 @@ pub(crate) fn write(mut number: u64, to: &mut Vec<u8>) {
 }
 
 /// Returns the number of bytes that [`write`] appends.
-pub(crate) const fn len(number: u64) -> usize {
+#[inline]
+pub const fn len(number: u64) -> usize {
     // Zero takes a byte as well.
     let bits = u64::BITS - (number | 1).leading_zeros();
     bits.div_ceil(BITS_PER_BYTE) as usize
