@@ -51,6 +51,7 @@ mod shutdown;
 mod stages;
 mod start_offsets;
 mod status_page;
+mod testcontainers_example;
 mod tls;
 mod topics;
 mod transactional_ids;

@@ -13,6 +13,9 @@ pub(super) const BROKERS_ENV_VAR: &str = "KEYWAY_BROKERS";
 /// The environment variable that forces a backend: `env`, `docker` or `process`.
 const BACKEND_ENV_VAR: &str = "KEYWAY_CLUSTER";
 
+/// The environment variable that names another version of Kafka than [`KAFKA_VERSION`](super::KAFKA_VERSION).
+const VERSION_ENV_VAR: &str = "KEYWAY_KAFKA_VERSION";
+
 /// The backends that can provide a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Backend {
@@ -89,7 +92,17 @@ pub(super) fn for_dedicated_cluster() -> Backend {
     }
 }
 
+/// Returns the version of Kafka to run, if it is not the usual one.
+pub(super) fn other_version() -> Option<String> {
+    env::var(VERSION_ENV_VAR)
+        .ok()
+        .filter(|version| !version.is_empty())
+}
+
 fn forced_backend() -> Option<Backend> {
+    if other_version().is_some() {
+        return Some(Backend::Process);
+    }
     match env::var(BACKEND_ENV_VAR).ok()?.as_str() {
         "" => None,
         "env" => Some(Backend::Named),
@@ -123,8 +136,11 @@ pub(super) fn announce(backend: Backend) {
         text.push(backend);
         let how = match backend {
             Backend::Named => format!("the cluster in {BROKERS_ENV_VAR}"),
-            Backend::Docker => "containers on the Docker engine".to_owned(),
-            Backend::Process => "broker processes from the jars on Maven Central".to_owned(),
+            Backend::Docker => "containers on the Docker engine, through testcontainers".to_owned(),
+            Backend::Process => format!(
+                "broker processes from the jars of {} on Maven Central",
+                other_version().as_deref().unwrap_or(super::KAFKA_VERSION)
+            ),
         };
         // A closed stderr is no reason to fail a test.
         let _ = writeln!(

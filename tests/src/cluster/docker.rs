@@ -1,14 +1,17 @@
-//! Nodes as containers, started with the `docker` command.
+//! Nodes as containers, started through testcontainers. Faults are injected with the `docker` command.
 //!
 //! Each node has a host port that is chosen before it starts, and bound to loopback only. So its advertised address
 //! stays valid across a restart, unlike a port that Docker picks. Three nodes find each other by name on a dedicated
 //! network.
 
-use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Output, Stdio};
-use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
+
+use testcontainers::bollard::models::HostConfig;
+use testcontainers::core::{ContainerPort, WaitFor};
+use testcontainers::runners::SyncRunner as _;
+use testcontainers::{Container, ContainerRequest, GenericImage, ImageExt as _};
 
 use super::settings::{self, CLIENT_LISTENER, CONTROLLER_LISTENER, INTER_BROKER_LISTENER};
 use super::{Config, KAFKA_VERSION, LOG_FILES, Nodes, WAIT_TIMEOUT, cleanup, ports, tail, unique};
@@ -30,7 +33,7 @@ const DATA_DIR: &str = "/var/lib/kafka/data";
 
 pub(super) struct Containers {
     names: Vec<String>,
-    network: Option<String>,
+    containers: Vec<Container<GenericImage>>,
 }
 
 impl Containers {
@@ -43,26 +46,34 @@ impl Containers {
         let network = (config.nodes > 1).then(|| unique("keyway-kafka"));
         if let Some(network) = &network {
             cleanup::network(network);
-            docker(&["network", "create", network]);
         }
-        thread::scope(|scope| {
-            for (node, &port) in (1..).zip(&host_ports) {
-                let (names, network) = (&names, network.as_deref());
+        // Threads of their own, since testcontainers blocks on a runtime, and the caller may be in one.
+        let containers = thread::scope(|scope| {
+            let (names, network) = (&names, network.as_deref());
+            let start = |(node, &port): (usize, &u16)| {
                 scope.spawn(move || {
                     let name = &names[node - 1];
                     cleanup::container(name);
-                    docker(&docker_run_arguments(config, names, node, port, network));
-                    if !has_started(name) {
-                        panic!("broker {name} failed to start:\n{}", logs(name));
-                    }
-                });
-            }
+                    let started = container_request(config, names, node, port, network).start();
+                    started.unwrap_or_else(|error| {
+                        panic!("broker {name} failed to start: {error}\n{}", logs(name))
+                    })
+                })
+            };
+            let starting: Vec<_> = (1..).zip(&host_ports).map(start).collect();
+            let started = starting.into_iter().map(|node| node.join());
+            started
+                .map(|node| node.expect("the node starts; see the panic above"))
+                .collect()
         });
         let bootstrap: Vec<String> = host_ports
             .iter()
             .map(|port| format!("127.0.0.1:{port}"))
             .collect();
-        (bootstrap.join(","), Box::new(Containers { names, network }))
+        (
+            bootstrap.join(","),
+            Box::new(Containers { names, containers }),
+        )
     }
 
     fn run_on_node(&self, action: &str, node: usize) {
@@ -72,13 +83,9 @@ impl Containers {
 
 impl Drop for Containers {
     fn drop(&mut self) {
-        let mut remove = vec!["rm", "--force", "--volumes"];
-        remove.extend(self.names.iter().map(String::as_str));
+        let containers = std::mem::take(&mut self.containers);
         // Anything left over is removed when this process exits.
-        let _ = try_docker(&remove);
-        if let Some(network) = &self.network {
-            let _ = try_docker(&["network", "rm", network]);
-        }
+        let _ = thread::spawn(move || drop(containers)).join();
     }
 }
 
@@ -119,14 +126,14 @@ impl Nodes for Containers {
     }
 }
 
-/// Returns the arguments that start a node.
-fn docker_run_arguments(
+/// Returns the definition of a node's container.
+fn container_request(
     config: &Config<'_>,
     names: &[String],
     node: usize,
     host_port: u16,
     network: Option<&str>,
-) -> Vec<String> {
+) -> ContainerRequest<GenericImage> {
     // A single node has no network in which to resolve its name.
     let host = |name: &String| match network {
         Some(_) => name.clone(),
@@ -161,20 +168,30 @@ fn docker_run_arguments(
     ];
     properties.extend(own.map(|(name, value)| (name.to_owned(), value)));
 
-    let mut arguments = vec![
-        "run".to_owned(),
-        "--detach".to_owned(),
-        format!("--name={}", names[node - 1]),
-        format!("--publish=127.0.0.1:{host_port}:{CLIENT_PORT}"),
-        format!("--env=KAFKA_HEAP_OPTS={JVM_OPTIONS}"),
-    ];
-    arguments.extend(network.map(|network| format!("--network={network}")));
-    let variables = properties.iter();
-    arguments.extend(
-        variables.map(|(name, value)| format!("--env={}={value}", property_to_env_var(name))),
-    );
-    arguments.push(format!("apache/kafka:{KAFKA_VERSION}"));
-    arguments
+    let mut request = GenericImage::new("apache/kafka", KAFKA_VERSION)
+        .with_wait_for(WaitFor::message_on_stdout(READY_LOG_LINE))
+        .with_startup_timeout(STARTUP_TIMEOUT)
+        .with_container_name(&names[node - 1])
+        .with_mapped_port(host_port, ContainerPort::Tcp(CLIENT_PORT))
+        .with_host_config_modifier(bind_to_loopback)
+        .with_env_var("KAFKA_HEAP_OPTS", JVM_OPTIONS);
+    for (name, value) in properties {
+        request = request.with_env_var(property_to_env_var(&name), value);
+    }
+    match network {
+        Some(network) => request.with_network(network),
+        None => request,
+    }
+}
+
+fn bind_to_loopback(host: &mut HostConfig) {
+    let ports = host
+        .port_bindings
+        .iter_mut()
+        .flat_map(|ports| ports.values_mut());
+    for binding in ports.flatten().flatten() {
+        binding.host_ip = Some("127.0.0.1".to_owned());
+    }
 }
 
 /// The options for a small JVM that starts quickly.
@@ -187,30 +204,6 @@ fn property_to_env_var(property: &str) -> String {
         .replace('-', "___")
         .replace('.', "_");
     format!("KAFKA_{}", escaped.to_uppercase())
-}
-
-/// Waits until a node is ready. Returns false if it exits first or times out.
-fn has_started(name: &str) -> bool {
-    let mut follower = Command::new("docker")
-        .args(["logs", "--follow", name])
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("docker is installed");
-    let log = follower.stdout.take().expect("the stream is piped");
-    let (sender, receiver) = mpsc::channel();
-    let reader = thread::spawn(move || {
-        let mut lines = BufReader::new(log).lines().map_while(Result::ok);
-        // The send fails if the receiver has already timed out, which is fine.
-        let _ = sender.send(lines.any(|line| line.contains(READY_LOG_LINE)));
-    });
-    let has_started = receiver.recv_timeout(STARTUP_TIMEOUT).unwrap_or(false);
-    // The kill fails if `docker logs` has already exited with its node, which is fine.
-    let _ = follower.kill();
-    follower.wait().expect("the child process is accessible");
-    reader.join().expect("the reader doesn't panic");
-    has_started
 }
 
 fn logs(name: &str) -> String {

@@ -15,9 +15,11 @@
 //!
 //! ```text
 //!   KEYWAY_BROKERS=host:port,..  ->  Backend::Named     an external cluster: no faults, no custom settings
-//!   a Docker engine responds     ->  Backend::Docker    apache/kafka in containers
+//!   a Docker engine responds     ->  Backend::Docker    apache/kafka in containers, through testcontainers
 //!   a JDK and Maven exist        ->  Backend::Process   the same broker from its jars, as plain processes
 //! ```
+//!
+//! `KEYWAY_KAFKA_VERSION=2.8.2` runs another version, always as processes.
 //!
 //! Everything that was started exits with the test process, even if that is killed. Each broker process has a
 //! supervisor, and the containers have a small cleanup process. Both read a pipe that closes when the test process

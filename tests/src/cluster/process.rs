@@ -16,7 +16,7 @@ use std::sync::Mutex;
 use std::thread;
 
 use super::settings::{self, CLIENT_LISTENER, CONTROLLER_LISTENER, INTER_BROKER_LISTENER};
-use super::{Config, LOG_FILES, Nodes, ports, tail, unique};
+use super::{Config, LOG_FILES, Nodes, backend, ports, tail, unique};
 use crate::java;
 
 /// The cluster's id, which formatting the storage requires. Nothing else uses it.
@@ -27,6 +27,9 @@ const JVM_OPTIONS: [&str; 4] = [
     "-XX:TieredStopAtLevel=1",
     "-Xshare:auto",
 ];
+
+const ZOOKEEPER_PROPERTY: &str = "zookeeper.connect";
+const PROPERTIES_FILE: &str = "server.properties";
 
 const SUPERVISOR_SCRIPT: &str = r#"
 directory=$1; shift
@@ -46,11 +49,19 @@ rm -rf "$directory"
 
 pub(super) struct Processes {
     nodes: Vec<Node>,
+    /// Dropped after the brokers.
+    _zookeeper: Option<Node>,
 }
 
 impl Processes {
     pub(super) fn start(config: &Config<'_>) -> (String, Box<dyn Nodes>) {
-        let jars = java::built(&java::BROKER);
+        let version = backend::other_version();
+        let jars = version
+            .as_deref()
+            .map_or_else(|| java::built(&java::BROKER), java::built_broker);
+        // Before 3.0, a cluster without ZooKeeper has no transactions.
+        let needs_zookeeper = version.is_some_and(|version| version.starts_with("2."));
+        let (zookeeper_port, zookeeper) = needs_zookeeper.then(|| Node::zookeeper(&jars)).unzip();
         let client_ports = ports::free(config.nodes);
         let broker_ports = ports::free(config.nodes);
         let controller_ports = ports::free(config.nodes);
@@ -66,21 +77,32 @@ impl Processes {
             let addresses = format!(
                 "{CLIENT_LISTENER}://127.0.0.1:{client},{INTER_BROKER_LISTENER}://127.0.0.1:{broker}"
             );
-            let own = [
-                ("node.id", node.to_string()),
-                ("controller.quorum.voters", voters.clone()),
-                (
-                    "listeners",
-                    format!("{addresses},{CONTROLLER_LISTENER}://127.0.0.1:{controller}"),
-                ),
-                ("advertised.listeners", addresses),
-            ];
+            let own = match zookeeper_port {
+                Some(port) => {
+                    properties.remove("process.roles");
+                    properties.remove("controller.listener.names");
+                    [
+                        ("broker.id", node.to_string()),
+                        (ZOOKEEPER_PROPERTY, format!("127.0.0.1:{port}")),
+                        ("listeners", addresses.clone()),
+                    ]
+                }
+                None => [
+                    ("node.id", node.to_string()),
+                    ("controller.quorum.voters", voters.clone()),
+                    (
+                        "listeners",
+                        format!("{addresses},{CONTROLLER_LISTENER}://127.0.0.1:{controller}"),
+                    ),
+                ],
+            };
+            properties.insert("advertised.listeners".to_owned(), addresses);
             properties.extend(own.map(|(name, value)| (name.to_owned(), value)));
             properties
         };
         let nodes = thread::scope(|scope| {
             let (jars, properties) = (&jars, &properties);
-            let start = |node| scope.spawn(move || Node::start(jars, properties(node)));
+            let start = |node| scope.spawn(move || Node::broker(jars, properties(node)));
             let starting: Vec<_> = (1..=config.nodes).map(start).collect();
             starting
                 .into_iter()
@@ -91,7 +113,13 @@ impl Processes {
             .iter()
             .map(|port| format!("127.0.0.1:{port}"))
             .collect();
-        (bootstrap.join(","), Box::new(Processes { nodes }))
+        (
+            bootstrap.join(","),
+            Box::new(Processes {
+                nodes,
+                _zookeeper: zookeeper,
+            }),
+        )
     }
 }
 
@@ -122,7 +150,7 @@ impl Nodes for Processes {
     }
 }
 
-/// One broker and its supervisor.
+/// One server and its supervisor.
 struct Node {
     directory: PathBuf,
     supervisor: Child,
@@ -131,18 +159,49 @@ struct Node {
 }
 
 impl Node {
-    fn start(jars: &Path, mut properties: BTreeMap<String, String>) -> Node {
+    fn broker(jars: &Path, properties: BTreeMap<String, String>) -> Node {
+        let uses_zookeeper = properties.contains_key(ZOOKEEPER_PROPERTY);
+        let node = Node::supervise(jars, "kafka.Kafka", "log.dirs", properties);
+        if !uses_zookeeper {
+            node.format_storage(jars);
+        }
+        node.send_command("start");
+        node
+    }
+
+    /// Starts a ZooKeeper server, and returns it after its port.
+    fn zookeeper(jars: &Path) -> (u16, Node) {
+        let port = ports::free(1)[0];
+        let properties = [
+            ("clientPort", port.to_string()),
+            ("clientPortAddress", "127.0.0.1".to_owned()),
+            ("admin.enableServer", "false".to_owned()),
+        ];
+        let properties = properties.map(|(name, value)| (name.to_owned(), value));
+        let class = "org.apache.zookeeper.server.ZooKeeperServerMain";
+        let node = Node::supervise(jars, class, "dataDir", properties.into());
+        node.send_command("start");
+        (port, node)
+    }
+
+    /// Writes a server's properties and starts its supervisor. `data_property` names its storage directory.
+    fn supervise(
+        jars: &Path,
+        class: &str,
+        data_property: &str,
+        mut properties: BTreeMap<String, String>,
+    ) -> Node {
         let directory = std::env::temp_dir().join(unique("keyway-kafka"));
         fs::create_dir_all(&directory).expect("the directory for temporary files can be written");
         properties.insert(
-            "log.dirs".to_owned(),
+            data_property.to_owned(),
             directory.join("data").display().to_string(),
         );
         let lines: Vec<String> = properties
             .iter()
             .map(|(name, value)| format!("{name}={value}\n"))
             .collect();
-        let server = directory.join("server.properties");
+        let server = directory.join(PROPERTIES_FILE);
         fs::write(&server, lines.concat()).expect("the node's directory is writable");
 
         // Start the supervisor first, so that the directory is always removed.
@@ -150,7 +209,7 @@ impl Node {
         shell
             .args(["-c", SUPERVISOR_SCRIPT, "supervisor"])
             .arg(&directory);
-        let broker = kafka_command(jars, "kafka.Kafka", &[server.as_os_str()]);
+        let broker = kafka_command(jars, class, &[server.as_os_str()]);
         shell.arg(broker.get_program()).args(broker.get_args());
         shell
             .process_group(0)
@@ -162,12 +221,15 @@ impl Node {
             .stdin
             .take()
             .zip(supervisor.stdout.take().map(BufReader::new));
-        let node = Node {
+        Node {
             directory,
             supervisor,
             pipes: Mutex::new(pipes),
-        };
+        }
+    }
 
+    fn format_storage(&self, jars: &Path) {
+        let server = self.directory.join(PROPERTIES_FILE);
         let arguments = [
             "format".as_ref(),
             "-t".as_ref(),
@@ -185,8 +247,6 @@ impl Node {
             "formatting the broker's storage failed:\n{}",
             String::from_utf8_lossy(&text)
         );
-        node.send_command("start");
-        node
     }
 
     /// Sends the supervisor a command and waits until it is executed.

@@ -94,7 +94,17 @@ pub fn program(name: &str) -> PathBuf {
 /// # Panics
 /// If the build fails. The message includes Maven's output.
 pub fn built(project: &Project) -> PathBuf {
-    let out = target_directory().join("keyway-java").join(project.name);
+    built_into(project.name, project, &[])
+}
+
+/// Like [`built`], for another version of the broker, without its tools.
+pub(crate) fn built_broker(version: &str) -> PathBuf {
+    let options = [format!("-Dkafka.version={version}"), "-P!tools".to_owned()];
+    built_into(&format!("broker-{version}"), &BROKER, &options)
+}
+
+fn built_into(folder: &str, project: &Project, options: &[String]) -> PathBuf {
+    let out = target_directory().join("keyway-java").join(folder);
     fs::create_dir_all(&out)
         .unwrap_or_else(|error| panic!("{} can't be created: {error}", out.display()));
     // One lock for all projects, since Maven's local repository doesn't support concurrent writers.
@@ -107,7 +117,7 @@ pub fn built(project: &Project) -> PathBuf {
     if let Err(missing) = available() {
         panic!("tests/java/{} can't be built: {missing}", project.name);
     }
-    maven(project, &out);
+    maven(project, options, &out);
     fs::write(&stamp, wanted)
         .unwrap_or_else(|error| panic!("{} can't be written: {error}", stamp.display()));
     out
@@ -129,11 +139,12 @@ pub fn interop(class: &str, flags: &[&str]) -> Command {
     command
 }
 
-fn maven(project: &Project, out: &Path) {
+fn maven(project: &Project, options: &[String], out: &Path) {
     let mut maven = Command::new(program("mvn"));
     maven
         .args(["-q", "-B", "-f"])
         .arg(project.directory().join("pom.xml"))
+        .args(options)
         .args(project.goals);
     maven.arg(format!("-Dbuilt={}", out.display()));
     maven.arg(format!("-DoutputDirectory={}", out.join("libs").display()));
