@@ -7,6 +7,7 @@ mod cursor;
 mod error;
 mod gate;
 mod header;
+mod sections;
 mod shard;
 mod topic;
 mod view;
@@ -25,6 +26,7 @@ pub use header::{
     HEADER, HeaderValue, RESERVED_PREFIX, ReservedHeader, check_names, find_causes, find_value,
     is_reserved,
 };
+pub use sections::sections_of;
 pub use shard::Shard;
 pub use topic::{InvalidTopicId, TopicId};
 pub use view::{CausesView, Entries, TopicCauses, Topics};

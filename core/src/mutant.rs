@@ -128,6 +128,16 @@ pub enum Mutant {
     /// The part of the causal frontier stored in a partition's commit leaves out that partition's own highest complete
     /// offset.
     OwnHighestLeftOut,
+    /// A record of a co-partitioned group waits for its causes in all partitions.
+    ScopeIgnored,
+    /// A record of a co-partitioned group does not wait for its causes in other topics.
+    ScopeIsOwnPartition,
+    /// No shard stores the causes that a record did not wait for.
+    OutOfScopeNotStored,
+    /// Those causes do not move to another shard when their partition leaves before its commit.
+    OutOfScopeNotMoved,
+    /// A shard stores such a cause before its partition has a commit.
+    FirstCommitNotAwaited,
     /// A new owner does not commit again the part of the causal frontier that the previous owner stored.
     NoCustody,
     /// Offsets learned from causal headers are not stored in any commit.
@@ -406,6 +416,11 @@ impl Mutant {
         Mutant::NoDemotion,
         Mutant::UndecodableIsNone,
         Mutant::NoReservedPlace,
+        Mutant::ScopeIgnored,
+        Mutant::ScopeIsOwnPartition,
+        Mutant::OutOfScopeNotStored,
+        Mutant::OutOfScopeNotMoved,
+        Mutant::FirstCommitNotAwaited,
     ];
 }
 

@@ -122,7 +122,6 @@ impl<P> Partition<P> {
         let is_unknown = restored.committed.is_some_and(is_above);
         let leader_epoch = restored.leader_epoch.filter(|_| !is_unknown);
         self.leader_epochs = LeaderEpochs::with_initial(leader_epoch);
-        self.rider = PartitionRider::restored(&restored.rider);
         // The partition starts with nothing to commit, unless the group has no commit yet or the log start offset has
         // moved above the committed offset.
         if restored.committed == Some(progress.committed()) {

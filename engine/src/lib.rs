@@ -1,5 +1,9 @@
 // The first definition of a link counts, so these win over the README's.
 #![cfg_attr(feature = "book", doc = "[start]: book::start\n[index]: book\n")]
+#![cfg_attr(
+    feature = "book",
+    doc = "[riders]: book::riders\n[causal]: book::causal\n"
+)]
 #![cfg_attr(feature = "book", doc = "[stuck]: book::key_isolation\n\n")]
 #![doc = include_str!("../README.md")]
 // The in-memory cluster and the inline workers are used only by `TestEngine`.

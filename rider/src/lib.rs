@@ -7,6 +7,7 @@ mod map_format;
 mod metadata;
 mod rider;
 mod scrub;
+mod sections;
 mod state;
 #[doc(hidden)]
 pub mod varint;
@@ -23,4 +24,5 @@ pub use metadata::{
 };
 pub use rider::{InvalidRider, Rider, RiderBytes};
 pub use scrub::{WithoutRider, without_rider};
+pub use sections::Sections;
 pub use state::{RiderState, StateCell, StateFault, StateSnapshot, Update};

@@ -10,4 +10,5 @@ mod key_offsets;
 mod map_format;
 mod reading;
 mod scrub;
+mod sections;
 mod state;

@@ -7,7 +7,7 @@ use keyway_rider::{
     Offer, Rider, RiderBytes, TextFormat, decode_rider, read,
 };
 
-use crate::common::{Random, bytes_of, map_of_runs, offset, rider, text_of};
+use crate::common::{Random, bytes_of, env_or, map_of_runs, offset, rider, text_of};
 
 fn read_payload(bytes: &[u8]) -> Metadata {
     read(offset(0), text_of(bytes).as_bytes(), DEFAULT_MAX_WINDOW)
@@ -134,7 +134,6 @@ fn empty_or_oversized_rider_is_rejected() {
 /// Fuzzes the reader with corrupted texts. `KEYWAY_FUZZ_INPUTS` sets their number, and `KEYWAY_FUZZ_SEED` another seed.
 #[test]
 fn corrupt_texts_decode_or_fail_cleanly() {
-    let env_or = |name, default: u64| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let inputs = env_or("KEYWAY_FUZZ_INPUTS", 100_000);
     let limits = Limits::default();
     let mut random = Random::new(env_or("KEYWAY_FUZZ_SEED", 1));

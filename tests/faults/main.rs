@@ -9,7 +9,7 @@
 //! | `paused` | a member is paused for longer than its session, and then resumes |
 //! | `rounds` | all of these at random, from a seed, while records keep arriving |
 //! | `exactly_once` | a `pipeline` of three members with an output for each record, under all of these faults (a short test, and a long one that is ignored by default) |
-//! | `causal` | three members of `keyway run --causal` that process chains of records, and are killed and replaced. One member on a backlog: two SIGKILLs |
+//! | `causal` | three members of `keyway run --causal` that process chains of records, and are killed and replaced, in both scopes and commit modes. One member on a backlog: two SIGKILLs |
 //! | `folds` | a fold of `keyway-stages`: killed at each crash point, and rebalanced during a restore (short tests, and a long one that is ignored by default) |
 //! | `recipes` | re-keying, copying, the manual's join and wakes of `keyway-stages`, on a backlog: two SIGKILLs each |
 //! | `deferred_keys` | members with deferred keys, killed while those fail and while they catch up: plain, in transactions, and with a fold |

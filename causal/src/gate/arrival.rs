@@ -6,7 +6,7 @@ use keyway_offsets::Offset;
 use super::channels::HeaderUpdate;
 use super::waiting::Record;
 use super::{CausalGate, CausalStop};
-use crate::{Causes, CausesError, CausesView, Channel, HeaderValue};
+use crate::{Causes, CausesError, CausesView, Channel, HeaderValue, Position};
 
 /// A record that may carry a causes header.
 pub trait CarriesCauses {
@@ -113,6 +113,9 @@ impl CausalGate {
                 HeaderUpdate::Gated(channel, position) => {
                     frontier_grew |= frontier.merge_offset(channel, position, true);
                 }
+                HeaderUpdate::OutOfScope(channel, position) => {
+                    frontier.store_out_of_scope(channel, position);
+                }
                 HeaderUpdate::Ungated(group) => {
                     frontier_grew |=
                         frontier.merge_topic_offsets(group.topic(), group.entries(), false);
@@ -135,6 +138,19 @@ impl CausalGate {
         }
         if frontier_grew {
             self.check_header_size();
+        }
+        self.store_out_of_scope(causes.iter());
+    }
+
+    /// In the co-partitioned scope, stores the causes in consumed partitions that are not known to be complete.
+    pub(super) fn store_out_of_scope(&mut self, causes: impl Iterator<Item = (Channel, Position)>) {
+        if !self.channels.is_copartitioned() {
+            return;
+        }
+        for (channel, position) in causes {
+            if self.channels.record_out_of_scope(channel, position) {
+                self.frontier.store_out_of_scope(channel, position);
+            }
         }
     }
 

@@ -10,6 +10,10 @@
 //! A record waits on one partition at a time: the partition that is furthest behind. Once that partition has caught up,
 //! the record's other causes are usually complete too; if not, the record is queued on the next such partition. So each
 //! step is one O(log n) heap operation, however many records are waiting.
+//!
+//! In the co-partitioned scope, a cause in a partition of another number is *out of scope*: it is stored in a shard, and
+//! not waited for. A shard that names a partition without a commit means that the partition is newly subscribed. So in a
+//! new group, such a cause and its record wait for that partition's first commit.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
@@ -25,12 +29,16 @@ use crate::{CausesError, CausesView, Channel, Position, TopicCauses, TopicId};
 pub(super) struct Dependency {
     pub(super) channel: Channel,
     pub(super) end: Offset,
+    /// True if the partition's first commit is enough, whatever its offset.
+    is_out_of_scope: bool,
 }
 
 /// A part of a causes header that may advance the member's vector clock (the frontier).
 pub(super) enum HeaderUpdate<'a> {
     /// A partition that the group consumes, with a higher offset than in any earlier header.
     Gated(Channel, Position),
+    /// An incomplete cause that the record does not wait for, so that a shard has to store it.
+    OutOfScope(Channel, Position),
     /// A topic that the group does not consume, so no record waits for it.
     Ungated(TopicCauses<'a>),
 }
@@ -40,7 +48,9 @@ pub(super) enum HeaderUpdate<'a> {
 pub(super) struct Channels {
     /// The consumed topics, sorted by id like the topics in a causes header.
     topics: Vec<GatedTopic>,
-    /// The unmet dependencies of each waiting record. A record is queued on only one of its dependencies at a time.
+    /// True if a record waits only for causes in partitions with its own number.
+    is_copartitioned: bool,
+    /// The unmet dependencies of each waiting record. A record is queued on only one of its dependencies at a time, the first.
     waiting: Waiting,
     /// Released records that the core has not fetched yet.
     freed: VecDeque<Record>,
@@ -68,6 +78,11 @@ struct ChannelState {
     /// One past the highest offset seen in any header.
     seen_below: Offset,
     waiting: BinaryHeap<Reverse<(Offset, Record)>>,
+    /// The highest incomplete cause that was out of a record's scope.
+    out_of_scope: Option<Position>,
+    /// True once the group is known to have a commit of this partition.
+    has_commit: bool,
+    awaiting_first_commit: Vec<Record>,
 }
 
 impl Default for ChannelState {
@@ -76,6 +91,9 @@ impl Default for ChannelState {
             settled_below: Offset::ZERO,
             seen_below: Offset::ZERO,
             waiting: BinaryHeap::new(),
+            out_of_scope: None,
+            has_commit: false,
+            awaiting_first_commit: Vec::new(),
         }
     }
 }
@@ -111,6 +129,20 @@ impl Channels {
             topic.fast_path_below.push(state.fast_path_below());
             topic.partitions.push(state);
         }
+    }
+
+    pub(super) fn set_copartitioned(&mut self) {
+        self.is_copartitioned = true;
+    }
+
+    pub(super) fn is_copartitioned(&self) -> bool {
+        self.is_copartitioned
+    }
+
+    /// Returns the number of partitions of each consumed topic.
+    pub(super) fn partition_counts(&self) -> impl Iterator<Item = (TopicId, u32)> + '_ {
+        let topics = self.topics.iter();
+        topics.map(|topic| (topic.id, topic.partitions.len() as u32))
     }
 
     pub(super) fn is_gated(&self, topic: TopicId) -> bool {
@@ -206,15 +238,33 @@ impl Channels {
                     true => position.next().min(record.1),
                     false => position.next(),
                 };
-                if topic.settled_below(partition) < end && !topic.is_deleted {
-                    dependencies.push(Dependency { channel, end });
+                if topic.settled_below(partition) >= end || topic.is_deleted {
+                    continue;
                 }
+                let is_out_of_scope = self.is_copartitioned
+                    && (partition != own.partition()
+                        || mutated(Mutant::ScopeIsOwnPartition) && channel != own)
+                    && !mutated(Mutant::ScopeIgnored);
+                if is_out_of_scope {
+                    let state = topic.state(partition);
+                    if state.record_out_of_scope(position) {
+                        on_update(HeaderUpdate::OutOfScope(channel, position));
+                    }
+                    if state.may_be_in_shard() {
+                        continue;
+                    }
+                }
+                dependencies.push(Dependency {
+                    channel,
+                    end,
+                    is_out_of_scope,
+                });
             }
         }
         if dependencies.is_empty() {
             return false;
         }
-        self.queue_on_dependency(record, &dependencies);
+        self.queue_on_dependency(record, &mut dependencies);
         self.waiting.insert(record, dependencies);
         self.held_total += 1;
         true
@@ -225,21 +275,25 @@ impl Channels {
         self.waiting.insert(record, Vec::new());
     }
 
-    /// Queues the record on the dependency that is furthest behind. Returns false if there are no dependencies.
-    fn queue_on_dependency(&mut self, record: Record, dependencies: &[Dependency]) -> bool {
-        let lag = |dependency: &&Dependency| {
-            let settled = topic_of(&self.topics, dependency.channel)
-                .map_or(Offset::ZERO, |topic| {
-                    topic.settled_below(dependency.channel.partition())
-                });
-            dependency.end.get() - settled.get()
+    /// Queues the record on the dependency that is furthest behind, which becomes the first. Returns false if there are no
+    /// dependencies.
+    fn queue_on_dependency(&mut self, record: Record, dependencies: &mut [Dependency]) -> bool {
+        let lag = |index: &usize| {
+            let dependency = dependencies[*index];
+            let settled = self.settled_below(dependency.channel);
+            dependency.end.get() - settled.map_or(0, Offset::get)
         };
-        let Some(dependency) = dependencies.iter().max_by_key(lag).copied() else {
+        let Some(furthest) = (0..dependencies.len()).max_by_key(lag) else {
             return false;
         };
+        dependencies[..=furthest].rotate_right(1);
+        let dependency = dependencies[0];
         if let Ok(index) = self.find(dependency.channel.topic()) {
             let state = self.topics[index].state(dependency.channel.partition());
-            state.waiting.push(Reverse((dependency.end, record)));
+            match dependency.is_out_of_scope {
+                true => state.awaiting_first_commit.push(record),
+                false => state.waiting.push(Reverse((dependency.end, record))),
+            }
         }
         true
     }
@@ -253,6 +307,27 @@ impl Channels {
         };
         self.topics[index].settle_below(channel.partition(), end);
         self.release_waiters(index, channel.partition());
+    }
+
+    /// Records a cause that no record of this member waits for. Returns true if a shard has to store it now.
+    pub(super) fn record_out_of_scope(&mut self, channel: Channel, position: Position) -> bool {
+        let Ok(index) = self.find(channel.topic()) else {
+            return false;
+        };
+        let state = self.topics[index].state(channel.partition());
+        state.settled_below < position.next() && state.record_out_of_scope(position)
+    }
+
+    /// Records that the group has a commit of the partition. Returns the cause that a shard has to store from now on.
+    pub(super) fn record_commit(&mut self, channel: Channel) -> Option<Position> {
+        let index = self.find(channel.topic()).ok()?;
+        let state = self.topics[index].state(channel.partition());
+        if std::mem::replace(&mut state.has_commit, true) {
+            return None;
+        }
+        let cause = state.out_of_scope;
+        self.release_waiters(index, channel.partition());
+        cause
     }
 
     /// Marks the topic as deleted, so that no record waits for it any more.
@@ -274,8 +349,14 @@ impl Channels {
 
     /// Requeues or releases the records whose dependency on this partition is now met.
     fn release_waiters(&mut self, index: usize, partition: u32) {
+        let is_deleted = self.topics[index].is_deleted;
+        let state = self.topics[index].state(partition);
+        if state.has_commit || is_deleted {
+            for record in std::mem::take(&mut state.awaiting_first_commit) {
+                self.requeue_or_release(record);
+            }
+        }
         loop {
-            let is_deleted = self.topics[index].is_deleted;
             let state = self.topics[index].state(partition);
             let first = state.waiting.peek();
             let Some(Reverse((_, record))) =
@@ -296,7 +377,7 @@ impl Channels {
             return;
         };
         dependencies.retain(|dependency| !is_met(&self.topics, dependency));
-        if self.queue_on_dependency(record, &dependencies) {
+        if self.queue_on_dependency(record, &mut dependencies) {
             self.waiting.insert(record, dependencies);
             return;
         }
@@ -313,7 +394,10 @@ impl Channels {
                 .partitions
                 .iter_mut()
                 .chain(topic.unknown_partitions.values_mut());
-            for state in states.filter(|state| !state.waiting.is_empty()) {
+            for state in states.filter(|state| state.is_awaited()) {
+                state
+                    .awaiting_first_commit
+                    .retain(|(waiting, _)| *waiting != slot);
                 state
                     .waiting
                     .retain(|Reverse((_, (waiting, _)))| *waiting != slot);
@@ -332,7 +416,7 @@ impl Channels {
                 .map(|(number, state)| (*number, state));
             known
                 .chain(unknown_partitions)
-                .filter(|(_, state)| !state.waiting.is_empty())
+                .filter(|(_, state)| state.is_awaited())
                 .filter_map(|(partition, _)| Channel::new(topic.id, partition))
         })
     }
@@ -345,12 +429,35 @@ fn topic_of(topics: &[GatedTopic], channel: Channel) -> Option<&GatedTopic> {
 }
 
 fn is_met(topics: &[GatedTopic], dependency: &Dependency) -> bool {
-    let is_settled =
-        |topic: &GatedTopic| topic.settled_below(dependency.channel.partition()) >= dependency.end;
-    topic_of(topics, dependency.channel).is_none_or(|topic| topic.is_deleted || is_settled(topic))
+    let is_met = |state: &ChannelState| match dependency.is_out_of_scope {
+        true => state.has_commit,
+        false => state.settled_below >= dependency.end,
+    };
+    topic_of(topics, dependency.channel).is_none_or(|topic| {
+        topic.is_deleted
+            || topic
+                .get(dependency.channel.partition())
+                .is_some_and(is_met)
+    })
 }
 
 impl ChannelState {
+    fn is_awaited(&self) -> bool {
+        !self.waiting.is_empty() || !self.awaiting_first_commit.is_empty()
+    }
+
+    /// Returns true if a shard may name this partition without making it look newly subscribed.
+    fn may_be_in_shard(&self) -> bool {
+        self.has_commit || mutated(Mutant::FirstCommitNotAwaited)
+    }
+
+    /// Returns true if a shard has to store the cause now.
+    fn record_out_of_scope(&mut self, position: Position) -> bool {
+        let is_new = self.out_of_scope < Some(position);
+        self.out_of_scope = self.out_of_scope.max(Some(position));
+        is_new && self.may_be_in_shard()
+    }
+
     /// See [`GatedTopic::fast_path_below`].
     fn fast_path_below(&self) -> Offset {
         match mutated(Mutant::MergeTakesLatest) {
@@ -385,9 +492,13 @@ impl GatedTopic {
     }
 
     fn settled_below(&self, partition: u32) -> Offset {
-        let known = self.partitions.get(partition as usize);
-        let state = known.or_else(|| self.unknown_partitions.get(&partition));
+        let state = self.get(partition);
         state.map_or(Offset::ZERO, |state| state.settled_below)
+    }
+
+    fn get(&self, partition: u32) -> Option<&ChannelState> {
+        let known = self.partitions.get(partition as usize);
+        known.or_else(|| self.unknown_partitions.get(&partition))
     }
 
     fn state(&mut self, partition: u32) -> &mut ChannelState {

@@ -36,7 +36,7 @@ impl Commits {
     }
 
     /// Records a committed offset. Returns true if it is higher than the known one.
-    pub(super) fn record_offset(&mut self, channel: Channel, committed: Offset) -> bool {
+    fn record_offset(&mut self, channel: Channel, committed: Offset) -> bool {
         self.offsets.insert(channel, committed) < Some(committed)
     }
 
@@ -112,6 +112,14 @@ impl CausalGate {
             return false;
         };
         self.channels.settle_below(channel, committed);
+        self.record_commit(channel, committed)
+    }
+
+    /// Records a partition's committed offset. Returns true if it is higher than the known one.
+    pub(super) fn record_commit(&mut self, channel: Channel, committed: Offset) -> bool {
+        if let Some(cause) = self.channels.record_commit(channel) {
+            self.frontier.store_out_of_scope(channel, cause);
+        }
         self.commits.record_offset(channel, committed)
     }
 

@@ -2,7 +2,6 @@
 
 use keyway_core::{Admission, Gate, Mutant, PartitionSlot, Restored, mutated};
 use keyway_offsets::Offset;
-use keyway_rider::Rider;
 
 use super::{CarriesCauses, CausalGate, CausalStop};
 use crate::Shard;
@@ -34,10 +33,7 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
         let Some(channel) = self.channel(slot) else {
             return;
         };
-        let shard = match &restored.rider {
-            Rider::Present(bytes) => Shard::decode(bytes).ok(),
-            _ => None,
-        };
+        let shard = Shard::of(&restored.rider);
         if restored.committed.is_some() && shard.is_none() {
             self.losses.record_missing_shard(channel);
         }
@@ -49,7 +45,7 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
             });
         self.frontier.set_base(slot, base);
         if let Some(committed) = restored.committed {
-            self.commits.record_offset(channel, committed);
+            self.record_commit(channel, committed);
         }
         self.channels.settle_below(channel, base);
     }
@@ -106,7 +102,7 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
 
     fn committed(&mut self, slot: PartitionSlot, base: Offset) {
         if let Some(channel) = self.frontier.channel(slot) {
-            self.commits.record_offset(channel, base);
+            self.record_commit(channel, base);
         }
     }
 

@@ -12,7 +12,8 @@
 //!
 //! Offsets in partitions that the group consumes need no shard entry: either their records are redelivered, or their
 //! own partition's commit says how far they are complete. Offsets in other topics would be lost when the process exits.
-//! So they are stored in the commit of some owned partition, and that partition's next owner inherits them.
+//! So they are stored in the commit of some owned partition, and that partition's next owner inherits them. The same
+//! holds for the causes that a record of a co-partitioned group did not wait for.
 
 use std::collections::BTreeSet;
 use std::iter;
@@ -31,6 +32,8 @@ pub(super) struct Frontier {
     known: Causes,
     /// The frontier entries that other members' commits already store, as last read or acknowledged.
     in_foreign_shards: Causes,
+    /// The entries of consumed partitions that need a shard, because a record did not wait for them.
+    out_of_scope: Causes,
     /// The partitions that this member owns, indexed by `PartitionSlot`.
     slots: Vec<Option<OwnedPartition>>,
     /// For each frontier entry, the owned partition whose commits store it.
@@ -135,6 +138,13 @@ impl Frontier {
             self.assign_to_shard(channel, position);
         }
         self.known.len() > channels
+    }
+
+    /// Stores a cause in a consumed partition that may be incomplete when its effect is committed.
+    pub(super) fn store_out_of_scope(&mut self, channel: Channel, position: Position) {
+        if self.out_of_scope.merge(channel, position) && !mutated(Mutant::OutOfScopeNotStored) {
+            self.assign_to_shard(channel, position);
+        }
     }
 
     /// Records that a record was dispatched to a worker.
@@ -260,6 +270,7 @@ impl Frontier {
     /// Removes a deleted topic. The frontier entries stored in its partitions' commits were deleted with the topic.
     pub(super) fn forget_topic(&mut self, topic: TopicId) {
         self.known.remove_topic(topic);
+        self.out_of_scope.remove_topic(topic);
         self.in_foreign_shards = Causes::default();
         self.stamp = None;
         for owned in self.slots.iter_mut().flatten() {
@@ -287,6 +298,11 @@ impl Frontier {
         let outside = self.known.iter();
         let outside: Vec<_> = outside
             .filter(|(channel, _)| !is_gated(channel.topic()))
+            .chain(
+                self.out_of_scope
+                    .iter()
+                    .filter(|_| !mutated(Mutant::OutOfScopeNotMoved)),
+            )
             .collect();
         for (channel, position) in outside {
             self.assign_to_shard(channel, position);

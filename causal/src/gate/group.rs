@@ -24,10 +24,7 @@ pub struct GroupPartition {
 impl GroupPartition {
     /// Decodes the part of the causal frontier that is stored in this commit, if there is one.
     pub fn shard(&self) -> Option<Shard> {
-        match &self.rider {
-            Rider::Present(bytes) => Shard::decode(bytes).ok(),
-            _ => None,
-        }
+        Shard::of(&self.rider)
     }
 
     /// Returns true if the commit stores its part of the causal frontier, and that part is not flagged as incomplete.
@@ -41,6 +38,9 @@ impl CausalGate {
     /// Loads the group's commits for all partitions of all its topics. Call this at each assignment, before
     /// [`Core::assigned`](keyway_core::Core::assigned).
     pub fn read_group(&mut self, partitions: &[GroupPartition]) {
+        if !self.losses.is_read() {
+            self.check_copartitioned();
+        }
         self.losses.reset_for_reload();
         if mutated(Mutant::OtherShardsIgnored) {
             return;
@@ -50,8 +50,23 @@ impl CausalGate {
         }
         for shard in partitions.iter().filter_map(GroupPartition::shard) {
             self.detect_new_channels(&shard.learned);
+            self.store_out_of_scope(shard.learned.iter());
         }
         self.check_header_size();
+    }
+
+    /// Stops a co-partitioned member whose topics differ in their partition counts. A running member is not checked
+    /// again, since partitions are added to one topic after the other.
+    fn check_copartitioned(&mut self) {
+        let counts = || self.channels.partition_counts();
+        let fewest = counts().min_by_key(|(_, count)| *count);
+        let most = counts().max_by_key(|(_, count)| *count);
+        let named = |(id, count)| (self.topic_name(id).unwrap_or_default().to_owned(), count);
+        let extremes = fewest.zip(most).filter(|(fewest, most)| fewest.1 != most.1);
+        if let (true, Some((fewest, most))) = (self.channels.is_copartitioned(), extremes) {
+            let topics = [named(fewest), named(most)];
+            self.request_stop(CausalStop::NotCopartitioned { topics });
+        }
     }
 
     /// Loads one partition's commit: first the causal state in its rider, then the committed offset.
@@ -77,9 +92,14 @@ impl CausalGate {
                 }
             }
         }
-        if let Some(channel) = channel {
-            self.foreign_committed(channel, Some(read.committed), Reading::First);
+        let Some(channel) = channel else {
+            return;
+        };
+        if self.owns(channel) && self.commits.get(channel).is_none() {
+            // The first commit was stored, though not acknowledged. Other members' shards may name the partition already.
+            self.record_commit(channel, read.committed);
         }
+        self.foreign_committed(channel, Some(read.committed), Reading::First);
     }
 
     fn read_shard(&mut self, shard: &Shard, partition: u32) {
@@ -123,6 +143,7 @@ impl CausalGate {
             let is_gated = self.channels.is_gated(channel.topic());
             self.frontier.merge_offset(channel, position, is_gated);
         }
+        self.store_out_of_scope(causes.iter());
         self.losses.rebuilt();
         self.frontier.mark_all_dirty();
         self.check_header_size();

@@ -32,6 +32,10 @@ impl Losses {
         self.shards.clear();
     }
 
+    pub(super) fn is_read(&self) -> bool {
+        self.is_read
+    }
+
     /// Records that the causal state missing from the commits was rebuilt.
     pub(super) fn rebuilt(&mut self) {
         self.is_rebuilt = true;

@@ -83,6 +83,14 @@ impl CausalGate {
         }
     }
 
+    /// Makes a record wait only for causes in partitions with its own number. Its other causes stay in the frontier, so
+    /// stamps are as complete as without this.
+    #[must_use]
+    pub fn copartitioned(mut self) -> Self {
+        self.channels.set_copartitioned();
+        self
+    }
+
     /// Adds a topic that the group consumes. Call this again when the topic has more partitions.
     pub fn add_topic(&mut self, name: &str, id: TopicId, partitions: u32) {
         let before = *self.names.entry(name.to_owned()).or_insert(id);

@@ -115,10 +115,17 @@ impl CausalGate {
 
     /// Returns true if a record of this partition waits for its causes.
     pub fn has_waiting_in(&self, slot: PartitionSlot) -> bool {
-        self.channels.waiting().has_waiting_in(slot)
+        self.waiting_in(slot) > 0
     }
 
-    /// Returns the causes that a record still waits for.
+    /// Returns how many records of this partition wait for their causes.
+    #[doc(hidden)]
+    pub fn waiting_in(&self, slot: PartitionSlot) -> usize {
+        self.channels.waiting().count_in(slot)
+    }
+
+    /// Returns the causes that a record still waits for. Of other members' partitions only the first is polled, so the
+    /// others may have completed.
     pub fn blockers(&self, slot: PartitionSlot, offset: Offset) -> Vec<Blocker> {
         let dependencies = self.channels.waiting().dependencies((slot, offset)).iter();
         dependencies

@@ -91,6 +91,16 @@ pub enum CausalStop {
         /// The highest offset whose effects the group has processed.
         position: Position,
     },
+    /// The topics of a co-partitioned group have different partition counts, so a key has different numbers in them.
+    #[error(
+        "the co-partitioned scope needs topics with equal partition counts, but {} has {} and {} has {}: use the \
+         group scope, or give the topics the same count",
+        topics[0].0, topics[0].1, topics[1].0, topics[1].1
+    )]
+    NotCopartitioned {
+        /// Two of the topics, each with its partition count.
+        topics: [(String, u32); 2],
+    },
     /// A committed offset decreased. It was reset externally, so records that were complete no longer are.
     #[error(
         "the committed offset of {channel} decreased from {from} to {to}: the group's offsets were reset while it \

@@ -27,11 +27,9 @@ impl Waiting {
         self.count
     }
 
-    /// Returns true if a record of the partition waits.
-    pub(super) fn has_waiting_in(&self, slot: PartitionSlot) -> bool {
-        self.partitions
-            .get(slot.index())
-            .is_some_and(|records| !records.is_empty())
+    /// Returns how many records of the partition wait.
+    pub(super) fn count_in(&self, slot: PartitionSlot) -> usize {
+        self.partitions.get(slot.index()).map_or(0, BTreeMap::len)
     }
 
     /// Returns the waiting record with the lowest offset in each partition, sorted by `PartitionSlot`.

@@ -21,6 +21,7 @@ mod partitions;
 mod positions;
 
 use keyway_offsets::Offset;
+use keyway_rider::Rider;
 
 use self::partitions::Partitions;
 use self::positions::{BitWidths, PackedPositions};
@@ -28,6 +29,7 @@ use crate::causes::Causes;
 use crate::channel::Position;
 use crate::cursor::Cursor;
 use crate::error::{Part, ShardError};
+use crate::sections::sections_of;
 use crate::topic::TopicId;
 use crate::varint;
 use crate::view::TOPIC_BYTES;
@@ -59,7 +61,8 @@ pub struct Shard {
     pub baseline: Offset,
     /// The highest completed offset of the partition; `None` if no record is complete.
     pub highest_complete: Option<Position>,
-    /// The highest offsets seen in partitions that the group does not consume.
+    /// The highest offsets seen in partitions that the group does not consume, and the causes that a co-partitioned group
+    /// did not wait for.
     pub learned: Causes,
     /// True if frontier entries were lost and the user has not accepted the loss yet: a commit of this partition, or of
     /// another partition in the group, stored no causal state.
@@ -73,6 +76,11 @@ impl Shard {
             .strip_prefix(&MAGIC)
             .and_then(|rest| rest.first())
             .is_some_and(|version| version & !LOSSY_FLAG == VERSION)
+    }
+
+    /// Returns the shard in a commit's rider, whether it is the whole rider or a section.
+    pub fn of(rider: &Rider) -> Option<Self> {
+        Self::decode(&sections_of(rider).shard?).ok()
     }
 
     /// Encodes the shard as a rider. Equal shards give equal bytes.

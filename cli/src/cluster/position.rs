@@ -8,7 +8,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
-use keyway::causality::Shard;
+use keyway::causality::{Shard, sections_of};
 use keyway::group::{Commit, Group, GroupError};
 use keyway::{ClientError, Record, TopicPartition};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset, Progress};
@@ -207,7 +207,14 @@ impl PartitionPosition {
 
     /// Returns true if the rider holds a causal shard: this partition's part of the causal frontier.
     pub(crate) fn has_causal_shard(&self) -> bool {
+        // A damaged shard still shows that the group is causal.
         self.rider().bytes().is_some_and(Shard::is_shard)
+            || sections_of(self.rider()).shard.is_some()
+    }
+
+    /// Returns true if the rider holds the application's bytes, or their marker.
+    pub(crate) fn has_application_rider(&self) -> bool {
+        sections_of(self.rider()).application != Rider::None
     }
 
     /// Returns the progress that the next member would start from, given the engine's defaults.

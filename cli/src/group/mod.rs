@@ -18,11 +18,9 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
-use keyway_rider::Rider;
-use serde::Serialize;
-
 use crate::cluster::{CommandError, Target, finish_command};
 use crate::output::error::CliError;
+use crate::output::rider::RiderJson;
 use crate::output::table::pluralize;
 use crate::output::{NamedError, print_json, print_text};
 
@@ -85,25 +83,6 @@ fn summary_line(dry_run: bool, changed: usize, planned: usize) -> String {
             "{} of {planned} rewritten and read back.\n",
             pluralize(changed, "partition")
         ),
-    }
-}
-
-/// The JSON form of a rider.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct RiderJson {
-    state: &'static str,
-    bytes: usize,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    hex: Option<String>,
-}
-
-impl From<&Rider> for RiderJson {
-    fn from(rider: &Rider) -> Self {
-        Self {
-            state: rider.name(),
-            bytes: rider.bytes().map_or(0, <[u8]>::len),
-            hex: rider.bytes().map(hex::encode),
-        }
     }
 }
 

@@ -388,6 +388,12 @@ impl Partition {
             0 => {}
             bytes => lost.push(format!("a rider of {}", pluralize(bytes, "byte"))),
         }
+        lost.extend(
+            self.rider
+                .sections
+                .as_ref()
+                .map(|sections| sections.to_text()),
+        );
         match self.repeated {
             Some(0) => {}
             Some(repeated) => lost.push(format!("the map: {repeated} complete records run again")),

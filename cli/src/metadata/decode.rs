@@ -9,11 +9,13 @@ use super::binding::Binding;
 use super::offset;
 use crate::codec::{CodecError, True};
 use crate::output::deferred::DeferredJson;
+use crate::output::rider::SectionsJson;
 
 /// Decode a committed metadata string
 ///
 /// Prints {"ok":true,"committed":..,"text_format":"base64|dense|empty","encoding":..,"highest_seen":..,
-/// "incomplete":[[first,last],..],"rider":{"state":"none|dropped|present","hex":..}}.
+/// "incomplete":[[first,last],..],"rider":{"state":"none|dropped|present","hex":..}}. A rider with sections also has
+/// "sections":{"application":{"state":..,"bytes":..,"hex":..},"causal_shard":{..}}.
 ///
 /// With deferred keys those fields end at the lowest key offset, and the rest is in "deferred":{"selector":..,
 /// "keys":[{"hash":..,"offset":..,"remaining":..},..],"base":..,"highest_seen":..,"incomplete":[..]}.
@@ -95,6 +97,8 @@ struct Rider {
     state: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     hex: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sections: Option<SectionsJson>,
 }
 
 impl From<&keyway_rider::Rider> for Rider {
@@ -102,6 +106,7 @@ impl From<&keyway_rider::Rider> for Rider {
         Self {
             state: rider.name(),
             hex: rider.bytes().map(hex::encode),
+            sections: SectionsJson::of(rider),
         }
     }
 }

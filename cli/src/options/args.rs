@@ -172,8 +172,9 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", value_parser = parse::count::<usize>)]
     pub(crate) batch: Option<usize>,
 
-    /// Interval between commits of finished work. With 0s the next commit follows as soon as the last is acknowledged
-    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = parse::duration)]
+    /// Interval between commits of finished work. With 0s the next commit follows as soon as the last is acknowledged.
+    /// With --causal the default is 100ms
+    #[arg(long, value_name = "DURATION", default_value = "1s", default_value_if("causal", "true", "100ms"), value_parser = parse::duration)]
     pub(crate) commit_interval: Duration,
 
     /// Start records only for this long after the group coordinator last confirmed the membership, so that a
@@ -196,8 +197,18 @@ pub(crate) struct Args {
 
     /// Start a record only when everything named in its header parsley.causes is done, and add that header to records
     /// that are sent. Every member of the group must do this, over the same topics
-    #[arg(long, conflicts_with = "rider_hex")]
+    #[arg(long)]
     pub(crate) causal: bool,
+
+    /// With --causal: the partitions in which a record waits for its causes [default: group]
+    #[arg(
+        long,
+        value_enum,
+        ignore_case = true,
+        value_name = "SCOPE",
+        requires = "causal"
+    )]
+    pub(crate) causal_scope: Option<CausalScope>,
 
     /// With --causal: produce outputs even if the group's commits lack their part of the causal frontier (the causal
     /// shard). Use it only if the group had learned of no causes before
@@ -309,6 +320,15 @@ pub(crate) enum Ordering {
     /// No ordering
     #[value(alias = "none")]
     Unordered,
+}
+
+/// The partitions in which a record waits for its causes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum CausalScope {
+    /// All partitions that the group consumes
+    Group,
+    /// Those with the record's own partition number. The topics need equal partition counts
+    Partition,
 }
 
 /// The format of the hole map in a commit.

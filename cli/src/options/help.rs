@@ -70,6 +70,7 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
     ]),
     ("Causal delivery", &[
         ("causal", "Start a record only after its causes"),
+        ("causal-scope", "Wait for causes in all partitions, or in those of one number"),
         ("accept-lost-frontier", "Continue without a lost causal frontier"),
         ("rebuild-lost-frontier", "Rebuild a lost causal frontier"),
         ("skip-joined", "Skip what a joined topic has already caused"),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use keyway::{Builder, Causal, CommitMode, DeadLetters, Exhausted, Route};
 
-use super::args::{self, DeadLetterForm, MOCK, MapFormat, MapsWithoutEpoch, Ordering};
+use super::args::{self, DeadLetterForm, MapFormat, MapsWithoutEpoch, Ordering};
 use super::guard::Guard;
 use super::mock_broker::MockCluster;
 use super::{Options, client};
@@ -138,12 +138,10 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
 
 /// Returns the settings of causal delivery from the options.
 fn causal(args: &args::Args) -> Result<Causal, CliError> {
-    if args.brokers.as_deref() == Some(MOCK) {
-        return Err(CliError::BadInput(
-            "--causal needs a real broker: the mock broker can't report topic ids".to_owned(),
-        ));
-    }
     let mut causal = Causal::default();
+    if args.causal_scope == Some(args::CausalScope::Partition) {
+        causal = causal.copartitioned();
+    }
     if args.accept_lost_frontier {
         causal = causal.accept_lost_frontier();
     }

@@ -6,6 +6,7 @@ pub(crate) mod escape;
 pub(crate) mod exit;
 pub(crate) mod log;
 pub(crate) mod progress;
+pub(crate) mod rider;
 pub(crate) mod table;
 
 use std::fmt;

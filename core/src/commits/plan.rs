@@ -7,7 +7,6 @@
 use keyway_offsets::Progress;
 use keyway_rider::most_bytes;
 
-use super::rider::PlannedRider;
 use super::{CommitHandler, CommitOverflow, OverflowWatch};
 use crate::command::{Command, CommitPlan, CommitReason, PartitionPlan};
 use crate::gate::Gate;
@@ -264,10 +263,9 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         }
         let version = partition.version();
         partition.committed.begin_plan(version, map.base(), now);
-        let rider = match self.gate.rider(slot) {
-            Some(shard) => PlannedRider::Gate(shard),
-            None => partition.rider.planned_rider(self.config.riders),
-        };
+        let rider = partition
+            .rider
+            .plan(self.config.riders, self.gate.rider(slot));
         PartitionPlan {
             rider,
             rider_only,

@@ -6,11 +6,13 @@
 //! - With a supplier, the code that executes the commit plan gets the rider from that callback.
 //! - With a state, the core owns the rider's value. Completions update it, and a commit plan carries its value as of
 //!   the plan's snapshot.
+//!
+//! Beside a gate's rider, the application's is a section of the stored rider.
 
 use std::time::Duration;
 
 use keyway_offsets::Offset;
-use keyway_rider::{Rider, StateCell, StateFault, StateSnapshot, Update};
+use keyway_rider::{Rider, Sections, StateCell, StateFault, StateSnapshot, Update};
 
 use crate::command::CommitAnswer;
 #[cfg(doc)]
@@ -64,8 +66,13 @@ pub enum Missing {
 /// The rider of one assignment.
 #[derive(Debug, Default)]
 pub(crate) struct PartitionRider {
-    /// True if the restored commit had a rider or its marker.
+    /// True if the restored commit had a plain rider or its marker.
     had_rider: bool,
+    /// True while the stored rider has a section that this member does not write. Releases that read no sections can
+    /// take over only once it is replaced.
+    owes_rewrite: bool,
+    /// The application's rider in the plan in flight, if the plan itself carries the gate's.
+    beside_gate: Option<PlannedRider>,
     state: Option<StateCell>,
     /// The rider state that the transaction in flight will commit.
     staged: Option<StateCell>,
@@ -85,9 +92,12 @@ enum FinalRider {
 }
 
 impl PartitionRider {
-    pub(crate) fn restored(rider: &Rider) -> Self {
+    /// `writes_sections` is true for a member with both a gate's rider and the application's.
+    pub(crate) fn restored(rider: &Rider, writes_sections: bool) -> Self {
+        let has_sections = rider.bytes().and_then(Sections::decode).is_some();
         Self {
-            had_rider: *rider != Rider::None,
+            had_rider: *rider != Rider::None && !has_sections,
+            owes_rewrite: has_sections && !writes_sections,
             ..Self::default()
         }
     }
@@ -108,10 +118,24 @@ impl PartitionRider {
         if self.final_commit == FinalRider::Required && !is_retried {
             self.final_commit = FinalRider::Supplied;
         }
+        self.owes_rewrite &= !matches!(response, CommitAnswer::Stored | CommitAnswer::Unchanged);
+        self.beside_gate = None;
     }
 
     /// Returns the rider for a commit plan that is made now.
-    pub(crate) fn planned_rider(&self, source: RiderSource) -> PlannedRider {
+    pub(crate) fn plan(&mut self, source: RiderSource, of_gate: Option<Vec<u8>>) -> PlannedRider {
+        let Some(of_gate) = of_gate else {
+            return self.of_application(source);
+        };
+        self.beside_gate = (source != RiderSource::None).then(|| self.of_application(source));
+        PlannedRider::Gate(of_gate)
+    }
+
+    pub(crate) fn beside_gate(&self) -> Option<&PlannedRider> {
+        self.beside_gate.as_ref()
+    }
+
+    fn of_application(&self, source: RiderSource) -> PlannedRider {
         match source {
             RiderSource::None if self.had_rider => PlannedRider::Marker(Missing::NoSupplier),
             RiderSource::None => PlannedRider::Nothing,
@@ -192,9 +216,9 @@ impl<P> Partition<P> {
         self.phase == Phase::Assigned && !self.is_dirty()
     }
 
-    /// Returns true if the partition's last commit, with a fresh rider, has not been made yet.
+    /// Returns true if the partition needs a commit for its rider alone.
     pub(crate) fn owes_rider(&self) -> bool {
-        self.rider.final_commit == FinalRider::Required
+        self.rider.final_commit == FinalRider::Required || self.rider.owes_rewrite
     }
 
     /// Requires a final commit with a fresh rider, if riders come from a supplier.

@@ -15,6 +15,7 @@ use keyway_offsets::{HoleMap, Progress};
 
 use super::Core;
 use crate::command::{Command, Restored};
+use crate::commits::rider::{PartitionRider, RiderSource};
 use crate::gate::Gate;
 use crate::ids::{Epoch, PartitionSlot, RouteId, Timestamp};
 use crate::mutant::{Mutant, mutated};
@@ -90,6 +91,8 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.partitions[slot.index()].restore(epoch, restored, &progress);
         self.deferral_handler().restore(slot, &progress, committed);
         let partition = &mut self.partitions[slot.index()];
+        let writes_sections = self.gate.keeps_cut() && self.config.riders != RiderSource::None;
+        partition.rider = PartitionRider::restored(&restored.rider, writes_sections);
         partition.measure_map(self.commits.format(), self.commits.limits());
         let base = partition.tracker.base();
         self.gate.begun(slot, base, restored);
@@ -107,7 +110,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             // The log start offset is above the committed offset.
             self.commits.mark_changed();
         }
-        if self.gate.take_news() {
+        if self.gate.take_news() | self.partitions[slot.index()].owes_rider() {
             self.commits.mark_changed();
         }
         self.pass_gate(now);

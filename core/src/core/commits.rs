@@ -7,6 +7,7 @@ use keyway_rider::{MapFormat, StateCell};
 
 use super::Core;
 use crate::command::{CommitAnswer, CommitFinished, CommitReason, PartitionAnswer, PartitionPlan};
+use crate::commits::rider::PlannedRider;
 use crate::commits::{CommitMark, KeepAlive};
 use crate::gate::Gate;
 use crate::ids::{PartitionSlot, PlanId, Timestamp};
@@ -128,6 +129,8 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.commit_handler().repair_partial_commit(finished, now);
             }
         }
+        // A partition's first commit releases records of a co-partitioned group.
+        self.pass_gate(now);
         self.dispatch_all(now);
         self.plan_if_due(now);
     }
@@ -263,6 +266,14 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub fn planned_progress(&self, part: &PartitionPlan) -> Option<&Progress> {
         let partition = &self.partitions[part.slot.index()];
         let planned = partition.planned_progress.as_ref();
+        planned.filter(|_| partition.epoch == part.epoch)
+    }
+
+    /// Returns the application's rider for one partition of the plan in flight, if the plan itself carries the gate's.
+    #[doc(hidden)]
+    pub fn planned_beside_gate(&self, part: &PartitionPlan) -> Option<&PlannedRider> {
+        let partition = &self.partitions[part.slot.index()];
+        let planned = partition.rider.beside_gate();
         planned.filter(|_| partition.epoch == part.epoch)
     }
 

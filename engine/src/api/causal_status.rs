@@ -52,6 +52,8 @@ pub struct HeldHead {
     pub waits_for: Duration,
     /// The causes that are not yet known to be complete; empty if the record's causal header is undecodable.
     pub blockers: Vec<Cause>,
+    /// The number of the partition's records that the gate holds, this one included.
+    pub(crate) held_in_partition: usize,
 }
 
 /// A cause of a waiting record.

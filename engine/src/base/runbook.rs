@@ -82,6 +82,8 @@ anchors! {
     CLIENT_ERRORS = "client-errors";
     /// A rider or a rider state could not be created, updated or stored.
     RIDER_DROPPED = "rider-dropped";
+    /// Records wait for a cause that does not complete.
+    WAITS_FOR_CAUSE = "waits-for-cause";
     /// Causal delivery waits for a topic, skips records, has lost its frontier, or nears its size limit.
     CAUSAL_DELIVERY = "causal-delivery";
     /// A stage has stopped, its producers use different partitioners, or its merge has timed out.

@@ -27,12 +27,26 @@ use crate::kafka::{AdminClient, ClientError};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Causal {
     pub(crate) config: CausalConfig,
+    pub(crate) is_copartitioned: bool,
     pub(crate) dead_letters_settle: bool,
     pub(crate) rebuild_lost_frontier: bool,
     pub(crate) forgotten_topics: Vec<TopicId>,
 }
 
 impl Causal {
+    /// Makes a record wait only for causes in partitions with its own number. Choose it when a cause and its effects have
+    /// the same key. Those partitions are on one member, so no record waits for another member's commit, and a stuck
+    /// cause blocks one partition number only. Default: a record waits for its causes in all partitions of the group.
+    ///
+    /// Outputs still list all their causes. The topics need equal partition counts and the same partitioner. The member
+    /// uses the `range` assignor, and rejects any other.
+    #[must_use]
+    #[doc(alias = "scope")]
+    pub fn copartitioned(mut self) -> Self {
+        self.is_copartitioned = true;
+        self
+    }
+
     /// Sets the maximum size of the header `parsley.causes`, read or written. The default is 256 KiB, a quarter of the
     /// brokers' default record size limit. The engine stops with a specific reason before a producer would fail.
     #[must_use]

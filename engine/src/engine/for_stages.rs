@@ -7,6 +7,7 @@ use crate::api::record::Record;
 pub use crate::api::wake::WAKE_HEADER;
 pub use crate::config::sequencing::{Sequencing, UpstreamGroup};
 use crate::engine::builder::Builder;
+use crate::kafka::assignor;
 pub use crate::kafka::crc32_partition_of;
 
 /// Enables sequential dispatch. Without a merge, it does not apply to `Ordering::Unordered`.
@@ -32,9 +33,23 @@ pub fn wake_time(record: &Record) -> Option<i64> {
     record.wake_time()
 }
 
-/// Returns a client property as it is set so far.
-pub fn property<'b>(builder: &'b Builder, name: &str) -> Option<&'b str> {
-    builder.client.get(name)
+/// Chooses the assignor that keeps co-partitioned topics together.
+///
+/// # Errors
+/// If the user has chosen another: the property that names it.
+pub fn use_range_assignor(mut builder: Builder) -> Result<Builder, &'static str> {
+    assignor::use_range_assignor(&mut builder.client).map(|()| builder)
+}
+
+/// Chooses an assignor that moves few partitions, unless the user has chosen one. The brokers' default already does.
+pub fn prefer_sticky_assignor(builder: Builder) -> Builder {
+    let property = assignor::assignor_property(&builder.client);
+    match builder.client.get(property) {
+        None if property == assignor::CLASSIC_ASSIGNOR => {
+            builder.property(property, "cooperative-sticky")
+        }
+        _ => builder,
+    }
 }
 
 /// Creates a topic with the brokers' default replication factor. Returns false if it exists.

@@ -26,7 +26,7 @@
 //! - `config`: the properties that an application may set; `secrets`: redaction of their values
 //! - `errors`: error classification; `advice`: hints in error messages; `statistics` and `log`: librdkafka's statistics
 //!   and log
-//! - `close`: client shutdown
+//! - `assignor`: the assignor for co-partitioned topics; `close`: client shutdown
 //!
 //! Four rules, each learned from a bug:
 //! 1. A callback queues its event and returns. Records returned by the same poll precede the event.
@@ -37,6 +37,7 @@
 
 mod admin;
 mod advice;
+pub(crate) mod assignor;
 mod close;
 mod config;
 mod errors;

@@ -164,6 +164,9 @@ fn new_gate(settings: &CausalSettings, limits: &Limits, observed: bool) -> Engin
         ..settings.causal.config.clone()
     };
     let mut gate = CausalGate::new(config);
+    if settings.causal.is_copartitioned {
+        gate = gate.copartitioned();
+    }
     for topic in &settings.causal.forgotten_topics {
         gate.forget_topic(*topic);
     }

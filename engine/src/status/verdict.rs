@@ -243,6 +243,11 @@ fn worst_trouble(seen: &Observation<'_>) -> Option<Verdict> {
             time(worst.lasting),
             remaining(seen)
         ),
+        TroubleKind::WaitsForCause => format!(
+            "{} Waiting for this cause: {}.",
+            wording::cause(worst),
+            count(worst.behind.unwrap_or(0), "record")
+        ),
         _ => wording::cause(worst),
     };
     let others = seen

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use keyway_core::Restored;
 use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset, Progress};
-use keyway_rider::Rider;
+use keyway_rider::{Rider, Sections};
 
 use super::letters::TestLetter;
 use super::outputs::TestOutput;
@@ -83,7 +83,7 @@ pub struct Commit {
     pub offset: i64,
     /// The hole map: the records above the offset that are complete. It ends at the lowest offset of a deferred key.
     pub map: HoleMap,
-    /// The rider that was committed with the offset.
+    /// The rider that was committed with the offset. Of a rider with sections, the application's.
     pub rider: Rider,
     /// The offset metadata string as sent to the broker; empty if there is neither a hole map nor a rider.
     pub metadata: String,
@@ -207,7 +207,10 @@ impl Log {
         Some(Commit {
             offset: stored.offset.get(),
             map,
-            rider: metadata.rider,
+            rider: match metadata.rider.bytes().and_then(Sections::decode) {
+                Some(sections) => sections.application,
+                None => metadata.rider,
+            },
             metadata: stored.metadata.clone(),
         })
     }
@@ -261,7 +264,8 @@ impl Log {
                 start: stored.offset,
                 map: Some(commit.map).filter(|map| map.span() > 0),
                 leader_epoch: stored.leader_epoch,
-                rider: commit.rider,
+                rider: keyway_rider::read(stored.offset, stored.metadata.as_bytes(), max_window)
+                    .rider,
             },
             _ => Restored {
                 committed: None,

@@ -541,7 +541,7 @@ impl Cluster for MemoryCluster {
             CausalQuery::Group { id, topics } => {
                 let known = topics.into_iter().filter(|_| !self.omits_topics);
                 let topics = known.map(|topic| {
-                    let partitions = self.log.records.partitions(&topic);
+                    let partitions = self.log.records.reported_partitions(&topic);
                     let id = topic_id(&topic);
                     (topic, id, partitions)
                 });

@@ -31,6 +31,8 @@ pub(super) struct PartitionLogs {
     pub(super) commits: BTreeMap<(String, TopicPartition), (Offset, String)>,
     /// The seed of [`Topics::shuffle`], and how many numbers were drawn from it.
     pub(super) seed: Option<(u64, u64)>,
+    /// True if topics are created with their partitions, as in a `TestCluster`. Otherwise a partition exists once it is used.
+    pub(super) has_declared_partitions: bool,
 }
 
 impl Topics {
@@ -67,6 +69,19 @@ impl Topics {
             .keys()
             .filter(|name| &*name.topic == topic);
         matching.count() as u32
+    }
+
+    /// Returns a topic's partition count for causal delivery. Topics that grow as a test feeds them count as co-partitioned.
+    pub(crate) fn reported_partitions(&self, topic: &str) -> u32 {
+        let logs = self.lock();
+        let names = logs
+            .partitions
+            .keys()
+            .filter(|name| !logs.has_declared_partitions || &*name.topic == topic);
+        names
+            .map(|name| name.partition.unsigned_abs() + 1)
+            .max()
+            .unwrap_or(0)
     }
 
     /// Appends a record, and returns its partition with the new end.

@@ -10,7 +10,7 @@ use keyway::{
 use super::cluster::{TestEngine, TestRecord, client, out, topic, topic_id};
 use super::world::{SECOND, engine, output_values};
 
-fn base_builder() -> Builder {
+pub(crate) fn base_builder() -> Builder {
     Keyway::builder(client())
         .group("g")
         .topics([topic("answers"), topic("questions")])
@@ -19,7 +19,7 @@ fn base_builder() -> Builder {
 }
 
 /// Fails records whose value is `stuck`, and sends an output for those whose value is `send`.
-fn handle(record: &Record) -> Outcome {
+pub(crate) fn handle(record: &Record) -> Outcome {
     match record.value() {
         Some(b"stuck") => Outcome::Failed("not yet".into()),
         Some(b"send") => Outcome::Send(vec![Output::to(out(record)).value("x")]),
@@ -28,7 +28,7 @@ fn handle(record: &Record) -> Outcome {
 }
 
 /// Encodes a causal header with one cause for each (topic, partition, offset).
-fn encode_causes(entries: &[(&str, u32, i64)]) -> Vec<u8> {
+pub(crate) fn encode_causes(entries: &[(&str, u32, i64)]) -> Vec<u8> {
     let mut causes = Causes::default();
     for (topic, partition, position) in entries {
         let channel = Channel::new(topic_id(topic), *partition).expect("a partition");
@@ -44,7 +44,7 @@ fn record(topic: &str, key: &str, value: &str, entries: &[(&str, u32, i64)]) -> 
         .header(HEADER, encode_causes(entries))
 }
 
-fn started_records(engine: &TestEngine) -> Vec<(String, i64)> {
+pub(crate) fn started_records(engine: &TestEngine) -> Vec<(String, i64)> {
     let attempts = engine.attempts();
     attempts
         .iter()
@@ -53,7 +53,7 @@ fn started_records(engine: &TestEngine) -> Vec<(String, i64)> {
 }
 
 /// Returns the offset that the last output's causal header names for partition 0 of `topic`, or -1 if it names none.
-fn output_cause_offset(engine: &TestEngine, topic: &str) -> i64 {
+pub(crate) fn output_cause_offset(engine: &TestEngine, topic: &str) -> i64 {
     let output = engine.outputs().last().expect("an output");
     let mut headers = output.headers.iter();
     let matching = headers.find(|(name, _)| name == HEADER.as_bytes());
@@ -377,7 +377,20 @@ fn late_joining_topic_is_rejected_or_skipped() {
 fn incompatible_settings_are_rejected() {
     for (builder, rejected) in [
         (base_builder().topic_pattern("^a.*"), "topic_pattern"),
-        (base_builder().rider(|_| None), "rider"),
+        (
+            base_builder()
+                .causal(Causal::default().copartitioned())
+                .property("group.protocol", "classic")
+                .property("partition.assignment.strategy", "cooperative-sticky"),
+            "partition.assignment.strategy",
+        ),
+        (
+            base_builder()
+                .causal(Causal::default().copartitioned())
+                .property("group.protocol", "consumer")
+                .property("group.remote.assignor", "uniform"),
+            "group.remote.assignor",
+        ),
         (
             base_builder().property("auto.offset.reset", "latest"),
             "auto.offset.reset",

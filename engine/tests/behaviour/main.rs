@@ -7,6 +7,8 @@
 mod assignments;
 mod batches;
 mod causal;
+mod causal_scope;
+mod causal_status;
 mod circuits;
 mod cluster;
 mod convenience;
@@ -30,6 +32,7 @@ mod ordering;
 mod outputs;
 mod overload;
 mod retention;
+mod rider_sections;
 mod riders;
 mod running;
 mod shorthands;

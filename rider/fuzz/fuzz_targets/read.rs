@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyway_offsets::text::Alphabet;
 use keyway_offsets::{Limits, Offset, ThresholdRatio};
-use keyway_rider::{CommitMap, Offer, Rider, RiderBytes, read, without_rider};
+use keyway_rider::{CommitMap, Offer, Rider, RiderBytes, Sections, read, without_rider};
 use libfuzzer_sys::fuzz_target;
 
 const WINDOW: u64 = 1 << 20;
@@ -17,10 +17,20 @@ const WINDOW: u64 = 1 << 20;
 fuzz_target!(|data: &[u8]| {
     let Some((head, rest)) = data.split_first_chunk() else { return };
     let Some(committed) = Offset::new(i64::from_be_bytes(*head)) else { return };
+    check_sections(rest);
     check(committed, rest);
     check(committed, STANDARD.encode(rest).as_bytes());
     check(committed, Alphabet::Dense.write(rest).as_bytes());
 });
+
+/// Decodes the bytes as the sections of a rider, with a valid checksum.
+fn check_sections(body: &[u8]) {
+    let mut rider = [b"KWS\x01", body].concat();
+    rider.extend(crc32c::crc32c(&rider).to_be_bytes());
+    if let Some(sections) = Sections::decode(&rider) {
+        assert_eq!(Sections::decode(&sections.encode()), Some(sections));
+    }
+}
 
 fn check(committed: Offset, text: &[u8]) {
     let found = read(committed, text, WINDOW);

@@ -68,3 +68,7 @@ pub fn bytes_of(text: &str) -> Vec<u8> {
 pub fn text_of(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
+
+pub fn env_or(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |it| it.parse().unwrap())
+}

@@ -7,6 +7,7 @@ keyway_sim::events! {
     ForeignFreed: "another member's commit released a record",
     OwnChannelHeld: "a record waited for a cause in its own partition",
     UncommittedLocalCause: "a record started whose cause was complete locally but not committed",
+    OutOfScopeCause: "a record started whose cause in a partition of another number was not committed",
     Overlapped: "two causally independent records ran concurrently",
     Sent: "an output was written with a causes header",
     SentToConsumedTopic: "an output went to a topic that the group consumes",

@@ -126,7 +126,10 @@ pub(crate) struct Member {
 impl Member {
     pub(crate) fn start(scenario: &Scenario, slots: usize, config: CausalConfig) -> Self {
         let leases = Arc::new(Leases::default());
-        let gate = CausalGate::new(config);
+        let gate = match scenario.is_copartitioned {
+            true => CausalGate::new(config).copartitioned(),
+            false => CausalGate::new(config),
+        };
         let mut core = Core::with_gate(scenario.core.clone(), Arc::clone(&leases), gate);
         for _ in 0..slots {
             core.add_partition(RouteId(0))

@@ -44,6 +44,8 @@ pub(crate) struct Scenario {
     pub(crate) consumed_partitions: Vec<u32>,
     /// The number of partitions of each other topic.
     pub(crate) unconsumed_partitions: Vec<u32>,
+    /// True if a record waits only for causes in partitions with its own number.
+    pub(crate) is_copartitioned: bool,
     pub(crate) members: usize,
     pub(crate) lanes: usize,
     /// The maximum number of records that producers write.
@@ -64,13 +66,18 @@ impl Scenario {
         let gated_topics = rng.between(1, 3);
         let ungated_topics = rng.between(1, 2);
         let consumed_partitions = (0..gated_topics).map(|_| rng.between(1, 3) as u32);
-        let consumed_partitions: Vec<u32> = consumed_partitions.collect();
+        let mut consumed_partitions: Vec<u32> = consumed_partitions.collect();
+        let is_copartitioned = rng.chance(330);
+        if is_copartitioned {
+            consumed_partitions.fill(rng.between(2, 3) as u32);
+        }
         let unconsumed_partitions = (0..ungated_topics).map(|_| rng.between(1, 2) as u32);
         let unconsumed_partitions: Vec<u32> = unconsumed_partitions.collect();
         let lossy = rng.chance(250);
         Self {
             consumed_partitions,
             unconsumed_partitions,
+            is_copartitioned,
             members: rng.between(2, 3),
             lanes: rng.pick(&[1, 3, 8]),
             records: rng.between(20, 90),

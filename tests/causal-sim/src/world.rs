@@ -145,6 +145,16 @@ impl World {
         at.chan < self.broker.consumed_partitions && at.offset >= self.broker.start_offset[at.chan]
     }
 
+    /// Returns true if the group's scope orders the two records.
+    pub(crate) fn is_in_scope(&self, effect: usize, cause: usize) -> bool {
+        let number = |record: usize| {
+            self.broker.channels[self.records[record].chan]
+                .channel
+                .partition()
+        };
+        !self.scenario.is_copartitioned || number(effect) == number(cause)
+    }
+
     /// Returns true if the record is still in the log.
     pub(crate) fn is_in_log(&self, record: usize) -> bool {
         let at = &self.records[record];

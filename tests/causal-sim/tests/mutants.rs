@@ -31,6 +31,10 @@ fn min_catches(mutant: Mutant) -> u64 {
         Mutant::NoDemotion => 40,
         Mutant::UndecodableIsNone => 18,
         Mutant::NoReservedPlace => 60,
+        Mutant::ScopeIgnored => 22,
+        Mutant::ScopeIsOwnPartition => 60,
+        Mutant::OutOfScopeNotStored => 3,
+        Mutant::FirstCommitNotAwaited => 18,
         // The commits of other partitions also cover the causes of a skipped record, unless their causal state was
         // lost. A scripted case tests the skipped record directly.
         _ => 1,

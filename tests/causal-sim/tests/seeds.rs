@@ -12,6 +12,7 @@ const MIN_COUNTS: &[(Event, u64)] = &[
     (Event::ForeignFreed, 300),
     (Event::OwnChannelHeld, 1_000),
     (Event::UncommittedLocalCause, 800),
+    (Event::OutOfScopeCause, 500),
     (Event::Overlapped, 800),
     (Event::Sent, 800),
     (Event::SentWhileOtherRan, 100),

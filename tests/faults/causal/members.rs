@@ -13,6 +13,7 @@ use keyway_tests::wait;
 use keyway_tests::world::Protocol;
 
 use super::chains::{CONSUMED_TOPICS, Forum, PARTITIONS};
+use super::{Mode, RIDER};
 use crate::fleet::{WAIT_TIMEOUT, sleep_millis};
 
 /// The number of partitions in all consumed topics.
@@ -26,6 +27,7 @@ pub(crate) struct Members<'f> {
     forum: &'f Forum<'f>,
     pub(crate) group: String,
     protocol: Protocol,
+    mode: Mode,
     handler_millis: u64,
     directory: Option<tempfile::TempDir>,
     slots: Vec<MemberSlot>,
@@ -45,11 +47,17 @@ pub(crate) struct Process {
 }
 
 impl<'f> Members<'f> {
-    pub(crate) fn new(forum: &'f Forum<'f>, protocol: Protocol, random: &mut Random) -> Self {
+    pub(crate) fn new(
+        forum: &'f Forum<'f>,
+        protocol: Protocol,
+        mode: Mode,
+        random: &mut Random,
+    ) -> Self {
         Members {
             forum,
             group: forum.cluster.unique("group"),
             protocol,
+            mode,
             handler_millis: random.below(2..20),
             directory: Some(tempfile::tempdir().expect("a temporary directory")),
             slots: Vec::new(),
@@ -75,8 +83,6 @@ impl<'f> Members<'f> {
             &self.group,
             "--handler",
             &format!("sleep:{}ms", self.handler_millis),
-            "--commit-interval",
-            "100ms",
             "--output",
             self.forum.topics.out(),
             "--events",
@@ -87,7 +93,24 @@ impl<'f> Members<'f> {
         for topic in self.forum.topics.consumed() {
             arguments.extend(["--topic".to_owned(), topic.clone()]);
         }
+        let options = [
+            (
+                self.mode.is_copartitioned,
+                "--causal-scope=partition".to_owned(),
+            ),
+            (self.mode.is_transactional, "--exactly-once".to_owned()),
+            (
+                self.mode.has_rider,
+                format!("--rider-hex={}", hex::encode(RIDER)),
+            ),
+        ];
+        arguments.extend(
+            options
+                .into_iter()
+                .filter_map(|(is_on, option)| is_on.then_some(option)),
+        );
         let properties: &[&str] = match self.protocol {
+            Protocol::Cooperative if self.mode.is_copartitioned => &[],
             Protocol::Range => &["partition.assignment.strategy=range"],
             Protocol::Cooperative => &["partition.assignment.strategy=cooperative-sticky"],
             Protocol::Consumer => &["group.protocol=consumer"],

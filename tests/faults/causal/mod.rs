@@ -85,6 +85,17 @@ impl Fault {
     }
 }
 
+/// The options of the members.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Mode {
+    is_copartitioned: bool,
+    is_transactional: bool,
+    /// True if each commit also has [`RIDER`].
+    has_rider: bool,
+}
+
+const RIDER: &[u8] = b"rider";
+
 /// Totals over all rounds.
 #[derive(Debug, Default)]
 struct Totals {
@@ -115,21 +126,54 @@ impl Totals {
 
 #[test]
 fn causal_order_survives_kills_and_rebalances() {
+    run_rounds(Mode::default());
+}
+
+#[test]
+fn transactions_keep_order_and_rider() {
+    run_rounds(Mode {
+        is_copartitioned: false,
+        is_transactional: true,
+        has_rider: true,
+    });
+}
+
+#[test]
+fn copartitioned_keeps_order_and_rider() {
+    run_rounds(Mode {
+        is_copartitioned: true,
+        is_transactional: false,
+        has_rider: true,
+    });
+}
+
+#[test]
+fn copartitioned_transactions_keep_order() {
+    run_rounds(Mode {
+        is_copartitioned: true,
+        is_transactional: true,
+        has_rider: false,
+    });
+}
+
+fn run_rounds(mode: Mode) {
     let rounds = number("KEYWAY_FAULT_ROUNDS").unwrap_or(1);
     let first = seed("KEYWAY_FAULT_SEED");
     let mut totals = Totals::default();
     for seed in first..first + rounds {
-        run_round(seed, &mut totals);
+        run_round(seed, mode, &mut totals);
     }
     println!("{rounds} rounds: {totals:?}");
     let counts = &totals.counts;
     assert!(
-        counts.held > 0 && counts.foreign_waits > 0 && counts.learned_causes > 0,
+        counts.held > 0
+            && (counts.foreign_waits > 0 || mode.is_copartitioned)
+            && counts.learned_causes > 0,
         "the scenario was not exercised: {totals:?}"
     );
 }
 
-fn run_round(seed: u64, totals: &mut Totals) {
+fn run_round(seed: u64, mode: Mode, totals: &mut Totals) {
     let mut random = Random::of(seed);
     let protocol = random.pick(Protocol::selected());
     let faults: Vec<Fault> = (0..FAULTS_PER_ROUND)
@@ -138,7 +182,7 @@ fn run_round(seed: u64, totals: &mut Totals) {
     println!("KEYWAY_FAULT_SEED={seed} KEYWAY_FAULT_ROUNDS=1: {protocol:?}, {faults:?}");
     let began = Instant::now();
     let forum = Forum::new(Cluster::start());
-    let mut members = Members::new(&forum, protocol, &mut random);
+    let mut members = Members::new(&forum, protocol, mode, &mut random);
     for _ in 0..MEMBERS {
         let slot = members.add_slot();
         members.start(slot);
@@ -178,6 +222,7 @@ fn run_round(seed: u64, totals: &mut Totals) {
         .map(|process| (process.started_at_ns, EventLog::read(&process.events)))
         .collect();
     let counts = check(&Observations {
+        mode,
         topics: &forum.topics,
         truth: &forum.truth(),
         processes: &processes,

@@ -9,13 +9,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyway::causality::{Causes, Channel, HEADER, Position, Shard};
+use keyway::causality::{Causes, Channel, HEADER, Position, Shard, sections_of};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset};
-use keyway_rider::{Rider, read};
+use keyway_rider::read;
 use keyway_tests::cluster::Received;
 use keyway_tests::event_log::{Event, EventLog, Kind};
 
 use super::chains::{CONSUMED_TOPICS, GroundTruth, Location, RecordSet, Topics, record_number};
+use super::{Mode, RIDER};
 
 /// How late a commit event may be logged, in nanoseconds. A member logs it on the broker's response, and another member
 /// may read the commit before that.
@@ -52,6 +53,7 @@ pub(crate) struct Snapshot {
 
 /// Everything observed in a round.
 pub(crate) struct Observations<'a> {
+    pub(crate) mode: Mode,
     pub(crate) topics: &'a Topics,
     pub(crate) truth: &'a GroundTruth,
     /// Each process's start time and event log.
@@ -170,12 +172,18 @@ impl<'a> Checker<'a> {
         format!("{}-{partition}@{offset}", self.observed.topics.names[topic])
     }
 
-    /// Returns the record's ancestors in the consumed topics.
+    /// Returns the record's ancestors in the consumed topics, as far as the group's scope orders them.
     fn causes_of(&self, record: usize) -> Vec<usize> {
         let ancestors = self.observed.truth.ancestors[record].iter();
         ancestors
             .filter(|cause| self.location(*cause).topic < CONSUMED_TOPICS)
+            .filter(|cause| self.is_in_scope(record, *cause))
             .collect()
+    }
+
+    fn is_in_scope(&self, effect: usize, cause: usize) -> bool {
+        !self.observed.mode.is_copartitioned
+            || self.location(effect).partition == self.location(cause).partition
     }
 
     fn record_of_event(&self, event: &Event) -> Option<usize> {
@@ -217,11 +225,9 @@ impl<'a> Checker<'a> {
                 complete.insert(*record);
             }
         }
-        let shard = match metadata.rider {
-            Rider::Present(rider) => Shard::decode(&rider).ok(),
-            _ => None,
-        };
-        (complete, shard)
+        let expected = self.observed.mode.has_rider.then_some(RIDER);
+        assert_eq!(sections_of(&metadata.rider).application.bytes(), expected);
+        (complete, Shard::of(&metadata.rider))
     }
 
     /// Merges all event logs by wall-clock time, keeping each process's own order.
@@ -476,7 +482,9 @@ impl<'a> Checker<'a> {
             let mut settled = others.clone();
             settled.merge(&complete);
             for effect in complete.iter() {
-                let missing = observed.truth.ancestors[effect].difference(&settled).next();
+                let missing = observed.truth.ancestors[effect]
+                    .difference(&settled)
+                    .find(|cause| self.is_in_scope(effect, *cause));
                 if let Some(cause) = missing {
                     let (effect, cause) = (self.record_label(effect), self.record_label(cause));
                     self.report_violation(format!(
@@ -554,6 +562,7 @@ impl<'a> Checker<'a> {
         }
         for record in observed.truth.consumed.values() {
             let is_expected = match self.starts[*record].len() {
+                _ if observed.mode.is_transactional => sent[*record] == 1,
                 1 => sent[*record] == 1,
                 _ => sent[*record] > 0,
             };

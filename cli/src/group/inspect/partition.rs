@@ -146,11 +146,10 @@ impl Partition {
             };
         }
         let rider = match &self.rider {
-            Some(rider) if self.causal_shard.is_some() => {
+            Some(rider) if self.causal_shard.is_some() && rider.sections.is_none() => {
                 format!("causal shard, {} bytes", rider.bytes)
             }
-            Some(rider) if rider.bytes > 0 => format!("{}, {} bytes", rider.state, rider.bytes),
-            Some(rider) => rider.state.to_owned(),
+            Some(rider) => rider.to_text(),
             None => "?".to_owned(),
         };
         cells.extend([
@@ -168,12 +167,17 @@ impl Partition {
                 format!("{picture}  {} to {highest}", or_unknown(self.committed))
             });
         let error = self.error.as_ref().map(NamedError::to_string);
+        let sections = self
+            .rider
+            .as_ref()
+            .and_then(|rider| rider.sections.as_ref());
         Row {
             cells,
             below: member
                 .into_iter()
                 .chain(picture)
                 .chain(self.deferred.as_ref().map(DeferredJson::to_text))
+                .chain(sections.map(|sections| sections.to_text()))
                 .chain(self.causal_shard.as_ref().map(ShardJson::to_text))
                 .chain(error)
                 .collect(),
@@ -183,10 +187,7 @@ impl Partition {
 
 impl ShardJson {
     fn of(rider: &Rider) -> Option<Self> {
-        let Rider::Present(bytes) = rider else {
-            return None;
-        };
-        let shard = Shard::decode(bytes).ok()?;
+        let shard = Shard::of(rider)?;
         let topics = shard.learned.topics();
         Some(Self {
             topic_id: shard.topic.to_string(),

@@ -5,7 +5,6 @@ mod target;
 use std::process::ExitCode;
 
 use keyway::group::{Group, GroupError, OpenTransactions, Rewrite};
-use keyway_rider::Rider;
 use serde::Serialize;
 
 use self::target::{ResetTarget, Scope, select};
@@ -144,7 +143,7 @@ impl Partition {
             skipped,
             remaining,
             map: effect(entry.has_map()),
-            rider: effect(*entry.rider() != Rider::None && !entry.has_causal_shard()),
+            rider: effect(entry.has_application_rider()),
             causal_shard: effect(entry.has_causal_shard()),
             error: None,
             change: moved.map(|offset| Rewrite {

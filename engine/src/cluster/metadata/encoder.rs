@@ -5,36 +5,41 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use keyway_causal::sections_of;
 use keyway_core::{
     CommitPlan, CommitReason, Epoch, Missing, PartitionPlan, PartitionSlot, PlannedRider,
 };
 use keyway_offsets::{Limits, Progress};
-use keyway_rider::{
-    CommitMap, CommitText, MapFormat, Offer, Rider, RiderBytes, Rung, guaranteed_bytes,
-};
+use keyway_rider::{CommitMap, CommitText, MapFormat, Offer, Rider, RiderBytes, Rung, Sections};
 use rayon::prelude::*;
 
 use super::runner::{CallError, RiderRunner};
+use super::sections::RiderCapacity;
 use crate::api::rider::{RiderContext, RiderReason, RiderSettings, Riders, count_supplier_failure};
 use crate::base::error_text::logged_error;
 use crate::base::metrics;
 use crate::base::runbook;
 use crate::kafka::TopicPartition;
 
-/// What encoding a plan's hole maps needs beside the plan.
+/// What encoding a plan's metadata needs beside the plan.
 #[derive(Debug)]
 pub(crate) struct MapEncoding {
     pub(crate) format: MapFormat,
     /// For the partitions with deferred keys, what is stored in place of the plan's map.
     pub(crate) with_key_offsets: BTreeMap<PartitionSlot, Progress>,
+    /// The application's riders, for the partitions whose planned rider is a causal shard.
+    pub(crate) beside_shards: BTreeMap<PartitionSlot, PlannedRider>,
+    /// True if the request has no space for the application's riders.
+    pub(crate) drops_application_riders: bool,
 }
 
 impl From<MapFormat> for MapEncoding {
     fn from(format: MapFormat) -> Self {
-        let with_key_offsets = BTreeMap::new();
         Self {
             format,
-            with_key_offsets,
+            with_key_offsets: BTreeMap::new(),
+            beside_shards: BTreeMap::new(),
+            drops_application_riders: false,
         }
     }
 }
@@ -121,51 +126,39 @@ impl MetadataEncoder {
         let parts = plan.partitions.iter().zip(names).zip(maps);
         parts
             .map(|((part, name), map)| {
-                let map = match &part.rider {
-                    PlannedRider::Gate(shard) => map.giving_way_to(shard.len()),
-                    _ => map,
+                let stored = stored(part.slot, part.epoch).filter(|_| part.rider_only);
+                let (shard, planned) = match &part.rider {
+                    PlannedRider::Gate(shard) => {
+                        (Some(&shard[..]), encoding.beside_shards.get(&part.slot))
+                    }
+                    planned => (None, Some(planned)),
                 };
-                let offer = self.offer(plan, part, name, &map, deadline);
-                let (offer, drop_reason) = match offer {
-                    Ok(offer) => (offer, None),
-                    Err(reason) => (Offer::Marker, Some(reason)),
+                let capacity = RiderCapacity::new(map, shard, limits);
+                let result = match planned {
+                    None => Ok(Rider::None),
+                    Some(_) if encoding.drops_application_riders => Err("no_room"),
+                    Some(planned) => {
+                        self.application_rider((plan, part), planned, name, &capacity, deadline)
+                    }
                 };
-                let density = map.density();
-                let text = map.with(&offer);
-                let rider = decoded_rider(&text, &offer);
-                // Keep the committed rider if the new one is unavailable: it is still valid, and more useful than a
-                // "dropped" marker.
-                let is_unchanged = part.rider_only
-                    && (drop_reason.is_some()
-                        || stored(part.slot, part.epoch).as_ref() == Some(&rider));
-                EncodedMetadata {
-                    text,
-                    rider,
-                    drop_reason,
-                    density,
-                    is_unchanged,
-                }
+                let has_map = !capacity.map().is_stripped() && !encoding.drops_application_riders;
+                combine(capacity, result, stored.as_ref(), has_map)
             })
             .collect()
     }
 
-    /// Returns the rider for one map, or why there is none.
-    fn offer(
+    /// Returns the application's rider for one partition, or why there is none.
+    fn application_rider(
         &mut self,
-        plan: &CommitPlan,
-        part: &PartitionPlan,
+        (plan, part): (&CommitPlan, &PartitionPlan),
+        planned: &PlannedRider,
         name: &TopicPartition,
-        map: &CommitMap,
+        capacity: &RiderCapacity<'_>,
         deadline: Instant,
-    ) -> Result<Offer, &'static str> {
-        let max_bytes = map.max_rider_bytes();
-        let guaranteed_bytes = guaranteed_bytes(&plan.limits);
-        let result = match (&part.rider, &self.settings.riders) {
-            (PlannedRider::Nothing, _) => return Ok(Offer::Nothing),
-            (PlannedRider::Gate(shard), _) => {
-                let shard = RiderBytes::new(shard.clone()).map_err(|_| "oversized")?;
-                return Ok(Offer::Rider(shard));
-            }
+    ) -> Result<Rider, &'static str> {
+        let (max_bytes, guaranteed_bytes) = (capacity.max_bytes(), capacity.guaranteed_bytes());
+        let result = match (planned, &self.settings.riders) {
+            (PlannedRider::Nothing | PlannedRider::Gate(_), _) => return Ok(Rider::None),
             (PlannedRider::Marker(Missing::NoSupplier), _) => return Err("no_supplier"),
             (PlannedRider::Ask, Riders::Supplier { supplier, .. }) => {
                 let supplier = Arc::clone(supplier);
@@ -183,7 +176,9 @@ impl MetadataEncoder {
             }
             // The rider state includes records above the committed offset. Without the hole map those records are
             // processed again and would be counted twice.
-            (PlannedRider::State(_), _) if map.is_stripped() => return Err("map_stripped"),
+            (PlannedRider::State(_), _) if capacity.map().is_stripped() => {
+                return Err("map_stripped");
+            }
             (PlannedRider::State(state), _) => {
                 let state = state.clone();
                 self.runner.call(deadline, move || state.encode(max_bytes))
@@ -194,7 +189,7 @@ impl MetadataEncoder {
             }
         };
         let bytes = match result {
-            Ok(None) => return Ok(Offer::Nothing),
+            Ok(None) => return Ok(Rider::None),
             Ok(Some(bytes)) => bytes,
             Err(CallError::Panicked(panic)) => {
                 return Err(self.record_rider_failure(name, "panicked", &panic));
@@ -214,7 +209,7 @@ impl MetadataEncoder {
         };
         let len = bytes.len();
         match RiderBytes::new(bytes) {
-            Ok(rider) if len <= max_bytes => Ok(Offer::Rider(rider)),
+            Ok(rider) if len <= max_bytes => Ok(Rider::Present(rider.as_slice().to_vec())),
             // The rider is within the guaranteed size, but the hole map left no space for it.
             Ok(_) if len <= guaranteed_bytes => Err("no_room"),
             Ok(_) => {
@@ -253,6 +248,40 @@ impl MetadataEncoder {
             );
         }
         reason
+    }
+}
+
+/// Builds one partition's metadata. `stored` is the committed rider if nothing but the rider can have changed, and `has_map` is
+/// false if the commit omits the hole map that was stored with it.
+fn combine(
+    capacity: RiderCapacity<'_>,
+    application: Result<Rider, &'static str>,
+    stored: Option<&Rider>,
+    has_map: bool,
+) -> EncodedMetadata {
+    let mut result = application.and_then(|rider| capacity.offer(rider));
+    // If the new rider is unavailable, the committed one is still valid, and more useful than a "dropped" marker.
+    let has_sections = stored
+        .and_then(Rider::bytes)
+        .and_then(Sections::decode)
+        .is_some();
+    let keeps_stored =
+        result.is_err() && stored.is_some() && !has_sections && !capacity.has_shard();
+    if let (Err(_), Some(stored), true) = (&result, stored, has_map) {
+        result = capacity.offer(sections_of(stored).application).or(result);
+    }
+    let drop_reason = result.as_ref().err().copied();
+    let offer = result.unwrap_or_else(|_| capacity.offer_marker());
+    let map = capacity.into_map();
+    let density = map.density();
+    let text = map.with(&offer);
+    let rider = decoded_rider(&text, &offer);
+    EncodedMetadata {
+        is_unchanged: keeps_stored || stored == Some(&rider),
+        text,
+        rider,
+        drop_reason,
+        density,
     }
 }
 

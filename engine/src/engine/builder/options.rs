@@ -125,17 +125,20 @@ impl Builder {
         self
     }
 
-    /// Sets when to commit, and whether in transactions with the outputs. Default: [`CommitMode::Periodic`] with 1 s.
+    /// Sets when to commit, and whether in transactions with the outputs. Default: [`CommitMode::Periodic`] with 1 s,
+    /// or 100 ms with [causal delivery](Self::causal).
     pub fn commit_mode(mut self, mode: CommitMode) -> Self {
-        self.commit = mode;
+        self.commit = Some(mode);
         self
     }
 
     /// Commits at this interval. [`CommitMode::Transactional`] stays on; any other mode becomes [`CommitMode::Periodic`].
-    /// Default: 1 s.
+    /// Default: 1 s, or 100 ms with [causal delivery](Self::causal).
     pub fn commit_interval(self, interval: Duration) -> Self {
         match self.commit {
-            CommitMode::Transactional(_) => self.commit_mode(CommitMode::Transactional(interval)),
+            Some(CommitMode::Transactional(_)) => {
+                self.commit_mode(CommitMode::Transactional(interval))
+            }
             _ => self.commit_mode(CommitMode::Periodic(interval)),
         }
     }
@@ -242,7 +245,7 @@ impl Builder {
     }
 
     /// Turns on causal delivery: a record starts only when everything that caused it is done, and every record that is sent
-    /// names its causes. It needs all topics by name, no patterns, and excludes riders of your own. Default: off.
+    /// names its causes. It needs all topics by name, no patterns. Default: off.
     pub fn causal(mut self, causal: Causal) -> Self {
         self.causal = Some(causal);
         self

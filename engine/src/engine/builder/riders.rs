@@ -23,7 +23,8 @@ impl Builder {
     /// or a result later than [`Builder::supplier_timeout`]. The offset and the hole map are still committed, and the
     /// next reader gets [`Rider::Dropped`](crate::Rider::Dropped).
     ///
-    /// Every member of the group must understand riders. Java's Parallel Consumer does not.
+    /// Every member of the group must understand riders. Java's Parallel Consumer does not. Together with
+    /// [`Builder::causal`], every member must run 0.1.3 or later.
     pub fn rider(
         self,
         supplier: impl Fn(&RiderContext) -> Option<Vec<u8>> + Send + Sync + 'static,

@@ -237,7 +237,7 @@ mod tests {
             .retry(Retry::every(SECOND).attempts(3, Exhausted::Skip))
             .commit_mode(CommitMode::Transactional(SECOND))
             .settings(&from_value(settings).expect("settings"));
-        assert_eq!(builder.commit, CommitMode::Transactional(5 * SECOND));
+        assert_eq!(builder.commit, Some(CommitMode::Transactional(5 * SECOND)));
         assert_eq!(builder.rate, Some(Rate::per_second(500)));
         assert_eq!(builder.memory_budget, 64 << 20);
         assert_eq!(builder.map_format, MapFormat::Java);

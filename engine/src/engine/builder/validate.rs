@@ -22,6 +22,7 @@ use crate::config::resolved::{CommitMode, MIN_LEASE, Settings, StartAt};
 use crate::config::route::LaneRule;
 use crate::config::route::RoutePlan;
 use crate::config::transactional_id::TransactionalId;
+use crate::kafka::assignor::use_range_assignor;
 use crate::kafka::{
     OffsetResetPolicy, check_brokers, checked_properties, max_poll_interval, prepare,
     transaction_timeout,
@@ -35,6 +36,9 @@ const CAUSAL_FETCH_WAIT_MS: u32 = 50;
 /// Maximum `fetch.message.max.bytes` with causal delivery: about the number of small records by which one partition may
 /// run ahead of the others. Records beyond that are discarded and fetched again.
 const CAUSAL_FETCH_BYTES: u32 = 256 << 10;
+
+/// The default commit interval with causal delivery. A cause counts on other members only once it is committed.
+const CAUSAL_COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The valid range of `transaction.timeout.ms`. On healthy brokers a transaction takes at most a second, so a shorter
 /// timeout would abort live ones. The upper bound is the brokers' default `transaction.max.timeout.ms`.
@@ -111,7 +115,14 @@ impl Builder {
         let limits = self.checked_limits()?;
         let riders = self.checked_riders(revoke_wait)?;
         if let Some(causal) = &self.causal {
-            self.check_causal(causal, &routes, &subscription, &riders)?;
+            self.check_causal(causal, &routes, &subscription)?;
+            if causal.is_copartitioned {
+                use_range_assignor(&mut self.client).map_err(|setting| BuildError::NotWithCausal {
+                    setting,
+                    why: "`copartitioned` needs partitions with equal numbers on one member: remove the property, \
+                          or set it to `range`",
+                })?;
+            }
         }
         let mut prefetch = budget.prefetch();
         if self.causal.is_some() {
@@ -164,7 +175,11 @@ impl Builder {
                            Prometheus reserves le and quantile",
             });
         }
-        let interval = match self.commit {
+        let commit = self.commit.unwrap_or(match self.causal {
+            Some(_) => CommitMode::Periodic(CAUSAL_COMMIT_INTERVAL),
+            None => CommitMode::default(),
+        });
+        let interval = match commit {
             CommitMode::Periodic(interval) => interval,
             CommitMode::Transactional(interval) => interval,
             CommitMode::Synchronous => Duration::ZERO,
@@ -176,7 +191,7 @@ impl Builder {
             client.unused.push(hint.to_owned());
         }
         let interval = interval.min(MAX_DURATION);
-        let transactional = matches!(self.commit, CommitMode::Transactional(_));
+        let transactional = matches!(commit, CommitMode::Transactional(_));
         if transactional {
             check_transactions(&client.client, interval)?;
         } else if self.hooks.commit_outputs.is_some() {
@@ -324,15 +339,8 @@ impl Builder {
         causal: &Causal,
         routes: &[RoutePlan],
         subscription: &Subscription,
-        riders: &RiderSettings,
     ) -> Result<(), BuildError> {
         let reject = |setting, why| Err(BuildError::NotWithCausal { setting, why });
-        if !matches!(riders.riders, Riders::None) {
-            return reject(
-                "rider",
-                "causal delivery stores its own state in the offset metadata",
-            );
-        }
         if subscription.has_patterns() {
             return reject(
                 "topic_pattern",

@@ -5,6 +5,7 @@
 //!   the other components (read only) ----------+--> snapshot --> troubles, events --> metrics, shared snapshot
 //! ```
 
+mod causes;
 mod circuits;
 mod client_errors;
 mod deferred;
@@ -116,7 +117,7 @@ impl HealthMonitor {
             incidents: Incidents::default(),
             unhandled_shares: UnhandledShares::default(),
             outages: Outages::default(),
-            troubles: TroubleFinder::default(),
+            troubles: TroubleFinder::new(settings.commit.interval),
             ongoing: OngoingIssues::default(),
             started_at: now,
             published_at: Timestamp::default(),

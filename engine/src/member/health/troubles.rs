@@ -7,6 +7,7 @@ use std::time::Duration;
 use keyway_core::{Exhausted, FailingLane, NextAttempt, RouteId, Survey, Timestamp};
 use keyway_offsets::Offset;
 
+use super::causes::BlockingCauses;
 use crate::base::error_text::shown_error;
 use crate::config::circuit_breaker::CircuitStatus;
 use crate::member::slots::Slots;
@@ -24,9 +25,17 @@ pub(super) struct TroubleFinder {
     /// When each problem of the previous snapshot began, keyed by its kind and by the index of its route or partition.
     previous_start_times: HashMap<(TroubleKind, usize), Timestamp>,
     current_start_times: HashMap<(TroubleKind, usize), Timestamp>,
+    causes: BlockingCauses,
 }
 
 impl TroubleFinder {
+    pub(super) fn new(commit_interval: Duration) -> Self {
+        Self {
+            causes: BlockingCauses::new(commit_interval),
+            ..Self::default()
+        }
+    }
+
     /// Fills in `status.troubles`, the most severe problem first. `of_topics` has the problems that are found by
     /// comparing snapshots.
     pub(super) fn fill_troubles(
@@ -75,6 +84,7 @@ impl TroubleFinder {
                 .iter()
                 .map(|lane| failing_key_trouble(slots, lane, now)),
         );
+        self.causes.add_troubles(&mut troubles, status, now);
         troubles.sort_by_key(|trouble| (!trouble.is_bad(), trouble.kind, Reverse(trouble.lasting)));
         let unlisted = lanes.more_failing + (status.stuck - status.health.stuck.len());
         status.more_troubles = unlisted + troubles.len().saturating_sub(MAX_TROUBLES);

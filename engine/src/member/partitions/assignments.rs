@@ -12,6 +12,7 @@
 //! exception is the lease: a revoke ends it earlier, so that no more records start while the revoke waits for running
 //! handlers.
 
+use keyway_causal::sections_of;
 use keyway_core::{PartitionSlot, Restored, Timestamp};
 
 use super::Partitions;
@@ -67,7 +68,7 @@ impl Partitions {
         let assigned = Assigned {
             partition: partition.clone(),
             offset: restored.committed.unwrap_or(restored.start).get(),
-            rider: restored.rider.clone(),
+            rider: sections_of(&restored.rider).application,
             map_discarded: found.map_discarded,
         };
         if let Some(state) = self.riders.deliver_restored_rider(&assigned) {

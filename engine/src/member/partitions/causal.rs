@@ -182,6 +182,10 @@ impl CausalRequests {
                         self.has_advanced |= gate.foreign_committed(channel, committed, reading);
                     }
                 }
+                if self.has_advanced {
+                    // The next poll was scheduled before this response, with the backed-off interval.
+                    self.next_poll_at = self.next_poll_at.min(now.after(MIN_POLL_INTERVAL));
+                }
                 self.last_error = failure;
                 core.pass_gate(now);
             }

@@ -197,9 +197,13 @@ fn map_encoding(core: &EngineCore, plan: &CommitPlan) -> MapEncoding {
     let parts = plan.partitions.iter();
     let with_key_offsets =
         parts.filter_map(|part| Some((part.slot, core.planned_progress(part)?.clone())));
+    let parts = plan.partitions.iter();
+    let beside_shards =
+        parts.filter_map(|part| Some((part.slot, core.planned_beside_gate(part)?.clone())));
     MapEncoding {
-        format: core.map_format(),
         with_key_offsets: with_key_offsets.collect(),
+        beside_shards: beside_shards.collect(),
+        ..core.map_format().into()
     }
 }
 

@@ -88,6 +88,8 @@ pub enum TroubleKind {
     Expiring,
     /// Within the last hour, records of one key had different values of the header that [orders](crate::Route::order_by) them.
     OrderConflict,
+    /// Records wait for a cause that does not complete. The trouble's topic, partition and offset are those of the cause.
+    WaitsForCause,
     /// The consumer lag of some partitions is growing.
     #[doc(alias = "LagGrowing")]
     FallsBehind,
@@ -101,7 +103,7 @@ pub enum TroubleKind {
 
 impl TroubleKind {
     /// The kinds that a member reports.
-    pub(crate) const OF_MEMBERS: [Self; 18] = [
+    pub(crate) const OF_MEMBERS: [Self; 19] = [
         Self::Denied,
         Self::CircuitOpen,
         Self::DeadLettering,
@@ -117,6 +119,7 @@ impl TroubleKind {
         Self::CatchUpFails,
         Self::Expiring,
         Self::OrderConflict,
+        Self::WaitsForCause,
         Self::FallsBehind,
         Self::CallHangs,
         Self::KeyFails,
@@ -177,6 +180,11 @@ impl TroubleKind {
                 "order_conflict",
                 ORDER_CONFLICT,
                 "a key's records may run out of order",
+            ],
+            Self::WaitsForCause => [
+                "waits_for_cause",
+                WAITS_FOR_CAUSE,
+                "records wait for a cause",
             ],
             Self::MapFull => ["map_full", MAP_FULL, "a hole map is full"],
             Self::FallsBehind => ["falls_behind", FALLS_BEHIND, "consumer lag is growing"],
@@ -256,7 +264,9 @@ impl Trouble {
     /// `warn`.
     pub fn is_bad(&self) -> bool {
         match self.kind {
-            TroubleKind::KeyFails => self.lasting >= BAD_SEVERITY_AFTER,
+            TroubleKind::KeyFails | TroubleKind::WaitsForCause => {
+                self.lasting >= BAD_SEVERITY_AFTER
+            }
             kind => kind <= TroubleKind::MetadataNotStored,
         }
     }

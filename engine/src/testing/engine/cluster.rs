@@ -57,9 +57,11 @@ impl TestCluster {
     /// Panics in the same cases as [`TestEngine::new`].
     #[track_caller]
     pub fn new() -> Self {
+        let topics = Topics::default();
+        topics.lock().has_declared_partitions = true;
         Self {
             engines: BTreeMap::new(),
-            topics: Topics::default(),
+            topics,
             clock: TestClock::new(),
         }
     }

@@ -1,4 +1,4 @@
-//! Consistent cut: if a record is committed as complete, so are its causes. Not checked while a live member repairs a
+//! Consistent cut: if a record is committed as complete, so are its causes in the group's scope. Not checked while a live member repairs a
 //! commit that was stored only in part, or overwritten by an older one.
 
 use super::{Check, ensure};
@@ -15,7 +15,9 @@ pub(crate) fn check_consistent_cut(world: &mut World) -> Check {
         .collect();
     for effect in new {
         for cause in world.records[effect].ancestors.iter() {
-            let counts = world.is_consumed(cause) && world.is_in_log(cause);
+            let counts = world.is_consumed(cause)
+                && world.is_in_log(cause)
+                && world.is_in_scope(effect, cause);
             ensure(
                 !counts || world.ever_committed.contains(cause),
                 "cut",

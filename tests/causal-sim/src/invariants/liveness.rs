@@ -64,6 +64,9 @@ pub(crate) fn only_poison_dependents_remain(world: &World) -> bool {
 }
 
 fn waits_for_blocker(world: &World, record: usize, blocker: usize) -> bool {
+    if !world.is_in_scope(record, blocker) {
+        return false;
+    }
     let (this_record, blocker) = (&world.records[record], &world.records[blocker]);
     let causes = this_record
         .header

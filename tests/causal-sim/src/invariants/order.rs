@@ -1,4 +1,4 @@
-//! A record starts only when all its true causes that the group consumes are complete, under the current assignment or
+//! A record starts only when all its true causes in the group's scope are complete, under the current assignment or
 //! in the group's commits. A record with an undecodable header does not start.
 
 use super::{Check, ensure};
@@ -24,12 +24,16 @@ pub(crate) fn check_start(world: &mut World, m: usize, record: usize) -> Check {
             )
         },
     )?;
-    let mut local = 0;
+    let (mut local, mut is_before_cause) = (0, false);
     for cause in this_record.ancestors.iter() {
         if !world.is_consumed(cause)
             || !world.is_in_log(cause)
             || world.ever_committed.contains(cause)
         {
+            continue;
+        }
+        if !world.is_in_scope(record, cause) {
+            is_before_cause = true;
             continue;
         }
         let at = &world.records[cause];
@@ -40,6 +44,9 @@ pub(crate) fn check_start(world: &mut World, m: usize, record: usize) -> Check {
             format!("{effect} started on member {m} before its cause {cause} was complete")
         })?;
         local += 1;
+    }
+    if is_before_cause {
+        world.coverage.hit(Event::OutOfScopeCause);
     }
     if local > 0 {
         world.coverage.hit(Event::UncommittedLocalCause);

@@ -199,7 +199,8 @@ impl Committer {
     /// Sends all offsets of a causal plan in one request, whatever its size. A partial commit could store an effect
     /// without its cause.
     ///
-    /// If the request is too large, it is retried once without the hole maps, which causal delivery does not need.
+    /// If the request is too large, it is retried once without the hole maps and the application's riders, which causal
+    /// delivery does not need.
     fn send_causal(
         &mut self,
         job: &CommitJob,
@@ -247,9 +248,14 @@ impl Committer {
         }
         // The compact format only helps to bind a hole map to its offset. Without hole maps, Java's Base64 format takes
         // fewer bytes.
-        let mut encoded =
-            self.commit_builder
-                .build_metadata(&plan, &job.names, &MapFormat::Java.into());
+        let encoding = MapEncoding {
+            beside_shards: job.encoding.beside_shards.clone(),
+            drops_application_riders: true,
+            ..MapFormat::Java.into()
+        };
+        let mut encoded = self
+            .commit_builder
+            .build_metadata(&plan, &job.names, &encoding);
         for (encoded, part) in encoded.iter_mut().zip(&job.plan.partitions) {
             encoded.text.stripped =
                 !part.map.is_caught_up() || job.encoding.with_key_offsets.contains_key(&part.slot);

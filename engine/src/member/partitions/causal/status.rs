@@ -37,6 +37,7 @@ impl CausalRequests {
                 partition: slots.partition(head.slot).clone(),
                 offset: head.offset.get(),
                 waits_for: now.since(since),
+                held_in_partition: gate.waiting_in(head.slot),
                 blockers: head
                     .blockers
                     .iter()

@@ -172,6 +172,13 @@ const TROUBLES = {
     advice: "Check that the brokers accept a second connection from this member.",
     note: "catch-up reads fail",
   }),
+  waits_for_cause: trouble => ({
+    title: "Records wait for this cause",
+    facts: `Waiting: ${count(trouble.behind, "record")}.`,
+    next: "They start when this record is done. If another member owns its partition, it must be committed too.",
+    advice: "Find out why it does not complete: the page of the member that owns its partition says so.",
+    note: "records wait for a cause here",
+  }),
   falls_behind: (trouble, {totals, routes}) => ({
     title: trouble.partitions.length === 1 ? "Consumer lag is growing in one partition" : `Consumer lag is growing in ${number(trouble.partitions.length)} partitions`,
     facts: `Remaining: ${count(trouble.behind, "record")}${trouble.growth_per_s > 0 ? `, and ${number(trouble.growth_per_s)} more each second` : ""}.`,

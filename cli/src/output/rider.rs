@@ -1,0 +1,64 @@
+//! A rider and its sections, as JSON and as text.
+
+use keyway_rider::{Rider, Sections};
+use serde::Serialize;
+
+/// The JSON form of a rider, or of one section.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct RiderJson {
+    pub(crate) state: &'static str,
+    pub(crate) bytes: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hex: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) sections: Option<Box<SectionsJson>>,
+}
+
+/// The sections of a rider that is not plain.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct SectionsJson {
+    application: RiderJson,
+    causal_shard: RiderJson,
+}
+
+impl From<&Rider> for RiderJson {
+    fn from(rider: &Rider) -> Self {
+        Self {
+            sections: SectionsJson::of(rider).map(Box::new),
+            ..Self::plain(rider)
+        }
+    }
+}
+
+impl RiderJson {
+    fn plain(rider: &Rider) -> Self {
+        Self {
+            state: rider.name(),
+            bytes: rider.bytes().map_or(0, <[u8]>::len),
+            hex: rider.bytes().map(hex::encode),
+            sections: None,
+        }
+    }
+
+    pub(crate) fn to_text(&self) -> String {
+        match self.bytes {
+            0 => self.state.to_owned(),
+            bytes => format!("{}, {bytes} bytes", self.state),
+        }
+    }
+}
+
+impl SectionsJson {
+    pub(crate) fn of(rider: &Rider) -> Option<Self> {
+        let sections = Sections::decode(rider.bytes()?)?;
+        Some(Self {
+            application: RiderJson::plain(&sections.application),
+            causal_shard: RiderJson::plain(&sections.shard.map_or(Rider::None, Rider::Present)),
+        })
+    }
+
+    pub(crate) fn to_text(&self) -> String {
+        let (application, shard) = (self.application.to_text(), self.causal_shard.to_text());
+        format!("sections: the application's is {application}; the causal shard is {shard}")
+    }
+}

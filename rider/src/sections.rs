@@ -1,0 +1,88 @@
+//! A rider with sections, for commits that store both the application's bytes and a causal shard.
+//!
+//! ```text
+//!     rider   = 4B 57 53 01 | section* | u32 CRC-32C of all before, big-endian
+//!     section = u8 kind | varint length | bytes          kinds ascend: 1 the application's, 2 the causal shard
+//! ```
+//!
+//! Any bytes may be a *plain* rider, so a rider has sections only if magic, structure and checksum all match.
+
+use crate::rider::Rider;
+use crate::varint;
+
+const MAGIC: [u8; 4] = *b"KWS\x01";
+const CHECKSUM_BYTES: usize = size_of::<u32>();
+
+const APPLICATION: u8 = 1;
+const SHARD: u8 = 2;
+
+/// The contents of a rider, by owner.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Sections {
+    /// The application's bytes. An empty section is [`Rider::Dropped`].
+    pub application: Rider,
+    /// The encoded shard of causal delivery.
+    pub shard: Option<Vec<u8>>,
+}
+
+impl Sections {
+    /// Returns these sections.
+    pub fn new(application: Rider, shard: Option<Vec<u8>>) -> Self {
+        Self { application, shard }
+    }
+
+    /// Decodes a rider with sections, and skips those of unknown kinds. Returns `None` for a plain rider.
+    pub fn decode(rider: &[u8]) -> Option<Self> {
+        let (checked, checksum) = rider.split_last_chunk()?;
+        let mut rest = checked.strip_prefix(&MAGIC)?;
+        if crc32c::crc32c(checked) != u32::from_be_bytes(*checksum) {
+            return None;
+        }
+        let (mut sections, mut previous_kind) = (Self::default(), 0);
+        while let Some((&kind, after_kind)) = rest.split_first() {
+            if kind <= previous_kind {
+                return None;
+            }
+            let (len, after_len) = varint::read::<31>(after_kind).ok()?;
+            let (bytes, after) = after_len.split_at_checked(usize::try_from(len).ok()?)?;
+            match (kind, bytes) {
+                (APPLICATION, []) => sections.application = Rider::Dropped,
+                (APPLICATION, _) => sections.application = Rider::Present(bytes.to_vec()),
+                (SHARD, _) => sections.shard = Some(bytes.to_vec()),
+                _ => {}
+            }
+            (rest, previous_kind) = (after, kind);
+        }
+        Some(sections)
+    }
+
+    /// Encodes a rider with sections, even if there is only one.
+    pub fn encode(&self) -> Vec<u8> {
+        let application = match &self.application {
+            Rider::None => None,
+            rider => Some(rider.bytes().unwrap_or_default()),
+        };
+        let mut rider = MAGIC.to_vec();
+        for (kind, bytes) in [(APPLICATION, application), (SHARD, self.shard.as_deref())] {
+            if let Some(bytes) = bytes {
+                rider.push(kind);
+                varint::write(bytes.len() as u64, &mut rider);
+                rider.extend_from_slice(bytes);
+            }
+        }
+        let checksum = crc32c::crc32c(&rider);
+        rider.extend_from_slice(&checksum.to_be_bytes());
+        rider
+    }
+
+    /// Returns how many bytes the application's section may have in a rider of `rider_bytes` with a shard of `shard_bytes`.
+    #[doc(hidden)]
+    pub fn max_application_bytes(rider_bytes: usize, shard_bytes: usize) -> usize {
+        let section_bytes = |len: usize| 1 + varint::len(len as u64) + len;
+        let others = MAGIC.len() + section_bytes(shard_bytes) + CHECKSUM_BYTES;
+        let capacity = rider_bytes.saturating_sub(others);
+        let fits = |len: &usize| section_bytes(*len) <= capacity;
+        (0..capacity).rev().find(fits).unwrap_or(0)
+    }
+}
