@@ -87,6 +87,7 @@ pub fn all(records: u64) -> Vec<Case> {
             CauseKind::Recent,
             records / 2,
         ),
+        two_members_case(records / 5),
         exactly_once_case(records / 2),
         backlog_case(records / 5),
         fold_case("stages-new-keys", records / 5, records / 5),
@@ -197,6 +198,23 @@ fn causal_case(name: &str, title: &str, causes: CauseKind, records: u64) -> Case
         work: Work::NoOp,
         at_once: None,
         contenders: vec![Contender::Key, Contender::Causal],
+    }
+}
+
+fn two_members_case(records: u64) -> Case {
+    Case {
+        contenders: vec![
+            Contender::Causal,
+            Contender::CausalPair,
+            Contender::Copartitioned,
+            Contender::CopartitionedPair,
+        ],
+        ..causal_case(
+            "causal-two-members",
+            "the same causes, with one and two members",
+            CauseKind::Recent,
+            records,
+        )
     }
 }
 

@@ -9,5 +9,4 @@ pub mod markdown;
 pub mod plot;
 pub mod quartiles;
 pub mod rounds;
-pub mod targets;
 pub mod topics;

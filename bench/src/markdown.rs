@@ -6,7 +6,6 @@ use crate::cases::{Section, with_separators};
 use crate::contender::Measurement;
 use crate::quartiles::Quartiles;
 use crate::rounds::CaseResults;
-use crate::targets;
 
 impl Section {
     fn heading(self) -> &'static str {
@@ -236,8 +235,7 @@ pub fn page(
          `fetch.max.bytes=4194304`. Each result is the median, followed by the quartiles. A \
          ratio is the median of the per-round ratios to the first row of the same case. On a busy machine, ratios \
          are more reliable than rates, and CPU time is more reliable than wall time.\n\n{environment}\n![Rate and \
-         processor time of each contender](speed.svg)\n\n{}{}",
-        targets::table(compared),
+         processor time of each contender](speed.svg)\n\n{}",
         tables(compared)
     )
 }

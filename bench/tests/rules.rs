@@ -11,7 +11,6 @@ use keyway_bench::markdown::tables;
 use keyway_bench::plot::plot;
 use keyway_bench::quartiles::Quartiles;
 use keyway_bench::rounds::{CaseResults, order};
-use keyway_bench::targets;
 
 #[test]
 fn run_order_is_balanced() {
@@ -124,19 +123,6 @@ fn ratio_is_median_of_per_round_ratios() {
     let line = "| Keyway, key order | 250,000 (150,000 to 375,000) | 0.50 (0.50 to 0.50) \
                 | 4,000 (3,000 to 12,000) | 2.00 (2.00 to 2.00) |";
     assert!(table.contains(line), "{table}");
-}
-
-/// Half the poll loop's throughput at twice its CPU time misses both targets.
-#[test]
-fn report_explains_missed_targets() {
-    let slow = targets::table(&[case_results([[1_000_000; 3], [2_000_000; 3]])]);
-    let lines: Vec<&str> = slow.lines().filter(|line| line.contains("/")).collect();
-    assert_eq!(lines.len(), 2, "{slow}");
-    assert!(lines[0].contains("| at most 0.85 | 2.00 | on two cores"));
-    assert!(lines[1].contains("| at least 1.15 | 0.50 | on two cores"));
-    let fast = targets::table(&[case_results([[2_000_000; 3], [1_000_000; 3]])]);
-    assert!(fast.contains("| at most 0.85 | 0.50 |  |"), "{fast}");
-    assert_eq!(targets::table(&[]), "");
 }
 
 #[test]

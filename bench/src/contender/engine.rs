@@ -5,8 +5,10 @@ use std::thread;
 use std::time::Duration;
 
 use keyway::{Builder, Causal, CommitMode, Engine, Keyway, Ordering, Output, Record, StartAt};
+use keyway_tests::wait;
 
 use super::{Contender, Measurement, Task, Work, meter};
+use crate::topics::PARTITIONS;
 
 /// The transaction interval of all contenders.
 pub(super) const TRANSACTION_INTERVAL: Duration = Duration::from_millis(100);
@@ -36,11 +38,22 @@ pub(super) fn run(task: &Task) -> Measurement {
         Contender::Partition => builder.ordering(Ordering::Partition),
         Contender::Unordered => builder.ordering(Ordering::Unordered),
         Contender::SingleTask => builder.single_task(),
-        Contender::Causal => builder.causal(Causal::default()),
+        Contender::Causal | Contender::CausalPair => builder.causal(Causal::default()),
+        Contender::Copartitioned | Contender::CopartitionedPair => {
+            builder.causal(Causal::default().copartitioned())
+        }
         _ => builder,
     };
-    let engine = builder.build().expect("the configuration is valid");
-    let engine = engine.start().expect("started");
+    let (engine, second) = match task.contender {
+        Contender::CausalPair | Contender::CopartitionedPair => {
+            let [first, second] = start_pair(builder);
+            (first, Some(second))
+        }
+        _ => (
+            start(builder.build().expect("the configuration is valid")),
+            None,
+        ),
+    };
     let mut measured = match task.output {
         Some(_) if task.work == Work::NoOp => wait_for_commit(&engine, task.records),
         Some(_) => Measurement {
@@ -49,9 +62,36 @@ pub(super) fn run(task: &Task) -> Measurement {
         },
         None => meter::wait_for_records(task.records),
     };
-    let status = engine.status();
-    measured.held = status.causal.as_ref().map_or(0, |causal| causal.held_total);
+    let held = |engine: &Engine| {
+        engine
+            .status()
+            .causal
+            .as_ref()
+            .map_or(0, |causal| causal.held_total)
+    };
+    measured.held = held(&engine) + second.as_ref().map_or(0, held);
     measured
+}
+
+fn start(keyway: Keyway) -> Engine {
+    keyway.start().expect("started")
+}
+
+/// Starts two members, which handle no record until each has half of the partitions of both topics.
+fn start_pair(builder: Builder) -> [Engine; 2] {
+    let builder = builder.property("heartbeat.interval.ms", "300");
+    let keyway = builder.build().expect("the configuration is valid");
+    let pair = [keyway.clone(), keyway].map(|keyway| {
+        let engine = start(keyway);
+        engine.pause_all();
+        engine
+    });
+    let has_half = |engine: &Engine| engine.status().partitions.len() == PARTITIONS as usize;
+    wait::until("an even assignment", COMMIT_TIMEOUT, || {
+        pair.iter().all(has_half).then_some(())
+    });
+    pair.iter().for_each(Engine::resume_all);
+    pair
 }
 
 /// Waits until this many records are handled and committed, and returns the measurement.

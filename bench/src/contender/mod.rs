@@ -61,6 +61,12 @@ pub enum Contender {
     Unordered,
     /// Keyway with key ordering and causal delivery.
     Causal,
+    /// Two members with causal delivery.
+    CausalPair,
+    /// Keyway with causal delivery in the co-partitioned scope.
+    Copartitioned,
+    /// Two members in the co-partitioned scope.
+    CopartitionedPair,
     /// Keyway with an output for each record, in transactions.
     Transactional,
     /// A stage that changes its key's state and has an output for each record.
@@ -94,6 +100,9 @@ impl Contender {
             Contender::Partition => "Keyway, partition order",
             Contender::Unordered => "Keyway, unordered",
             Contender::Causal => "Keyway, causal delivery",
+            Contender::CausalPair => "Keyway, causal delivery, two members",
+            Contender::Copartitioned => "Keyway, `copartitioned`",
+            Contender::CopartitionedPair => "Keyway, `copartitioned`, two members",
             Contender::Transactional => "Keyway, transactions",
             Contender::Fold => "a fold with an output",
             Contender::StateOnly => "a fold without",
