@@ -1,7 +1,7 @@
 //! Answers after their questions: one slow partition, consumed with and without causal delivery.
 //!
 //! ```sh
-//! cargo run --release --example forum -- --brokers localhost:9092
+//! cargo run --release --example forum
 //! ```
 //!
 //! People ask in the topic `questions`. One service answers in `answers`, and another one decides in `moderation` whether
@@ -16,7 +16,6 @@
 //! - **A waiting record** occupies no worker, and only delays later records of its lane. Here the lane is its
 //!   partition, since posts are shown in order. A record's causes are everything that its sender had consumed by then.
 //!   So an answer waits for everything that the service had read before it answered, not only for its own question.
-//! - **A real cluster** is needed, because causes identify topics by id, and the mock broker can't report topic ids.
 //!
 //! Exits with 1 if the causal timeline showed an effect before its cause.
 
@@ -227,11 +226,6 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let cluster = Cluster::from_arguments("questions", PARTITIONS).await?;
-    if cluster.is_in_process() {
-        return Err("causal delivery needs a real cluster: -- --brokers HOST:PORT (one to try: docker run -p 9092:9092 \
-                    apache/kafka:4.1.1)"
-            .into());
-    }
     let [plain, causal] = run(cluster).await?;
     let from = plain.first_early().unwrap_or_default();
     let from = from.saturating_sub(CONTEXT_LINES);

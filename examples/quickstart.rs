@@ -1,5 +1,4 @@
-//! Concurrent processing with per-key ordering, a crash that causes almost no duplicates, and a stuck key that stalls no
-//! other.
+//! The hole map and a rider across a crash, an effect that waits for its cause, and a stuck key that stalls no other.
 //!
 //! ```sh
 //! cargo run --release --example quickstart                              # with an in-process broker
@@ -8,17 +7,22 @@
 //!
 //! A first member of the group processes records with a handler that waits, as if for a database or a web service.
 //! Halfway through, it is killed without a shutdown, as by a power cut. A second member resumes from the first one's
-//! commits. Then, in another topic, one key fails until all others are done.
+//! commits, which have a hole map and a count of records as their rider. Then an answer waits for its question, and at last
+//! one key fails until all others are done.
 //!
-//! Exits with 1 if a key's order was violated, a record was lost, or a committed record ran again.
+//! Exits with 1 if a key's order was violated, a record was lost, a committed record ran again or was counted twice, or an
+//! effect ran before its cause.
 
+use std::collections::BTreeMap;
 use std::error::Error;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use keyway::causality::{CausalClock, Channel, HEADER, Position};
 use keyway::offsets::{HoleMap, picture};
-use keyway::{Engine, Keyway, Record, StartAt};
-use keyway_examples::{Cluster, Journal, Member};
+use keyway::{Assigned, Causal, Engine, Keyway, Outcome, Record, Rider, RiderState, StartAt};
+use keyway_examples::{Cluster, Journal, Member, until};
 use tokio::time::sleep;
 
 const RECORDS: u64 = 6_000;
@@ -27,9 +31,41 @@ const PARTITIONS: i32 = 4;
 const CONCURRENCY: u32 = 100;
 
 /// Handles a record by waiting for 20 ms, and now and then ten times as long.
-async fn handle(record: Record) {
+async fn handle(record: Record) -> Outcome {
     let slow = record.offset() % 40 == 0;
     sleep(Duration::from_millis(if slow { 200 } else { 20 })).await;
+    Outcome::done_with(1_u64)
+}
+
+/// The rider of a partition: the number of its records that are done.
+#[derive(Clone)]
+struct Count(u64);
+
+impl Count {
+    fn of(rider: &Rider) -> Self {
+        let bytes = rider.bytes().and_then(|bytes| bytes.try_into().ok());
+        Self(bytes.map_or(0, u64::from_be_bytes))
+    }
+}
+
+impl RiderState for Count {
+    type Update = u64;
+
+    fn apply(&mut self, records: &u64) {
+        self.0 += records;
+    }
+
+    fn encode(&self, _max_bytes: usize) -> Option<Vec<u8>> {
+        Some(self.0.to_be_bytes().to_vec())
+    }
+}
+
+/// Returns the count in each partition's rider, as the broker has it.
+fn committed_counts(cluster: &Cluster) -> Result<BTreeMap<i32, u64>, Box<dyn Error>> {
+    let riders = cluster.committed_riders()?.into_iter();
+    Ok(riders
+        .map(|(partition, rider)| (partition, Count::of(&rider).0))
+        .collect())
 }
 
 /// Describes a partition's commit: a diagram of all its offsets, and the counts.
@@ -50,6 +86,7 @@ fn start(cluster: &Cluster, member: Member) -> Result<Engine, Box<dyn Error>> {
         .commit_interval(Duration::from_millis(50))
         .defer_keys(true)
         .async_handler(handle)
+        .rider_state(|assigned: &Assigned| Count::of(&assigned.rider))
         .observer(member)
         .build()?
         .start()?;
@@ -59,6 +96,7 @@ fn start(cluster: &Cluster, member: Member) -> Result<Engine, Box<dyn Error>> {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     crash_and_recover().await?;
+    wait_for_a_cause().await?;
     isolate_a_stuck_key().await
 }
 
@@ -85,10 +123,15 @@ async fn crash_and_recover() -> Result<(), Box<dyn Error>> {
         crash.done, crash.time, crash.max_running
     );
     println!(
-        "Crashed without a final commit and without leaving the group. The broker has these commits:\n"
+        "Crashed without a final commit and without leaving the group. The broker has these hole maps and riders:\n"
     );
+    let counts = committed_counts(&cluster)?;
     for (partition, map) in &crash.committed {
-        println!("  partition {partition}  {}", describe_commit(map));
+        let count = counts.get(partition).unwrap_or(&0);
+        println!(
+            "  partition {partition}  {}; rider: {count}",
+            describe_commit(map)
+        );
     }
     println!(
         "\n  # done   + some of it done   . still to do   | the committed offset: all below is done\n"
@@ -110,6 +153,7 @@ async fn crash_and_recover() -> Result<(), Box<dyn Error>> {
         .await?;
     second.drain(Duration::from_secs(10));
     second.finished().await?;
+    let counted: u64 = committed_counts(&cluster)?.values().sum();
     cluster.clean_up().await?;
 
     let total = journal.verify()?;
@@ -122,6 +166,73 @@ async fn crash_and_recover() -> Result<(), Box<dyn Error>> {
         "With the committed offset alone it would have been {}.",
         crash.done_above_offsets + crash.running
     );
+    if counted != RECORDS {
+        return Err(format!("the riders count {counted} of {RECORDS} records").into());
+    }
+    println!("The riders survived the crash, and count each of the {counted} records once.");
+    Ok(())
+}
+
+async fn wait_for_a_cause() -> Result<(), Box<dyn Error>> {
+    const OTHERS: u64 = 100;
+    static IS_RELEASED: AtomicBool = AtomicBool::new(false);
+    static DONE: Mutex<Vec<String>> = Mutex::new(Vec::new());
+    let done = || DONE.lock().map(|done| done.clone()).unwrap_or_default();
+
+    // The producer names the question, which is the first record of its topic, as the cause of the answer.
+    let mut cluster = Cluster::from_arguments("questions", 1).await?;
+    let answers = cluster.extra_topic("answers").await?;
+    cluster.send(cluster.topic(), ["question"], &[])?;
+    let question = Channel::new(cluster.topic_id()?, 0).zip(Position::new(0));
+    let (channel, position) = question.ok_or("no such record")?;
+    let mut clock = CausalClock::default();
+    clock.record_sent(channel, position);
+    cluster.send(&answers, ["answer"], &[(HEADER, &clock.stamp())])?;
+    cluster.send(
+        &answers,
+        (0..OTHERS).map(|other| format!("other-{other}")),
+        &[],
+    )?;
+
+    println!("\nNow an answer comes first in its topic, while its question is slow in another.");
+    let engine = Keyway::builder(cluster.client())
+        .group(cluster.group())
+        .topics([cluster.topic(), &answers])
+        .start_at(StartAt::Earliest)
+        .causal(Causal::default())
+        .async_handler(move |record: Record| async move {
+            let key = String::from_utf8_lossy(record.key().unwrap_or_default()).into_owned();
+            while key == "question" && !IS_RELEASED.load(Ordering::Relaxed) {
+                sleep(Duration::from_millis(10)).await;
+            }
+            DONE.lock()
+                .map(|mut done| done.push(key))
+                .map_err(|_| "poisoned")
+        })
+        .build()?
+        .start()?;
+    let waiting = || {
+        engine
+            .status()
+            .causal
+            .as_ref()
+            .map_or(0, |causal| causal.held)
+    };
+    until("the other keys are done", || {
+        done().len() as u64 >= OTHERS && waiting() == 1
+    })
+    .await?;
+    println!("The answer waits for its cause. The {OTHERS} records behind it are done.");
+
+    IS_RELEASED.store(true, Ordering::Relaxed);
+    until("the answer is done", || done().len() as u64 == OTHERS + 2).await?;
+    engine.drain(Duration::from_secs(10));
+    engine.finished().await?;
+    cluster.clean_up().await?;
+    if done()[OTHERS as usize..] != ["question", "answer"] {
+        return Err("the answer ran before its question".into());
+    }
+    println!("It ran as soon as the question was done.");
     Ok(())
 }
 

@@ -76,7 +76,9 @@ pub(crate) const IN_ORDER: [&str; 3] = ["why?", "because", "it stays"];
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut cluster = Cluster::from_arguments("threads", 2).await?;
     if cluster.is_in_process() {
-        return Err("causal delivery needs a real cluster: -- --brokers HOST:PORT".into());
+        return Err(
+            "stages need transactions, and so a real cluster: -- --brokers HOST:PORT".into(),
+        );
     }
     let mut names = BTreeMap::from([(QUESTIONS.name(), cluster.topic().to_owned())]);
     for name in [ANSWERS.name(), MODERATION.name(), TIMELINE.name()] {

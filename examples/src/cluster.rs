@@ -5,12 +5,16 @@ use std::fmt;
 use std::ops::ControlFlow;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use keyway::causality::TopicId;
 use keyway::group::{Group, OpenTransactions};
+use keyway::offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway::rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use keyway::rdkafka::client::DefaultClientContext;
+use keyway::rdkafka::message::{Header, OwnedHeaders};
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use keyway::rider::read;
 use keyway::testing::MockBroker;
-use keyway::{ClientConfig, Record};
+use keyway::{ClientConfig, Record, Rider};
 
 /// The shortest session timeout that real brokers accept by default.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
@@ -228,14 +232,78 @@ impl Cluster {
         Ok(producer.flush(DELIVERY_TIMEOUT)?)
     }
 
+    /// Produces a record with these headers for each key.
+    ///
+    /// # Errors
+    /// If the brokers reject them.
+    pub fn send(
+        &self,
+        topic: &str,
+        keys: impl IntoIterator<Item = impl AsRef<str>>,
+        headers: &[(&str, &[u8])],
+    ) -> Result<(), Box<dyn Error>> {
+        let producer: BaseProducer = self.bare_client().create()?;
+        let headers = headers
+            .iter()
+            .fold(OwnedHeaders::new(), |all, &(key, value)| {
+                all.insert(Header {
+                    key,
+                    value: Some(value),
+                })
+            });
+        for key in keys {
+            let record = BaseRecord::to(topic).key(key.as_ref()).payload("");
+            producer
+                .send(record.headers(headers.clone()))
+                .map_err(|(error, _)| error)?;
+        }
+        Ok(producer.flush(DELIVERY_TIMEOUT)?)
+    }
+
+    fn open_group(&self) -> Result<Group, Box<dyn Error>> {
+        let mut client = self.bare_client();
+        client.set("group.id", self.group());
+        Ok(Group::open(
+            &client,
+            DELIVERY_TIMEOUT,
+            OpenTransactions::WaitFor,
+        )?)
+    }
+
+    /// Returns the id of the topic.
+    ///
+    /// # Errors
+    /// If the brokers report none.
+    pub fn topic_id(&self) -> Result<TopicId, Box<dyn Error>> {
+        let id = self.open_group()?.topic_id(self.topic())?;
+        Ok(id.ok_or("the brokers report no topic ids: use Kafka 2.8 or later")?)
+    }
+
+    /// Returns the rider of each partition of the topic that the group has committed.
+    ///
+    /// # Errors
+    /// If the commits can't be read.
+    pub fn committed_riders(&self) -> Result<Vec<(i32, Rider)>, Box<dyn Error>> {
+        let group = self.open_group()?;
+        let commits = group.commits_of(&group.partitions_of(self.topic())?)?;
+        let mut riders = Vec::new();
+        for (at, commit) in commits {
+            let Some(commit) = commit? else { continue };
+            let offset = Offset::new(commit.offset).ok_or("a negative offset")?;
+            riders.push((
+                at.partition,
+                read(offset, &commit.metadata, DEFAULT_MAX_WINDOW).rider,
+            ));
+        }
+        Ok(riders)
+    }
+
     /// Visits the records of a topic as a `read_committed` consumer sees them, in order within each partition.
     ///
     /// # Errors
     /// If the topic can't be read.
     pub fn read(&self, topic: &str, mut visit: impl FnMut(&Record)) -> Result<(), Box<dyn Error>> {
-        let mut client = self.bare_client();
-        client.set("group.id", self.group());
-        let group = Group::open(&client, DELIVERY_TIMEOUT, OpenTransactions::WaitFor)?;
+        let group = self.open_group()?;
         let from: Vec<_> = group
             .partitions_of(topic)?
             .into_iter()
