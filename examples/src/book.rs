@@ -24,6 +24,8 @@ mod monitoring {}
 mod outputs {}
 #[doc = include_str!("../../docs/overload.md")]
 mod overload {}
+#[doc = include_str!("../../docs/riders.md")]
+mod riders {}
 #[doc = include_str!("../../docs/running.md")]
 mod running {}
 #[doc = include_str!("../../docs/start.md")]
