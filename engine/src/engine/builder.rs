@@ -2,6 +2,8 @@
 //! wrong.
 
 // These modules are not sorted, since rustdoc lists the methods of `Builder` in this order.
+mod essentials;
+
 mod options;
 
 mod routes;

@@ -10,6 +10,7 @@ use crate::api::record::Record;
 use crate::api::stream::RecordStream;
 use crate::config::route::Route;
 
+/// # Handlers with state, and streams
 impl Builder {
     /// Sets an async handler that gets a clone of `state` with each record; see [`Route::async_handler_with`].
     pub fn async_handler_with<S, O, F>(

@@ -12,6 +12,7 @@ use crate::api::record::Record;
 use crate::api::rider::Assigned;
 use crate::api::trace::Tracing;
 
+/// # Hooks
 impl Builder {
     /// Adds an observer. Observers are called in the order in which they were added, after that of
     /// [`observer`](Self::observer). Libraries should use this method, since it never replaces the application's
@@ -76,6 +77,7 @@ impl Builder {
     }
 }
 
+/// # Tracing
 impl Builder {
     /// Turns on [tracing](crate::trace) for all routes: each attempt, output and commit gets a span, and outputs get the headers
     /// `traceparent` and `tracestate`. Default: off.

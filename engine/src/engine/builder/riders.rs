@@ -8,6 +8,7 @@ use keyway_rider::RiderState;
 use super::Builder;
 use crate::api::rider::{Assigned, RiderContext, Riders, state_factory};
 
+/// # Riders
 impl Builder {
     /// Sets the function that supplies *riders*: a few bytes of the application's own that are committed beside a
     /// partition's offset. [`Builder::on_assigned`] gets them back when the partition is assigned. Default: none.

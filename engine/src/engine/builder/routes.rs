@@ -8,7 +8,6 @@ use keyway_offsets::KeySelector;
 
 use super::Builder;
 use crate::api::bounds::{BatchHandlerResult, HandlerResult};
-use crate::api::dead_letters::DeadLetters;
 use crate::api::errors::build::{BuildError, MAX_DURATION, in_range};
 use crate::api::handler::Handler;
 
@@ -16,62 +15,98 @@ use crate::api::record::Record;
 use crate::base::runbook;
 use crate::config::circuit_breaker::Circuit;
 use crate::config::limits::{Rate, check_concurrency};
-use crate::config::retry::Retry;
 use crate::config::route::{LaneRule, Route, RoutePlan, RouteSettings};
 
+/// # Ordering
 impl Builder {
-    /// Adds a topic with a route of its own: its handler, workers and settings. A name that begins with `^` is a pattern;
-    /// see [`topic_pattern`](Self::topic_pattern).
-    ///
-    /// The route uses its own settings first, then those of [`Builder::defaults`]. It inherits nothing from the default
-    /// route.
-    ///
-    /// If a topic is given by name and also matches a pattern, the name's route wins. Among several patterns the first
-    /// one given wins, and those of the default route come last.
-    pub fn topic(mut self, topic: impl Into<String>, route: Route) -> Self {
-        self.topic_routes.push((topic.into(), route));
-        self
+    /// Sets which records of the default route run one after another; see [`Route::ordering`].
+    pub fn ordering(self, ordering: Ordering) -> Self {
+        self.change_default_route(move |route| route.ordering(ordering))
     }
 
-    /// Sets the default route: the handler, and its settings, of all topics without a route of their own.
-    pub fn route(mut self, route: Route) -> Self {
-        self.route = Some(route);
-        self
+    /// Orders the records of the default route by a header or a key prefix; see [`Route::order_by`].
+    pub fn order_by(self, selector: KeySelector) -> Self {
+        self.change_default_route(move |route| route.order_by(selector))
     }
 
-    /// Replaces the default route's handler, and keeps its settings.
-    pub(super) fn with_handler_of(mut self, route: Route) -> Self {
-        match self.route.take() {
-            Some(previous) => self.route(route.with_settings_of(previous)),
-            None => self.route(route),
-        }
-    }
-
-    /// Sets a blocking handler, on a pool of threads, for the default route; see [`Route::handler`].
-    pub fn handler<O: HandlerResult>(
+    /// Sets a function that chooses the lanes of the default route; see [`Route::lane_by`].
+    pub fn lane_by<K: std::hash::Hash>(
         self,
-        handler: impl Fn(&Record) -> O + Send + Sync + 'static,
+        lane: impl Fn(&Record) -> K + Send + Sync + 'static,
     ) -> Self {
-        self.with_handler_of(Route::handler(handler))
+        self.change_default_route(move |route| route.lane_by(lane))
+    }
+}
+
+/// # Failures
+impl Builder {
+    /// Sets one delay for all retries of the default route; see [`Route::retry_delay`].
+    pub fn retry_delay(self, delay: Duration) -> Self {
+        self.change_default_route(move |route| route.retry_delay(delay))
     }
 
-    /// Sets a CPU-bound handler, on a rayon pool, for the default route; see [`Route::cpu_handler`].
-    pub fn cpu_handler<O: HandlerResult>(
-        self,
-        handler: impl Fn(&Record) -> O + Send + Sync + 'static,
-    ) -> Self {
-        self.with_handler_of(Route::cpu_handler(handler))
+    /// Adds a circuit breaker to the default route; see [`Route::circuit`].
+    #[doc(alias = "circuit_breaker")]
+    pub fn circuit(self, circuit: Circuit) -> Self {
+        self.change_default_route(move |route| route.circuit(circuit))
     }
 
-    /// Sets an async handler, on tokio, for the default route; see [`Route::async_handler`].
-    pub fn async_handler<O, F>(self, handler: impl Fn(Record) -> F + Send + Sync + 'static) -> Self
-    where
-        O: HandlerResult,
-        F: Future<Output = O> + Send + 'static,
-    {
-        self.with_handler_of(Route::async_handler(handler))
+    /// Sets how long a call of the default route's async handler may take; see [`Route::timeout`].
+    pub fn timeout(self, limit: Duration) -> Self {
+        self.change_default_route(move |route| route.timeout(limit))
     }
 
+    /// Sets after what time a call of the default route counts as stuck; see [`Route::stuck_after`].
+    pub fn stuck_after(self, time: Duration) -> Self {
+        self.change_default_route(move |route| route.stuck_after(time))
+    }
+
+    /// Sets how many stuck calls of the default route are replaced; see [`Route::replace_stuck`].
+    pub fn replace_stuck(self, calls: u32) -> Self {
+        self.change_default_route(move |route| route.replace_stuck(calls))
+    }
+
+    /// Allows output loops on the default route; see [`Route::allow_output_loops`].
+    pub fn allow_output_loops(self) -> Self {
+        self.change_default_route(Route::allow_output_loops)
+    }
+}
+
+/// # Overload control
+impl Builder {
+    /// Sets whether latency limits the default route's concurrency; see [`Route::adaptive`].
+    pub fn adaptive(self, mode: Adaptive) -> Self {
+        self.change_default_route(move |route| route.adaptive(mode))
+    }
+
+    /// Limits the rate of each topic of the default route; see [`Route::topic_rate`].
+    pub fn topic_rate(self, rate: Rate) -> Self {
+        self.change_default_route(move |route| route.topic_rate(rate))
+    }
+
+    /// Limits the rate of each key of the default route; see [`Route::key_rate`].
+    pub fn key_rate(self, rate: Rate) -> Self {
+        self.change_default_route(move |route| route.key_rate(rate))
+    }
+
+    /// Delays the records of the default route; see [`Route::delay`].
+    pub fn delay(self, delay: Duration) -> Self {
+        self.change_default_route(move |route| route.delay(delay))
+    }
+
+    /// Sheds the default route's old records; see [`Route::expire_after`].
+    pub fn expire_after(self, age: Duration, then: Exhausted) -> Self {
+        self.change_default_route(move |route| route.expire_after(age, then))
+    }
+
+    /// Runs only the newest waiting record of each key on the default route; see [`Route::latest_wins`].
+    pub fn latest_wins(self) -> Self {
+        self.change_default_route(Route::latest_wins)
+    }
+}
+
+/// # Batches
+impl Builder {
     /// Sets a handler of batches, on a pool of threads, for the default route; see [`Route::batch_handler`].
     pub fn batch_handler<O: BatchHandlerResult>(
         self,
@@ -98,6 +133,49 @@ impl Builder {
         F: Future<Output = O> + Send + 'static,
     {
         self.with_handler_of(Route::async_batch_handler(handler))
+    }
+
+    /// Sets the maximum number of records in a batch of the default route; see [`Route::batch_max`].
+    pub fn batch_max(self, records: usize) -> Self {
+        self.change_default_route(move |route| route.batch_max(records))
+    }
+
+    /// Sets the maximum size of a batch of the default route; see [`Route::batch_bytes`].
+    pub fn batch_bytes(self, bytes: usize) -> Self {
+        self.change_default_route(move |route| route.batch_bytes(bytes))
+    }
+
+    /// Sets how long the default route waits for a batch to fill; see [`Route::batch_wait`].
+    pub fn batch_wait(self, wait: Duration) -> Self {
+        self.change_default_route(move |route| route.batch_wait(wait))
+    }
+
+    /// Allows several records of one lane in one batch of the default route; see
+    /// [`Route::batch_same_lane`].
+    pub fn batch_same_lane(self, allowed: bool) -> Self {
+        self.change_default_route(move |route| route.batch_same_lane(allowed))
+    }
+}
+
+/// # Routes
+impl Builder {
+    /// Adds a topic with a route of its own: its handler, workers and settings. A name that begins with `^` is a pattern;
+    /// see [`topic_pattern`](Self::topic_pattern).
+    ///
+    /// The route uses its own settings first, then those of [`Builder::defaults`]. It inherits nothing from the default
+    /// route.
+    ///
+    /// If a topic is given by name and also matches a pattern, the name's route wins. Among several patterns the first
+    /// one given wins, and those of the default route come last.
+    pub fn topic(mut self, topic: impl Into<String>, route: Route) -> Self {
+        self.topic_routes.push((topic.into(), route));
+        self
+    }
+
+    /// Sets the default route: the handler, and its settings, of all topics without a route of their own.
+    pub fn route(mut self, route: Route) -> Self {
+        self.route = Some(route);
+        self
     }
 
     /// Changes the settings that all routes have in common: the default route and those of [`Builder::topic`]. A route's own
@@ -133,70 +211,12 @@ impl Builder {
         self
     }
 
-    fn change_default_route(mut self, change: impl FnOnce(Route) -> Route) -> Self {
-        let settings = std::mem::take(&mut self.route_settings);
-        // The builder's own setters never set a handler.
-        self.route_settings = Route::change_settings(settings, change).unwrap_or_default();
-        self
-    }
-
-    /// Sets which records of the default route run one after another; see [`Route::ordering`].
-    pub fn ordering(self, ordering: Ordering) -> Self {
-        self.change_default_route(move |route| route.ordering(ordering))
-    }
-
-    /// Orders the records of the default route by a header or a key prefix; see [`Route::order_by`].
-    pub fn order_by(self, selector: KeySelector) -> Self {
-        self.change_default_route(move |route| route.order_by(selector))
-    }
-
-    /// Sets a function that chooses the lanes of the default route; see [`Route::lane_by`].
-    pub fn lane_by<K: std::hash::Hash>(
+    /// Sets a CPU-bound handler, on a rayon pool, for the default route; see [`Route::cpu_handler`].
+    pub fn cpu_handler<O: HandlerResult>(
         self,
-        lane: impl Fn(&Record) -> K + Send + Sync + 'static,
+        handler: impl Fn(&Record) -> O + Send + Sync + 'static,
     ) -> Self {
-        self.change_default_route(move |route| route.lane_by(lane))
-    }
-
-    /// Sets how many calls the default route makes at once; see [`Route::concurrency`].
-    #[doc(alias = "max_in_flight")]
-    pub fn concurrency(self, calls: u32) -> Self {
-        self.change_default_route(move |route| route.concurrency(calls))
-    }
-
-    /// Sets whether latency limits the default route's concurrency; see [`Route::adaptive`].
-    pub fn adaptive(self, mode: Adaptive) -> Self {
-        self.change_default_route(move |route| route.adaptive(mode))
-    }
-
-    /// Delays the records of the default route; see [`Route::delay`].
-    pub fn delay(self, delay: Duration) -> Self {
-        self.change_default_route(move |route| route.delay(delay))
-    }
-
-    /// Sheds the default route's old records; see [`Route::expire_after`].
-    pub fn expire_after(self, age: Duration, then: Exhausted) -> Self {
-        self.change_default_route(move |route| route.expire_after(age, then))
-    }
-
-    /// Runs only the newest waiting record of each key on the default route; see [`Route::latest_wins`].
-    pub fn latest_wins(self) -> Self {
-        self.change_default_route(Route::latest_wins)
-    }
-
-    /// Limits the rate of each topic of the default route; see [`Route::topic_rate`].
-    pub fn topic_rate(self, rate: Rate) -> Self {
-        self.change_default_route(move |route| route.topic_rate(rate))
-    }
-
-    /// Limits the rate of each key of the default route; see [`Route::key_rate`].
-    pub fn key_rate(self, rate: Rate) -> Self {
-        self.change_default_route(move |route| route.key_rate(rate))
-    }
-
-    /// Sets how long a call of the default route's async handler may take; see [`Route::timeout`].
-    pub fn timeout(self, limit: Duration) -> Self {
-        self.change_default_route(move |route| route.timeout(limit))
+        self.with_handler_of(Route::cpu_handler(handler))
     }
 
     /// Polls all calls of the default route's async handler in one tokio task; see [`Route::single_task`].
@@ -204,61 +224,19 @@ impl Builder {
         self.change_default_route(Route::single_task)
     }
 
-    /// Sets after what time a call of the default route counts as stuck; see [`Route::stuck_after`].
-    pub fn stuck_after(self, time: Duration) -> Self {
-        self.change_default_route(move |route| route.stuck_after(time))
+    /// Replaces the default route's handler, and keeps its settings.
+    pub(super) fn with_handler_of(mut self, route: Route) -> Self {
+        match self.route.take() {
+            Some(previous) => self.route(route.with_settings_of(previous)),
+            None => self.route(route),
+        }
     }
 
-    /// Sets how many stuck calls of the default route are replaced; see [`Route::replace_stuck`].
-    pub fn replace_stuck(self, calls: u32) -> Self {
-        self.change_default_route(move |route| route.replace_stuck(calls))
-    }
-
-    /// Sets the dead-letter topic of the default route; see [`Route::dead_letters`].
-    pub fn dead_letters(self, letters: DeadLetters) -> Self {
-        self.change_default_route(move |route| route.dead_letters(letters))
-    }
-
-    /// Allows output loops on the default route; see [`Route::allow_output_loops`].
-    pub fn allow_output_loops(self) -> Self {
-        self.change_default_route(Route::allow_output_loops)
-    }
-
-    /// Sets the retry policy of the default route; see [`Route::retry`].
-    pub fn retry(self, retry: Retry) -> Self {
-        self.change_default_route(move |route| route.retry(retry))
-    }
-
-    /// Adds a circuit breaker to the default route; see [`Route::circuit`].
-    #[doc(alias = "circuit_breaker")]
-    pub fn circuit(self, circuit: Circuit) -> Self {
-        self.change_default_route(move |route| route.circuit(circuit))
-    }
-
-    /// Sets one delay for all retries of the default route; see [`Route::retry_delay`].
-    pub fn retry_delay(self, delay: Duration) -> Self {
-        self.change_default_route(move |route| route.retry_delay(delay))
-    }
-
-    /// Sets the maximum number of records in a batch of the default route; see [`Route::batch_max`].
-    pub fn batch_max(self, records: usize) -> Self {
-        self.change_default_route(move |route| route.batch_max(records))
-    }
-
-    /// Sets the maximum size of a batch of the default route; see [`Route::batch_bytes`].
-    pub fn batch_bytes(self, bytes: usize) -> Self {
-        self.change_default_route(move |route| route.batch_bytes(bytes))
-    }
-
-    /// Sets how long the default route waits for a batch to fill; see [`Route::batch_wait`].
-    pub fn batch_wait(self, wait: Duration) -> Self {
-        self.change_default_route(move |route| route.batch_wait(wait))
-    }
-
-    /// Allows several records of one lane in one batch of the default route; see
-    /// [`Route::batch_same_lane`].
-    pub fn batch_same_lane(self, allowed: bool) -> Self {
-        self.change_default_route(move |route| route.batch_same_lane(allowed))
+    pub(super) fn change_default_route(mut self, change: impl FnOnce(Route) -> Route) -> Self {
+        let settings = std::mem::take(&mut self.route_settings);
+        // The builder's own setters never set a handler.
+        self.route_settings = Route::change_settings(settings, change).unwrap_or_default();
+        self
     }
 
     #[allow(clippy::type_complexity, reason = "a private result with one caller")]

@@ -106,6 +106,7 @@ struct CircuitSettings {
     probes: Option<Parsed<u32>>,
 }
 
+/// # Settings from a file
 impl Builder {
     /// Applies settings on top of the builder's current ones, so call it last. Unset fields keep their values, also
     /// within a retry policy and a circuit breaker. [`Builder::build`] checks the ranges.

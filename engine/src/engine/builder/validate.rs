@@ -78,6 +78,7 @@ const MAX_PARTITION_BUFFER: usize = usize::MAX >> 8;
 /// and short enough not to stall the rebalance.
 const DEFAULT_REVOKE_WAIT: Duration = Duration::from_secs(10);
 
+/// # Building
 impl Builder {
     /// Checks the configuration. Opens no connection and starts no thread.
     ///

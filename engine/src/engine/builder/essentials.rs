@@ -1,0 +1,97 @@
+//! The builder methods that most services need.
+
+use std::future::Future;
+
+use super::Builder;
+use crate::api::bounds::{GroupId, HandlerResult};
+use crate::api::dead_letters::DeadLetters;
+use crate::api::record::Record;
+use crate::config::resolved::StartAt;
+use crate::config::retry::Retry;
+use crate::config::route::Route;
+use crate::kafka::check_builder_property;
+
+/// # What most services need
+impl Builder {
+    /// Sets the consumer group. Required, here or as the property `group.id`.
+    pub fn group<Via>(self, group: impl GroupId<Via>) -> Self {
+        self.property("group.id", &group.into_group_id())
+    }
+
+    /// Adds topics to consume with the default route. One that begins with `^` is a pattern; see
+    /// [`topic_pattern`](Self::topic_pattern).
+    pub fn topics<T: Into<String>>(mut self, topics: impl IntoIterator<Item = T>) -> Self {
+        self.topics.extend(topics.into_iter().map(Into::into));
+        self
+    }
+
+    /// Sets where a partition without a committed offset starts. Default: the value of `auto.offset.reset`, else
+    /// [`StartAt::Latest`], as in Kafka's own clients.
+    #[doc(alias = "auto.offset.reset")]
+    pub fn start_at(mut self, start: StartAt) -> Self {
+        self.start = Some(start);
+        self
+    }
+
+    /// Sets a librdkafka property, such as `session.timeout.ms`. [`Builder::build`] rejects those that would break the
+    /// engine.
+    ///
+    /// `enable.auto.commit=true` is rejected here, since the engine commits. In the
+    /// [`ClientConfig`](crate::ClientConfig) given to [`Keyway::builder`](crate::Keyway::builder) it is accepted and
+    /// has no effect, since a configuration shared with other consumers often has it.
+    pub fn property(mut self, name: &str, value: &str) -> Self {
+        if matches!(name, "enable.auto.commit" | "auto.commit.enable") {
+            self.auto_commit_error = check_builder_property(name, value).err();
+        }
+        self.client.set(name, value);
+        self
+    }
+
+    /// Sets an async handler, on tokio, for the default route; see [`Route::async_handler`].
+    pub fn async_handler<O, F>(self, handler: impl Fn(Record) -> F + Send + Sync + 'static) -> Self
+    where
+        O: HandlerResult,
+        F: Future<Output = O> + Send + 'static,
+    {
+        self.with_handler_of(Route::async_handler(handler))
+    }
+
+    /// Sets a blocking handler, on a pool of threads, for the default route; see [`Route::handler`].
+    pub fn handler<O: HandlerResult>(
+        self,
+        handler: impl Fn(&Record) -> O + Send + Sync + 'static,
+    ) -> Self {
+        self.with_handler_of(Route::handler(handler))
+    }
+
+    /// Sets how many calls the default route makes at once; see [`Route::concurrency`].
+    #[doc(alias = "max_in_flight")]
+    pub fn concurrency(self, calls: u32) -> Self {
+        self.change_default_route(move |route| route.concurrency(calls))
+    }
+
+    /// Sets the retry policy of the default route; see [`Route::retry`].
+    pub fn retry(self, retry: Retry) -> Self {
+        self.change_default_route(move |route| route.retry(retry))
+    }
+
+    /// Sets the dead-letter topic of the default route; see [`Route::dead_letters`].
+    pub fn dead_letters(self, letters: DeadLetters) -> Self {
+        self.change_default_route(move |route| route.dead_letters(letters))
+    }
+
+    /// Turns on key isolation: a stuck or slow key no longer stalls its partition. Its backlog stays in Kafka, the commit
+    /// stores an offset for that key, and a second consumer reads the backlog when the key can continue. Default: off.
+    ///
+    /// Turn it on once all members of the group run 0.1.2 or later: older ones discard such commits and reprocess
+    /// records, or stop if they use transactions. It applies to routes that order by key or with
+    /// [`order_by`](Self::order_by), except with `batch_same_lane`, `latest_wins`, causal delivery or [`MapFormat::Java`].
+    ///
+    /// The topic's retention must outlast the backlog. Hooks of [`prepare`](Self::prepare) and
+    /// [`commit_outputs`](Self::commit_outputs) must call `is_complete_for`: `is_complete` stops the engine.
+    #[doc(alias("key isolation", "head-of-line blocking", "hot key", "poison pill"))]
+    pub fn defer_keys(mut self, enabled: bool) -> Self {
+        self.key_isolation.defers_keys = enabled;
+        self
+    }
+}
