@@ -319,3 +319,23 @@ fn command_forgets_topics_and_skips_wakes() {
         (Some(&b"!"[..]), None, Some(kept.1))
     );
 }
+
+#[test]
+fn group_tools_read_sections() {
+    let forum = ForumFixture::new();
+    let member = forum
+        .member("only")
+        .with(|builder| builder.rider(|_| Some(b"hi".to_vec())))
+        .start();
+    forum.produce_question(QUESTION_PARTITION);
+    member.until_completed(1);
+    member.end();
+    for partition in partitions(&group(&forum.world, "inspect", &[])) {
+        assert_eq!(partition["rider"]["sections"]["application"]["hex"], "6869");
+        assert!(partition["causal_shard"].is_object(), "{partition}");
+    }
+    for partition in partitions(&group(&forum.world, "reset", &["--to-earliest"])) {
+        let effects = [&partition["rider"], &partition["causal_shard"]];
+        assert_eq!(effects, ["removed", "removed"], "{partition}");
+    }
+}

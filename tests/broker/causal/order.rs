@@ -245,3 +245,37 @@ fn forum_example_runs_causes_first() {
     assert!(causal.contains(" 0 of them before"), "{stdout}");
     assert!(!causal.contains("; 0 had to wait"), "{stdout}");
 }
+
+#[test]
+fn each_member_names_the_stuck_cause() {
+    let forum = ForumFixture::new();
+    let world = &forum.world;
+    world.fail(|partition, offset| (partition, offset) == (QUESTION_PARTITION, 0));
+    let members = ["one", "two"].map(|name| forum.member(name).start());
+    members.iter().for_each(|member| member.until_assigned(2));
+    let stamp = clock_after(&[forum.produce_question(QUESTION_PARTITION)]).stamp();
+    let answer =
+        |partition| Written::from((Some(partition), Some("a"), "!")).header(HEADER, Some(&stamp));
+    world
+        .cluster
+        .produce(&forum.answer_topic, [0, 1].map(answer));
+    let cause = format!(
+        "records wait for a cause: {}/{QUESTION_PARTITION}/0",
+        world.topic
+    );
+    for member in &members {
+        member.until("the cause is named", |status| {
+            status
+                .troubles
+                .iter()
+                .any(|trouble| trouble.to_string() == cause)
+        });
+    }
+    world.heal();
+    for member in members {
+        member.until("the answer runs", |status| {
+            status.troubles.is_empty() && status.lag() == 0
+        });
+        member.end();
+    }
+}
