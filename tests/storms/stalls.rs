@@ -89,10 +89,10 @@ pub(crate) fn longest_stall(events: &[Event], feeds: &[ProducedBatch]) -> Stall 
                 if let (Kind::Done, Some(offset)) = (event.kind, event.offset) {
                     partition.finished.insert(offset.get());
                 }
-                if let Some((member, since)) = &mut partition.owner {
-                    if *member == event.member {
-                        *since = event.ns;
-                    }
+                if let Some((member, since)) = &mut partition.owner
+                    && *member == event.member
+                {
+                    *since = event.ns;
                 }
             }
             _ => {}

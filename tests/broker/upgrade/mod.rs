@@ -164,7 +164,7 @@ fn previous_release_shares_deferred_keys() {
 
     for program in [current, previous, current] {
         let record = |n: usize| {
-            let value = if n % KEYS == 0 {
+            let value = if n.is_multiple_of(KEYS) {
                 "x".repeat(8_000)
             } else {
                 String::new()

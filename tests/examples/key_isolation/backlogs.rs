@@ -35,7 +35,7 @@ fn one_pass(topic: &Topic, records: u64, defers_keys: bool) -> (Duration, Durati
 pub(crate) fn stuck_keys(records: u64, rounds: u64) {
     let topic = Topic::new();
     let key = |n: u32| {
-        if n % 10 == 0 {
+        if n.is_multiple_of(10) {
             HEALTHY_KEYS + n / 10 % STUCK_KEYS
         } else {
             n % HEALTHY_KEYS

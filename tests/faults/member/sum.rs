@@ -13,9 +13,9 @@ pub(crate) struct Effect {
 /// Adds a record's number to an order-sensitive sum. Returns `None` for a record that must fail.
 pub(crate) fn add(sum: u64, number: u64) -> Option<Effect> {
     let sum = sum.wrapping_mul(1_000_003).wrapping_add(number + 1);
-    let clears = number % 97 == 0;
-    (number % BAD_EVERY != 0).then_some(Effect {
+    let clears = number.is_multiple_of(97);
+    (!number.is_multiple_of(BAD_EVERY)).then_some(Effect {
         state: (!clears).then_some(sum),
-        output: (clears || number % 3 != 0).then_some(sum),
+        output: (clears || !number.is_multiple_of(3)).then_some(sum),
     })
 }
