@@ -85,7 +85,8 @@ impl Builder {
     ///
     /// Turn it on once all members of the group run 0.1.2 or later: older ones discard such commits and reprocess
     /// records, or stop if they use transactions. It applies to routes that order by key or with
-    /// [`order_by`](Self::order_by), except with `batch_same_lane`, `latest_wins`, causal delivery or [`MapFormat::Java`].
+    /// [`order_by`](Self::order_by), except with `batch_same_lane`, `latest_wins`, causal delivery or
+    /// [`MapFormat::Java`](crate::MapFormat::Java).
     ///
     /// The topic's retention must outlast the backlog. Hooks of [`prepare`](Self::prepare) and
     /// [`commit_outputs`](Self::commit_outputs) must call `is_complete_for`: `is_complete` stops the engine.
