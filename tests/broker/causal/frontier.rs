@@ -327,8 +327,12 @@ fn group_tools_read_sections() {
         .member("only")
         .with(|builder| builder.rider(|_| Some(b"hi".to_vec())))
         .start();
-    forum.produce_question(QUESTION_PARTITION);
-    member.until_completed(1);
+    // A reset keeps the metadata of a partition that it doesn't move.
+    for topic in [&forum.world.topic, &forum.answer_topic] {
+        let records = [0, 1].map(|partition| (Some(partition), Some("q"), "?"));
+        forum.world.cluster.produce(topic, records);
+    }
+    member.until_completed(4);
     member.end();
     for partition in partitions(&group(&forum.world, "inspect", &[])) {
         assert_eq!(partition["rider"]["sections"]["application"]["hex"], "6869");

@@ -1,5 +1,7 @@
 //! Which records wait for their causes, and when a member stops because it can't keep the order.
 
+use keyway_tests::world::Protocol;
+
 use super::*;
 
 #[test]
@@ -251,7 +253,8 @@ fn each_member_names_the_stuck_cause() {
     let forum = ForumFixture::new();
     let world = &forum.world;
     world.fail(|partition, offset| (partition, offset) == (QUESTION_PARTITION, 0));
-    let members = ["one", "two"].map(|name| forum.member(name).start());
+    // The range assignor gives each member a partition of each topic.
+    let members = ["one", "two"].map(|name| forum.member(name).protocol(Protocol::Range).start());
     members.iter().for_each(|member| member.until_assigned(2));
     let stamp = clock_after(&[forum.produce_question(QUESTION_PARTITION)]).stamp();
     let answer =

@@ -22,10 +22,6 @@ use super::{Mode, RIDER};
 /// may read the commit before that.
 const MAX_EVENT_DELAY: u64 = 300_000_000;
 
-/// The maximum time between the events of one commit request, in nanoseconds. Handler and `held` events may come in
-/// between.
-const MAX_REQUEST_SPAN: u64 = 50_000_000;
-
 /// The maximum time between reading the group's commits and logging the assignment, in nanoseconds.
 const MAX_ASSIGNMENT_DELAY: u64 = 2_000_000_000;
 
@@ -258,10 +254,10 @@ impl<'a> Checker<'a> {
         }
         let mut state = ReplayState::default();
         for (when, &(process, at)) in merged_events.iter().enumerate() {
-            let event = &processes[process].1.events[at];
-            match event.kind {
-                Kind::Committed => self.check_commit(&mut state, process, event),
-                _ => self.apply_event(&mut state, when, process, event),
+            let events = &processes[process].1.events[at..];
+            match events[0].kind {
+                Kind::Committed => self.check_commit(&mut state, process, events),
+                _ => self.apply_event(&mut state, when, process, &events[0]),
             }
         }
         for (record, starts) in self.starts.iter().enumerate() {
@@ -359,8 +355,9 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Checks one partition's commit.
-    fn check_commit(&mut self, state: &mut ReplayState, process: usize, event: &Event) {
+    /// Checks one partition's commit, which is the first of its process's remaining `events`.
+    fn check_commit(&mut self, state: &mut ReplayState, process: usize, events: &[Event]) {
+        let event = &events[0];
         self.counts.commits += 1;
         self.check_overdue_commits(state, event.ns);
         let (Some(tp), Some(offset)) = (self.partition_of(event), event.offset) else {
@@ -381,12 +378,12 @@ impl<'a> Checker<'a> {
             for cause in self.causes_of(effect) {
                 let tp = self.partition_of_record(cause);
                 let owned = state.owned.get(&process);
-                let late = match owned.is_some_and(|owned| owned.contains(&tp)) {
-                    true => MAX_REQUEST_SPAN,
-                    false => MAX_EVENT_DELAY,
+                let until = match owned.is_some_and(|owned| owned.contains(&tp)) {
+                    true => end_of_request(events) + 1,
+                    false => event.ns + MAX_EVENT_DELAY,
                 };
                 if !state.is_complete(tp, cause) {
-                    state.awaited_commits.push((event.ns + late, effect, cause));
+                    state.awaited_commits.push((until, effect, cause));
                 }
             }
         }
@@ -573,6 +570,15 @@ impl<'a> Checker<'a> {
             }
         }
     }
+}
+
+/// Returns the latest time at which the commit request of the first event may have been logged. It has one event per
+/// partition, and the thread may stall between them.
+fn end_of_request(events: &[Event]) -> u64 {
+    let mut partitions = BTreeSet::new();
+    let commits = events.iter().filter(|event| event.kind == Kind::Committed);
+    let request = commits.take_while(|event| partitions.insert((&event.topic, event.partition)));
+    request.last().map_or(0, |event| event.ns)
 }
 
 /// Returns the causes in `wanted` that `found` does not cover.
