@@ -5,7 +5,7 @@
 use keyway_core::Mutant;
 use keyway_sim::CoreSim;
 use keyway_sim::driver::MutantHunt;
-use keyway_sim::keys::{KeySim, OverloadSim};
+use keyway_sim::features::{KeySim, OverloadSim};
 
 #[test]
 fn every_mutant_is_caught() {

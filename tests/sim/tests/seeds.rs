@@ -3,7 +3,7 @@
 
 use keyway_sim::CoreSim;
 use keyway_sim::driver::{Budget, assert_deterministic, check_seeds};
-use keyway_sim::keys::{Event, KeySim, OverloadSim};
+use keyway_sim::features::{Event, KeySim, OverloadSim};
 
 #[test]
 fn invariants_hold_and_all_events_occur() {
