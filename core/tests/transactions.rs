@@ -405,3 +405,22 @@ fn check_disabled_writes(bytes: u32) {
     assert_eq!(planned, None);
     assert!(fixture.core.is_settled(SLOT) && !fixture.core.is_clean(SLOT));
 }
+
+/// The older records of a partition that commits nothing must not use up the size limit.
+#[test]
+fn backoff_leaves_the_size_limit_to_others() {
+    let mut config = transactional(pool(4));
+    config.commit.interval = Duration::ZERO;
+    let mut fixture = Fixture::with_partitions(config, 2);
+    fixture.core.slow_start_transactions(100);
+    fixture.arrive(&[(0, "a"), (1, "b")]);
+    fixture.stage(&[0], 100);
+    fixture.stage(&[1], 100);
+    fixture.respond(CommitAnswer::Repeat);
+    fixture.arrive_at(1, &[(0, "c")]);
+    fixture.done_at(1, &[0]);
+    fixture.with(|core, now| core.commit_now(CommitReason::Periodic, None, now));
+    fixture.respond(CommitAnswer::Stored);
+    assert_eq!(fixture.core.counters().completed, 1);
+    assert!(fixture.open_transaction.is_none());
+}

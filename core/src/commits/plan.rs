@@ -95,7 +95,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             commits: self.commits,
             gate: self.gate,
         };
-        let size_bound = bounds.size_bound(request.slots);
+        let size_bound = bounds.size_bound(request.slots, now);
         let bound = match self.config.commit.transactional && keeps_cut {
             true => bounds.causal_bound(size_bound),
             false => size_bound,

@@ -143,7 +143,7 @@ impl CommitState {
     }
 
     /// Returns the time before which no commit is planned.
-    pub(super) fn not_before(&self) -> Timestamp {
+    pub(crate) fn not_before(&self) -> Timestamp {
         self.not_before
     }
 

@@ -4,7 +4,7 @@
 use super::{Carried, HoleMapBudget, StageOrder, Staging};
 use crate::commits::Commits;
 use crate::gate::Gate;
-use crate::ids::PartitionSlot;
+use crate::ids::{PartitionSlot, Timestamp};
 use crate::partition::Partition;
 
 /// Handler that computes where the next transaction ends in the staging order.
@@ -47,13 +47,17 @@ impl<P, G: Gate<P>> TransactionBound<'_, P, G> {
     /// Returns the staging sequence number up to which a transaction can be written within its timeout. The transaction
     /// includes at least one record that writes something; if writes are disabled, it ends before the first such
     /// record. `slots` are the transaction's partitions, or `None` for all.
-    pub(crate) fn size_bound(&mut self, slots: Option<&[PartitionSlot]>) -> StageOrder {
+    pub(crate) fn size_bound(
+        &mut self,
+        slots: Option<&[PartitionSlot]>,
+        now: Timestamp,
+    ) -> StageOrder {
         if self.staging.writes_disabled() {
             self.staging.set_hit_size_limit(false);
             return self.first_with_writes().unwrap_or(StageOrder::END);
         }
         let max = self.staging.max_bytes();
-        let first_excluded = max.and_then(|max| self.first_over_limit(max, slots));
+        let first_excluded = max.and_then(|max| self.first_over_limit(max, slots, now));
         self.staging.set_hit_size_limit(first_excluded.is_some());
         first_excluded.unwrap_or(StageOrder::END)
     }
@@ -72,13 +76,20 @@ impl<P, G: Gate<P>> TransactionBound<'_, P, G> {
     /// Returns the sequence number of the first staged record that would take a transaction of `slots` over `max`
     /// bytes.
     ///
-    /// Partitions whose hole map did not fit last time, or whose commits are denied, are excluded from the sum: they
-    /// write nothing, and would block all others.
-    fn first_over_limit(&self, max: usize, slots: Option<&[PartitionSlot]>) -> Option<StageOrder> {
+    /// Partitions whose hole map did not fit last time, or whose commits are denied or backing off, are excluded from
+    /// the sum: they write nothing, and would block all others.
+    fn first_over_limit(
+        &self,
+        max: usize,
+        slots: Option<&[PartitionSlot]>,
+        now: Timestamp,
+    ) -> Option<StageOrder> {
         let is_planned = |(index, partition): &(usize, &Partition<P>)| {
             let slot = PartitionSlot(*index as u32);
             let is_requested = slots.is_none_or(|slots| slots.contains(&slot));
-            is_requested && !partition.committed.is_blocked()
+            is_requested
+                && !partition.committed.is_blocked()
+                && partition.committed.not_before() <= now
         };
         let planned = self.partitions.iter().enumerate().filter(is_planned);
         let staged = planned.flat_map(|(_, partition)| partition.staged_records.iter());
