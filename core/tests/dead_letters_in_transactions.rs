@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::{COMMIT_INTERVAL, Fixture, pinned};
-use keyway_core::{CommitAnswer, Verdict};
+use keyway_core::{CommitAnswer, RetryPolicy, Verdict};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -41,4 +41,24 @@ fn rejected_dead_letters_retry_together() {
     );
     fixture.respond(CommitAnswer::Stored);
     assert_eq!(fixture.core.counters().dead_letters, 2);
+}
+
+/// A dead letter stays staged when an earlier record is rolled back, and may be rolled back after it.
+#[test]
+fn rejected_dead_letter_keeps_its_place() {
+    let mut config = pinned(1);
+    config.commit.transactional = true;
+    config.routes[0].retry = RetryPolicy::fixed(10 * SECOND);
+    let mut fixture = Fixture::new(config);
+    fixture.commit_first_record();
+    fixture.arrive(&[(1, "a"), (2, "a")]);
+    fixture.stage(&[1], 10);
+    fixture.report(0, &[2], false, |payload| Verdict::DeadLetter { payload });
+    for offset in [1, 2] {
+        fixture.advance_clock(COMMIT_INTERVAL);
+        fixture.reject(offset);
+    }
+    fixture.advance_clock(10 * SECOND);
+    assert_eq!(fixture.running(), [1]);
+    assert_eq!(fixture.core.status().partitions[0].letters_waiting, 1);
 }

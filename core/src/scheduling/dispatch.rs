@@ -310,7 +310,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         state.shedding.obstacle(lane, &state.hooks, self.stats, now)
     }
 
-    /// Sheds the first record of the route's first ready lane. The lane keeps its turn if it has another record.
+    /// Sheds the first record of the route's first ready lane. The lane keeps its turn if its next record waits for a call.
     fn shed_front(&mut self, route: RouteId, index: LaneIndex, reason: Shed, now: Timestamp) {
         let (lane, state) = (self.lanes.get_mut(index), &mut self.routes[route.index()]);
         let Some(mut first) = lane.waiting.pop_front() else {
@@ -337,7 +337,11 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         } else {
             state.shedding.skipped.push((first.task, reason));
         }
-        if is_dead_letter || lane.waiting.is_empty() {
+        if lane
+            .waiting
+            .front()
+            .is_none_or(|next| next.dead_letter_tries > 0)
+        {
             state.shedding.unqueued.push(index);
             self.queue().unqueue_front(at.slot);
         }

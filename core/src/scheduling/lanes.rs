@@ -141,17 +141,23 @@ impl<P> Lane<P> {
         self.failed_at = Some(first.min(offset));
     }
 
-    /// Puts the returned records in front of the waiting ones, in the order of offsets.
+    /// Merges the returned records into the waiting ones, in the order of offsets. They nearly always go in front, but a
+    /// dead letter may be rolled back after an earlier record.
     fn merge_returned(&mut self) {
         self.returned.sort_by_key(|waiting| waiting.task.at.offset);
-        if mutated(Mutant::MergedBackwards) {
-            self.returned.reverse();
-        }
         if mutated(Mutant::FailedGoesLast) {
             self.waiting.extend(self.returned.drain(..));
         }
         for waiting in self.returned.drain(..).rev() {
-            self.waiting.push_front(waiting);
+            let is_earlier = |other: &Waiting<P>| {
+                (other.task.at.offset < waiting.task.at.offset) != mutated(Mutant::MergedBackwards)
+            };
+            let position = self
+                .waiting
+                .iter()
+                .take_while(|other| is_earlier(other))
+                .count();
+            self.waiting.insert(position, waiting);
         }
     }
 
