@@ -270,6 +270,10 @@ pub enum Mutant {
     QueuedRecordUnchecked,
     /// A record is superseded by one whose key only has the same hash.
     SupersededByOtherKey,
+    /// A lane keeps its pinned worker although other lanes are ready.
+    HotLaneKeepsWorker,
+    /// No key is deferred while the circuit breaker is open or a rate limit is reached.
+    BreakerStopsDeferral,
 }
 
 impl Mutant {
@@ -381,6 +385,7 @@ impl Mutant {
         Mutant::NeverDefers,
         Mutant::NeverRejoins,
         Mutant::SlowKeysTakeAllEntries,
+        Mutant::BreakerStopsDeferral,
     ];
 
     /// The mutants of overload control.
@@ -390,6 +395,7 @@ impl Mutant {
         Mutant::ShedNotCompleted,
         Mutant::QueuedRecordUnchecked,
         Mutant::SupersededByOtherKey,
+        Mutant::HotLaneKeepsWorker,
     ];
 
     /// The mutants of the causal layer, which have an effect only in a member with causal delivery.

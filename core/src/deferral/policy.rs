@@ -9,7 +9,9 @@
 //! | is a burst that takes long to run | workers are idle, and it fills the buffer or the map blocks other lanes |
 //! | keeps the base far behind | it has failed, or others have overtaken it |
 //!
-//! Nothing is deferred while something holds up a whole route or partition: every lane would look stuck.
+//! Nothing is deferred while something holds up a whole route or partition: every lane would look stuck. An open circuit
+//! breaker and a rate limit are the exceptions. Stuck keys may open the one or use up the other, while all healthy records
+//! lie behind their backlog. So once the partition is blocked, keys that have failed are deferred.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -129,6 +131,8 @@ struct Pressure {
     min_records: usize,
     is_buffer_half_full: bool,
     has_idle_workers: bool,
+    /// True if only keys that have failed may be deferred.
+    needs_failure: bool,
 }
 
 /// A lane that should be deferred.
@@ -275,12 +279,14 @@ impl<P> DeferralHandler<'_, P> {
             return None;
         }
         let (route, max_keys) = (&self.routes[partition.route.index()], self.max_keys());
-        let is_held_up = self.leases.is_halted()
-            || route.is_breaker_tripped()
-            || partition.paused_by_user
+        let is_blocked = partition.paused || partition.is_map_blocking() || self.buffers.are_full();
+        let needs_failure = route.is_breaker_tripped()
             || partition.queue.is_rate_limited()
-            || partition.queue.is_start_limited()
             || self.rate_limiter.delays_all();
+        let is_held_up = self.leases.is_halted()
+            || (needs_failure && (!is_blocked || mutated(Mutant::BreakerStopsDeferral)))
+            || partition.paused_by_user
+            || partition.queue.is_start_limited();
         if is_held_up || partition.deferred.len() >= max_keys {
             return None;
         }
@@ -300,6 +306,7 @@ impl<P> DeferralHandler<'_, P> {
             min_holes: is_map_half_full.then(|| worth_an_entry(partition.map.holes as usize)),
             min_records: worth_an_entry(partition.buffered.records()),
             is_buffer_half_full,
+            needs_failure,
             has_idle_workers: route.queue.is_empty()
                 && route.accepts_more()
                 && !self.outputs.are_full(),
@@ -334,8 +341,11 @@ impl<P> DeferralHandler<'_, P> {
         let partition = &self.partitions[lane.slot.index()];
         let (first, records) = (lane.front()?.get(), lane.waiting.len());
         let failure = lane.first_failure(partition);
-        let is_early = matches!(lane.state, LaneState::Delayed(_)) && !lane.is_postponed;
-        if is_early || (lane.state == LaneState::BlockedByMap && failure.is_none()) {
+        let is_early = matches!(lane.state, LaneState::Delayed(until) if until != lane.retry_at);
+        if is_early
+            || (failure.is_none()
+                && (lane.state == LaneState::BlockedByMap || pressure.needs_failure))
+        {
             return None;
         }
         let (highest, marks) = (
@@ -351,7 +361,7 @@ impl<P> DeferralHandler<'_, P> {
 
         let fills_map =
             pressure.min_holes.is_some_and(|min| holes >= min) && (failure.is_some() || is_lagging);
-        let fills_buffer = pressure.is_buffer_half_full
+        let fills_buffer = (pressure.is_buffer_half_full || partition.queue.lanes_behind_map() > 0)
             && is_long
             && (failure.is_some_and(|failure| is_stuck(failure, now))
                 || (is_lagging && 2 * holes >= records));

@@ -7,8 +7,8 @@ use std::time::Duration;
 use keyway::hooks::Stored;
 use keyway::testing::{TestEngine, TestRecord};
 use keyway::{
-    Builder, Causal, CommitMode, DeferredStatus, KeySelector, MapFormat, Observer, Ordering,
-    Outcome, Output, Record, Route, StopReason, TopicPartition,
+    Builder, Causal, Circuit, CommitMode, DeferredStatus, KeySelector, MapFormat, Observer,
+    Ordering, Outcome, Output, Record, Route, StopReason, TopicPartition,
 };
 use serde_json::json;
 
@@ -158,6 +158,30 @@ fn other_keys_pass_a_stuck_key() {
     let commit = engine.committed("t", 0).expect("a commit");
     assert_eq!((commit.offset, &*commit.metadata), (RECORDS, ""));
     assert_eq!(deferred(&mut engine), None);
+}
+
+/// The stuck keys open the circuit breaker, and the healthy records that would close it lie behind their burst.
+#[test]
+fn burst_of_stuck_keys_passes_the_breaker() {
+    for (keys, partitions) in [(7, 1), (20, 1), (12, 3)] {
+        let service = Service::default();
+        let mut engine = engine(service.builder().circuit(Circuit::default()));
+        for number in 0..2_100 * partitions {
+            let key = match number / partitions {
+                ..2_000 => format!("bad-{}", number / partitions % keys),
+                _ => format!("key-{number}"),
+            };
+            engine.feed_record(TestRecord::new("t", number % partitions).key(key));
+        }
+        engine.advance(5 * MINUTE);
+        assert!(metric(&mut engine, "keyway_circuits_opened_total ") > 0.0);
+        assert_eq!(service.done().len() as i32, 100 * partitions, "{keys} keys");
+
+        service.heal();
+        engine.advance(5 * MINUTE);
+        assert_eq!(service.done().len() as i32, 2_100 * partitions);
+        assert_eq!(deferred(&mut engine), None);
+    }
 }
 
 #[test]
