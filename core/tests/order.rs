@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::{FAST_ATTEMPT, Fixture, RETRY_DELAY, pinned, pool};
-use keyway_core::{Ordering, SLOW_ATTEMPT, Verdict};
+use keyway_core::{Ordering, RouteId, SLOW_ATTEMPT, Verdict};
 
 #[test]
 fn pinned_lane_pipelines_its_records() {
@@ -208,4 +208,32 @@ fn hot_partition_does_not_starve_another() {
     );
     fixture.done(&[1]);
     assert_eq!(fixture.running_of(1), [0], "partition 1 is served next");
+}
+
+/// A pinned worker that is refilled with its lane after each report would run all 5,000 records first.
+#[test]
+fn hot_lane_yields_its_worker() {
+    for (config, slot) in [(pinned(1), 0), (pinned(1), 1), (pool(1), 1)] {
+        let mut fixture = Fixture::with_partitions(config, 2);
+        fixture.warm_up(0, 200);
+        fixture.arrive_range(0, 200..5_200, |_| 0);
+        fixture.arrive_at(slot, &[(5_200, "b")]);
+        let depth = fixture.core.status().routes[0].depth as usize;
+        let mut overtakers = 0;
+        while !fixture.running_of(slot).contains(&5_200) {
+            // The lane keeps a record in flight, if the route pipelines it.
+            let running = fixture.running();
+            let done = if fixture.core.workers(RouteId(0)) > 0 {
+                running.len().div_ceil(2)
+            } else {
+                running.len()
+            };
+            overtakers += done;
+            fixture.done(&running[..done]);
+        }
+        assert!(
+            overtakers <= 3 * depth,
+            "{overtakers} at a depth of {depth}"
+        );
+    }
 }

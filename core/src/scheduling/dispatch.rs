@@ -201,6 +201,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             && lane.may_continue(epoch)
             && !lane.waiting.is_empty()
             && !self.leases.is_stopping()
+            && self.routes[route.index()].may_continue_at(worker)
         {
             self.dispatch_lane(route, index, worker, now);
         }

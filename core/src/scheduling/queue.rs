@@ -96,6 +96,8 @@ impl PartitionQueue {
 #[derive(Debug, Default)]
 pub(crate) struct RouteQueue {
     slots: VecDeque<PartitionSlot>,
+    /// The number of turns so far, in which a ready lane or a backlog was served.
+    turns: u64,
 }
 
 /// Where a ready lane is in the queue.
@@ -109,6 +111,16 @@ pub(crate) struct QueuePosition {
 impl RouteQueue {
     pub(crate) fn is_empty(&self) -> bool {
         self.slots.is_empty()
+    }
+
+    pub(super) fn turns(&self) -> u64 {
+        self.turns
+    }
+
+    /// Begins the first partition's turn.
+    fn pop(&mut self) -> Option<PartitionSlot> {
+        self.turns += 1;
+        self.slots.pop_front()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -272,13 +284,13 @@ impl<P> LaneQueue<'_, P> {
     /// Dequeues the lane that [`Self::front`] returned. Its partition moves to the end of the route's queue.
     #[inline]
     pub(super) fn pop_front(&mut self, route: RouteId) -> Option<LaneIndex> {
-        let slots = &mut self.routes[route.index()].queue.slots;
-        let slot = slots.pop_front()?;
+        let queue = &mut self.routes[route.index()].queue;
+        let slot = queue.pop()?;
         let partition = &mut self.partitions[slot.index()];
         let index = partition.queue.ready.pop_front()?;
         let ready = partition.queue.ready.len();
         match ready > 0 || partition.may_advance_backlog() {
-            true => slots.push_back(slot),
+            true => queue.slots.push_back(slot),
             false => partition.queue.in_route_queue = false,
         }
         let lane = self.lanes.get_mut(index);
@@ -425,15 +437,15 @@ impl<P> LaneQueue<'_, P> {
     /// map lets it start. The caller dispatches it, which saves queuing it, or else calls [`Self::add_to_lane`].
     #[inline]
     pub(super) fn pop_backlog(&mut self, route: RouteId) -> Option<Task<P>> {
-        let slots = &mut self.routes[route.index()].queue.slots;
-        let slot = *slots.front()?;
+        let queue = &mut self.routes[route.index()].queue;
+        let slot = *queue.slots.front()?;
         let partition = &self.partitions[slot.index()];
         let oldest = partition.backlog.front()?;
         let is_next = !partition.queue.has_ready_lanes() && partition.may_advance_backlog();
         if !is_next || partition.paused_by_user || !partition.hole_map_allows(oldest.at.offset) {
             return None;
         }
-        slots.pop_front();
+        queue.pop();
         self.partitions[slot.index()].queue.in_route_queue = false;
         let task = self.take_oldest(slot);
         self.queue_partition(slot);
@@ -480,7 +492,7 @@ impl<P> Partition<P> {
 
     /// Returns true if the partition belongs in its route's queue.
     #[inline]
-    pub(super) fn wants_turn(&self) -> bool {
+    pub(crate) fn wants_turn(&self) -> bool {
         self.may_start() && (self.queue.has_ready_lanes() || self.may_advance_backlog())
     }
 

@@ -35,6 +35,8 @@ pub(crate) struct Worker<P> {
     retired: bool,
     /// Records to dispatch at the end of the current event.
     pending: Vec<Task<P>>,
+    /// The ready queue's turn in which a lane last continued at this worker.
+    continued_in_turn: u64,
 }
 
 impl<P> Worker<P> {
@@ -44,6 +46,7 @@ impl<P> Worker<P> {
             stuck: false,
             retired: false,
             pending: Vec::new(),
+            continued_in_turn: 0,
         }
     }
 
@@ -221,6 +224,17 @@ impl<P> Route<P> {
         } else {
             0
         }
+    }
+
+    /// Returns true if a lane may get more records behind those at `worker`. While other lanes are ready, that is allowed
+    /// once per turn of their queue. So a hot key keeps its worker only while other workers serve the rest.
+    pub(crate) fn may_continue_at(&mut self, worker: WorkerIndex) -> bool {
+        let turn = self.queue.turns();
+        self.has_capacity(worker)
+            && (std::mem::replace(&mut self.workers[worker.index()].continued_in_turn, turn)
+                != turn
+                || self.queue.is_empty()
+                || mutated(Mutant::HotLaneKeepsWorker))
     }
 
     /// Returns a worker without records, unless a fast handler still has records queued. Those are reported or taken back
