@@ -19,6 +19,7 @@ mod commits;
 mod completion;
 mod deferral;
 mod failures;
+mod invariants;
 mod overload;
 mod scheduling;
 mod status;
@@ -179,6 +180,9 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Returns the next command. Execute commands in this order.
     pub fn next_command(&mut self) -> Option<Command<P>> {
+        if cfg!(debug_assertions) && self.commands.is_empty() {
+            invariants::check_invariants(self);
+        }
         self.commands.pop_front()
     }
 

@@ -60,6 +60,17 @@ impl<P, G: Gate<P>> Core<P, G> {
             })
     }
 
+    /// Returns the first offsets of the partition's lanes that wait only for their turn, in the order of service.
+    #[doc(hidden)]
+    pub fn ready_offsets(&self, slot: PartitionSlot) -> impl Iterator<Item = Offset> {
+        let partition = &self.partitions[slot.index()];
+        let ready = partition
+            .queue
+            .ready_lanes()
+            .filter(|_| partition.wants_turn());
+        ready.filter_map(|index| self.lanes.get(index).front())
+    }
+
     /// Returns true if the core has no records.
     pub fn is_empty(&self) -> bool {
         self.buffers.totals().records() == 0

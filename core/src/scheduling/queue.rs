@@ -57,8 +57,8 @@ impl PartitionQueue {
         !self.ready.is_empty()
     }
 
-    pub(super) fn first_ready(&self) -> Option<LaneIndex> {
-        self.ready.front().copied()
+    pub(crate) fn ready_lanes(&self) -> impl ExactSizeIterator<Item = LaneIndex> {
+        self.ready.iter().copied()
     }
 
     /// Returns true if the hole map blocks a record below `offset`, and so that offset too.
@@ -127,7 +127,7 @@ impl RouteQueue {
         self.slots.len()
     }
 
-    pub(super) fn slots(&self) -> impl Iterator<Item = PartitionSlot> {
+    pub(crate) fn slots(&self) -> impl Iterator<Item = PartitionSlot> {
         self.slots.iter().copied()
     }
 

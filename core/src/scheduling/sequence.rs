@@ -229,7 +229,8 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             .map(|Reverse((offset, lane))| (*offset, Next::InFlightLane(*lane)));
         let ready = partition
             .queue
-            .first_ready()
+            .ready_lanes()
+            .next()
             .and_then(|lane| Some((self.lanes.get(lane).front()?, Next::ReadyLane(lane))));
         let backlog = partition
             .backlog

@@ -1,5 +1,7 @@
 //! Helpers to inspect the records at workers and to report their results.
 
+use std::collections::BTreeMap;
+
 use keyway_core::{Finished, Gate, Report, RouteId, Task, Verdict, WorkerIndex};
 
 use super::Fixture;
@@ -26,7 +28,7 @@ impl<G: Gate<u64>> Fixture<G> {
         self.at_workers[&(0, offset)].0.expect("a pinned worker")
     }
 
-    /// Reports a result for each of these records, which belong to one slot and to one worker or run.
+    /// Reports a result for each of these records of one slot, in one report per worker.
     pub(crate) fn report(
         &mut self,
         slot: u32,
@@ -34,9 +36,16 @@ impl<G: Gate<u64>> Fixture<G> {
         batch_failed: bool,
         verdict: impl Fn(u64) -> Verdict<u64>,
     ) {
-        let report = self.report_of(slot, offsets, batch_failed, verdict);
-        self.core.completed(report, self.now);
-        self.run_commands();
+        let mut by_worker = BTreeMap::<_, Vec<_>>::new();
+        for offset in offsets {
+            let (worker, _) = self.at_workers[&(slot, *offset)];
+            by_worker.entry(worker).or_default().push(*offset);
+        }
+        for offsets in by_worker.values() {
+            let report = self.report_of(slot, offsets, batch_failed, &verdict);
+            self.core.completed(report, self.now);
+            self.run_commands();
+        }
     }
 
     /// Returns records of slot 0 unstarted, while the rest of their batch keeps running.

@@ -1,0 +1,148 @@
+//! The invariants of the core's state, which hold between any two events. Every counter is recounted from the tables.
+
+use keyway_offsets::Offset;
+
+use super::Core;
+use crate::ids::PartitionSlot;
+use crate::partition::{Partition, Phase};
+use crate::scheduling::lanes::{Lane, LaneState};
+
+/// The check is linear in the lanes, records and partitions, so a core with more than this many is not checked.
+const MAX_CHECKED_SIZE: usize = 1_024;
+
+/// What the lanes of one partition hold under its current assignment.
+#[derive(Clone, Default)]
+struct Recount {
+    at_workers: usize,
+    writes: usize,
+    dead_letters: usize,
+    on_hold: usize,
+    ready_lanes: usize,
+    lanes_behind_map: usize,
+}
+
+/// Panics if an invariant is violated.
+pub(super) fn check_invariants<P, G>(core: &Core<P, G>) {
+    if core.buffers.totals().records() + core.partitions.len() > MAX_CHECKED_SIZE {
+        return;
+    }
+    let mut recounts = vec![Recount::default(); core.partitions.len()];
+    let mut by_route = vec![0; core.routes.len()];
+    let (mut records, mut writes, mut awaiting_causes) = (core.staging.records(), 0, 0);
+    for lane in core.lanes.iter() {
+        let partition = &core.partitions[lane.slot.index()];
+        check_lane(lane);
+        recounts[lane.slot.index()].add(lane, partition);
+        by_route[partition.route.index()] += (lane.in_flight - lane.writes) as usize;
+        writes += lane.writes as usize;
+        records += lane.in_flight as usize + lane.returned.len() + lane.waiting.len();
+        let waiting = lane.waiting.iter();
+        awaiting_causes += waiting.filter(|waiting| waiting.awaiting_causes).count();
+    }
+    for (slot, recount) in PartitionSlot::range(recounts.len()).zip(&recounts) {
+        let partition = &core.partitions[slot.index()];
+        recount.check(partition);
+        records += partition.backlog.len();
+        let queue = &core.routes[partition.route.index()].queue;
+        let entries = queue.slots().filter(|queued| *queued == slot).count();
+        let expected = usize::from(partition.wants_turn())..=1;
+        assert!(
+            expected.contains(&entries),
+            "{slot:?} is queued {entries} times"
+        );
+    }
+    for (route, at_workers) in core.routes.iter().zip(&by_route) {
+        let counted = match route.is_pinned() {
+            true => route.workers().map(|(_, its)| its.record_count()).sum(),
+            false if route.has_runs() => route.pool.records,
+            false => continue,
+        };
+        assert_eq!(
+            counted as usize, *at_workers,
+            "a route's records at workers"
+        );
+    }
+    assert_eq!(core.buffers.totals().records(), records, "buffered records");
+    assert_eq!(
+        core.buffers.at_workers(),
+        by_route.iter().sum(),
+        "records at workers"
+    );
+    assert_eq!(
+        core.outputs.have_writes_in_flight(),
+        writes > 0,
+        "writes in flight"
+    );
+    assert_eq!(
+        core.awaiting_causes.len(),
+        awaiting_causes,
+        "records at the gate"
+    );
+}
+
+/// Checks that a lane is in order, and that something will move it on.
+fn check_lane<P>(lane: &Lane<P>) {
+    let offsets = lane.waiting.iter().map(|waiting| waiting.task.at.offset);
+    assert!(offsets.is_sorted_by(Offset::lt), "a lane is out of order");
+    assert!(
+        lane.writes <= lane.in_flight,
+        "a lane's writes are not in flight"
+    );
+    assert!(!lane.is_unused(), "an unused lane is not removed");
+    assert!(
+        lane.in_flight > 0 || lane.returned.is_empty(),
+        "returned records are not merged"
+    );
+    let is_queued = lane.state != LaneState::Unqueued;
+    assert_eq!(
+        is_queued,
+        lane.in_flight == 0,
+        "a lane is either queued or in flight"
+    );
+}
+
+impl Recount {
+    fn add<P>(&mut self, lane: &Lane<P>, partition: &Partition<P>) {
+        if partition.phase != Phase::Vacant && lane.in_flight_epoch == partition.epoch {
+            self.at_workers += (lane.in_flight - lane.writes) as usize;
+            self.writes += lane.writes as usize;
+        }
+        let waiting = lane.waiting.iter().chain(&lane.returned);
+        self.dead_letters += waiting
+            .filter(|waiting| waiting.dead_letter_tries > 0)
+            .count();
+        self.on_hold += lane
+            .failures
+            .iter()
+            .filter(|failure| failure.is_on_hold)
+            .count();
+        self.ready_lanes += usize::from(lane.state == LaneState::Ready);
+        self.lanes_behind_map += usize::from(lane.state == LaneState::BlockedByMap);
+    }
+
+    fn check<P>(&self, partition: &Partition<P>) {
+        let (queue, writes) = (
+            &partition.queue,
+            partition.outputs_in_flight + partition.dead_letters_in_flight,
+        );
+        assert_eq!(
+            partition.in_flight, self.at_workers,
+            "a partition's records at workers"
+        );
+        assert_eq!(writes, self.writes, "a partition's writes in flight");
+        assert_eq!(queue.ready_lanes().len(), self.ready_lanes, "ready lanes");
+        assert_eq!(
+            queue.lanes_behind_map(),
+            self.lanes_behind_map,
+            "lanes behind the map"
+        );
+        // A revoke drops the waiting records, and these counts with the assignment.
+        if partition.phase == Phase::Assigned {
+            assert_eq!(
+                partition.dead_letters_waiting, self.dead_letters,
+                "waiting dead letters"
+            );
+            assert_eq!(partition.on_hold, self.on_hold, "records on hold");
+        }
+    }
+}
