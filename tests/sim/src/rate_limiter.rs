@@ -7,8 +7,6 @@ use std::time::Duration;
 
 use keyway_core::{Pace, PartitionSlot, TaskRef, Timestamp, Turn, Whose};
 
-use crate::record::Payload;
-
 /// The minimum interval between two starts under each limit; `None` if that limit is not set.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RateLimitIntervals {
@@ -59,6 +57,8 @@ impl Permits {
 pub(crate) struct FixedRateLimiter {
     pub(crate) intervals: RateLimitIntervals,
     pub(crate) permits: Permits,
+    /// False if the simulation does not revoke permits, so that a record may get several.
+    pub(crate) grants_once: bool,
     next_free: BTreeMap<(u8, usize, i64), Timestamp>,
 }
 
@@ -67,14 +67,15 @@ impl FixedRateLimiter {
         Self {
             intervals,
             permits,
+            grants_once: true,
             next_free: BTreeMap::new(),
         }
     }
 }
 
-impl Pace<Payload> for FixedRateLimiter {
-    fn turn(&mut self, at: &TaskRef, payload: &Payload, passed: u8, now: Timestamp) -> Turn {
-        let (partition, every_third_record) = (payload.partition, payload.offset % 3);
+impl<P> Pace<P> for FixedRateLimiter {
+    fn turn(&mut self, at: &TaskRef, _: &P, passed: u8, now: Timestamp) -> Turn {
+        let (partition, every_third_record) = (at.slot.index(), at.offset.get() % 3);
         let limits = [
             (
                 self.intervals.every_third_record,
@@ -100,7 +101,10 @@ impl Pace<Payload> for FixedRateLimiter {
             }
             *next_free = now.after(interval);
         }
-        assert!(self.permits.grant(at), "{at:?} got two permits");
+        assert!(
+            self.permits.grant(at) || !self.grants_once,
+            "{at:?} got two permits"
+        );
         Turn::Start
     }
 }

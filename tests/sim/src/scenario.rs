@@ -335,7 +335,7 @@ fn draw_buffers(rng: &mut Rng) -> BufferConfig {
     }
 }
 
-fn draw_rate_limits(rng: &mut Rng) -> RateLimitIntervals {
+pub(crate) fn draw_rate_limits(rng: &mut Rng) -> RateLimitIntervals {
     if rng.chance(700) {
         return RateLimitIntervals::default();
     }

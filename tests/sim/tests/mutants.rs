@@ -5,7 +5,7 @@
 use keyway_core::Mutant;
 use keyway_sim::CoreSim;
 use keyway_sim::driver::MutantHunt;
-use keyway_sim::features::{KeySim, OverloadSim};
+use keyway_sim::features::FeatureSim;
 
 #[test]
 fn every_mutant_is_caught() {
@@ -26,7 +26,7 @@ fn every_deferral_mutant_is_caught() {
         seeds: 250,
         max_seeds: 3_000,
     };
-    hunt.assert_all_caught::<KeySim>();
+    hunt.assert_all_caught::<FeatureSim>();
 }
 
 #[test]
@@ -37,5 +37,5 @@ fn every_overload_mutant_is_caught() {
         seeds: 250,
         max_seeds: 1_000,
     };
-    hunt.assert_all_caught::<OverloadSim>();
+    hunt.assert_all_caught::<FeatureSim>();
 }

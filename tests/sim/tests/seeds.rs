@@ -3,7 +3,7 @@
 
 use keyway_sim::CoreSim;
 use keyway_sim::driver::{Budget, assert_deterministic, check_seeds};
-use keyway_sim::features::{Event, KeySim, OverloadSim};
+use keyway_sim::features::FeatureSim;
 
 #[test]
 fn invariants_hold_and_all_events_occur() {
@@ -12,17 +12,12 @@ fn invariants_hold_and_all_events_occur() {
 }
 
 #[test]
-fn invariants_hold_with_deferred_keys() {
-    check_seeds::<KeySim>(Budget::Seeds(400), &[]);
-}
-
-#[test]
-fn invariants_hold_under_overload() {
-    check_seeds::<OverloadSim>(Budget::Seeds(300), &[(Event::Isolated, 0)]);
+fn invariants_hold_with_all_features() {
+    check_seeds::<FeatureSim>(Budget::Seeds(600), &[]);
 }
 
 #[test]
 fn same_seed_gives_same_run() {
     assert_deterministic::<CoreSim>();
-    assert_deterministic::<KeySim>();
+    assert_deterministic::<FeatureSim>();
 }

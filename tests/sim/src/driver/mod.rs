@@ -83,7 +83,7 @@ impl Violation {
         let package = S::PACKAGE;
         format!(
             "seed {seed}: {invariant}: {detail}\n    \
-             cargo run -p {package} --release -- --seed {seed} --steps {steps} --trace"
+             cargo run -p {package} -- --seed {seed} --steps {steps} --trace"
         )
     }
 }

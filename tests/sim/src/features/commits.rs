@@ -2,31 +2,69 @@
 
 use std::time::Duration;
 
-use keyway_core::{Carried, CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, Staged};
+use keyway_core::{
+    Carried, CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, PartitionPlan,
+    PartitionSlot, Staged,
+};
 use keyway_rider::{CommitMap, CommitText, MapFormat, Offer, read_progress};
 
 use super::Event;
 use super::judge::Commit;
 use super::log::Record;
 use super::scenario::Kind;
-use super::world::World;
+use super::world::{Partition, World};
 use crate::driver::{Check, Violation, ensure};
 
 /// The commit in flight.
 pub(super) struct Request {
     plan: CommitPlan,
-    text: CommitText,
-    commit: Commit,
-    staged: Vec<Staged<Record>>,
-    /// The ids of the staged records.
-    ids: Vec<u64>,
+    parts: Vec<Part>,
+    /// The records of a transaction, for each part.
+    staged: Vec<Vec<Staged<Record>>>,
     /// The broker's result, once it has one.
     answer: Option<CommitAnswer>,
 }
 
+/// One partition of a commit.
+struct Part {
+    slot: PartitionSlot,
+    text: CommitText,
+    commit: Commit,
+    /// The ids of the staged records.
+    ids: Vec<u64>,
+}
+
 impl World {
-    pub(super) fn plan(&mut self, plan: CommitPlan, staged: Vec<Staged<Record>>) -> Check {
-        let part = &plan.partitions[0];
+    pub(super) fn plan(&mut self, plan: CommitPlan, staged: Vec<Vec<Staged<Record>>>) -> Check {
+        let parts = plan.partitions.iter().enumerate();
+        let parts = parts.map(|(index, part)| {
+            self.encode(&plan, part, staged.get(index).map_or(&[], Vec::as_slice))
+        });
+        let parts: Vec<_> = parts.collect::<Result<_, _>>()?;
+        if parts
+            .iter()
+            .any(|part| !part.commit.progress.key_offsets().is_empty())
+        {
+            self.coverage.hit(Event::Deferred);
+            let is_partial = self.member.core.status().staged > staged.iter().flatten().count();
+            self.coverage
+                .hit_many(Event::CoveredInPart, u64::from(is_partial));
+        }
+        self.member.request = Some(Request {
+            plan,
+            parts,
+            staged,
+            answer: None,
+        });
+        Ok(())
+    }
+
+    fn encode(
+        &self,
+        plan: &CommitPlan,
+        part: &PartitionPlan,
+        staged: &[Staged<Record>],
+    ) -> Result<Part, Violation> {
         let planned = self.member.core.planned_progress(part).cloned();
         let planned = planned.unwrap_or_else(|| part.map.clone().into());
         let text = CommitMap::of_progress(MapFormat::Compact, &planned, &plan.limits)
@@ -42,38 +80,33 @@ impl World {
             invariant: "text",
             detail: format!("{planned:?} can't be decoded: {error}"),
         })?;
-        if !progress.key_offsets().is_empty() {
-            self.coverage.hit(Event::Deferred);
-            let is_partial = self.member.core.status().staged > staged.len();
-            self.coverage
-                .hit_many(Event::CoveredInPart, u64::from(is_partial));
-        }
         let commit = Commit {
             progress,
             leader_epoch: part.leader_epoch,
         };
         self.trace(|_| format!("       {commit:?}"));
         if !self.scenario.is_transactional() {
-            self.judge.check_plan(&commit, &self.log)?;
+            let partition = &self.partitions[part.slot.index()];
+            partition.judge.check_plan(&commit, &partition.log)?;
         }
         let ids = staged
             .iter()
-            .map(|staged| self.member.assignment.ids[&staged.at.offset.get()])
+            .map(|staged| self.member.assignments[part.slot.index()].ids[&staged.at.offset.get()])
             .collect();
-        self.member.request = Some(Request {
-            plan,
+        Ok(Part {
+            slot: part.slot,
             text,
             commit,
-            staged,
             ids,
-            answer: None,
-        });
-        Ok(())
+        })
     }
 
-    /// Makes the broker reject the commit in flight, unless it has stored it already.
-    pub(super) fn fence_commit(&mut self) {
-        if let Some(request) = &mut self.member.request {
+    /// Makes the broker reject the commit in flight that includes this partition, unless it has stored it already.
+    pub(super) fn fence_commit(&mut self, slot: PartitionSlot) {
+        let request = self.member.request.as_mut();
+        if let Some(request) =
+            request.filter(|request| request.parts.iter().any(|part| part.slot == slot))
+        {
             request.answer.get_or_insert(CommitAnswer::Repeat);
         }
     }
@@ -89,20 +122,19 @@ impl World {
             return Ok(());
         };
         self.trace(|_| format!("       {answer:?}"));
+        let parts = request.plan.partitions.iter().zip(&request.parts);
         let finished = CommitFinished {
             plan: request.plan.id,
-            partitions: vec![PartitionAnswer::new(
-                &request.plan.partitions[0],
-                &request.text,
-                answer,
-            )],
+            partitions: parts
+                .map(|(planned, part)| PartitionAnswer::new(planned, &part.text, answer))
+                .collect(),
             took: Duration::ZERO,
         };
         match self.scenario.is_transactional() {
             true => {
                 self.member
                     .core
-                    .transaction_finished(&finished, vec![request.staged], self.now);
+                    .transaction_finished(&finished, request.staged, self.now);
             }
             false => self.member.core.commit_finished(&finished, self.now),
         }
@@ -110,8 +142,7 @@ impl World {
     }
 
     fn process(&mut self, request: &mut Request) -> Result<CommitAnswer, Violation> {
-        let mut outputs = Vec::new();
-        for staged in &mut request.staged {
+        for staged in request.staged.iter_mut().flatten() {
             if let Carried::Outputs(record)
             | Carried::Letter {
                 payload: record, ..
@@ -119,29 +150,33 @@ impl World {
             {
                 staged.refused = self.fails_write(record, 4);
             }
-            if let (Carried::Outputs(record), true) =
-                (&staged.carried, self.member.kind != Kind::Unordered)
-            {
-                outputs.push(*record);
-            }
         }
-        if request.staged.iter().any(|staged| staged.refused) {
-            self.coverage.hit_many(
-                Event::Rejected,
-                request.commit.progress.key_offsets().len().min(1) as u64,
-            );
+        if request.staged.iter().flatten().any(|staged| staged.refused) {
+            let keys = request
+                .parts
+                .iter()
+                .map(|part| part.commit.progress.key_offsets().len());
+            self.coverage
+                .hit_many(Event::Rejected, keys.sum::<usize>().min(1) as u64);
             return Ok(CommitAnswer::Repeat);
         }
         if self.has_faults && self.rng.chance(100) {
             return Ok(CommitAnswer::Repeat);
         }
-        self.stored = Some(request.commit.clone());
-        if self.scenario.is_transactional() {
-            self.judge
-                .commit_transaction(&request.commit, &self.log, &request.ids, &outputs)?;
-        } else if self.has_faults && self.rng.chance(100) {
-            return Ok(CommitAnswer::Unknown);
+        for part in &request.parts {
+            self.partitions[part.slot.index()].stored = Some(part.commit.clone());
         }
-        Ok(CommitAnswer::Stored)
+        for (part, staged) in request.parts.iter().zip(&request.staged) {
+            let outputs = staged.iter().filter_map(|staged| match staged.carried {
+                Carried::Outputs(record) if self.member.kind != Kind::Unordered => Some(record),
+                _ => None,
+            });
+            let Partition { judge, log, .. } = &mut self.partitions[part.slot.index()];
+            judge.commit_transaction(&part.commit, log, &part.ids, &Vec::from_iter(outputs))?;
+        }
+        match !self.scenario.is_transactional() && self.has_faults && self.rng.chance(100) {
+            true => Ok(CommitAnswer::Unknown),
+            false => Ok(CommitAnswer::Stored),
+        }
     }
 }

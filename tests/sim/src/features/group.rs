@@ -1,26 +1,30 @@
 //! The beginning and the end of assignments.
 
-use keyway_core::{CommitReason, Restored};
+use keyway_core::{CommitReason, PartitionSlot, Restored};
 use keyway_offsets::HoleMap;
 use keyway_rider::Rider;
 
 use super::Event;
+use super::member::{Assignment, Member};
 use super::scenario::Kind;
-use super::world::{Assignment, Member, SLOT, World};
+use super::world::{Partition, World};
 use crate::driver::Check;
 use crate::steps::fetch::offset_of;
 
 impl World {
     /// Begins an assignment from the stored commit, as the engine's restorer does.
-    pub(super) fn assign(&mut self) {
-        let stored = self.stored.as_ref();
-        self.judge.begin_assignment(stored, &self.log);
+    pub(super) fn assign(&mut self, slot: PartitionSlot) {
+        let Partition {
+            log, stored, judge, ..
+        } = &mut self.partitions[slot.index()];
+        let stored = stored.as_ref();
+        judge.begin_assignment(stored, log);
         let leader_epoch = stored.and_then(|commit| commit.leader_epoch);
-        let log_start = offset_of(self.log.start);
+        let log_start = offset_of(log.start);
         let whole = stored.map_or(HoleMap::caught_up(log_start).into(), |commit| {
             commit.progress.clone()
         });
-        let progress = whole.clip_above(offset_of(self.log.epoch_end(leader_epoch)));
+        let progress = whole.clip_above(offset_of(log.epoch_end(leader_epoch)));
         if !progress.key_offsets().is_empty() {
             self.coverage.hit(Event::Restored);
             self.coverage
@@ -41,42 +45,44 @@ impl World {
         };
         self.trace(|_| format!("       {:?} starts from {progress:?}", self.member.kind));
         let core = &mut self.member.core;
-        let epoch = core.assigned_with(SLOT, &restored, &progress, self.now);
+        let epoch = core.assigned_with(slot, &restored, &progress, self.now);
         let end = progress.map().highest() + 1;
-        self.member.assignment = Assignment {
+        self.member.assignments[slot.index()] = Assignment {
             epoch: epoch.0,
-            position: core.position(SLOT).get(),
+            position: core.position(slot).get(),
             // The commit says nothing about a log that starts above it.
             leader_epoch: leader_epoch
-                .filter(|_| end > self.log.start || progress.committed() == restored.start),
+                .filter(|_| end > log_start.get() || progress.committed() == restored.start),
             restored_end: end,
             ..Assignment::default()
         };
     }
 
     /// Ends the assignment at once and begins another. Its commit in flight is fenced.
-    pub(super) fn restart(&mut self) -> Check {
+    pub(super) fn restart(&mut self, slot: PartitionSlot) -> Check {
         self.execute_commands()?;
-        self.member.core.revoked(SLOT);
-        self.fence_commit();
+        self.member.core.revoked(slot);
+        self.fence_commit(slot);
         self.execute_commands()?;
-        self.assign();
+        self.assign(slot);
         Ok(())
     }
 
     /// Commits, or ends the revoke if everything is committed or its wait is over.
-    pub(super) fn advance_revoke(&mut self) -> Check {
+    pub(super) fn advance_revoke(&mut self, slot: PartitionSlot) -> Check {
         let core = &mut self.member.core;
-        if (core.is_quiet(SLOT) && core.is_settled(SLOT)) || self.rng.chance(200) {
-            return self.restart();
+        if (core.is_quiet(slot) && core.is_settled(slot)) || self.rng.chance(200) {
+            return self.restart(slot);
         }
-        core.commit_now(CommitReason::Revoke, Some(&[SLOT]), self.now);
+        core.commit_now(CommitReason::Revoke, Some(&[slot]), self.now);
         Ok(())
     }
 
     pub(super) fn crash(&mut self, successor: Kind) {
-        self.judge.crashed();
+        self.partitions
+            .iter_mut()
+            .for_each(|partition| partition.judge.crashed());
         self.member = Member::start(&self.scenario, successor, self.rng.number());
-        self.assign();
+        self.scenario.slots().for_each(|slot| self.assign(slot));
     }
 }

@@ -77,10 +77,10 @@ impl Judge {
         unfinished.filter(|_| is_in_log).map(|other| other.offset)
     }
 
-    /// Checks a record that starts.
+    /// Checks a record that starts, behind the records `ahead` in the same call.
     pub(super) fn start(
         &mut self,
-        record: &Record,
+        (record, ahead): (&Record, &[u64]),
         log: &Log,
         is_ordered: bool,
         may_rerun: bool,
@@ -89,12 +89,15 @@ impl Judge {
             self.restored.contains(&record.id) || (self.handled.contains(&record.id) && !may_rerun);
         ensure(!is_again, "replay", || format!("{record:?} runs again"))?;
         if is_ordered && record.key.is_some() {
-            let other = self.running.iter().find(|other| other.key == record.key);
+            let other = self
+                .running
+                .iter()
+                .find(|other| other.key == record.key && !ahead.contains(&other.id));
             ensure(other.is_none(), "overlap", || {
                 format!("{record:?} starts while {other:?} runs")
             })?;
             let earlier = Self::is_behind(record, log, |id| {
-                self.restored.contains(id) || self.handled.contains(id)
+                self.restored.contains(id) || self.handled.contains(id) || ahead.contains(id)
             });
             ensure(earlier.is_none(), "order", || {
                 format!("{record:?} starts before offset {earlier:?}")

@@ -1,6 +1,6 @@
 //! One partition's log, which may be compacted, deleted from its start, and truncated by an unclean election.
 
-use keyway_core::{Arrival, LaneId, Prefetch, Pushback};
+use keyway_core::{Arrival, LaneId, PartitionSlot, Prefetch, Pushback};
 use keyway_offsets::{KeySelector, Offset};
 
 use crate::steps::fetch::offset_of;
@@ -9,12 +9,15 @@ use crate::steps::fetch::offset_of;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) id: u64,
+    pub(super) slot: PartitionSlot,
     pub(super) offset: i64,
     pub(super) key: Option<u8>,
     /// The bytes that are hashed. Different keys may have the same, which simulates a hash collision.
     pub(super) class: Option<[u8; 1]>,
     pub(super) leader_epoch: i32,
     pub(super) has_outputs: bool,
+    /// True if the gate holds the record.
+    pub(super) has_causes: bool,
     /// In milliseconds.
     pub(super) timestamp: i64,
     /// Set while the record returns from a call that was rejected, or postponed it.
@@ -32,6 +35,10 @@ impl Record {
 
     pub(super) fn ordering_key(&self) -> Option<&[u8]> {
         self.class.as_ref().map(|class| &class[..])
+    }
+
+    pub(super) fn is_in(&self, classes: &[u8]) -> bool {
+        self.class.is_some_and(|[class]| classes.contains(&class))
     }
 
     pub(super) fn hash(&self) -> Option<u64> {

@@ -1,5 +1,5 @@
-//! Runs seeds of the key isolation simulation. README.md lists the options.
+//! Runs seeds of the simulation of all features. README.md lists the options.
 
 fn main() -> std::process::ExitCode {
-    keyway_sim::driver::main::<keyway_sim::features::KeySim>()
+    keyway_sim::driver::main::<keyway_sim::features::FeatureSim>()
 }

@@ -1,5 +1,7 @@
-//! The simulation of key isolation: the real core defers keys of one partition, under crashes, rebalances, lost commits,
-//! rejected transactions, retention, compaction, truncation and hash collisions.
+//! The simulation of all features together. Each seed draws a combination of key isolation, circuit breaker, lease, rate
+//! and start limits, overload control, shedding, batches, sequences, transactions and the gate. It runs two or three
+//! partitions under crashes, rebalances, lost commits, rejected transactions, retention, compaction, truncation and hash
+//! collisions.
 //!
 //! The main simulation mirrors the core's buffers and maps exactly, which would mean a second implementation of deferral.
 //! Here a judge knows records only by identity, and shares no state with the member.
@@ -7,9 +9,12 @@
 //! A run has three phases: random faults; no faults, except that some keys fail forever; and the recovery of those keys.
 
 mod commits;
+mod fairness;
+mod gate;
 mod group;
 mod judge;
 mod log;
+mod member;
 mod overload;
 mod reads;
 mod scenario;
@@ -19,8 +24,6 @@ mod world;
 
 use std::ops::Range;
 
-pub use self::overload::OverloadSim;
-use self::scenario::Scenario;
 use self::world::World;
 use crate::driver::{Simulation, Summary, Violation};
 
@@ -39,19 +42,25 @@ crate::events! {
     Truncated: "a commit with key offsets was clipped at a truncation",
     Deleted: "retention overtook a deferred key",
     Isolated: "healthy keys finished beside failing ones, with a full buffer of those in the log",
+    DeferredUnderBreaker: "the policy deferred a key while the circuit breaker was open",
+    LeaseExpired: "the lease expired while records were at workers",
+    RateLimited: "a rate limit delayed a partition with deferred keys",
+    Released: "the gate released a record",
+    Shed: "a record was shed",
+    Overtaken: "another lane started while one was ready",
 }
 
-/// The simulation of key isolation.
+/// The simulation of all features.
 #[derive(Clone, Copy, Debug)]
-pub struct KeySim;
+pub struct FeatureSim;
 
-impl Simulation for KeySim {
+impl Simulation for FeatureSim {
     type Event = Event;
-    const PACKAGE: &'static str = "keyway-sim --bin keyway-key-sim";
-    const DEFAULT_STEPS: usize = 1_500;
+    const PACKAGE: &'static str = "keyway-sim --bin keyway-feature-sim";
+    const DEFAULT_STEPS: usize = 2_000;
     const DEFAULT_SEEDS: Range<u64> = 0..1_000;
 
     fn simulate(seed: u64, steps: usize, trace: bool) -> Result<Summary<Event>, Violation> {
-        World::new(seed, trace, Scenario::draw).simulate(steps)
+        World::new(seed, trace).simulate(steps)
     }
 }

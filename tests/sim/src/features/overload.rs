@@ -1,37 +1,19 @@
-//! Overload control under the faults of the key simulation: rejections, postponed records, delay, expiry and latest-wins.
+//! Overload control: rejections, postponed records, delay, expiry and latest-wins.
 
-use std::ops::Range;
 use std::time::Duration;
 
-use keyway_core::{Adaptive, Exhausted, OverloadHooks, OverloadPolicy, Pushback, TaskRef, Verdict};
+use keyway_core::{Adaptive, Exhausted, OverloadHooks, OverloadPolicy, Pushback, Verdict};
 
 use super::Event;
 use super::log::Record;
-use super::scenario::Scenario;
 use super::world::World;
-use crate::driver::{Check, Rng, Simulation, Summary, Violation, ensure};
+use crate::driver::{Check, Rng, ensure};
 
-/// The simulation of overload control.
-#[derive(Clone, Copy, Debug)]
-pub struct OverloadSim;
-
-impl Simulation for OverloadSim {
-    type Event = Event;
-
-    const PACKAGE: &'static str = "keyway-sim --bin keyway-overload-sim";
-    const DEFAULT_STEPS: usize = 1_500;
-    const DEFAULT_SEEDS: Range<u64> = 0..1_000;
-
-    fn simulate(seed: u64, steps: usize, trace: bool) -> Result<Summary<Event>, Violation> {
-        World::new(seed, trace, draw_scenario).simulate(steps)
-    }
-}
-
-fn draw_scenario(rng: &mut Rng) -> Scenario {
-    let scenario = Scenario::draw(rng);
+/// Draws the route's policies, and the probability per mille that a call is rejected or postpones its record.
+pub(super) fn draw_overload(rng: &mut Rng, is_transactional: bool) -> (OverloadPolicy, u32) {
     let delay = Duration::from_millis(rng.pick(&[0, 0, 50, 12_000]));
     // The judge does not see a dead letter until its transaction is planned.
-    let then = if scenario.is_transactional() {
+    let then = if is_transactional {
         Exhausted::Skip
     } else {
         rng.pick(&[Exhausted::Skip, Exhausted::DeadLetter])
@@ -43,12 +25,7 @@ fn draw_scenario(rng: &mut Rng) -> Scenario {
         expiry: rng.chance(400).then_some((max_age, then)),
         latest_wins: rng.chance(400),
     };
-    Scenario {
-        overload: Some((policy, rng.pick(&[0, 30, 400]))),
-        isolates: false,
-        is_only_slow: false,
-        ..scenario
-    }
+    (policy, rng.pick(&[0, 30, 400]))
 }
 
 pub(super) const HOOKS: OverloadHooks<Record> = OverloadHooks {
@@ -96,26 +73,21 @@ impl World {
         })
     }
 
-    /// Checks that a record which is skipped without a call has expired or has a successor, and counts it as done.
-    pub(super) fn shed(&mut self, at: &TaskRef, record: &Record) -> Check {
+    /// Checks that a record which is skipped without a call has expired or has a successor.
+    pub(super) fn check_shed(&mut self, record: &Record) -> Check {
         let policy = self
             .scenario
             .overload
             .map(|(policy, _)| policy)
             .unwrap_or_default();
         let has_expired = policy.expiry.is_some_and(|(max, _)| self.age(record) > max);
-        let newest = record.key.and_then(|key| self.newest_ids.get(&key));
+        let newest = record
+            .key
+            .and_then(|key| self.partitions[record.slot.index()].newest_ids.get(&key));
         let is_superseded = policy.latest_wins && newest > Some(&record.id);
+        self.coverage.hit(Event::Shed);
         ensure(has_expired || is_superseded, "loss", || {
             format!("{record:?} is shed without a reason")
-        })?;
-        self.member
-            .assignment
-            .ids
-            .insert(at.offset.get(), record.id);
-        self.judge
-            .handle(record, true, !self.scenario.is_transactional());
-        self.judge.report(record.id);
-        Ok(())
+        })
     }
 }

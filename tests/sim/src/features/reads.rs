@@ -1,24 +1,30 @@
 //! The two consumers: the group's, and the one that catches up.
 
-use keyway_core::Ordering;
+use keyway_core::{Ordering, PartitionSlot};
 
 use super::Event;
 use super::scenario::Kind;
-use super::world::{SLOT, World};
+use super::world::World;
 use crate::driver::Check;
 use crate::steps::fetch::offset_of;
 
 impl World {
     /// Returns true if the log has lost records that the group consumer or the restored commit has covered.
-    pub(super) fn is_truncated(&self) -> bool {
-        let assignment = &self.member.assignment;
-        self.log.epoch_end(assignment.leader_epoch)
+    pub(super) fn is_truncated(&self, slot: PartitionSlot) -> bool {
+        let assignment = &self.member.assignments[slot.index()];
+        self.partitions[slot.index()]
+            .log
+            .epoch_end(assignment.leader_epoch)
             < assignment.position.max(assignment.restored_end)
     }
 
-    pub(super) fn fetch(&mut self) -> Check {
-        if self.is_truncated() || self.member.assignment.position < self.log.start {
-            return self.restart();
+    pub(super) fn fetch(&mut self, slot: PartitionSlot) -> Check {
+        let (log, position) = (
+            &self.partitions[slot.index()].log,
+            self.member.assignment(slot).position,
+        );
+        if self.is_truncated(slot) || position < log.start {
+            return self.restart(slot);
         }
         let member = &mut self.member;
         let ordering = if member.kind == Kind::Unordered {
@@ -26,36 +32,36 @@ impl World {
         } else {
             Ordering::Key
         };
-        let fetched = self.log.from(member.assignment.position);
+        let fetched = log.from(position);
         let fetched = &fetched[..fetched.len().min(self.rng.between(1, 8))];
         let arrivals = fetched.iter().map(|record| {
             record.arrival(
                 member
                     .names
-                    .lane(ordering, SLOT, record.at(), record.ordering_key()),
+                    .lane(ordering, slot, record.at(), record.ordering_key()),
             )
         });
         let mut arrivals: Vec<_> = arrivals.collect();
         member
             .core
-            .records(SLOT, member.epoch(), &mut arrivals, self.now);
+            .records(slot, member.epoch(slot), &mut arrivals, self.now);
         if let Some(last) = fetched[..fetched.len() - arrivals.len()].last() {
-            member.assignment.position = last.offset + 1;
-            member.assignment.leader_epoch =
-                member.assignment.leader_epoch.max(Some(last.leader_epoch));
+            let assignment = member.assignment(slot);
+            assignment.position = last.offset + 1;
+            assignment.leader_epoch = assignment.leader_epoch.max(Some(last.leader_epoch));
         }
         if self.rng.chance(100) {
-            self.report_log_start();
+            self.report_log_start(slot);
         }
         Ok(())
     }
 
-    fn report_log_start(&mut self) {
+    fn report_log_start(&mut self, slot: PartitionSlot) {
         let deleted = self
             .member
             .core
             .key_isolation()
-            .log_start_reached(SLOT, offset_of(self.log.start));
+            .log_start_reached(slot, offset_of(self.partitions[slot.index()].log.start));
         self.coverage
             .hit_many(Event::Deleted, u64::from(deleted.is_some()));
     }
@@ -63,21 +69,20 @@ impl World {
     pub(super) fn request_read(&mut self) {
         if self.member.read.is_none() {
             let read = self.member.core.key_isolation().next_read(self.now);
-            self.member.read = read.map(|read| (read, self.member.epoch()));
+            self.member.read = read.map(|read| (self.member.epoch(read.slot()), read));
         }
     }
 
     /// Offers up to `count` records of the log as it is now to the catch-up read. Returns false if it can't go on.
     pub(super) fn offer_records(&mut self, count: usize) -> bool {
-        let Some((read, _)) = self
-            .member
-            .read
-            .as_mut()
-            .filter(|(read, _)| read.position().get() >= self.log.start)
-        else {
+        let Some((_, read)) = &mut self.member.read else {
             return false;
         };
-        for record in self.log.from(read.position().get()).iter().take(count) {
+        let log = &self.partitions[read.slot().index()].log;
+        if read.position().get() < log.start {
+            return false;
+        }
+        for record in log.from(read.position().get()).iter().take(count) {
             if !read.offer(
                 record.at(),
                 Some(record.leader_epoch),
@@ -87,7 +92,7 @@ impl World {
                 break;
             }
         }
-        read.wants_more() && read.position().get() < self.log.end
+        read.wants_more() && read.position().get() < log.end
     }
 
     /// Continues the catch-up read, or delivers it.
@@ -97,22 +102,23 @@ impl World {
         if may_go_on && self.rng.chance(500) {
             return;
         }
-        let Some((read, epoch)) = self.member.read.take() else {
+        let Some((epoch, read)) = self.member.read.take() else {
             return;
         };
         self.trace(|_| format!("       {read:?}"));
-        self.coverage.hit(if epoch == self.member.epoch() {
+        let slot = read.slot();
+        self.coverage.hit(if epoch == self.member.epoch(slot) {
             Event::Read
         } else {
             Event::ReadLate
         });
-        let is_deleted = read.position().get() < self.log.start;
+        let is_deleted = read.position().get() < self.partitions[slot.index()].log.start;
         self.member
             .core
             .key_isolation()
             .read_finished(read, self.now);
         if is_deleted {
-            self.report_log_start();
+            self.report_log_start(slot);
         }
     }
 }

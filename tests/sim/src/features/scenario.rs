@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use keyway_core::{
-    BatchConfig, BufferConfig, CommitConfig, CoreConfig, Exhausted, OverloadPolicy, RetryPolicy,
-    RiderSource, RouteConfig, Shape,
+    BatchConfig, BufferConfig, CircuitPolicy, CommitConfig, CoreConfig, Exhausted, OverloadPolicy,
+    PartitionSlot, RetryPolicy, RiderSource, RouteConfig, Shape,
 };
 use keyway_offsets::{Limits, ThresholdRatio};
 
+use super::overload::draw_overload;
 use super::steps::Fault;
 use crate::driver::Rng;
+use crate::rate_limiter::RateLimitIntervals;
+use crate::scenario::draw_rate_limits;
 
 /// How a member treats keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +27,7 @@ pub(super) enum Kind {
 #[derive(Debug)]
 pub(super) struct Scenario {
     pub(super) core: CoreConfig,
+    pub(super) partitions: usize,
     pub(super) keys: usize,
     /// The number of distinct hashes.
     pub(super) classes: usize,
@@ -43,11 +47,44 @@ pub(super) struct Scenario {
     pub(super) is_only_slow: bool,
     /// The route's policies, and the probability per mille that a call is rejected or postpones its record.
     pub(super) overload: Option<(OverloadPolicy, u32)>,
+    pub(super) lease: Option<Duration>,
+    pub(super) rate_limits: RateLimitIntervals,
+    pub(super) has_early_probes: bool,
+    pub(super) is_sequential: bool,
+    /// The probability per mille that the gate holds a record.
+    pub(super) gate_rate: u32,
 }
 
 impl Scenario {
+    /// Draws each feature independently, and then drops what the engine's builder would reject or ignore.
     pub(super) fn draw(rng: &mut Rng) -> Self {
+        let mut scenario = Self::draw_features(rng);
+        let (has_key_offsets, is_transactional) =
+            (scenario.has_key_offsets(), scenario.is_transactional());
+        let route = &scenario.core.routes[0];
+        scenario.is_sequential &= is_transactional
+            && route.batch.is_none()
+            && matches!(route.shape, Shape::Pinned { .. });
+        if let Some((policy, _)) = &mut scenario.overload {
+            if scenario.gate_rate > 0 {
+                (policy.expiry, policy.latest_wins) = (None, false);
+            }
+            scenario.isolates &= !policy.latest_wins;
+            // A rejection may count as a failure.
+            scenario.is_only_slow = false;
+        }
+        if !has_key_offsets {
+            scenario.isolates = false;
+            scenario
+                .faults
+                .retain(|(fault, _)| !matches!(fault, Fault::Toggle));
+        }
+        scenario
+    }
+
+    fn draw_features(rng: &mut Rng) -> Self {
         let (isolates, is_only_slow) = (rng.chance(700), rng.chance(100));
+        let (partitions, transactional) = (rng.pick(&[2, 2, 3]), rng.chance(450));
         let cap = if isolates {
             rng.pick(&[200, 4_096])
         } else {
@@ -70,6 +107,7 @@ impl Scenario {
             (Fault::Truncate, u32::from(truncates)),
             (Fault::Delete, u32::from(deletes)),
             (Fault::Compact, u32::from(deletes)),
+            (Fault::LimitStarts, rng.pick(&[0, 0, 0, 2])),
             (Fault::PassTime, 8),
         ];
         let mixes: [&[Kind]; 3] = [
@@ -88,17 +126,18 @@ impl Scenario {
                     } else {
                         rng.pick(&[30, 1 << 20])
                     },
-                    total_records: partition_records * 5,
+                    total_records: partition_records * 5 * if isolates { partitions } else { 1 },
                     total_bytes: 1 << 24,
                     output_bytes: rng.pick(&[30, 1 << 20]),
                 },
                 commit: CommitConfig {
                     interval: Duration::from_millis(rng.pick(&[0, 20, 100])),
                     backoff: Duration::from_millis(10),
-                    transactional: rng.chance(450),
+                    transactional,
                 },
                 riders: RiderSource::None,
             },
+            partitions,
             keys: rng.pick(&[2, 4, 8]),
             classes: rng.pick(&[2, 3, 5, 99]),
             kinds: rng.pick(&mixes),
@@ -116,8 +155,25 @@ impl Scenario {
             output_rate: rng.pick(&[0, 600, 900]),
             isolates,
             is_only_slow,
-            overload: None,
+            overload: rng.chance(350).then(|| draw_overload(rng, transactional)),
+            lease: rng.chance(300).then_some(Duration::from_millis(500)),
+            rate_limits: draw_rate_limits(rng),
+            has_early_probes: rng.chance(700),
+            is_sequential: rng.chance(500),
+            gate_rate: if rng.chance(100) { 60 } else { 0 },
         }
+    }
+
+    pub(super) fn slots(&self) -> impl Iterator<Item = PartitionSlot> + use<> {
+        (0..self.partitions as u32).map(PartitionSlot)
+    }
+
+    /// Returns true unless a feature rules out deferred keys.
+    pub(super) fn has_key_offsets(&self) -> bool {
+        self.gate_rate == 0
+            && !self.core.routes[0]
+                .batch
+                .is_some_and(|batch| batch.same_lane)
     }
 
     pub(super) fn is_transactional(&self) -> bool {
@@ -134,13 +190,21 @@ fn draw_route(rng: &mut Rng) -> RouteConfig {
         ]),
         batch: rng.chance(200).then(|| BatchConfig {
             max_records: 3,
+            wait: Duration::from_millis(rng.pick(&[0, 0, 5])),
+            same_lane: rng.chance(300),
             ..BatchConfig::default()
         }),
         retry: RetryPolicy {
             exhausted: Exhausted::Skip,
             ..RetryPolicy::fixed(Duration::from_millis(rng.pick(&[150, 700])))
         },
-        circuit: None,
+        circuit: rng.chance(400).then(|| CircuitPolicy {
+            of_last: 6,
+            at_least: 3,
+            open_for: Duration::from_millis(50),
+            longest: Duration::from_millis(200),
+            ..CircuitPolicy::default()
+        }),
         dead_letters: true,
     }
 }

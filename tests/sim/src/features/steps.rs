@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use keyway_core::Timestamp;
+use keyway_core::{PartitionSlot, PartitionStatus, Timestamp};
 
 use super::Event;
 use super::log::Record;
-use super::world::{SLOT, World};
+use super::world::World;
 use crate::driver::{Check, ensure};
 use crate::invariants::deadlines;
 
@@ -23,13 +23,15 @@ pub(super) enum Fault {
     Truncate,
     Delete,
     Compact,
+    /// Lets only a few more records start, or lifts that limit.
+    LimitStarts,
     PassTime,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Fault(Fault),
-    Fetch,
+    Fetch(PartitionSlot),
     Read,
     Take(usize),
     Finish(usize),
@@ -38,33 +40,43 @@ enum Step {
     Send,
     WriteDeadLetter,
     Commit,
-    EndRevoke,
-    Resume,
+    EndRevoke(PartitionSlot),
+    Resume(PartitionSlot),
+    Release,
     Tick,
 }
 
 impl World {
     fn enabled(&self) -> Vec<(Step, u32)> {
-        let (member, assignment) = (&self.member, &self.member.assignment);
-        let may_fetch = !assignment.is_paused && !assignment.is_revoking && !member.core.is_full();
-        let has_news = assignment.position != self.log.end || self.is_truncated();
+        let member = &self.member;
         let optional = [
-            (
-                Step::Fetch,
-                self.scenario.fetch_weight,
-                may_fetch && has_news,
-            ),
             (Step::Read, 30, member.read.is_some()),
             (Step::Collect, 40, member.pool.is_collection_due()),
             (Step::Send, 40, !member.sends.is_empty()),
             (Step::WriteDeadLetter, 40, !member.dead_letters.is_empty()),
             (Step::Commit, 30, member.request.is_some()),
-            (Step::EndRevoke, 15, assignment.is_revoking),
-            (Step::Resume, 15, assignment.is_paused_by_user),
+            (Step::Release, 15, !member.core.gate().held.is_empty()),
             (Step::Tick, 100, member.core.next_deadline() <= self.now),
         ];
+        let of_partitions = self.scenario.slots().flat_map(|slot| {
+            let assignment = &member.assignments[slot.index()];
+            let may_fetch =
+                !assignment.is_paused && !assignment.is_revoking && !member.core.is_full();
+            let has_news = assignment.position != self.partitions[slot.index()].log.end
+                || self.is_truncated(slot);
+            [
+                (
+                    Step::Fetch(slot),
+                    self.scenario.fetch_weight,
+                    may_fetch && has_news,
+                ),
+                (Step::EndRevoke(slot), 15, assignment.is_revoking),
+                (Step::Resume(slot), 15, assignment.is_paused_by_user),
+            ]
+        });
         let enabled = optional
             .into_iter()
+            .chain(of_partitions)
             .filter(|(_, _, is_enabled)| *is_enabled);
         let mut steps: Vec<_> = enabled.map(|(step, weight, _)| (step, weight)).collect();
         for (index, runner) in member.runners.iter().enumerate() {
@@ -94,6 +106,10 @@ impl World {
 
     pub(super) fn step(&mut self) -> Check {
         self.steps += 1;
+        if self.scenario.lease.is_some() && (!self.has_faults || self.rng.chance(20)) {
+            self.member.core.renew_lease(self.now, self.now);
+            self.execute_commands()?;
+        }
         let enabled = self.enabled();
         let Some(step) = self.rng.pick_weighted(&enabled) else {
             // Without faults, time passes only when nothing else can happen.
@@ -108,7 +124,7 @@ impl World {
         self.trace(|world| format!("{:>6} {:>12} {step:?}", world.steps, world.now.as_nanos()));
         match step {
             Step::Fault(fault) => self.inject(fault)?,
-            Step::Fetch => self.fetch()?,
+            Step::Fetch(slot) => self.fetch(slot)?,
             Step::Read => self.read_within_limit()?,
             Step::Take(runner) => self.take(runner)?,
             Step::Finish(runner) => self.finish(runner),
@@ -117,15 +133,17 @@ impl World {
             Step::Send => self.send(),
             Step::WriteDeadLetter => self.write_dead_letter(),
             Step::Commit => self.advance_commit()?,
-            Step::EndRevoke => self.advance_revoke()?,
-            Step::Resume => {
-                self.member.assignment.is_paused_by_user = false;
-                self.member.core.resume_by_user(SLOT, self.now);
+            Step::EndRevoke(slot) => self.advance_revoke(slot)?,
+            Step::Release => self.release(),
+            Step::Resume(slot) => {
+                self.member.assignment(slot).is_paused_by_user = false;
+                self.member.core.resume_by_user(slot, self.now);
             }
             Step::Tick => self.tick()?,
         }
         self.execute_commands()?;
         self.request_read();
+        self.check_overtaking()?;
         let (buffered, limit) = (
             self.member.core.load().0,
             self.scenario.core.buffers.total_records,
@@ -138,7 +156,8 @@ impl World {
     /// Deferred keys share a quarter of the buffer. Until the next review, each key that has recovered may take all of it.
     fn read_within_limit(&mut self) -> Check {
         let before = self.member.core.load().0;
-        let max = self.member.deferred_keys() * (self.scenario.core.buffers.partition_records / 4);
+        let max = self.member.deferred_keys().iter().sum::<usize>()
+            * (self.scenario.core.buffers.partition_records / 4);
         self.read();
         let added = self.member.core.load().0.saturating_sub(before);
         ensure(added <= max, "buffers", || {
@@ -148,9 +167,20 @@ impl World {
 
     fn tick(&mut self) -> Check {
         let before = self.member.deferred_keys();
+        let was_member = self.member.core.lease_expired_at().is_none();
         self.member.core.tick(self.now);
+        let has_expired = was_member && self.member.core.lease_expired_at().is_some();
+        self.coverage.hit_many(
+            Event::LeaseExpired,
+            u64::from(has_expired && self.member.core.load().1 > 0),
+        );
         deadlines::check_deadline_is_in_future(self.now, self.member.core.next_deadline())?;
-        let status = self.member.core.status().partitions.remove(0);
+        let mut partitions = self.member.core.status().partitions.into_iter().zip(before);
+        partitions.try_for_each(|(status, before)| self.check_limits(status, before))
+    }
+
+    /// Checks a partition after a tick, before which it had this many deferred keys.
+    fn check_limits(&mut self, status: PartitionStatus, before: usize) -> Check {
         let limit = self.scenario.core.buffers.partition_records;
         ensure(status.buffered <= limit, "buffers", || {
             format!("{status:?} exceeds {limit} records")
@@ -162,6 +192,13 @@ impl World {
         };
         self.coverage
             .hit_many(Event::DeferredByPolicy, u64::from(deferred.keys > before));
+        let is_probing = self.member.fairness.is_probing;
+        self.coverage.hit_many(
+            Event::DeferredUnderBreaker,
+            u64::from(deferred.keys > before && is_probing),
+        );
+        self.coverage
+            .hit_many(Event::RateLimited, u64::from(status.paced));
         self.coverage.hit_many(
             Event::AtKeyLimit,
             u64::from(deferred.keys == deferred.max_keys),
@@ -173,18 +210,34 @@ impl World {
         })
     }
 
+    pub(super) fn limit_starts(&mut self, records: u64) -> Check {
+        self.member.core.limit_starts(records);
+        self.member.core.tick(self.now);
+        self.execute_commands()
+    }
+
     fn inject(&mut self, fault: Fault) -> Check {
+        // The first partition gets most of the records and faults.
+        let partition = if self.rng.chance(600) {
+            0
+        } else {
+            self.rng.below(self.scenario.partitions)
+        };
+        let (slot, log) = (
+            PartitionSlot(partition as u32),
+            &mut self.partitions[partition].log,
+        );
         match fault {
-            Fault::Append => (0..self.rng.between(1, 4)).for_each(|_| self.append()),
+            Fault::Append => (0..self.rng.between(1, 4)).for_each(|_| self.append(slot, None)),
             Fault::Toggle => {
                 let class = self
                     .rng
                     .below(self.scenario.keys.min(self.scenario.classes));
-                let lane = self.member.names.keyed(SLOT, &[class as u8]);
+                let lane = self.member.names.keyed(slot, &[class as u8]);
                 self.member
                     .core
                     .key_isolation()
-                    .toggle(SLOT, lane, self.now);
+                    .toggle(slot, lane, self.now);
             }
             Fault::ChangeBadKeys => {
                 self.bad = (0..self.rng.below(3))
@@ -196,23 +249,23 @@ impl World {
                 self.crash(kind);
             }
             Fault::Revoke => {
-                self.member.assignment.is_revoking = true;
-                self.member.core.revoking(SLOT);
+                self.member.assignment(slot).is_revoking = true;
+                self.member.core.revoking(slot);
             }
             Fault::Pause => {
-                self.member.assignment.is_paused_by_user = true;
-                self.member.core.pause_by_user(SLOT);
+                self.member.assignment(slot).is_paused_by_user = true;
+                self.member.core.pause_by_user(slot);
             }
-            Fault::Truncate => self.truncate()?,
-            Fault::Delete => self
-                .log
-                .delete_below(self.log.start + self.rng.below(12) as i64),
-            Fault::Compact if self.log.records.len() > 1 => {
-                self.log
-                    .records
-                    .remove(self.rng.below(self.log.records.len() - 1));
+            Fault::Truncate => self.truncate(slot)?,
+            Fault::Delete => log.delete_below(log.start + self.rng.below(12) as i64),
+            Fault::Compact if log.records.len() > 1 => {
+                log.records.remove(self.rng.below(log.records.len() - 1));
             }
             Fault::Compact => {}
+            Fault::LimitStarts => {
+                let records = self.rng.pick(&[0, 3, 20, 1_000]);
+                self.limit_starts(records)?;
+            }
             Fault::PassTime => {
                 self.now = self
                     .now
@@ -222,43 +275,58 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn append(&mut self) {
-        let keys = self.scenario.keys;
+    /// Appends a record with this key, or a random one.
+    pub(super) fn append(&mut self, slot: PartitionSlot, key: Option<u8>) {
+        let (keys, timestamp) = (self.scenario.keys, self.now_millis());
         // Low keys are more frequent.
-        let key = self.rng.below(keys).min(self.rng.below(keys)) as u8;
-        let key = (!self.rng.chance(50)).then_some(key);
+        let random = self.rng.below(keys).min(self.rng.below(keys)) as u8;
+        let key = key.or((!self.rng.chance(50)).then_some(random));
         let after_marker = i64::from(self.rng.chance(100));
         self.last_id += 1;
-        self.newest_ids.extend(key.map(|key| (key, self.last_id)));
-        self.log.records.push(Record {
+        let partition = &mut self.partitions[slot.index()];
+        partition
+            .newest_ids
+            .extend(key.map(|key| (key, self.last_id)));
+        let log = &mut partition.log;
+        log.records.push(Record {
             id: self.last_id,
-            offset: self.log.end + after_marker,
+            slot,
+            offset: log.end + after_marker,
             key,
             class: key.map(|key| [key % self.scenario.classes as u8]),
-            leader_epoch: self.log.leader_epoch(),
+            leader_epoch: log.leader_epoch(),
             has_outputs: self.rng.chance(self.scenario.output_rate),
+            has_causes: self.rng.chance(self.scenario.gate_rate),
             first_run_at: None,
-            timestamp: self.now_millis(),
+            timestamp,
             pushback: None,
         });
-        self.log.end += after_marker + 1;
+        log.end += after_marker + 1;
     }
 
     /// Elects a new leader, which may lack the last records. Either consumer may have read further than the other.
-    fn truncate(&mut self) -> Check {
-        let races = self.member.read.is_some() && self.rng.chance(500);
+    fn truncate(&mut self, slot: PartitionSlot) -> Check {
+        let is_read = self
+            .member
+            .read
+            .as_ref()
+            .is_some_and(|(_, read)| read.slot() == slot);
+        let races = is_read && self.rng.chance(500);
         if races {
             self.offer_records(usize::MAX);
         }
-        let lost = self.rng.pick(&[0, 0, 3, 12, 40]);
-        self.log.elect(if races {
-            self.member.assignment.position
+        let (lost, log) = (
+            self.rng.pick(&[0, 0, 3, 12, 40]),
+            &mut self.partitions[slot.index()].log,
+        );
+        log.elect(if races {
+            self.member.assignment(slot).position
         } else {
-            self.log.end - lost
+            log.end - lost
         });
-        (0..self.rng.below(10)).for_each(|_| self.append());
-        match races && !self.member.assignment.is_revoking {
-            true => self.fetch(),
+        (0..self.rng.below(10)).for_each(|_| self.append(slot, None));
+        match races && !self.member.assignment(slot).is_revoking {
+            true => self.fetch(slot),
             false => Ok(()),
         }
     }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use keyway_core::{
-    Command, Finished, Report, Sent, Task, TaskRef, Transaction, Verdict, Work, WorkerIndex,
+    CircuitState, Command, Finished, Report, Sent, Shape, Task, TaskRef, Transaction, Verdict,
+    Work, WorkerIndex,
 };
 
 use super::log::Record;
@@ -14,6 +15,7 @@ use crate::runner::Runner;
 
 impl World {
     pub(super) fn execute_commands(&mut self) -> Check {
+        let mut take_backs = Vec::new();
         while let Some(command) = self.member.core.next_command() {
             self.trace(|_| format!("       {command:?}"));
             match command {
@@ -23,28 +25,22 @@ impl World {
                     runner.queue.reopen(lane);
                     runner.on_reopen_queued();
                 }
-                Command::TakeBack { worker, .. } => {
-                    let mut tasks = Vec::new();
-                    self.member.pool.queue.recall(&mut tasks);
-                    self.member
-                        .core
-                        .taken_back(ROUTE, worker, &mut tasks, self.now);
-                }
+                Command::TakeBack { worker, .. } => take_backs.push(worker),
                 Command::Commit(plan) => self.plan(plan, Vec::new())?,
-                Command::Transact(Transaction { plan, mut staged }) => {
-                    self.plan(plan, staged.remove(0))?;
-                }
-                Command::Pause(_) => self.member.assignment.is_paused = true,
-                Command::Resume(_) => self.member.assignment.is_paused = false,
+                Command::Transact(Transaction { plan, staged }) => self.plan(plan, staged)?,
+                Command::Pause(slot) => self.member.assignment(slot).is_paused = true,
+                Command::Resume(slot) => self.member.assignment(slot).is_paused = false,
                 Command::Send(sending) => self.member.sends.push(sending),
                 Command::WriteDeadLetter(letter) => self.member.dead_letters.push(letter),
-                Command::PassedOver { at, payload } if at.attempt == 0 => {
-                    self.shed(&at, &payload)?;
+                Command::PassedOver { at, payload } => self.skip(&at, &payload)?,
+                Command::Circuit { state, .. } => {
+                    self.member.fairness.is_probing = state != CircuitState::Closed
                 }
-                Command::PassedOver { .. } => {}
-                Command::Circuit { .. } if self.scenario.overload.is_some() => {}
                 other => return ensure(false, "commands", || format!("{other:?} is unexpected")),
             }
+        }
+        for worker in take_backs {
+            self.take_back(worker)?;
         }
         let member = &mut self.member;
         let staffing = member.pool.queue.staff(member.core.concurrency(ROUTE));
@@ -58,6 +54,36 @@ impl World {
                 .into_iter()
                 .map(|place| Runner::in_pool(ROUTE, place)),
         );
+        Ok(())
+    }
+
+    fn take_back(&mut self, worker: WorkerIndex) -> Check {
+        let mut tasks = Vec::new();
+        match self.scenario.core.routes[0].shape {
+            Shape::Pinned { .. } => tasks = self.pinned(worker).take_back(),
+            Shape::Pool { .. } => self.member.pool.queue.recall(&mut tasks),
+        }
+        if tasks.is_empty() {
+            return Ok(());
+        }
+        self.member
+            .core
+            .taken_back(ROUTE, worker, &mut tasks, self.now);
+        self.execute_commands()
+    }
+
+    /// Counts a record that the core completes without a successful call.
+    fn skip(&mut self, at: &TaskRef, record: &Record) -> Check {
+        if at.attempt == 0 {
+            self.check_shed(record)?;
+        }
+        self.member
+            .assignment(at.slot)
+            .ids
+            .insert(at.offset.get(), record.id);
+        let judge = &mut self.partitions[at.slot.index()].judge;
+        judge.handle(record, true, !self.scenario.is_transactional());
+        judge.report(record.id);
         Ok(())
     }
 
@@ -78,11 +104,24 @@ impl World {
         tasks
             .iter()
             .try_for_each(|task| self.check_age(&task.payload))?;
-        let assignment = &mut self.member.assignment;
+        self.member.fairness.count_turns(tasks);
         for Task {
-            payload: record, ..
+            at,
+            payload: record,
         } in tasks
         {
+            let is_held = self.member.core.gate().held.contains(&(at.slot, at.offset));
+            ensure(!is_held, "gate", || {
+                format!("{record:?} starts before its causes")
+            })?;
+            let has_permit = !self.scenario.rate_limits.is_set() || self.member.permits.holds(at);
+            ensure(has_permit, "rate limit", || {
+                format!("{record:?} has no permit")
+            })?;
+            let assignment = self.member.assignment(at.slot);
+            ensure(!assignment.is_paused_by_user, "pause", || {
+                format!("{record:?} starts while paused")
+            })?;
             // Otherwise a commit could cover it with an epoch that does not prove that it is still in the log.
             let is_known = Some(record.leader_epoch) <= assignment.leader_epoch;
             ensure(is_known, "epoch", || {
@@ -112,34 +151,32 @@ impl World {
             Some(_) => runner.take(&member.leases, 0, self.now),
             None => drop(runner.take_from(&mut member.pool, &member.leases, 0, self.now)),
         }
+        let mut ahead = Vec::new();
         for task in runner.running.iter_mut().flat_map(|call| &mut call.tasks) {
             task.payload
                 .first_run_at
                 .get_or_insert((self.now.as_nanos() / 1_000_000) as i64);
             let is_ordered = member.kind != Kind::Unordered;
-            self.judge.start(
-                &task.payload,
-                &self.log,
+            let partition = &mut self.partitions[task.at.slot.index()];
+            partition.judge.start(
+                (&task.payload, &ahead),
+                &partition.log,
                 is_ordered,
                 self.scenario.is_transactional(),
             )?;
+            ahead.push(task.payload.id);
         }
         Ok(())
     }
 
-    fn is_bad(&self, record: &Record) -> bool {
-        record
-            .class
-            .is_some_and(|[class]| self.bad.contains(&class))
-    }
-
     /// Decides whether a record's write fails. Random failures are this many times rarer than those of attempts.
     pub(super) fn fails_write(&mut self, record: &Record, rarer: u32) -> bool {
-        self.is_bad(record) || (self.has_faults && self.rng.chance(self.scenario.fail_rate / rarer))
+        record.is_in(&self.bad)
+            || (self.has_faults && self.rng.chance(self.scenario.fail_rate / rarer))
     }
 
     fn is_current(&self, at: &TaskRef) -> bool {
-        at.epoch == self.member.epoch()
+        at.epoch == self.member.epoch(at.slot)
     }
 
     fn verdict(&mut self, mut payload: Record) -> Verdict<Record> {
@@ -151,7 +188,7 @@ impl World {
         let (update, bytes) = (None, 10);
         // Of the bad keys, those with an odd number fail only when their outputs are written.
         let fails_in_handler =
-            self.is_bad(&payload) && payload.class.is_some_and(|[class]| class % 2 == 0);
+            payload.is_in(&self.bad) && payload.class.is_some_and(|[class]| class % 2 == 0);
         if fails_in_handler {
             return Verdict::Failed {
                 payload,
@@ -192,14 +229,17 @@ impl World {
         let mut results = Vec::new();
         for Task { at, payload } in call.tasks {
             let verdict = self.verdict(payload);
-            self.judge.end(&payload);
+            let is_current = self.is_current(&at);
+            let judge = &mut self.partitions[at.slot.index()].judge;
+            judge.end(&payload);
             let awaits_write = matches!(
                 verdict,
                 Verdict::Outputs { .. } | Verdict::DeadLetter { .. }
             ) && !is_transactional;
-            if !awaits_write && !matches!(verdict, Verdict::Failed { .. }) {
-                self.judge
-                    .handle(&payload, self.is_current(&at), !is_transactional);
+            // An expiry of the lease cancels a give-up, so it counts only once the core skips the record.
+            if !awaits_write && !matches!(verdict, Verdict::Failed { .. } | Verdict::GiveUp { .. })
+            {
+                judge.handle(&payload, is_current, !is_transactional);
             }
             results.push(Finished { at, verdict });
         }
@@ -223,22 +263,20 @@ impl World {
 
     fn deliver(&mut self, report: Report<Record>) {
         for Finished { at, verdict } in &report.finished {
-            if matches!(
-                verdict,
-                Verdict::Done | Verdict::Skipped | Verdict::GiveUp { .. }
-            ) && self.is_current(at)
-            {
-                self.judge
-                    .report(self.member.assignment.ids[&at.offset.get()]);
+            if matches!(verdict, Verdict::Done | Verdict::Skipped) && self.is_current(at) {
+                let id = self.member.assignment(at.slot).ids[&at.offset.get()];
+                self.partitions[at.slot.index()].judge.report(id);
             }
         }
         self.member.core.completed(report, self.now);
     }
 
     fn written(&mut self, at: &TaskRef, record: &Record) {
-        self.judge.handle(record, self.is_current(at), true);
-        if self.is_current(at) {
-            self.judge.report(record.id);
+        let is_current = self.is_current(at);
+        let judge = &mut self.partitions[at.slot.index()].judge;
+        judge.handle(record, is_current, true);
+        if is_current {
+            judge.report(record.id);
         }
     }
 

@@ -1,118 +1,42 @@
 //! The state of one run, and its three phases.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use keyway_core::{
-    AttemptError, CatchUp, Core, DeadLetter, Epoch, ErrorKind, LaneNames, Leases, Lens,
-    PartitionSlot, RouteId, Sending, Shape, Timestamp,
-};
-use keyway_offsets::KeySelector;
-use keyway_rider::MapFormat;
+use keyway_core::{RouteId, Timestamp};
 
-use super::commits::Request;
 use super::judge::{Commit, Judge};
 use super::log::{Log, Record};
+use super::member::Member;
 use super::scenario::{Kind, Scenario};
 use super::{Coverage, Event};
 use crate::driver::{Check, Rng, Summary, Violation, ensure};
-use crate::pool::Pool;
-use crate::runner::Runner;
 
 pub(super) const ROUTE: RouteId = RouteId(0);
-pub(super) const SLOT: PartitionSlot = PartitionSlot(0);
 
-/// One process, from its start to its crash.
-pub(super) struct Member {
-    pub(super) kind: Kind,
-    pub(super) core: Core<Record>,
-    pub(super) leases: Arc<Leases>,
-    pub(super) names: LaneNames,
-    pub(super) runners: Vec<Runner<Record>>,
-    pub(super) pool: Pool<Record>,
-    pub(super) sends: Vec<Sending<Record>>,
-    pub(super) dead_letters: Vec<DeadLetter<Record>>,
-    pub(super) request: Option<Request>,
-    /// The catch-up read in flight, with the assignment that requested it.
-    pub(super) read: Option<(CatchUp<Record>, Epoch)>,
-    pub(super) assignment: Assignment,
-}
-
-/// The state of the member's current assignment.
+/// What outlives the members, for one partition.
 #[derive(Default)]
-pub(super) struct Assignment {
-    pub(super) epoch: u64,
-    /// The group consumer's next offset, and the newest leader epoch that it has seen.
-    pub(super) position: i64,
-    pub(super) leader_epoch: Option<i32>,
-    /// One past the highest offset of the restored commit.
-    pub(super) restored_end: i64,
-    pub(super) is_paused: bool,
-    pub(super) is_paused_by_user: bool,
-    pub(super) is_revoking: bool,
-    /// The id of the record that was last dispatched at each offset.
-    pub(super) ids: BTreeMap<i64, u64>,
+pub(super) struct Partition {
+    pub(super) log: Log,
+    pub(super) stored: Option<Commit>,
+    pub(super) judge: Judge,
+    /// The id of the last record that was appended for each key.
+    pub(super) newest_ids: BTreeMap<u8, u64>,
 }
 
-impl Member {
-    pub(super) fn start(scenario: &Scenario, kind: Kind, seed: u64) -> Self {
-        let (leases, names) = (Arc::new(Leases::default()), LaneNames::new(seed));
-        let mut core = Core::new(scenario.core.clone(), Arc::clone(&leases));
-        core.set_map_format(MapFormat::Compact);
-        core.set_lens(Lens {
-            timestamp: |record: &Record| Some(record.timestamp),
-            error: |record| {
-                let (text, kind) = ("failed".into(), ErrorKind::Failed);
-                Some(AttemptError {
-                    text,
-                    kind,
-                    first_at: record.first_run_at?,
-                })
-            },
-            key: |_| None,
-        });
-        core.key_isolation()
-            .set_hasher(names.clone(), |_, record| record.hash());
-        if kind != Kind::Unordered {
-            core.key_isolation()
-                .order_by(ROUTE, KeySelector::Key, kind == Kind::Defers);
-        }
-        if matches!(scenario.core.routes[0].shape, Shape::Pool { .. }) {
-            core.use_ready_queue(ROUTE);
-        }
-        if let Some((policy, _)) = scenario.overload {
-            core.overload_control()
-                .configure(ROUTE, super::overload::HOOKS, policy);
-        }
-        if seed % 3 == 0 {
-            core.slow_start_transactions(10);
-        }
-        core.add_partition(ROUTE);
-        Self {
-            kind,
-            core,
-            leases,
-            names,
-            runners: Vec::new(),
-            pool: Pool::default(),
-            sends: Vec::new(),
-            dead_letters: Vec::new(),
-            request: None,
-            read: None,
-            assignment: Assignment::default(),
-        }
+impl Partition {
+    fn unfinished(&self) -> impl Iterator<Item = &Record> {
+        self.log
+            .records
+            .iter()
+            .filter(|record| !self.judge.is_done(record))
     }
 
-    pub(super) fn epoch(&self) -> Epoch {
-        Epoch(self.assignment.epoch)
-    }
-
-    pub(super) fn deferred_keys(&self) -> usize {
-        let mut partitions = self.core.status().partitions;
-        partitions
-            .pop()
-            .and_then(|partition| partition.deferred)
-            .map_or(0, |deferred| deferred.keys)
+    fn is_committed(&self) -> bool {
+        let committed = self
+            .stored
+            .as_ref()
+            .map(|commit| commit.progress.committed().get());
+        committed == Some(self.log.end) && self.unfinished().next().is_none()
     }
 }
 
@@ -120,43 +44,37 @@ pub(super) struct World {
     pub(super) scenario: Scenario,
     pub(super) rng: Rng,
     pub(super) now: Timestamp,
-    pub(super) log: Log,
-    pub(super) stored: Option<Commit>,
+    /// Indexed by slot.
+    pub(super) partitions: Vec<Partition>,
     pub(super) member: Member,
-    pub(super) judge: Judge,
     /// The hash classes whose records fail.
     pub(super) bad: Vec<u8>,
     pub(super) has_faults: bool,
     pub(super) coverage: Coverage,
     pub(super) steps: usize,
     pub(super) last_id: u64,
-    /// The id of the last record that was appended for each key.
-    pub(super) newest_ids: BTreeMap<u8, u64>,
     trace: bool,
 }
 
 impl World {
-    pub(super) fn new(seed: u64, trace: bool, draw: fn(&mut Rng) -> Scenario) -> Self {
+    pub(super) fn new(seed: u64, trace: bool) -> Self {
         let mut rng = Rng::new(seed);
-        let scenario = draw(&mut rng);
+        let scenario = Scenario::draw(&mut rng);
         let mut world = Self {
             member: Member::start(&scenario, Kind::Defers, rng.number()),
+            partitions: scenario.slots().map(|_| Partition::default()).collect(),
             scenario,
             rng,
             now: Timestamp::from_nanos(1),
-            log: Log::default(),
-            stored: None,
-            judge: Judge::default(),
             bad: Vec::new(),
             has_faults: true,
             coverage: Coverage::default(),
             steps: 0,
             last_id: 0,
-            newest_ids: BTreeMap::new(),
             trace,
         };
         world.trace(|world| format!("{:#?}", world.scenario));
-        world.assign();
+        world.scenario.slots().for_each(|slot| world.assign(slot));
         world
     }
 
@@ -182,6 +100,7 @@ impl World {
         if self.member.kind != Kind::Defers || self.rng.chance(300) {
             self.crash(Kind::Defers);
         }
+        self.limit_starts(u64::MAX / 2)?;
         self.run_to_end()?;
         if self.scenario.isolates {
             self.run_with_failing_keys()?;
@@ -194,19 +113,10 @@ impl World {
     /// Runs until every record is committed, and checks that nothing is left over.
     fn run_to_end(&mut self) -> Check {
         self.run_until("a record is lost, or a key never rejoins", |world| {
-            let committed = world
-                .stored
-                .as_ref()
-                .map(|commit| commit.progress.committed().get());
-            world
-                .log
-                .records
-                .iter()
-                .all(|record| world.judge.is_done(record))
-                && committed == Some(world.log.end)
+            world.partitions.iter().all(Partition::is_committed)
                 && world.member.core.is_idle()
                 && world.member.core.is_all_clean()
-                && world.member.deferred_keys() == 0
+                && world.member.deferred_keys().iter().all(|keys| *keys == 0)
         })?;
         let status = self.member.core.status();
         ensure(status.records == 0 && status.lanes == 0, "buffers", || {
@@ -222,15 +132,28 @@ impl World {
             .min(3)
             .min(classes - 1);
         self.bad = (0..self.rng.between(1, max) as u8).collect();
-        (0..200).for_each(|_| self.append());
-        // A record without outputs would complete behind a rejected one, and the holes before it can't be deferred.
-        let appended = self.log.records.iter_mut().rev().take(200);
-        for record in appended.filter(|record| {
-            record
-                .class
-                .is_some_and(|[class]| self.bad.contains(&class))
-        }) {
-            record.has_outputs = true;
+        for slot in self.scenario.slots() {
+            let count = if slot.index() == 0 {
+                200
+            } else {
+                self.rng.pick(&[5, 60])
+            };
+            // With a burst, the healthy records lie behind more failing ones than the buffer holds.
+            let burst = self.rng.pick(&[0, count / 2]);
+            for number in 0..count {
+                let key = (number < burst).then(|| self.rng.pick(&self.bad));
+                self.append(slot, key);
+            }
+            // A record without outputs would complete behind a rejected one, and the holes before it can't be deferred.
+            let appended = self.partitions[slot.index()]
+                .log
+                .records
+                .iter_mut()
+                .rev()
+                .take(count);
+            for record in appended.filter(|record| record.is_in(&self.bad)) {
+                record.has_outputs = true;
+            }
         }
         if self.rng.chance(500) {
             for _ in 0..self.rng.below(4_000) {
@@ -238,28 +161,14 @@ impl World {
             }
             self.crash(Kind::Defers);
         }
-        let is_bad = |world: &Self, record: &Record| {
-            record
-                .class
-                .is_some_and(|[class]| world.bad.contains(&class))
-        };
         self.run_until(
             "healthy keys stall, or failing ones keep causing reads",
             |world| {
-                let mut healthy = world
-                    .log
-                    .records
-                    .iter()
-                    .filter(|record| !is_bad(world, record));
-                healthy.all(|record| world.judge.is_done(record)) && world.member.read.is_none()
+                let mut unfinished = world.partitions.iter().flat_map(Partition::unfinished);
+                unfinished.all(|record| record.is_in(&world.bad)) && world.member.read.is_none()
             },
         )?;
-        let waiting = self
-            .log
-            .records
-            .iter()
-            .filter(|record| !self.judge.is_done(record));
-        if waiting.count() > self.scenario.core.buffers.partition_records {
+        if self.partitions[0].unfinished().count() > self.scenario.core.buffers.partition_records {
             self.coverage.hit(Event::Isolated);
         }
         Ok(())
@@ -267,7 +176,12 @@ impl World {
 
     fn run_until(&mut self, failure: &str, is_reached: impl Fn(&Self) -> bool) -> Check {
         self.trace(|world| format!("------ bad keys: {:?}", world.bad));
-        for step in 0..20_000 + 200 * self.log.records.len() {
+        let records: usize = self
+            .partitions
+            .iter()
+            .map(|its| its.log.records.len())
+            .sum();
+        for step in 0..20_000 + 200 * records {
             if step % 16 == 0 && is_reached(self) {
                 return Ok(());
             }

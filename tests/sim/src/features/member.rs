@@ -1,0 +1,145 @@
+//! The simulated member: the real core, configured as the scenario says, and its work in flight.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use keyway_core::{
+    AttemptError, CatchUp, Core, DeadLetter, Epoch, ErrorKind, LaneNames, Leases, Lens,
+    PartitionSlot, Sending, Shape, Timestamp,
+};
+use keyway_offsets::KeySelector;
+use keyway_rider::MapFormat;
+
+use super::commits::Request;
+use super::fairness::Fairness;
+use super::gate::MarkGate;
+use super::log::Record;
+use super::scenario::{Kind, Scenario};
+use super::world::ROUTE;
+use crate::pool::Pool;
+use crate::rate_limiter::{FixedRateLimiter, Permits};
+use crate::runner::Runner;
+
+/// One process, from its start to its crash.
+pub(super) struct Member {
+    pub(super) kind: Kind,
+    pub(super) core: Core<Record, MarkGate>,
+    pub(super) leases: Arc<Leases>,
+    pub(super) names: LaneNames,
+    pub(super) runners: Vec<Runner<Record>>,
+    pub(super) pool: Pool<Record>,
+    pub(super) sends: Vec<Sending<Record>>,
+    pub(super) dead_letters: Vec<DeadLetter<Record>>,
+    pub(super) request: Option<Request>,
+    /// The catch-up read in flight, with the assignment that requested it.
+    pub(super) read: Option<(Epoch, CatchUp<Record>)>,
+    /// The current assignment of each partition.
+    pub(super) assignments: Vec<Assignment>,
+    pub(super) permits: Permits,
+    pub(super) fairness: Fairness,
+}
+
+/// The state of one assignment.
+#[derive(Default)]
+pub(super) struct Assignment {
+    pub(super) epoch: u64,
+    /// The group consumer's next offset, and the newest leader epoch that it has seen.
+    pub(super) position: i64,
+    pub(super) leader_epoch: Option<i32>,
+    /// One past the highest offset of the restored commit.
+    pub(super) restored_end: i64,
+    pub(super) is_paused: bool,
+    pub(super) is_paused_by_user: bool,
+    pub(super) is_revoking: bool,
+    /// The id of the record that was last dispatched at each offset.
+    pub(super) ids: BTreeMap<i64, u64>,
+}
+
+impl Member {
+    pub(super) fn start(scenario: &Scenario, kind: Kind, seed: u64) -> Self {
+        let (leases, names) = (Arc::new(Leases::default()), LaneNames::new(seed));
+        let mut core = Core::with_gate(
+            scenario.core.clone(),
+            Arc::clone(&leases),
+            MarkGate::default(),
+        );
+        core.set_map_format(MapFormat::Compact);
+        core.set_lens(Lens {
+            timestamp: |record: &Record| Some(record.timestamp),
+            error: |record| {
+                let (text, kind) = ("failed".into(), ErrorKind::Failed);
+                Some(AttemptError {
+                    text,
+                    kind,
+                    first_at: record.first_run_at?,
+                })
+            },
+            key: |_| None,
+        });
+        core.key_isolation()
+            .set_hasher(names.clone(), |_, record| record.hash());
+        if kind != Kind::Unordered && scenario.has_key_offsets() {
+            core.key_isolation()
+                .order_by(ROUTE, KeySelector::Key, kind == Kind::Defers);
+        }
+        if matches!(scenario.core.routes[0].shape, Shape::Pool { .. }) {
+            core.use_ready_queue(ROUTE);
+        }
+        if let Some((policy, _)) = scenario.overload {
+            core.overload_control()
+                .configure(ROUTE, super::overload::HOOKS, policy);
+        }
+        if seed % 3 == 0 {
+            core.slow_start_transactions(10);
+        }
+        if scenario.is_sequential {
+            core.dispatch_sequentially(ROUTE);
+        }
+        if let Some(lease) = scenario.lease {
+            core.require_lease(lease, Timestamp::ZERO);
+        }
+        if scenario.has_early_probes {
+            core.enable_early_probes(ROUTE);
+        }
+        let permits = Permits::default();
+        if scenario.rate_limits.is_set() {
+            let mut limiter = FixedRateLimiter::new(scenario.rate_limits, permits.clone());
+            limiter.grants_once = false;
+            core.set_pace(Some(Box::new(limiter)));
+        }
+        for _ in scenario.slots() {
+            core.add_partition(ROUTE);
+        }
+        Self {
+            kind,
+            core,
+            leases,
+            names,
+            runners: Vec::new(),
+            pool: Pool::default(),
+            sends: Vec::new(),
+            dead_letters: Vec::new(),
+            request: None,
+            read: None,
+            assignments: scenario.slots().map(|_| Assignment::default()).collect(),
+            permits,
+            fairness: Fairness::default(),
+        }
+    }
+
+    pub(super) fn assignment(&mut self, slot: PartitionSlot) -> &mut Assignment {
+        &mut self.assignments[slot.index()]
+    }
+
+    pub(super) fn epoch(&self, slot: PartitionSlot) -> Epoch {
+        Epoch(self.assignments[slot.index()].epoch)
+    }
+
+    /// Returns the number of deferred keys of each partition.
+    pub(super) fn deferred_keys(&self) -> Vec<usize> {
+        let partitions = self.core.status().partitions.into_iter();
+        partitions
+            .map(|partition| partition.deferred.map_or(0, |deferred| deferred.keys))
+            .collect()
+    }
+}

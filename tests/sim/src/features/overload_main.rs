@@ -1,5 +1,0 @@
-//! Runs seeds of the overload simulation. README.md lists the options.
-
-fn main() -> std::process::ExitCode {
-    keyway_sim::driver::main::<keyway_sim::features::OverloadSim>()
-}
