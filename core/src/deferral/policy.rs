@@ -7,6 +7,7 @@
 //! | has many holes in a half-full map | it has failed, or others have overtaken it and workers are idle |
 //! | has many records in a half-full buffer | it is stuck, or others have overtaken half of it and workers are idle |
 //! | is a burst that takes long to run | workers are idle, and it fills the buffer or the map blocks other lanes |
+//! | is at the base, and the next records are too far ahead for the map | it is stuck |
 //! | keeps the base far behind | it has failed, or others have overtaken it |
 //!
 //! Nothing is deferred while something holds up a whole route or partition: every lane would look stuck. An open circuit
@@ -357,14 +358,14 @@ impl<P> DeferralHandler<'_, P> {
             .partition_point(|waiting| waiting.task.at.offset.get() <= highest);
         let is_overtaken = first < marks.highest_complete.old;
         let is_lagging = is_overtaken && pressure.has_idle_workers;
+        let is_stuck = failure.is_some_and(|failure| is_stuck(failure, now));
         let is_long = records >= pressure.min_records;
 
         let fills_map =
             pressure.min_holes.is_some_and(|min| holes >= min) && (failure.is_some() || is_lagging);
         let fills_buffer = (pressure.is_buffer_half_full || partition.queue.lanes_behind_map() > 0)
             && is_long
-            && (failure.is_some_and(|failure| is_stuck(failure, now))
-                || (is_lagging && 2 * holes >= records));
+            && (is_stuck || (is_lagging && 2 * holes >= records));
         // What lies behind a full buffer is unknown. Finding out is worth a pass only if a few keys fill it.
         let blocks_others = partition.queue.lanes_behind_map() > 0
             || (pressure.is_buffer_half_full && 4 * records > partition.buffered.records());
@@ -376,8 +377,17 @@ impl<P> DeferralHandler<'_, P> {
         let holds_base =
             distance >= self.max_base_distance() && (failure.is_some() || is_overtaken);
 
-        let is_in_the_way =
-            fills_map || fills_buffer || is_burst || (holds_base && partition.is_map_blocking());
+        // The gaps that other deferred keys leave may put the next healthy record beyond the reach of a short map.
+        let holds_horizon = partition.queue.lanes_behind_map() > 0
+            && !partition.map.over_threshold
+            && first == partition.tracker.base().get()
+            && is_stuck;
+
+        let is_in_the_way = holds_horizon
+            || fills_map
+            || fills_buffer
+            || is_burst
+            || (holds_base && partition.is_map_blocking());
         ((is_in_the_way || holds_base) && self.key_for(index).is_some()).then_some(Candidate {
             lane: index,
             records,

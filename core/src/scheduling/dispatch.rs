@@ -345,6 +345,10 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         {
             state.shedding.unqueued.push(index);
             self.queue().unqueue_front(at.slot);
+        } else if state.is_sequential() {
+            // A sequence's ready lanes are sorted by their first offset.
+            self.queue().unqueue_front(at.slot);
+            self.queue().enqueue(index, now);
         }
     }
 
