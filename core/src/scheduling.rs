@@ -19,6 +19,7 @@
 //! | [`rate_limit`] | whether a ready record is delayed |
 //! | [`route`], [`service_time`], [`in_flight`] | which worker gets a lane, and how many records may queue there |
 
+pub(crate) mod admission;
 pub(crate) mod backlog;
 pub(crate) mod batches;
 pub(crate) mod dispatch;
@@ -32,3 +33,4 @@ pub(crate) mod rate_limit;
 pub(crate) mod route;
 pub(crate) mod sequence;
 pub(crate) mod service_time;
+pub(crate) mod start_limit;

@@ -9,7 +9,7 @@ use crate::failures::circuit::CircuitState;
 use crate::ids::{PartitionSlot, RouteId, Timestamp};
 use crate::overload::LimitReason;
 use crate::partition::{Partition, Phase};
-use crate::scheduling::lanes::{LaneState, LaneTable, Waiting};
+use crate::scheduling::lanes::{Blocker, LaneState, LaneTable, Waiting};
 
 /// Counters since the core was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -211,9 +211,9 @@ impl LaneCounts {
         let is_retry = |waiting: &Waiting<P>| waiting.task.at.attempt > 1;
         for (_, lane) in lanes.with_records() {
             match lane.state {
-                LaneState::RateLimited(_) => rate_limited[lane.slot.index()] += 1,
-                LaneState::Due(_) => retries += 1,
-                LaneState::Delayed(_) => delayed += 1,
+                LaneState::Blocked(Blocker::RateLimit(..)) => rate_limited[lane.slot.index()] += 1,
+                LaneState::Blocked(Blocker::Backoff(_)) => retries += 1,
+                LaneState::Blocked(Blocker::Postponed(_) | Blocker::Delay(_)) => delayed += 1,
                 LaneState::Ready => {
                     retries_due += usize::from(lane.waiting.front().is_some_and(is_retry));
                 }

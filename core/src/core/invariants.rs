@@ -5,7 +5,7 @@ use keyway_offsets::Offset;
 use super::Core;
 use crate::ids::PartitionSlot;
 use crate::partition::{Partition, Phase};
-use crate::scheduling::lanes::{Lane, LaneState};
+use crate::scheduling::lanes::{Blocker, Lane, LaneState};
 
 /// The check is linear in the lanes, records and partitions, so a core with more than this many is not checked.
 const MAX_CHECKED_SIZE: usize = 1_024;
@@ -117,7 +117,7 @@ impl Recount {
             .filter(|failure| failure.is_on_hold)
             .count();
         self.ready_lanes += usize::from(lane.state == LaneState::Ready);
-        self.lanes_behind_map += usize::from(lane.state == LaneState::BlockedByMap);
+        self.lanes_behind_map += usize::from(lane.state == LaneState::Blocked(Blocker::HoleMap));
     }
 
     fn check<P>(&self, partition: &Partition<P>) {

@@ -27,7 +27,7 @@ use crate::failures::history::Failure;
 use crate::ids::{LaneId, LaneIndex, PartitionSlot, Timestamp};
 use crate::mutant::{Mutant, mutated};
 use crate::partition::Phase;
-use crate::scheduling::lanes::{Lane, LaneState};
+use crate::scheduling::lanes::{Blocker, Lane, LaneState};
 use crate::status::Counters;
 
 /// The time between two reviews.
@@ -342,10 +342,10 @@ impl<P> DeferralHandler<'_, P> {
         let partition = &self.partitions[lane.slot.index()];
         let (first, records) = (lane.front()?.get(), lane.waiting.len());
         let failure = lane.first_failure(partition);
-        let is_early = matches!(lane.state, LaneState::Delayed(until) if until != lane.retry_at);
+        let is_early = matches!(lane.state, LaneState::Blocked(Blocker::Delay(_)));
         if is_early
             || (failure.is_none()
-                && (lane.state == LaneState::BlockedByMap || pressure.needs_failure))
+                && (lane.state == LaneState::Blocked(Blocker::HoleMap) || pressure.needs_failure))
         {
             return None;
         }

@@ -10,7 +10,7 @@ use crate::command::Arrival;
 use crate::failures::retry::Exhausted;
 use crate::ids::{LaneIndex, Timestamp};
 use crate::mutant::{Mutant, mutated};
-use crate::scheduling::lanes::Lane;
+use crate::scheduling::lanes::{Blocker, Lane};
 use crate::stats::Stats;
 use crate::work::{Task, TaskRef};
 
@@ -19,13 +19,6 @@ const MAX_CLOCK_SKEW_MILLIS: i64 = 60_000;
 
 /// A partition is paused when all records of a fetch are due later than this, until half of it before they are.
 const MAX_EARLY_FETCH: Duration = Duration::from_secs(10);
-
-/// Why a record does not start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Obstacle {
-    Delayed(Timestamp),
-    Shed(Shed),
-}
 
 /// Why a record is completed without a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,16 +75,16 @@ impl<P> Shedding<P> {
     }
 
     /// Returns what keeps the lane's first record from starting now.
-    pub(crate) fn obstacle(
+    pub(crate) fn blocker(
         &self,
         lane: &Lane<P>,
         hooks: &OverloadHooks<P>,
         stats: &Stats<P>,
         now: Timestamp,
-    ) -> Option<Obstacle> {
+    ) -> Option<Blocker> {
         let first = &lane.waiting.front()?.task.payload;
         if let Some(until) = self.delayed_until(first, stats, now) {
-            return Some(Obstacle::Delayed(until));
+            return Some(Blocker::Delay(until));
         }
         // A successor that is still delayed supersedes nothing, or a busy key would never run.
         let supersedes = |next: &P| {
@@ -104,14 +97,14 @@ impl<P> Shedding<P> {
                 .get(1)
                 .is_some_and(|next| supersedes(&next.task.payload))
         {
-            return Some(Obstacle::Shed(Shed::Superseded));
+            return Some(Blocker::Shed(Shed::Superseded));
         }
         let (max_age, then) = self.policy.expiry?;
         let age = stats
             .wall()
             .plausible_age((stats.lens().timestamp)(first)?, now)?;
         let is_dead_letter = then == Exhausted::DeadLetter;
-        (age > max_age).then_some(Obstacle::Shed(Shed::Expired { is_dead_letter }))
+        (age > max_age).then_some(Blocker::Shed(Shed::Expired { is_dead_letter }))
     }
 
     /// Returns until when a partition need not be fetched after these records, if that is worth a pause.

@@ -8,10 +8,12 @@
 
 use std::collections::VecDeque;
 
-use super::lanes::{LaneState, LaneTable, Waiting};
-use super::queue::{Blocker, LaneQueue};
-use super::rate_limit::{RateLimiter, Turn, Whose};
+use super::admission::{Candidate, TurnLimits, blocker};
+use super::lanes::{Blocker, LaneState, LaneTable, Waiting};
+use super::queue::LaneQueue;
+use super::rate_limit::{RateLimiter, Whose};
 use super::route::Route;
+use super::start_limit::StartLimit;
 use crate::back_pressure::buffers::Buffers;
 use crate::command::Command;
 use crate::config::Shape;
@@ -20,7 +22,7 @@ use crate::failures::retry::Retries;
 use crate::gate::Gate;
 use crate::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp, WorkerIndex};
 use crate::mutant::{Mutant, mutated};
-use crate::overload::shedding::{Obstacle, Shed};
+use crate::overload::shedding::Shed;
 use crate::partition::Partition;
 use crate::shared::leases::Leases;
 use crate::stats::Stats;
@@ -79,7 +81,6 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             && state.is_pinned()
             && !state.is_sequential()
             && has_capacity
-            && !self.is_metered(route)
             && !self.leases.is_halted()
     }
 
@@ -93,10 +94,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         index: LaneIndex,
         task: &Task<P>,
     ) -> bool {
-        if self.start_limit.is_exhausted()
-            || self.partitions[task.at.slot.index()].paused_by_user
-            || !self.partitions[task.at.slot.index()].hole_map_allows(task.at.offset)
-        {
+        if !self.admits_new(route, task.at) {
             return false;
         }
         let lane = self.lanes.get(index);
@@ -166,19 +164,43 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         self.outputs.allow_queueing(self.buffers.at_workers())
     }
 
-    /// Returns true if each start is checked: by the rate limiter, the circuit breaker or overload control.
+    /// Returns true if a record that is in no lane yet may start without passing through the ready queue.
     #[inline]
-    pub(super) fn is_metered(&self, route: RouteId) -> bool {
-        self.rate_limiter.is_enabled() || self.routes[route.index()].is_metered()
+    pub(super) fn admits_new(&mut self, route: RouteId, at: TaskRef) -> bool {
+        let turn = TurnLimits {
+            route: &self.routes[route.index()],
+            start_limit: self.start_limit,
+            rate_limiter: self.rate_limiter,
+            stats: self.stats,
+        };
+        blocker(
+            Candidate::New(at),
+            &self.partitions[at.slot.index()],
+            Some(turn),
+        )
+        .is_none()
     }
 
-    /// Like [`LaneQueue::pop_backlog`], while no limit applies to single starts.
+    /// Returns what blocks a lane's first record at its turn.
+    #[inline]
+    fn blocker_of(&mut self, index: LaneIndex, now: Timestamp) -> Option<Blocker> {
+        let lane = self.lanes.get_mut(index);
+        let partition = &self.partitions[lane.slot.index()];
+        let turn = TurnLimits {
+            route: &self.routes[partition.route.index()],
+            start_limit: self.start_limit,
+            rate_limiter: self.rate_limiter,
+            stats: self.stats,
+        };
+        blocker(Candidate::Front(lane, now), partition, Some(turn))
+    }
+
+    /// Takes the oldest record of a backlog, if it is that record's turn and nothing blocks it.
     #[inline]
     pub(super) fn pop_backlog(&mut self, route: RouteId) -> Option<Task<P>> {
-        match self.is_metered(route) || self.start_limit.is_exhausted() {
-            true => None,
-            false => self.queue().pop_backlog(route),
-        }
+        let at = self.queue().peek_backlog(route)?;
+        self.admits_new(route, at)
+            .then(|| self.queue().pop_backlog(route))?
     }
 
     /// Dispatches more of a lane behind its in-flight records, where the route allows that.
@@ -280,35 +302,23 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         index: LaneIndex,
         now: Timestamp,
     ) -> bool {
-        let front = self.lanes.get(index).waiting.front();
-        let at = front.map(|waiting| &waiting.task.at);
-        let Some(at) = at.filter(|at| self.partitions[slot.index()].hole_map_allows(at.offset))
-        else {
-            self.queue().block_front(slot, Blocker::HoleMap);
-            return false;
+        let Some(blocker) = self.blocker_of(index, now) else {
+            return true;
         };
-        if !self.start_limit.allows(at) {
-            self.queue().block_front(slot, Blocker::StartLimit);
-            return false;
-        }
-        match self.obstacle(route, index, now) {
-            Some(Obstacle::Delayed(until)) => self.queue().block_front(slot, Blocker::Delay(until)),
-            Some(Obstacle::Shed(reason)) => self.shed_front(route, index, reason, now),
-            None => match self.check_rate_limit_if_capacity(route, index, now) {
-                Turn::Start => return true,
-                Turn::Wait { until, whose, .. } => {
-                    self.apply_rate_limit_delay(route, slot, until, whose);
-                }
-            },
+        match blocker {
+            Blocker::Shed(reason) => self.shed_front(route, index, reason, now),
+            Blocker::Paused => self.queue().remove_partition(slot),
+            Blocker::RateLimit(until, Whose::Partition) => {
+                self.queue().delay_partition(slot, until);
+                self.rate_limiter.delay_partition(slot, until);
+            }
+            Blocker::RateLimit(until, Whose::Member) => {
+                self.rate_limiter.delay_member(until);
+                self.rate_limiter.serve_after(route, self.routes.len());
+            }
+            _ => self.queue().block_front(slot, blocker),
         }
         false
-    }
-
-    #[inline]
-    fn obstacle(&self, route: RouteId, index: LaneIndex, now: Timestamp) -> Option<Obstacle> {
-        let state = &self.routes[route.index()];
-        let lane = state.shedding.is_enabled().then(|| self.lanes.get(index))?;
-        state.shedding.obstacle(lane, &state.hooks, self.stats, now)
     }
 
     /// Sheds the first record of the route's first ready lane. The lane keeps its turn if its next record waits for a call.
@@ -358,62 +368,13 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         self.queue().pop_front(route)
     }
 
-    /// Takes the first waiting record of a lane if it may run now.
+    /// Takes the first waiting record of a lane if it may run now. A blocked lane with records in flight joins its wait
+    /// list once they have returned.
+    #[inline]
     pub(super) fn take_next(&mut self, index: LaneIndex, now: Timestamp) -> Option<Waiting<P>> {
-        let lane = self.lanes.get(index);
-        let front = lane.waiting.front()?;
-        let partition = &self.partitions[lane.slot.index()];
-        if front.awaiting_causes
-            || front.dead_letter_tries > 0
-            || (partition.paused_by_user && !mutated(Mutant::PauseIgnored))
-            || !partition.hole_map_allows(front.task.at.offset)
-            || !self.start_limit.allows(&front.task.at)
-            || (self.obstacle(partition.route, index, now).is_some()
-                && !mutated(Mutant::QueuedRecordUnchecked))
-        {
-            return None;
-        }
-        // If the rate limiter delays the record, the lane is requeued when its in-flight records have returned, and the
-        // limiter is checked again.
-        if self.rate_limiter.admit_front(self.lanes, index, now) != Turn::Start {
-            return None;
-        }
-        self.lanes.get_mut(index).waiting.pop_front()
-    }
-
-    /// Checks the rate limit for a lane's first record, but only if a worker has capacity: an admitted record must
-    /// start.
-    fn check_rate_limit_if_capacity(
-        &mut self,
-        route: RouteId,
-        index: LaneIndex,
-        now: Timestamp,
-    ) -> Turn {
-        if self.rate_limiter.is_enabled() && self.routes[route.index()].accepts_more() {
-            self.rate_limiter.admit_front(self.lanes, index, now)
-        } else {
-            Turn::Start
-        }
-    }
-
-    /// Applies a rate-limit delay to the route's first ready lane, which is in `slot`.
-    fn apply_rate_limit_delay(
-        &mut self,
-        route: RouteId,
-        slot: PartitionSlot,
-        until: Timestamp,
-        whose: Whose,
-    ) {
-        match whose {
-            Whose::Lane => self.queue().block_front(slot, Blocker::RateLimit(until)),
-            Whose::Partition => {
-                self.queue().delay_partition(slot, until);
-                self.rate_limiter.delay_partition(slot, until);
-            }
-            Whose::Member => {
-                self.rate_limiter.delay_member(until);
-                self.rate_limiter.serve_after(route, self.routes.len());
-            }
+        match self.blocker_of(index, now) {
+            None => self.lanes.get_mut(index).waiting.pop_front(),
+            Some(_) => None,
         }
     }
 
@@ -462,44 +423,6 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             let state = &mut self.routes[route.index()];
             state.record_start(std::slice::from_ref(&waiting.task));
             state.assign(worker, waiting.task);
-        }
-    }
-}
-
-/// An optional limit on the number of records that may still start. Only first attempts count as starts.
-#[derive(Debug, Default)]
-pub(crate) struct StartLimit {
-    remaining: Option<u64>,
-}
-
-impl StartLimit {
-    pub(crate) fn set(&mut self, starts: u64) {
-        self.remaining = Some(starts);
-    }
-
-    /// Refunds `starts` to the limit. Returns true if a limit is set and has increased.
-    pub(crate) fn refund(&mut self, starts: u64) -> bool {
-        let Some(remaining) = &mut self.remaining else {
-            return false;
-        };
-        *remaining += starts;
-        starts > 0
-    }
-
-    #[inline]
-    pub(super) fn is_exhausted(&self) -> bool {
-        self.remaining == Some(0)
-    }
-
-    #[inline]
-    fn allows(&self, at: &TaskRef) -> bool {
-        !self.is_exhausted() || at.attempt > 1
-    }
-
-    #[inline]
-    fn count(&mut self, at: &TaskRef) {
-        if let (1, Some(remaining)) = (at.attempt, &mut self.remaining) {
-            *remaining = remaining.saturating_sub(1);
         }
     }
 }

@@ -18,6 +18,8 @@ use crate::failures::history::Failure;
 use crate::ids::{Epoch, LaneId, LaneIndex, PartitionSlot, Timestamp, WorkerIndex};
 use crate::mutant::{Mutant, mutated};
 use crate::overload::attribution::RejectionStreak;
+use crate::overload::shedding::Shed;
+use crate::scheduling::rate_limit::Whose;
 use crate::work::Task;
 
 /// A record that waits in the core.
@@ -54,18 +56,48 @@ pub(crate) enum LaneState {
     Unqueued,
     /// In its partition's ready queue.
     Ready,
-    /// Blocked by the hole map, which is too long. Only records below the highest complete one may run.
-    BlockedByMap,
-    /// Blocked by the start limit, since its first record has never started.
-    StartLimited,
-    /// Waits for a retry that is due at this time.
-    Due(Timestamp),
-    /// Delayed by the rate limiter until this time.
-    RateLimited(Timestamp),
-    /// The route's delay, or the handler, keeps its first record until this time.
-    Delayed(Timestamp),
-    /// The causal gate blocks its first record.
-    AwaitingCauses,
+    /// In the wait list or timer for this blocker, if it has one.
+    Blocked(Blocker),
+}
+
+/// What keeps a record from starting, in order of precedence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Blocker {
+    /// The causal gate holds it.
+    Causes,
+    /// It has failed, and waits for its retry.
+    Backoff(Timestamp),
+    /// The handler has postponed it.
+    Postponed(Timestamp),
+    /// It waits for its dead letter to be written, not for a call.
+    DeadLetter,
+    /// The hole map is too long, or would be with this record.
+    HoleMap,
+    /// The user has paused its partition.
+    Paused,
+    /// It has never started, and the start limit is used up.
+    StartLimit,
+    /// It is in no lane yet, and its route checks each start.
+    Metered,
+    /// It is younger than the route's delay.
+    Delay(Timestamp),
+    /// It is expired or superseded, and is completed without a call.
+    Shed(Shed),
+    /// The rate limiter delays it, and the others in this scope.
+    RateLimit(Timestamp, Whose),
+}
+
+impl Blocker {
+    /// Returns when the blocker ends by itself.
+    pub(crate) fn until(self) -> Option<Timestamp> {
+        match self {
+            Self::Backoff(until)
+            | Self::Postponed(until)
+            | Self::Delay(until)
+            | Self::RateLimit(until, _) => Some(until),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -190,7 +222,7 @@ impl<P> Lane<P> {
         if let Some(waiting) = records.find(|waiting| waiting.task.at.offset == offset) {
             waiting.awaiting_causes = false;
         }
-        self.state == LaneState::AwaitingCauses && self.front() == Some(offset)
+        self.state == LaneState::Blocked(Blocker::Causes) && self.front() == Some(offset)
     }
 
     /// Removes and returns all records that are not in flight, and forgets their failures.

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::admission::is_metered;
 use super::dispatch::Dispatcher;
 use crate::command::Command;
 use crate::gate::Gate;
@@ -117,8 +118,9 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let state = &self.routes[route.index()];
         // A rate limit's permit and a circuit breaker's probe are granted for this moment, so their records must not
         // queue. Batches are formed when a worker is free, so that they are as large as possible.
-        let has_lookahead =
-            state.pool.has_ready_queue && state.config.batch.is_none() && !self.is_metered(route);
+        let has_lookahead = state.pool.has_ready_queue
+            && state.config.batch.is_none()
+            && !is_metered(state, self.rate_limiter);
         if !has_lookahead || !state.service.is_measured() {
             return Allowance {
                 records: 0,

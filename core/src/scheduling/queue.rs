@@ -5,26 +5,27 @@
 //! so this module alone decides the order of lanes. With [sequential dispatch](super::sequence), ready lanes are sorted
 //! by offset instead.
 //!
-//! | [`LaneState`] | the lane is in | it is queued again by |
+//! | a lane with this [`Blocker`] | is in | and is queued again by |
 //! |---|---|---|
-//! | `Ready` | its partition's ready queue | |
-//! | `Due`, `RateLimited`, `Delayed` | the [`Retries`] timers | `Core::tick` |
-//! | `BlockedByMap` | its partition's wait list, by offset | a completion or commit that shortens the hole map |
-//! | `StartLimited` | its partition's wait list | a raised or refunded start limit |
-//! | `AwaitingCauses` | no list | the causal gate |
+//! | none | its partition's ready queue | |
+//! | one that ends at a time | the [`Retries`] timers | `Core::tick` |
+//! | `HoleMap` | its partition's wait list, by offset | a completion or commit that shortens the hole map |
+//! | `StartLimit` | its partition's wait list | a raised or refunded start limit |
+//! | `Causes` | no list | the causal gate |
 
 use std::collections::{BTreeMap, VecDeque};
 
 use keyway_offsets::Offset;
 
-use super::lanes::{LaneState, LaneTable, Waiting};
+use super::admission::{Candidate, blocker};
+use super::lanes::{Blocker, LaneState, LaneTable, Waiting};
 use super::route::Route;
 use crate::failures::retry::Retries;
 use crate::ids::{LaneId, LaneIndex, PartitionSlot, RouteId, Timestamp};
 use crate::mutant::{Mutant, mutated};
 use crate::partition::Partition;
 use crate::shared::leases::Leases;
-use crate::work::Task;
+use crate::work::{Task, TaskRef};
 
 /// The number of lanes that leave the backlog for each retry that starts. Failing lanes may be ready again and again,
 /// and this limits them to a ninth of the calls while other records wait.
@@ -180,28 +181,17 @@ impl<P> LaneQueue<'_, P> {
     pub(crate) fn enqueue(&mut self, index: LaneIndex, now: Timestamp) -> Option<Waiting<P>> {
         let lane = self.lanes.get_mut(index);
         debug_assert!(lane.in_flight == 0);
-        let Some(front) = lane.waiting.front() else {
+        let (slot, Some(offset)) = (lane.slot, lane.front()) else {
             self.lanes.remove(index);
             return None;
         };
-        let (offset, awaiting_causes, slot) =
-            (front.task.at.offset, front.awaiting_causes, lane.slot);
-        let is_dead_letter = front.dead_letter_tries > 0;
         let partition = &mut self.partitions[slot.index()];
-        if awaiting_causes {
-            lane.state = LaneState::AwaitingCauses;
-        } else if lane.retry_at > now && !mutated(Mutant::RetryNotDue) {
-            lane.state = match lane.is_postponed {
-                true => LaneState::Delayed(lane.retry_at),
-                false => LaneState::Due(lane.retry_at),
-            };
-            self.retries.push(lane.retry_at, index);
-        } else if is_dead_letter && !self.leases.is_stopping() {
+        let blocker = blocker(Candidate::Front(lane, now), partition, None);
+        if blocker == Some(Blocker::DeadLetter) && !self.leases.is_stopping() {
             lane.state = LaneState::Unqueued;
             return lane.waiting.pop_front();
-        } else if !partition.hole_map_allows(offset) {
-            lane.state = LaneState::BlockedByMap;
-            partition.queue.blocked_by_map.insert(offset, index);
+        } else if let Some(blocker) = blocker.filter(|blocker| *blocker != Blocker::DeadLetter) {
+            self.block(index, blocker);
         } else {
             lane.state = LaneState::Ready;
             let ready = &mut partition.queue.ready;
@@ -227,13 +217,13 @@ impl<P> LaneQueue<'_, P> {
         let queue = &mut self.partitions[slot.index()].queue;
         match std::mem::replace(&mut lane.state, LaneState::Unqueued) {
             LaneState::Ready => queue.ready.retain(|ready| *ready != index),
-            LaneState::BlockedByMap => queue.blocked_by_map.retain(|_, waits| *waits != index),
-            LaneState::StartLimited => queue.start_limited.retain(|waits| *waits != index),
-            LaneState::Unqueued
-            | LaneState::AwaitingCauses
-            | LaneState::Due(_)
-            | LaneState::Delayed(_)
-            | LaneState::RateLimited(_) => {}
+            LaneState::Blocked(Blocker::HoleMap) => {
+                queue.blocked_by_map.retain(|_, waits| *waits != index);
+            }
+            LaneState::Blocked(Blocker::StartLimit) => {
+                queue.start_limited.retain(|waits| *waits != index);
+            }
+            LaneState::Unqueued | LaneState::Blocked(_) => {}
         }
         // The backlog may have waited behind this lane.
         self.queue_partition(slot);
@@ -307,36 +297,20 @@ impl<P> LaneQueue<'_, P> {
     /// Moves a partition's first ready lane to the wait list or timer for `blocker`. The partition keeps its position
     /// in the route's queue.
     pub(super) fn block_front(&mut self, slot: PartitionSlot, blocker: Blocker) {
-        let queue = &mut self.partitions[slot.index()].queue;
-        let Some(index) = queue.ready.pop_front() else {
-            return;
-        };
+        if let Some(index) = self.partitions[slot.index()].queue.ready.pop_front() {
+            self.block(index, blocker);
+        }
+    }
+
+    fn block(&mut self, index: LaneIndex, blocker: Blocker) {
         let lane = self.lanes.get_mut(index);
-        let Some(offset) = lane.front() else {
-            debug_assert!(false, "a ready lane has a record");
-            return;
-        };
-        match blocker {
-            Blocker::HoleMap => {
-                lane.state = LaneState::BlockedByMap;
-                queue.blocked_by_map.insert(offset, index);
-            }
-            Blocker::StartLimit => {
-                lane.state = LaneState::StartLimited;
-                queue.start_limited.push(index);
-            }
-            Blocker::Backoff(until) => {
-                lane.state = LaneState::Due(until);
-                self.retries.push(until, index);
-            }
-            Blocker::Delay(until) => {
-                lane.state = LaneState::Delayed(until);
-                self.retries.push(until, index);
-            }
-            Blocker::RateLimit(until) => {
-                lane.state = LaneState::RateLimited(until);
-                self.retries.push(until, index);
-            }
+        let queue = &mut self.partitions[lane.slot.index()].queue;
+        lane.state = LaneState::Blocked(blocker);
+        match (blocker, blocker.until()) {
+            (_, Some(until)) => self.retries.push(until, index),
+            (Blocker::HoleMap, _) => queue.blocked_by_map.extend(lane.front().zip(Some(index))),
+            (Blocker::StartLimit, _) => queue.start_limited.push(index),
+            _ => {}
         }
     }
 
@@ -376,10 +350,7 @@ impl<P> LaneQueue<'_, P> {
     pub(crate) fn next_due_lane(&mut self, now: Timestamp) -> Option<LaneIndex> {
         while let Some((due, index)) = self.retries.pop_due(now) {
             // Timers of lanes that ended with their assignment are still in the heap.
-            let timers = [LaneState::Due, LaneState::RateLimited, LaneState::Delayed];
-            if timers
-                .map(|state| state(due))
-                .contains(&self.lanes.get(index).state)
+            if matches!(self.lanes.get(index).state, LaneState::Blocked(blocker) if blocker.until() == Some(due))
             {
                 return Some(index);
             }
@@ -433,19 +404,19 @@ impl<P> LaneQueue<'_, P> {
         }
     }
 
-    /// Takes the oldest record from the backlog of the route's first partition, if it is that record's turn and the hole
-    /// map lets it start. The caller dispatches it, which saves queuing it, or else calls [`Self::add_to_lane`].
+    /// Returns the oldest record in the backlog of the route's first partition, if it is that record's turn.
+    #[inline]
+    pub(super) fn peek_backlog(&self, route: RouteId) -> Option<TaskRef> {
+        let partition = &self.partitions[self.routes[route.index()].queue.slots.front()?.index()];
+        let oldest = partition.backlog.front()?;
+        (!partition.queue.has_ready_lanes() && partition.may_advance_backlog()).then_some(oldest.at)
+    }
+
+    /// Takes the record that [`Self::peek_backlog`] returned. The caller dispatches it, which saves queuing it, or else
+    /// calls [`Self::add_to_lane`].
     #[inline]
     pub(super) fn pop_backlog(&mut self, route: RouteId) -> Option<Task<P>> {
-        let queue = &mut self.routes[route.index()].queue;
-        let slot = *queue.slots.front()?;
-        let partition = &self.partitions[slot.index()];
-        let oldest = partition.backlog.front()?;
-        let is_next = !partition.queue.has_ready_lanes() && partition.may_advance_backlog();
-        if !is_next || partition.paused_by_user || !partition.hole_map_allows(oldest.at.offset) {
-            return None;
-        }
-        queue.pop();
+        let slot = self.routes[route.index()].queue.pop()?;
         self.partitions[slot.index()].queue.in_route_queue = false;
         let task = self.take_oldest(slot);
         self.queue_partition(slot);
@@ -503,17 +474,4 @@ impl<P> Partition<P> {
             .front()
             .is_some_and(|oldest| !self.queue.has_blocked_below(oldest.at.offset))
     }
-}
-
-/// The reason why a lane at the front of the ready queue can't start.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Blocker {
-    HoleMap,
-    StartLimit,
-    /// The record has failed, and its retry waits until this time.
-    Backoff(Timestamp),
-    /// The record is delayed until this time.
-    Delay(Timestamp),
-    /// The rate limiter delays the lane until this time.
-    RateLimit(Timestamp),
 }

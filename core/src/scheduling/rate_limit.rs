@@ -18,9 +18,9 @@ use std::collections::BinaryHeap;
 use std::fmt;
 
 use super::lanes::LaneTable;
-use crate::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp};
+use crate::ids::{PartitionSlot, RouteId, Timestamp};
 use crate::mutant::{Mutant, mutated};
-use crate::work::TaskRef;
+use crate::work::{Task, TaskRef};
 
 /// The scope of a rate-limit delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,30 +141,14 @@ impl<P> RateLimiter<P> {
         });
     }
 
-    /// Checks the rate limit for a lane's first record, unless it was already admitted.
-    pub(super) fn admit_front(
-        &mut self,
-        lanes: &mut LaneTable<P>,
-        index: LaneIndex,
-        now: Timestamp,
-    ) -> Turn {
-        let Some(limiter) = &mut self.limiter else {
+    /// Checks the rate limit for a record that has `passed` some limits, unless it was already admitted.
+    pub(super) fn admit(&mut self, task: &Task<P>, passed: &mut u8, now: Timestamp) -> Turn {
+        let needs_permit = *passed != ADMITTED && !mutated(Mutant::PaceIgnored);
+        let Some(limiter) = self.limiter.as_mut().filter(|_| needs_permit) else {
             return Turn::Start;
         };
-        let lane = lanes.get_mut(index);
-        let Some(front) = lane.waiting.front_mut() else {
-            return Turn::Start;
-        };
-        if front.passed_limits == ADMITTED || mutated(Mutant::PaceIgnored) {
-            return Turn::Start;
-        }
-        let turn = limiter.turn(
-            &front.task.at,
-            &front.task.payload,
-            front.passed_limits,
-            now,
-        );
-        front.passed_limits = match turn {
+        let turn = limiter.turn(&task.at, &task.payload, *passed, now);
+        *passed = match turn {
             Turn::Start => ADMITTED,
             Turn::Wait { passed, .. } => passed,
         };

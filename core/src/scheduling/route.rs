@@ -142,14 +142,6 @@ impl<P> Route<P> {
         }
     }
 
-    /// Returns true if the route checks each start.
-    #[inline]
-    pub(crate) fn is_metered(&self) -> bool {
-        self.allowed_by_breaker() != u32::MAX
-            || self.limit.is_in_force()
-            || self.shedding.is_enabled()
-    }
-
     /// Returns the number of calls in flight.
     pub(crate) fn calls(&self) -> u32 {
         match self.is_pinned() {

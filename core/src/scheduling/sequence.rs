@@ -19,9 +19,8 @@ use std::time::Duration;
 use keyway_offsets::Offset;
 
 use super::dispatch::Dispatcher;
-use super::lanes::Lane;
+use super::lanes::{Blocker, Lane};
 use super::merge::{Merge, MergeInput};
-use super::queue::Blocker;
 use crate::gate::Gate;
 use crate::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp, WorkerIndex};
 use crate::mutant::{Mutant, mutated};
@@ -325,11 +324,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let lane = self.lanes.get(task.at.lane);
         let is_lane_open =
             lane.is_unused() || (lane.in_flight > 0 && lane.may_append(task.at.epoch));
-        let is_unchecked = is_lane_open
-            && !self.is_metered(route)
-            && !self.start_limit.is_exhausted()
-            && self.partitions[slot.index()].hole_map_allows(task.at.offset);
-        match is_unchecked
+        match (is_lane_open && self.admits_new(route, task.at))
             .then(|| self.worker_of_sequence(route, worker, pending))
             .flatten()
         {

@@ -14,7 +14,7 @@ use crate::failures::retry::RetryPolicy;
 use crate::ids::{LaneIndex, PartitionSlot, Timestamp};
 use crate::overload::Pushback;
 use crate::partition::{Partition, Phase};
-use crate::scheduling::lanes::{Lane, LaneState, LaneTable};
+use crate::scheduling::lanes::{Blocker, Lane, LaneState, LaneTable};
 use crate::scheduling::route::Route;
 use crate::work::TaskRef;
 
@@ -179,7 +179,9 @@ impl<P> LaneScanner<'_, P> {
                 continue;
             }
             // A snapshot is often taken when a timer has woken the member, just before the retry starts.
-            if matches!(lane.state, LaneState::Due(_)) && found.unavailable.is_none() {
+            if matches!(lane.state, LaneState::Blocked(Blocker::Backoff(_)))
+                && found.unavailable.is_none()
+            {
                 found.unavailable = self.unavailable_error(lane, partition);
             }
             let (failure, behind) = (
@@ -203,7 +205,10 @@ impl<P> LaneScanner<'_, P> {
                         max_failing,
                     );
                 }
-            } else if matches!(lane.state, LaneState::Delayed(_)) {
+            } else if matches!(
+                lane.state,
+                LaneState::Blocked(Blocker::Postponed(_) | Blocker::Delay(_))
+            ) {
                 has_delayed[lane.slot.index()] = true;
             } else if let Some(first) = self.lowest_offset(lane, partition) {
                 if !hung.contains(&index) {
