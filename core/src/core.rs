@@ -49,6 +49,7 @@ use crate::membership::MembershipLease;
 use crate::partition::Partition;
 use crate::scheduling::dispatch::{Dispatcher, TaskVectors};
 use crate::scheduling::lanes::LaneTable;
+use crate::scheduling::picker::Picker;
 use crate::scheduling::queue::LaneQueue;
 use crate::scheduling::rate_limit::RateLimiter;
 use crate::scheduling::route::Route;
@@ -148,7 +149,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         self.check_lease(now);
         self.review_buffers(now);
-        self.dispatcher().end_rate_limit_delays(now);
+        self.dispatcher().picker.end_rate_limit_delays(now);
         while let Some(index) = self.lane_queue().next_due_lane(now) {
             self.queue_lane(index, now);
         }
@@ -232,21 +233,22 @@ impl<P, G> Core<P, G> {
     #[inline]
     fn dispatcher(&mut self) -> Dispatcher<'_, P, G> {
         Dispatcher {
-            lanes: &mut self.lanes,
-            partitions: &mut self.partitions,
-            routes: &mut self.routes,
-            retries: &mut self.retries,
-            leases: &self.leases,
-            rate_limiter: &mut self.rate_limiter,
-            start_limit: &mut self.start_limit,
+            picker: Picker {
+                lanes: &mut self.lanes,
+                partitions: &mut self.partitions,
+                routes: &mut self.routes,
+                retries: &mut self.retries,
+                leases: &self.leases,
+                rate_limiter: &mut self.rate_limiter,
+                start_limit: &mut self.start_limit,
+                stats: &self.stats,
+            },
             buffers: &mut self.buffers,
             outputs: &mut self.outputs,
             gate: &mut self.gate,
             spare_vectors: &mut self.spare_vectors,
             commands: &mut self.commands,
-            stats: &self.stats,
             is_transactional: self.config.commit.transactional,
-            records_awaiting_causes: self.awaiting_causes.len(),
         }
     }
 

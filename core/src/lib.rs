@@ -81,8 +81,8 @@ pub use mutant::{Mutant, mutated};
 pub use overload::{Adaptive, LimitReason};
 #[doc(hidden)]
 pub use overload::{OverloadHooks, OverloadPolicy, Pushback};
-pub use scheduling::merge::{MAX_MERGE_WAIT, MergePlace, UpstreamBarrier};
 pub use scheduling::ordering::{LaneNames, Ordering};
+pub use scheduling::picker::merge::{MAX_MERGE_WAIT, MergePlace, UpstreamBarrier};
 pub use scheduling::rate_limit::{Pace, Turn, Whose};
 pub use shared::leases::{Leases, MAX_SLOTS};
 #[doc(hidden)]

@@ -17,9 +17,9 @@ use crate::gate::{Admission, Gate};
 use crate::ids::{Epoch, LaneId, LaneIndex, PartitionSlot, Timestamp};
 use crate::mutant::{Mutant, mutated};
 use crate::partition::Phase;
-use crate::scheduling::backlog;
+use crate::scheduling::backlog::backlog_threshold;
 use crate::scheduling::lanes::Waiting;
-use crate::scheduling::merge::Merge;
+use crate::scheduling::picker::merge::Merge;
 use crate::scheduling::route::Route;
 use crate::work::{Task, TaskRef};
 
@@ -137,14 +137,14 @@ impl<P, G: Gate<P>> Core<P, G> {
         true
     }
 
-    /// Returns true if the partition's new records wait in its [backlog].
+    /// Returns true if the partition's new records wait in its backlog.
     #[inline]
     fn has_backlog(&self, slot: PartitionSlot) -> bool {
         let partition = &self.partitions[slot.index()];
         let begins = || {
             // Latest-wins, and batches with several records per lane, need those records in the lanes.
             let route = &self.routes[partition.route.index()];
-            partition.buffered.records() > backlog::threshold(&self.config.buffers)
+            partition.buffered.records() > backlog_threshold(&self.config.buffers)
                 && !route.config.batch.is_some_and(|batch| batch.same_lane)
                 && !route.shedding.policy().latest_wins
         };

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use super::Core;
+use crate::command::Command;
 use crate::config::BatchConfig;
 use crate::gate::Gate;
 use crate::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp};
 use crate::mutant::{Mutant, mutated};
-use crate::scheduling::merge::{Merge, MergePlace, UpstreamBarrier};
+use crate::scheduling::picker::merge::{Merge, MergePlace, UpstreamBarrier};
 use crate::scheduling::rate_limit::Pace;
 use crate::scheduling::route::Route;
 
@@ -63,7 +64,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             // Probes are chosen among all lanes, the newest included.
             self.lane_queue().assign_lanes_of_route(route, usize::MAX);
         }
-        self.breakers().probe_if_due(route, now);
+        if let Some(state) = self.dispatcher().picker.probe_if_due(route, now) {
+            self.commands.push_back(Command::Circuit { route, state });
+        }
         let has_limit = !self.routes[route.index()].limit.is_unused();
         if has_limit {
             self.overload_control().advance(route, now);

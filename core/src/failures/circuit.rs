@@ -10,7 +10,7 @@
 //! ```
 //!
 //! While the breaker is open, the route's records stay in the ready queue and occupy no worker. A probe is a handler
-//! call with one record, which the `probes` module chooses. *Scheduled* probes follow the policy's backoff. *Early*
+//! call with one record, which the picker chooses. *Scheduled* probes follow the policy's backoff. *Early*
 //! probes ([`Core::enable_early_probes`]) run between them, one at a time, and search the lanes that have never failed
 //! for one that succeeds.
 //!
@@ -33,7 +33,7 @@ mod dead_letter_limits;
 mod detector;
 mod handler;
 mod policy;
-mod probes;
+pub(crate) mod sampler;
 mod window;
 
 use std::time::Duration;
@@ -45,7 +45,7 @@ use self::detector::{Attempt, OutageDetector};
 pub(crate) use self::detector::{FailureKind, SuccessCounters};
 pub(crate) use self::handler::{BreakerHandler, ReportEffect};
 pub use self::policy::{CircuitPolicy, CircuitState, LetterBound};
-use self::probes::{ProbeCandidates, ProbeSampler};
+use self::sampler::{ProbeCandidates, ProbeSampler};
 use crate::ids::{Epoch, PartitionSlot, Timestamp};
 use crate::mutant::{Mutant, mutated};
 use crate::work::{Task, TaskRef};
@@ -54,7 +54,7 @@ use crate::work::{Task, TaskRef};
 const MIN_OPEN_TIME: Duration = Duration::from_millis(1);
 
 /// The pause between early probes, which limits the load on a failing dependency to ten calls a second.
-const EARLY_PROBE_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const EARLY_PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The number of early probes after the breaker opens. If one lane in ten is healthy, the probability that no probe
 /// finds one is 0.1 %.
@@ -121,7 +121,7 @@ pub(crate) struct Circuit {
     /// How long the breaker stays open the next time it opens.
     open_for: Duration,
     early_probes: Option<EarlyProbes>,
-    sampler: ProbeSampler,
+    pub(crate) sampler: ProbeSampler,
     /// The records of probes in flight.
     probes_in_flight: Vec<(PartitionSlot, Offset, Epoch)>,
     /// The number of probe results since the last decision, and how many of them failed.
@@ -217,7 +217,7 @@ impl Circuit {
     }
 
     /// Half-opens the breaker for its scheduled probes.
-    fn begin_scheduled_probes(&mut self, now: Timestamp) {
+    pub(crate) fn begin_scheduled_probes(&mut self, now: Timestamp) {
         self.state = State::HalfOpen {
             remaining_probes: self.policy.probes.max(1),
             next_probe_at: now.after(self.open_for.max(MIN_OPEN_TIME)),
@@ -232,7 +232,7 @@ impl Circuit {
     }
 
     /// Half-opens the breaker for an early probe, whose record is chosen already.
-    fn begin_early_probe(&mut self, now: Timestamp) {
+    pub(crate) fn begin_early_probe(&mut self, now: Timestamp) {
         self.state = State::HalfOpen {
             remaining_probes: 1,
             next_probe_at: self.next_scheduled_probe(),
@@ -248,7 +248,7 @@ impl Circuit {
     }
 
     /// Schedules the next early probe after `pause`, if the budget allows one.
-    fn schedule_early_probe(&mut self, pause: Duration, now: Timestamp) {
+    pub(crate) fn schedule_early_probe(&mut self, pause: Duration, now: Timestamp) {
         if let Some(early_probes) = &mut self.early_probes {
             early_probes.due = match early_probes.remaining_probes > 0 {
                 true => now.after(pause),
@@ -259,7 +259,7 @@ impl Circuit {
 
     /// Returns which lanes the next probe is chosen from; `None` if no probe may begin, or its record is already
     /// chosen.
-    fn probe_candidates(&self) -> Option<ProbeCandidates> {
+    pub(crate) fn probe_candidates(&self) -> Option<ProbeCandidates> {
         match self.state {
             State::HalfOpen {
                 remaining_probes: 1..,
@@ -272,6 +272,15 @@ impl Circuit {
                 None => self.sampler.scheduled_candidates(),
             }),
             _ => None,
+        }
+    }
+
+    pub(crate) fn set_probe_chosen(&mut self, is_chosen: bool) {
+        if let State::HalfOpen {
+            is_probe_chosen, ..
+        } = &mut self.state
+        {
+            *is_probe_chosen = is_chosen;
         }
     }
 

@@ -25,7 +25,7 @@ const THRESHOLD_DIVISOR: usize = 256;
 const KEPT_CAPACITY: usize = 256;
 
 /// Returns the number of buffered records above which a partition's new records may wait in its backlog.
-pub(crate) fn threshold(buffers: &BufferConfig) -> usize {
+pub(crate) fn backlog_threshold(buffers: &BufferConfig) -> usize {
     buffers.partition_records / THRESHOLD_DIVISOR
 }
 

@@ -25,19 +25,19 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         is_draining: bool,
         now: Timestamp,
     ) -> Option<Batch<P>> {
-        self.routes[route.index()].batch_waits_for_capacity = false;
-        if !self.may_start_call(route) || self.peek_lane(route, now).is_none() {
+        self.picker.routes[route.index()].batch_waits_for_capacity = false;
+        if !self.may_start_call(route) || self.picker.peek_lane(route, now).is_none() {
             match self.may_start_call(route) {
-                true => self.routes[route.index()].batch_due = None,
+                true => self.picker.routes[route.index()].batch_due = None,
                 // With an open circuit breaker or no output capacity, the batch waits for an event, not a deadline.
-                false => self.routes[route.index()].batch_waits_for_capacity = true,
+                false => self.picker.routes[route.index()].batch_waits_for_capacity = true,
             }
             return None;
         }
         if !is_draining && !self.is_batch_ready(route, batch, now) {
             return None;
         }
-        let state = &mut self.routes[route.index()];
+        let state = &mut self.picker.routes[route.index()];
         let worker = match state.config.shape {
             Shape::Pinned { .. } => state.choose_worker().map(Some),
             Shape::Pool { .. } => state.pool_has_capacity().then_some(None),
@@ -53,7 +53,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     /// Emits the command for a batch.
     pub(crate) fn dispatch_batch(&mut self, route: RouteId, batch: Batch<P>) {
         let Batch { worker, tasks, .. } = batch;
-        let state = &mut self.routes[route.index()];
+        let state = &mut self.picker.routes[route.index()];
         state.record_start(&tasks);
         match worker {
             Some(worker) => {
@@ -71,21 +71,23 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
 
     /// Returns true if the batch is full or has waited long enough.
     fn is_batch_ready(&mut self, route: RouteId, batch: BatchConfig, now: Timestamp) -> bool {
-        let wait = self.routes[route.index()].batch_wait();
+        let wait = self.picker.routes[route.index()].batch_wait();
         if wait.is_zero() {
             return true;
         }
-        let due = *self.routes[route.index()]
+        let due = *self.picker.routes[route.index()]
             .batch_due
             .get_or_insert(now.after(wait));
         if now >= due {
             return true;
         }
-        self.queue().assign_lanes_of_route(route, batch.max_records);
+        self.picker
+            .queue()
+            .assign_lanes_of_route(route, batch.max_records);
         let (mut records, mut bytes) = (0, 0);
-        let queue = &self.routes[route.index()].queue;
-        for (_, index) in queue.ready_lanes(self.partitions, |_| true) {
-            let lane = self.lanes.get(index);
+        let queue = &self.picker.routes[route.index()].queue;
+        for (_, index) in queue.ready_lanes(self.picker.partitions, |_| true) {
+            let lane = self.picker.lanes.get(index);
             let takes = if batch.same_lane {
                 lane.waiting.len()
             } else {
@@ -116,17 +118,24 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let (mut limit, mut bytes) = (batch.max_records.max(1), 0);
         let mut unused_lane = None;
         'lanes: while tasks.len() < limit {
-            let Some(index) = self.next_lane(route, now) else {
+            let Some(index) = self.picker.next_lane(route, now) else {
                 break;
             };
             loop {
-                let fits = self.lanes.get(index).waiting.front().is_some_and(|front| {
-                    tasks.is_empty()
-                        || (bytes + front.task.at.bytes as usize <= batch.max_bytes
-                            && tasks.len() < front.batch_limit as usize)
-                });
-                let Some(waiting) = fits.then(|| self.take_next(index, now)).flatten() else {
-                    if self.lanes.get(index).in_flight == 0 {
+                let fits = self
+                    .picker
+                    .lanes
+                    .get(index)
+                    .waiting
+                    .front()
+                    .is_some_and(|front| {
+                        tasks.is_empty()
+                            || (bytes + front.task.at.bytes as usize <= batch.max_bytes
+                                && tasks.len() < front.batch_limit as usize)
+                    });
+                let Some(waiting) = fits.then(|| self.picker.take_next(index, now)).flatten()
+                else {
+                    if self.picker.lanes.get(index).in_flight == 0 {
                         unused_lane = Some(index);
                         break 'lanes;
                     }

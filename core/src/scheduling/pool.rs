@@ -67,18 +67,18 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let allowance = self.allowance(route);
         let (mut tasks, mut misses) = (Vec::new(), 0);
         while self.may_start_call(route)
-            && (self.routes[route.index()].pool_has_capacity()
+            && (self.picker.routes[route.index()].pool_has_capacity()
                 || (misses < MAX_LOOKAHEAD_MISSES && self.may_queue(route, allowance.records)))
         {
-            if let Some(task) = self.pop_backlog(route) {
+            if let Some(task) = self.picker.pop_backlog(route) {
                 let is_added = self.add_single_run(route, task, &mut tasks);
                 misses = if is_added { 0 } else { misses + 1 };
-            } else if let Some(index) = self.next_lane(route, now) {
+            } else if let Some(index) = self.picker.next_lane(route, now) {
                 self.add_run(route, index, allowance.run_length, &mut tasks, now);
             } else {
                 break;
             }
-            if !self.routes[route.index()].pool.has_ready_queue {
+            if !self.picker.routes[route.index()].pool.has_ready_queue {
                 self.dispatch_runs(route, std::mem::take(&mut tasks));
             }
         }
@@ -94,19 +94,21 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         now: Timestamp,
     ) {
         let allowance = self.allowance(route);
-        if allowance.records == 0 || self.leases.is_halted() {
+        if allowance.records == 0 || self.picker.leases.is_halted() {
             return;
         }
-        let state = &self.routes[route.index()];
+        let state = &self.picker.routes[route.index()];
         let max_records = allowance.records.saturating_add(state.concurrency());
         let share = (state.concurrency() as usize).div_ceil(state.queue.len().max(1));
         let mut tasks = Vec::new();
-        while self.partitions[slot.index()].in_flight < share
+        while self.picker.partitions[slot.index()].in_flight < share
             && self.may_start_call(route)
             && self.may_queue(route, max_records)
-            && self.routes[route.index()].queue.promote_if_last(slot)
+            && self.picker.routes[route.index()]
+                .queue
+                .promote_if_last(slot)
         {
-            let Some(index) = self.next_lane(route, now) else {
+            let Some(index) = self.picker.next_lane(route, now) else {
                 break;
             };
             self.add_run(route, index, 1, &mut tasks, now);
@@ -115,12 +117,12 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     }
 
     fn allowance(&self, route: RouteId) -> Allowance {
-        let state = &self.routes[route.index()];
+        let state = &self.picker.routes[route.index()];
         // A rate limit's permit and a circuit breaker's probe are granted for this moment, so their records must not
         // queue. Batches are formed when a worker is free, so that they are as large as possible.
         let has_lookahead = state.pool.has_ready_queue
             && state.config.batch.is_none()
-            && !is_metered(state, self.rate_limiter);
+            && !is_metered(state, self.picker.rate_limiter);
         if !has_lookahead || !state.service.is_measured() {
             return Allowance {
                 records: 0,
@@ -149,7 +151,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     /// Returns true if the pool has fewer than `max_records`, and there is capacity for the outputs of more.
     #[inline]
     fn may_queue(&mut self, route: RouteId, max_records: u32) -> bool {
-        self.routes[route.index()].pool.records < max_records && self.may_queue_outputs()
+        self.picker.routes[route.index()].pool.records < max_records && self.may_queue_outputs()
     }
 
     /// Moves up to `length` waiting records of a lane to `tasks`, as one run.
@@ -163,34 +165,34 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         now: Timestamp,
     ) {
         let length = match self.may_queue_outputs() {
-            true => length.min(self.routes[route.index()].allowed_calls()),
+            true => length.min(self.picker.routes[route.index()].allowed_calls()),
             false => 1,
         };
         for _ in 0..length {
-            let Some(waiting) = self.take_next(index, now) else {
+            let Some(waiting) = self.picker.take_next(index, now) else {
                 break;
             };
             self.add_record(route, waiting.task, tasks);
         }
-        self.routes[route.index()].pool.runs += 1;
+        self.picker.routes[route.index()].pool.runs += 1;
     }
 
     /// Moves a record from the backlog to `tasks` as a run of its own. If its lane has older records, moves it there instead and returns false.
     #[inline]
     fn add_single_run(&mut self, route: RouteId, task: Task<P>, tasks: &mut Vec<Task<P>>) -> bool {
-        if !self.lanes.get(task.at.lane).is_unused() {
-            self.queue().add_to_lane(task);
+        if !self.picker.lanes.get(task.at.lane).is_unused() {
+            self.picker.queue().add_to_lane(task);
             return false;
         }
         self.add_record(route, task, tasks);
-        self.routes[route.index()].pool.runs += 1;
+        self.picker.routes[route.index()].pool.runs += 1;
         true
     }
 
     #[inline]
     fn add_record(&mut self, route: RouteId, task: Task<P>, tasks: &mut Vec<Task<P>>) {
         self.mark_in_flight(task.at.lane, WorkerIndex(0), &task.at);
-        let state = &mut self.routes[route.index()];
+        let state = &mut self.picker.routes[route.index()];
         state.record_start(std::slice::from_ref(&task));
         state.pool.records += 1;
         if tasks.capacity() == 0 {
@@ -203,7 +205,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         if tasks.is_empty() {
             return;
         }
-        let pool = &mut self.routes[route.index()].pool;
+        let pool = &mut self.picker.routes[route.index()].pool;
         pool.may_have_unstarted = pool.has_ready_queue;
         self.commands.push_back(Command::Dispatch {
             route,

@@ -9,10 +9,10 @@ use std::time::Duration;
 use super::dispatch::TaskVectors;
 use super::in_flight::InFlight;
 use super::lanes::Lane;
-use super::merge::Merge;
+use super::picker::merge::Merge;
+use super::picker::sequence::Sequencing;
 use super::pool::PoolLoad;
 use super::queue::RouteQueue;
-use super::sequence::Sequencing;
 use super::service_time::ServiceTime;
 use crate::command::Command;
 use crate::config::{BatchConfig, RouteConfig, Shape};
@@ -368,6 +368,11 @@ impl<P> Route<P> {
     /// Returns true for a pool whose handler takes single records.
     pub(crate) fn has_runs(&self) -> bool {
         !self.is_pinned() && self.config.batch.is_none()
+    }
+
+    /// Returns true if a lane's records may queue at a pinned worker in any order among the lanes.
+    pub(crate) fn pipelines_lanes(&self) -> bool {
+        self.is_pinned() && self.config.batch.is_none() && !self.is_sequential()
     }
 
     pub(crate) fn is_pinned(&self) -> bool {

@@ -3,12 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::dead_letter_limits::{DeadLetterLimiter, DeadLetterStreak};
 use super::detector::Attempt;
-use super::probes::ProbeCandidates;
-use super::{
-    Circuit, CircuitState, DeadLetterLimiter, DeadLetterStreak, EARLY_PROBE_INTERVAL,
-    FailureEffect, FailureKind, LetterBound, State,
-};
+use super::{Circuit, CircuitState, FailureEffect, FailureKind, LetterBound};
 use crate::command::Command;
 use crate::config::RouteConfig;
 use crate::failures::retry::Exhausted;
@@ -87,45 +84,6 @@ impl<P> BreakerHandler<'_, P> {
         circuit
             .get_or_insert_with(Circuit::for_dead_letters_only)
             .dead_letter_streak = Some(DeadLetterStreak::new(max));
-    }
-
-    /// Half-opens the route's breaker if a probe is due.
-    pub(crate) fn probe_if_due(&mut self, route: RouteId, now: Timestamp) {
-        let circuit = self.routes[route.index()].circuit.as_mut();
-        let Some(circuit) = circuit.filter(|circuit| circuit.next() <= now) else {
-            return;
-        };
-        if circuit.next_scheduled_probe() <= now {
-            return circuit.begin_scheduled_probes(now);
-        }
-        let found = self.promote_probe(route, ProbeCandidates::NeverFailed);
-        match &mut self.routes[route.index()].circuit {
-            Some(circuit) if found => {
-                circuit.begin_early_probe(now);
-                let state = circuit.state();
-                self.commands.push_back(Command::Circuit { route, state });
-            }
-            Some(circuit) => circuit.schedule_early_probe(EARLY_PROBE_INTERVAL, now),
-            None => {}
-        }
-    }
-
-    /// Chooses the record of the route's next probe, if one may begin.
-    #[inline]
-    pub(crate) fn choose_probe(&mut self, route: RouteId) {
-        let circuit = self.routes[route.index()].circuit.as_ref();
-        let Some(candidates) = circuit.and_then(Circuit::probe_candidates) else {
-            return;
-        };
-        let found = self.promote_probe(route, candidates)
-            || self.promote_probe(route, ProbeCandidates::All);
-        let circuit = self.routes[route.index()].circuit.as_mut();
-        if let Some(State::HalfOpen {
-            is_probe_chosen, ..
-        }) = circuit.map(|circuit| &mut circuit.state)
-        {
-            *is_probe_chosen = found;
-        }
     }
 
     /// Checks the route's dead-letter rate limit. Returns the delay until a dead letter is allowed (`None` if it is

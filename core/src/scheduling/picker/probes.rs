@@ -8,52 +8,54 @@
 //! With sequential dispatch, the chosen lane passes only failed lanes. An earlier record that has never failed becomes
 //! the probe instead.
 
-use super::BreakerHandler;
-use crate::ids::{LaneIndex, RouteId};
+use super::Picker;
+use crate::failures::circuit::sampler::ProbeCandidates;
+use crate::failures::circuit::{Circuit, CircuitState, EARLY_PROBE_INTERVAL};
+use crate::ids::{LaneIndex, RouteId, Timestamp};
 use crate::mutant::{Mutant, mutated};
 use crate::scheduling::queue::QueuePosition;
-
-/// The lanes from which a probe is chosen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ProbeCandidates {
-    NeverFailed,
-    All,
-}
-
-/// The number of probes chosen from each set of candidates.
-#[derive(Debug, Default)]
-pub(super) struct ProbeSampler {
-    never_failed: u32,
-    all: u32,
-}
 
 /// 2^32 divided by the golden ratio. Its multiples modulo 2^32 are evenly spread, however many are taken (a
 /// low-discrepancy sequence).
 const GOLDEN_RATIO_STEP: u32 = 0x9e37_79b9;
 
-impl ProbeSampler {
-    fn count(&mut self, candidates: ProbeCandidates) -> &mut u32 {
-        match candidates {
-            ProbeCandidates::NeverFailed => &mut self.never_failed,
-            ProbeCandidates::All => &mut self.all,
+impl<P> Picker<'_, P> {
+    /// Half-opens the route's breaker if a probe is due. Returns its new state if that is an early probe.
+    pub(crate) fn probe_if_due(&mut self, route: RouteId, now: Timestamp) -> Option<CircuitState> {
+        let circuit = self.routes[route.index()].circuit.as_mut();
+        let circuit = circuit.filter(|circuit| circuit.next() <= now)?;
+        if circuit.next_scheduled_probe() <= now {
+            circuit.begin_scheduled_probes(now);
+            return None;
+        }
+        let found = self.promote_probe(route, ProbeCandidates::NeverFailed);
+        let circuit = self.routes[route.index()].circuit.as_mut()?;
+        match found {
+            true => circuit.begin_early_probe(now),
+            false => circuit.schedule_early_probe(EARLY_PROBE_INTERVAL, now),
+        }
+        found.then(|| circuit.state())
+    }
+
+    /// Chooses the record of the route's next probe, if one may begin.
+    #[inline]
+    pub(crate) fn choose_probe(&mut self, route: RouteId) {
+        let circuit = self.routes[route.index()].circuit.as_ref();
+        let Some(candidates) = circuit.and_then(Circuit::probe_candidates) else {
+            return;
+        };
+        let found = self.promote_probe(route, candidates)
+            || self.promote_probe(route, ProbeCandidates::All);
+        if let Some(circuit) = &mut self.routes[route.index()].circuit {
+            circuit.set_probe_chosen(found);
         }
     }
 
-    /// Returns the candidates for a scheduled probe when early probes are off: every third samples all lanes.
-    pub(super) fn scheduled_candidates(&self) -> ProbeCandidates {
-        match self.never_failed / 2 > self.all {
-            true => ProbeCandidates::All,
-            false => ProbeCandidates::NeverFailed,
-        }
-    }
-}
-
-impl<P> BreakerHandler<'_, P> {
     /// Moves a candidate to the head of the route's queue, where dispatch takes it next. Returns false if there is
     /// none.
     ///
     /// The cost is linear in the route's ready lanes.
-    pub(super) fn promote_probe(&mut self, route: RouteId, candidates: ProbeCandidates) -> bool {
+    fn promote_probe(&mut self, route: RouteId, candidates: ProbeCandidates) -> bool {
         let Some(circuit) = &mut self.routes[route.index()].circuit else {
             return false;
         };

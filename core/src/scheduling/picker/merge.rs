@@ -15,9 +15,8 @@ use std::time::Duration;
 
 use keyway_offsets::Offset;
 
-use super::dispatch::Dispatcher;
+use super::Picker;
 use super::sequence::Next;
-use crate::gate::Gate;
 use crate::ids::{PartitionSlot, RouteId, Timestamp};
 use crate::mutant::{Mutant, mutated};
 use crate::partition::{Partition, Phase};
@@ -178,7 +177,7 @@ impl Merge {
     }
 
     /// Forgets the waits that the last dispatch found. The next one finds those that remain.
-    pub(super) fn clear_deadlines(&mut self) {
+    pub(crate) fn clear_deadlines(&mut self) {
         (self.idle_until, self.timeout_at) = (Timestamp::NEVER, Timestamp::NEVER);
     }
 
@@ -285,9 +284,9 @@ impl<P> Partition<P> {
     }
 }
 
-impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
+impl<P> Picker<'_, P> {
     /// Returns the assigned partitions of the merge that `slot` is in, if it is in one.
-    pub(super) fn merged_with(
+    pub(crate) fn merged_with(
         &self,
         route: RouteId,
         slot: PartitionSlot,

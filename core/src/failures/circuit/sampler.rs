@@ -1,0 +1,32 @@
+//! Counts the probes, so that successive ones sample different lanes.
+
+/// The lanes from which a probe is chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProbeCandidates {
+    NeverFailed,
+    All,
+}
+
+/// The number of probes chosen from each set of candidates.
+#[derive(Debug, Default)]
+pub(crate) struct ProbeSampler {
+    never_failed: u32,
+    all: u32,
+}
+
+impl ProbeSampler {
+    pub(crate) fn count(&mut self, candidates: ProbeCandidates) -> &mut u32 {
+        match candidates {
+            ProbeCandidates::NeverFailed => &mut self.never_failed,
+            ProbeCandidates::All => &mut self.all,
+        }
+    }
+
+    /// Returns the candidates for a scheduled probe when early probes are off: every third samples all lanes.
+    pub(crate) fn scheduled_candidates(&self) -> ProbeCandidates {
+        match self.never_failed / 2 > self.all {
+            true => ProbeCandidates::All,
+            false => ProbeCandidates::NeverFailed,
+        }
+    }
+}
