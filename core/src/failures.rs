@@ -15,7 +15,7 @@ use crate::back_pressure::buffers::Buffers;
 use crate::ids::{LaneIndex, Timestamp};
 use crate::mutant::{Mutant, mutated};
 use crate::partition::{Partition, Phase};
-use crate::scheduling::lanes::{LaneTable, Waiting};
+use crate::scheduling::lanes::{Awaits, LaneTable, Waiting};
 use crate::scheduling::route::Route;
 use crate::stats::Stats;
 use crate::work::{Task, TaskRef};
@@ -55,15 +55,14 @@ impl<P> FailureHandler<'_, P> {
         };
         let lane = self.lanes.get_mut(at.lane);
         lane.mark_failed(at.offset);
-        lane.is_postponed = false;
-        lane.retry_at = lane.retry_at.max(now.after(delay));
+        lane.back_off(now.after(delay));
         let at = TaskRef {
             attempt: at.attempt.saturating_add(1),
             ..at
         };
         self.requeue(Waiting {
             batch_limit,
-            ..Waiting::new(Task { at, payload })
+            ..Waiting::new(Task { at, payload }, Awaits::CALL)
         });
     }
 
@@ -106,7 +105,7 @@ impl<P> FailureHandler<'_, P> {
     /// Cancels the lane's retry delay or hold.
     pub(crate) fn end_delay(&mut self, index: LaneIndex) {
         let lane = self.lanes.get_mut(index);
-        lane.retry_at = Timestamp::ZERO;
+        lane.end_backoff();
         for failure in &mut lane.failures {
             let was_on_hold = std::mem::take(&mut failure.is_on_hold);
             self.partitions[lane.slot.index()].on_hold -= usize::from(was_on_hold);
@@ -126,7 +125,8 @@ impl<P> FailureHandler<'_, P> {
             failure.is_dead_letter = false;
         }
         for waiting in lane.waiting.iter_mut().chain(&mut lane.returned) {
-            if std::mem::take(&mut waiting.dead_letter_tries) > 0 {
+            if waiting.is_dead_letter() {
+                waiting.awaits = Awaits::CALL;
                 self.partitions[lane.slot.index()].dead_letters_waiting -= 1;
             }
         }

@@ -105,7 +105,9 @@ impl MembershipLease {
         let in_flight: Vec<_> = in_flight.map(|(index, _)| index).collect();
         for index in in_flight {
             // As after a failure, the lane is closed until all its records have returned, and is then reopened.
-            lanes.get_mut(index).failed |= !mutated(Mutant::ExpiryLeavesLanesOpen);
+            if !mutated(Mutant::ExpiryLeavesLanesOpen) {
+                lanes.get_mut(index).close();
+            }
             self.interrupted.insert(index);
         }
     }

@@ -33,8 +33,7 @@ impl<P> WriteHandler<'_, P> {
     /// Blocks the record's lane until the broker responds.
     pub(crate) fn begin_write(&mut self, at: &TaskRef, kind: WriteKind) {
         let lane = self.lanes.get_mut(at.lane);
-        // The worker stopped running this lane when it reported the result, so a `Reopen` command must follow.
-        lane.failed = true;
+        lane.close();
         if lane.writes == 0 {
             lane.first_in_flight = at.offset;
         }

@@ -18,7 +18,7 @@ use crate::ids::{Epoch, LaneId, LaneIndex, PartitionSlot, Timestamp};
 use crate::mutant::{Mutant, mutated};
 use crate::partition::Phase;
 use crate::scheduling::backlog::backlog_threshold;
-use crate::scheduling::lanes::Waiting;
+use crate::scheduling::lanes::{Awaits, Waiting};
 use crate::scheduling::picker::merge::Merge;
 use crate::scheduling::route::Route;
 use crate::work::{Task, TaskRef};
@@ -127,11 +127,12 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.routes[route.index()].assign(worker, task);
             return false;
         }
-        let waiting = Waiting {
-            awaiting_causes,
-            ..Waiting::new(task)
+        let awaits = if awaiting_causes {
+            Awaits::Causes
+        } else {
+            Awaits::CALL
         };
-        if self.lanes.get_mut(index).append(waiting) {
+        if self.lanes.get_mut(index).append(Waiting::new(task, awaits)) {
             self.queue_lane(index, now);
         }
         true

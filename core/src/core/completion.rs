@@ -16,7 +16,7 @@ use crate::gate::Gate;
 use crate::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp, WorkerIndex};
 use crate::mutant::{Mutant, mutated};
 use crate::partition::Phase;
-use crate::scheduling::lanes::Waiting;
+use crate::scheduling::lanes::{Awaits, Waiting};
 use crate::scheduling::rate_limit::ADMITTED;
 use crate::transactions::Carried;
 use crate::work::{Finished, Report, Task, TaskRef, Verdict};
@@ -224,8 +224,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.discard_late_result(&at);
             // The worker stopped running this lane after the failure, so the lane must be reopened even though the
             // result is stale.
-            let started = !matches!(verdict, Verdict::Returned { .. });
-            self.lanes.get_mut(at.lane).failed |= started && verdict.closes_lane();
+            if !matches!(verdict, Verdict::Returned { .. }) && verdict.closes_lane() {
+                self.lanes.get_mut(at.lane).close();
+            }
         }
         self.after_result(route, at.lane, now);
     }
@@ -312,10 +313,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
             Verdict::Returned { payload } => {
                 let lacks_permit = Some(at.offset) <= self.lanes.get(at.lane).last_without_permit;
-                self.failure_handler().requeue(Waiting {
-                    passed_limits: if lacks_permit { 0 } else { ADMITTED },
-                    ..Waiting::new(Task { at, payload })
-                });
+                let passed_limits = if lacks_permit { 0 } else { ADMITTED };
+                let waiting = Waiting::new(Task { at, payload }, Awaits::Call { passed_limits });
+                self.failure_handler().requeue(waiting);
             }
         }
     }

@@ -79,8 +79,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         let route = self.partitions[at.slot.index()].route;
         match exhausted {
             Exhausted::DeadLetter if self.routes[route.index()].config.dead_letters => {
-                // The worker stopped running this lane when the attempt failed, so the lane must be reopened.
-                self.lanes.get_mut(at.lane).failed = true;
+                self.lanes.get_mut(at.lane).close();
                 let letter = DeadLetter {
                     at,
                     payload,
@@ -89,8 +88,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.write_dead_letter(letter, now);
             }
             Exhausted::Skip => {
-                // The worker stopped running this lane when the attempt failed, so the lane must be reopened.
-                self.lanes.get_mut(at.lane).failed = true;
+                self.lanes.get_mut(at.lane).close();
                 self.skip_record(at, payload, now);
             }
             Exhausted::Hold | Exhausted::DeadLetter => {

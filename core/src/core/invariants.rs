@@ -5,7 +5,7 @@ use keyway_offsets::Offset;
 use super::Core;
 use crate::ids::PartitionSlot;
 use crate::partition::{Partition, Phase};
-use crate::scheduling::lanes::{Blocker, Lane, LaneState};
+use crate::scheduling::lanes::{Awaits, Blocker, Lane, LaneState};
 
 /// The check is linear in the lanes, records and partitions, so a core with more than this many is not checked.
 const MAX_CHECKED_SIZE: usize = 1_024;
@@ -37,7 +37,9 @@ pub(super) fn check_invariants<P, G>(core: &Core<P, G>) {
         writes += lane.writes as usize;
         records += lane.in_flight as usize + lane.returned.len() + lane.waiting.len();
         let waiting = lane.waiting.iter();
-        awaiting_causes += waiting.filter(|waiting| waiting.awaiting_causes).count();
+        awaiting_causes += waiting
+            .filter(|waiting| waiting.awaits == Awaits::Causes)
+            .count();
     }
     for (slot, recount) in PartitionSlot::range(recounts.len()).zip(&recounts) {
         let partition = &core.partitions[slot.index()];
@@ -108,9 +110,7 @@ impl Recount {
             self.writes += lane.writes as usize;
         }
         let waiting = lane.waiting.iter().chain(&lane.returned);
-        self.dead_letters += waiting
-            .filter(|waiting| waiting.dead_letter_tries > 0)
-            .count();
+        self.dead_letters += waiting.filter(|waiting| waiting.is_dead_letter()).count();
         self.on_hold += lane
             .failures
             .iter()

@@ -126,7 +126,9 @@ impl<P, G: Gate<P>> OverloadControl<'_, P, G> {
             core.refund_starts(u64::from(at.attempt == 1), now);
             core.failure_handler()
                 .repeat_attempt(at, payload, delay, 0, now);
-            core.lanes.get_mut(at.lane).is_postponed = pushback == Pushback::Postponed;
+            if pushback == Pushback::Postponed {
+                core.lanes.get_mut(at.lane).mark_postponed();
+            }
         }
         None
     }

@@ -8,8 +8,9 @@ use crate::config::BatchConfig;
 use crate::gate::Gate;
 use crate::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp};
 use crate::mutant::{Mutant, mutated};
+use crate::scheduling::lanes::Awaits;
 use crate::scheduling::picker::merge::{Merge, MergePlace, UpstreamBarrier};
-use crate::scheduling::rate_limit::Pace;
+use crate::scheduling::rate_limit::{ADMITTED, Pace};
 use crate::scheduling::route::Route;
 
 impl<P, G: Gate<P>> Core<P, G> {
@@ -29,7 +30,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// the same worker.
     pub(super) fn advance_lane(&mut self, route: RouteId, index: LaneIndex, now: Timestamp) {
         let lane = self.lanes.get(index);
-        if lane.is_empty() && !lane.failed {
+        if lane.is_empty() && !lane.is_closed() {
             if lane.in_flight == 0 {
                 self.lanes.remove(index);
             }
@@ -123,7 +124,16 @@ impl<P, G: Gate<P>> Core<P, G> {
     #[doc(alias = "set_rate_limiter")]
     pub fn set_pace(&mut self, pace: Option<Box<dyn Pace<P> + Send>>) {
         let is_new = pace.is_some() && !self.rate_limiter.is_enabled();
-        self.rate_limiter.replace(pace, &mut self.lanes);
+        self.rate_limiter.replace(pace);
+        // Limits passed under the old rate limiter don't count for the new one.
+        self.lanes.for_each(
+            |lane| match lane.waiting.front_mut().map(|front| &mut front.awaits) {
+                Some(Awaits::Call { passed_limits }) if *passed_limits != ADMITTED => {
+                    *passed_limits = 0
+                }
+                _ => {}
+            },
+        );
         if is_new && !mutated(Mutant::NoRecallOnRateLimit) {
             self.recall_all();
         }

@@ -82,7 +82,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         now: Timestamp,
     ) {
         let lane = self.lanes.get(at.lane);
-        if lane.failed_at.is_some_and(|failed| failed < at.offset)
+        if lane.failed_at().is_some_and(|failed| failed < at.offset)
             && !mutated(Mutant::StagedNotInFloor)
         {
             self.partitions[at.slot.index()]

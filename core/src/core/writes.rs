@@ -6,7 +6,7 @@ use crate::failures::dead_letter::DeadLetter;
 use crate::gate::Gate;
 use crate::ids::Timestamp;
 use crate::mutant::{Mutant, mutated};
-use crate::scheduling::lanes::Waiting;
+use crate::scheduling::lanes::{Awaits, Waiting};
 use crate::work::{Task, TaskRef, Verdict};
 use crate::writes::WriteKind;
 use crate::writes::outputs::{Sending, Sent};
@@ -119,18 +119,14 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Tries again to write the dead letter at the front of a lane.
     pub(super) fn write_pending_dead_letter(&mut self, waiting: Waiting<P>, now: Timestamp) {
-        let Waiting {
-            task: Task { at, payload },
-            dead_letter_tries,
-            ..
-        } = waiting;
-        self.partitions[at.slot.index()].dead_letters_waiting -= 1;
-        let letter = DeadLetter {
-            at,
-            payload,
-            tries: dead_letter_tries.saturating_add(1),
+        let Task { at, payload } = waiting.task;
+        // Only the first try counts against the limit on dead letters.
+        let tries = match waiting.awaits {
+            Awaits::DeadLetterRetry { tries } => tries.saturating_add(1),
+            _ => 2,
         };
-        self.write_dead_letter(letter, now);
+        self.partitions[at.slot.index()].dead_letters_waiting -= 1;
+        self.write_dead_letter(DeadLetter { at, payload, tries }, now);
     }
 
     /// Event: the broker has acknowledged this record's dead letter, which completes the record.

@@ -263,7 +263,7 @@ impl<P> DeferralHandler<'_, P> {
         let failing = keys
             .iter()
             .filter_map(|key| self.first_failure(slot, key.lane));
-        let retries = failing.map(|(lane, _)| lane.retry_at.max(now));
+        let retries = failing.map(|(lane, _)| lane.retry_at().max(now));
         let last = retries.filter(|retry_at| *retry_at <= latest).max();
         // The attempt takes time, and so does the review after it.
         last.map_or(now, |retry_at| retry_at.after(2 * REVIEW_INTERVAL))

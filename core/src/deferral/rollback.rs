@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use keyway_offsets::Offset;
 
 use super::DeferralHandler;
-use crate::ids::{LaneId, LaneIndex, PartitionSlot, Timestamp};
+use crate::ids::{LaneId, LaneIndex, PartitionSlot};
 use crate::mutant::{Mutant, mutated};
 use crate::transactions::{Carried, Staged};
 use crate::work::TaskRef;
@@ -99,7 +99,7 @@ impl<P> DeferralHandler<'_, P> {
         let mut dropped = Vec::new();
         for waiting in lane.returned.iter().chain(&lane.waiting) {
             if is_dropped(waiting.task.at.offset) {
-                partition.dead_letters_waiting -= usize::from(waiting.dead_letter_tries > 0);
+                partition.dead_letters_waiting -= usize::from(waiting.is_dead_letter());
                 dropped.push(waiting.task.at);
             }
         }
@@ -107,15 +107,13 @@ impl<P> DeferralHandler<'_, P> {
             .retain(|waiting| !is_dropped(waiting.task.at.offset));
         lane.waiting
             .retain(|waiting| !is_dropped(waiting.task.at.offset));
-        for failure in lane
+        let kept = lane
             .failures
-            .iter()
-            .filter(|failure| is_dropped(failure.offset))
-        {
+            .partition_point(|failure| !is_dropped(failure.offset));
+        for failure in lane.failures.split_off(kept) {
             partition.on_hold -= usize::from(failure.is_on_hold);
-            lane.retry_at = Timestamp::ZERO;
+            lane.end_backoff();
         }
-        lane.failures.retain(|failure| !is_dropped(failure.offset));
         dropped
     }
 

@@ -15,7 +15,7 @@ use super::FailureHandler;
 use super::retry::{Exhausted, RetryPolicy};
 use crate::ids::Timestamp;
 use crate::partition::Phase;
-use crate::scheduling::lanes::Waiting;
+use crate::scheduling::lanes::{Awaits, Waiting};
 use crate::work::{Task, TaskRef};
 
 /// The backoff for dead letters that could not be written, with unlimited attempts. It starts short, for transient
@@ -69,15 +69,14 @@ impl<P> FailureHandler<'_, P> {
             true => round_up_to_interval(now.after(delay)),
             false => now.after(delay),
         };
-        let lane = self.lanes.get_mut(at.lane);
-        lane.retry_at = lane.retry_at.max(due);
+        self.lanes.get_mut(at.lane).back_off(due);
         let partition = &mut self.partitions[at.slot.index()];
         if partition.phase == Phase::Assigned {
             partition.dead_letters_waiting += 1;
         }
-        self.requeue(Waiting {
-            dead_letter_tries: tries,
-            ..Waiting::new(Task { at, payload })
-        });
+        self.requeue(Waiting::new(
+            Task { at, payload },
+            Awaits::DeadLetterRetry { tries },
+        ));
     }
 }

@@ -5,6 +5,7 @@ use keyway_offsets::Offset;
 use super::FailureHandler;
 use crate::ids::{LaneIndex, PartitionSlot};
 use crate::partition::Phase;
+use crate::scheduling::lanes::Awaits;
 use crate::work::Task;
 
 /// What happens to a record that an operator has given up.
@@ -81,8 +82,7 @@ impl<P> FailureHandler<'_, P> {
         first.task.at.attempt = attempts;
         let partition = &mut self.partitions[first.task.at.slot.index()];
         if self.routes[partition.route.index()].config.dead_letters {
-            // Marked as a dead-letter retry, so that it does not count against the route's rate limit.
-            first.dead_letter_tries = 1;
+            first.awaits = Awaits::ExemptDeadLetter;
             partition.dead_letters_waiting += 1;
             self.lanes.get_mut(index).waiting.push_front(first);
             None

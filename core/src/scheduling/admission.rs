@@ -3,7 +3,7 @@
 //!
 //! Limits on a route's *calls* are not a record's own: see `Dispatcher::may_start_call`.
 
-use super::lanes::{Blocker, Lane};
+use super::lanes::{Awaits, Blocker, Lane, Waiting};
 use super::rate_limit::{RateLimiter, Turn};
 use super::route::Route;
 use super::start_limit::StartLimit;
@@ -42,16 +42,16 @@ pub(crate) fn blocker<P>(
         Candidate::New(at) => *at,
         Candidate::Front(lane, now) => {
             let front = lane.waiting.front()?;
-            if front.awaiting_causes {
+            if front.awaits == Awaits::Causes {
                 return Some(Blocker::Causes);
             }
-            if lane.retry_at > *now && !mutated(Mutant::RetryNotDue) {
-                return Some(match lane.is_postponed {
-                    true => Blocker::Postponed(lane.retry_at),
-                    false => Blocker::Backoff(lane.retry_at),
-                });
+            if let Some(blocker) = lane
+                .retry_blocker(*now)
+                .filter(|_| !mutated(Mutant::RetryNotDue))
+            {
+                return Some(blocker);
             }
-            if front.dead_letter_tries > 0 {
+            if front.is_dead_letter() {
                 return Some(Blocker::DeadLetter);
             }
             front.task.at
@@ -89,8 +89,15 @@ pub(crate) fn blocker<P>(
     if !rate_limiter.is_enabled() || !route.accepts_more() {
         return None;
     }
-    let front = lane.waiting.front_mut()?;
-    match rate_limiter.admit(&front.task, &mut front.passed_limits, now) {
+    let Waiting {
+        task,
+        awaits: Awaits::Call { passed_limits },
+        ..
+    } = lane.waiting.front_mut()?
+    else {
+        return None;
+    };
+    match rate_limiter.admit(task, passed_limits, now) {
         Turn::Start => None,
         Turn::Wait { until, whose, .. } => Some(Blocker::RateLimit(until, whose)),
     }

@@ -129,7 +129,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let state = &self.picker.routes[route.index()];
         let lane = self.picker.lanes.get(index);
         let worker = lane.worker;
-        if lane.failed && state.is_pinned() && mutated(Mutant::ReopenedTooEarly) {
+        if lane.is_closed() && state.is_pinned() && mutated(Mutant::ReopenedTooEarly) {
             self.commands.push_back(Command::Reopen {
                 route,
                 worker,
@@ -146,7 +146,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     pub(crate) fn reopen_lane(&mut self, route: RouteId, index: LaneIndex) {
         let lane = self.picker.lanes.get_mut(index);
         // A worker stops running a lane after a failure, even a failure in a batch, so it needs a `Reopen` command.
-        if lane.failed && self.picker.routes[route.index()].is_pinned() {
+        if lane.is_closed() && self.picker.routes[route.index()].is_pinned() {
             self.commands.push_back(Command::Reopen {
                 route,
                 worker: lane.worker,

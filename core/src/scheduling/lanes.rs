@@ -14,12 +14,12 @@ use std::collections::VecDeque;
 use hashbrown::HashTable;
 use keyway_offsets::Offset;
 
+use super::rate_limit::Whose;
 use crate::failures::history::Failure;
 use crate::ids::{Epoch, LaneId, LaneIndex, PartitionSlot, Timestamp, WorkerIndex};
 use crate::mutant::{Mutant, mutated};
 use crate::overload::attribution::RejectionStreak;
 use crate::overload::shedding::Shed;
-use crate::scheduling::rate_limit::Whose;
 use crate::work::Task;
 
 /// A record that waits in the core.
@@ -28,25 +28,62 @@ pub(crate) struct Waiting<P> {
     pub(crate) task: Task<P>,
     /// The max size of the next batch that this record joins. Halved each time a batch fails as a whole.
     pub(crate) batch_limit: u32,
-    /// True while the causal gate blocks the record.
-    pub(crate) awaiting_causes: bool,
-    /// The rate limits that this attempt has already passed, as reported by the rate limiter, so that they are not
-    /// charged twice.
-    pub(crate) passed_limits: u8,
-    /// The number of failed attempts to write its dead letter; 0 for a record that waits for its handler.
-    pub(crate) dead_letter_tries: u32,
+    pub(crate) awaits: Awaits,
+}
+
+/// What a waiting record needs next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Awaits {
+    /// Its release by the causal gate.
+    Causes,
+    /// A call. `passed_limits` are the rate limits that this attempt has already passed, so that none is charged twice.
+    Call { passed_limits: u8 },
+    /// Another write of its dead letter, after this many that failed.
+    DeadLetterRetry { tries: u32 },
+    /// The write of a dead letter that no failure caused, and that the route's limit on dead letters does not count.
+    ExemptDeadLetter,
+}
+
+impl Awaits {
+    pub(crate) const CALL: Self = Self::Call { passed_limits: 0 };
 }
 
 impl<P> Waiting<P> {
-    pub(crate) fn new(task: Task<P>) -> Self {
+    pub(crate) fn new(task: Task<P>, awaits: Awaits) -> Self {
         Self {
             task,
             batch_limit: u32::MAX,
-            awaiting_causes: false,
-            passed_limits: 0,
-            dead_letter_tries: 0,
+            awaits,
         }
     }
+
+    pub(crate) fn is_dead_letter(&self) -> bool {
+        matches!(
+            self.awaits,
+            Awaits::DeadLetterRetry { .. } | Awaits::ExemptDeadLetter
+        )
+    }
+}
+
+/// Whether more records may follow a lane's in-flight ones. It reopens when all of those have returned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Flow {
+    Open,
+    /// The worker has stopped running the lane, as after a result with outputs.
+    Closed,
+    /// Closed, and the record at this offset is the first that must run again or be given up.
+    Failed(Offset),
+}
+
+/// When a lane's first record may run again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Retry {
+    Now,
+    Backoff(Timestamp),
+    /// The handler chose the time, without a failure.
+    Postponed(Timestamp),
+    /// Not under this assignment, unless an operator steps in.
+    OnHold,
 }
 
 /// The reason why a lane's first waiting record is not at a worker.
@@ -67,6 +104,8 @@ pub(crate) enum Blocker {
     Causes,
     /// It has failed, and waits for its retry.
     Backoff(Timestamp),
+    /// It has failed, and is not retried.
+    OnHold,
     /// The handler has postponed it.
     Postponed(Timestamp),
     /// It waits for its dead letter to be written, not for a call.
@@ -120,17 +159,10 @@ pub(crate) struct Lane<P> {
     /// The offset of the last in-flight record that was dispatched while no rate limit was set. If it or an earlier one
     /// returns unstarted, it must pass any limit that was set since.
     pub(crate) last_without_permit: Option<Offset>,
-    /// True while the lane is closed: an attempt failed, or outputs or a dead letter are in flight. Nothing more is
-    /// dispatched until `in_flight` is 0.
-    pub(crate) failed: bool,
-    /// The first record that failed or was given up since `in_flight` was last 0.
-    pub(crate) failed_at: Option<Offset>,
-    /// The time from which the failed record may run again.
-    pub(crate) retry_at: Timestamp,
+    flow: Flow,
+    retry: Retry,
     /// The last failure of each record that has had one, by offset.
     pub(crate) failures: Vec<Failure>,
-    /// True if the handler chose `retry_at` without a failure.
-    pub(crate) is_postponed: bool,
     /// The overload rejections of the first record, or of an earlier one.
     pub(crate) rejections: Option<Box<RejectionStreak>>,
     /// The arrival sequence number of the lane's newest record, counted over all records that the member has received.
@@ -163,14 +195,73 @@ impl<P> Lane<P> {
 
     /// Returns true if the lane's waiting records may be dispatched behind its in-flight records.
     pub(crate) fn may_continue(&self, epoch: Epoch) -> bool {
-        self.in_flight_epoch == epoch && !self.failed && self.returned.is_empty()
+        self.in_flight_epoch == epoch && !self.is_closed() && self.returned.is_empty()
     }
 
     /// Records that a record must be retried or dead-lettered, and closes the lane.
     pub(crate) fn mark_failed(&mut self, offset: Offset) {
-        self.failed = true;
-        let first = self.failed_at.unwrap_or(offset);
-        self.failed_at = Some(first.min(offset));
+        self.flow = Flow::Failed(self.failed_at().map_or(offset, |first| first.min(offset)));
+    }
+
+    /// Records that the worker has stopped running the lane, and so needs a `Reopen` command.
+    pub(crate) fn close(&mut self) {
+        if self.flow == Flow::Open {
+            self.flow = Flow::Closed;
+        }
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.flow != Flow::Open
+    }
+
+    pub(crate) fn failed_at(&self) -> Option<Offset> {
+        match self.flow {
+            Flow::Failed(offset) => Some(offset),
+            Flow::Open | Flow::Closed => None,
+        }
+    }
+
+    /// Returns the time from which the first record may run again.
+    pub(crate) fn retry_at(&self) -> Timestamp {
+        match self.retry {
+            Retry::Now => Timestamp::ZERO,
+            Retry::Backoff(until) | Retry::Postponed(until) => until,
+            Retry::OnHold => Timestamp::NEVER,
+        }
+    }
+
+    pub(crate) fn is_on_hold(&self) -> bool {
+        self.retry == Retry::OnHold
+    }
+
+    /// Returns what keeps the first record from running again at `now`.
+    #[inline]
+    pub(crate) fn retry_blocker(&self, now: Timestamp) -> Option<Blocker> {
+        match self.retry {
+            Retry::Backoff(until) if until > now => Some(Blocker::Backoff(until)),
+            Retry::Postponed(until) if until > now => Some(Blocker::Postponed(until)),
+            Retry::OnHold => Some(Blocker::OnHold),
+            _ => None,
+        }
+    }
+
+    /// Delays the first record until `until` at least. An endless delay puts it on hold.
+    pub(crate) fn back_off(&mut self, until: Timestamp) {
+        self.retry = match self.retry_at().max(until) {
+            Timestamp::NEVER => Retry::OnHold,
+            until => Retry::Backoff(until),
+        };
+    }
+
+    /// Marks the current backoff as the handler's choice.
+    pub(crate) fn mark_postponed(&mut self) {
+        if let Retry::Backoff(until) = self.retry {
+            self.retry = Retry::Postponed(until);
+        }
+    }
+
+    pub(crate) fn end_backoff(&mut self) {
+        self.retry = Retry::Now;
     }
 
     /// Merges the returned records into the waiting ones, in the order of offsets. They nearly always go in front, but a
@@ -201,17 +292,15 @@ impl<P> Lane<P> {
     /// Returns true if an earlier record of the lane must run again, so that the outputs of the record at `offset`
     /// would be written out of order.
     pub(crate) fn is_behind_a_failure(&self, offset: Offset) -> bool {
-        self.failed_at.is_some_and(|failed| failed < offset)
+        self.failed_at().is_some_and(|failed| failed < offset)
             && !mutated(Mutant::OutputsBeforeEarlierOnes)
     }
 
     /// Resets the lane after its in-flight records have all returned. A pending retry delay is kept.
     pub(super) fn reopen(&mut self) {
-        if !self.failed {
-            self.retry_at = Timestamp::ZERO;
+        if std::mem::replace(&mut self.flow, Flow::Open) == Flow::Open {
+            self.end_backoff();
         }
-        self.failed = false;
-        self.failed_at = None;
         self.state = LaneState::Unqueued;
         self.merge_returned();
     }
@@ -220,7 +309,7 @@ impl<P> Lane<P> {
     pub(crate) fn release_from_gate(&mut self, offset: Offset) -> bool {
         let mut records = self.waiting.iter_mut();
         if let Some(waiting) = records.find(|waiting| waiting.task.at.offset == offset) {
-            waiting.awaiting_causes = false;
+            waiting.awaits = Awaits::CALL;
         }
         self.state == LaneState::Blocked(Blocker::Causes) && self.front() == Some(offset)
     }
@@ -228,7 +317,7 @@ impl<P> Lane<P> {
     /// Removes and returns all records that are not in flight, and forgets their failures.
     pub(crate) fn take_queued(&mut self) -> Vec<Waiting<P>> {
         self.state = LaneState::Unqueued;
-        self.retry_at = Timestamp::ZERO;
+        self.end_backoff();
         self.failures.clear();
         self.rejections = None;
         self.waiting
@@ -294,11 +383,9 @@ impl<P> LaneTable<P> {
                     in_flight_epoch: Epoch::NONE,
                     worker: WorkerIndex(0),
                     last_without_permit: None,
-                    failed: false,
-                    failed_at: None,
-                    retry_at: Timestamp::ZERO,
+                    flow: Flow::Open,
+                    retry: Retry::Now,
                     failures: Vec::new(),
-                    is_postponed: false,
                     rejections: None,
                     last_arrival: self.arrivals,
                 });
@@ -322,10 +409,7 @@ impl<P> LaneTable<P> {
         let lane = &mut self.lanes[index.index()];
         debug_assert!(lane.in_flight == 0 && lane.waiting.is_empty() && lane.returned.is_empty());
         lane.state = LaneState::Unqueued;
-        lane.failed = false;
-        lane.failed_at = None;
-        lane.retry_at = Timestamp::ZERO;
-        lane.is_postponed = false;
+        (lane.flow, lane.retry) = (Flow::Open, Retry::Now);
         lane.rejections = None;
         if !lane.failures.is_empty() {
             lane.failures = Vec::new();

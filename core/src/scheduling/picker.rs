@@ -16,7 +16,7 @@ pub(crate) mod probes;
 pub(crate) mod sequence;
 
 use super::admission::{Candidate, TurnLimits, blocker};
-use super::lanes::{Blocker, LaneTable, Waiting};
+use super::lanes::{Awaits, Blocker, LaneTable, Waiting};
 use super::queue::LaneQueue;
 use super::rate_limit::{RateLimiter, Whose};
 use super::route::Route;
@@ -141,7 +141,7 @@ impl<P> Picker<'_, P> {
             return;
         };
         let (at, partition) = (first.task.at, &mut self.partitions[lane.slot.index()]);
-        lane.retry_at = Timestamp::ZERO;
+        lane.end_backoff();
         partition.map.record_start(at.offset);
         self.start_limit.count(&at);
         let is_dead_letter = reason
@@ -153,19 +153,14 @@ impl<P> Picker<'_, P> {
             first.task.payload =
                 (state.hooks.mark_expired)(first.task.payload, self.stats.wall().millis(now));
             first.task.at.attempt = at.attempt.saturating_sub(1);
-            // Marked as a retry, so that it does not count against the route's limit of dead letters.
-            first.dead_letter_tries = 1;
+            first.awaits = Awaits::ExemptDeadLetter;
             partition.dead_letters_waiting += 1;
             state.shedding.dead_letters.push(at);
             lane.waiting.push_front(first);
         } else {
             state.shedding.skipped.push((first.task, reason));
         }
-        if lane
-            .waiting
-            .front()
-            .is_none_or(|next| next.dead_letter_tries > 0)
-        {
+        if lane.waiting.front().is_none_or(Waiting::is_dead_letter) {
             state.shedding.unqueued.push(index);
             self.queue().unqueue_front(at.slot);
         } else if state.is_sequential() {

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 use keyway_offsets::Offset;
 
 use super::admission::{Candidate, blocker};
-use super::lanes::{Blocker, LaneState, LaneTable, Waiting};
+use super::lanes::{Awaits, Blocker, LaneState, LaneTable, Waiting};
 use super::route::Route;
 use crate::failures::retry::Retries;
 use crate::ids::{LaneId, LaneIndex, PartitionSlot, RouteId, Timestamp};
@@ -434,7 +434,11 @@ impl<P> LaneQueue<'_, P> {
     #[inline]
     pub(crate) fn add_to_lane(&mut self, task: Task<P>) {
         let (at, index) = (task.at, task.at.lane);
-        if self.lanes.get_mut(index).append(Waiting::new(task)) {
+        if self
+            .lanes
+            .get_mut(index)
+            .append(Waiting::new(task, Awaits::CALL))
+        {
             // A new lane has neither a retry delay nor a dead letter.
             self.enqueue(index, Timestamp::ZERO);
         } else if self.lanes.get(index).waiting.len() == 1 {

@@ -17,7 +17,6 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::fmt;
 
-use super::lanes::LaneTable;
 use crate::ids::{PartitionSlot, RouteId, Timestamp};
 use crate::mutant::{Mutant, mutated};
 use crate::work::{Task, TaskRef};
@@ -124,21 +123,8 @@ impl<P> RateLimiter<P> {
         (0..count).map(move |index| RouteId(((first + index) % count) as u16))
     }
 
-    /// Replaces the rate limiter.
-    pub(crate) fn replace(
-        &mut self,
-        limiter: Option<Box<dyn Pace<P> + Send>>,
-        lanes: &mut LaneTable<P>,
-    ) {
+    pub(crate) fn replace(&mut self, limiter: Option<Box<dyn Pace<P> + Send>>) {
         self.limiter = limiter;
-        // Limits passed under the old rate limiter don't count for the new one.
-        lanes.for_each(|lane| {
-            if let Some(front) = lane.waiting.front_mut() {
-                if front.passed_limits != ADMITTED {
-                    front.passed_limits = 0;
-                }
-            }
-        });
     }
 
     /// Checks the rate limit for a record that has `passed` some limits, unless it was already admitted.

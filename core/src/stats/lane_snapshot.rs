@@ -193,7 +193,7 @@ impl<P> LaneScanner<'_, P> {
             }
             if let Some(failure) = failure {
                 found.record_failing(failure, behind);
-                let will_retry = lane.retry_at != Timestamp::NEVER;
+                let will_retry = !lane.is_on_hold();
                 if !(will_retry
                     && (failure.is_dead_letter
                         || self.routes[partition.route.index()].ignores_failures()))
@@ -287,8 +287,7 @@ impl<P> LaneScanner<'_, P> {
             let failure = lane
                 .first_failure(partition)
                 .filter(|_| partition.phase == Phase::Assigned);
-            let cause =
-                failure.map(|failure| (lane.retry_at == Timestamp::NEVER, failure.error.clone()));
+            let cause = failure.map(|failure| (lane.is_on_hold(), failure.error.clone()));
             if let Some(count) = cause.and_then(|cause| counts.get_mut(&cause)) {
                 *count += 1;
             }
@@ -376,9 +375,9 @@ impl<P> LaneScanner<'_, P> {
             error: failure.error.clone(),
             key: failure.key.clone(),
             behind: self.records_behind_first(lane),
-            next: match lane.retry_at {
+            next: match lane.retry_at() {
                 Timestamp::NEVER => NextAttempt::Never,
-                _ if lane.in_flight > 0 && lane.failed_at.is_none() => NextAttempt::Running,
+                _ if lane.in_flight > 0 && lane.failed_at().is_none() => NextAttempt::Running,
                 due => NextAttempt::Due(due),
             },
             policy: self.routes[partition.route.index()].config.retry,

@@ -176,8 +176,7 @@ impl<P> BreakerHandler<'_, P> {
         let mut unstarted = 0;
         self.lanes.for_each(|lane| {
             // A record on hold is never retried, whatever the breaker's state.
-            let is_on_hold = lane.retry_at == Timestamp::NEVER;
-            if partitions[lane.slot.index()].route != route || is_on_hold {
+            if partitions[lane.slot.index()].route != route || lane.is_on_hold() {
                 return;
             }
             for failure in &mut lane.failures {
@@ -188,8 +187,8 @@ impl<P> BreakerHandler<'_, P> {
                 let waiting = waiting.find(|waiting| waiting.task.at.offset == failure.offset);
                 // A record that only waits for its dead letter to be written is not retried, so its attempt is not
                 // refunded.
-                let retry = waiting
-                    .filter(|other| other.task.at.attempt > 1 && other.dead_letter_tries == 0);
+                let retry =
+                    waiting.filter(|other| other.task.at.attempt > 1 && !other.is_dead_letter());
                 if let Some(retry) = retry {
                     failure.is_refundable = false;
                     retry.task.at.attempt -= 1;

@@ -22,7 +22,7 @@ use super::Picker;
 use super::merge::{Merge, MergeInput};
 use crate::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp, WorkerIndex};
 use crate::mutant::{Mutant, mutated};
-use crate::scheduling::lanes::{Blocker, Lane};
+use crate::scheduling::lanes::{Awaits, Blocker, Lane};
 use crate::work::Task;
 
 /// How long a failed lane waits after it has made way for a probe.
@@ -221,11 +221,11 @@ fn is_next_in_flight_lane<P>(lane: &Lane<P>, slot: PartitionSlot, offset: Offset
     let is_first = lane
         .waiting
         .front()
-        .is_some_and(|first| first.task.at.offset == offset && !first.awaiting_causes);
+        .is_some_and(|first| first.task.at.offset == offset && first.awaits != Awaits::Causes);
     let is_returned = || {
         lane.returned
             .iter()
             .any(|waiting| waiting.task.at.offset == offset)
     };
-    lane.slot == slot && lane.in_flight > 0 && !lane.failed && (is_first || is_returned())
+    lane.slot == slot && lane.in_flight > 0 && !lane.is_closed() && (is_first || is_returned())
 }
