@@ -62,12 +62,39 @@ impl<P> Default for OverloadHooks<P> {
     }
 }
 
+/// What a result says about the route's dependency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ResultKind {
+    Succeeded,
+    Skipped,
+    NotStarted,
+    /// The call was no error of the record. The handler may have chosen a delay.
+    Pushback(Pushback, Option<Duration>),
+    Failed,
+    /// The handler wants no retry.
+    GivenUp,
+    DeadLetter,
+    Stop,
+}
+
 impl<P> OverloadHooks<P> {
+    /// Classifies a result, for the concurrency limit, the circuit breaker and the retry policy alike.
     #[inline]
-    pub(crate) fn pushback_of(&self, verdict: &Verdict<P>) -> Option<Pushback> {
+    pub(crate) fn classify(&self, verdict: &Verdict<P>) -> ResultKind {
         match verdict {
-            Verdict::Failed { payload, .. } => (self.pushback)(payload),
-            _ => None,
+            Verdict::Done
+            | Verdict::DoneWith(_)
+            | Verdict::Outputs { .. }
+            | Verdict::Staged { .. } => ResultKind::Succeeded,
+            Verdict::Skipped => ResultKind::Skipped,
+            Verdict::Returned { .. } => ResultKind::NotStarted,
+            Verdict::Failed { payload, after } => match (self.pushback)(payload) {
+                Some(pushback) => ResultKind::Pushback(pushback, *after),
+                None => ResultKind::Failed,
+            },
+            Verdict::GiveUp { .. } => ResultKind::GivenUp,
+            Verdict::DeadLetter { .. } => ResultKind::DeadLetter,
+            Verdict::Stop { .. } => ResultKind::Stop,
         }
     }
 }

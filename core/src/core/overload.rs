@@ -8,7 +8,7 @@ use crate::gate::Gate;
 use crate::ids::{RouteId, Timestamp};
 use crate::mutant::{Mutant, mutated};
 use crate::overload::shedding::{Shed, Shedding};
-use crate::overload::{OverloadHooks, OverloadPolicy, Pushback};
+use crate::overload::{OverloadHooks, OverloadPolicy, Pushback, ResultKind};
 use crate::scheduling::lanes::LaneState;
 use crate::work::{Finished, Task, TaskRef, Verdict};
 
@@ -48,15 +48,10 @@ impl<P, G: Gate<P>> OverloadControl<'_, P, G> {
         let mut rejected_batch = None;
         let mut previous_lane = None;
         for Finished { at, verdict } in finished {
-            match verdict {
-                Verdict::Done
-                | Verdict::DoneWith(_)
-                | Verdict::Outputs { .. }
-                | Verdict::Staged { .. } => successes += 1,
-                Verdict::Returned { .. } => {}
-                Verdict::Failed { after, .. }
-                    if state.hooks.pushback_of(verdict) == Some(Pushback::Overloaded) =>
-                {
+            match state.hooks.classify(verdict) {
+                ResultKind::Succeeded => successes += 1,
+                ResultKind::NotStarted => {}
+                ResultKind::Pushback(Pushback::Overloaded, after) => {
                     failures += 1;
                     if previous_lane.replace(at.lane) == Some(at.lane) {
                         continue;
@@ -66,10 +61,8 @@ impl<P, G: Gate<P>> OverloadControl<'_, P, G> {
                         .totals
                         .attribute(&mut lanes.get_mut(at.lane).rejections, at.offset);
                     match is_batch {
-                        true => rejected_batch = rejected_batch.max(Some((is_routes, *after))),
-                        false => state
-                            .limit
-                            .record_rejection(is_routes, *after, ceiling, now),
+                        true => rejected_batch = rejected_batch.max(Some((is_routes, after))),
+                        false => state.limit.record_rejection(is_routes, after, ceiling, now),
                     }
                 }
                 _ => failures += 1,
@@ -99,7 +92,9 @@ impl<P, G: Gate<P>> OverloadControl<'_, P, G> {
         now: Timestamp,
     ) -> Option<Verdict<P>> {
         let core = &mut *self.0;
-        let Some(pushback) = core.routes[route.index()].hooks.pushback_of(&verdict) else {
+        let ResultKind::Pushback(pushback, after) =
+            core.routes[route.index()].hooks.classify(&verdict)
+        else {
             return Some(verdict);
         };
         let streak = core.lanes.get(at.lane).rejections.as_deref();
@@ -113,7 +108,7 @@ impl<P, G: Gate<P>> OverloadControl<'_, P, G> {
         {
             return Some(verdict);
         }
-        let Verdict::Failed { payload, after } = verdict else {
+        let Verdict::Failed { payload, .. } = verdict else {
             return Some(verdict);
         };
         let delay = streak.map_or(after.unwrap_or_default(), |streak| {

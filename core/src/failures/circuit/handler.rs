@@ -11,45 +11,39 @@ use crate::config::RouteConfig;
 use crate::failures::retry::Exhausted;
 use crate::ids::{RouteId, Timestamp};
 use crate::mutant::{Mutant, mutated};
-use crate::overload::OverloadHooks;
+use crate::overload::{OverloadHooks, ResultKind};
 use crate::partition::Partition;
 use crate::scheduling::lanes::LaneTable;
 use crate::scheduling::route::Route;
-use crate::work::{Finished, TaskRef, Verdict};
+use crate::work::{Finished, TaskRef};
 
 /// Converts a handler's result to an [`Attempt`] for the circuit breaker. `kind` classifies failures.
-fn classify<P>(
+fn attempt_of<P>(
     config: &RouteConfig,
     hooks: &OverloadHooks<P>,
     result: &Finished<P>,
     kind: impl FnOnce() -> FailureKind,
 ) -> Attempt {
-    let is_dead_letter = match result.verdict {
-        Verdict::Done
-        | Verdict::DoneWith(_)
-        | Verdict::Outputs { .. }
-        | Verdict::Staged { .. }
-        | Verdict::Skipped => return Attempt::Succeeded,
-        Verdict::Returned { .. } => return Attempt::NotStarted,
-        // The dependency is up, but has not shown that it works.
-        Verdict::Failed { .. } if hooks.pushback_of(&result.verdict).is_some() => {
-            return Attempt::NotStarted;
-        }
-        Verdict::Failed { .. } => {
+    let is_dead_letter = match hooks.classify(&result.verdict) {
+        ResultKind::Succeeded | ResultKind::Skipped => return Attempt::Succeeded,
+        // After a pushback the dependency is up, but has not shown that it works.
+        ResultKind::NotStarted | ResultKind::Pushback(..) => return Attempt::NotStarted,
+        ResultKind::Failed => {
             return Attempt::Failed {
                 kind: kind(),
                 is_last: config.retry.is_last(result.at.attempt),
             };
         }
-        Verdict::GiveUp { .. } => config.retry.exhausted == Exhausted::DeadLetter,
-        Verdict::DeadLetter { .. } => true,
-        Verdict::Stop { .. } => false,
+        ResultKind::GivenUp => config.retry.exhausted == Exhausted::DeadLetter,
+        ResultKind::DeadLetter => true,
+        ResultKind::Stop => false,
     };
     Attempt::Rejected {
         kind: kind(),
         is_dead_letter: is_dead_letter && config.dead_letters,
     }
 }
+
 /// Handler that connects the circuit breakers to their routes' lanes and workers.
 pub(crate) struct BreakerHandler<'a, P> {
     pub(crate) lanes: &'a mut LaneTable<P>,
@@ -110,7 +104,6 @@ impl<P> BreakerHandler<'_, P> {
     }
 
     /// Applies a report to the route's circuit breaker: `done` successes reported only as a count, and `finished`.
-    ///
     pub(crate) fn record_report(
         &mut self,
         route: RouteId,
@@ -127,14 +120,14 @@ impl<P> BreakerHandler<'_, P> {
         let previous = |at: &TaskRef| lanes.get(at.lane).successes_at_failure(at.offset);
         circuit.successes.add(done, false);
         for result in finished {
-            if classify(config, hooks, result, || FailureKind::First) == Attempt::Succeeded {
+            if attempt_of(config, hooks, result, || FailureKind::First) == Attempt::Succeeded {
                 circuit.successes.add(1, previous(&result.at).is_some());
             }
         }
         let successes = circuit.successes;
         let attempts = finished.iter().map(|result| {
             let kind = || successes.classify(previous(&result.at));
-            (result.at, classify(config, hooks, result, kind))
+            (result.at, attempt_of(config, hooks, result, kind))
         });
         let before = circuit.state();
         let effect = if batch_failed && circuit.is_closed() {
