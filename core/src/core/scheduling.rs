@@ -129,7 +129,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.lanes.for_each(
             |lane| match lane.waiting.front_mut().map(|front| &mut front.awaits) {
                 Some(Awaits::Call { passed_limits }) if *passed_limits != ADMITTED => {
-                    *passed_limits = 0
+                    *passed_limits = 0;
                 }
                 _ => {}
             },

@@ -11,6 +11,7 @@ use super::policy::AgeMarks;
 use super::reads::ReadState;
 use crate::back_pressure::buffers::Capacity;
 use crate::commits::Commits;
+use crate::failures::history::Failure;
 use crate::ids::LaneId;
 use crate::mutant::{Mutant, mutated};
 use crate::partition::Partition;
@@ -251,6 +252,12 @@ impl<P> Partition<P> {
             Some(key) => !key.is_unfinished(offset),
             None => self.tracker.is_complete(offset),
         }
+    }
+
+    /// Returns the failure of the lane's first record that has one and is not complete.
+    pub(crate) fn first_failure<'l>(&self, lane: &'l Lane<P>) -> Option<&'l Failure> {
+        let mut failures = lane.failures.iter();
+        failures.find(|failure| !self.is_finished(lane.id, failure.offset))
     }
 
     /// Marks a record as complete or staged, in its deferred key or else in the tracker.

@@ -205,7 +205,7 @@ impl<P> DeferralHandler<'_, P> {
 
     fn first_failure(&self, slot: PartitionSlot, lane: LaneId) -> Option<(&Lane<P>, &Failure)> {
         let lane = self.lanes.get(self.lanes.find(lane)?);
-        Some((lane, lane.first_failure(&self.partitions[slot.index()])?))
+        Some((lane, self.partitions[slot.index()].first_failure(lane)?))
     }
 
     /// Updates a deferred key after a failure or a recovery, and lets it rejoin if it has caught up.
@@ -341,7 +341,7 @@ impl<P> DeferralHandler<'_, P> {
         let lane = self.lanes.get(index);
         let partition = &self.partitions[lane.slot.index()];
         let (first, records) = (lane.front()?.get(), lane.waiting.len());
-        let failure = lane.first_failure(partition);
+        let failure = partition.first_failure(lane);
         let is_early = matches!(lane.state, LaneState::Blocked(Blocker::Delay(_)));
         if is_early
             || (failure.is_none()

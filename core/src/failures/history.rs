@@ -9,7 +9,6 @@ use keyway_offsets::Offset;
 use super::FailureHandler;
 use super::circuit::{Circuit, FailureKind, SuccessCounters};
 use crate::ids::Timestamp;
-use crate::partition::Partition;
 use crate::scheduling::lanes::Lane;
 use crate::stats::ErrorKind;
 use crate::work::TaskRef;
@@ -36,12 +35,6 @@ pub(crate) struct Failure {
 }
 
 impl<P> Lane<P> {
-    /// Returns the failure of the first record that has one and is not complete.
-    pub(crate) fn first_failure(&self, partition: &Partition<P>) -> Option<&Failure> {
-        let mut failures = self.failures.iter();
-        failures.find(|failure| !partition.is_finished(self.id, failure.offset))
-    }
-
     fn failure_index(&self, offset: Offset) -> Result<usize, usize> {
         self.failures
             .binary_search_by_key(&offset, |failure| failure.offset)

@@ -44,7 +44,7 @@ impl<P> FailureHandler<'_, P> {
         if partition.phase != Phase::Assigned {
             return None;
         }
-        let offset = lane.first_failure(partition)?.offset;
+        let offset = partition.first_failure(lane)?.offset;
         (lane.in_flight > 0 || lane.front() == Some(offset)).then_some(offset)
     }
 

@@ -185,7 +185,7 @@ impl<P> LaneScanner<'_, P> {
                 found.unavailable = self.unavailable_error(lane, partition);
             }
             let (failure, behind) = (
-                lane.first_failure(partition),
+                partition.first_failure(lane),
                 self.records_behind_first(lane),
             );
             if failure.is_none() && behind + 1 >= MIN_LONG_LANE_RECORDS {
@@ -284,8 +284,8 @@ impl<P> LaneScanner<'_, P> {
         let mut counts: BTreeMap<_, usize> = listed.iter().map(|lane| (cause(lane), 0)).collect();
         for (_, lane) in self.lanes.with_records() {
             let partition = &self.partitions[lane.slot.index()];
-            let failure = lane
-                .first_failure(partition)
+            let failure = partition
+                .first_failure(lane)
                 .filter(|_| partition.phase == Phase::Assigned);
             let cause = failure.map(|failure| (lane.is_on_hold(), failure.error.clone()));
             if let Some(count) = cause.and_then(|cause| counts.get_mut(&cause)) {
@@ -329,7 +329,7 @@ impl<P> LaneScanner<'_, P> {
             let partition = &self.partitions[at.slot.index()];
             if found.first_moving.is_none_or(|first| at.offset < first)
                 && !hung.contains(&at.lane)
-                && self.lanes.get(at.lane).first_failure(partition).is_none()
+                && partition.first_failure(self.lanes.get(at.lane)).is_none()
             {
                 found.record_progressing(at.offset);
             }
@@ -366,7 +366,7 @@ impl<P> LaneScanner<'_, P> {
     fn failing_lane(&self, index: LaneIndex) -> Option<FailingLane> {
         let lane = self.lanes.get(index);
         let partition = &self.partitions[lane.slot.index()];
-        let failure = lane.first_failure(partition)?;
+        let failure = partition.first_failure(lane)?;
         Some(FailingLane {
             slot: lane.slot,
             offset: failure.offset,
