@@ -30,70 +30,59 @@
 //! | deferred key | a key whose backlog stays in the log, with its own committed offset |
 //! | cause | with causal delivery, a record that another record must wait for |
 
-mod back_pressure;
-mod command;
-mod commits;
-
-mod config;
+mod base;
 mod core;
-mod deferral;
-mod failures;
-mod gate;
-mod ids;
-
-mod membership;
-mod mutant;
-mod overload;
-mod partition;
-mod scheduling;
+mod parts;
 mod shared;
-mod stats;
-mod status;
-mod transactions;
-mod work;
-mod writes;
+mod state;
+mod steps;
 
-pub use command::{
+pub use base::circuit::{CircuitPolicy, CircuitState, LetterBound};
+pub use base::command::{
     Arrival, Command, CommitAnswer, CommitFinished, CommitPlan, CommitReason, PartitionAnswer,
-    PartitionPlan, Restored, StopCause,
+    PartitionPlan, Restored, StopCause, Transaction,
 };
+pub use base::config::{BatchConfig, BufferConfig, CommitConfig, CoreConfig, RouteConfig, Shape};
+pub use base::gate::{Admission, Gate, OpenGate};
+pub use base::ids::{
+    Epoch, LaneId, LaneIndex, PartitionSlot, PlanId, RouteId, Timestamp, WorkerIndex,
+};
+#[cfg(feature = "mutants")]
+pub use base::mutant::mutate;
 #[doc(hidden)]
-pub use commits::CommitOverflow;
-pub use commits::rider::{Missing, PlannedRider, RiderSource};
-pub use commits::{CommitMark, KeepAlive};
-pub use config::{BatchConfig, BufferConfig, CommitConfig, CoreConfig, RouteConfig, Shape};
+pub use base::mutant::{Mutant, mutated};
+pub use base::overload::{Adaptive, LimitReason};
+#[doc(hidden)]
+pub use base::overload::{OverloadHooks, OverloadPolicy, Pushback};
+pub use base::retry::{Exhausted, RetryPolicy};
+pub use base::rider::{Missing, PlannedRider, RiderSource};
+pub use base::status::{Counters, DeferredStatus, PartitionStatus, RouteStatus, Status};
+pub use base::work::{Finished, Report, SLOW_ATTEMPT, Task, TaskRef, Verdict, Work};
+pub use base::writes::{Carried, DeadLetter, Sending, Sent, Staged};
 pub use core::Core;
 #[doc(hidden)]
 pub use core::{KeyIsolation, OverloadControl};
-pub use deferral::keys::DeferredStatus;
 #[doc(hidden)]
-pub use deferral::{DeletedRecords, KeyHashFn, catch_up::CatchUp};
-pub use failures::circuit::{CircuitPolicy, CircuitState, LetterBound};
-pub use failures::dead_letter::{DeadLetter, LETTER_RETRY};
-pub use failures::intervention::GivenUp;
-pub use failures::retry::{Exhausted, RetryPolicy};
-pub use gate::{Admission, Gate, OpenGate};
-pub use ids::{Epoch, LaneId, LaneIndex, PartitionSlot, PlanId, RouteId, Timestamp, WorkerIndex};
-#[cfg(feature = "mutants")]
-pub use mutant::mutate;
+pub use parts::catch_up::CatchUp;
 #[doc(hidden)]
-pub use mutant::{Mutant, mutated};
-pub use overload::{Adaptive, LimitReason};
-#[doc(hidden)]
-pub use overload::{OverloadHooks, OverloadPolicy, Pushback};
-pub use scheduling::ordering::{LaneNames, Ordering};
-pub use scheduling::picker::merge::{MAX_MERGE_WAIT, MergePlace, UpstreamBarrier};
-pub use scheduling::rate_limit::{Pace, Turn, Whose};
+pub use parts::commit_overflow::CommitOverflow;
+pub use parts::keep_alive::KeepAlive;
+pub use parts::ordering::{LaneNames, Ordering};
+pub use parts::rate_limit::{Pace, Turn, Whose};
+pub use parts::stats::histogram::Durations;
+pub use parts::stats::{AttemptError, ErrorKind, Lens, Tally};
 pub use shared::leases::{Leases, MAX_SLOTS};
 #[doc(hidden)]
 pub use shared::ready_queue::{Next, Prefetch, QueueWorker, ReadyQueue, Staffing, TimedResult};
 pub use shared::running::{Running, RunningCall};
 pub use shared::work_queue::{Item, WorkQueue};
-pub use stats::{
-    AttemptError, Durations, ErrorKind, FailingLane, Lens, LongLane, NextAttempt, PartitionSurvey,
-    Survey, Tally,
-};
-pub use status::{Counters, PartitionStatus, RouteStatus, Status};
-pub use transactions::{Carried, Staged, Transaction};
-pub use work::{Finished, Report, SLOW_ATTEMPT, Task, TaskRef, Verdict, Work};
-pub use writes::outputs::{Sending, Sent};
+pub use state::partition::sequence::{MergePlace, UpstreamBarrier};
+pub use state::route::merge::MAX_MERGE_WAIT;
+pub use steps::commits::CommitMark;
+#[doc(hidden)]
+pub use steps::deferral::KeyHashFn;
+#[doc(hidden)]
+pub use steps::deferral::reads::DeletedRecords;
+pub use steps::failures::dead_letter::LETTER_RETRY;
+pub use steps::failures::intervention::GivenUp;
+pub use steps::lane_snapshot::{FailingLane, LongLane, NextAttempt, PartitionSurvey, Survey};

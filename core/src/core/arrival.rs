@@ -11,17 +11,17 @@
 use keyway_offsets::{Offset, Received};
 
 use super::Core;
-use crate::command::Arrival;
-use crate::deferral::Intercepted;
-use crate::gate::{Admission, Gate};
-use crate::ids::{Epoch, LaneId, LaneIndex, PartitionSlot, Timestamp};
-use crate::mutant::{Mutant, mutated};
-use crate::partition::Phase;
-use crate::scheduling::backlog::backlog_threshold;
-use crate::scheduling::lanes::{Awaits, Waiting};
-use crate::scheduling::picker::merge::Merge;
-use crate::scheduling::route::Route;
-use crate::work::{Task, TaskRef};
+use crate::base::command::Arrival;
+use crate::base::gate::{Admission, Gate};
+use crate::base::ids::{Epoch, LaneId, LaneIndex, PartitionSlot, Timestamp};
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::work::{Task, TaskRef};
+use crate::parts::backlog::backlog_threshold;
+use crate::state::lanes::{Awaits, Waiting};
+use crate::state::partition::Phase;
+use crate::state::route::Route;
+use crate::state::route::merge::Merge;
+use crate::steps::deferral::arrival::Intercepted;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Event: records of one partition arrived, in offset order.

@@ -14,13 +14,14 @@ use std::time::Duration;
 use keyway_offsets::{HoleMap, Progress};
 
 use super::Core;
-use crate::command::{Command, Restored};
-use crate::commits::rider::{PartitionRider, RiderSource};
-use crate::gate::Gate;
-use crate::ids::{Epoch, PartitionSlot, RouteId, Timestamp};
-use crate::mutant::{Mutant, mutated};
-use crate::partition::{Partition, Phase};
+use crate::base::command::{Command, Restored};
+use crate::base::gate::Gate;
+use crate::base::ids::{Epoch, PartitionSlot, RouteId, Timestamp};
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::rider::RiderSource;
+use crate::parts::rider::PartitionRider;
 use crate::shared::leases::MAX_SLOTS;
+use crate::state::partition::{Partition, Phase};
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Allocates a slot for a partition whose records go to `route`, or returns `None` if all [`MAX_SLOTS`] are taken.

@@ -6,13 +6,16 @@ use keyway_offsets::{HoleMap, Offset, Progress};
 use keyway_rider::{MapFormat, StateCell};
 
 use super::Core;
-use crate::command::{CommitAnswer, CommitFinished, CommitReason, PartitionAnswer, PartitionPlan};
-use crate::commits::rider::PlannedRider;
-use crate::commits::{CommitMark, KeepAlive};
-use crate::gate::Gate;
-use crate::ids::{PartitionSlot, PlanId, Timestamp};
-use crate::mutant::{Mutant, mutated};
-use crate::partition::{Partition, Phase};
+use crate::base::command::{
+    CommitAnswer, CommitFinished, CommitReason, PartitionAnswer, PartitionPlan,
+};
+use crate::base::gate::Gate;
+use crate::base::ids::{PartitionSlot, PlanId, Timestamp};
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::rider::PlannedRider;
+use crate::parts::keep_alive::KeepAlive;
+use crate::state::partition::{Partition, Phase};
+use crate::steps::commits::CommitMark;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Sets the format in which the maps of plans are encoded, so that back-pressure measures what is written. Call

@@ -2,7 +2,7 @@
 //!
 //! A result counts only under the assignment in which its record was received. A record is complete after two steps:
 //! its handler returns, then its outputs are acknowledged. Without outputs both happen at once. With transactions, the
-//! second step is the transaction's commit for every record: see [`crate::transactions`].
+//! second step is the transaction's commit for every record: see [`crate::steps::staging`].
 
 use std::time::Duration;
 
@@ -10,17 +10,16 @@ use keyway_offsets::OffsetRange;
 use keyway_rider::Update;
 
 use super::Core;
-use crate::command::{Command, StopCause};
-use crate::failures::retry::Exhausted;
-use crate::gate::Gate;
-use crate::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp, WorkerIndex};
-use crate::mutant::{Mutant, mutated};
-use crate::partition::Phase;
-use crate::scheduling::lanes::{Awaits, Waiting};
-use crate::scheduling::rate_limit::ADMITTED;
-use crate::transactions::Carried;
-use crate::work::{Finished, Report, Task, TaskRef, Verdict};
-use crate::writes::outputs::Sending;
+use crate::base::command::{Command, StopCause};
+use crate::base::gate::Gate;
+use crate::base::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp, WorkerIndex};
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::retry::Exhausted;
+use crate::base::work::{Finished, Report, Task, TaskRef, Verdict};
+use crate::base::writes::{Carried, Sending};
+use crate::parts::rate_limit::ADMITTED;
+use crate::state::lanes::{Awaits, Waiting};
+use crate::state::partition::Phase;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Event: a worker reports results. Returns the emptied vector for reuse.

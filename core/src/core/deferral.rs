@@ -1,13 +1,14 @@
-//! The entry points of [key isolation](crate::deferral).
+//! The entry points of [key isolation](crate::steps::deferral).
 
 use keyway_offsets::{KeySelector, Offset};
 
 use super::Core;
-use crate::deferral::catch_up::CatchUp;
-use crate::deferral::{DeletedRecords, KeyHashFn};
-use crate::gate::Gate;
-use crate::ids::{LaneId, PartitionSlot, RouteId, Timestamp};
-use crate::scheduling::ordering::LaneNames;
+use crate::base::gate::Gate;
+use crate::base::ids::{LaneId, PartitionSlot, RouteId, Timestamp};
+use crate::parts::catch_up::CatchUp;
+use crate::parts::ordering::LaneNames;
+use crate::steps::deferral::KeyHashFn;
+use crate::steps::deferral::reads::DeletedRecords;
 
 /// The operations of a core on deferred keys. They must not be combined with a gate that holds records.
 #[derive(Debug)]

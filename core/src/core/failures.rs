@@ -5,15 +5,16 @@ use std::time::Duration;
 use keyway_offsets::Offset;
 
 use super::Core;
-use crate::command::{Command, StopCause};
-use crate::failures::circuit::{CircuitState, LetterBound, ReportEffect};
-use crate::failures::dead_letter::DeadLetter;
-use crate::failures::intervention::GivenUp;
-use crate::failures::retry::Exhausted;
-use crate::gate::Gate;
-use crate::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp};
-use crate::mutant::{Mutant, mutated};
-use crate::work::{Finished, TaskRef};
+use crate::base::circuit::{CircuitState, LetterBound};
+use crate::base::command::{Command, StopCause};
+use crate::base::gate::Gate;
+use crate::base::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp};
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::retry::Exhausted;
+use crate::base::work::{Finished, TaskRef};
+use crate::base::writes::DeadLetter;
+use crate::steps::breaker::ReportEffect;
+use crate::steps::failures::intervention::GivenUp;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Schedules a retry after a failure, or gives the record up after its last attempt.

@@ -3,9 +3,9 @@
 use keyway_offsets::Offset;
 
 use super::Core;
-use crate::ids::PartitionSlot;
-use crate::partition::{Partition, Phase};
-use crate::scheduling::lanes::{Awaits, Blocker, Lane, LaneState};
+use crate::base::ids::PartitionSlot;
+use crate::state::lanes::{Awaits, Blocker, Lane, LaneState};
+use crate::state::partition::{Partition, Phase};
 
 /// The check is linear in the lanes, records and partitions, so a core with more than this many is not checked.
 const MAX_CHECKED_SIZE: usize = 1_024;

@@ -1,16 +1,16 @@
-//! The entry points of [overload control](crate::overload), and its steps in the core's events.
+//! The entry points of [overload control](crate::base::overload), and its steps in the core's events.
 
 use std::time::Duration;
 
 use super::Core;
-use crate::command::Command;
-use crate::gate::Gate;
-use crate::ids::{RouteId, Timestamp};
-use crate::mutant::{Mutant, mutated};
-use crate::overload::shedding::{Shed, Shedding};
-use crate::overload::{OverloadHooks, OverloadPolicy, Pushback, ResultKind};
-use crate::scheduling::lanes::LaneState;
-use crate::work::{Finished, Task, TaskRef, Verdict};
+use crate::base::command::Command;
+use crate::base::gate::Gate;
+use crate::base::ids::{RouteId, Timestamp};
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::overload::{OverloadHooks, OverloadPolicy, Pushback, ResultKind};
+use crate::base::work::{Finished, Task, TaskRef, Verdict};
+use crate::state::lanes::{LaneState, Shed};
+use crate::state::route::shedding::Shedding;
 
 /// The settings of a core's overload control.
 #[derive(Debug)]

@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use super::Core;
-use crate::command::Command;
-use crate::config::BatchConfig;
-use crate::gate::Gate;
-use crate::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp};
-use crate::mutant::{Mutant, mutated};
-use crate::scheduling::lanes::Awaits;
-use crate::scheduling::picker::merge::{Merge, MergePlace, UpstreamBarrier};
-use crate::scheduling::rate_limit::{ADMITTED, Pace};
-use crate::scheduling::route::Route;
+use crate::base::command::Command;
+use crate::base::config::BatchConfig;
+use crate::base::gate::Gate;
+use crate::base::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp};
+use crate::base::mutant::{Mutant, mutated};
+use crate::parts::rate_limit::{ADMITTED, Pace};
+use crate::state::lanes::Awaits;
+use crate::state::partition::sequence::{MergePlace, UpstreamBarrier};
+use crate::state::route::Route;
+use crate::state::route::merge::Merge;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Queues a lane that has nothing in flight, or writes the dead letter that is due at its front.

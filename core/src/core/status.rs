@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 use keyway_offsets::Offset;
 
 use super::Core;
-use crate::deferral::keys::max_keys;
-use crate::gate::Gate;
-use crate::ids::{PartitionSlot, RouteId, Timestamp, WorkerIndex};
-use crate::partition::Phase;
-use crate::stats::{LaneScanner, Lens, Survey, Tally};
-use crate::status::{Counters, LaneCounts, PartitionStatus, Status};
-use crate::work::TaskRef;
+use crate::base::gate::Gate;
+use crate::base::ids::{PartitionSlot, RouteId, Timestamp, WorkerIndex};
+use crate::base::status::{Counters, PartitionStatus, Status};
+use crate::base::work::TaskRef;
+use crate::parts::deferred_keys::max_keys;
+use crate::parts::stats::{Lens, Tally};
+use crate::state::partition::Phase;
+use crate::steps::lane_snapshot::{LaneScanner, Survey};
+use crate::steps::status::LaneCounts;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Returns true if the partition's current assignment has no record at a worker, and no output or dead letter in

@@ -5,15 +5,13 @@ use std::collections::BTreeSet;
 use keyway_rider::Update;
 
 use super::Core;
-use crate::command::{CommitAnswer, CommitFinished, PartitionAnswer};
-use crate::commits::CommitOverflow;
-use crate::failures::dead_letter::DeadLetter;
-use crate::gate::Gate;
-use crate::ids::{PartitionSlot, Timestamp};
-use crate::mutant::{Mutant, mutated};
-use crate::transactions::{Carried, Staged};
-use crate::work::{TaskRef, Verdict};
-use crate::writes::outputs::Sending;
+use crate::base::command::{CommitAnswer, CommitFinished, PartitionAnswer};
+use crate::base::gate::Gate;
+use crate::base::ids::{PartitionSlot, Timestamp};
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::work::{TaskRef, Verdict};
+use crate::base::writes::{Carried, DeadLetter, Sending, Staged};
+use crate::parts::commit_overflow::CommitOverflow;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Returns true if outputs and offsets are committed together.

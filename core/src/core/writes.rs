@@ -1,15 +1,13 @@
 //! Outputs and dead letters: requests their writes, and applies the broker's responses.
 
 use super::Core;
-use crate::command::Command;
-use crate::failures::dead_letter::DeadLetter;
-use crate::gate::Gate;
-use crate::ids::Timestamp;
-use crate::mutant::{Mutant, mutated};
-use crate::scheduling::lanes::{Awaits, Waiting};
-use crate::work::{Task, TaskRef, Verdict};
-use crate::writes::WriteKind;
-use crate::writes::outputs::{Sending, Sent};
+use crate::base::command::Command;
+use crate::base::gate::Gate;
+use crate::base::ids::Timestamp;
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::work::{Task, TaskRef, Verdict};
+use crate::base::writes::{DeadLetter, Sending, Sent, WriteKind};
+use crate::state::lanes::{Awaits, Waiting};
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Sends a record's outputs. Its lane waits until they are acknowledged.

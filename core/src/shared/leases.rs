@@ -3,12 +3,12 @@
 //! One atomic per slot holds the epoch of the current assignment, or [`Epoch::NONE`]. Only the member's thread writes
 //! them. They are allocated in chunks on first use and never move, so readers need no lock.
 //!
-//! One more atomic holds the deadline of the membership lease, which covers all partitions: see [`crate::membership`].
+//! One more atomic holds the deadline of the membership lease, which covers all partitions: see [`crate::state::membership`].
 
 use std::sync::OnceLock;
 
-use crate::ids::{Epoch, PartitionSlot, Timestamp};
-use crate::mutant::{Mutant, mutated};
+use crate::base::ids::{Epoch, PartitionSlot, Timestamp};
+use crate::base::mutant::{Mutant, mutated};
 use crate::shared::sync::{AtomicBool, AtomicU64, Ordering};
 
 const SLOTS_PER_CHUNK: usize = 1024;

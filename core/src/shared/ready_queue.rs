@@ -19,10 +19,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use self::runs::Runs;
-use crate::ids::PartitionSlot;
-use crate::mutant::{Mutant, mutated};
+use crate::base::ids::PartitionSlot;
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::work::{Finished, SLOW_ATTEMPT, Task, TaskRef, Verdict, Work};
 use crate::shared::sync::{Mutex, MutexGuard};
-use crate::work::{Finished, SLOW_ATTEMPT, Task, TaskRef, Verdict, Work};
 
 /// How many records before its start a payload is prefetched.
 const PREFETCH_DISTANCE: usize = 3;

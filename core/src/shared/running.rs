@@ -2,9 +2,9 @@
 
 use keyway_offsets::Offset;
 
-use crate::ids::{PartitionSlot, Timestamp};
+use crate::base::ids::{PartitionSlot, Timestamp};
+use crate::base::work::TaskRef;
 use crate::shared::sync::{AtomicU64, Ordering};
-use crate::work::TaskRef;
 
 /// A worker's current handler call: three atomics that the worker writes and other threads read.
 #[derive(Debug)]

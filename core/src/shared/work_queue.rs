@@ -11,10 +11,10 @@
 
 use std::collections::VecDeque;
 
-use crate::ids::LaneIndex;
+use crate::base::ids::LaneIndex;
+use crate::base::work::{Task, Work};
 use crate::shared::running::Running;
 use crate::shared::sync::{Condvar, Mutex, MutexGuard};
-use crate::work::{Task, Work};
 
 /// An item that a worker takes from its queue.
 #[derive(Debug, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 
 use std::collections::VecDeque;
 
-use crate::ids::PartitionSlot;
-use crate::mutant::{Mutant, mutated};
-use crate::work::Task;
+use crate::base::ids::PartitionSlot;
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::work::Task;
 
 /// The capacity, in records, that the empty queues of all partitions keep together.
 const KEPT_CAPACITY: usize = 32_768;

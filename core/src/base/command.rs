@@ -1,0 +1,317 @@
+//! The commands that the core emits, and the structured events and responses that it accepts.
+
+use std::time::Duration;
+
+use keyway_offsets::{HoleMap, Limits, Offset};
+use keyway_rider::{CommitText, Rider, StateFault};
+
+use super::circuit::CircuitState;
+use super::ids::{Epoch, LaneId, LaneIndex, PartitionSlot, PlanId, RouteId, WorkerIndex};
+use super::rider::PlannedRider;
+use super::work::{TaskRef, Work};
+use super::writes::{DeadLetter, Sending, Staged};
+
+/// A command from the core. Execute commands in the order in which they are returned.
+///
+/// Match on every variant without a wildcard, so that an unhandled command is a compile error.
+#[derive(Debug)]
+pub enum Command<P> {
+    /// Dispatch work to a route's worker, or to its pool.
+    Dispatch {
+        /// The route.
+        route: RouteId,
+        /// The worker, for a route whose lanes are pinned.
+        worker: Option<WorkerIndex>,
+        /// The records.
+        work: Work<P>,
+    },
+    /// Let the worker run a lane again, after it stopped running that lane because of a failure.
+    Reopen {
+        /// The route.
+        route: RouteId,
+        /// The worker.
+        worker: WorkerIndex,
+        /// The lane.
+        lane: LaneIndex,
+    },
+    /// Take back this worker's unstarted records, and pass them to [`Core::taken_back`](crate::Core::taken_back).
+    TakeBack {
+        /// The route.
+        route: RouteId,
+        /// The worker.
+        worker: WorkerIndex,
+    },
+    /// This worker is idle and gets no more records: its thread may exit.
+    Retire {
+        /// The route.
+        route: RouteId,
+        /// The worker.
+        worker: WorkerIndex,
+    },
+    /// Commit the offsets in this plan. Start no other commit until the core has the response.
+    Commit(CommitPlan),
+    /// Commit this plan in a transaction together with its records' outputs, and respond with
+    /// [`Core::transaction_finished`](crate::Core::transaction_finished). Commit nothing else until then.
+    Transact(Transaction<P>),
+    /// Stop fetching a partition.
+    Pause(PartitionSlot),
+    /// Resume fetching a partition.
+    Resume(PartitionSlot),
+    /// Report that the state update of the record at `offset` could not be applied. From then on, the partition's
+    /// commits carry no state. Emitted at most once per assignment.
+    StateLost {
+        /// The partition.
+        slot: PartitionSlot,
+        /// The offset of the record.
+        offset: Offset,
+        /// The error.
+        fault: StateFault,
+    },
+    /// Report that this record's last attempt has failed and that it is skipped. Emitted before any commit that covers
+    /// it. Also for a record that is shed without a call; its `attempt` is 0.
+    #[doc(alias = "skipped")]
+    PassedOver {
+        /// The record.
+        at: TaskRef,
+        /// The payload for the report.
+        payload: P,
+    },
+    /// Report that this record's last attempt has failed and that it is on hold: its lane is blocked until the
+    /// assignment ends.
+    OnHold {
+        /// The record; `attempt` is the number of attempts made.
+        at: TaskRef,
+        /// True if the record should have become a dead letter, but its route has no dead-letter topic.
+        without_topic: bool,
+    },
+    /// Report that a route's circuit breaker changed state.
+    Circuit {
+        /// The route.
+        route: RouteId,
+        /// The new state.
+        state: CircuitState,
+    },
+    /// Produce the outputs in this record's payload. Within a lane, one record's outputs are in flight at a time.
+    /// Respond with [`Core::outputs_acknowledged`](crate::Core::outputs_acknowledged),
+    /// [`Core::outputs_failed`](crate::Core::outputs_failed) or
+    /// [`Core::outputs_not_sent`](crate::Core::outputs_not_sent).
+    Send(Sending<P>),
+    /// Write this record to its route's dead-letter topic, and respond with
+    /// [`Core::dead_letter_written`](crate::Core::dead_letter_written) or
+    /// [`Core::dead_letter_failed`](crate::Core::dead_letter_failed).
+    WriteDeadLetter(DeadLetter<P>),
+    /// Stop the member.
+    Stop(StopCause),
+}
+
+/// The reason why the member has to stop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StopCause {
+    /// A handler requested the stop.
+    Handler {
+        /// Partition of the record.
+        slot: PartitionSlot,
+        /// Offset of the record.
+        offset: Offset,
+        /// The handler's reason.
+        reason: String,
+    },
+    /// The last attempt at a record has failed.
+    Exhausted {
+        /// Partition of the record.
+        slot: PartitionSlot,
+        /// Offset of the record.
+        offset: Offset,
+        /// Attempts made.
+        attempts: u32,
+    },
+    /// Partial commit: the broker stored some partitions of a commit and rejects the others, so a record may be
+    /// committed without its causes.
+    #[doc(alias = "partial commit")]
+    CutTorn {
+        /// One of the rejected partitions.
+        slot: PartitionSlot,
+    },
+}
+
+/// A fetched record.
+#[derive(Debug)]
+#[doc(alias = "fetched record")]
+pub struct Arrival<P> {
+    /// The record's offset.
+    pub offset: Offset,
+    /// The record's lane.
+    pub lane: LaneId,
+    /// The record's size in the buffers.
+    pub bytes: u32,
+    /// The leader epoch of the record's batch, if the broker provides one.
+    pub leader_epoch: Option<i32>,
+    /// The payload for the handler.
+    pub payload: P,
+}
+
+/// The start position and restored commit of an assignment.
+#[derive(Clone, Debug)]
+#[doc(alias = "start position")]
+pub struct Restored {
+    /// The committed offset, if there is one.
+    pub committed: Option<Offset>,
+    /// The offset at which reading starts: the committed offset, the log start offset if that is higher, or the log end
+    /// offset if the log was truncated below the commit. For a group without a commit, the reset policy chooses it.
+    pub start: Offset,
+    /// The committed hole map, already validated against the log.
+    pub map: Option<HoleMap>,
+    /// Leader epoch that the commit carried.
+    pub leader_epoch: Option<i32>,
+    /// The application's rider in the commit.
+    pub rider: Rider,
+}
+
+/// What triggered a commit plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommitReason {
+    /// The commit interval has passed, or an initial position must be stored.
+    Periodic,
+    /// A caller requested the commit and waits for it.
+    Requested,
+    /// The riders of idle partitions are refreshed, since they may have changed.
+    Refresh,
+    /// Partitions are being revoked.
+    Revoke,
+    /// The member is shutting down.
+    Shutdown,
+}
+
+/// One partition of a commit plan: offset and hole map from the same snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionPlan {
+    /// The partition.
+    pub slot: PartitionSlot,
+    /// The epoch of the partition's assignment.
+    pub epoch: Epoch,
+    /// The offset to commit and the hole map above it, up to the first record of a deferred key.
+    pub map: HoleMap,
+    /// The newest leader epoch among all records read of the partition.
+    pub leader_epoch: Option<i32>,
+    /// The rider to store with the hole map.
+    pub rider: PlannedRider,
+    /// True if only the rider can have changed. If it has not, skip the commit and respond with
+    /// [`CommitAnswer::Unchanged`].
+    pub rider_only: bool,
+}
+
+/// The offsets, maps and riders of one commit.
+#[derive(Clone, Debug, PartialEq)]
+pub struct CommitPlan {
+    /// The plan's id.
+    pub id: PlanId,
+    /// What triggered the plan.
+    pub reason: CommitReason,
+    /// The limits of the offset metadata, lowered to what the broker is known to accept.
+    pub limits: Limits,
+    /// The commit of each partition, ordered by partition slot.
+    pub partitions: Vec<PartitionPlan>,
+}
+
+/// A commit whose offsets and outputs are stored together or not at all.
+#[derive(Debug)]
+pub struct Transaction<P> {
+    /// The offsets and their hole maps.
+    pub plan: CommitPlan,
+    /// The records that each partition of the plan covers, in the order in which they are to be written.
+    pub staged: Vec<Vec<Staged<P>>>,
+}
+
+/// The result of a commit for one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias("commit result", "commit response"))]
+pub enum CommitAnswer {
+    /// The broker stored the commit.
+    Stored,
+    /// Rejected with a retriable error: retry with the partitions assigned at that time.
+    #[doc(alias = "retriable error")]
+    Repeat,
+    /// The member's generation has ended; a rebalance follows.
+    #[doc(alias = "illegal generation")]
+    Superseded,
+    /// The coordinator does not know this member; its partitions will be reported lost.
+    #[doc(alias = "unknown member")]
+    MemberLost,
+    /// The offset metadata exceeds the broker's limit.
+    TooLarge,
+    /// Rejected until an operator changes the broker (authorization error); retried at the commit interval.
+    #[doc(alias = "authorization error")]
+    Denied,
+    /// Not sent, because the broker already has the same offset, hole map and rider.
+    Unchanged,
+    /// No response arrived, so the commit may have been stored, or may still be. Never the result of a transaction.
+    Unknown,
+}
+
+/// The commit response for one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "partition response")]
+pub struct PartitionAnswer {
+    /// The partition.
+    pub slot: PartitionSlot,
+    /// The epoch of the partition's assignment.
+    pub epoch: Epoch,
+    /// The commit result for this partition.
+    pub answer: CommitAnswer,
+    /// The length of the offset metadata that was sent, in characters.
+    pub chars: usize,
+    /// The length of the hole map alone, in characters; back-pressure is based on it.
+    pub inner_chars: usize,
+    /// True if the hole map did not fit into the offset metadata and was left out.
+    pub stripped: bool,
+    /// The broker's metadata limit, if the commit was too large and the limit was measured.
+    #[doc(alias = "metadata limit")]
+    pub takes: Option<usize>,
+}
+
+impl PartitionAnswer {
+    /// Returns the response for `part`, which was sent as `text`.
+    pub fn new(part: &PartitionPlan, text: &CommitText, answer: CommitAnswer) -> Self {
+        Self {
+            slot: part.slot,
+            epoch: part.epoch,
+            answer,
+            chars: text.text.chars().count(),
+            inner_chars: text.inner_chars,
+            stripped: text.stripped,
+            takes: None,
+        }
+    }
+}
+
+/// The response to a commit plan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "commit response")]
+pub struct CommitFinished {
+    /// The id of the commit plan.
+    pub plan: PlanId,
+    /// One response for each partition of the commit plan.
+    pub partitions: Vec<PartitionAnswer>,
+    /// The time for encoding plus the broker's round trip.
+    pub took: Duration,
+}
+
+impl CommitFinished {
+    /// Returns the response for a commit of which nothing was stored, so that the core retries it.
+    pub fn aborted(plan: &CommitPlan) -> Self {
+        let answer = |part: &PartitionPlan| PartitionAnswer {
+            slot: part.slot,
+            epoch: part.epoch,
+            answer: CommitAnswer::Repeat,
+            chars: 0,
+            inner_chars: 0,
+            stripped: false,
+            takes: None,
+        };
+        Self {
+            plan: plan.id,
+            partitions: plan.partitions.iter().map(answer).collect(),
+            took: Duration::ZERO,
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! The tasks and results exchanged between the core and the workers.
+//!
+//! ```text
+//!   core --Dispatch{Work}--> worker --Report{Finished, ..}--> core
+//! ```
+//!
+//! The payload of an incomplete record is always returned, so that no record is lost.
+
+use std::time::Duration;
+
+use keyway_offsets::Offset;
+use keyway_rider::Update;
+
+use super::ids::{Epoch, LaneIndex, PartitionSlot, RouteId, WorkerIndex};
+
+/// Identifies a task: enough to find its partition and lane, and to detect that its assignment has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TaskRef {
+    /// Offset of the record.
+    pub offset: Offset,
+    /// The assignment under which the record was received.
+    pub epoch: Epoch,
+    /// The record's partition.
+    pub slot: PartitionSlot,
+    /// The record's lane.
+    pub lane: LaneIndex,
+    /// The record's size in the buffers.
+    pub bytes: u32,
+    /// The number of the attempt under this assignment, from 1.
+    pub attempt: u32,
+}
+
+/// One record on its way to a handler.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Task<P> {
+    /// Identifies the record.
+    pub at: TaskRef,
+    /// The payload for the handler.
+    pub payload: P,
+}
+
+/// The work of one dispatch to a worker.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Work<P> {
+    /// Records to run sequentially, in this order within each lane. If one does not succeed, the later ones of its lane
+    /// are returned unstarted.
+    Records(Vec<Task<P>>),
+    /// Records for one call of a batch handler.
+    Batch(Vec<Task<P>>),
+}
+
+impl<P> Work<P> {
+    /// Number of records.
+    pub fn len(&self) -> usize {
+        match self {
+            Work::Records(tasks) | Work::Batch(tasks) => tasks.len(),
+        }
+    }
+
+    /// Returns true if there are no records.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+}
+
+/// The result of a task.
+#[derive(Debug, PartialEq, Eq)]
+#[doc(alias = "handler result")]
+pub enum Verdict<P> {
+    /// The handler finished the record.
+    Done,
+    /// The handler finished the record, and this update changes its partition's rider state.
+    DoneWith(Update),
+    /// The handler finished the record, which is complete once its outputs are acknowledged.
+    Outputs {
+        /// The payload with the outputs. It goes back to its lane if they can't be sent.
+        payload: P,
+        /// The update to the partition's state, if any.
+        update: Option<Update>,
+        /// The bytes of the record's outputs, as [`BufferConfig::output_bytes`](crate::BufferConfig::output_bytes)
+        /// counts them.
+        bytes: u32,
+    },
+    /// The handler finished the record, which completes with the transaction that carries its outputs. Replaces
+    /// `Outputs` when commits are transactional.
+    Staged {
+        /// The payload with the outputs. It returns to its lane if they are rejected.
+        payload: P,
+        /// The update to the partition's state, if any.
+        update: Option<Update>,
+        /// The bytes of the record's outputs, as [`BufferConfig::output_bytes`](crate::BufferConfig::output_bytes)
+        /// counts them.
+        bytes: u32,
+    },
+    /// The handler skipped the record, which counts as complete.
+    Skipped,
+    /// The attempt failed.
+    Failed {
+        /// The payload, which returns to its lane.
+        payload: P,
+        /// The delay that the handler chose; with `None` the route's retry policy decides.
+        after: Option<Duration>,
+    },
+    /// The attempt failed, and the handler wants no retry. The route's retry policy acts as after a last attempt.
+    GiveUp {
+        /// The payload, which is handled as the retry policy says.
+        payload: P,
+    },
+    /// The attempt failed, and the handler asks for a dead letter.
+    DeadLetter {
+        /// The payload for the dead letter.
+        payload: P,
+    },
+    /// The handler asks the engine to stop. The record stays incomplete.
+    Stop {
+        /// The payload, which returns to its lane.
+        payload: P,
+        /// The reason, shown to the operator.
+        reason: String,
+    },
+    /// The task never started. An earlier record of its lane was not done, its assignment ended, or it was taken back
+    /// from a busy worker.
+    Returned {
+        /// The payload, which returns to its lane.
+        payload: P,
+    },
+}
+
+impl<P> Verdict<P> {
+    /// Returns true if the worker starts no more records of this lane until the core reopens it.
+    pub fn closes_lane(&self) -> bool {
+        match self {
+            Verdict::Done | Verdict::DoneWith(_) | Verdict::Staged { .. } | Verdict::Skipped => {
+                false
+            }
+            Verdict::Outputs { .. }
+            | Verdict::Failed { .. }
+            | Verdict::GiveUp { .. }
+            | Verdict::DeadLetter { .. }
+            | Verdict::Stop { .. }
+            | Verdict::Returned { .. } => true,
+        }
+    }
+}
+
+/// A task with its result.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Finished<P> {
+    /// The task.
+    pub at: TaskRef,
+    /// The task's result.
+    pub verdict: Verdict<P>,
+}
+
+/// The results that a worker reports at once.
+#[derive(Debug)]
+pub struct Report<P> {
+    /// The route of the worker.
+    pub route: RouteId,
+    /// The worker, for routes whose lanes are pinned.
+    pub worker: Option<WorkerIndex>,
+    /// The results, in completion order.
+    pub finished: Vec<Finished<P>>,
+    /// Time spent in handlers for these results, all attempts together.
+    pub busy: Duration,
+    /// The number of attempts that took longer than [`SLOW_ATTEMPT`].
+    pub slow: u32,
+    /// True if the call of a batch failed as a whole, with an error or a panic. The next attempt splits the batch.
+    pub batch_failed: bool,
+}
+
+/// The duration above which an attempt counts as slow, since it delays the records queued behind it. It is also the max
+/// amount of work, in time, that may be queued ahead of a record at one worker.
+pub const SLOW_ATTEMPT: Duration = Duration::from_millis(1);

@@ -1,0 +1,428 @@
+//! Buffer accounting: the capacity that records use until they are complete, and each partition's limit.
+//!
+//! ```text
+//!   0 ................... 3/5 ................ 4/5 ................. 5/5    total of all partitions
+//!   shared                 | shared, but        | divided equally among
+//!                          | fetching pauses    | the partitions
+//! ```
+//!
+//! A partition is paused at its own limit, or when it holds twice the free capacity of the shared part. It is never
+//! paused below its share of the last fifth. So stalled partitions, however many, leave capacity for the others.
+//! Partitions with similar load fill the buffers together before any is paused, because a pause discards prefetched
+//! records. (With an equal share of the whole for each, twelve similar partitions fetched 2.5 times what they
+//! processed.)
+//!
+//! While most records wait for their causal dependencies, each partition gets an equal part of the first three fifths
+//! instead. Otherwise the partitions that are ahead would fill the buffers and leave no capacity for those
+//! dependencies.
+
+pub(crate) mod reserve;
+
+use std::time::Duration;
+
+use self::reserve::Reserve;
+use crate::base::command::Arrival;
+use crate::base::config::BufferConfig;
+use crate::base::ids::{PartitionSlot, Timestamp};
+use crate::base::mutant::{Mutant, mutated};
+
+/// The denominator of `PAUSE_FIFTHS` and `SHARED_FIFTHS`.
+const FIFTHS: usize = 5;
+
+/// The fill level, in fifths, at which fetching pauses.
+const PAUSE_FIFTHS: usize = 3;
+
+/// The size of the part of the buffers that all partitions share, in fifths. The rest is divided equally among them.
+const SHARED_FIFTHS: usize = 4;
+
+/// A partition may buffer this multiple of the free shared capacity. With 2, four similar partitions each hold a third
+/// of their pause threshold when the buffers are full, and a single partition is paused at its own limit of half the
+/// buffers.
+const FREE_CAPACITY_MULTIPLIER: usize = 2;
+
+/// The time between two checks of the paused partitions.
+const RESUME_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The count and bytes of received, incomplete records. Only [`Buffers`] changes these totals.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Buffered {
+    records: usize,
+    bytes: usize,
+}
+
+impl Buffered {
+    pub(crate) fn records(self) -> usize {
+        self.records
+    }
+
+    pub(crate) fn bytes(self) -> usize {
+        self.bytes
+    }
+
+    fn remove(&mut self, bytes: u32) {
+        self.records = self.records.saturating_sub(1);
+        self.bytes = self.bytes.saturating_sub(bytes as usize);
+    }
+}
+
+/// An amount of buffer capacity.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Capacity {
+    pub(crate) records: usize,
+    pub(crate) bytes: usize,
+}
+
+impl Capacity {
+    pub(crate) const MAX: Self = Self {
+        records: usize::MAX,
+        bytes: usize::MAX,
+    };
+
+    /// Returns true if another record may be added. It may exceed the remaining bytes.
+    #[inline]
+    pub(crate) fn accepts(self) -> bool {
+        self.records > 0 && self.bytes > 0
+    }
+
+    /// Subtracts one record.
+    #[inline]
+    pub(crate) fn take(&mut self, bytes: u32) {
+        *self = self.minus(Self {
+            records: 1,
+            bytes: bytes as usize,
+        });
+    }
+
+    #[inline]
+    pub(crate) fn minus(self, other: Self) -> Self {
+        Self {
+            records: self.records.saturating_sub(other.records),
+            bytes: self.bytes.saturating_sub(other.bytes),
+        }
+    }
+
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            records: self.records + other.records,
+            bytes: self.bytes + other.bytes,
+        }
+    }
+}
+
+/// The records of all partitions, and how long the buffers have been full.
+#[derive(Debug)]
+pub(crate) struct Buffers {
+    limits: BufferConfig,
+    /// The number of assigned partitions, including those being revoked.
+    assigned_partitions: usize,
+    /// Records in the core or at workers, including those of ended assignments.
+    totals: Buffered,
+    /// The number of records dispatched to workers.
+    at_workers: usize,
+    reserve: Reserve,
+    /// True if back-pressure may have paused a partition.
+    any_paused: bool,
+    /// When the paused partitions were last checked.
+    resume_checked_at: Timestamp,
+    /// True while most records wait for their causal dependencies.
+    equal_shares: bool,
+}
+
+impl Buffers {
+    pub(crate) fn new(limits: BufferConfig) -> Self {
+        Self {
+            limits,
+            assigned_partitions: 0,
+            totals: Buffered::default(),
+            at_workers: 0,
+            reserve: Reserve::default(),
+            any_paused: false,
+            resume_checked_at: Timestamp::ZERO,
+            equal_shares: false,
+        }
+    }
+
+    pub(crate) fn begin_assignment(&mut self) {
+        self.assigned_partitions += 1;
+    }
+
+    pub(crate) fn end_assignment(&mut self) {
+        self.assigned_partitions -= 1;
+    }
+
+    /// Returns true if some partition is assigned, or being revoked.
+    pub(crate) fn have_assignments(&self) -> bool {
+        self.assigned_partitions > 0
+    }
+
+    /// Adds a record to its partition's total, `own`, and to the overall total.
+    pub(crate) fn receive(&mut self, own: &mut Buffered, bytes: u32) {
+        for sum in [own, &mut self.totals] {
+            sum.records += 1;
+            sum.bytes += bytes as usize;
+        }
+        self.reserve.record_received(bytes);
+    }
+
+    /// Releases `bytes` of a record that stays buffered.
+    pub(crate) fn shrink(&mut self, own: &mut Buffered, bytes: u32) {
+        own.bytes -= bytes as usize;
+        self.totals.bytes -= bytes as usize;
+    }
+
+    /// Removes a record of the current assignment.
+    pub(crate) fn release_record(&mut self, own: &mut Buffered, bytes: u32) {
+        own.remove(bytes);
+        self.reserve.record_completion();
+        self.totals.remove(bytes);
+    }
+
+    /// Removes a record of an ended assignment. The partition's own total was reset when the assignment ended.
+    pub(crate) fn release_stale(&mut self, bytes: u32) {
+        self.totals.remove(bytes);
+    }
+
+    /// Counts a record that is dispatched to a worker.
+    pub(crate) fn record_dispatched(&mut self) {
+        self.at_workers += 1;
+    }
+
+    /// Counts records that a worker has returned, finished or not.
+    pub(crate) fn take_back(&mut self, records: usize) {
+        self.at_workers -= records;
+    }
+
+    /// Returns the number of records at workers.
+    pub(crate) fn at_workers(&self) -> usize {
+        self.at_workers
+    }
+
+    /// Returns the totals of all partitions, including records of ended assignments.
+    pub(crate) fn totals(&self) -> Buffered {
+        self.totals
+    }
+
+    /// Switches to equal shares when more than half of the records wait for causal dependencies, and back when fewer
+    /// than a quarter do.
+    pub(crate) fn update_share_mode(&mut self, awaiting_causes: usize) {
+        let limit = match self.equal_shares {
+            true => self.totals.records / 4,
+            false => self.totals.records / 2,
+        };
+        self.equal_shares = awaiting_causes > limit;
+    }
+
+    /// Returns how many more records and bytes a partition may receive before it reaches its limit.
+    fn free_capacity(&self, own: Buffered) -> (usize, usize) {
+        let free_capacity = |limit: usize, own: usize, total: usize, all: usize| {
+            if self.equal_shares {
+                return limit.min(self.equal_share_limit(total)).saturating_sub(own);
+            }
+            // Each received record also reduces the free capacity, so the partition reaches its limit after `x` more
+            // records or bytes.
+            let dynamic_limit =
+                FREE_CAPACITY_MULTIPLIER * shared_capacity(total).saturating_sub(all);
+            let x = dynamic_limit
+                .saturating_sub(own)
+                .div_ceil(FREE_CAPACITY_MULTIPLIER + 1);
+            let share = self.guaranteed_capacity(total).saturating_sub(own);
+            limit.saturating_sub(own).min(x.max(share))
+        };
+        let limits = &self.limits;
+        (
+            free_capacity(
+                limits.partition_records,
+                own.records,
+                limits.total_records,
+                self.totals.records,
+            ),
+            free_capacity(
+                limits.partition_bytes,
+                own.bytes,
+                limits.total_bytes,
+                self.totals.bytes,
+            ),
+        )
+    }
+
+    /// Returns how many records to fetch so that they fit: half of the free bytes, divided by the mean record size.
+    pub(crate) fn max_records_to_fetch(&self) -> usize {
+        let free = self.limits.total_bytes.saturating_sub(self.totals.bytes);
+        let mean = self.totals.bytes / self.totals.records.max(1);
+        (free / 2 / mean.max(1)).max(1)
+    }
+
+    /// Returns true if the partition has reached its record or byte limit.
+    pub(crate) fn must_pause(&self, own: Buffered) -> bool {
+        let limit = self.partition_limits();
+        own.records >= limit.records || own.bytes >= limit.bytes
+    }
+
+    /// Returns true if the partition is down to a quarter of its limits. Resuming only then spreads the cost of
+    /// refetching what the pause discarded over many records. The records of `deferred` keys are replenished, so
+    /// they may take another quarter.
+    pub(crate) fn may_resume(&self, own: Buffered, deferred: Capacity) -> bool {
+        let limit = self.partition_limits();
+        let is_low =
+            |own: usize, deferred: usize, limit: usize| own <= limit / 4 + deferred.min(limit / 4);
+        is_low(own.records, deferred.records, limit.records)
+            && is_low(own.bytes, deferred.bytes, limit.bytes)
+    }
+
+    /// Returns true if the partition has half of its limit, or fetching pauses for all.
+    pub(crate) fn is_half_full(&self, own: Buffered) -> bool {
+        let limit = self.partition_limits();
+        own.records >= limit.records / 2
+            || own.bytes >= limit.bytes / 2
+            || self.are_at_pause_threshold()
+    }
+
+    /// Returns what the deferred keys of one partition may use together, if this many partitions have some: a quarter.
+    pub(crate) fn deferred_limit(&self, partitions: usize) -> Capacity {
+        let quarter = |own: usize, total| own.min(pause_threshold(total) / partitions.max(1)) / 4;
+        Capacity {
+            records: quarter(self.limits.partition_records, self.limits.total_records),
+            bytes: quarter(self.limits.partition_bytes, self.limits.total_bytes),
+        }
+    }
+
+    pub(crate) fn limits(&self) -> &BufferConfig {
+        &self.limits
+    }
+
+    /// Returns the current limits of one partition. An empty partition is always within them.
+    fn partition_limits(&self) -> Buffered {
+        let free = |total: usize, all: usize| match self.equal_shares {
+            true => self.equal_share_limit(total),
+            false => {
+                let dynamic_limit =
+                    FREE_CAPACITY_MULTIPLIER * shared_capacity(total).saturating_sub(all);
+                dynamic_limit.max(self.guaranteed_capacity(total)).max(1)
+            }
+        };
+        let limits = &self.limits;
+        Buffered {
+            records: limits
+                .partition_records
+                .min(free(limits.total_records, self.totals.records)),
+            bytes: limits
+                .partition_bytes
+                .min(free(limits.total_bytes, self.totals.bytes)),
+        }
+    }
+
+    /// Returns each partition's limit in equal-share mode.
+    fn equal_share_limit(&self, total: usize) -> usize {
+        (total / FIFTHS * PAUSE_FIFTHS / self.assigned_partitions.max(1)).max(1)
+    }
+
+    /// Returns the capacity guaranteed to each partition, however much the others hold.
+    fn guaranteed_capacity(&self, total: usize) -> usize {
+        (total - shared_capacity(total)) / self.assigned_partitions.max(1)
+    }
+
+    /// Returns true if the buffers have reached the pause threshold of three fifths. The rest is the reserve.
+    pub(crate) fn are_at_pause_threshold(&self) -> bool {
+        self.totals.records >= pause_threshold(self.limits.total_records)
+            || self.bytes_until_full() == 0
+    }
+
+    pub(crate) fn bytes_until_full(&self) -> usize {
+        pause_threshold(self.limits.total_bytes).saturating_sub(self.totals.bytes)
+    }
+
+    /// Returns true if the buffers are at the pause threshold and the reserve capacity may not be used.
+    pub(crate) fn are_full(&self) -> bool {
+        self.are_at_pause_threshold() && !self.reserve.is_open()
+    }
+
+    pub(crate) fn is_reserve_open(&self) -> bool {
+        self.reserve.is_open()
+    }
+
+    /// Records that a partition received records. `was_at_threshold` is the state before they arrived.
+    pub(crate) fn record_arrivals(
+        &mut self,
+        slot: PartitionSlot,
+        was_at_threshold: bool,
+        now: Timestamp,
+    ) {
+        self.reserve.attribute_bytes_to(slot);
+        if !was_at_threshold && self.are_at_pause_threshold() {
+            self.reserve.record_full(now);
+        }
+    }
+
+    /// Opens or closes the reserve when a review is due. `is_saturated` is true if every route has records ready to
+    /// run.
+    pub(crate) fn review_reserve(&mut self, is_saturated: bool, now: Timestamp) {
+        match self.are_at_pause_threshold() {
+            true => self
+                .reserve
+                .review(is_saturated, self.assigned_partitions, now),
+            false => self.reserve.close(),
+        }
+    }
+
+    /// Returns the earliest time at which the reserve capacity may be used, if the buffers stay full.
+    pub(crate) fn reserve_opens_at(&self) -> Timestamp {
+        self.reserve.next_review()
+    }
+
+    /// Records whether any partition is paused.
+    pub(crate) fn set_any_paused(&mut self, any_paused: bool) {
+        self.any_paused = any_paused;
+    }
+
+    /// Returns when paused partitions are next checked for capacity that other partitions have freed.
+    pub(crate) fn next_resume_check(&self) -> Timestamp {
+        match self.any_paused {
+            true => self.resume_checked_at.after(RESUME_CHECK_INTERVAL),
+            false => Timestamp::NEVER,
+        }
+    }
+
+    /// Returns true if a check of the paused partitions is due, and restarts the interval.
+    pub(crate) fn take_due_resume_check(&mut self, now: Timestamp) -> bool {
+        let is_due = self.any_paused && now.since(self.resume_checked_at) >= RESUME_CHECK_INTERVAL;
+        if is_due {
+            self.resume_checked_at = now;
+        }
+        is_due
+    }
+
+    /// Returns what a partition may receive before it reaches its buffer limit. An empty partition always accepts one
+    /// record, however full the buffers are.
+    pub(crate) fn capacity_for(&self, own: Buffered) -> Capacity {
+        let (records, bytes) = self.free_capacity(own);
+        let min = usize::from(own.records() == 0 && !mutated(Mutant::NoReservedPlace));
+        Capacity {
+            records: records.max(min),
+            bytes: bytes.max(min),
+        }
+    }
+
+    /// Returns how many of these records fit into [`Buffers::capacity_for`] the partition.
+    pub(crate) fn count_fitting<P>(&self, own: Buffered, arrivals: &[Arrival<P>]) -> usize {
+        let Capacity { records, mut bytes } = self.capacity_for(own);
+        let mut admitted = 0;
+        for arrival in arrivals.iter().take(records) {
+            if bytes == 0 {
+                break;
+            }
+            bytes = bytes.saturating_sub(arrival.bytes as usize);
+            admitted += 1;
+        }
+        admitted
+    }
+}
+
+/// Returns the fill level at which fetching pauses.
+fn pause_threshold(total: usize) -> usize {
+    (total / FIFTHS * PAUSE_FIFTHS).max(1)
+}
+
+/// Returns the capacity that all partitions share.
+fn shared_capacity(total: usize) -> usize {
+    total / FIFTHS * SHARED_FIFTHS
+}

@@ -1,0 +1,200 @@
+//! The concurrency limit in force on a route: the lowest of the configured one, and those by rejections and by latency.
+
+pub(crate) mod attribution;
+pub(crate) mod latency;
+pub(crate) mod rejections;
+
+use std::time::Duration;
+
+use self::attribution::RouteTotals;
+use self::latency::LatencyLimit;
+use self::rejections::{RecentSuccesses, RejectionLimit};
+use crate::base::circuit::CircuitState;
+use crate::base::ids::Timestamp;
+use crate::base::overload::{Adaptive, LimitReason};
+
+/// The route is reported like an open circuit breaker after this many rejections over this long, without a success.
+const OUTAGE: (u32, Duration) = (20, Duration::from_secs(30));
+
+/// Rejections are forgotten this long after the last one, plus its retry delay.
+const FORGET_AFTER: Duration = Duration::from_secs(60);
+
+/// The rejections since the last success.
+#[derive(Clone, Copy, Debug)]
+struct Outage {
+    since: Timestamp,
+    rejections: u32,
+    is_confirmed: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ConcurrencyLimit {
+    pub(crate) totals: RouteTotals,
+    recent: RecentSuccesses,
+    by_rejections: Option<RejectionLimit>,
+    by_latency: Option<LatencyLimit>,
+    outage: Option<Outage>,
+    forget_at: Option<Timestamp>,
+    /// Cached, since the path of every record reads it.
+    is_in_force: bool,
+    is_outage_reported: bool,
+}
+
+impl ConcurrencyLimit {
+    pub(crate) fn set_adaptive(&mut self, mode: Adaptive) {
+        self.by_latency = LatencyLimit::new(mode);
+    }
+
+    /// Returns true if there is nothing to track, as on most routes.
+    #[inline]
+    pub(crate) fn is_unused(&self) -> bool {
+        self.forget_at.is_none() && self.by_latency.is_none()
+    }
+
+    fn enforced_by_latency(&self, ceiling: u32) -> Option<u32> {
+        self.by_latency.as_ref()?.enforced(ceiling)
+    }
+
+    /// Returns true if each call has to be [allowed](Self::allows).
+    #[inline]
+    pub(crate) fn is_in_force(&self) -> bool {
+        self.is_in_force
+    }
+
+    /// Returns true if another call may start beside `calls`.
+    pub(crate) fn allows(&self, calls: u32, ceiling: u32) -> bool {
+        self.by_rejections
+            .as_ref()
+            .is_none_or(|limit| limit.allows(calls))
+            && self
+                .enforced_by_latency(ceiling)
+                .is_none_or(|limit| calls < limit)
+    }
+
+    #[inline]
+    pub(crate) fn record_start(&mut self) {
+        if let Some(limit) = &mut self.by_rejections {
+            limit.record_start();
+        }
+    }
+
+    /// Records the load after a dispatch.
+    pub(crate) fn record_load(&mut self, calls: u32, has_waiting: bool) {
+        if let Some(limit) = &mut self.by_rejections {
+            limit.record_load(calls, has_waiting);
+        }
+        if let Some(limit) = &mut self.by_latency {
+            limit.record_load(calls, has_waiting);
+        }
+    }
+
+    /// Records successful calls, with their mean latency if it is known.
+    pub(crate) fn record_successes(
+        &mut self,
+        calls: u32,
+        latency: Option<Duration>,
+        ceiling: u32,
+        wall_millis: i64,
+        now: Timestamp,
+    ) {
+        self.outage = None;
+        self.recent.add(calls, now);
+        if let Some(limit) = &mut self.by_rejections {
+            limit.record_successes(calls, latency);
+        }
+        if let (Some(limit), Some(latency)) = (&mut self.by_latency, latency) {
+            limit.record_successes(calls, latency, ceiling, wall_millis, now);
+        }
+    }
+
+    /// Records a rejected call. It affects the limit only if it `is_routes`, and not a key's own.
+    pub(crate) fn record_rejection(
+        &mut self,
+        is_routes: bool,
+        retry_after: Option<Duration>,
+        ceiling: u32,
+        now: Timestamp,
+    ) {
+        let forget_at = now
+            .after(FORGET_AFTER)
+            .after(retry_after.unwrap_or_default());
+        self.forget_at = Some(forget_at);
+        let outage = self.outage.get_or_insert(Outage {
+            since: now,
+            rejections: 0,
+            is_confirmed: false,
+        });
+        outage.rejections = outage.rejections.saturating_add(1);
+        outage.is_confirmed = outage.rejections >= OUTAGE.0 && now.since(outage.since) >= OUTAGE.1;
+        if is_routes {
+            let limit = self
+                .by_rejections
+                .get_or_insert_with(|| RejectionLimit::new(ceiling, now));
+            limit.record_rejection(retry_after, now);
+        }
+    }
+
+    /// Updates the limit before a dispatch.
+    pub(crate) fn advance(&mut self, calls: u32, ceiling: u32, now: Timestamp) {
+        if self.forget_at.take_if(|at| *at <= now).is_some() {
+            (self.by_rejections, self.outage) = (None, None);
+        }
+        self.recent.add(0, now);
+        self.by_rejections
+            .take_if(|limit| !limit.advance(calls, ceiling, &self.recent, now));
+    }
+
+    /// Returns when [`ConcurrencyLimit::advance`] is next needed.
+    pub(crate) fn deadline(&self) -> Timestamp {
+        let round = self
+            .by_rejections
+            .as_ref()
+            .map_or(Timestamp::NEVER, RejectionLimit::deadline);
+        round.min(self.forget_at.unwrap_or(Timestamp::NEVER))
+    }
+
+    /// Puts the limit in force if it is needed, or lifts it. Returns true if it has come into force.
+    pub(crate) fn update_force(&mut self, ceiling: u32) -> bool {
+        let is_needed = self.by_rejections.is_some() || self.enforced_by_latency(ceiling).is_some();
+        !std::mem::replace(&mut self.is_in_force, is_needed) && is_needed
+    }
+
+    /// Returns the state of an open circuit breaker if every call has been rejected for long.
+    pub(crate) fn outage(&self) -> Option<CircuitState> {
+        self.outage.filter(|outage| outage.is_confirmed)?;
+        let until = self
+            .by_rejections
+            .as_ref()
+            .map_or(Timestamp::ZERO, RejectionLimit::next_start);
+        Some(CircuitState::Open { until })
+    }
+
+    /// Returns the state to report if an outage has begun or ended.
+    pub(crate) fn take_outage_change(&mut self) -> Option<CircuitState> {
+        let outage = self.outage();
+        let was_out = std::mem::replace(&mut self.is_outage_reported, outage.is_some());
+        (was_out != outage.is_some()).then(|| outage.unwrap_or(CircuitState::Closed))
+    }
+
+    /// Returns the limit in force, and its reason.
+    pub(crate) fn in_force(&self, ceiling: u32) -> (f64, LimitReason) {
+        let by_rejections = self
+            .by_rejections
+            .as_ref()
+            .map(|limit| (limit.limit(), LimitReason::Rejections));
+        let by_latency = self
+            .enforced_by_latency(ceiling)
+            .map(|limit| (limit.into(), LimitReason::Latency));
+        let configured = (ceiling.into(), LimitReason::Configured);
+        let lower = |one: (f64, _), other: (f64, _)| if other.0 < one.0 { other } else { one };
+        by_rejections
+            .into_iter()
+            .chain(by_latency)
+            .fold(configured, lower)
+    }
+
+    /// Returns the limit by latency, whether or not it is enforced.
+    pub(crate) fn by_latency(&self, ceiling: u32) -> Option<u32> {
+        Some(self.by_latency.as_ref()?.limit(ceiling))
+    }
+}

@@ -1,0 +1,212 @@
+//! Riders, the application bytes stored with each hole map: their source, and what a commit plan carries.
+//!
+//! There are three cases, one for each [`RiderSource`]:
+//! - With riders off, a partition whose previous owner stored a rider is committed with a marker, so that the next
+//!   reader detects the loss.
+//! - With a supplier, the code that executes the commit plan gets the rider from that callback.
+//! - With a state, the core owns the rider's value. Completions update it, and a commit plan carries its value as of
+//!   the plan's snapshot.
+//!
+//! Beside a gate's rider, the application's is a section of the stored rider.
+
+use std::time::Duration;
+
+use keyway_offsets::Offset;
+use keyway_rider::{Rider, Sections, StateCell, StateFault, Update};
+
+use crate::base::command::CommitAnswer;
+use crate::base::ids::Timestamp;
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::rider::{Missing, PlannedRider, RiderSource};
+use crate::base::writes::Staged;
+#[cfg(doc)]
+use crate::core::Core;
+
+/// The rider of one assignment.
+#[derive(Debug, Default)]
+pub(crate) struct PartitionRider {
+    /// True if the restored commit had a plain rider or its marker.
+    had_rider: bool,
+    /// True while the stored rider has a section that this member does not write. Releases that read no sections can
+    /// take over only once it is replaced.
+    pub(crate) owes_rewrite: bool,
+    /// The application's rider in the plan in flight, if the plan itself carries the gate's.
+    beside_gate: Option<PlannedRider>,
+    state: Option<StateCell>,
+    /// The rider state that the transaction in flight will commit.
+    staged: Option<StateCell>,
+    /// True if the loss of the state was reported.
+    is_loss_reported: bool,
+    pub(crate) final_commit: FinalRider,
+}
+
+/// Progress of the partition's final commit. That commit calls the rider supplier even without new completions, since
+/// the rider may have changed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum FinalRider {
+    #[default]
+    NotRequired,
+    Required,
+    Supplied,
+}
+
+impl PartitionRider {
+    /// `writes_sections` is true for a member with both a gate's rider and the application's.
+    pub(crate) fn restored(rider: &Rider, writes_sections: bool) -> Self {
+        let has_sections = rider.bytes().and_then(Sections::decode).is_some();
+        Self {
+            had_rider: *rider != Rider::None && !has_sections,
+            owes_rewrite: has_sections && !writes_sections,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn attach(&mut self, state: StateCell) {
+        self.state = Some(state);
+    }
+
+    pub(crate) fn require_final(&mut self) {
+        if self.final_commit == FinalRider::NotRequired {
+            self.final_commit = FinalRider::Required;
+        }
+    }
+
+    /// Applies the response to a plan that included this partition.
+    pub(crate) fn apply_response(&mut self, response: CommitAnswer) {
+        let is_retried = matches!(response, CommitAnswer::Repeat | CommitAnswer::TooLarge);
+        if self.final_commit == FinalRider::Required && !is_retried {
+            self.final_commit = FinalRider::Supplied;
+        }
+        self.owes_rewrite &= !matches!(response, CommitAnswer::Stored | CommitAnswer::Unchanged);
+        self.beside_gate = None;
+    }
+
+    /// Returns the rider for a commit plan that is made now.
+    pub(crate) fn plan(&mut self, source: RiderSource, of_gate: Option<Vec<u8>>) -> PlannedRider {
+        let Some(of_gate) = of_gate else {
+            return self.of_application(source);
+        };
+        self.beside_gate = (source != RiderSource::None).then(|| self.of_application(source));
+        PlannedRider::Gate(of_gate)
+    }
+
+    pub(crate) fn beside_gate(&self) -> Option<&PlannedRider> {
+        self.beside_gate.as_ref()
+    }
+
+    fn of_application(&self, source: RiderSource) -> PlannedRider {
+        match source {
+            RiderSource::None if self.had_rider => PlannedRider::Marker(Missing::NoSupplier),
+            RiderSource::None => PlannedRider::Nothing,
+            RiderSource::Supplier { .. } => PlannedRider::Ask,
+            RiderSource::State => {
+                let state = self.staged.as_ref().or(self.state.as_ref());
+                state.and_then(StateCell::snapshot).map_or(
+                    PlannedRider::Marker(Missing::StateLost),
+                    PlannedRider::State,
+                )
+            }
+        }
+    }
+
+    /// Applies a record's update to the rider state. If the update fails, the state is lost; only the first such error
+    /// of an assignment is returned.
+    pub(crate) fn apply(&mut self, update: &Update) -> Result<(), StateFault> {
+        if mutated(Mutant::UpdateForgotten) {
+            return Ok(());
+        }
+        let applied = match &mut self.state {
+            Some(state) => state.apply(update),
+            None => Err(StateFault::Lost),
+        };
+        self.keep_first_error(applied)
+    }
+
+    /// Returns the first error of an assignment, and suppresses later ones.
+    fn keep_first_error(&mut self, applied: Result<(), StateFault>) -> Result<(), StateFault> {
+        if applied.is_err() && std::mem::replace(&mut self.is_loss_reported, true) {
+            return Ok(());
+        }
+        applied
+    }
+
+    /// Computes the rider state that a transaction commits: the last committed state, plus the updates of exactly the
+    /// records in `covered`.
+    ///
+    /// # Errors
+    /// The first record whose update could not be applied, and the cause. Returned at most once per assignment.
+    pub(crate) fn begin_transaction<P>(
+        &mut self,
+        covered: &[Staged<P>],
+    ) -> Result<(), (Offset, StateFault)> {
+        let updates = covered
+            .iter()
+            .filter_map(|staged| Some((staged, staged.update()?)));
+        let mut updates = updates.peekable();
+        if updates.peek().is_none() || mutated(Mutant::UpdateForgotten) {
+            return Ok(());
+        }
+        let mut state = self
+            .state
+            .as_ref()
+            .map_or(StateCell::lost(), StateCell::fork);
+        let applied = updates.try_for_each(|(staged, update)| {
+            let applied = state.apply(update);
+            applied.map_err(|fault| (staged.at.offset, fault))
+        });
+        self.staged = Some(state);
+        applied.or_else(|(offset, fault)| {
+            self.keep_first_error(Err(fault))
+                .map_err(|fault| (offset, fault))
+        })
+    }
+
+    /// Adopts the transaction's rider state if the transaction was committed, and otherwise drops that state.
+    pub(crate) fn end_transaction(&mut self, is_stored: bool) {
+        if let Some(state) = self.staged.take().filter(|_| is_stored) {
+            self.state = Some(state);
+        }
+    }
+}
+
+/// The schedule on which the riders of idle partitions are refreshed.
+#[derive(Debug)]
+pub(crate) struct RiderRefresh {
+    /// The refresh interval; `None` if riders are not refreshed.
+    interval: Option<Duration>,
+    due_at: Timestamp,
+}
+
+impl RiderRefresh {
+    pub(crate) fn new(source: RiderSource) -> Self {
+        let interval = match source {
+            RiderSource::Supplier { refresh } => refresh,
+            RiderSource::None | RiderSource::State => None,
+        };
+        Self {
+            interval,
+            due_at: Timestamp::ZERO,
+        }
+    }
+
+    /// Starts a new interval at `now`.
+    pub(crate) fn restart(&mut self, now: Timestamp) {
+        if let Some(interval) = self.interval {
+            self.due_at = now.after(interval);
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Timestamp {
+        self.interval.map_or(Timestamp::NEVER, |_| self.due_at)
+    }
+
+    /// Returns true if a rider refresh is due, so that the commit being planned includes idle partitions. Under steady
+    /// load a commit is always in flight, so the refresh has to join one instead of waiting for a gap.
+    pub(crate) fn take_due_refresh(&mut self, now: Timestamp) -> bool {
+        let is_due = self.interval.is_some() && now >= self.due_at;
+        if is_due {
+            self.restart(now);
+        }
+        is_due
+    }
+}

@@ -1,0 +1,231 @@
+//! One partition's staged records, and the selection of as many as fit into a transaction's hole map.
+
+use std::collections::BTreeMap;
+
+use keyway_offsets::{Limits, Offset, Progress, Tracker, plain_text_len};
+use keyway_rider::{CommitMap, MapFormat};
+
+use super::commit_schedule::Commits;
+use super::deferred_keys::DeferredKeys;
+use crate::base::ids::LaneId;
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::writes::{Carried, StageOrder, Staged};
+
+/// The records of one partition that are finished but neither complete nor in the transaction in flight.
+#[derive(Debug)]
+pub(crate) struct StagedRecords<P>(Vec<Staged<P>>);
+
+impl<P> Default for StagedRecords<P> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+/// What a partition has finished, staged records included.
+pub(crate) type FinishedRecords<'p> = (&'p Tracker, &'p DeferredKeys);
+
+/// The part of a transaction that one partition contributes.
+pub(crate) struct StagedSelection<P> {
+    pub(crate) progress: Progress,
+    pub(crate) staged: Vec<Staged<P>>,
+    /// True if no staged record is left out.
+    pub(crate) includes_all_staged: bool,
+}
+
+impl<P> StagedRecords<P> {
+    pub(crate) fn push(&mut self, staged: Staged<P>) {
+        self.0.push(staged);
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Staged<P>> + Clone {
+        self.0.iter()
+    }
+
+    pub(crate) fn take_all(&mut self) -> Vec<Staged<P>> {
+        std::mem::take(&mut self.0)
+    }
+
+    /// Removes and returns the records for which `is_taken` returns true.
+    pub(crate) fn take_where(&mut self, is_taken: impl Fn(&Staged<P>) -> bool) -> Vec<Staged<P>> {
+        let (taken, stays) = self.take_all().into_iter().partition(is_taken);
+        self.0 = stays;
+        taken
+    }
+
+    /// Puts records back in front of those that were staged since.
+    pub(crate) fn prepend(&mut self, mut staged: Vec<Staged<P>>) {
+        staged.append(&mut self.0);
+        self.0 = staged;
+    }
+
+    /// Removes the records that a transaction can include: all that were staged before `bound`, or as many of the
+    /// lowest offsets as fit into the hole map.
+    ///
+    /// Returns `None` if no staged record fits, or if nothing is staged and the map still does not fit. A transaction
+    /// never omits the hole map: without it, outputs would be written twice.
+    pub(crate) fn select_for_commit(
+        &mut self,
+        finished: FinishedRecords<'_>,
+        budget: &HoleMapBudget,
+        bound: StageOrder,
+    ) -> Option<StagedSelection<P>> {
+        let progress = self.progress_covering(finished, self.0.len());
+        if (bound == StageOrder::END && budget.fits(&progress)) || mutated(Mutant::CoverWithoutRoom)
+        {
+            return Some(StagedSelection {
+                progress,
+                staged: self.take_all(),
+                includes_all_staged: true,
+            });
+        }
+        let max = self.count_fitting(finished, budget, bound)?;
+        Some(StagedSelection {
+            progress: self.progress_covering(finished, max),
+            staged: self.0.drain(..max).collect(),
+            includes_all_staged: self.0.is_empty(),
+        })
+    }
+
+    /// Returns how many records staged before `bound` fit into the hole map, and sorts them to the front. Returns
+    /// `None` if not even one fits, or if none is staged and the map alone does not fit: the last commit is then still
+    /// accurate.
+    fn count_fitting(
+        &mut self,
+        finished: FinishedRecords<'_>,
+        budget: &HoleMapBudget,
+        bound: StageOrder,
+    ) -> Option<usize> {
+        self.0
+            .sort_by_key(|staged| (staged.order >= bound, staged.at.offset));
+        let all = self.0.partition_point(|staged| staged.order < bound);
+        if budget.fits(&self.progress_covering(finished, all)) {
+            return Some(all);
+        }
+        let (mut max, mut too_many) = (0, all);
+        while too_many - max > 1 {
+            let middle = max + (too_many - max) / 2;
+            match budget.fits(&self.progress_covering(finished, middle)) {
+                true => max = middle,
+                false => too_many = middle,
+            }
+        }
+        (max > 0).then_some(max)
+    }
+
+    /// Returns the earliest record staged before `bound` that does not fit into the hole map.
+    pub(crate) fn first_excluded(
+        &mut self,
+        finished: FinishedRecords<'_>,
+        budget: &HoleMapBudget,
+        bound: StageOrder,
+    ) -> Option<StageOrder> {
+        let max = self.count_fitting(finished, budget, bound).unwrap_or(0);
+        let left = self.0[max..].iter().map(|staged| staged.order);
+        left.filter(|order| *order < bound).min()
+    }
+
+    /// Returns the length of the metadata that commits all staged records, if it exceeds the budget and no lower record
+    /// can help: the lowest uncommitted record is staged, or even the last commit exceeds the budget.
+    pub(crate) fn overflowing_chars(
+        &self,
+        finished: FinishedRecords<'_>,
+        budget: &HoleMapBudget,
+    ) -> Option<usize> {
+        let [last_commit, all] =
+            [0, self.0.len()].map(|covered| self.progress_covering(finished, covered));
+        let waits_in_vain = last_commit.committed() < all.committed() || !budget.fits(&last_commit);
+        (!self.0.is_empty() && waits_in_vain && !budget.fits(&all)).then(|| budget.chars(&all))
+    }
+
+    /// Returns the progress in which only the first `covered` staged records are complete.
+    fn progress_covering(
+        &self,
+        (tracker, deferred): FinishedRecords<'_>,
+        covered: usize,
+    ) -> Progress {
+        let rest = self.0[covered..]
+            .iter()
+            .map(|staged| (staged.lane, staged.at.offset));
+        let map = match covered == self.0.len() {
+            true => tracker.snapshot(),
+            false => {
+                let mut tracker = tracker.clone();
+                let tracked = rest
+                    .clone()
+                    .filter(|(lane, offset)| !deferred.owns(*lane, *offset));
+                tracker.reopen(tracked.map(|(_, offset)| offset));
+                tracker.snapshot()
+            }
+        };
+        deferred.progress(map, tracker.next(), rest)
+    }
+
+    /// Adds to `back` the staged records that must be rolled back along with it, and sorts `back` by offset. The added
+    /// records are the later ones of the same lanes that have outputs or, if lanes are chained, a dead letter.
+    pub(crate) fn add_dependents(&mut self, back: &mut Vec<Staged<P>>, chains_lanes: bool) {
+        let mut lowest_offset: BTreeMap<LaneId, Offset> = BTreeMap::new();
+        for staged in &*back {
+            let first = lowest_offset.entry(staged.lane).or_insert(staged.at.offset);
+            *first = (*first).min(staged.at.offset);
+        }
+        back.extend(self.take_where(|staged| {
+            let first = lowest_offset.get(&staged.lane);
+            let runs_again = match staged.carried {
+                Carried::Nothing => false,
+                Carried::Outputs(_) => true,
+                Carried::Letter { .. } => chains_lanes,
+            };
+            runs_again
+                && first.is_some_and(|first| staged.at.offset > *first)
+                && !mutated(Mutant::LaterOutputsStay)
+        }));
+        back.sort_by_key(|staged| staged.at.offset);
+    }
+}
+
+/// The metadata limits left for a hole map after the gate's rider, in each format that a commit may use.
+pub(crate) struct HoleMapBudget {
+    java: Limits,
+    compact: Option<Limits>,
+    rider_chars: usize,
+}
+
+impl HoleMapBudget {
+    /// Creates the budget. `rider_chars` is the rider's length in Base64, an upper bound on its length in the compact
+    /// format.
+    pub(crate) fn new(commits: &Commits, rider_chars: usize) -> Self {
+        let beside_rider = |format: MapFormat| {
+            let limits = format.limits(commits.limits());
+            limits.capped_at(limits.cap_chars.saturating_sub(rider_chars))
+        };
+        let is_compact = commits.format() == MapFormat::Compact;
+        Self {
+            java: beside_rider(MapFormat::Java),
+            compact: is_compact.then(|| beside_rider(MapFormat::Compact)),
+            rider_chars,
+        }
+    }
+
+    /// Returns the length of the metadata that carries `progress` and the gate's rider.
+    fn chars(&self, progress: &Progress) -> usize {
+        let format = self.compact.map_or(MapFormat::Java, |_| MapFormat::Compact);
+        CommitMap::of_progress(format, progress, &self.java).inner_chars() + self.rider_chars
+    }
+
+    /// Returns true if the commit will carry `progress`. [`CommitMap::in_format`] uses Java's format where only that fits.
+    fn fits(&self, progress: &Progress) -> bool {
+        let (map, java) = (progress.map(), &self.java);
+        if !progress.key_offsets().is_empty() {
+            return !CommitMap::of_progress(MapFormat::Compact, progress, java).is_stripped();
+        }
+        let is_plain = map.span() <= java.max_window && plain_text_len(map) <= java.cap_chars;
+        let fits_compact = |limits| !CommitMap::compact(map, &limits, None).is_stripped();
+        is_plain
+            || self.compact.is_some_and(fits_compact)
+            || !CommitMap::new(map, java).is_stripped()
+    }
+}

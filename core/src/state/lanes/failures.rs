@@ -1,0 +1,70 @@
+//! The last failure of each record. It is stored in the lane, since the record is at a worker during its next attempt.
+//!
+//! Completing a record does not remove its failure entry. An entry is valid only while its offset is incomplete.
+
+use std::sync::Arc;
+
+use keyway_offsets::Offset;
+
+use super::Lane;
+use crate::base::ids::Timestamp;
+use crate::parts::circuit::detector::SuccessCounters;
+
+/// The last failure of a record.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub(crate) offset: Offset,
+    pub(crate) attempt: u32,
+    /// The time of the first failure.
+    pub(crate) first_failed_at: Timestamp,
+    pub(crate) error: Option<Arc<str>>,
+    pub(crate) key: Option<Arc<str>>,
+    pub(crate) is_on_hold: bool,
+    /// True if the record is not retried and only waits for its dead letter.
+    pub(crate) is_dead_letter: bool,
+    /// True if an operator has requested to give the record up, and the request is pending.
+    pub(crate) is_given_up: bool,
+    /// The route's success counters at the time of this failure. The circuit breaker classifies the record's next
+    /// failure against them.
+    pub(crate) successes: SuccessCounters,
+    /// True if the failure used an attempt, which is refunded if the circuit breaker opens.
+    pub(crate) is_refundable: bool,
+}
+
+impl<P> Lane<P> {
+    pub(crate) fn failure_index(&self, offset: Offset) -> Result<usize, usize> {
+        self.failures
+            .binary_search_by_key(&offset, |failure| failure.offset)
+    }
+
+    /// Returns true if the lane's first record has failed before.
+    pub(crate) fn has_failed_front(&self) -> bool {
+        self.front()
+            .is_some_and(|offset| self.failure_index(offset).is_ok())
+    }
+
+    /// Returns the route's success counters at the record's last failure; `None` if the record has not failed.
+    pub(crate) fn successes_at_failure(&self, offset: Offset) -> Option<SuccessCounters> {
+        let found_at = self.failure_index(offset).ok()?;
+        Some(self.failures[found_at].successes)
+    }
+
+    /// Applies `mark` to the record's failure entry, if it has one.
+    pub(crate) fn update_failure(&mut self, offset: Offset, mark: impl FnOnce(&mut Failure)) {
+        if let Ok(found_at) = self.failure_index(offset) {
+            mark(&mut self.failures[found_at]);
+        }
+    }
+
+    /// Returns true if an operator has requested to give this record up.
+    pub(crate) fn is_given_up(&self, offset: Offset) -> bool {
+        let mut failures = self.failures.iter();
+        failures.any(|failure| failure.is_given_up && failure.offset == offset)
+    }
+
+    /// Returns the key of a failed record, if it may be shown.
+    pub(crate) fn failed_key(&self, offset: Offset) -> Option<&str> {
+        let found_at = self.failure_index(offset).ok()?;
+        self.failures[found_at].key.as_deref()
+    }
+}

@@ -1,0 +1,92 @@
+//! The ready and blocked lanes of one partition.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use keyway_offsets::Offset;
+
+use super::Partition;
+use crate::base::ids::{LaneIndex, Timestamp};
+
+/// The ready and blocked lanes of one partition.
+#[derive(Debug, Default)]
+pub(crate) struct PartitionQueue {
+    /// Lanes whose first record may run.
+    pub(crate) ready: VecDeque<LaneIndex>,
+    /// True if the partition is in its route's queue.
+    pub(crate) in_route_queue: bool,
+    /// Lanes blocked by the hole map, by the offset of their first record.
+    pub(crate) blocked_by_map: BTreeMap<Offset, LaneIndex>,
+    /// Lanes blocked by the start limit.
+    pub(crate) start_limited: Vec<LaneIndex>,
+    /// Set while the rate limiter delays the whole partition: none of its records starts before this time.
+    pub(crate) rate_limited_until: Option<Timestamp>,
+}
+
+impl PartitionQueue {
+    /// Removes all ready and blocked lanes.
+    pub(crate) fn clear_lanes(&mut self) {
+        self.ready.clear();
+        self.blocked_by_map.clear();
+        self.start_limited.clear();
+    }
+
+    pub(crate) fn has_ready_lanes(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    pub(crate) fn ready_lanes(&self) -> impl ExactSizeIterator<Item = LaneIndex> {
+        self.ready.iter().copied()
+    }
+
+    /// Returns true if the hole map blocks a record below `offset`, and so that offset too.
+    #[inline]
+    pub(crate) fn has_blocked_below(&self, offset: Offset) -> bool {
+        self.blocked_by_map
+            .first_key_value()
+            .is_some_and(|(blocked, _)| *blocked < offset)
+    }
+
+    pub(crate) fn lanes_behind_map(&self) -> usize {
+        self.blocked_by_map.len()
+    }
+
+    /// Removes and returns the lanes blocked by the start limit.
+    pub(crate) fn take_start_limited(&mut self) -> Vec<LaneIndex> {
+        std::mem::take(&mut self.start_limited)
+    }
+
+    pub(crate) fn is_start_limited(&self) -> bool {
+        !self.start_limited.is_empty()
+    }
+
+    pub(crate) fn is_rate_limited(&self) -> bool {
+        self.rate_limited_until.is_some()
+    }
+
+    /// Returns true if the hole map, the start limit or a rate limit on the partition blocks lanes.
+    pub(crate) fn has_blocked_lanes(&self) -> bool {
+        !self.blocked_by_map.is_empty() || !self.start_limited.is_empty() || self.is_rate_limited()
+    }
+}
+
+impl<P> Partition<P> {
+    /// Returns true unless the partition is paused by the user or rate-limited.
+    #[inline]
+    pub(crate) fn may_start(&self) -> bool {
+        !self.paused_by_user && !self.queue.is_rate_limited()
+    }
+
+    /// Returns true if the partition belongs in its route's queue.
+    #[inline]
+    pub(crate) fn wants_turn(&self) -> bool {
+        self.may_start() && (self.queue.has_ready_lanes() || self.may_advance_backlog())
+    }
+
+    /// Returns true if the backlog has records that may start. If the hole map blocks an older record, it blocks them too.
+    #[inline]
+    pub(crate) fn may_advance_backlog(&self) -> bool {
+        self.backlog
+            .front()
+            .is_some_and(|oldest| !self.queue.has_blocked_below(oldest.at.offset))
+    }
+}

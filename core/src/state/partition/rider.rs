@@ -1,0 +1,24 @@
+//! When a partition is committed for its rider alone.
+
+use super::{Partition, Phase};
+use crate::base::rider::RiderSource;
+use crate::parts::rider::FinalRider;
+
+impl<P> Partition<P> {
+    /// Returns true if a rider refresh includes this partition: it is not being revoked and has nothing else to commit.
+    pub(crate) fn wants_rider_refresh(&self) -> bool {
+        self.phase == Phase::Assigned && !self.is_dirty()
+    }
+
+    /// Returns true if the partition needs a commit for its rider alone.
+    pub(crate) fn owes_rider(&self) -> bool {
+        self.rider.final_commit == FinalRider::Required || self.rider.owes_rewrite
+    }
+
+    /// Requires a final commit with a fresh rider, if riders come from a supplier.
+    pub(crate) fn require_final_rider(&mut self, source: RiderSource) {
+        if matches!(source, RiderSource::Supplier { .. }) && self.phase != Phase::Vacant {
+            self.rider.require_final();
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Timestamp merge: co-partitioned partitions of several topics form one [sequence](crate::steps::picker::sequence).
+//!
+//! Of the inputs' next records, the one with the lowest timestamp starts. An input without a next record may still get
+//! an older one, so the others wait for it:
+//!
+//! | the input | the others wait |
+//! |---|---|
+//! | is at its log end | until the idle wait has passed since their record arrived |
+//! | is at its log end, and written by an upstream stage | then until that stage has caught up; see [`UpstreamBarrier`] |
+//! | is paused, as during a restore | until it is resumed |
+//! | has unfetched records, is blocked by its hole map, or is not assigned | at most [`MAX_MERGE_WAIT`] |
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use keyway_offsets::Offset;
+
+use crate::base::ids::{LaneIndex, PartitionSlot, Timestamp};
+use crate::base::mutant::{Mutant, mutated};
+use crate::state::partition::Partition;
+use crate::state::partition::sequence::{MergeInput, MergePlace, UpstreamBarrier};
+
+/// The max wait for an input that delivers nothing although it is not at its log end. It outlasts a leader election and
+/// the default session timeout.
+#[doc(hidden)]
+pub const MAX_MERGE_WAIT: Duration = Duration::from_secs(60);
+
+/// The merged sequences of a route.
+#[derive(Debug)]
+pub(crate) struct Merge {
+    pub(crate) topics: usize,
+    idle_wait: Duration,
+    /// For each partition number, one input per topic.
+    pub(crate) groups: BTreeMap<i32, Vec<Input>>,
+    /// When the first idle wait ends.
+    idle_until: Timestamp,
+    /// When the first wait for unfetched records times out.
+    timeout_at: Timestamp,
+    /// Inputs whose wait has timed out since the last call of [`Merge::take_timeouts`].
+    timeouts: Vec<MergePlace>,
+    /// The topics that an upstream stage writes.
+    pub(crate) with_upstream: BTreeSet<usize>,
+    /// Those of them for which a record needs a new barrier.
+    pub(crate) barrier_requests: BTreeSet<usize>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Input {
+    /// The slot that the partition had when it was last assigned.
+    pub(crate) slot: Option<PartitionSlot>,
+    pub(crate) awaited_since: Option<Timestamp>,
+    pub(crate) has_timed_out: bool,
+}
+
+impl Merge {
+    pub(crate) fn new(topics: usize, idle_wait: Duration) -> Self {
+        Self {
+            topics,
+            idle_wait,
+            groups: BTreeMap::new(),
+            idle_until: Timestamp::NEVER,
+            timeout_at: Timestamp::NEVER,
+            timeouts: Vec::new(),
+            with_upstream: BTreeSet::new(),
+            barrier_requests: BTreeSet::new(),
+        }
+    }
+
+    /// Adds a partition whose assignment has just begun.
+    pub(crate) fn join<P>(
+        &mut self,
+        slot: PartitionSlot,
+        partition: &mut Partition<P>,
+        place: MergePlace,
+    ) {
+        let inputs = self
+            .groups
+            .entry(place.partition)
+            .or_insert_with(|| vec![Input::default(); self.topics]);
+        for (topic, input) in inputs.iter_mut().enumerate() {
+            *input = Input {
+                slot: if topic == place.topic {
+                    Some(slot)
+                } else {
+                    input.slot
+                },
+                ..Input::default()
+            };
+        }
+        partition.sequence.merge_input = Some(MergeInput {
+            place,
+            log_end: None,
+            barrier: None,
+            idle_waits: VecDeque::new(),
+            older_idle_until: Timestamp::ZERO,
+        });
+    }
+
+    /// Makes a dispatch due, after an assignment has ended. The others may have waited for it without a deadline, if it
+    /// was paused.
+    pub(crate) fn record_departure(&mut self) {
+        self.idle_until = Timestamp::ZERO;
+    }
+
+    /// Begins the idle wait of the records from `first` on.
+    pub(crate) fn record_arrival<P>(
+        &self,
+        partition: &mut Partition<P>,
+        first: Offset,
+        now: Timestamp,
+    ) {
+        if let Some(input) = &mut partition.sequence.merge_input {
+            input
+                .idle_waits
+                .push_back((first, now.after(self.idle_wait)));
+        }
+    }
+
+    /// Forgets the waits that the last dispatch found. The next one finds those that remain.
+    pub(crate) fn clear_deadlines(&mut self) {
+        (self.idle_until, self.timeout_at) = (Timestamp::NEVER, Timestamp::NEVER);
+    }
+
+    pub(crate) fn deadline(&self) -> Timestamp {
+        self.idle_until.min(self.timeout_at)
+    }
+
+    /// Returns true if records wait for an input that has unfetched ones.
+    pub(crate) fn awaits_fetch(&self) -> bool {
+        self.timeout_at != Timestamp::NEVER
+    }
+
+    /// Returns true if records wait, and none of them can start by `until` unless more are fetched.
+    pub(crate) fn waits_beyond(&self, until: Timestamp) -> bool {
+        self.deadline() != Timestamp::NEVER && self.idle_until > until
+    }
+
+    pub(crate) fn take_timeouts(&mut self) -> Vec<MergePlace> {
+        std::mem::take(&mut self.timeouts)
+    }
+
+    pub(crate) fn input_mut(&mut self, place: MergePlace) -> Option<&mut Input> {
+        self.groups.get_mut(&place.partition)?.get_mut(place.topic)
+    }
+
+    /// Returns true while a record whose idle wait ends at `until` must wait for the idle inputs, which are given by topic.
+    pub(crate) fn must_await_idle(
+        &mut self,
+        idle: &[(usize, Option<UpstreamBarrier>)],
+        until: Timestamp,
+        now: Timestamp,
+    ) -> bool {
+        if idle.is_empty() || mutated(Mutant::MergeSkipsIdleWait) {
+            return false;
+        }
+        if now < until {
+            self.idle_until = self.idle_until.min(until);
+            return true;
+        }
+        let mut waits = false;
+        for (topic, barrier) in idle {
+            if self.with_upstream.contains(topic)
+                && barrier.is_none_or(|barrier| barrier.began < until)
+            {
+                self.barrier_requests.insert(*topic);
+                waits = true;
+            }
+        }
+        waits
+    }
+
+    /// Returns true while the others must wait for an input's unfetched records.
+    pub(crate) fn must_await(&mut self, place: MergePlace, now: Timestamp) -> bool {
+        let Some(input) = self.input_mut(place) else {
+            return false;
+        };
+        let timeout_at = input.awaited_since.get_or_insert(now).after(MAX_MERGE_WAIT);
+        if now < timeout_at {
+            self.timeout_at = self.timeout_at.min(timeout_at);
+            return true;
+        }
+        if !std::mem::replace(&mut input.has_timed_out, true) {
+            self.timeouts.push(place);
+        }
+        false
+    }
+}
+
+/// The state of a route with sequential dispatch.
+#[derive(Debug, Default)]
+pub(crate) struct Sequencing {
+    pub(crate) merge: Option<Merge>,
+    /// The lane that the circuit breaker has chosen for its next probe.
+    pub(crate) probe: Option<LaneIndex>,
+    /// When a failed lane first made way for a probe that has not started yet.
+    pub(crate) awaits_probe_since: Option<Timestamp>,
+    /// A scratch buffer for the partitions that one pass serves.
+    pub(crate) turns: Vec<PartitionSlot>,
+}

@@ -1,0 +1,77 @@
+//! The partitions of a route that have ready lanes.
+
+use std::collections::VecDeque;
+
+use crate::base::ids::{LaneIndex, PartitionSlot};
+use crate::state::partition::Partition;
+
+/// The partitions of one route that have ready lanes, each listed once and served round-robin.
+#[derive(Debug, Default)]
+pub(crate) struct RouteQueue {
+    pub(crate) slots: VecDeque<PartitionSlot>,
+    /// The number of turns so far, in which a ready lane or a backlog was served.
+    turns: u64,
+}
+
+/// Where a ready lane is in the queue.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct QueuePosition {
+    pub(crate) slot: PartitionSlot,
+    /// The position among the partition's ready lanes.
+    position: usize,
+}
+
+impl RouteQueue {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    pub(super) fn turns(&self) -> u64 {
+        self.turns
+    }
+
+    /// Begins the first partition's turn.
+    pub(crate) fn pop(&mut self) -> Option<PartitionSlot> {
+        self.turns += 1;
+        self.slots.pop_front()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    pub(crate) fn slots(&self) -> impl Iterator<Item = PartitionSlot> {
+        self.slots.iter().copied()
+    }
+
+    /// Moves a partition that has just joined the queue to its head. Returns false if it is not the last one.
+    pub(crate) fn promote_if_last(&mut self, slot: PartitionSlot) -> bool {
+        let is_last = self.slots.back() == Some(&slot);
+        self.slots.rotate_right(usize::from(is_last));
+        is_last
+    }
+
+    /// Returns the ready lanes, partition by partition, of the partitions that `include` accepts.
+    pub(crate) fn ready_lanes<P>(
+        &self,
+        partitions: &[Partition<P>],
+        include: impl Fn(&Partition<P>) -> bool + Clone,
+    ) -> impl Iterator<Item = (QueuePosition, LaneIndex)> + Clone {
+        let slots = self.slots.iter().copied();
+        let slots = slots.filter(move |slot| include(&partitions[slot.index()]));
+        slots.flat_map(|slot| {
+            let ready = partitions[slot.index()].queue.ready.iter().enumerate();
+            ready.map(move |(position, index)| (QueuePosition { slot, position }, *index))
+        })
+    }
+
+    /// Moves a ready lane to the head of the queue.
+    pub(crate) fn promote<P>(&mut self, partitions: &mut [Partition<P>], lane: QueuePosition) {
+        let ready = &mut partitions[lane.slot.index()].queue.ready;
+        if let Some(index) = ready.remove(lane.position) {
+            ready.push_front(index);
+        }
+        self.slots.retain(|queued| *queued != lane.slot);
+        self.slots.push_front(lane.slot);
+    }
+}

@@ -1,0 +1,122 @@
+//! Delay, expiry and latest-wins. They are checked when a lane's first record is about to start.
+//!
+//! Records are shed in their lane's order, and only while it has nothing in flight. So a superseded record is complete
+//! only while its successor is still incomplete or done: after a crash, the newest record of a key runs.
+
+use std::time::Duration;
+
+use crate::base::command::Arrival;
+use crate::base::ids::{LaneIndex, Timestamp};
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::overload::{OverloadHooks, OverloadPolicy};
+use crate::base::retry::Exhausted;
+use crate::base::work::{Task, TaskRef};
+use crate::parts::stats::Stats;
+use crate::state::lanes::{Blocker, Lane, Shed};
+
+/// A timestamp further ahead of the member's clock is taken for an error, and causes no delay. In milliseconds.
+const MAX_CLOCK_SKEW_MILLIS: i64 = 60_000;
+
+/// A partition is paused when all records of a fetch are due later than this, until half of it before they are.
+const MAX_EARLY_FETCH: Duration = Duration::from_secs(10);
+
+/// A route's policies, and what the current dispatch has shed.
+#[derive(Debug)]
+pub(crate) struct Shedding<P> {
+    policy: OverloadPolicy,
+    is_enabled: bool,
+    /// Records that have left their lanes, and that the core has yet to complete.
+    pub(crate) skipped: Vec<(Task<P>, Shed)>,
+    /// Lanes that have left the ready queue, because they are empty or begin with an expired dead letter.
+    pub(crate) unqueued: Vec<LaneIndex>,
+    /// Those dead letters.
+    pub(crate) dead_letters: Vec<TaskRef>,
+}
+
+impl<P> Shedding<P> {
+    pub(crate) fn new(policy: OverloadPolicy) -> Self {
+        Self {
+            policy,
+            is_enabled: !policy.delay.is_zero() || policy.expiry.is_some() || policy.latest_wins,
+            skipped: Vec::new(),
+            unqueued: Vec::new(),
+            dead_letters: Vec::new(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
+    pub(crate) fn policy(&self) -> &OverloadPolicy {
+        &self.policy
+    }
+
+    /// Returns when a record's delay ends, unless it has.
+    fn delayed_until(&self, payload: &P, stats: &Stats<P>, now: Timestamp) -> Option<Timestamp> {
+        let ahead = (stats.lens().timestamp)(payload)?.saturating_sub(stats.wall().millis(now));
+        if self.policy.delay.is_zero() || ahead > MAX_CLOCK_SKEW_MILLIS {
+            return None;
+        }
+        // The wall clock is known to a millisecond, so one is added.
+        let delay = i64::try_from(self.policy.delay.as_millis() + 1).unwrap_or(i64::MAX);
+        let wait = u64::try_from(ahead.saturating_add(delay))
+            .ok()
+            .filter(|wait| *wait > 0)?;
+        Some(now.after(Duration::from_millis(wait)))
+    }
+
+    /// Returns what keeps the lane's first record from starting now.
+    pub(crate) fn blocker(
+        &self,
+        lane: &Lane<P>,
+        hooks: &OverloadHooks<P>,
+        stats: &Stats<P>,
+        now: Timestamp,
+    ) -> Option<Blocker> {
+        let first = &lane.waiting.front()?.task.payload;
+        if let Some(until) = self.delayed_until(first, stats, now) {
+            return Some(Blocker::Delay(until));
+        }
+        // A successor that is still delayed supersedes nothing, or a busy key would never run.
+        let supersedes = |next: &P| {
+            ((hooks.same_key)(first, next) || mutated(Mutant::SupersededByOtherKey))
+                && self.delayed_until(next, stats, now).is_none()
+        };
+        if self.policy.latest_wins
+            && lane
+                .waiting
+                .get(1)
+                .is_some_and(|next| supersedes(&next.task.payload))
+        {
+            return Some(Blocker::Shed(Shed::Superseded));
+        }
+        let (max_age, then) = self.policy.expiry?;
+        let age = stats
+            .wall()
+            .plausible_age((stats.lens().timestamp)(first)?, now)?;
+        let is_dead_letter = then == Exhausted::DeadLetter;
+        (age > max_age).then_some(Blocker::Shed(Shed::Expired { is_dead_letter }))
+    }
+
+    /// Returns until when a partition need not be fetched after these records, if that is worth a pause.
+    pub(crate) fn fetch_pause(
+        &self,
+        arrivals: &[Arrival<P>],
+        stats: &Stats<P>,
+        now: Timestamp,
+    ) -> Option<Timestamp> {
+        if self.policy.delay.is_zero() {
+            return None;
+        }
+        let due = arrivals
+            .iter()
+            .map(|arrival| self.delayed_until(&arrival.payload, stats, now));
+        let first_due = due
+            .min()
+            .flatten()
+            .filter(|due| due.since(now) > MAX_EARLY_FETCH)?;
+        Some(first_due.before(MAX_EARLY_FETCH / 2))
+    }
+}

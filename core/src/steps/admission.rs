@@ -1,0 +1,113 @@
+//! Admission: what keeps a record from starting. Every path that queues or starts a record asks [`blocker`], so a new
+//! limit is added here and nowhere else.
+//!
+//! Limits on a route's *calls* are not a record's own: see `Dispatcher::may_start_call`.
+
+use crate::base::ids::Timestamp;
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::work::TaskRef;
+use crate::parts::rate_limit::{RateLimiter, Turn};
+use crate::parts::start_limit::StartLimit;
+use crate::parts::stats::Stats;
+use crate::state::lanes::{Awaits, Blocker, Lane, Waiting};
+use crate::state::partition::Partition;
+use crate::state::route::Route;
+
+/// A record that wants to start.
+pub(crate) enum Candidate<'a, P> {
+    /// A record that is in no lane yet. It has never run, and the gate does not hold it.
+    New(TaskRef),
+    /// A lane's first waiting record, at this time.
+    Front(&'a mut Lane<P>, Timestamp),
+}
+
+/// The limits that may change while a lane is ready, and so are checked only at its turn.
+pub(crate) struct TurnLimits<'a, P> {
+    pub(crate) route: &'a Route<P>,
+    pub(crate) start_limit: &'a StartLimit,
+    pub(crate) rate_limiter: &'a mut RateLimiter<P>,
+    pub(crate) stats: &'a Stats<P>,
+}
+
+/// Returns the first thing that blocks a record, in order of precedence. `turn` is `None` for a lane that is being queued.
+///
+/// A record that passes has taken its rate limit permit, if a worker has capacity for it.
+#[inline(always)] // Each caller gets only the checks that apply to it.
+pub(crate) fn blocker<P>(
+    candidate: Candidate<'_, P>,
+    partition: &Partition<P>,
+    turn: Option<TurnLimits<'_, P>>,
+) -> Option<Blocker> {
+    let at = match &candidate {
+        Candidate::New(at) => *at,
+        Candidate::Front(lane, now) => {
+            let front = lane.waiting.front()?;
+            if front.awaits == Awaits::Causes {
+                return Some(Blocker::Causes);
+            }
+            if let Some(blocker) = lane
+                .retry_blocker(*now)
+                .filter(|_| !mutated(Mutant::RetryNotDue))
+            {
+                return Some(blocker);
+            }
+            if front.is_dead_letter() {
+                return Some(Blocker::DeadLetter);
+            }
+            front.task.at
+        }
+    };
+    if !partition.hole_map_allows(at.offset) {
+        return Some(Blocker::HoleMap);
+    }
+    let TurnLimits {
+        route,
+        start_limit,
+        rate_limiter,
+        stats,
+    } = turn?;
+    if partition.paused_by_user && !mutated(Mutant::PauseIgnored) {
+        return Some(Blocker::Paused);
+    }
+    if !start_limit.allows(&at) {
+        return Some(Blocker::StartLimit);
+    }
+    // No path checks what follows unless the route is metered, so a limit that is missing there has no effect at all.
+    if !is_metered(route, rate_limiter) {
+        return None;
+    }
+    let Candidate::Front(lane, now) = candidate else {
+        return Some(Blocker::Metered);
+    };
+    let is_unchecked = lane.in_flight > 0 && mutated(Mutant::QueuedRecordUnchecked);
+    if route.shedding.is_enabled() && !is_unchecked {
+        if let Some(blocker) = route.shedding.blocker(lane, &route.hooks, stats, now) {
+            return Some(blocker);
+        }
+    }
+    // A permit is for this moment, so its record must be able to start.
+    if !rate_limiter.is_enabled() || !route.accepts_more() {
+        return None;
+    }
+    let Waiting {
+        task,
+        awaits: Awaits::Call { passed_limits },
+        ..
+    } = lane.waiting.front_mut()?
+    else {
+        return None;
+    };
+    match rate_limiter.admit(task, passed_limits, now) {
+        Turn::Start => None,
+        Turn::Wait { until, whose, .. } => Some(Blocker::RateLimit(until, whose)),
+    }
+}
+
+/// Returns true if each start is checked or counted: by the rate limiter, the circuit breaker or overload control.
+#[inline]
+pub(crate) fn is_metered<P>(route: &Route<P>, rate_limiter: &RateLimiter<P>) -> bool {
+    rate_limiter.is_enabled()
+        || route.is_breaker_tripped()
+        || route.limit.is_in_force()
+        || route.shedding.is_enabled()
+}

@@ -1,0 +1,308 @@
+//! Builds a commit plan: selects its partitions and takes a snapshot of each.
+//!
+//! ```text
+//!   is a commit allowed now? -> where does the transaction end? -> snapshot each included partition -> command
+//! ```
+
+use keyway_offsets::Progress;
+use keyway_rider::most_bytes;
+
+use super::CommitHandler;
+use super::bound::TransactionBound;
+use crate::base::command::{Command, CommitPlan, CommitReason, PartitionPlan, Transaction};
+use crate::base::gate::Gate;
+use crate::base::ids::{PartitionSlot, PlanId, Timestamp};
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::writes::{StageOrder, Staged};
+use crate::parts::commit_overflow::{CommitOverflow, OverflowWatch};
+use crate::parts::staged_records::{HoleMapBudget, StagedSelection};
+
+/// The parameters of a commit plan.
+struct PlanRequest<'s> {
+    reason: CommitReason,
+    /// The partitions to commit; `None` for all.
+    slots: Option<&'s [PartitionSlot]>,
+    /// True if this commit also includes partitions without new completions, since their riders may have changed.
+    refreshes_riders: bool,
+}
+
+/// Whether a partition is included in a plan.
+enum Inclusion {
+    Included {
+        /// True if everything except the rider is already committed.
+        rider_only: bool,
+    },
+    /// The partition has something to commit, but is left for a later commit.
+    Postponed,
+    /// The partition has nothing to commit.
+    Unneeded,
+}
+
+/// A commit plan whose snapshots are taken, ready for [`CommitHandler::send_plan`].
+pub(crate) struct PlanDraft<P> {
+    reason: CommitReason,
+    partitions: Vec<PartitionPlan>,
+    staged: Vec<Vec<Staged<P>>>,
+    /// True if the transaction leaves out staged records for a reason other than its byte limit, such as a full hole
+    /// map. Those records may have to be rolled back.
+    pub(crate) is_blocked_by_map: bool,
+}
+
+impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
+    /// Returns the latest end of a commit backoff among the partitions with something to commit, or `None` if none is
+    /// backing off. A consistent cut includes all of them, so it has to wait until then.
+    fn consistent_cut_backoff_until(&self, now: Timestamp) -> Option<Timestamp> {
+        let waits = self.slots().filter(|slot| self.needs_commit(*slot));
+        let waits = waits.map(|slot| self.partitions[slot.index()].committed.not_before());
+        waits.filter(|until| *until > now).max()
+    }
+
+    /// Returns when a commit is next possible while all dirty partitions are backing off.
+    pub(crate) fn next_retry_at(&self, now: Timestamp) -> Option<Timestamp> {
+        if self.gate.keeps_cut() {
+            return self.consistent_cut_backoff_until(now);
+        }
+        let dirty = self.slots().filter(|slot| self.needs_commit(*slot));
+        dirty
+            .map(|slot| self.partitions[slot.index()].committed.not_before())
+            .min()
+    }
+
+    /// Takes the snapshots for a commit of `slots`, or of all partitions. Returns `None` if no commit is allowed now.
+    pub(crate) fn draft(
+        &mut self,
+        reason: CommitReason,
+        slots: Option<&[PartitionSlot]>,
+        refreshes_riders: bool,
+        now: Timestamp,
+    ) -> Option<PlanDraft<P>> {
+        let keeps_cut = self.gate.keeps_cut() && !mutated(Mutant::SplitCut);
+        if keeps_cut && self.consistent_cut_backoff_until(now).is_some() {
+            self.commits.mark_changed();
+            return None;
+        }
+        if self.commits.has_ended || !self.gate.riders_fit(most_bytes(self.commits.limits())) {
+            return None;
+        }
+        let request = PlanRequest {
+            reason,
+            // A consistent cut must include the earlier completions of every partition, so `slots` is ignored.
+            slots: slots.filter(|_| !keeps_cut),
+            refreshes_riders,
+        };
+        let mut bounds = TransactionBound {
+            staging: self.staging,
+            partitions: self.partitions,
+            commits: self.commits,
+            gate: self.gate,
+        };
+        let size_bound = bounds.size_bound(request.slots, now);
+        let bound = match self.config.commit.transactional && keeps_cut {
+            true => bounds.causal_bound(size_bound),
+            false => size_bound,
+        };
+        let (mut partitions, mut staged) = (Vec::new(), Vec::new());
+        let (mut left_dirty, mut stays_staged) = (false, false);
+        for slot in self.slots() {
+            let rider_only = match self.inclusion_of(slot, &request, now) {
+                Inclusion::Included { rider_only } => rider_only,
+                Inclusion::Postponed => {
+                    left_dirty = true;
+                    continue;
+                }
+                Inclusion::Unneeded => continue,
+            };
+            let cover = self.select_for_commit(slot, bound, now);
+            match &cover {
+                Some(cover) if cover.staged.is_empty() => {}
+                Some(_) => self.partitions[slot.index()].overflow = OverflowWatch::default(),
+                None if reason == CommitReason::Periodic => self.check_overflow(slot, now),
+                None => {}
+            }
+            stays_staged |= !self.partitions[slot.index()].committed.covers_all_staged();
+            let Some(StagedSelection {
+                progress,
+                staged: own,
+                ..
+            }) = cover
+            else {
+                left_dirty = true;
+                continue;
+            };
+            partitions.push(self.plan_partition(slot, progress, &own, rider_only, now));
+            staged.push(own);
+        }
+        if stays_staged && self.staging.has_rollbacks() && staged.iter().all(Vec::is_empty) {
+            // All staged records wait behind a rolled-back record. Without a backoff, a revoke or shutdown would repeat
+            // this empty transaction in a busy loop.
+            let retry_at = now.after(self.config.commit.backoff);
+            for part in &partitions {
+                self.partitions[part.slot.index()]
+                    .committed
+                    .wait_until(retry_at);
+            }
+        }
+        self.commits.set_has_changes(left_dirty);
+        // Records left staged only because of the size limit go with a later transaction and need no rollback.
+        let is_blocked_by_map =
+            stays_staged && (size_bound == StageOrder::END || partitions.is_empty());
+        Some(PlanDraft {
+            reason,
+            partitions,
+            staged,
+            is_blocked_by_map,
+        })
+    }
+
+    /// Decides whether a commit plan made now includes this partition.
+    fn inclusion_of(
+        &self,
+        slot: PartitionSlot,
+        request: &PlanRequest<'_>,
+        now: Timestamp,
+    ) -> Inclusion {
+        let partition = &self.partitions[slot.index()];
+        let rider_only = !partition.is_dirty();
+        let owes_rider = self.owes_rider(slot);
+        if rider_only
+            && !owes_rider
+            && !(request.refreshes_riders && partition.wants_rider_refresh())
+        {
+            return Inclusion::Unneeded;
+        }
+        if !rider_only && request.reason == CommitReason::Refresh {
+            // The partition's next regular commit will include the rider.
+            return Inclusion::Postponed;
+        }
+        let is_left_out = request.slots.is_some_and(|slots| !slots.contains(&slot));
+        match is_left_out || partition.committed.not_before() > now {
+            false => Inclusion::Included { rider_only },
+            true if !rider_only || owes_rider => Inclusion::Postponed,
+            true => Inclusion::Unneeded,
+        }
+    }
+
+    /// Selects what a commit includes of one partition: its hole map, and its records staged before `bound`. Returns
+    /// `None` if the map does not fit: the partition then waits for more completions.
+    fn select_for_commit(
+        &mut self,
+        slot: PartitionSlot,
+        bound: StageOrder,
+        now: Timestamp,
+    ) -> Option<StagedSelection<P>> {
+        let partition = &mut self.partitions[slot.index()];
+        let cover = match self.config.commit.transactional {
+            true => {
+                let budget = HoleMapBudget::new(self.commits, self.gate.rider_chars(slot));
+                partition.staged_records.select_for_commit(
+                    (&partition.tracker, &partition.deferred),
+                    &budget,
+                    bound,
+                )
+            }
+            false => Some(StagedSelection {
+                progress: partition.progress(),
+                staged: Vec::new(),
+                includes_all_staged: true,
+            }),
+        };
+        // Once writes are disabled, the remaining staged records can never be committed.
+        let writes_disabled = self.staging.writes_disabled();
+        let cover = cover.filter(|cover| {
+            !writes_disabled || cover.includes_all_staged || !cover.staged.is_empty()
+        });
+        let covers_all_staged = cover.as_ref().map(|cover| cover.includes_all_staged);
+        let retry_at = now.after(self.config.commit.backoff);
+        partition
+            .committed
+            .record_coverage(covers_all_staged, retry_at);
+        cover
+    }
+
+    /// Gives up on a partition that commits nothing, if waiting or running its records again has not helped.
+    fn check_overflow(&mut self, slot: PartitionSlot, now: Timestamp) {
+        let partition = &mut self.partitions[slot.index()];
+        let budget = HoleMapBudget::new(self.commits, self.gate.rider_chars(slot));
+        let finished = (&partition.tracker, &partition.deferred);
+        let chars = partition
+            .staged_records
+            .overflowing_chars(finished, &budget);
+        let is_active = partition.in_flight > 0 || partition.paused_by_user;
+        let version = partition.version();
+        let gives_up = partition
+            .overflow
+            .record_plan(chars.is_some(), is_active, version, now);
+        if let Some(chars) = chars.filter(|_| gives_up) {
+            let limit = self.commits.limits().cap_chars;
+            self.commits.overflow = Some(CommitOverflow { slot, chars, limit });
+        }
+    }
+
+    /// Builds one partition's part of the commit plan, and marks the partition's commit as in flight.
+    fn plan_partition(
+        &mut self,
+        slot: PartitionSlot,
+        progress: Progress,
+        staged: &[Staged<P>],
+        rider_only: bool,
+        now: Timestamp,
+    ) -> PartitionPlan {
+        let partition = &mut self.partitions[slot.index()];
+        if let Err((offset, fault)) = partition.rider.begin_transaction(staged) {
+            self.commands.push_back(Command::StateLost {
+                slot,
+                offset,
+                fault,
+            });
+        }
+        let mut map = progress.clipped();
+        partition.planned_progress =
+            Some(progress).filter(|progress| !progress.key_offsets().is_empty());
+        // The version is read together with the snapshot, so that offset, hole map and version are consistent.
+        if let (true, Some(hole)) = (mutated(Mutant::BaseFromLater), map.holes().first()) {
+            map = map.clip_below(hole.last.next());
+        }
+        let version = partition.version();
+        partition.committed.begin_plan(version, map.base(), now);
+        let rider = partition
+            .rider
+            .plan(self.config.riders, self.gate.rider(slot));
+        PartitionPlan {
+            rider,
+            rider_only,
+            slot,
+            epoch: partition.epoch,
+            leader_epoch: partition.leader_epochs.newest(),
+            map,
+        }
+    }
+
+    /// Emits the command for a plan and returns its id, or `None` if the plan is empty.
+    pub(crate) fn send_plan(&mut self, draft: PlanDraft<P>, now: Timestamp) -> Option<PlanId> {
+        let PlanDraft {
+            reason,
+            partitions,
+            staged,
+            ..
+        } = draft;
+        if partitions.is_empty() {
+            return None;
+        }
+        let slots = partitions.iter().map(|part| part.slot);
+        let id = self.commits.begin(slots);
+        self.commits.mark_commits_pending(now);
+        self.counters.plans += 1;
+        let plan = CommitPlan {
+            id,
+            reason,
+            limits: *self.commits.limits(),
+            partitions,
+        };
+        self.commands
+            .push_back(match self.config.commit.transactional {
+                true => Command::Transact(Transaction { plan, staged }),
+                false => Command::Commit(plan),
+            });
+        Some(id)
+    }
+}

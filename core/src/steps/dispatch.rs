@@ -1,0 +1,247 @@
+//! Starts the records that the [picker](super::picker) chooses. This module supplies the capacity of pinned workers.
+//!
+//! ```text
+//!   picker --(the route allows a call)--> worker with capacity --> Command::Dispatch
+//! ```
+
+pub(crate) mod batches;
+pub(crate) mod pool;
+pub(crate) mod sequence;
+
+use std::collections::VecDeque;
+
+use super::picker::Picker;
+use crate::base::command::Command;
+use crate::base::config::Shape;
+use crate::base::gate::Gate;
+use crate::base::ids::{LaneIndex, RouteId, Timestamp, WorkerIndex};
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::work::{Task, TaskRef, Work};
+use crate::parts::buffers::Buffers;
+use crate::parts::outputs::Outputs;
+use crate::parts::task_vectors::TaskVectors;
+use crate::state::lanes::{Blocker, LaneState};
+
+/// Handler that finds capacity for the records that its picker chooses, and starts them.
+pub(crate) struct Dispatcher<'a, P, G> {
+    pub(crate) picker: Picker<'a, P>,
+    pub(crate) buffers: &'a mut Buffers,
+    pub(crate) outputs: &'a mut Outputs,
+    pub(crate) gate: &'a mut G,
+    pub(crate) spare_vectors: &'a mut TaskVectors<P>,
+    pub(crate) commands: &'a mut VecDeque<Command<P>>,
+    pub(crate) is_transactional: bool,
+}
+
+impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
+    /// Returns true if new records of the route may bypass the ready queue, through [`Self::try_fast_path`].
+    pub(crate) fn has_fast_path(&mut self, route: RouteId) -> bool {
+        // When records have outputs, the output capacity is checked for each record.
+        let has_capacity = !self.outputs.are_recently_produced() && self.outputs.have_capacity();
+        self.picker.routes[route.index()].pipelines_lanes()
+            && has_capacity
+            && !self.picker.leases.is_halted()
+    }
+
+    /// Fast path: dispatches a record without queuing it in the core, either behind its lane's records at their worker
+    /// or as a new lane on a worker with capacity. If this returns true, the caller gives the task to the lane's
+    /// worker.
+    #[inline]
+    pub(crate) fn try_fast_path(
+        &mut self,
+        route: RouteId,
+        index: LaneIndex,
+        task: &Task<P>,
+    ) -> bool {
+        if !self.picker.admits_new(route, task.at) {
+            return false;
+        }
+        let lane = self.picker.lanes.get(index);
+        let worker = if lane.in_flight > 0 {
+            if !lane.may_append(task.at.epoch)
+                || self.picker.routes[route.index()].capacity(lane.worker) == 0
+            {
+                return false;
+            }
+            lane.worker
+        } else {
+            if !lane.waiting.is_empty() {
+                return false;
+            }
+            let Some(worker) = self.picker.routes[route.index()].choose_worker() else {
+                return false;
+            };
+            worker
+        };
+        self.mark_in_flight(index, worker, &task.at);
+        true
+    }
+
+    /// Dispatches ready records while the route's workers have capacity. Not for routes with batches.
+    pub(crate) fn fill_workers(&mut self, route: RouteId, now: Timestamp) {
+        match self.picker.routes[route.index()].config.shape {
+            Shape::Pinned { .. } if self.picker.routes[route.index()].is_sequential() => {
+                self.fill_sequentially(route, now);
+            }
+            Shape::Pinned { .. } => self.fill_pinned(route, now),
+            Shape::Pool { .. } => self.fill_pool(route, now),
+        }
+    }
+
+    fn fill_pinned(&mut self, route: RouteId, now: Timestamp) {
+        while self.may_start_call(route) {
+            if let Some(task) = self.picker.pop_backlog(route) {
+                match self.may_queue_outputs() && self.try_fast_path(route, task.at.lane, &task) {
+                    true => {
+                        self.picker.routes[route.index()]
+                            .assign(self.picker.lanes.get(task.at.lane).worker, task);
+                    }
+                    false => self.picker.queue().add_to_lane(task),
+                }
+                continue;
+            }
+            if self.picker.peek_lane(route, now).is_none() {
+                break;
+            }
+            let Some(worker) = self.choose_worker(route, 1) else {
+                break;
+            };
+            let Some(index) = self.picker.next_lane(route, now) else {
+                break;
+            };
+            self.dispatch_lane(route, index, worker, now);
+        }
+    }
+
+    /// Returns a pinned worker for this many records. Without capacity for their outputs, it is an idle one.
+    #[inline]
+    pub(super) fn choose_worker(&mut self, route: RouteId, records: usize) -> Option<WorkerIndex> {
+        match self.may_queue_outputs() {
+            true => self.picker.routes[route.index()].choose_worker_for(records),
+            false => self.picker.routes[route.index()].idle_unless_queued(),
+        }
+    }
+
+    /// Returns true if there is capacity for the outputs of more records than are at the workers.
+    #[inline]
+    pub(super) fn may_queue_outputs(&mut self) -> bool {
+        self.outputs.allow_queueing(self.buffers.at_workers())
+    }
+
+    /// Dispatches more of a lane behind its in-flight records, where the route allows that.
+    #[inline]
+    pub(crate) fn continue_lane(&mut self, route: RouteId, index: LaneIndex, now: Timestamp) {
+        let state = &self.picker.routes[route.index()];
+        let lane = self.picker.lanes.get(index);
+        let worker = lane.worker;
+        if lane.is_closed() && state.is_pinned() && mutated(Mutant::ReopenedTooEarly) {
+            self.commands.push_back(Command::Reopen {
+                route,
+                worker,
+                lane: index,
+            });
+        }
+        if self.picker.may_continue(route, index) {
+            self.dispatch_lane(route, index, worker, now);
+        }
+    }
+
+    /// Reopens a lane whose in-flight records have all returned.
+    #[inline]
+    pub(crate) fn reopen_lane(&mut self, route: RouteId, index: LaneIndex) {
+        let lane = self.picker.lanes.get_mut(index);
+        // A worker stops running a lane after a failure, even a failure in a batch, so it needs a `Reopen` command.
+        if lane.is_closed() && self.picker.routes[route.index()].is_pinned() {
+            self.commands.push_back(Command::Reopen {
+                route,
+                worker: lane.worker,
+                lane: index,
+            });
+        }
+        lane.reopen();
+    }
+
+    /// Emits a dispatch command for each worker that was given records during this event.
+    pub(crate) fn flush(&mut self, route: RouteId) {
+        let state = &mut self.picker.routes[route.index()];
+        while let Some((worker, tasks)) = state.next_pending(self.spare_vectors) {
+            self.commands.push_back(Command::Dispatch {
+                route,
+                worker: Some(worker),
+                work: Work::Records(tasks),
+            });
+        }
+    }
+
+    /// Returns true if the route and the output capacity allow another call. If that call is a probe, its
+    /// record is moved to the head of the queue.
+    pub(super) fn may_start_call(&mut self, route: RouteId) -> bool {
+        if mutated(Mutant::HeldTakesWorker) {
+            let state = &self.picker.routes[route.index()];
+            if state.pool.runs as usize
+                + self
+                    .picker
+                    .lanes
+                    .iter()
+                    .map(|lane| usize::from(lane.state == LaneState::Blocked(Blocker::Causes)))
+                    .sum::<usize>()
+                >= state.configured_concurrency as usize
+            {
+                return false;
+            }
+        }
+        self.picker.choose_probe(route);
+        self.picker.routes[route.index()].allowed_calls() > 0 && self.outputs.have_capacity()
+    }
+
+    /// Marks a task as in flight.
+    #[inline]
+    pub(super) fn mark_in_flight(&mut self, index: LaneIndex, worker: WorkerIndex, at: &TaskRef) {
+        let lane = self.picker.lanes.get_mut(index);
+        if lane.in_flight == 0 {
+            lane.first_in_flight = at.offset;
+            lane.last_without_permit = None;
+        }
+        if !self.picker.rate_limiter.is_enabled() && !mutated(Mutant::RecalledSkipsRateLimit) {
+            lane.last_without_permit = Some(at.offset);
+        }
+        lane.in_flight += 1;
+        lane.in_flight_epoch = at.epoch;
+        lane.worker = worker;
+        lane.state = LaneState::Unqueued;
+        let partition = &mut self.picker.partitions[at.slot.index()];
+        partition.in_flight += 1;
+        partition.map.record_start(at.offset);
+        self.buffers.record_dispatched();
+        self.gate.started(at.slot, at.offset);
+        self.picker.start_limit.count(at);
+    }
+
+    /// Dispatches a lane's waiting records to `worker` while it has capacity.
+    fn dispatch_lane(
+        &mut self,
+        route: RouteId,
+        index: LaneIndex,
+        worker: WorkerIndex,
+        now: Timestamp,
+    ) {
+        let state = &self.picker.routes[route.index()];
+        let capacity = state.capacity(worker).min(state.allowed_calls());
+        for _ in 0..capacity {
+            let is_idle = self.picker.routes[route.index()]
+                .worker(worker)
+                .record_count()
+                == 0;
+            if !is_idle && !self.may_queue_outputs() {
+                break;
+            }
+            let Some(waiting) = self.picker.take_next(index, now) else {
+                break;
+            };
+            self.mark_in_flight(index, worker, &waiting.task.at);
+            let state = &mut self.picker.routes[route.index()];
+            state.record_start(std::slice::from_ref(&waiting.task));
+            state.assign(worker, waiting.task);
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Batching: when a batch is dispatched, and which records it contains.
+
+use super::Dispatcher;
+use crate::base::command::Command;
+use crate::base::config::{BatchConfig, Shape};
+use crate::base::gate::Gate;
+use crate::base::ids::{LaneIndex, RouteId, Timestamp, WorkerIndex};
+use crate::base::work::{Task, Work};
+
+/// A batch whose records are marked as in flight, ready for [`Dispatcher::dispatch_batch`].
+pub(crate) struct Batch<P> {
+    /// The pinned worker that gets the batch; `None` for a pool.
+    worker: Option<WorkerIndex>,
+    tasks: Vec<Task<P>>,
+    /// A lane that was dequeued but contributed no record. The caller must queue it again.
+    pub(crate) unused_lane: Option<LaneIndex>,
+}
+
+impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
+    /// Builds the route's next batch, or returns `None` if it has to wait for records, its deadline or capacity.
+    pub(crate) fn next_batch(
+        &mut self,
+        route: RouteId,
+        batch: BatchConfig,
+        is_draining: bool,
+        now: Timestamp,
+    ) -> Option<Batch<P>> {
+        self.picker.routes[route.index()].batch_waits_for_capacity = false;
+        if !self.may_start_call(route) || self.picker.peek_lane(route, now).is_none() {
+            match self.may_start_call(route) {
+                true => self.picker.routes[route.index()].batch_due = None,
+                // With an open circuit breaker or no output capacity, the batch waits for an event, not a deadline.
+                false => self.picker.routes[route.index()].batch_waits_for_capacity = true,
+            }
+            return None;
+        }
+        if !is_draining && !self.is_batch_ready(route, batch, now) {
+            return None;
+        }
+        let state = &mut self.picker.routes[route.index()];
+        let worker = match state.config.shape {
+            Shape::Pinned { .. } => state.choose_worker().map(Some),
+            Shape::Pool { .. } => state.pool_has_capacity().then_some(None),
+        };
+        let Some(worker) = worker else {
+            state.batch_waits_for_capacity = true;
+            return None;
+        };
+        state.batch_due = None;
+        Some(self.form_batch(route, batch, worker, now))
+    }
+
+    /// Emits the command for a batch.
+    pub(crate) fn dispatch_batch(&mut self, route: RouteId, batch: Batch<P>) {
+        let Batch { worker, tasks, .. } = batch;
+        let state = &mut self.picker.routes[route.index()];
+        state.record_start(&tasks);
+        match worker {
+            Some(worker) => {
+                let in_flight = state.in_flight_mut(worker);
+                tasks.iter().for_each(|task| in_flight.add(task.at));
+            }
+            None => state.pool.runs += 1,
+        }
+        self.commands.push_back(Command::Dispatch {
+            route,
+            worker,
+            work: Work::Batch(tasks),
+        });
+    }
+
+    /// Returns true if the batch is full or has waited long enough.
+    fn is_batch_ready(&mut self, route: RouteId, batch: BatchConfig, now: Timestamp) -> bool {
+        let wait = self.picker.routes[route.index()].batch_wait();
+        if wait.is_zero() {
+            return true;
+        }
+        let due = *self.picker.routes[route.index()]
+            .batch_due
+            .get_or_insert(now.after(wait));
+        if now >= due {
+            return true;
+        }
+        self.picker
+            .queue()
+            .assign_lanes_of_route(route, batch.max_records);
+        let (mut records, mut bytes) = (0, 0);
+        let queue = &self.picker.routes[route.index()].queue;
+        for (_, index) in queue.ready_lanes(self.picker.partitions, |_| true) {
+            let lane = self.picker.lanes.get(index);
+            let takes = if batch.same_lane {
+                lane.waiting.len()
+            } else {
+                1
+            };
+            for waiting in lane.waiting.iter().take(takes) {
+                records += 1;
+                bytes += waiting.task.at.bytes as usize;
+                // Records of a failed batch do not wait for the batch to fill up.
+                let limit = batch.max_records.min(waiting.batch_limit as usize);
+                if records >= limit || bytes >= batch.max_bytes {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    /// Takes the records of one batch. `peek_lane` has found at least one lane.
+    fn form_batch(
+        &mut self,
+        route: RouteId,
+        batch: BatchConfig,
+        worker: Option<WorkerIndex>,
+        now: Timestamp,
+    ) -> Batch<P> {
+        let mut tasks = self.spare_vectors.take();
+        let (mut limit, mut bytes) = (batch.max_records.max(1), 0);
+        let mut unused_lane = None;
+        'lanes: while tasks.len() < limit {
+            let Some(index) = self.picker.next_lane(route, now) else {
+                break;
+            };
+            loop {
+                let fits = self
+                    .picker
+                    .lanes
+                    .get(index)
+                    .waiting
+                    .front()
+                    .is_some_and(|front| {
+                        tasks.is_empty()
+                            || (bytes + front.task.at.bytes as usize <= batch.max_bytes
+                                && tasks.len() < front.batch_limit as usize)
+                    });
+                let Some(waiting) = fits.then(|| self.picker.take_next(index, now)).flatten()
+                else {
+                    if self.picker.lanes.get(index).in_flight == 0 {
+                        unused_lane = Some(index);
+                        break 'lanes;
+                    }
+                    break;
+                };
+                limit = limit.min(waiting.batch_limit as usize).max(1);
+                bytes += waiting.task.at.bytes as usize;
+                self.mark_in_flight(index, worker.unwrap_or(WorkerIndex(0)), &waiting.task.at);
+                tasks.push(waiting.task);
+                if !batch.same_lane || tasks.len() >= limit {
+                    break;
+                }
+            }
+        }
+        Batch {
+            worker,
+            tasks,
+            unused_lane,
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Failure handling: retries, dead letters, circuit breakers and operator interventions.
+//!
+//! A failed record returns to the front of its lane, so it blocks only its own key and occupies no worker.
+
+pub(crate) mod dead_letter;
+pub(crate) mod history;
+pub(crate) mod intervention;
+
+use std::time::Duration;
+
+use crate::base::ids::{LaneIndex, Timestamp};
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::retry::RetryPolicy;
+use crate::base::work::{Task, TaskRef};
+use crate::parts::buffers::Buffers;
+use crate::parts::stats::Stats;
+use crate::parts::timers::Retries;
+use crate::state::lanes::{Awaits, LaneTable, Waiting};
+use crate::state::partition::{Partition, Phase};
+use crate::state::route::Route;
+
+/// Handler that records failures and returns unfinished records to their lanes. It emits no commands.
+pub(crate) struct FailureHandler<'a, P> {
+    pub(crate) lanes: &'a mut LaneTable<P>,
+    pub(crate) partitions: &'a mut [Partition<P>],
+    pub(crate) routes: &'a [Route<P>],
+    pub(crate) retries: &'a mut Retries,
+    pub(crate) buffers: &'a mut Buffers,
+    pub(crate) stats: &'a mut Stats<P>,
+}
+
+impl<P> FailureHandler<'_, P> {
+    /// Returns the retry policy of the record's route.
+    pub(crate) fn retry_policy(&self, at: &TaskRef) -> RetryPolicy {
+        let route = self.partitions[at.slot.index()].route;
+        self.routes[route.index()].config.retry
+    }
+
+    /// Schedules the record's next attempt after `delay`. `failed_batch_size` is the size of the batch that failed, or
+    /// 0.
+    pub(crate) fn schedule_retry(
+        &mut self,
+        at: TaskRef,
+        payload: P,
+        delay: Duration,
+        failed_batch_size: u32,
+        now: Timestamp,
+    ) {
+        // Halve the failed batch, so that the bad record eventually runs alone.
+        let batch_limit = match failed_batch_size {
+            0 => u32::MAX,
+            _ if mutated(Mutant::BatchNotSplit) => u32::MAX,
+            failed_batch_size => (failed_batch_size / 2).max(1),
+        };
+        let lane = self.lanes.get_mut(at.lane);
+        lane.mark_failed(at.offset);
+        lane.back_off(now.after(delay));
+        let at = TaskRef {
+            attempt: at.attempt.saturating_add(1),
+            ..at
+        };
+        self.requeue(Waiting {
+            batch_limit,
+            ..Waiting::new(Task { at, payload }, Awaits::CALL)
+        });
+    }
+
+    /// Schedules another attempt with the same number, so that this one does not count.
+    pub(crate) fn repeat_attempt(
+        &mut self,
+        mut at: TaskRef,
+        payload: P,
+        delay: Duration,
+        failed_batch_size: u32,
+        now: Timestamp,
+    ) {
+        at.attempt = at.attempt.saturating_sub(1);
+        self.schedule_retry(at, payload, delay, failed_batch_size, now);
+    }
+
+    /// Puts a record on hold: it blocks its lane and is not retried.
+    pub(crate) fn put_on_hold(&mut self, at: TaskRef, payload: P, now: Timestamp) {
+        self.partitions[at.slot.index()].on_hold += 1;
+        let lane = self.lanes.get_mut(at.lane);
+        lane.update_failure(at.offset, |failure| failure.is_on_hold = true);
+        self.schedule_retry(at, payload, Duration::MAX, 0, now);
+    }
+
+    /// Puts an unfinished record back into its lane, or drops it if its partition is being revoked.
+    pub(crate) fn requeue(&mut self, waiting: Waiting<P>) {
+        let at = waiting.task.at;
+        let partition = &mut self.partitions[at.slot.index()];
+        if partition.phase == Phase::Assigned {
+            self.lanes.get_mut(at.lane).returned.push(waiting);
+            if self.routes[partition.route.index()].is_sequential() {
+                partition.sequence.record_waiting(at.offset, at.lane);
+            }
+        } else {
+            self.buffers
+                .release_record(&mut partition.buffered, at.bytes);
+        }
+    }
+
+    /// Cancels the lane's retry delay or hold.
+    pub(crate) fn end_delay(&mut self, index: LaneIndex) {
+        let lane = self.lanes.get_mut(index);
+        lane.end_backoff();
+        for failure in &mut lane.failures {
+            let was_on_hold = std::mem::take(&mut failure.is_on_hold);
+            self.partitions[lane.slot.index()].on_hold -= usize::from(was_on_hold);
+        }
+        // Otherwise a drain would wait for the timer.
+        self.retries.remove(index);
+    }
+
+    /// Cancels the retry delay, hold or pending dead letter of a lane's waiting records.
+    pub(crate) fn reset_waiting(&mut self, index: LaneIndex) {
+        if self.lanes.get(index).is_empty() || self.lanes.get(index).failures.is_empty() {
+            return;
+        }
+        self.end_delay(index);
+        let lane = self.lanes.get_mut(index);
+        for failure in &mut lane.failures {
+            failure.is_dead_letter = false;
+        }
+        for waiting in lane.waiting.iter_mut().chain(&mut lane.returned) {
+            if waiting.is_dead_letter() {
+                waiting.awaits = Awaits::CALL;
+                self.partitions[lane.slot.index()].dead_letters_waiting -= 1;
+            }
+        }
+    }
+}

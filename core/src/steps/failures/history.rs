@@ -1,0 +1,81 @@
+//! Records failed attempts in their lanes.
+
+use super::FailureHandler;
+use crate::base::ids::Timestamp;
+use crate::base::work::TaskRef;
+use crate::parts::circuit::Circuit;
+use crate::parts::circuit::detector::FailureKind;
+use crate::parts::stats::ErrorKind;
+use crate::state::lanes::failures::Failure;
+
+impl<P> FailureHandler<'_, P> {
+    /// Counts a failed attempt, and keeps its error.
+    pub(crate) fn count_failed(
+        &mut self,
+        at: &TaskRef,
+        payload: &P,
+        uncounted: bool,
+        now: Timestamp,
+    ) {
+        let kind = self.record_failure(at, payload, now);
+        self.stats.count_failed(at, kind, uncounted);
+    }
+
+    /// Marks the record as waiting for its dead letter to be written.
+    pub(crate) fn mark_dead_letter(&mut self, at: &TaskRef, payload: &P, now: Timestamp) {
+        self.record_failure(at, payload, now);
+        let lane = self.lanes.get_mut(at.lane);
+        lane.update_failure(at.offset, |failure| failure.is_dead_letter = true);
+    }
+
+    /// Records the failure of the attempt `at`, and returns its kind.
+    fn record_failure(&mut self, at: &TaskRef, payload: &P, now: Timestamp) -> ErrorKind {
+        let error = (self.stats.lens().error)(payload);
+        let route = &self.routes[self.partitions[at.slot.index()].route.index()];
+        let successes = route
+            .circuit
+            .as_ref()
+            .map(Circuit::successes)
+            .unwrap_or_default();
+        let lane = self.lanes.get_mut(at.lane);
+        let is_refundable =
+            successes.classify(lane.successes_at_failure(at.offset)) != FailureKind::Isolated;
+        if lane.failures.len() == lane.failures.capacity() {
+            let (partition, id) = (&self.partitions[at.slot.index()], lane.id);
+            lane.failures
+                .retain(|failure| !partition.is_finished(id, failure.offset));
+        }
+        if let Err(found_at) = lane.failure_index(at.offset) {
+            // Take the time of the first failure from the payload: a rolled-back record may have first failed in a lane
+            // that no longer exists.
+            let ago = error
+                .as_ref()
+                .map(|error| self.stats.wall().age(error.first_at, now));
+            let ago = Timestamp::ZERO.after(ago.unwrap_or_default());
+            let failure = Failure {
+                offset: at.offset,
+                attempt: at.attempt,
+                first_failed_at: Timestamp::ZERO.after(now.since(ago)),
+                error: None,
+                key: (self.stats.lens().key)(payload),
+                is_on_hold: false,
+                is_dead_letter: false,
+                is_given_up: false,
+                successes,
+                is_refundable,
+            };
+            // Reserve exactly one entry: several records of a lane fail together only in a batch.
+            lane.failures
+                .reserve_exact(usize::from(lane.failures.is_empty()));
+            lane.failures.insert(found_at, failure);
+        }
+        let kind = error.as_ref().map_or(ErrorKind::Failed, |error| error.kind);
+        lane.update_failure(at.offset, |failure| {
+            failure.attempt = at.attempt;
+            failure.successes = successes;
+            failure.is_refundable = is_refundable;
+            failure.error = error.map(|error| error.text);
+        });
+        kind
+    }
+}

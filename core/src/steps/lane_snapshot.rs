@@ -1,0 +1,387 @@
+//! A snapshot of the lanes: which are blocked by failures, and the time lag of the others.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use keyway_offsets::Offset;
+
+use crate::base::config::Shape;
+use crate::base::ids::{LaneIndex, PartitionSlot, Timestamp};
+use crate::base::overload::Pushback;
+use crate::base::retry::RetryPolicy;
+use crate::base::work::TaskRef;
+use crate::parts::stats::{Lens, WallClock};
+use crate::state::lanes::failures::Failure;
+use crate::state::lanes::{Blocker, Lane, LaneState, LaneTable};
+use crate::state::partition::{Partition, Phase};
+use crate::state::route::Route;
+
+/// The max number of lanes in [`Survey::longest`].
+const MAX_LONG_LANES: usize = 5;
+
+/// The min number of records of a lane in [`Survey::longest`]. Shorter lanes come and go between two snapshots.
+const MIN_LONG_LANE_RECORDS: usize = 10;
+
+/// A snapshot of all lanes.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+#[doc(alias = "lane snapshot")]
+pub struct Survey {
+    /// One snapshot per partition, indexed by partition slot.
+    pub partitions: Vec<PartitionSurvey>,
+    /// Lanes whose first record has failed: those on hold first, then the oldest first. Excludes lanes that wait for a
+    /// dead letter or for their route's circuit breaker.
+    pub failing: Vec<FailingLane>,
+    /// The number of further failing lanes that were truncated from `failing`.
+    pub more_failing: usize,
+    /// The number of records that wait behind each hanging call.
+    pub behind_hanging: BTreeMap<(PartitionSlot, Offset), usize>,
+    /// The longest lanes whose first record has not failed, the longest first.
+    pub longest: Vec<LongLane>,
+}
+
+/// A lane with many records: a hot or slow key.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct LongLane {
+    /// The lane's partition.
+    pub slot: PartitionSlot,
+    /// The offset of its next record; `None` if no record waits in memory.
+    pub offset: Option<Offset>,
+    /// The key of that record, if it may be shown.
+    pub key: Option<Arc<str>>,
+    /// The number of its incomplete records.
+    pub records: usize,
+}
+
+/// A snapshot of one partition's lanes.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+#[doc(alias = "partition lane snapshot")]
+pub struct PartitionSurvey {
+    /// The first offset of each lane whose first record has failed, in no order.
+    pub failing: Vec<Offset>,
+    /// The number of records blocked behind the failing ones.
+    pub behind_failures: usize,
+    /// The time of the earliest first failure among the failing lanes.
+    pub failing_since: Option<Timestamp>,
+    /// The error of the record that most recently began to fail, with the time of its first failure.
+    pub newest_error: Option<(Timestamp, Arc<str>)>,
+    /// The lowest offset in any lane that is neither failing nor blocked by a hanging call.
+    pub first_moving: Option<Offset>,
+    /// The time lag: the age of the record at `first_moving` or, if there is none, of the last record received. `None`
+    /// if the record has no timestamp.
+    pub age: Option<Duration>,
+    /// The error of a record that waits for an unavailable dependency.
+    pub unavailable: Option<Arc<str>>,
+    /// The age of the oldest incomplete record that was received, unless its timestamp is missing or in 1970.
+    #[doc(hidden)]
+    pub oldest_age: Option<Duration>,
+    /// The same among the records of deferred keys.
+    #[doc(hidden)]
+    pub oldest_deferred_age: Option<Duration>,
+    /// True if a record of this assignment had a timestamp in 1970.
+    #[doc(hidden)]
+    pub has_timestamp_in_1970: bool,
+}
+
+/// A lane whose first record has failed.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct FailingLane {
+    /// The record's partition.
+    pub slot: PartitionSlot,
+    /// The failing record's offset.
+    pub offset: Offset,
+    /// The number of the attempt that failed last.
+    pub attempt: u32,
+    /// The time of the record's first failure.
+    pub since: Timestamp,
+    /// The error of the last failed attempt.
+    pub error: Option<Arc<str>>,
+    /// The record's key, if it may be shown.
+    pub key: Option<Arc<str>>,
+    /// The number of records blocked behind the failing record.
+    pub behind: usize,
+    /// When the record is attempted next.
+    pub next: NextAttempt,
+    /// The retry policy of the record's route.
+    pub policy: RetryPolicy,
+    /// The number of lanes, listed or not, with this error that are also on hold or also not. It includes this one.
+    pub similar: usize,
+}
+
+/// The next attempt at a record that has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NextAttempt {
+    /// The attempt is due at this time, which may have passed.
+    Due(Timestamp),
+    /// The attempt is running.
+    Running,
+    /// There is no next attempt: the record is on hold.
+    Never,
+}
+
+impl PartitionSurvey {
+    fn record_progressing(&mut self, offset: Offset) {
+        self.first_moving = Some(self.first_moving.map_or(offset, |first| first.min(offset)));
+    }
+
+    fn record_failing(&mut self, failure: &Failure, behind: usize) {
+        let since = failure.first_failed_at;
+        self.failing.push(failure.offset);
+        self.behind_failures += behind;
+        self.failing_since = Some(self.failing_since.map_or(since, |first| first.min(since)));
+        if self.newest_error.as_ref().is_none_or(|(at, _)| *at < since) {
+            self.newest_error = failure.error.clone().map(|error| (since, error));
+        }
+    }
+}
+
+/// Adds an entry to a heap that keeps the `max` smallest entries.
+fn keep_smallest<T: Ord>(heap: &mut BinaryHeap<T>, entry: T, max: usize) {
+    if heap.len() < max {
+        heap.push(entry);
+    } else if let Some(mut greatest) = heap.peek_mut().filter(|greatest| entry < **greatest) {
+        *greatest = entry;
+    }
+}
+/// Read-only handler that takes a snapshot of the lanes.
+pub(crate) struct LaneScanner<'a, P> {
+    pub(crate) lanes: &'a LaneTable<P>,
+    pub(crate) partitions: &'a [Partition<P>],
+    pub(crate) routes: &'a [Route<P>],
+    pub(crate) wall: WallClock,
+    pub(crate) lens: &'a Lens<P>,
+}
+
+impl<P> LaneScanner<'_, P> {
+    /// Returns a snapshot of all lanes, listing up to `max_failing` failing ones.
+    pub(crate) fn snapshot(
+        &self,
+        hanging: &BTreeSet<(PartitionSlot, Offset)>,
+        max_failing: usize,
+        now: Timestamp,
+    ) -> Survey {
+        let mut survey = Survey {
+            partitions: vec![PartitionSurvey::default(); self.partitions.len()],
+            ..Survey::default()
+        };
+        let hung = self.hung_lanes(hanging, &mut survey);
+        let (mut worst, mut longest) = (BinaryHeap::new(), BinaryHeap::new());
+        let mut has_delayed = vec![false; self.partitions.len()];
+        for (index, lane) in self.lanes.with_records() {
+            let partition = &self.partitions[lane.slot.index()];
+            let found = &mut survey.partitions[lane.slot.index()];
+            if partition.phase != Phase::Assigned {
+                continue;
+            }
+            // A snapshot is often taken when a timer has woken the member, just before the retry starts.
+            if matches!(lane.state, LaneState::Blocked(Blocker::Backoff(_)))
+                && found.unavailable.is_none()
+            {
+                found.unavailable = self.unavailable_error(lane, partition);
+            }
+            let (failure, behind) = (
+                partition.first_failure(lane),
+                self.records_behind_first(lane),
+            );
+            if failure.is_none() && behind + 1 >= MIN_LONG_LANE_RECORDS {
+                keep_smallest(&mut longest, (Reverse(behind + 1), index), MAX_LONG_LANES);
+            }
+            if let Some(failure) = failure {
+                found.record_failing(failure, behind);
+                let will_retry = !lane.is_on_hold();
+                if !(will_retry
+                    && (failure.is_dead_letter
+                        || self.routes[partition.route.index()].ignores_failures()))
+                {
+                    survey.more_failing += 1;
+                    keep_smallest(
+                        &mut worst,
+                        (will_retry, failure.first_failed_at, index),
+                        max_failing,
+                    );
+                }
+            } else if matches!(
+                lane.state,
+                LaneState::Blocked(Blocker::Postponed(_) | Blocker::Delay(_))
+            ) {
+                has_delayed[lane.slot.index()] = true;
+            } else if let Some(first) = self.lowest_offset(lane, partition) {
+                if !hung.contains(&index) {
+                    found.record_progressing(first);
+                }
+            }
+        }
+        self.scan_workers(&hung, &mut survey);
+        for ((found, partition), has_delayed) in survey
+            .partitions
+            .iter_mut()
+            .zip(self.partitions)
+            .zip(has_delayed)
+        {
+            if let Some(oldest) = partition.backlog.front() {
+                found.record_progressing(oldest.at.offset);
+            }
+            let age = |timestamp| self.wall.plausible_age(timestamp, now);
+            found.oldest_deferred_age = partition.deferred.timestamps().filter_map(age).max();
+            let first = partition.timestamps.at_or_after(partition.tracker.base());
+            found.oldest_age = first.and_then(age).max(found.oldest_deferred_age);
+            found.has_timestamp_in_1970 = partition.timestamps.has_implausible;
+            let timestamp = match found.first_moving {
+                Some(first) => partition.timestamps.at_or_after(first),
+                None => partition.timestamps.last(),
+            };
+            // An intended wait is no lag.
+            let intended = match has_delayed && found.first_moving.is_none() {
+                true => Duration::MAX,
+                false => self.routes[partition.route.index()].shedding.policy().delay,
+            };
+            found.age =
+                timestamp.map(|timestamp| self.wall.age(timestamp, now).saturating_sub(intended));
+        }
+        survey.more_failing -= worst.len();
+        let worst = worst.into_sorted_vec().into_iter();
+        survey.failing = worst
+            .filter_map(|(_, _, index)| self.failing_lane(index))
+            .collect();
+        self.count_similar(&mut survey.failing);
+        let longest = longest.into_sorted_vec().into_iter();
+        survey.longest = longest
+            .map(|(Reverse(records), index)| self.long_lane(index, records))
+            .collect();
+        survey
+    }
+
+    /// Returns the error of the lane's next record, if that waits for an unavailable dependency.
+    fn unavailable_error(&self, lane: &Lane<P>, partition: &Partition<P>) -> Option<Arc<str>> {
+        let payload = &lane.waiting.front()?.task.payload;
+        let pushback = (self.routes[partition.route.index()].hooks.pushback)(payload)?;
+        let error = (self.lens.error)(payload).filter(|_| pushback == Pushback::Unavailable)?;
+        Some(error.text)
+    }
+
+    fn long_lane(&self, index: LaneIndex, records: usize) -> LongLane {
+        let lane = self.lanes.get(index);
+        let next = lane.waiting.front().map(|waiting| &waiting.task);
+        LongLane {
+            slot: lane.slot,
+            offset: next.map(|task| task.at.offset),
+            key: next.and_then(|task| (self.lens.key)(&task.payload)),
+            records,
+        }
+    }
+
+    /// Fills in [`FailingLane::similar`]. Only listed errors are counted, since each record may have its own.
+    fn count_similar(&self, listed: &mut [FailingLane]) {
+        if listed.is_empty() {
+            return;
+        }
+        let cause = |lane: &FailingLane| (lane.next == NextAttempt::Never, lane.error.clone());
+        let mut counts: BTreeMap<_, usize> = listed.iter().map(|lane| (cause(lane), 0)).collect();
+        for (_, lane) in self.lanes.with_records() {
+            let partition = &self.partitions[lane.slot.index()];
+            let failure = partition
+                .first_failure(lane)
+                .filter(|_| partition.phase == Phase::Assigned);
+            let cause = failure.map(|failure| (lane.is_on_hold(), failure.error.clone()));
+            if let Some(count) = cause.and_then(|cause| counts.get_mut(&cause)) {
+                *count += 1;
+            }
+        }
+        for lane in listed {
+            lane.similar = counts[&cause(lane)];
+        }
+    }
+
+    /// Returns the number of records behind the lane's first one, including those left in the log.
+    fn records_behind_first(&self, lane: &Lane<P>) -> usize {
+        let unread = self.partitions[lane.slot.index()]
+            .deferred
+            .unread_records(lane.id);
+        let in_memory = lane.in_flight as usize + lane.returned.len() + lane.waiting.len();
+        in_memory.saturating_sub(1).saturating_add(unread as usize)
+    }
+
+    /// Returns the lane's lowest offset, ignoring records at a pinned worker, which `scan_workers` covers.
+    fn lowest_offset(&self, lane: &Lane<P>, partition: &Partition<P>) -> Option<Offset> {
+        let shape = self.routes[partition.route.index()].config.shape;
+        let is_in_pool = lane.in_flight > 0 && matches!(shape, Shape::Pool { .. });
+        match lane.in_flight_epoch == partition.epoch && (is_in_pool || lane.writes > 0) {
+            true => Some(lane.first_in_flight),
+            false => lane.front(),
+        }
+    }
+
+    /// Returns the records of current assignments at pinned workers.
+    fn at_workers(&self) -> impl Iterator<Item = &TaskRef> {
+        let workers = self.routes.iter().flat_map(Route::workers);
+        let records = workers.flat_map(|(_, worker)| worker.records());
+        records.filter(|at| self.partitions[at.slot.index()].epoch == at.epoch)
+    }
+
+    fn scan_workers(&self, hung: &BTreeSet<LaneIndex>, survey: &mut Survey) {
+        for at in self.at_workers() {
+            let found = &mut survey.partitions[at.slot.index()];
+            let partition = &self.partitions[at.slot.index()];
+            if found.first_moving.is_none_or(|first| at.offset < first)
+                && !hung.contains(&at.lane)
+                && partition.first_failure(self.lanes.get(at.lane)).is_none()
+            {
+                found.record_progressing(at.offset);
+            }
+        }
+    }
+
+    /// Finds the lanes of hanging calls, and counts the records blocked behind them.
+    fn hung_lanes(
+        &self,
+        hanging: &BTreeSet<(PartitionSlot, Offset)>,
+        survey: &mut Survey,
+    ) -> BTreeSet<LaneIndex> {
+        let mut hung = BTreeSet::new();
+        if hanging.is_empty() {
+            return hung;
+        }
+        let pinned = self.at_workers().map(|at| (at.lane, (at.slot, at.offset)));
+        let in_flight = self
+            .lanes
+            .with_records()
+            .filter(|(_, lane)| lane.in_flight > 0);
+        let in_pools = in_flight.map(|(index, lane)| (index, (lane.slot, lane.first_in_flight)));
+        for (index, record) in pinned.chain(in_pools) {
+            if hanging.contains(&record) {
+                hung.insert(index);
+                survey
+                    .behind_hanging
+                    .insert(record, self.records_behind_first(self.lanes.get(index)));
+            }
+        }
+        hung
+    }
+
+    fn failing_lane(&self, index: LaneIndex) -> Option<FailingLane> {
+        let lane = self.lanes.get(index);
+        let partition = &self.partitions[lane.slot.index()];
+        let failure = partition.first_failure(lane)?;
+        Some(FailingLane {
+            slot: lane.slot,
+            offset: failure.offset,
+            attempt: failure.attempt,
+            since: failure.first_failed_at,
+            error: failure.error.clone(),
+            key: failure.key.clone(),
+            behind: self.records_behind_first(lane),
+            next: match lane.retry_at() {
+                Timestamp::NEVER => NextAttempt::Never,
+                _ if lane.in_flight > 0 && lane.failed_at().is_none() => NextAttempt::Running,
+                due => NextAttempt::Due(due),
+            },
+            policy: self.routes[partition.route.index()].config.retry,
+            similar: 1,
+        })
+    }
+}

@@ -1,0 +1,206 @@
+//! The picker chooses the next lane of a route. Pinned workers, pools and batches only supply capacity.
+//!
+//! | policy | chooses |
+//! |---|---|
+//! | round-robin | partitions in turn, and the ready lanes of each in FIFO order; see [`LaneQueue`] |
+//! | backlog | a partition's oldest record that is in no lane, once it has no ready lane |
+//! | retries | a failed lane like any ready one, but for each, eight more lanes leave the backlog |
+//! | hot lanes | a lane behind its own in-flight records, once per turn of the ready queue |
+//! | [`probes`] | a sample of the ready lanes, while the circuit breaker is half-open |
+//! | [`sequence`], [`merge`] | the lowest offset or timestamp, on a route with sequential dispatch |
+//!
+//! A chosen record starts unless [admission](super::admission) finds a blocker. Its lane then makes way for the next.
+
+pub(crate) mod merge;
+pub(crate) mod probes;
+pub(crate) mod sequence;
+
+use super::admission::{Candidate, TurnLimits, blocker};
+use super::queue::LaneQueue;
+use crate::base::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp};
+use crate::base::work::{Task, TaskRef};
+use crate::parts::rate_limit::{RateLimiter, Whose};
+use crate::parts::start_limit::StartLimit;
+use crate::parts::stats::Stats;
+use crate::parts::timers::Retries;
+use crate::shared::leases::Leases;
+use crate::state::lanes::{Awaits, Blocker, LaneTable, Shed, Waiting};
+use crate::state::partition::Partition;
+use crate::state::route::Route;
+
+/// Handler that chooses the records that start next.
+pub(crate) struct Picker<'a, P> {
+    pub(crate) lanes: &'a mut LaneTable<P>,
+    pub(crate) partitions: &'a mut [Partition<P>],
+    pub(crate) routes: &'a mut [Route<P>],
+    pub(crate) retries: &'a mut Retries,
+    pub(crate) leases: &'a Leases,
+    pub(crate) rate_limiter: &'a mut RateLimiter<P>,
+    pub(crate) start_limit: &'a mut StartLimit,
+    pub(crate) stats: &'a Stats<P>,
+}
+
+impl<P> Picker<'_, P> {
+    #[inline]
+    pub(super) fn queue(&mut self) -> LaneQueue<'_, P> {
+        LaneQueue {
+            lanes: self.lanes,
+            partitions: self.partitions,
+            routes: self.routes,
+            retries: self.retries,
+            leases: self.leases,
+        }
+    }
+
+    /// Returns true if a record that is in no lane yet may start without passing through the ready queue.
+    #[inline]
+    pub(super) fn admits_new(&mut self, route: RouteId, at: TaskRef) -> bool {
+        let turn = TurnLimits {
+            route: &self.routes[route.index()],
+            start_limit: self.start_limit,
+            rate_limiter: self.rate_limiter,
+            stats: self.stats,
+        };
+        blocker(
+            Candidate::New(at),
+            &self.partitions[at.slot.index()],
+            Some(turn),
+        )
+        .is_none()
+    }
+
+    /// Returns what blocks a lane's first record at its turn.
+    #[inline]
+    fn blocker_of(&mut self, index: LaneIndex, now: Timestamp) -> Option<Blocker> {
+        let lane = self.lanes.get_mut(index);
+        let partition = &self.partitions[lane.slot.index()];
+        let turn = TurnLimits {
+            route: &self.routes[partition.route.index()],
+            start_limit: self.start_limit,
+            rate_limiter: self.rate_limiter,
+            stats: self.stats,
+        };
+        blocker(Candidate::Front(lane, now), partition, Some(turn))
+    }
+
+    /// Takes the oldest record of a backlog, if it is that record's turn and nothing blocks it.
+    #[inline]
+    pub(super) fn pop_backlog(&mut self, route: RouteId) -> Option<Task<P>> {
+        let at = self.queue().peek_backlog(route)?;
+        self.admits_new(route, at)
+            .then(|| self.queue().pop_backlog(route))?
+    }
+
+    /// Returns the first lane that may run, without dequeuing it. Blocked lanes found on the way are moved to their
+    /// wait lists.
+    pub(super) fn peek_lane(&mut self, route: RouteId, now: Timestamp) -> Option<LaneIndex> {
+        loop {
+            if self.rate_limiter.delays_all() {
+                return None;
+            }
+            let (slot, index) = self.queue().front(route)?;
+            if self.clear_to_start(route, slot, index, now) {
+                return Some(index);
+            }
+        }
+    }
+
+    /// Returns true if no limit blocks a partition's first ready lane. Otherwise applies that limit.
+    #[inline]
+    pub(super) fn clear_to_start(
+        &mut self,
+        route: RouteId,
+        slot: PartitionSlot,
+        index: LaneIndex,
+        now: Timestamp,
+    ) -> bool {
+        let Some(blocker) = self.blocker_of(index, now) else {
+            return true;
+        };
+        match blocker {
+            Blocker::Shed(reason) => self.shed_front(route, index, reason, now),
+            Blocker::Paused => self.queue().remove_partition(slot),
+            Blocker::RateLimit(until, Whose::Partition) => {
+                self.queue().delay_partition(slot, until);
+                self.rate_limiter.delay_partition(slot, until);
+            }
+            Blocker::RateLimit(until, Whose::Member) => {
+                self.rate_limiter.delay_member(until);
+                self.rate_limiter.serve_after(route, self.routes.len());
+            }
+            _ => self.queue().block_front(slot, blocker),
+        }
+        false
+    }
+
+    /// Sheds the first record of the route's first ready lane. The lane keeps its turn if its next record waits for a call.
+    fn shed_front(&mut self, route: RouteId, index: LaneIndex, reason: Shed, now: Timestamp) {
+        let (lane, state) = (self.lanes.get_mut(index), &mut self.routes[route.index()]);
+        let Some(mut first) = lane.waiting.pop_front() else {
+            return;
+        };
+        let (at, partition) = (first.task.at, &mut self.partitions[lane.slot.index()]);
+        lane.end_backoff();
+        partition.map.record_start(at.offset);
+        self.start_limit.count(&at);
+        let is_dead_letter = reason
+            == Shed::Expired {
+                is_dead_letter: true,
+            }
+            && state.config.dead_letters;
+        if is_dead_letter {
+            first.task.payload =
+                (state.hooks.mark_expired)(first.task.payload, self.stats.wall().millis(now));
+            first.task.at.attempt = at.attempt.saturating_sub(1);
+            first.awaits = Awaits::ExemptDeadLetter;
+            partition.dead_letters_waiting += 1;
+            state.shedding.dead_letters.push(at);
+            lane.waiting.push_front(first);
+        } else {
+            state.shedding.skipped.push((first.task, reason));
+        }
+        if lane.waiting.front().is_none_or(Waiting::is_dead_letter) {
+            state.shedding.unqueued.push(index);
+            self.queue().unqueue_front(at.slot);
+        } else if state.is_sequential() {
+            // A sequence's ready lanes are sorted by their first offset.
+            self.queue().unqueue_front(at.slot);
+            self.queue().enqueue(index, now);
+        }
+    }
+
+    /// Dequeues the next lane that may run. Its partition moves to the end of the route's queue.
+    pub(super) fn next_lane(&mut self, route: RouteId, now: Timestamp) -> Option<LaneIndex> {
+        self.peek_lane(route, now)?;
+        self.queue().pop_front(route)
+    }
+
+    /// Takes the first waiting record of a lane if it may run now. A blocked lane with records in flight joins its wait
+    /// list once they have returned.
+    #[inline]
+    pub(super) fn take_next(&mut self, index: LaneIndex, now: Timestamp) -> Option<Waiting<P>> {
+        match self.blocker_of(index, now) {
+            None => self.lanes.get_mut(index).waiting.pop_front(),
+            Some(_) => None,
+        }
+    }
+
+    /// Returns true if more of a lane may follow its in-flight records to their pinned worker.
+    #[inline]
+    pub(super) fn may_continue(&mut self, route: RouteId, index: LaneIndex) -> bool {
+        let (lane, state) = (self.lanes.get(index), &mut self.routes[route.index()]);
+        state.pipelines_lanes()
+            && lane.may_continue(self.partitions[lane.slot.index()].epoch)
+            && !lane.waiting.is_empty()
+            && !self.leases.is_stopping()
+            && state.may_continue_at(lane.worker)
+    }
+
+    /// Ends the rate-limit delays that are over at `now`. Delays of single lanes end with the retry timers.
+    pub(crate) fn end_rate_limit_delays(&mut self, now: Timestamp) {
+        self.rate_limiter.end_member_delay(now);
+        while let Some((slot, until)) = self.rate_limiter.pop_due_partition(now) {
+            self.queue().end_partition_delay(slot, until);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Chooses the record of the next probe.
+//!
+//! The head of the queue is the worst choice: if bad records opened the breaker, more of them are there. So probes
+//! alternate between the lane with the newest record and positions spread over all ready lanes of the route. Most
+//! probes sample only lanes that have never failed. The others sample all lanes, so that a good lane which failed
+//! during an outage is reached too.
+//!
+//! With sequential dispatch, the chosen lane passes only failed lanes. An earlier record that has never failed becomes
+//! the probe instead.
+
+use super::Picker;
+use crate::base::circuit::CircuitState;
+use crate::base::ids::{LaneIndex, RouteId, Timestamp};
+use crate::base::mutant::{Mutant, mutated};
+use crate::parts::circuit::sampler::ProbeCandidates;
+use crate::parts::circuit::{Circuit, EARLY_PROBE_INTERVAL};
+use crate::state::route::queue::QueuePosition;
+
+/// 2^32 divided by the golden ratio. Its multiples modulo 2^32 are evenly spread, however many are taken (a
+/// low-discrepancy sequence).
+const GOLDEN_RATIO_STEP: u32 = 0x9e37_79b9;
+
+impl<P> Picker<'_, P> {
+    /// Half-opens the route's breaker if a probe is due. Returns its new state if that is an early probe.
+    pub(crate) fn probe_if_due(&mut self, route: RouteId, now: Timestamp) -> Option<CircuitState> {
+        let circuit = self.routes[route.index()].circuit.as_mut();
+        let circuit = circuit.filter(|circuit| circuit.next() <= now)?;
+        if circuit.next_scheduled_probe() <= now {
+            circuit.begin_scheduled_probes(now);
+            return None;
+        }
+        let found = self.promote_probe(route, ProbeCandidates::NeverFailed);
+        let circuit = self.routes[route.index()].circuit.as_mut()?;
+        match found {
+            true => circuit.begin_early_probe(now),
+            false => circuit.schedule_early_probe(EARLY_PROBE_INTERVAL, now),
+        }
+        found.then(|| circuit.state())
+    }
+
+    /// Chooses the record of the route's next probe, if one may begin.
+    #[inline]
+    pub(crate) fn choose_probe(&mut self, route: RouteId) {
+        let circuit = self.routes[route.index()].circuit.as_ref();
+        let Some(candidates) = circuit.and_then(Circuit::probe_candidates) else {
+            return;
+        };
+        let found = self.promote_probe(route, candidates)
+            || self.promote_probe(route, ProbeCandidates::All);
+        if let Some(circuit) = &mut self.routes[route.index()].circuit {
+            circuit.set_probe_chosen(found);
+        }
+    }
+
+    /// Moves a candidate to the head of the route's queue, where dispatch takes it next. Returns false if there is
+    /// none.
+    ///
+    /// The cost is linear in the route's ready lanes.
+    fn promote_probe(&mut self, route: RouteId, candidates: ProbeCandidates) -> bool {
+        let Some(circuit) = &mut self.routes[route.index()].circuit else {
+            return false;
+        };
+        let count = *circuit.sampler.count(candidates);
+        let Some((position, lane)) = self.sample(route, candidates, count) else {
+            return false;
+        };
+        let state = &mut self.routes[route.index()];
+        match &mut state.sequencing {
+            Some(sequencing) if !mutated(Mutant::ProbeOvertakesSequence) => {
+                sequencing.probe = Some(lane);
+            }
+            _ => state.queue.promote(self.partitions, position),
+        }
+        if let Some(circuit) = &mut state.circuit {
+            *circuit.sampler.count(candidates) = count.wrapping_add(1);
+        }
+        true
+    }
+
+    /// Returns the lane to use for probe number `count`, and its queue position.
+    fn sample(
+        &self,
+        route: RouteId,
+        candidates: ProbeCandidates,
+        count: u32,
+    ) -> Option<(QueuePosition, LaneIndex)> {
+        let queue = &self.routes[route.index()].queue;
+        let ready = queue.ready_lanes(self.partitions, |partition| !partition.paused_by_user);
+        let ready = ready.map(|(position, index)| ((position, index), self.lanes.get(index)));
+        let mut ready = ready
+            .filter(|(_, lane)| candidates == ProbeCandidates::All || lane.failures.is_empty());
+        let chosen = if count % 2 == 0 {
+            ready.max_by_key(|(_, lane)| lane.last_arrival)
+        } else {
+            let fraction = u64::from((count / 2 + 1).wrapping_mul(GOLDEN_RATIO_STEP));
+            let position = (ready.clone().count() as u64 * fraction) >> 32;
+            ready.nth(position as usize)
+        };
+        chosen.map(|(found, _)| found)
+    }
+}

@@ -1,0 +1,323 @@
+//! The queue of ready lanes and the wait lists: where a lane is kept while it has nothing in flight.
+//!
+//! The ready queue has two levels. A `RouteQueue` serves partitions round-robin, and each `PartitionQueue` serves its lanes in
+//! FIFO order, and then takes more from the partition's [backlog](crate::parts::backlog). With
+//! [sequential dispatch](super::picker::sequence), ready lanes are sorted by offset instead.
+//!
+//! | a lane with this [`Blocker`] | is in | and is queued again by |
+//! |---|---|---|
+//! | none | its partition's ready queue | |
+//! | one that ends at a time | the [`Retries`] timers | `Core::tick` |
+//! | `HoleMap` | its partition's wait list, by offset | a completion or commit that shortens the hole map |
+//! | `StartLimit` | its partition's wait list | a raised or refunded start limit |
+//! | `Causes` | no list | the causal gate |
+
+use keyway_offsets::Offset;
+
+use super::admission::{Candidate, blocker};
+use crate::base::ids::{LaneId, LaneIndex, PartitionSlot, RouteId, Timestamp};
+use crate::base::mutant::{Mutant, mutated};
+use crate::base::work::{Task, TaskRef};
+use crate::parts::timers::Retries;
+use crate::shared::leases::Leases;
+use crate::state::lanes::{Awaits, Blocker, LaneState, LaneTable, Waiting};
+use crate::state::partition::Partition;
+use crate::state::route::Route;
+
+/// The number of lanes that leave the backlog for each retry that starts. Failing lanes may be ready again and again,
+/// and this limits them to a ninth of the calls while other records wait.
+const NEW_LANES_PER_RETRY: usize = 8;
+
+/// Handler that moves lanes between the ready queue, the wait lists and the timers.
+pub(crate) struct LaneQueue<'a, P> {
+    pub(crate) lanes: &'a mut LaneTable<P>,
+    pub(crate) partitions: &'a mut [Partition<P>],
+    pub(crate) routes: &'a mut [Route<P>],
+    pub(crate) retries: &'a mut Retries,
+    pub(crate) leases: &'a Leases,
+}
+
+impl<P> LaneQueue<'_, P> {
+    /// Puts a lane that has nothing in flight into the ready queue, or where it waits. An empty lane is removed.
+    ///
+    /// If a dead letter is due at the lane's front, the lane is not queued: that record is returned, to be written.
+    #[inline]
+    pub(crate) fn enqueue(&mut self, index: LaneIndex, now: Timestamp) -> Option<Waiting<P>> {
+        let lane = self.lanes.get_mut(index);
+        debug_assert!(lane.in_flight == 0);
+        let (slot, Some(offset)) = (lane.slot, lane.front()) else {
+            self.lanes.remove(index);
+            return None;
+        };
+        let partition = &mut self.partitions[slot.index()];
+        let blocker = blocker(Candidate::Front(lane, now), partition, None);
+        if blocker == Some(Blocker::DeadLetter) && !self.leases.is_stopping() {
+            lane.state = LaneState::Unqueued;
+            return lane.waiting.pop_front();
+        } else if let Some(blocker) = blocker.filter(|blocker| *blocker != Blocker::DeadLetter) {
+            self.block(index, blocker);
+        } else {
+            lane.state = LaneState::Ready;
+            let ready = &mut partition.queue.ready;
+            match self.routes[partition.route.index()].is_sequential()
+                && !mutated(Mutant::ReadyLanesUnsorted)
+            {
+                true => ready.insert(
+                    ready.partition_point(|other| self.lanes.get(*other).front() < Some(offset)),
+                    index,
+                ),
+                false => ready.push_back(index),
+            }
+            self.queue_partition(slot);
+        }
+        None
+    }
+
+    /// Removes a lane with nothing in flight from its queue, so that records can be prepended. Retry and rate-limit
+    /// timers stay: they check the lane's state when they fire.
+    pub(crate) fn unqueue(&mut self, index: LaneIndex) {
+        let lane = self.lanes.get_mut(index);
+        let slot = lane.slot;
+        let queue = &mut self.partitions[slot.index()].queue;
+        match std::mem::replace(&mut lane.state, LaneState::Unqueued) {
+            LaneState::Ready => queue.ready.retain(|ready| *ready != index),
+            LaneState::Blocked(Blocker::HoleMap) => {
+                queue.blocked_by_map.retain(|_, waits| *waits != index);
+            }
+            LaneState::Blocked(Blocker::StartLimit) => {
+                queue.start_limited.retain(|waits| *waits != index);
+            }
+            LaneState::Unqueued | LaneState::Blocked(_) => {}
+        }
+        // The backlog may have waited behind this lane.
+        self.queue_partition(slot);
+    }
+
+    /// Adds a partition with ready lanes or a backlog to its route's queue, unless it is paused by the user or
+    /// rate-limited.
+    #[inline]
+    pub(crate) fn queue_partition(&mut self, slot: PartitionSlot) {
+        let partition = &mut self.partitions[slot.index()];
+        if !partition.queue.in_route_queue && partition.wants_turn() {
+            partition.queue.in_route_queue = true;
+            self.routes[partition.route.index()]
+                .queue
+                .slots
+                .push_back(slot);
+        }
+    }
+
+    /// Removes a partition from its route's queue.
+    pub(crate) fn remove_partition(&mut self, slot: PartitionSlot) {
+        let partition = &mut self.partitions[slot.index()];
+        if std::mem::take(&mut partition.queue.in_route_queue) {
+            let queue = &mut self.routes[partition.route.index()].queue;
+            if let Some(position) = queue.slots.iter().position(|queued| *queued == slot) {
+                queue.slots.remove(position);
+            }
+        }
+    }
+
+    /// Returns the route's first ready lane and its partition. Partitions found on the way that are paused by the user,
+    /// or have no ready lane, are removed from the queue.
+    #[inline]
+    pub(super) fn front(&mut self, route: RouteId) -> Option<(PartitionSlot, LaneIndex)> {
+        loop {
+            let slot = *self.routes[route.index()].queue.slots.front()?;
+            self.assign_lanes(slot, 1);
+            let partition = &mut self.partitions[slot.index()];
+            let is_paused = partition.paused_by_user && !mutated(Mutant::PauseIgnored);
+            if let Some(index) = partition.queue.ready.front().filter(|_| !is_paused) {
+                return Some((slot, *index));
+            }
+            partition.queue.in_route_queue = false;
+            self.routes[route.index()].queue.slots.pop_front();
+        }
+    }
+
+    /// Dequeues the lane that [`Self::front`] returned. Its partition moves to the end of the route's queue.
+    #[inline]
+    pub(super) fn pop_front(&mut self, route: RouteId) -> Option<LaneIndex> {
+        let queue = &mut self.routes[route.index()].queue;
+        let slot = queue.pop()?;
+        let partition = &mut self.partitions[slot.index()];
+        let index = partition.queue.ready.pop_front()?;
+        let ready = partition.queue.ready.len();
+        match ready > 0 || partition.may_advance_backlog() {
+            true => queue.slots.push_back(slot),
+            false => partition.queue.in_route_queue = false,
+        }
+        let lane = self.lanes.get_mut(index);
+        lane.state = LaneState::Unqueued;
+        if !lane.failures.is_empty() {
+            self.assign_lanes(slot, ready + NEW_LANES_PER_RETRY);
+        } else if partition.deferred.contains(lane.id) {
+            // Deferred keys bypass the backlog, and could keep it waiting for as long as they have records.
+            self.assign_lanes(slot, ready + 1);
+        }
+        Some(index)
+    }
+
+    /// Moves a partition's first ready lane to the wait list or timer for `blocker`. The partition keeps its position
+    /// in the route's queue.
+    pub(super) fn block_front(&mut self, slot: PartitionSlot, blocker: Blocker) {
+        if let Some(index) = self.partitions[slot.index()].queue.ready.pop_front() {
+            self.block(index, blocker);
+        }
+    }
+
+    fn block(&mut self, index: LaneIndex, blocker: Blocker) {
+        let lane = self.lanes.get_mut(index);
+        let queue = &mut self.partitions[lane.slot.index()].queue;
+        lane.state = LaneState::Blocked(blocker);
+        match (blocker, blocker.until()) {
+            (_, Some(until)) => self.retries.push(until, index),
+            (Blocker::HoleMap, _) => queue.blocked_by_map.extend(lane.front().zip(Some(index))),
+            (Blocker::StartLimit, _) => queue.start_limited.push(index),
+            _ => {}
+        }
+    }
+
+    /// Removes a partition's first ready lane from the queue. The partition keeps its position in the route's queue.
+    pub(super) fn unqueue_front(&mut self, slot: PartitionSlot) {
+        if let Some(index) = self.partitions[slot.index()].queue.ready.pop_front() {
+            self.lanes.get_mut(index).state = LaneState::Unqueued;
+        }
+    }
+
+    /// Takes a partition out of its route's queue for a rate-limit delay.
+    pub(super) fn delay_partition(&mut self, slot: PartitionSlot, until: Timestamp) {
+        self.partitions[slot.index()].queue.rate_limited_until = Some(until);
+        self.remove_partition(slot);
+    }
+
+    /// Queues a partition whose rate-limit delay ended at `until`. Ignores timers of assignments that have ended.
+    pub(super) fn end_partition_delay(&mut self, slot: PartitionSlot, until: Timestamp) {
+        let queue = &mut self.partitions[slot.index()].queue;
+        if queue.rate_limited_until == Some(until) {
+            queue.rate_limited_until = None;
+            self.queue_partition(slot);
+        }
+    }
+
+    /// Removes and returns the partition's next lane that the hole map no longer blocks.
+    pub(crate) fn next_unblocked_by_map(&mut self, slot: PartitionSlot) -> Option<LaneIndex> {
+        let partition = &mut self.partitions[slot.index()];
+        let offset = *partition.queue.blocked_by_map.first_key_value()?.0;
+        if !partition.hole_map_allows(offset) {
+            return None;
+        }
+        partition.queue.blocked_by_map.remove(&offset)
+    }
+
+    /// Returns the next lane whose retry or rate-limit delay has ended.
+    pub(crate) fn next_due_lane(&mut self, now: Timestamp) -> Option<LaneIndex> {
+        while let Some((due, index)) = self.retries.pop_due(now) {
+            // Timers of lanes that ended with their assignment are still in the heap.
+            if matches!(self.lanes.get(index).state, LaneState::Blocked(blocker) if blocker.until() == Some(due))
+            {
+                return Some(index);
+            }
+        }
+        None
+    }
+}
+
+// The backlog. These methods must not be called while a result is being applied, since its lane may then look empty.
+impl<P> LaneQueue<'_, P> {
+    /// Moves records from a partition's backlog to their lanes, until `ready` lanes are ready.
+    #[inline]
+    fn assign_lanes(&mut self, slot: PartitionSlot, ready: usize) {
+        while self.partitions[slot.index()].queue.ready.len() < ready
+            && self.partitions[slot.index()].may_advance_backlog()
+        {
+            self.assign_oldest(slot);
+        }
+    }
+
+    /// Moves a partition's whole backlog to the lanes.
+    pub(crate) fn assign_backlog(&mut self, slot: PartitionSlot) {
+        while !self.partitions[slot.index()].backlog.is_empty() {
+            self.assign_oldest(slot);
+        }
+    }
+
+    /// Moves the records of these lanes from a partition's backlog to them.
+    pub(crate) fn assign_backlog_of(&mut self, slot: PartitionSlot, lanes: &[LaneId]) {
+        for (id, mut task) in self.partitions[slot.index()].backlog.take_lanes(lanes) {
+            task.at.lane = self.lanes.get_or_insert(id, slot);
+            self.add_to_lane(task);
+        }
+    }
+
+    /// Moves backlogs to the lanes until one of the route's partitions has `lanes` ready lanes.
+    pub(crate) fn assign_lanes_of_route(&mut self, route: RouteId, lanes: usize) {
+        for position in 0..self.routes[route.index()].queue.len() {
+            let slot = self.routes[route.index()].queue.slots[position];
+            self.assign_lanes(slot, lanes);
+            if self.partitions[slot.index()].queue.ready.len() >= lanes {
+                return;
+            }
+        }
+    }
+
+    #[inline]
+    fn assign_oldest(&mut self, slot: PartitionSlot) {
+        if let Some(task) = self.take_oldest(slot) {
+            self.add_to_lane(task);
+        }
+    }
+
+    /// Returns the oldest record in the backlog of the route's first partition, if it is that record's turn.
+    #[inline]
+    pub(super) fn peek_backlog(&self, route: RouteId) -> Option<TaskRef> {
+        let partition = &self.partitions[self.routes[route.index()].queue.slots.front()?.index()];
+        let oldest = partition.backlog.front()?;
+        (!partition.queue.has_ready_lanes() && partition.may_advance_backlog()).then_some(oldest.at)
+    }
+
+    /// Takes the record that [`Self::peek_backlog`] returned. The caller dispatches it, which saves queuing it, or else
+    /// calls [`Self::add_to_lane`].
+    #[inline]
+    pub(super) fn pop_backlog(&mut self, route: RouteId) -> Option<Task<P>> {
+        let slot = self.routes[route.index()].queue.pop()?;
+        self.partitions[slot.index()].queue.in_route_queue = false;
+        let task = self.take_oldest(slot);
+        self.queue_partition(slot);
+        task
+    }
+
+    #[inline]
+    pub(super) fn take_oldest(&mut self, slot: PartitionSlot) -> Option<Task<P>> {
+        let (id, mut task) = self.partitions[slot.index()].backlog.pop()?;
+        task.at.lane = self.lanes.get_or_insert(id, slot);
+        Some(task)
+    }
+
+    /// Appends a record from the backlog to its lane.
+    #[inline]
+    pub(crate) fn add_to_lane(&mut self, task: Task<P>) {
+        let (at, index) = (task.at, task.at.lane);
+        if self
+            .lanes
+            .get_mut(index)
+            .append(Waiting::new(task, Awaits::CALL))
+        {
+            // A new lane has neither a retry delay nor a dead letter.
+            self.enqueue(index, Timestamp::ZERO);
+        } else if self.lanes.get(index).waiting.len() == 1 {
+            self.record_waiting(at.slot, at.offset, index);
+        }
+    }
+
+    /// Records that a record has become the next one of a lane that may be in flight, and so in no queue.
+    #[inline]
+    pub(crate) fn record_waiting(&mut self, slot: PartitionSlot, offset: Offset, index: LaneIndex) {
+        let partition = &mut self.partitions[slot.index()];
+        if self.routes[partition.route.index()].is_sequential()
+            && self.lanes.get(index).in_flight > 0
+        {
+            partition.sequence.record_waiting(offset, index);
+        }
+    }
+}

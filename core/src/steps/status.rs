@@ -1,0 +1,86 @@
+//! Builds the status of partitions from their state and their lanes.
+
+use crate::base::ids::PartitionSlot;
+use crate::base::status::PartitionStatus;
+use crate::state::lanes::{Blocker, LaneState, LaneTable, Waiting};
+use crate::state::partition::{Partition, Phase};
+
+/// The numbers of lanes in the states that a [`Status`](crate::Status) reports.
+pub(crate) struct LaneCounts {
+    /// Per partition, the number of lanes blocked by an attempt from a previous assignment.
+    stale: Vec<usize>,
+    /// Per partition, the number of lanes that the rate limiter delays.
+    rate_limited: Vec<usize>,
+    pub(crate) retries: usize,
+    pub(crate) delayed: usize,
+    pub(crate) retries_due: usize,
+}
+
+impl LaneCounts {
+    pub(crate) fn new<P>(lanes: &LaneTable<P>, partitions: &[Partition<P>]) -> Self {
+        let mut stale = vec![0; partitions.len()];
+        let mut rate_limited = vec![0; partitions.len()];
+        let (mut retries, mut retries_due, mut delayed) = (0, 0, 0);
+        let is_retry = |waiting: &Waiting<P>| waiting.task.at.attempt > 1;
+        for (_, lane) in lanes.with_records() {
+            match lane.state {
+                LaneState::Blocked(Blocker::RateLimit(..)) => rate_limited[lane.slot.index()] += 1,
+                LaneState::Blocked(Blocker::Backoff(_) | Blocker::OnHold) => retries += 1,
+                LaneState::Blocked(Blocker::Postponed(_) | Blocker::Delay(_)) => delayed += 1,
+                LaneState::Ready => {
+                    retries_due += usize::from(lane.waiting.front().is_some_and(is_retry));
+                }
+                _ => {}
+            }
+            let epoch = partitions[lane.slot.index()].epoch;
+            if lane.in_flight > 0 && lane.in_flight_epoch != epoch {
+                stale[lane.slot.index()] += 1;
+            }
+        }
+        Self {
+            stale,
+            rate_limited,
+            retries,
+            delayed,
+            retries_due,
+        }
+    }
+}
+
+impl PartitionStatus {
+    pub(crate) fn new<P>(
+        slot: PartitionSlot,
+        partition: &Partition<P>,
+        counts: &LaneCounts,
+        max_keys: usize,
+    ) -> Self {
+        Self {
+            slot,
+            route: partition.route,
+            committed: partition.committed_offset,
+            map: partition.progress().clipped(),
+            deferred: partition.deferred_status(max_keys),
+            next: partition.tracker.next().get(),
+            buffered: partition.buffered.records(),
+            buffered_bytes: partition.buffered.bytes(),
+            running: partition.in_flight,
+            on_hold: partition.on_hold,
+            sends_out: partition.outputs_in_flight,
+            letters_out: partition.dead_letters_in_flight,
+            letters_waiting: partition.dead_letters_waiting,
+            paused: partition.paused,
+            paused_by_delay: partition.delayed_until.is_some(),
+            paused_by_user: partition.paused_by_user,
+            lanes_paced: counts.rate_limited[slot.index()],
+            paced: partition.queue.is_rate_limited(),
+            revoking: partition.phase == Phase::Revoking,
+            blocked_by_map: partition.map.over_threshold,
+            lanes_behind_map: partition.queue.lanes_behind_map(),
+            map_chars: partition.map.chars,
+            dirty: partition.is_dirty(),
+            uncommitted_since: partition.committed.uncommitted_since(),
+            commit_denied: partition.committed.is_denied(),
+            stale_lanes: counts.stale[slot.index()],
+        }
+    }
+}
