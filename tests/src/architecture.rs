@@ -47,10 +47,12 @@ const CLI: Layers = &[
     ],
 ];
 
+const CORE: Layers = &[&["base"], &["parts", "shared"], &["state"], &["steps"], &["core"]];
+
 /// Beyond this many files, nobody can see all the code that touches a type's fields.
 const MAX_FILES_PER_TYPE: usize = 10;
 
-/// A source file without its comments and `#[cfg(test)]` items.
+/// A source file without its comments and its `#[cfg(test)]` and `#[cfg(doc)]` items.
 struct Source {
     /// The module path below the crate root.
     module: Vec<String>,
@@ -120,7 +122,7 @@ fn ends_item(token: &TokenTree) -> bool {
 fn without_tests(stream: TokenStream) -> Vec<TokenTree> {
     let (mut tokens, mut kept) = (stream.into_iter(), Vec::new());
     while let Some(token) = tokens.next() {
-        match token.to_string().replace(' ', "") == "[cfg(test)]" {
+        match ["[cfg(test)]", "[cfg(doc)]"].contains(&token.to_string().replace(' ', "").as_str()) {
             true => drop(tokens.find(ends_item)),
             false => kept.push(token),
         }
@@ -171,10 +173,12 @@ fn self_type(header: &[TokenTree]) -> Option<String> {
 
 /// Reads the non-test sources of the crate in this folder of the workspace.
 fn sources(folder: &str) -> Vec<Source> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("..")
-        .join(folder)
-        .join("src");
+    sources_below(&format!("{folder}/src"), str::to_owned)
+}
+
+/// Reads the non-test sources below this folder of the workspace, each after a `change` to its text.
+fn sources_below(folder: &str, change: impl Fn(&str) -> String) -> Vec<Source> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder);
     let (mut pending, mut sources) = (vec![root.clone()], Vec::new());
     while let Some(path) = pending.pop() {
         if path.is_dir() {
@@ -184,7 +188,7 @@ fn sources(folder: &str) -> Vec<Source> {
             let text = fs::read_to_string(&path).expect("a readable file");
             sources.push(Source::parse(
                 path.strip_prefix(&root).expect("below the root"),
-                &text,
+                &change(&text),
             ));
         }
     }
@@ -214,6 +218,22 @@ fn violations(sources: &[Source], layers: Layers) -> Vec<String> {
     violations
 }
 
+/// Returns the top-level modules that are in an import cycle, or import one.
+fn cyclic_modules(sources: &[Source]) -> Vec<String> {
+    let mut imports = BTreeMap::<_, BTreeSet<_>>::new();
+    for source in sources {
+        let others = source.imports().into_iter().filter(|name| *name != source.module[0]);
+        imports.entry(source.module[0].clone()).or_default().extend(others);
+    }
+    loop {
+        let remaining = BTreeSet::from_iter(imports.keys().cloned());
+        imports.retain(|_, names| !names.is_disjoint(&remaining));
+        if imports.len() == remaining.len() {
+            return Vec::from_iter(remaining);
+        }
+    }
+}
+
 const ADVICE: &str =
     "move the item down, pass it in, or import it by its module path: see CONTRIBUTING.md";
 
@@ -225,6 +245,29 @@ fn engine_imports_point_down() {
 #[test]
 fn cli_imports_point_down() {
     assert_eq!(violations(&sources("cli"), CLI), [""; 0], "{ADVICE}");
+}
+
+#[test]
+fn core_imports_point_down() {
+    assert_eq!(violations(&sources("core"), CORE), [""; 0], "{ADVICE}");
+}
+
+#[test]
+fn core_layers_have_no_cycles() {
+    for layer in CORE.concat() {
+        // Treat the layer as a crate of its own.
+        let as_root = |text: &str| text.replace("crate::", "other::").replace(&format!("other::{layer}::"), "crate::");
+        let sources = sources_below(&format!("core/src/{layer}"), as_root);
+        assert_eq!(cyclic_modules(&sources), [""; 0], "{layer}: {ADVICE}");
+    }
+}
+
+#[test]
+fn cycles_are_found() {
+    let files = [("a.rs", "use super::b::B;"), ("b/c.rs", "use crate::{a::A, d::D};"), ("d.rs", "use std::fmt;")];
+    let sources = files.map(|(path, text)| Source::parse(Path::new(path), text));
+    assert_eq!(cyclic_modules(&sources), ["a", "b"]);
+    assert_eq!(cyclic_modules(&sources[1..]), [""; 0]);
 }
 
 #[test]
