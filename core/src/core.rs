@@ -54,6 +54,7 @@ use crate::state::lanes::LaneTable;
 use crate::state::membership::MembershipLease;
 use crate::state::partition::Partition;
 use crate::state::route::Route;
+use crate::steps::admission::TurnLimits;
 use crate::steps::back_pressure::BackPressure;
 use crate::steps::breaker::BreakerHandler;
 use crate::steps::commits::CommitHandler;
@@ -244,9 +245,11 @@ impl<P, G> Core<P, G> {
                 routes: &mut self.routes,
                 retries: &mut self.retries,
                 leases: &self.leases,
-                rate_limiter: &mut self.rate_limiter,
-                start_limit: &mut self.start_limit,
-                stats: &self.stats,
+                limits: TurnLimits {
+                    rate_limiter: &mut self.rate_limiter,
+                    start_limit: &mut self.start_limit,
+                    stats: &self.stats,
+                },
             },
             buffers: &mut self.buffers,
             outputs: &mut self.outputs,

@@ -122,10 +122,11 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.awaiting_causes.insert((slot, task.at.offset), index);
         }
         let route = self.partitions[slot.index()].route;
-        if !awaiting_causes && fast_path && self.dispatcher().try_fast_path(route, index, &task) {
-            let worker = self.lanes.get(index).worker;
-            self.routes[route.index()].assign(worker, task);
-            return false;
+        if !awaiting_causes && fast_path {
+            if let Some(worker) = self.dispatcher().fast_path_worker(route, task.at) {
+                self.dispatcher().start_at(route, worker, task);
+                return false;
+            }
         }
         let awaits = if awaiting_causes {
             Awaits::Causes

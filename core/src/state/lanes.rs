@@ -189,9 +189,9 @@ impl<P> Lane<P> {
         is_first
     }
 
-    /// Returns true if a new record may be dispatched directly behind the lane's in-flight records.
-    pub(crate) fn may_append(&self, epoch: Epoch) -> bool {
-        self.may_continue(epoch) && self.waiting.is_empty()
+    /// Returns true if a new record may be dispatched at once: none waits, and it may follow any that are in flight.
+    pub(crate) fn accepts_new(&self, epoch: Epoch) -> bool {
+        self.waiting.is_empty() && (self.in_flight == 0 || self.may_continue(epoch))
     }
 
     /// Returns true if the lane's waiting records may be dispatched behind its in-flight records.

@@ -23,8 +23,7 @@ pub(crate) enum Candidate<'a, P> {
 
 /// The limits that may change while a lane is ready, and so are checked only at its turn.
 pub(crate) struct TurnLimits<'a, P> {
-    pub(crate) route: &'a Route<P>,
-    pub(crate) start_limit: &'a StartLimit,
+    pub(crate) start_limit: &'a mut StartLimit,
     pub(crate) rate_limiter: &'a mut RateLimiter<P>,
     pub(crate) stats: &'a Stats<P>,
 }
@@ -36,7 +35,7 @@ pub(crate) struct TurnLimits<'a, P> {
 pub(crate) fn blocker<P>(
     candidate: Candidate<'_, P>,
     partition: &Partition<P>,
-    turn: Option<TurnLimits<'_, P>>,
+    turn: Option<(&Route<P>, &mut TurnLimits<'_, P>)>,
 ) -> Option<Blocker> {
     let at = match &candidate {
         Candidate::New(at) => *at,
@@ -60,20 +59,15 @@ pub(crate) fn blocker<P>(
     if !partition.hole_map_allows(at.offset) {
         return Some(Blocker::HoleMap);
     }
-    let TurnLimits {
-        route,
-        start_limit,
-        rate_limiter,
-        stats,
-    } = turn?;
+    let (route, limits) = turn?;
     if partition.paused_by_user && !mutated(Mutant::PauseIgnored) {
         return Some(Blocker::Paused);
     }
-    if !start_limit.allows(&at) {
+    if !limits.start_limit.allows(&at) {
         return Some(Blocker::StartLimit);
     }
     // No path checks what follows unless the route is metered, so a limit that is missing there has no effect at all.
-    if !is_metered(route, rate_limiter) {
+    if !is_metered(route, limits.rate_limiter) {
         return None;
     }
     let Candidate::Front(lane, now) = candidate else {
@@ -81,12 +75,15 @@ pub(crate) fn blocker<P>(
     };
     let is_unchecked = lane.in_flight > 0 && mutated(Mutant::QueuedRecordUnchecked);
     if route.shedding.is_enabled() && !is_unchecked {
-        if let Some(blocker) = route.shedding.blocker(lane, &route.hooks, stats, now) {
+        if let Some(blocker) = route
+            .shedding
+            .blocker(lane, &route.hooks, limits.stats, now)
+        {
             return Some(blocker);
         }
     }
     // A permit is for this moment, so its record must be able to start.
-    if !rate_limiter.is_enabled() || !route.accepts_more() {
+    if !limits.rate_limiter.is_enabled() || !route.accepts_more() {
         return None;
     }
     let Waiting {
@@ -97,7 +94,7 @@ pub(crate) fn blocker<P>(
     else {
         return None;
     };
-    match rate_limiter.admit(task, passed_limits, now) {
+    match limits.rate_limiter.admit(task, passed_limits, now) {
         Turn::Start => None,
         Turn::Wait { until, whose, .. } => Some(Blocker::RateLimit(until, whose)),
     }

@@ -20,7 +20,8 @@ use crate::base::work::{Task, TaskRef, Work};
 use crate::parts::buffers::Buffers;
 use crate::parts::outputs::Outputs;
 use crate::parts::task_vectors::TaskVectors;
-use crate::state::lanes::{Blocker, LaneState};
+use crate::state::lanes::{Blocker, Lane, LaneState};
+use crate::state::route::Route;
 
 /// Handler that finds capacity for the records that its picker chooses, and starts them.
 pub(crate) struct Dispatcher<'a, P, G> {
@@ -34,53 +35,49 @@ pub(crate) struct Dispatcher<'a, P, G> {
 }
 
 impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
-    /// Returns true if new records of the route may bypass the ready queue, through [`Self::try_fast_path`].
+    /// Returns true if new records of the route may bypass the ready queue, through [`Self::fast_path_worker`].
     pub(crate) fn has_fast_path(&mut self, route: RouteId) -> bool {
         // When records have outputs, the output capacity is checked for each record.
         let has_capacity = !self.outputs.are_recently_produced() && self.outputs.have_capacity();
-        self.picker.routes[route.index()].pipelines_lanes()
-            && has_capacity
-            && !self.picker.leases.is_halted()
+        self.route(route).pipelines_lanes() && has_capacity && !self.picker.leases.is_halted()
     }
 
-    /// Fast path: dispatches a record without queuing it in the core, either behind its lane's records at their worker
-    /// or as a new lane on a worker with capacity. If this returns true, the caller gives the task to the lane's
-    /// worker.
+    /// The fast path: returns the worker at which a new record can start without being queued in the core. That is the one
+    /// with its lane's records in flight, or any with capacity for a new lane.
     #[inline]
-    pub(crate) fn try_fast_path(
-        &mut self,
-        route: RouteId,
-        index: LaneIndex,
-        task: &Task<P>,
-    ) -> bool {
-        if !self.picker.admits_new(route, task.at) {
-            return false;
+    pub(crate) fn fast_path_worker(&mut self, route: RouteId, at: TaskRef) -> Option<WorkerIndex> {
+        if !self.picker.admits_new(route, at) {
+            return None;
         }
-        let lane = self.picker.lanes.get(index);
-        let worker = if lane.in_flight > 0 {
-            if !lane.may_append(task.at.epoch)
-                || self.picker.routes[route.index()].capacity(lane.worker) == 0
-            {
-                return false;
-            }
-            lane.worker
-        } else {
-            if !lane.waiting.is_empty() {
-                return false;
-            }
-            let Some(worker) = self.picker.routes[route.index()].choose_worker() else {
-                return false;
-            };
-            worker
-        };
-        self.mark_in_flight(index, worker, &task.at);
-        true
+        let (lane, state) = (
+            self.picker.lanes.get(at.lane),
+            &mut self.picker.routes[route.index()],
+        );
+        match lane.in_flight {
+            _ if !lane.accepts_new(at.epoch) => None,
+            0 => state.choose_worker(),
+            _ => (state.capacity(lane.worker) > 0).then_some(lane.worker),
+        }
+    }
+
+    /// Starts a record at a pinned worker.
+    #[inline]
+    pub(crate) fn start_at(&mut self, route: RouteId, worker: WorkerIndex, task: Task<P>) {
+        self.mark_in_flight(worker, &task.at);
+        self.route(route).record_start(std::slice::from_ref(&task));
+        self.route(route).assign(worker, task);
+    }
+
+    #[inline]
+    fn route(&mut self, route: RouteId) -> &mut Route<P> {
+        &mut self.picker.routes[route.index()]
     }
 
     /// Dispatches ready records while the route's workers have capacity. Not for routes with batches.
     pub(crate) fn fill_workers(&mut self, route: RouteId, now: Timestamp) {
-        match self.picker.routes[route.index()].config.shape {
-            Shape::Pinned { .. } if self.picker.routes[route.index()].is_sequential() => {
+        let shape = self.route(route).config.shape;
+        match shape {
+            Shape::Pinned { .. } if self.route(route).is_sequential() => {
                 self.fill_sequentially(route, now);
             }
             Shape::Pinned { .. } => self.fill_pinned(route, now),
@@ -91,12 +88,10 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     fn fill_pinned(&mut self, route: RouteId, now: Timestamp) {
         while self.may_start_call(route) {
             if let Some(task) = self.picker.pop_backlog(route) {
-                match self.may_queue_outputs() && self.try_fast_path(route, task.at.lane, &task) {
-                    true => {
-                        self.picker.routes[route.index()]
-                            .assign(self.picker.lanes.get(task.at.lane).worker, task);
-                    }
-                    false => self.picker.queue().add_to_lane(task),
+                let may_queue = self.may_queue_outputs();
+                match may_queue.then(|| self.fast_path_worker(route, task.at)) {
+                    Some(Some(worker)) => self.start_at(route, worker, task),
+                    _ => self.picker.queue().add_to_lane(task),
                 }
                 continue;
             }
@@ -117,8 +112,8 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     #[inline]
     pub(super) fn choose_worker(&mut self, route: RouteId, records: usize) -> Option<WorkerIndex> {
         match self.may_queue_outputs() {
-            true => self.picker.routes[route.index()].choose_worker_for(records),
-            false => self.picker.routes[route.index()].idle_unless_queued(),
+            true => self.route(route).choose_worker_for(records),
+            false => self.route(route).idle_unless_queued(),
         }
     }
 
@@ -177,32 +172,26 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     /// record is moved to the head of the queue.
     pub(super) fn may_start_call(&mut self, route: RouteId) -> bool {
         if mutated(Mutant::HeldTakesWorker) {
-            let state = &self.picker.routes[route.index()];
-            if state.pool.runs as usize
-                + self
-                    .picker
-                    .lanes
-                    .iter()
-                    .map(|lane| usize::from(lane.state == LaneState::Blocked(Blocker::Causes)))
-                    .sum::<usize>()
-                >= state.configured_concurrency as usize
-            {
+            let is_held = |lane: &&Lane<P>| lane.state == LaneState::Blocked(Blocker::Causes);
+            let held = self.picker.lanes.iter().filter(is_held).count() as u32;
+            if self.route(route).pool.runs + held >= self.route(route).concurrency() {
                 return false;
             }
         }
         self.picker.choose_probe(route);
-        self.picker.routes[route.index()].allowed_calls() > 0 && self.outputs.have_capacity()
+        self.route(route).allowed_calls() > 0 && self.outputs.have_capacity()
     }
 
     /// Marks a task as in flight.
     #[inline]
-    pub(super) fn mark_in_flight(&mut self, index: LaneIndex, worker: WorkerIndex, at: &TaskRef) {
-        let lane = self.picker.lanes.get_mut(index);
+    pub(super) fn mark_in_flight(&mut self, worker: WorkerIndex, at: &TaskRef) {
+        let lane = self.picker.lanes.get_mut(at.lane);
         if lane.in_flight == 0 {
             lane.first_in_flight = at.offset;
             lane.last_without_permit = None;
         }
-        if !self.picker.rate_limiter.is_enabled() && !mutated(Mutant::RecalledSkipsRateLimit) {
+        if !self.picker.limits.rate_limiter.is_enabled() && !mutated(Mutant::RecalledSkipsRateLimit)
+        {
             lane.last_without_permit = Some(at.offset);
         }
         lane.in_flight += 1;
@@ -214,7 +203,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         partition.map.record_start(at.offset);
         self.buffers.record_dispatched();
         self.gate.started(at.slot, at.offset);
-        self.picker.start_limit.count(at);
+        self.picker.limits.start_limit.count(at);
     }
 
     /// Dispatches a lane's waiting records to `worker` while it has capacity.
@@ -228,20 +217,14 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let state = &self.picker.routes[route.index()];
         let capacity = state.capacity(worker).min(state.allowed_calls());
         for _ in 0..capacity {
-            let is_idle = self.picker.routes[route.index()]
-                .worker(worker)
-                .record_count()
-                == 0;
+            let is_idle = self.route(route).worker(worker).record_count() == 0;
             if !is_idle && !self.may_queue_outputs() {
                 break;
             }
             let Some(waiting) = self.picker.take_next(index, now) else {
                 break;
             };
-            self.mark_in_flight(index, worker, &waiting.task.at);
-            let state = &mut self.picker.routes[route.index()];
-            state.record_start(std::slice::from_ref(&waiting.task));
-            state.assign(worker, waiting.task);
+            self.start_at(route, worker, waiting.task);
         }
     }
 }

@@ -19,9 +19,7 @@ use super::admission::{Candidate, TurnLimits, blocker};
 use super::queue::LaneQueue;
 use crate::base::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp};
 use crate::base::work::{Task, TaskRef};
-use crate::parts::rate_limit::{RateLimiter, Whose};
-use crate::parts::start_limit::StartLimit;
-use crate::parts::stats::Stats;
+use crate::parts::rate_limit::Whose;
 use crate::parts::timers::Retries;
 use crate::shared::leases::Leases;
 use crate::state::lanes::{Awaits, Blocker, LaneTable, Shed, Waiting};
@@ -35,9 +33,7 @@ pub(crate) struct Picker<'a, P> {
     pub(crate) routes: &'a mut [Route<P>],
     pub(crate) retries: &'a mut Retries,
     pub(crate) leases: &'a Leases,
-    pub(crate) rate_limiter: &'a mut RateLimiter<P>,
-    pub(crate) start_limit: &'a mut StartLimit,
-    pub(crate) stats: &'a Stats<P>,
+    pub(crate) limits: TurnLimits<'a, P>,
 }
 
 impl<P> Picker<'_, P> {
@@ -55,18 +51,9 @@ impl<P> Picker<'_, P> {
     /// Returns true if a record that is in no lane yet may start without passing through the ready queue.
     #[inline]
     pub(super) fn admits_new(&mut self, route: RouteId, at: TaskRef) -> bool {
-        let turn = TurnLimits {
-            route: &self.routes[route.index()],
-            start_limit: self.start_limit,
-            rate_limiter: self.rate_limiter,
-            stats: self.stats,
-        };
-        blocker(
-            Candidate::New(at),
-            &self.partitions[at.slot.index()],
-            Some(turn),
-        )
-        .is_none()
+        let partition = &self.partitions[at.slot.index()];
+        let turn = (&self.routes[route.index()], &mut self.limits);
+        blocker(Candidate::New(at), partition, Some(turn)).is_none()
     }
 
     /// Returns what blocks a lane's first record at its turn.
@@ -74,12 +61,7 @@ impl<P> Picker<'_, P> {
     fn blocker_of(&mut self, index: LaneIndex, now: Timestamp) -> Option<Blocker> {
         let lane = self.lanes.get_mut(index);
         let partition = &self.partitions[lane.slot.index()];
-        let turn = TurnLimits {
-            route: &self.routes[partition.route.index()],
-            start_limit: self.start_limit,
-            rate_limiter: self.rate_limiter,
-            stats: self.stats,
-        };
+        let turn = (&self.routes[partition.route.index()], &mut self.limits);
         blocker(Candidate::Front(lane, now), partition, Some(turn))
     }
 
@@ -95,7 +77,7 @@ impl<P> Picker<'_, P> {
     /// wait lists.
     pub(super) fn peek_lane(&mut self, route: RouteId, now: Timestamp) -> Option<LaneIndex> {
         loop {
-            if self.rate_limiter.delays_all() {
+            if self.limits.rate_limiter.delays_all() {
                 return None;
             }
             let (slot, index) = self.queue().front(route)?;
@@ -122,11 +104,13 @@ impl<P> Picker<'_, P> {
             Blocker::Paused => self.queue().remove_partition(slot),
             Blocker::RateLimit(until, Whose::Partition) => {
                 self.queue().delay_partition(slot, until);
-                self.rate_limiter.delay_partition(slot, until);
+                self.limits.rate_limiter.delay_partition(slot, until);
             }
             Blocker::RateLimit(until, Whose::Member) => {
-                self.rate_limiter.delay_member(until);
-                self.rate_limiter.serve_after(route, self.routes.len());
+                self.limits.rate_limiter.delay_member(until);
+                self.limits
+                    .rate_limiter
+                    .serve_after(route, self.routes.len());
             }
             _ => self.queue().block_front(slot, blocker),
         }
@@ -142,15 +126,13 @@ impl<P> Picker<'_, P> {
         let (at, partition) = (first.task.at, &mut self.partitions[lane.slot.index()]);
         lane.end_backoff();
         partition.map.record_start(at.offset);
-        self.start_limit.count(&at);
-        let is_dead_letter = reason
-            == Shed::Expired {
-                is_dead_letter: true,
-            }
-            && state.config.dead_letters;
-        if is_dead_letter {
-            first.task.payload =
-                (state.hooks.mark_expired)(first.task.payload, self.stats.wall().millis(now));
+        self.limits.start_limit.count(&at);
+        let is_dead_letter = matches!(reason, Shed::Expired { is_dead_letter } if is_dead_letter);
+        if is_dead_letter && state.config.dead_letters {
+            first.task.payload = (state.hooks.mark_expired)(
+                first.task.payload,
+                self.limits.stats.wall().millis(now),
+            );
             first.task.at.attempt = at.attempt.saturating_sub(1);
             first.awaits = Awaits::ExemptDeadLetter;
             partition.dead_letters_waiting += 1;
@@ -198,8 +180,8 @@ impl<P> Picker<'_, P> {
 
     /// Ends the rate-limit delays that are over at `now`. Delays of single lanes end with the retry timers.
     pub(crate) fn end_rate_limit_delays(&mut self, now: Timestamp) {
-        self.rate_limiter.end_member_delay(now);
-        while let Some((slot, until)) = self.rate_limiter.pop_due_partition(now) {
+        self.limits.rate_limiter.end_member_delay(now);
+        while let Some((slot, until)) = self.limits.rate_limiter.pop_due_partition(now) {
             self.queue().end_partition_delay(slot, until);
         }
     }

@@ -25,12 +25,12 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         is_draining: bool,
         now: Timestamp,
     ) -> Option<Batch<P>> {
-        self.picker.routes[route.index()].batch_waits_for_capacity = false;
+        self.route(route).batch_waits_for_capacity = false;
         if !self.may_start_call(route) || self.picker.peek_lane(route, now).is_none() {
             match self.may_start_call(route) {
-                true => self.picker.routes[route.index()].batch_due = None,
+                true => self.route(route).batch_due = None,
                 // With an open circuit breaker or no output capacity, the batch waits for an event, not a deadline.
-                false => self.picker.routes[route.index()].batch_waits_for_capacity = true,
+                false => self.route(route).batch_waits_for_capacity = true,
             }
             return None;
         }
@@ -71,13 +71,11 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
 
     /// Returns true if the batch is full or has waited long enough.
     fn is_batch_ready(&mut self, route: RouteId, batch: BatchConfig, now: Timestamp) -> bool {
-        let wait = self.picker.routes[route.index()].batch_wait();
+        let wait = self.route(route).batch_wait();
         if wait.is_zero() {
             return true;
         }
-        let due = *self.picker.routes[route.index()]
-            .batch_due
-            .get_or_insert(now.after(wait));
+        let due = *self.route(route).batch_due.get_or_insert(now.after(wait));
         if now >= due {
             return true;
         }
@@ -143,7 +141,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
                 };
                 limit = limit.min(waiting.batch_limit as usize).max(1);
                 bytes += waiting.task.at.bytes as usize;
-                self.mark_in_flight(index, worker.unwrap_or(WorkerIndex(0)), &waiting.task.at);
+                self.mark_in_flight(worker.unwrap_or(WorkerIndex(0)), &waiting.task.at);
                 tasks.push(waiting.task);
                 if !batch.same_lane || tasks.len() >= limit {
                     break;

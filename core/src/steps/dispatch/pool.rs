@@ -43,7 +43,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let allowance = self.allowance(route);
         let (mut tasks, mut misses) = (Vec::new(), 0);
         while self.may_start_call(route)
-            && (self.picker.routes[route.index()].pool_has_capacity()
+            && (self.route(route).pool_has_capacity()
                 || (misses < MAX_LOOKAHEAD_MISSES && self.may_queue(route, allowance.records)))
         {
             if let Some(task) = self.picker.pop_backlog(route) {
@@ -54,7 +54,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             } else {
                 break;
             }
-            if !self.picker.routes[route.index()].pool.has_ready_queue {
+            if !self.route(route).pool.has_ready_queue {
                 self.dispatch_runs(route, std::mem::take(&mut tasks));
             }
         }
@@ -80,9 +80,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         while self.picker.partitions[slot.index()].in_flight < share
             && self.may_start_call(route)
             && self.may_queue(route, max_records)
-            && self.picker.routes[route.index()]
-                .queue
-                .promote_if_last(slot)
+            && self.route(route).queue.promote_if_last(slot)
         {
             let Some(index) = self.picker.next_lane(route, now) else {
                 break;
@@ -98,7 +96,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         // queue. Batches are formed when a worker is free, so that they are as large as possible.
         let has_lookahead = state.pool.has_ready_queue
             && state.config.batch.is_none()
-            && !is_metered(state, self.picker.rate_limiter);
+            && !is_metered(state, self.picker.limits.rate_limiter);
         if !has_lookahead || !state.service.is_measured() {
             return Allowance {
                 records: 0,
@@ -127,7 +125,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     /// Returns true if the pool has fewer than `max_records`, and there is capacity for the outputs of more.
     #[inline]
     fn may_queue(&mut self, route: RouteId, max_records: u32) -> bool {
-        self.picker.routes[route.index()].pool.records < max_records && self.may_queue_outputs()
+        self.route(route).pool.records < max_records && self.may_queue_outputs()
     }
 
     /// Moves up to `length` waiting records of a lane to `tasks`, as one run.
@@ -141,7 +139,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         now: Timestamp,
     ) {
         let length = match self.may_queue_outputs() {
-            true => length.min(self.picker.routes[route.index()].allowed_calls()),
+            true => length.min(self.route(route).allowed_calls()),
             false => 1,
         };
         for _ in 0..length {
@@ -150,7 +148,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             };
             self.add_record(route, waiting.task, tasks);
         }
-        self.picker.routes[route.index()].pool.runs += 1;
+        self.route(route).pool.runs += 1;
     }
 
     /// Moves a record from the backlog to `tasks` as a run of its own. If its lane has older records, moves it there instead and returns false.
@@ -161,13 +159,13 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             return false;
         }
         self.add_record(route, task, tasks);
-        self.picker.routes[route.index()].pool.runs += 1;
+        self.route(route).pool.runs += 1;
         true
     }
 
     #[inline]
     fn add_record(&mut self, route: RouteId, task: Task<P>, tasks: &mut Vec<Task<P>>) {
-        self.mark_in_flight(task.at.lane, WorkerIndex(0), &task.at);
+        self.mark_in_flight(WorkerIndex(0), &task.at);
         let state = &mut self.picker.routes[route.index()];
         state.record_start(std::slice::from_ref(&task));
         state.pool.records += 1;

@@ -31,7 +31,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
                 self.picker.queue().remove_partition(slot);
                 self.picker.queue().queue_partition(slot);
             }
-            if has_started && !self.picker.routes[route.index()].accepts_more() {
+            if has_started && !self.route(route).accepts_more() {
                 break;
             }
         }
@@ -67,17 +67,14 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             .find_map(|partition| partition.sequence.worker);
         // A sequence that shares its worker gets no more there, so that it can move to an idle one.
         if worker.is_some_and(|worker| {
-            self.picker.routes[route.index()]
-                .worker(worker)
-                .record_count() as usize
-                > in_flight
+            self.route(route).worker(worker).record_count() as usize > in_flight
         }) {
             return false;
         }
         let mut has_started = false;
-        while self.may_start_call(route) && !self.picker.rate_limiter.delays_all() {
+        while self.may_start_call(route) && !self.picker.limits.rate_limiter.delays_all() {
             if worker.is_some_and(|worker| {
-                self.picker.routes[route.index()].capacity(worker) == 0 || !self.may_queue_outputs()
+                self.route(route).capacity(worker) == 0 || !self.may_queue_outputs()
             }) {
                 break;
             }
@@ -92,7 +89,6 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
                     }) else {
                         break;
                     };
-                    self.picker.routes[route.index()].record_start(std::slice::from_ref(&task));
                     self.assign_in_sequence(route, worker, task);
                     has_started = true;
                 }
@@ -115,9 +111,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             return false;
         };
         let lane = self.picker.lanes.get(task.at.lane);
-        let is_lane_open =
-            lane.is_unused() || (lane.in_flight > 0 && lane.may_append(task.at.epoch));
-        let is_admitted = is_lane_open && self.picker.admits_new(route, task.at);
+        let is_admitted = lane.accepts_new(task.at.epoch) && self.picker.admits_new(route, task.at);
         let worker = is_admitted
             .then(|| self.worker_of_sequence(route, worker, pending))
             .flatten();
@@ -144,8 +138,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
 
     #[inline]
     fn assign_in_sequence(&mut self, route: RouteId, worker: WorkerIndex, task: Task<P>) {
-        self.mark_in_flight(task.at.lane, worker, &task.at);
         self.picker.partitions[task.at.slot.index()].sequence.worker = Some(worker);
-        self.picker.routes[route.index()].assign(worker, task);
+        self.start_at(route, worker, task);
     }
 }

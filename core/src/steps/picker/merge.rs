@@ -52,7 +52,7 @@ impl<P> Picker<'_, P> {
             let state = slot.map(|slot| &self.partitions[slot.index()]);
             if let Some((slot, next)) = next {
                 let task = self.task_at(slot, next)?;
-                let timestamp = self.stats.timestamp_of(&task.payload);
+                let timestamp = self.limits.stats.timestamp_of(&task.payload);
                 if oldest.is_none_or(|(lowest, ..)| {
                     timestamp < lowest && !mutated(Mutant::MergeIgnoresTimestamps)
                 }) {
