@@ -1,14 +1,27 @@
 //! The vocabulary of the core: ids, settings, commands, results and status types.
 
-pub(crate) mod circuit;
-pub(crate) mod command;
-pub(crate) mod config;
-pub(crate) mod gate;
-pub(crate) mod ids;
-pub(crate) mod mutant;
+mod circuit;
+mod command;
+mod config;
+mod gate;
+mod ids;
+mod mutant;
 pub(crate) mod overload;
-pub(crate) mod retry;
-pub(crate) mod rider;
-pub(crate) mod status;
-pub(crate) mod work;
-pub(crate) mod writes;
+mod retry;
+mod rider;
+mod status;
+mod work;
+mod writes;
+
+pub use self::circuit::*;
+pub use self::command::*;
+pub use self::config::*;
+pub use self::gate::*;
+pub use self::ids::*;
+pub use self::mutant::*;
+pub use self::overload::*;
+pub use self::retry::*;
+pub use self::rider::*;
+pub use self::status::*;
+pub use self::work::*;
+pub use self::writes::*;

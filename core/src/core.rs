@@ -33,11 +33,9 @@ use keyway_offsets::Offset;
 
 pub use self::deferral::KeyIsolation;
 pub use self::overload::OverloadControl;
-use crate::base::command::Command;
-use crate::base::config::CoreConfig;
-use crate::base::gate::{Gate, OpenGate};
-use crate::base::ids::{LaneIndex, PartitionSlot, Timestamp};
-use crate::base::work::{Task, TaskRef};
+use crate::base::{
+    Command, CoreConfig, Gate, LaneIndex, OpenGate, PartitionSlot, Task, TaskRef, Timestamp,
+};
 use crate::parts::buffers::Buffers;
 use crate::parts::commit_schedule::Commits;
 use crate::parts::keep_alive::KeepAlives;

@@ -37,28 +37,19 @@ mod shared;
 mod state;
 mod steps;
 
-pub use base::circuit::{CircuitPolicy, CircuitState, LetterBound};
-pub use base::command::{
-    Arrival, Command, CommitAnswer, CommitFinished, CommitPlan, CommitReason, PartitionAnswer,
-    PartitionPlan, Restored, StopCause, Transaction,
-};
-pub use base::config::{BatchConfig, BufferConfig, CommitConfig, CoreConfig, RouteConfig, Shape};
-pub use base::gate::{Admission, Gate, OpenGate};
-pub use base::ids::{
-    Epoch, LaneId, LaneIndex, PartitionSlot, PlanId, RouteId, Timestamp, WorkerIndex,
-};
 #[cfg(feature = "mutants")]
-pub use base::mutant::mutate;
+pub use base::mutate;
+pub use base::{
+    Adaptive, Admission, Arrival, BatchConfig, BufferConfig, Carried, CircuitPolicy, CircuitState,
+    Command, CommitAnswer, CommitConfig, CommitFinished, CommitPlan, CommitReason, CoreConfig,
+    Counters, DeadLetter, DeferredStatus, Epoch, Exhausted, Finished, Gate, LaneId, LaneIndex,
+    LetterBound, LimitReason, Missing, OpenGate, PartitionAnswer, PartitionPlan, PartitionSlot,
+    PartitionStatus, PlanId, PlannedRider, Report, Restored, RetryPolicy, RiderSource, RouteConfig,
+    RouteId, RouteStatus, SLOW_ATTEMPT, Sending, Sent, Shape, Staged, Status, StopCause, Task,
+    TaskRef, Timestamp, Transaction, Verdict, Work, WorkerIndex,
+};
 #[doc(hidden)]
-pub use base::mutant::{Mutant, mutated};
-pub use base::overload::{Adaptive, LimitReason};
-#[doc(hidden)]
-pub use base::overload::{OverloadHooks, OverloadPolicy, Pushback};
-pub use base::retry::{Exhausted, RetryPolicy};
-pub use base::rider::{Missing, PlannedRider, RiderSource};
-pub use base::status::{Counters, DeferredStatus, PartitionStatus, RouteStatus, Status};
-pub use base::work::{Finished, Report, SLOW_ATTEMPT, Task, TaskRef, Verdict, Work};
-pub use base::writes::{Carried, DeadLetter, Sending, Sent, Staged};
+pub use base::{Mutant, OverloadHooks, OverloadPolicy, Pushback, mutated};
 pub use core::Core;
 #[doc(hidden)]
 pub use core::{KeyIsolation, OverloadControl};

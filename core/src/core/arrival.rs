@@ -11,11 +11,10 @@
 use keyway_offsets::{Offset, Received};
 
 use super::Core;
-use crate::base::command::Arrival;
-use crate::base::gate::{Admission, Gate};
-use crate::base::ids::{Epoch, LaneId, LaneIndex, PartitionSlot, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::{Task, TaskRef};
+use crate::base::{
+    Admission, Arrival, Epoch, Gate, LaneId, LaneIndex, Mutant, PartitionSlot, Task, TaskRef,
+    Timestamp, mutated,
+};
 use crate::parts::backlog::backlog_threshold;
 use crate::state::lanes::{Awaits, Waiting};
 use crate::state::partition::Phase;

@@ -14,11 +14,9 @@ use std::time::Duration;
 use keyway_offsets::{HoleMap, Progress};
 
 use super::Core;
-use crate::base::command::{Command, Restored};
-use crate::base::gate::Gate;
-use crate::base::ids::{Epoch, PartitionSlot, RouteId, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::rider::RiderSource;
+use crate::base::{
+    Command, Epoch, Gate, Mutant, PartitionSlot, Restored, RiderSource, RouteId, Timestamp, mutated,
+};
 use crate::parts::rider::PartitionRider;
 use crate::shared::leases::MAX_SLOTS;
 use crate::state::partition::{Partition, Phase};

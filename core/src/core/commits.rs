@@ -6,13 +6,10 @@ use keyway_offsets::{HoleMap, Offset, Progress};
 use keyway_rider::{MapFormat, StateCell};
 
 use super::Core;
-use crate::base::command::{
-    CommitAnswer, CommitFinished, CommitReason, PartitionAnswer, PartitionPlan,
+use crate::base::{
+    CommitAnswer, CommitFinished, CommitReason, Gate, Mutant, PartitionAnswer, PartitionPlan,
+    PartitionSlot, PlanId, PlannedRider, Timestamp, mutated,
 };
-use crate::base::gate::Gate;
-use crate::base::ids::{PartitionSlot, PlanId, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::rider::PlannedRider;
 use crate::parts::keep_alive::KeepAlive;
 use crate::state::partition::{Partition, Phase};
 use crate::steps::commits::CommitMark;

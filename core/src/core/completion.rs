@@ -10,13 +10,10 @@ use keyway_offsets::OffsetRange;
 use keyway_rider::Update;
 
 use super::Core;
-use crate::base::command::{Command, StopCause};
-use crate::base::gate::Gate;
-use crate::base::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp, WorkerIndex};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::retry::Exhausted;
-use crate::base::work::{Finished, Report, Task, TaskRef, Verdict};
-use crate::base::writes::{Carried, Sending};
+use crate::base::{
+    Carried, Command, Exhausted, Finished, Gate, LaneIndex, Mutant, PartitionSlot, Report, RouteId,
+    Sending, StopCause, Task, TaskRef, Timestamp, Verdict, WorkerIndex, mutated,
+};
 use crate::parts::rate_limit::ADMITTED;
 use crate::state::lanes::{Awaits, Waiting};
 use crate::state::partition::Phase;

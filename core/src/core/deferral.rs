@@ -3,8 +3,7 @@
 use keyway_offsets::{KeySelector, Offset};
 
 use super::Core;
-use crate::base::gate::Gate;
-use crate::base::ids::{LaneId, PartitionSlot, RouteId, Timestamp};
+use crate::base::{Gate, LaneId, PartitionSlot, RouteId, Timestamp};
 use crate::parts::catch_up::CatchUp;
 use crate::parts::ordering::LaneNames;
 use crate::steps::deferral::KeyHashFn;

@@ -5,14 +5,10 @@ use std::time::Duration;
 use keyway_offsets::Offset;
 
 use super::Core;
-use crate::base::circuit::{CircuitState, LetterBound};
-use crate::base::command::{Command, StopCause};
-use crate::base::gate::Gate;
-use crate::base::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::retry::Exhausted;
-use crate::base::work::{Finished, TaskRef};
-use crate::base::writes::DeadLetter;
+use crate::base::{
+    CircuitState, Command, DeadLetter, Exhausted, Finished, Gate, LaneIndex, LetterBound, Mutant,
+    PartitionSlot, RouteId, StopCause, TaskRef, Timestamp, mutated,
+};
 use crate::steps::breaker::ReportEffect;
 use crate::steps::failures::intervention::GivenUp;
 

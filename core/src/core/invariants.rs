@@ -3,7 +3,7 @@
 use keyway_offsets::Offset;
 
 use super::Core;
-use crate::base::ids::PartitionSlot;
+use crate::base::PartitionSlot;
 use crate::state::lanes::{Awaits, Blocker, Lane, LaneState};
 use crate::state::partition::{Partition, Phase};
 

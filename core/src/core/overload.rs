@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use super::Core;
-use crate::base::command::Command;
-use crate::base::gate::Gate;
-use crate::base::ids::{RouteId, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::overload::{OverloadHooks, OverloadPolicy, Pushback, ResultKind};
-use crate::base::work::{Finished, Task, TaskRef, Verdict};
+use crate::base::{
+    Command, Finished, Gate, Mutant, OverloadHooks, OverloadPolicy, Pushback, ResultKind, RouteId,
+    Task, TaskRef, Timestamp, Verdict, mutated,
+};
 use crate::state::lanes::{LaneState, Shed};
 use crate::state::route::shedding::Shedding;
 

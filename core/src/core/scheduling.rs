@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use super::Core;
-use crate::base::command::Command;
-use crate::base::config::BatchConfig;
-use crate::base::gate::Gate;
-use crate::base::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{
+    BatchConfig, Command, Gate, LaneIndex, Mutant, PartitionSlot, RouteId, Timestamp, mutated,
+};
 use crate::parts::rate_limit::{ADMITTED, Pace};
 use crate::state::lanes::Awaits;
 use crate::state::partition::sequence::{MergePlace, UpstreamBarrier};

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use keyway_offsets::Offset;
 
 use super::Core;
-use crate::base::gate::Gate;
-use crate::base::ids::{PartitionSlot, RouteId, Timestamp, WorkerIndex};
-use crate::base::status::{Counters, PartitionStatus, Status};
-use crate::base::work::TaskRef;
+use crate::base::{
+    Counters, Gate, PartitionSlot, PartitionStatus, RouteId, Status, TaskRef, Timestamp,
+    WorkerIndex,
+};
 use crate::parts::deferred_keys::max_keys;
 use crate::parts::stats::{Lens, Tally};
 use crate::state::partition::Phase;

@@ -5,12 +5,10 @@ use std::collections::BTreeSet;
 use keyway_rider::Update;
 
 use super::Core;
-use crate::base::command::{CommitAnswer, CommitFinished, PartitionAnswer};
-use crate::base::gate::Gate;
-use crate::base::ids::{PartitionSlot, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::{TaskRef, Verdict};
-use crate::base::writes::{Carried, DeadLetter, Sending, Staged};
+use crate::base::{
+    Carried, CommitAnswer, CommitFinished, DeadLetter, Gate, Mutant, PartitionAnswer,
+    PartitionSlot, Sending, Staged, TaskRef, Timestamp, Verdict, mutated,
+};
 use crate::parts::commit_overflow::CommitOverflow;
 
 impl<P, G: Gate<P>> Core<P, G> {

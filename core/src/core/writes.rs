@@ -1,12 +1,10 @@
 //! Outputs and dead letters: requests their writes, and applies the broker's responses.
 
 use super::Core;
-use crate::base::command::Command;
-use crate::base::gate::Gate;
-use crate::base::ids::Timestamp;
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::{Task, TaskRef, Verdict};
-use crate::base::writes::{DeadLetter, Sending, Sent, WriteKind};
+use crate::base::{
+    Command, DeadLetter, Gate, Mutant, Sending, Sent, Task, TaskRef, Timestamp, Verdict, WriteKind,
+    mutated,
+};
 use crate::state::lanes::{Awaits, Waiting};
 
 impl<P, G: Gate<P>> Core<P, G> {

@@ -13,9 +13,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::base::config::BufferConfig;
-use crate::base::ids::LaneId;
-use crate::base::work::Task;
+use crate::base::{BufferConfig, LaneId, Task};
 
 /// A partition has a backlog if its records exceed its buffer limit divided by this: 390 records by default. Fewer make
 /// only a short hole map, so their lanes are served round-robin.

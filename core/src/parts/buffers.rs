@@ -21,10 +21,7 @@ pub(crate) mod reserve;
 use std::time::Duration;
 
 use self::reserve::Reserve;
-use crate::base::command::Arrival;
-use crate::base::config::BufferConfig;
-use crate::base::ids::{PartitionSlot, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{Arrival, BufferConfig, Mutant, PartitionSlot, Timestamp, mutated};
 
 /// The denominator of `PAUSE_FIFTHS` and `SHARED_FIFTHS`.
 const FIFTHS: usize = 5;

@@ -10,9 +10,7 @@
 use keyway_offsets::{KeySelector, Offset, OffsetRange};
 
 use super::buffers::Capacity;
-use crate::base::command::Arrival;
-use crate::base::ids::{Epoch, LaneId, PartitionSlot};
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{Arrival, Epoch, LaneId, Mutant, PartitionSlot, mutated};
 
 /// A read of one partition's log for its deferred keys.
 #[derive(Debug)]

@@ -41,10 +41,9 @@ use keyway_offsets::Offset;
 use self::dead_letter_limits::{DeadLetterLimiter, DeadLetterStreak};
 use self::detector::{Attempt, FailureKind, OutageDetector, SuccessCounters};
 use self::sampler::{ProbeCandidates, ProbeSampler};
-use crate::base::circuit::{CircuitPolicy, CircuitState};
-use crate::base::ids::{Epoch, PartitionSlot, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::{Task, TaskRef};
+use crate::base::{
+    CircuitPolicy, CircuitState, Epoch, Mutant, PartitionSlot, Task, TaskRef, Timestamp, mutated,
+};
 
 /// The min time for which the breaker stays open.
 const MIN_OPEN_TIME: Duration = Duration::from_millis(1);

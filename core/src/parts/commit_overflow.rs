@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::base::ids::{PartitionSlot, Timestamp};
+use crate::base::{PartitionSlot, Timestamp};
 
 /// How long a partition may complete nothing while its staged records don't fit.
 const MAX_STALL: Duration = Duration::from_secs(60);

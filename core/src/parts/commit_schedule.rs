@@ -6,9 +6,7 @@ use keyway_offsets::Limits;
 use keyway_rider::MapFormat;
 
 use super::commit_overflow::CommitOverflow;
-use crate::base::command::PartitionAnswer;
-use crate::base::ids::{PartitionSlot, PlanId, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{Mutant, PartitionAnswer, PartitionSlot, PlanId, Timestamp, mutated};
 
 /// The state of commits that all partitions share.
 #[derive(Debug)]

@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use keyway_offsets::Offset;
 
-use crate::base::command::CommitAnswer;
-use crate::base::config::CommitConfig;
-use crate::base::ids::Timestamp;
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{CommitAnswer, CommitConfig, Mutant, Timestamp, mutated};
 
 /// The commit state of one partition. A *version* is the partition's counter, which grows with each completion.
 #[derive(Clone, Copy, Debug)]

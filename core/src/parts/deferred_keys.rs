@@ -13,8 +13,7 @@ use self::key::DeferredKey;
 use self::schedule::{AgeMarks, ReadState};
 use super::buffers::Capacity;
 use super::commit_schedule::Commits;
-use crate::base::ids::LaneId;
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{LaneId, Mutant, mutated};
 
 /// The max bytes of one key offset in a commit: the hash, 6 for its gap, and 4 for its remaining records.
 const ENTRY_BYTES: usize = 18;

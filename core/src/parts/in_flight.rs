@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::work::TaskRef;
+use crate::base::TaskRef;
 
 /// The records dispatched to a worker and not yet reported.
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ mod tests {
     use keyway_offsets::Offset;
 
     use super::*;
-    use crate::base::ids::{Epoch, LaneIndex, PartitionSlot};
+    use crate::base::{Epoch, LaneIndex, PartitionSlot};
 
     fn at(offset: i64) -> TaskRef {
         TaskRef {

@@ -8,8 +8,7 @@
 
 use std::time::Duration;
 
-use crate::base::ids::{Epoch, PartitionSlot, PlanId, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{Epoch, Mutant, PartitionSlot, PlanId, Timestamp, mutated};
 #[cfg(doc)]
 use crate::core::Core;
 

@@ -9,9 +9,7 @@ use std::time::Duration;
 use self::attribution::RouteTotals;
 use self::latency::LatencyLimit;
 use self::rejections::{RecentSuccesses, RejectionLimit};
-use crate::base::circuit::CircuitState;
-use crate::base::ids::Timestamp;
-use crate::base::overload::{Adaptive, LimitReason};
+use crate::base::{Adaptive, CircuitState, LimitReason, Timestamp};
 
 /// The route is reported like an open circuit breaker after this many rejections over this long, without a success.
 const OUTAGE: (u32, Duration) = (20, Duration::from_secs(30));

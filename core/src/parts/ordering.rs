@@ -8,7 +8,7 @@ use std::hash::BuildHasher;
 use foldhash::fast::FixedState;
 use keyway_offsets::{KeySelector, Offset};
 
-use crate::base::ids::{LaneId, PartitionSlot};
+use crate::base::{LaneId, PartitionSlot};
 
 /// The ordering guarantee among the records of a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

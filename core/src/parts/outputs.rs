@@ -8,7 +8,7 @@
 //! The next record of the lane starts only when the broker has acknowledged the outputs of the one before. Otherwise,
 //! outputs that have to be sent again would come after those of a later record.
 
-use crate::base::work::{Finished, Verdict};
+use crate::base::{Finished, Verdict};
 #[cfg(doc)]
 use crate::core::Core;
 

@@ -17,9 +17,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::fmt;
 
-use crate::base::ids::{PartitionSlot, RouteId, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::{Task, TaskRef};
+use crate::base::{Mutant, PartitionSlot, RouteId, Task, TaskRef, Timestamp, mutated};
 
 /// The scope of a rate-limit delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

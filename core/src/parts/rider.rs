@@ -14,11 +14,9 @@ use std::time::Duration;
 use keyway_offsets::Offset;
 use keyway_rider::{Rider, Sections, StateCell, StateFault, Update};
 
-use crate::base::command::CommitAnswer;
-use crate::base::ids::Timestamp;
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::rider::{Missing, PlannedRider, RiderSource};
-use crate::base::writes::Staged;
+use crate::base::{
+    CommitAnswer, Missing, Mutant, PlannedRider, RiderSource, Staged, Timestamp, mutated,
+};
 #[cfg(doc)]
 use crate::core::Core;
 

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use crate::base::work::SLOW_ATTEMPT;
+use crate::base::SLOW_ATTEMPT;
 
 /// The mean time below which queueing at a busy worker is cheaper than waking an idle one: about twice the cost of
 /// waking a thread.

@@ -7,9 +7,7 @@ use keyway_rider::{CommitMap, MapFormat};
 
 use super::commit_schedule::Commits;
 use super::deferred_keys::DeferredKeys;
-use crate::base::ids::LaneId;
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::writes::{Carried, StageOrder, Staged};
+use crate::base::{Carried, LaneId, Mutant, StageOrder, Staged, mutated};
 
 /// The records of one partition that are finished but neither complete nor in the transaction in flight.
 #[derive(Debug)]

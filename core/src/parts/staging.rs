@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 
 use keyway_offsets::Offset;
 
-use crate::base::ids::PartitionSlot;
-use crate::base::writes::StageOrder;
+use crate::base::{PartitionSlot, StageOrder};
 
 /// Totals of the records that are staged or in the transaction in flight, and the size limit of the next transaction.
 #[derive(Debug, Default)]

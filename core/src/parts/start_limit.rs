@@ -1,6 +1,6 @@
 //! The limit on the number of records that a member starts.
 
-use crate::base::work::TaskRef;
+use crate::base::TaskRef;
 
 /// An optional limit on the number of records that may still start. Only first attempts count as starts.
 #[derive(Debug, Default)]

@@ -10,9 +10,7 @@ use keyway_offsets::Offset;
 
 use self::histogram::Durations;
 use self::timestamps::Timestamps;
-use crate::base::ids::{PartitionSlot, Timestamp};
-use crate::base::status::Counters;
-use crate::base::work::TaskRef;
+use crate::base::{Counters, PartitionSlot, TaskRef, Timestamp};
 
 /// Accessors with which the core reads a payload's timestamp, error and key for status reports.
 #[derive(Debug)]

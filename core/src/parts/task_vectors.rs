@@ -1,6 +1,6 @@
 //! Reuses the vectors of dispatches.
 
-use crate::base::work::Task;
+use crate::base::Task;
 
 /// The max number of task vectors kept for reuse.
 const SPARE_VECTORS: usize = 256;

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use crate::base::ids::{LaneIndex, Timestamp};
+use crate::base::{LaneIndex, Timestamp};
 
 #[derive(Debug, Default)]
 pub(crate) struct Retries {

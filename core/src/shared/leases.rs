@@ -7,8 +7,7 @@
 
 use std::sync::OnceLock;
 
-use crate::base::ids::{Epoch, PartitionSlot, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{Epoch, Mutant, PartitionSlot, Timestamp, mutated};
 use crate::shared::sync::{AtomicBool, AtomicU64, Ordering};
 
 const SLOTS_PER_CHUNK: usize = 1024;

@@ -19,9 +19,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use self::runs::Runs;
-use crate::base::ids::PartitionSlot;
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::{Finished, SLOW_ATTEMPT, Task, TaskRef, Verdict, Work};
+use crate::base::{
+    Finished, Mutant, PartitionSlot, SLOW_ATTEMPT, Task, TaskRef, Verdict, Work, mutated,
+};
 use crate::shared::sync::{Mutex, MutexGuard};
 
 /// How many records before its start a payload is prefetched.

@@ -2,8 +2,7 @@
 
 use keyway_offsets::Offset;
 
-use crate::base::ids::{PartitionSlot, Timestamp};
-use crate::base::work::TaskRef;
+use crate::base::{PartitionSlot, TaskRef, Timestamp};
 use crate::shared::sync::{AtomicU64, Ordering};
 
 /// A worker's current handler call: three atomics that the worker writes and other threads read.

@@ -11,8 +11,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::ids::LaneIndex;
-use crate::base::work::{Task, Work};
+use crate::base::{LaneIndex, Task, Work};
 use crate::shared::running::Running;
 use crate::shared::sync::{Condvar, Mutex, MutexGuard};
 

@@ -17,9 +17,9 @@ use hashbrown::HashTable;
 use keyway_offsets::Offset;
 
 use self::failures::Failure;
-use crate::base::ids::{Epoch, LaneId, LaneIndex, PartitionSlot, Timestamp, WorkerIndex};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::Task;
+use crate::base::{
+    Epoch, LaneId, LaneIndex, Mutant, PartitionSlot, Task, Timestamp, WorkerIndex, mutated,
+};
 use crate::parts::limit::attribution::RejectionStreak;
 use crate::parts::rate_limit::Whose;
 

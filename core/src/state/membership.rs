@@ -16,9 +16,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::lanes::LaneTable;
-use crate::base::ids::{LaneIndex, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::{Finished, Report, Verdict};
+use crate::base::{Finished, LaneIndex, Mutant, Report, Timestamp, Verdict, mutated};
 
 /// The core's side of the membership lease.
 #[derive(Debug, Default)]

@@ -16,13 +16,10 @@ use self::pool::PoolLoad;
 use self::queue::RouteQueue;
 use self::shedding::Shedding;
 use super::lanes::Lane;
-use crate::base::command::Command;
-use crate::base::config::{BatchConfig, RouteConfig, Shape};
-use crate::base::ids::{RouteId, Timestamp, WorkerIndex};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::overload::{OverloadHooks, OverloadPolicy};
-use crate::base::status::RouteStatus;
-use crate::base::work::{Task, TaskRef};
+use crate::base::{
+    BatchConfig, Command, Mutant, OverloadHooks, OverloadPolicy, RouteConfig, RouteId, RouteStatus,
+    Shape, Task, TaskRef, Timestamp, WorkerIndex, mutated,
+};
 use crate::parts::circuit::Circuit;
 use crate::parts::in_flight::InFlight;
 use crate::parts::limit::ConcurrencyLimit;

@@ -3,9 +3,7 @@
 //!
 //! Limits on a route's *calls* are not a record's own: see `Dispatcher::may_start_call`.
 
-use crate::base::ids::Timestamp;
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::TaskRef;
+use crate::base::{Mutant, TaskRef, Timestamp, mutated};
 use crate::parts::rate_limit::{RateLimiter, Turn};
 use crate::parts::start_limit::StartLimit;
 use crate::parts::stats::Stats;

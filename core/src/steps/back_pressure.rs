@@ -5,10 +5,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::command::Command;
-use crate::base::ids::{PartitionSlot, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::status::Counters;
+use crate::base::{Command, Counters, Mutant, PartitionSlot, Timestamp, mutated};
 use crate::parts::buffers::Buffers;
 use crate::state::partition::{Partition, Phase};
 

@@ -3,14 +3,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::base::circuit::{CircuitState, LetterBound};
-use crate::base::command::Command;
-use crate::base::config::RouteConfig;
-use crate::base::ids::{RouteId, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::overload::{OverloadHooks, ResultKind};
-use crate::base::retry::Exhausted;
-use crate::base::work::{Finished, TaskRef};
+use crate::base::{
+    CircuitState, Command, Exhausted, Finished, LetterBound, Mutant, OverloadHooks, ResultKind,
+    RouteConfig, RouteId, TaskRef, Timestamp, mutated,
+};
 use crate::parts::circuit::dead_letter_limits::{DeadLetterLimiter, DeadLetterStreak};
 use crate::parts::circuit::detector::{Attempt, FailureKind};
 use crate::parts::circuit::{Circuit, FailureEffect};

@@ -11,11 +11,7 @@ pub(crate) mod response;
 
 use std::collections::VecDeque;
 
-use crate::base::command::Command;
-use crate::base::config::CoreConfig;
-use crate::base::gate::Gate;
-use crate::base::ids::{Epoch, PartitionSlot};
-use crate::base::status::Counters;
+use crate::base::{Command, CoreConfig, Counters, Epoch, Gate, PartitionSlot};
 #[cfg(doc)]
 use crate::core::Core;
 use crate::parts::commit_schedule::Commits;

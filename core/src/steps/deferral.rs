@@ -35,8 +35,7 @@ use keyway_offsets::KeySelector;
 
 use self::policy::ReviewSchedule;
 use super::queue::LaneQueue;
-use crate::base::ids::{PartitionSlot, RouteId, Timestamp};
-use crate::base::status::Counters;
+use crate::base::{Counters, PartitionSlot, RouteId, Timestamp};
 use crate::parts::buffers::Buffers;
 use crate::parts::commit_schedule::Commits;
 use crate::parts::ordering::LaneNames;

@@ -11,12 +11,10 @@ pub(crate) mod sequence;
 use std::collections::VecDeque;
 
 use super::picker::Picker;
-use crate::base::command::Command;
-use crate::base::config::Shape;
-use crate::base::gate::Gate;
-use crate::base::ids::{LaneIndex, RouteId, Timestamp, WorkerIndex};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::{Task, TaskRef, Work};
+use crate::base::{
+    Command, Gate, LaneIndex, Mutant, RouteId, Shape, Task, TaskRef, Timestamp, Work, WorkerIndex,
+    mutated,
+};
 use crate::parts::buffers::Buffers;
 use crate::parts::outputs::Outputs;
 use crate::parts::task_vectors::TaskVectors;

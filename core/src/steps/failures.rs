@@ -8,10 +8,7 @@ pub(crate) mod intervention;
 
 use std::time::Duration;
 
-use crate::base::ids::{LaneIndex, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::retry::RetryPolicy;
-use crate::base::work::{Task, TaskRef};
+use crate::base::{LaneIndex, Mutant, RetryPolicy, Task, TaskRef, Timestamp, mutated};
 use crate::parts::buffers::Buffers;
 use crate::parts::stats::Stats;
 use crate::parts::timers::Retries;

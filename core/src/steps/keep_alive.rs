@@ -1,8 +1,6 @@
 //! Plans [keep-alive commits](crate::parts::keep_alive) and applies their results.
 
-use crate::base::command::CommitAnswer;
-use crate::base::ids::{PartitionSlot, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{CommitAnswer, Mutant, PartitionSlot, Timestamp, mutated};
 use crate::parts::commit_schedule::Commits;
 use crate::parts::keep_alive::{KeepAlive, KeepAliveState, KeepAlives};
 use crate::state::partition::{Partition, Phase};

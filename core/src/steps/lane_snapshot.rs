@@ -7,11 +7,7 @@ use std::time::Duration;
 
 use keyway_offsets::Offset;
 
-use crate::base::config::Shape;
-use crate::base::ids::{LaneIndex, PartitionSlot, Timestamp};
-use crate::base::overload::Pushback;
-use crate::base::retry::RetryPolicy;
-use crate::base::work::TaskRef;
+use crate::base::{LaneIndex, PartitionSlot, Pushback, RetryPolicy, Shape, TaskRef, Timestamp};
 use crate::parts::stats::{Lens, WallClock};
 use crate::state::lanes::failures::Failure;
 use crate::state::lanes::{Blocker, Lane, LaneState, LaneTable};

@@ -17,8 +17,7 @@ pub(crate) mod sequence;
 
 use super::admission::{Candidate, TurnLimits, blocker};
 use super::queue::LaneQueue;
-use crate::base::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp};
-use crate::base::work::{Task, TaskRef};
+use crate::base::{LaneIndex, PartitionSlot, RouteId, Task, TaskRef, Timestamp};
 use crate::parts::rate_limit::Whose;
 use crate::parts::timers::Retries;
 use crate::shared::leases::Leases;

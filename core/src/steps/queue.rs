@@ -15,9 +15,9 @@
 use keyway_offsets::Offset;
 
 use super::admission::{Candidate, blocker};
-use crate::base::ids::{LaneId, LaneIndex, PartitionSlot, RouteId, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::{Task, TaskRef};
+use crate::base::{
+    LaneId, LaneIndex, Mutant, PartitionSlot, RouteId, Task, TaskRef, Timestamp, mutated,
+};
 use crate::parts::timers::Retries;
 use crate::shared::leases::Leases;
 use crate::state::lanes::{Awaits, Blocker, LaneState, LaneTable, Waiting};

@@ -15,10 +15,7 @@
 
 use keyway_rider::Update;
 
-use crate::base::config::BufferConfig;
-use crate::base::ids::{LaneId, PartitionSlot};
-use crate::base::work::TaskRef;
-use crate::base::writes::{Carried, Staged};
+use crate::base::{BufferConfig, Carried, LaneId, PartitionSlot, Staged, TaskRef};
 use crate::parts::buffers::Buffers;
 use crate::parts::outputs::Outputs;
 use crate::parts::staging::Staging;

@@ -1,7 +1,6 @@
 //! Builds the status of partitions from their state and their lanes.
 
-use crate::base::ids::PartitionSlot;
-use crate::base::status::PartitionStatus;
+use crate::base::{PartitionSlot, PartitionStatus};
 use crate::state::lanes::{Blocker, LaneState, LaneTable, Waiting};
 use crate::state::partition::{Partition, Phase};
 

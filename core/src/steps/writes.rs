@@ -4,9 +4,7 @@
 //! While the record waits, its lane is blocked, no worker is occupied, and the record counts against the buffer limits
 //! like any other.
 
-use crate::base::status::Counters;
-use crate::base::work::TaskRef;
-use crate::base::writes::WriteKind;
+use crate::base::{Counters, TaskRef, WriteKind};
 use crate::parts::buffers::Buffers;
 use crate::parts::outputs::Outputs;
 use crate::state::lanes::LaneTable;

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use crate::base::ids::{PartitionSlot, Timestamp};
+use crate::base::{PartitionSlot, Timestamp};
 
 /// How long the buffers must stay full before the reserve opens. Handlers that complete no record in this time count as
 /// stuck.

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use super::detector::SuccessCounters;
-use crate::base::circuit::LetterBound;
-use crate::base::ids::Timestamp;
+use crate::base::{LetterBound, Timestamp};
 
 /// The rate limit on a route's dead letters: a fixed window that starts with its first dead letter.
 #[derive(Clone, Copy, Debug)]

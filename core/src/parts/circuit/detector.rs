@@ -15,8 +15,7 @@
 //! again.
 
 use super::window::Window;
-use crate::base::circuit::CircuitPolicy;
-use crate::base::ids::Timestamp;
+use crate::base::{CircuitPolicy, Timestamp};
 
 /// How many first failures are tolerated after a probe has closed the breaker. It is also the number of calls that a
 /// second outage can cost if it follows within the policy's window.

@@ -2,8 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::circuit::CircuitPolicy;
-use crate::base::ids::Timestamp;
+use crate::base::{CircuitPolicy, Timestamp};
 
 /// Consecutive attempts with the same time and result.
 #[derive(Clone, Copy, Debug)]

@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 
 use keyway_offsets::{KeyOffset, Offset, OffsetRange};
 
-use crate::base::ids::{LaneId, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{LaneId, Mutant, Timestamp, mutated};
 use crate::parts::buffers::Capacity;
 
 /// How many more records a key may have in memory for each that succeeds. A key that fails again soon has then caused few

@@ -6,8 +6,7 @@ use keyway_offsets::Offset;
 
 use super::DeferredKeys;
 use super::key::DeferredKey;
-use crate::base::ids::Timestamp;
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{Mutant, Timestamp, mutated};
 
 /// A key asks for a read once this part of its limit is free: half.
 const ASKING_PART: usize = 2;

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use keyway_offsets::Offset;
 
-use crate::base::retry::{Exhausted, RetryPolicy};
-use crate::base::work::TaskRef;
+use crate::base::{Exhausted, RetryPolicy, TaskRef};
 
 /// "Nearly all": more than this many successes for each rejection of another lane.
 const SUCCESSES_PER_REJECTION: u64 = 10;

@@ -13,8 +13,7 @@
 
 use std::time::Duration;
 
-use crate::base::ids::Timestamp;
-use crate::base::overload::Adaptive;
+use crate::base::{Adaptive, Timestamp};
 
 /// The limit at the start, low enough to measure the baseline.
 const INITIAL_LIMIT: f64 = 4.0;

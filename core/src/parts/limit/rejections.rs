@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::base::ids::Timestamp;
+use crate::base::Timestamp;
 
 /// The min length of a round.
 const MIN_ROUND: Duration = Duration::from_millis(200);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use keyway_offsets::Offset;
 
-use crate::base::work::TaskRef;
+use crate::base::TaskRef;
 
 /// Records share a span if their ages differ by at most 1/128, under one percent.
 const AGE_TOLERANCE_DIVISOR: u64 = 128;
@@ -137,7 +137,7 @@ impl Timestamps {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::ids::{Epoch, LaneIndex, PartitionSlot};
+    use crate::base::{Epoch, LaneIndex, PartitionSlot};
 
     /// If empty spans were not removed, one stuck record would retain a span for every later record.
     #[test]

@@ -3,9 +3,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::ids::PartitionSlot;
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::Task;
+use crate::base::{Mutant, PartitionSlot, Task, mutated};
 
 /// The capacity, in records, that the empty queues of all partitions keep together.
 const KEPT_CAPACITY: usize = 32_768;

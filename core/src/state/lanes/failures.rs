@@ -7,7 +7,7 @@ use std::sync::Arc;
 use keyway_offsets::Offset;
 
 use super::Lane;
-use crate::base::ids::Timestamp;
+use crate::base::Timestamp;
 use crate::parts::circuit::detector::SuccessCounters;
 
 /// The last failure of a record.

@@ -3,10 +3,7 @@
 use keyway_offsets::{Offset, Progress};
 
 use super::Partition;
-use crate::base::ids::LaneId;
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::status::DeferredStatus;
-use crate::base::work::TaskRef;
+use crate::base::{DeferredStatus, LaneId, Mutant, TaskRef, mutated};
 use crate::parts::deferred_keys::key::DeferredKey;
 use crate::state::lanes::Lane;
 use crate::state::lanes::failures::Failure;

@@ -23,7 +23,7 @@ use keyway_offsets::{
 use keyway_rider::MapFormat;
 
 use super::Partition;
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{Mutant, mutated};
 
 /// The hole map's length at the last measurement, and the offsets that may start as a result.
 #[derive(Clone, Copy, Debug)]

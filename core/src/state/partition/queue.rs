@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use keyway_offsets::Offset;
 
 use super::Partition;
-use crate::base::ids::{LaneIndex, Timestamp};
+use crate::base::{LaneIndex, Timestamp};
 
 /// The ready and blocked lanes of one partition.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! When a partition is committed for its rider alone.
 
 use super::{Partition, Phase};
-use crate::base::rider::RiderSource;
+use crate::base::RiderSource;
 use crate::parts::rider::FinalRider;
 
 impl<P> Partition<P> {

@@ -6,8 +6,7 @@ use std::collections::{BinaryHeap, VecDeque};
 use keyway_offsets::Offset;
 
 use super::{Partition, Phase};
-use crate::base::ids::{LaneIndex, Timestamp, WorkerIndex};
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{LaneIndex, Mutant, Timestamp, WorkerIndex, mutated};
 
 /// The state of one partition under sequential dispatch.
 #[derive(Debug, Default)]

@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use keyway_offsets::Offset;
 
-use crate::base::ids::{LaneIndex, PartitionSlot, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{LaneIndex, Mutant, PartitionSlot, Timestamp, mutated};
 use crate::state::partition::Partition;
 use crate::state::partition::sequence::{MergeInput, MergePlace, UpstreamBarrier};
 

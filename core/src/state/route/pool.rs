@@ -2,8 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::command::Command;
-use crate::base::ids::{RouteId, WorkerIndex};
+use crate::base::{Command, RouteId, WorkerIndex};
 
 /// The work that a pool has and has not reported.
 #[derive(Debug, Default)]

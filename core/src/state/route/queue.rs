@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::ids::{LaneIndex, PartitionSlot};
+use crate::base::{LaneIndex, PartitionSlot};
 use crate::state::partition::Partition;
 
 /// The partitions of one route that have ready lanes, each listed once and served round-robin.

@@ -5,12 +5,10 @@
 
 use std::time::Duration;
 
-use crate::base::command::Arrival;
-use crate::base::ids::{LaneIndex, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::overload::{OverloadHooks, OverloadPolicy};
-use crate::base::retry::Exhausted;
-use crate::base::work::{Task, TaskRef};
+use crate::base::{
+    Arrival, Exhausted, LaneIndex, Mutant, OverloadHooks, OverloadPolicy, Task, TaskRef, Timestamp,
+    mutated,
+};
 use crate::parts::stats::Stats;
 use crate::state::lanes::{Blocker, Lane, Shed};
 

@@ -1,9 +1,7 @@
 //! Chooses how many staged records a transaction includes, so that it contains no effect without its cause and can be
 //! written within its timeout.
 
-use crate::base::gate::Gate;
-use crate::base::ids::{PartitionSlot, Timestamp};
-use crate::base::writes::{Carried, StageOrder};
+use crate::base::{Carried, Gate, PartitionSlot, StageOrder, Timestamp};
 use crate::parts::commit_schedule::Commits;
 use crate::parts::staged_records::HoleMapBudget;
 use crate::parts::staging::Staging;

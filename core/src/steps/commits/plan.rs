@@ -9,11 +9,10 @@ use keyway_rider::most_bytes;
 
 use super::CommitHandler;
 use super::bound::TransactionBound;
-use crate::base::command::{Command, CommitPlan, CommitReason, PartitionPlan, Transaction};
-use crate::base::gate::Gate;
-use crate::base::ids::{PartitionSlot, PlanId, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::writes::{StageOrder, Staged};
+use crate::base::{
+    Command, CommitPlan, CommitReason, Gate, Mutant, PartitionPlan, PartitionSlot, PlanId,
+    StageOrder, Staged, Timestamp, Transaction, mutated,
+};
 use crate::parts::commit_overflow::{CommitOverflow, OverflowWatch};
 use crate::parts::staged_records::{HoleMapBudget, StagedSelection};
 

@@ -1,9 +1,9 @@
 //! Applies a commit's response, partition by partition.
 
 use super::CommitHandler;
-use crate::base::command::{Command, CommitAnswer, CommitFinished, PartitionAnswer, StopCause};
-use crate::base::gate::Gate;
-use crate::base::ids::Timestamp;
+use crate::base::{
+    Command, CommitAnswer, CommitFinished, Gate, PartitionAnswer, StopCause, Timestamp,
+};
 use crate::state::partition::Phase;
 
 impl<P, G: Gate<P>> CommitHandler<'_, P, G> {

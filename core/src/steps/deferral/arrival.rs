@@ -3,10 +3,7 @@
 use keyway_offsets::{Offset, Progress};
 
 use super::DeferralHandler;
-use crate::base::command::Arrival;
-use crate::base::ids::PartitionSlot;
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::{Task, TaskRef};
+use crate::base::{Arrival, Mutant, PartitionSlot, Task, TaskRef, mutated};
 use crate::parts::deferred_keys::key::DeferredKey;
 
 /// What became of an arriving record.

@@ -21,9 +21,7 @@ use std::time::Duration;
 use keyway_offsets::Offset;
 
 use super::DeferralHandler;
-use crate::base::ids::{LaneId, LaneIndex, PartitionSlot, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::status::Counters;
+use crate::base::{Counters, LaneId, LaneIndex, Mutant, PartitionSlot, Timestamp, mutated};
 use crate::parts::buffers::Capacity;
 use crate::parts::deferred_keys::key::DeferredKey;
 use crate::state::lanes::failures::Failure;

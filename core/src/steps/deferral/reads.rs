@@ -9,8 +9,7 @@ use std::time::Duration;
 use keyway_offsets::{Offset, OffsetRange};
 
 use super::DeferralHandler;
-use crate::base::ids::{PartitionSlot, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{Mutant, PartitionSlot, Timestamp, mutated};
 use crate::parts::buffers::Capacity;
 use crate::parts::catch_up::{CatchUp, KeyRead};
 use crate::parts::deferred_keys::key::DeferredKey;

@@ -13,10 +13,7 @@ use std::collections::BTreeMap;
 use keyway_offsets::Offset;
 
 use super::DeferralHandler;
-use crate::base::ids::{LaneId, LaneIndex, PartitionSlot};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::TaskRef;
-use crate::base::writes::{Carried, Staged};
+use crate::base::{Carried, LaneId, LaneIndex, Mutant, PartitionSlot, Staged, TaskRef, mutated};
 
 /// The records that a rollback has discarded.
 pub(crate) struct Discarded<P> {

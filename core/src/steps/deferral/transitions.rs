@@ -4,8 +4,7 @@ use keyway_offsets::{Offset, Tracker};
 use keyway_rider::MapFormat;
 
 use super::DeferralHandler;
-use crate::base::ids::{LaneId, LaneIndex, PartitionSlot};
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{LaneId, LaneIndex, Mutant, PartitionSlot, mutated};
 use crate::parts::deferred_keys::key::DeferredKey;
 use crate::parts::deferred_keys::max_keys;
 use crate::state::partition::Phase;

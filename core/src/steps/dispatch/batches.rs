@@ -1,11 +1,9 @@
 //! Batching: when a batch is dispatched, and which records it contains.
 
 use super::Dispatcher;
-use crate::base::command::Command;
-use crate::base::config::{BatchConfig, Shape};
-use crate::base::gate::Gate;
-use crate::base::ids::{LaneIndex, RouteId, Timestamp, WorkerIndex};
-use crate::base::work::{Task, Work};
+use crate::base::{
+    BatchConfig, Command, Gate, LaneIndex, RouteId, Shape, Task, Timestamp, Work, WorkerIndex,
+};
 
 /// A batch whose records are marked as in flight, ready for [`Dispatcher::dispatch_batch`].
 pub(crate) struct Batch<P> {

@@ -7,10 +7,9 @@
 use std::time::Duration;
 
 use super::Dispatcher;
-use crate::base::command::Command;
-use crate::base::gate::Gate;
-use crate::base::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp, WorkerIndex};
-use crate::base::work::{Task, Work};
+use crate::base::{
+    Command, Gate, LaneIndex, PartitionSlot, RouteId, Task, Timestamp, Work, WorkerIndex,
+};
 use crate::steps::admission::is_metered;
 
 /// How long the lookahead keeps all workers busy. The member has half of it to refill the queue, which is longer than

@@ -1,10 +1,7 @@
 //! Supplies the capacity for [sequences](crate::steps::picker::sequence): all in-flight records of one are at one worker.
 
 use super::Dispatcher;
-use crate::base::gate::Gate;
-use crate::base::ids::{PartitionSlot, RouteId, Timestamp, WorkerIndex};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::Task;
+use crate::base::{Gate, Mutant, PartitionSlot, RouteId, Task, Timestamp, WorkerIndex, mutated};
 use crate::steps::picker::sequence::Next;
 
 impl<P, G: Gate<P>> Dispatcher<'_, P, G> {

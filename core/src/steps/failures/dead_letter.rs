@@ -12,10 +12,7 @@
 use std::time::Duration;
 
 use super::FailureHandler;
-use crate::base::ids::Timestamp;
-use crate::base::retry::{Exhausted, RetryPolicy};
-use crate::base::work::{Task, TaskRef};
-use crate::base::writes::DeadLetter;
+use crate::base::{DeadLetter, Exhausted, RetryPolicy, Task, TaskRef, Timestamp};
 use crate::state::lanes::{Awaits, Waiting};
 use crate::state::partition::Phase;
 

@@ -1,8 +1,7 @@
 //! Records failed attempts in their lanes.
 
 use super::FailureHandler;
-use crate::base::ids::Timestamp;
-use crate::base::work::TaskRef;
+use crate::base::{TaskRef, Timestamp};
 use crate::parts::circuit::Circuit;
 use crate::parts::circuit::detector::FailureKind;
 use crate::parts::stats::ErrorKind;

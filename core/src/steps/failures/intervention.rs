@@ -3,8 +3,7 @@
 use keyway_offsets::Offset;
 
 use super::FailureHandler;
-use crate::base::ids::{LaneIndex, PartitionSlot};
-use crate::base::work::Task;
+use crate::base::{LaneIndex, PartitionSlot, Task};
 use crate::state::lanes::Awaits;
 use crate::state::partition::Phase;
 

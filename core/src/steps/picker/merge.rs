@@ -4,8 +4,7 @@ use keyway_offsets::Offset;
 
 use super::Picker;
 use super::sequence::Next;
-use crate::base::ids::{PartitionSlot, RouteId, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{Mutant, PartitionSlot, RouteId, Timestamp, mutated};
 use crate::state::partition::sequence::MergePlace;
 use crate::state::route::merge::Input;
 

@@ -9,9 +9,7 @@
 //! the probe instead.
 
 use super::Picker;
-use crate::base::circuit::CircuitState;
-use crate::base::ids::{LaneIndex, RouteId, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
+use crate::base::{CircuitState, LaneIndex, Mutant, RouteId, Timestamp, mutated};
 use crate::parts::circuit::sampler::ProbeCandidates;
 use crate::parts::circuit::{Circuit, EARLY_PROBE_INTERVAL};
 use crate::state::route::queue::QueuePosition;

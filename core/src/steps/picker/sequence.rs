@@ -18,9 +18,7 @@ use std::time::Duration;
 use keyway_offsets::Offset;
 
 use super::Picker;
-use crate::base::ids::{LaneIndex, PartitionSlot, RouteId, Timestamp};
-use crate::base::mutant::{Mutant, mutated};
-use crate::base::work::Task;
+use crate::base::{LaneIndex, Mutant, PartitionSlot, RouteId, Task, Timestamp, mutated};
 use crate::state::lanes::{Awaits, Blocker, Lane};
 
 /// How long a failed lane waits after it has made way for a probe.
