@@ -91,8 +91,7 @@ impl RetainedRecord {
         observer: Option<&dyn Observer>,
         shared: &Arc<Shared>,
     ) -> Finished<Message> {
-        if matches!(result, AttemptResult::Done) && observer.is_none() && shared.tracer().is_none()
-        {
+        if result.is_plain_success() && observer.is_none() && shared.tracer().is_none() {
             let verdict = done_verdict(Message::Shared(self.native), None, shared);
             return Finished {
                 at: self.at,

@@ -54,11 +54,11 @@ pub(super) fn batch_results(
     let mut failed = false;
     let mut fail_batch = |error: String, after: Option<Duration>| -> Vec<AttemptResult> {
         failed = true;
-        let each = |_| AttemptResult::Failed {
-            after,
-            error: error.clone(),
+        let outcome = match after {
+            Some(delay) => Outcome::retry_after(delay, error),
+            None => Outcome::Failed(error.into()),
         };
-        (0..count).map(each).collect()
+        (0..count).map(|_| outcome.clone().into()).collect()
     };
     let results: Vec<AttemptResult> = match outcome {
         Ok(BatchOutcome::Each(outcomes)) if outcomes.len() == count => {
