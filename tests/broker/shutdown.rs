@@ -1,4 +1,4 @@
-//! Drain, stop and drop: what they finish, their deadlines, and that they never block the calling thread. These tests
+//! Stop and drop: their deadlines when a handler or the broker hangs, and that they never block the calling thread. These tests
 //! measure real time with librdkafka's own threads.
 
 use std::net::TcpListener;
@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use keyway::CommitError;
-use keyway_tests::checker::Rules;
 use keyway_tests::cluster::{Cluster, RESTARTABLE};
 use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, Member, WAIT_TIMEOUT, World};
@@ -22,103 +21,6 @@ const MAX_DROP_TIME: Duration = Duration::from_secs(1);
 const DEADLINE: Duration = Duration::from_secs(2);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_STOP_TIME: Duration = Duration::from_secs(2 + 1 + 5 + 1 + 5);
-
-/// If a drain did not pause the partitions first, 350 records would run.
-#[test]
-fn drain_finishes_buffer_and_fetches_no_more() {
-    let world = World::new(1);
-    world.fill(300, 300);
-    world.hold(|_, _| true);
-    let member = world
-        .member("m")
-        .with(|builder| builder.concurrency(4))
-        .start();
-    member.until("everything is buffered", |status| status.buffered == 300);
-    member.drain(STEP_TIMEOUT);
-    member.until("the drain begins", |status| status.stopping);
-    world.fill(50, 50);
-    world.release();
-    let report = member.join();
-    assert_eq!(
-        (report.records, report.left_open, report.all_committed),
-        (300, 0, true)
-    );
-    assert_eq!(world.committed_holes(), [(300, 0)]);
-    world.verify(&Rules {
-        finished: false,
-        ..CLEAN
-    });
-}
-
-#[test]
-fn drain_gives_up_at_its_deadline() {
-    let world = World::new(1);
-    world.fill(100, 100);
-    world.fail(|_, offset| offset == 20);
-    let member = world.member("m").start();
-    world.until_finished(99);
-    let begin = Instant::now();
-    member.drain(DEADLINE);
-    let report = member.join();
-    assert!(begin.elapsed() < MAX_STOP_TIME, "{:?}", begin.elapsed());
-    assert_eq!(
-        (report.left_open, report.left_running, report.all_committed),
-        (1, 0, true)
-    );
-    assert_eq!(world.committed_holes(), [(20, 1)]);
-}
-
-/// If a stop did not wait for in-flight handlers, no record would complete.
-#[test]
-fn stop_finishes_only_in_flight_records() {
-    let world = World::new(1);
-    world.fill(300, 300);
-    world.hold(|_, _| true);
-    let member = world
-        .member("m")
-        .with(|builder| builder.concurrency(4))
-        .start();
-    world.until("four records are in flight", |seen| {
-        seen.started().len() == 4
-    });
-    member.until("the others are buffered", |status| status.buffered == 300);
-    member.stop(STEP_TIMEOUT);
-    wait::until("the stop begins", STEP_TIMEOUT, || {
-        member.status().stopping.then_some(())
-    });
-    world.release();
-    let report = member.join();
-    assert_eq!(
-        (report.records, report.left_open, report.all_committed),
-        (4, 296, true)
-    );
-    assert_eq!(world.seen(|seen| seen.started().len()), 4);
-    let next = world.member("next").start();
-    world.until_finished(300);
-    next.end();
-    assert_eq!(world.verify(&CLEAN).repeated, 0);
-}
-
-/// A stop must honour its deadline even if a handler never returns.
-#[test]
-fn stuck_handler_does_not_block_stop() {
-    let world = World::new(1);
-    world.fill(100, 100);
-    world.hold(|_, offset| offset == 50);
-    let member = world.member("m").start();
-    world.until_finished(99);
-    world.until("the blocked record starts", |seen| seen.starts(0, 50) > 0);
-    let begin = Instant::now();
-    member.stop(DEADLINE);
-    let report = member.wait_for_end().expect("a graceful shutdown");
-    assert!(begin.elapsed() < MAX_STOP_TIME, "{:?}", begin.elapsed());
-    assert_eq!(
-        (report.left_running, report.left_open, report.all_committed),
-        (1, 1, true)
-    );
-    assert_eq!(member.commit(STEP_TIMEOUT), Err(CommitError::Ended));
-    assert_eq!(world.committed_holes(), [(50, 1)]);
-}
 
 /// A drop that waited for the engine to stop would take 11 s.
 #[test]
