@@ -53,6 +53,8 @@ pub(super) fn common(config: &Config<'_>) -> BTreeMap<String, String> {
         ("group.consumer.session.timeout.ms", "6000"),
         ("group.consumer.heartbeat.interval.ms", "300"),
         ("log.cleaner.backoff.ms", "500"),
+        // The default takes a quarter of the heap.
+        ("log.cleaner.dedupe.buffer.size", "8388608"),
         ("broker.session.timeout.ms", broker_session_millis),
         ("broker.heartbeat.interval.ms", "500"),
         // Tests write timestamps that are years old.
