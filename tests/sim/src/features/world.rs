@@ -28,6 +28,7 @@ impl Partition {
         self.log
             .records
             .iter()
+            .rev()
             .filter(|record| !self.judge.is_done(record))
     }
 
