@@ -19,7 +19,7 @@ jobs:
           # The upgrade tests build the previous release from the history.
           fetch-depth: 0
           persist-credentials: false
-      - run: ./check --install
+      - run: .ci/run
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

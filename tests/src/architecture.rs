@@ -47,7 +47,13 @@ const CLI: Layers = &[
     ],
 ];
 
-const CORE: Layers = &[&["base"], &["parts", "shared"], &["state"], &["steps"], &["core"]];
+const CORE: Layers = &[
+    &["base"],
+    &["parts", "shared"],
+    &["state"],
+    &["steps"],
+    &["core"],
+];
 
 /// Beyond this many files, nobody can see all the code that touches a type's fields.
 const MAX_FILES_PER_TYPE: usize = 10;
@@ -178,7 +184,9 @@ fn sources(folder: &str) -> Vec<Source> {
 
 /// Reads the non-test sources below this folder of the workspace, each after a `change` to its text.
 fn sources_below(folder: &str, change: impl Fn(&str) -> String) -> Vec<Source> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder);
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("..")
+        .join(folder);
     let (mut pending, mut sources) = (vec![root.clone()], Vec::new());
     while let Some(path) = pending.pop() {
         if path.is_dir() {
@@ -222,8 +230,14 @@ fn violations(sources: &[Source], layers: Layers) -> Vec<String> {
 fn cyclic_modules(sources: &[Source]) -> Vec<String> {
     let mut imports = BTreeMap::<_, BTreeSet<_>>::new();
     for source in sources {
-        let others = source.imports().into_iter().filter(|name| *name != source.module[0]);
-        imports.entry(source.module[0].clone()).or_default().extend(others);
+        let others = source
+            .imports()
+            .into_iter()
+            .filter(|name| *name != source.module[0]);
+        imports
+            .entry(source.module[0].clone())
+            .or_default()
+            .extend(others);
     }
     loop {
         let remaining = BTreeSet::from_iter(imports.keys().cloned());
@@ -256,7 +270,10 @@ fn core_imports_point_down() {
 fn core_layers_have_no_cycles() {
     for layer in CORE.concat() {
         // Treat the layer as a crate of its own.
-        let as_root = |text: &str| text.replace("crate::", "other::").replace(&format!("other::{layer}::"), "crate::");
+        let as_root = |text: &str| {
+            text.replace("crate::", "other::")
+                .replace(&format!("other::{layer}::"), "crate::")
+        };
         let sources = sources_below(&format!("core/src/{layer}"), as_root);
         assert_eq!(cyclic_modules(&sources), [""; 0], "{layer}: {ADVICE}");
     }
@@ -264,7 +281,11 @@ fn core_layers_have_no_cycles() {
 
 #[test]
 fn cycles_are_found() {
-    let files = [("a.rs", "use super::b::B;"), ("b/c.rs", "use crate::{a::A, d::D};"), ("d.rs", "use std::fmt;")];
+    let files = [
+        ("a.rs", "use super::b::B;"),
+        ("b/c.rs", "use crate::{a::A, d::D};"),
+        ("d.rs", "use std::fmt;"),
+    ];
     let sources = files.map(|(path, text)| Source::parse(Path::new(path), text));
     assert_eq!(cyclic_modules(&sources), ["a", "b"]);
     assert_eq!(cyclic_modules(&sources[1..]), [""; 0]);
