@@ -7,8 +7,7 @@ use keyway_sim::features::FeatureSim;
 
 #[test]
 fn invariants_hold_and_all_events_occur() {
-    // Takes about 12 s in a debug build.
-    check_seeds::<CoreSim>(Budget::Steps(3_000_000), &[]);
+    check_seeds::<CoreSim>(Budget::Steps(6_000_000), &[]);
 }
 
 #[test]

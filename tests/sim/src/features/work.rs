@@ -34,7 +34,7 @@ impl World {
                 Command::WriteDeadLetter(letter) => self.member.dead_letters.push(letter),
                 Command::PassedOver { at, payload } => self.skip(&at, &payload)?,
                 Command::Circuit { state, .. } => {
-                    self.member.fairness.is_probing = state != CircuitState::Closed
+                    self.member.fairness.is_probing = state != CircuitState::Closed;
                 }
                 other => return ensure(false, "commands", || format!("{other:?} is unexpected")),
             }
