@@ -252,6 +252,14 @@ impl Circuit {
         }
     }
 
+    /// Allows an early probe for each key that was deferred, since each uncovers records that may be healthy.
+    pub(crate) fn record_deferred(&mut self, keys: usize, now: Timestamp) {
+        if let Some(early_probes) = self.early_probes.as_mut().filter(|_| keys > 0) {
+            early_probes.remaining_probes += keys as u32;
+            early_probes.due = early_probes.due.min(now.after(EARLY_PROBE_INTERVAL));
+        }
+    }
+
     /// Returns which lanes the next probe is chosen from; `None` if no probe may begin, or its record is already
     /// chosen.
     pub(crate) fn probe_candidates(&self) -> Option<ProbeCandidates> {

@@ -163,9 +163,15 @@ fn other_keys_pass_a_stuck_key() {
 /// The stuck keys open the circuit breaker, and the healthy records that would close it lie behind their burst.
 #[test]
 fn burst_of_stuck_keys_passes_the_breaker() {
-    for (keys, partitions) in [(7, 1), (20, 1), (12, 3)] {
+    // 150 keys are more than an open breaker's early probes.
+    for (keys, partitions, buffer) in [(7, 1, BUFFER), (12, 3, BUFFER), (150, 1, 1_500)] {
         let service = Service::default();
-        let mut engine = engine(service.builder().circuit(Circuit::default()));
+        let mut engine = engine(
+            service
+                .builder()
+                .partition_buffer(buffer)
+                .circuit(Circuit::default()),
+        );
         for number in 0..2_100 * partitions {
             let key = match number / partitions {
                 ..2_000 => format!("bad-{}", number / partitions % keys),
@@ -173,7 +179,7 @@ fn burst_of_stuck_keys_passes_the_breaker() {
             };
             engine.feed_record(TestRecord::new("t", number % partitions).key(key));
         }
-        engine.advance(5 * MINUTE);
+        engine.advance(MINUTE);
         assert!(metric(&mut engine, "keyway_circuits_opened_total ") > 0.0);
         assert_eq!(service.done().len() as i32, 100 * partitions, "{keys} keys");
 

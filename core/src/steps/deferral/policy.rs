@@ -140,7 +140,11 @@ impl<P> DeferralHandler<'_, P> {
         }
         if !mutated(Mutant::NeverDefers) {
             for (slot, candidates) in self.candidates(now) {
-                self.defer_best(slot, candidates);
+                let keys = self.defer_best(slot, candidates);
+                let route = &mut self.routes[self.partitions[slot.index()].route.index()];
+                if let Some(circuit) = route.circuit.as_mut().filter(|its| !its.is_closed()) {
+                    circuit.record_deferred(keys, now);
+                }
             }
         }
         let reviewed = Vec::from_iter(self.deferral.slots.iter().copied());
@@ -374,8 +378,8 @@ impl<P> DeferralHandler<'_, P> {
         })
     }
 
-    /// Defers the longest candidates for which there are entries.
-    fn defer_best(&mut self, slot: PartitionSlot, mut candidates: Vec<Candidate>) {
+    /// Defers the longest candidates for which there are entries. Returns their number.
+    fn defer_best(&mut self, slot: PartitionSlot, mut candidates: Vec<Candidate>) -> usize {
         let (keys, max_keys) = (&self.partitions[slot.index()].deferred, self.max_keys());
         let slow = keys
             .iter()
@@ -392,6 +396,7 @@ impl<P> DeferralHandler<'_, P> {
         while count > 0 && !self.defer(slot, &lanes[..count]) {
             count /= 2;
         }
+        count
     }
 
     /// Divides a quarter of a partition's buffer among its keys that are not stuck, and evicts what exceeds a key's limit.
