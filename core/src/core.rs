@@ -32,6 +32,7 @@ use std::sync::Arc;
 use keyway_offsets::Offset;
 
 pub use self::deferral::KeyIsolation;
+pub use self::invariants::check_invariants;
 pub use self::overload::OverloadControl;
 use crate::base::{
     Command, CoreConfig, Gate, LaneIndex, OpenGate, PartitionSlot, Task, TaskRef, Timestamp,
@@ -186,8 +187,8 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Returns the next command. Execute commands in this order.
     pub fn next_command(&mut self) -> Option<Command<P>> {
-        if cfg!(debug_assertions) && self.commands.is_empty() {
-            invariants::check_invariants(self);
+        if self.commands.is_empty() {
+            invariants::debug_check(self);
         }
         self.commands.pop_front()
     }

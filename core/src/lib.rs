@@ -52,7 +52,7 @@ pub use base::{
 pub use base::{Mutant, OverloadHooks, OverloadPolicy, Pushback, mutated};
 pub use core::Core;
 #[doc(hidden)]
-pub use core::{KeyIsolation, OverloadControl};
+pub use core::{KeyIsolation, OverloadControl, check_invariants};
 #[doc(hidden)]
 pub use parts::catch_up::CatchUp;
 #[doc(hidden)]

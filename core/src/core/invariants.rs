@@ -7,8 +7,8 @@ use crate::base::PartitionSlot;
 use crate::state::lanes::{Awaits, Blocker, Lane, LaneState};
 use crate::state::partition::{Partition, Phase};
 
-/// The check is linear in the lanes, records and partitions, so a core with more than this many is not checked.
-const MAX_CHECKED_SIZE: usize = 1_024;
+/// The check is linear in the records and partitions, so a debug build checks by itself only up to this many.
+const MAX_CHECKED_SIZE: usize = 64;
 
 /// What the lanes of one partition hold under its current assignment.
 #[derive(Clone, Default)]
@@ -21,11 +21,21 @@ struct Recount {
     lanes_behind_map: usize,
 }
 
-/// Panics if an invariant is violated.
-pub(super) fn check_invariants<P, G>(core: &Core<P, G>) {
-    if core.buffers.totals().records() + core.partitions.len() > MAX_CHECKED_SIZE {
-        return;
+/// Checks a small core in a debug build.
+#[inline]
+pub(super) fn debug_check<P, G>(core: &Core<P, G>) {
+    if cfg!(debug_assertions)
+        && core.buffers.totals().records() + core.partitions.len() <= MAX_CHECKED_SIZE
+    {
+        check_invariants(core);
     }
+}
+
+/// Checks a core of any size.
+///
+/// # Panics
+/// If an invariant is violated.
+pub fn check_invariants<P, G>(core: &Core<P, G>) {
     let mut recounts = vec![Recount::default(); core.partitions.len()];
     let mut by_route = vec![0; core.routes.len()];
     let (mut records, mut writes, mut awaiting_causes) = (core.staging.records(), 0, 0);

@@ -143,6 +143,7 @@ impl World {
         }
         self.execute_commands()?;
         self.request_read();
+        keyway_core::check_invariants(&self.member.core);
         self.check_overtaking()?;
         let (buffered, limit) = (
             self.member.core.load().0,
