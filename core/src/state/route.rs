@@ -298,6 +298,7 @@ impl<P> Route<P> {
     }
 
     /// Adds a task to the next dispatch to `worker`.
+    #[inline(always)] // Once per record, from several callers.
     pub(crate) fn assign(&mut self, worker: WorkerIndex, task: Task<P>) {
         let state = &mut self.workers[worker.index()];
         state.in_flight.add(task.at);

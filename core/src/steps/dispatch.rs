@@ -62,8 +62,9 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     #[inline]
     pub(crate) fn start_at(&mut self, route: RouteId, worker: WorkerIndex, task: Task<P>) {
         self.mark_in_flight(worker, &task.at);
-        self.route(route).record_start(std::slice::from_ref(&task));
-        self.route(route).assign(worker, task);
+        let state = self.route(route);
+        state.record_start(std::slice::from_ref(&task));
+        state.assign(worker, task);
     }
 
     #[inline]
