@@ -1,7 +1,6 @@
 //! Retries: the backoff after a failed attempt, and what happens when attempts are exhausted.
 //!
-//! Lanes that wait for a retry are in a heap, ordered by due time. The record stays at the front of its lane, so it
-//! occupies no worker and no later record of the lane overtakes it.
+//! The record stays at the front of its lane, so it occupies no worker and no later record of the lane overtakes it.
 
 use std::num::NonZeroU32;
 use std::time::Duration;

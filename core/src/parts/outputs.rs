@@ -1,4 +1,4 @@
-//! At-least-once outputs: their types, and the limit on their bytes in flight.
+//! At-least-once outputs, and the limit on their bytes in flight.
 //!
 //! ```text
 //!   handler finished --Send--> acknowledged: complete

@@ -1,4 +1,4 @@
-//! Riders, the application bytes stored with each hole map: their source, and what a commit plan carries.
+//! Riders, the application bytes stored with each hole map: each partition's rider, and when riders are refreshed.
 //!
 //! There are three cases, one for each [`RiderSource`]:
 //! - With riders off, a partition whose previous owner stored a rider is committed with a marker, so that the next

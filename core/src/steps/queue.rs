@@ -10,7 +10,7 @@
 //! | one that ends at a time | the [`Retries`] timers | `Core::tick` |
 //! | `HoleMap` | its partition's wait list, by offset | a completion or commit that shortens the hole map |
 //! | `StartLimit` | its partition's wait list | a raised or refunded start limit |
-//! | `Causes` | no list | the causal gate |
+//! | `Causes`, `OnHold` | no list | the causal gate; an operator |
 
 use keyway_offsets::Offset;
 

@@ -1,4 +1,4 @@
-//! Dead letters: their type, and the backoff between attempts to write one.
+//! Dead letters, and the backoff between attempts to write one.
 //!
 //! A dead letter is requested after the handler's last attempt. The record is complete when the broker has acknowledged
 //! the dead letter.
