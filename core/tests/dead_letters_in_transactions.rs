@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 use crate::support::{COMMIT_INTERVAL, Fixture, pinned};
-use keyway_core::{CommitAnswer, RetryPolicy, Verdict};
+use keyway_core::{
+    CommitAnswer, LaneNames, OpenGate, PartitionSlot, RetryPolicy, RouteId, Verdict,
+};
+use keyway_offsets::KeySelector;
+use keyway_rider::MapFormat;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -61,4 +65,28 @@ fn rejected_dead_letter_keeps_its_place() {
     fixture.advance_clock(10 * SECOND);
     assert_eq!(fixture.running(), [1]);
     assert_eq!(fixture.core.status().partitions[0].letters_waiting, 1);
+}
+
+/// A key offset can't say that a record behind it is finished. After a truncation, the old commit must not hide that.
+#[test]
+fn truncation_keeps_the_floor_of_a_key() {
+    let mut config = pinned(1);
+    config.commit.transactional = true;
+    let mut fixture = Fixture::with_gate(config, OpenGate, 1);
+    let (names, slot) = (LaneNames::new(1), PartitionSlot(0));
+    fixture.core.set_map_format(MapFormat::Compact);
+    let mut keys = fixture.core.key_isolation();
+    keys.set_hasher(names.clone(), |_, _| Some(KeySelector::hash(b"a")));
+    keys.order_by(RouteId(0), KeySelector::Key, true);
+    fixture.assign_from(0, Some(7), 0, None);
+    fixture.arrive(&[(0, "a"), (1, "a")]);
+    fixture.report(0, &[0], false, |payload| Verdict::DeadLetter { payload });
+    fixture.done(&[1]);
+    fixture.reject(0);
+    fixture.advance_clock(SECOND / 5);
+    fixture.with(|core, now| {
+        core.key_isolation()
+            .toggle(slot, names.keyed(slot, b"a"), now)
+    });
+    assert_eq!(fixture.core.status().partitions[0].deferred, None);
 }

@@ -178,7 +178,9 @@ impl<P> DeferralHandler<'_, P> {
                 keys.marks.position.shift(partition.tracker.next().get());
             }
             if has_floors {
+                // After a truncation, the stored commit is ahead of the tracker.
                 let committed = partition.committed_offset.unwrap_or(Offset::ZERO);
+                let committed = committed.min(partition.tracker.base());
                 keys.watches_restored_map = false;
                 keys.floors.retain(|_, floor| *floor > committed);
             }
