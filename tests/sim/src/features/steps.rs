@@ -109,6 +109,7 @@ impl World {
         if self.scenario.lease.is_some() && (!self.has_faults || self.rng.chance(20)) {
             self.member.core.renew_lease(self.now, self.now);
             self.execute_commands()?;
+            self.check_overtaking()?;
         }
         let enabled = self.enabled();
         let Some(step) = self.rng.pick_weighted(&enabled) else {
