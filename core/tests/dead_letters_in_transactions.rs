@@ -86,7 +86,7 @@ fn truncation_keeps_the_floor_of_a_key() {
     fixture.advance_clock(SECOND / 5);
     fixture.with(|core, now| {
         core.key_isolation()
-            .toggle(slot, names.keyed(slot, b"a"), now)
+            .toggle(slot, names.keyed(slot, b"a"), now);
     });
     assert_eq!(fixture.core.status().partitions[0].deferred, None);
 }
