@@ -99,14 +99,27 @@ const MAX_SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sets a group's session timeout under the consumer protocol, capped at the broker's maximum of one minute.
 pub fn set_session_timeout(client: &ClientConfig, group: &str, timeout: Duration) {
+    set_group_timeouts(client, group, timeout, None);
+}
+
+/// Sets a group's session timeout like [`set_session_timeout`], and its heartbeat interval in milliseconds.
+pub(crate) fn set_group_timeouts(
+    client: &ClientConfig,
+    group: &str,
+    timeout: Duration,
+    heartbeat_millis: Option<&str>,
+) {
     let admin: AdminClient<DefaultClientContext> = client
         .clone()
         .remove("group.protocol")
         .create()
         .expect("an admin client needs no network to be created");
     let millis = timeout.min(MAX_SESSION_TIMEOUT).as_millis().to_string();
-    let config = AlterConfig::new(ResourceSpecifier::Group(group))
+    let mut config = AlterConfig::new(ResourceSpecifier::Group(group))
         .set("consumer.session.timeout.ms", &millis);
+    if let Some(millis) = heartbeat_millis {
+        config = config.set("consumer.heartbeat.interval.ms", millis);
+    }
     let options = AdminOptions::new().request_timeout(Some(WAIT_TIMEOUT));
     let results = crate::blocking::wait_for(admin.alter_configs([&config], &options));
     for result in results.expect("a response") {

@@ -49,9 +49,10 @@ pub(super) fn common(config: &Config<'_>) -> BTreeMap<String, String> {
         ("group.initial.rebalance.delay.ms", "0"),
         ("group.min.session.timeout.ms", "1000"),
         ("group.consumer.min.session.timeout.ms", "1000"),
-        ("group.consumer.min.heartbeat.interval.ms", "100"),
         ("group.consumer.session.timeout.ms", "6000"),
-        ("group.consumer.heartbeat.interval.ms", "300"),
+        // This is also librdkafka's timeout for a heartbeat, and a member that misses its new epoch is fenced.
+        ("group.consumer.min.heartbeat.interval.ms", "1000"),
+        ("group.consumer.heartbeat.interval.ms", "1000"),
         ("log.cleaner.backoff.ms", "500"),
         // The default takes a quarter of the heap.
         ("log.cleaner.dedupe.buffer.size", "8388608"),

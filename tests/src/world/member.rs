@@ -18,6 +18,10 @@ const LONG_SESSION_MILLIS: &str = "30000";
 /// The session timeout for tests that wait for a session to expire.
 const SHORT_SESSION_MILLIS: &str = "6000";
 
+/// The heartbeat interval of a consumer-protocol group with a static member. A slower response can stop that member: see
+/// `docs/brokers.md`.
+const STATIC_HEARTBEAT_MILLIS: &str = "3000";
+
 /// The timeout of a graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -113,11 +117,14 @@ impl MemberBuilder {
             return;
         }
         self.client.remove(SESSION_TIMEOUT);
-        if self.members.mark_session_timeout_set() || self.session_millis.is_some() {
+        let is_static = self.client.get("group.instance.id").is_some();
+        if self.members.mark_session_timeout_set() || self.session_millis.is_some() || is_static {
             let millis = self.session_millis.as_deref();
             let millis = millis.unwrap_or(LONG_SESSION_MILLIS).parse();
             let timeout = Duration::from_millis(millis.expect("milliseconds"));
-            cluster::set_session_timeout(&self.admin, &self.group, timeout);
+            let heartbeat = self.members.has_static(is_static);
+            let heartbeat = heartbeat.then_some(STATIC_HEARTBEAT_MILLIS);
+            cluster::set_group_timeouts(&self.admin, &self.group, timeout, heartbeat);
         }
     }
 

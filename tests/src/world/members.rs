@@ -16,6 +16,7 @@ use crate::wait;
 pub(super) struct Members {
     started: Mutex<Vec<StartedMember>>,
     has_session_timeout: AtomicBool,
+    has_static: AtomicBool,
 }
 
 #[derive(Clone)]
@@ -41,6 +42,11 @@ impl Members {
     /// Records that the group's session timeout is being set. Returns true the first time.
     pub(super) fn mark_session_timeout_set(&self) -> bool {
         !self.has_session_timeout.swap(true, Ordering::Relaxed)
+    }
+
+    /// Returns true if a new member, or any before it, is static.
+    pub(super) fn has_static(&self, is_static: bool) -> bool {
+        self.has_static.fetch_or(is_static, Ordering::Relaxed) || is_static
     }
 
     /// Waits until each running engine has counted the records that it has finished according to the log. An observer
