@@ -37,6 +37,10 @@ impl From<Outcome> for AttemptResult {
         let outcome = match outcome {
             Outcome::Send(outputs) if outputs.is_empty() => Outcome::Done,
             Outcome::SendWith(outputs, update) if outputs.is_empty() => Outcome::DoneWith(update),
+            Outcome::Retry { after: None } => Outcome::Failed(RETRY_REQUESTED.into()),
+            Outcome::Retry { after: Some(delay) } => {
+                Outcome::RetryAfter(delay, RETRY_REQUESTED.into())
+            }
             outcome => outcome,
         };
         Self {

@@ -5,10 +5,10 @@ use keyway::{ClientConfig, Keyway, Outcome, Record};
 
 /// Runs a wake, a tombstone and a record with a value, through a handler that fails on null values. Returns the errors
 /// and the engine.
-fn run(skips_wakes: bool) -> (Vec<String>, TestEngine) {
-    let handler = |record: &Record| match record.value() {
+fn run(skips_wakes: bool, failure: fn() -> Outcome) -> (Vec<String>, TestEngine) {
+    let handler = move |record: &Record| match record.value() {
         Some(_) => Outcome::Done,
-        None => Outcome::GiveUp("no value".into()),
+        None => failure(),
     };
     let builder = Keyway::builder(ClientConfig::new())
         .group("g")
@@ -38,16 +38,26 @@ fn run(skips_wakes: bool) -> (Vec<String>, TestEngine) {
     (errors, engine)
 }
 
+fn give_up() -> Outcome {
+    Outcome::GiveUp("no value".into())
+}
+
+#[test]
+fn retry_of_a_wake_names_the_setting() {
+    let (errors, _) = run(false, || Outcome::Retry { after: None });
+    assert!(errors[1].contains("set `skip_wakes`"), "{errors:?}");
+}
+
 #[test]
 fn failure_of_a_wake_names_the_setting() {
-    let (errors, _) = run(false);
+    let (errors, _) = run(false, give_up);
     assert_eq!((errors.len(), &*errors[0]), (2, "no value"));
     assert!(errors[1].contains("set `skip_wakes`"), "{errors:?}");
 }
 
 #[test]
 fn skipped_wake_is_committed_without_a_call() {
-    let (errors, engine) = run(true);
+    let (errors, engine) = run(true, give_up);
     assert_eq!(errors, ["no value"]);
     assert_eq!(
         engine.committed("t", 0).map(|commit| commit.offset),
