@@ -44,9 +44,12 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     /// with its lane's records in flight, or any with capacity for a new lane.
     #[inline]
     pub(crate) fn fast_path_worker(&mut self, route: RouteId, at: TaskRef) -> Option<WorkerIndex> {
-        if !self.picker.admits_new(route, at) {
-            return None;
-        }
+        let is_admitted = self.picker.admits_new(route, at);
+        is_admitted.then(|| self.worker_for_new(route, at))?
+    }
+
+    #[inline]
+    fn worker_for_new(&mut self, route: RouteId, at: TaskRef) -> Option<WorkerIndex> {
         let (lane, state) = (
             self.picker.lanes.get(at.lane),
             &mut self.picker.routes[route.index()],
@@ -88,7 +91,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         while self.may_start_call(route) {
             if let Some(task) = self.picker.pop_backlog(route) {
                 let may_queue = self.may_queue_outputs();
-                match may_queue.then(|| self.fast_path_worker(route, task.at)) {
+                match may_queue.then(|| self.worker_for_new(route, task.at)) {
                     Some(Some(worker)) => self.start_at(route, worker, task),
                     _ => self.picker.queue().add_to_lane(task),
                 }

@@ -69,7 +69,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             return false;
         }
         let mut has_started = false;
-        while self.may_start_call(route) && !self.picker.limits.rate_limiter.delays_all() {
+        while self.may_start_call(route) {
             if worker.is_some_and(|worker| {
                 self.route(route).capacity(worker) == 0 || !self.may_queue_outputs()
             }) {
