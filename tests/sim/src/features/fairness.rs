@@ -46,7 +46,7 @@ impl World {
                 self.coverage
                     .hit_many(Event::Overtaken, u64::from(deadline < due));
                 ensure(fairness.turns <= deadline, "overtaking", || {
-                    format!("the ready lane at {offset:?} of {slot:?} is passed over")
+                    format!("the ready lane at {offset:?} of {slot:?} is overtaken")
                 })?;
                 fairness.deadlines.insert((slot, offset), deadline);
             }
