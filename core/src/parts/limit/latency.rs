@@ -1,16 +1,18 @@
 //! The concurrency limit that follows latency, for a dependency that queues calls instead of rejecting them.
 //!
-//! Beyond the dependency's capacity, more calls only add latency. So the limit moves until the mean latency is a little
+//! Beyond the dependency's capacity, more calls only add latency. So the limit moves until the median latency is a little
 //! above the *baseline*, the latency without a queue.
 //!
 //! | risk | answer |
 //! |---|---|
-//! | quick errors and retries distort the mean | only successful calls count, each by itself |
+//! | quick errors and retries distort the latency | only successful calls count, each by itself |
+//! | a few calls are slow at any load | the median ignores them |
 //! | a lucky round sets the baseline too low | the baseline is the upper end of a round's confidence interval |
 //! | the dependency has become slower at any load | if halving the limit does not help, that latency is the target until the next probe |
 //! | other members' load hides the baseline | all members *probe* at the same wall-clock time, with half their limit |
 //! | the limit grows while few keys use it | it grows only while records wait for it |
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::base::{Adaptive, Timestamp};
@@ -36,33 +38,43 @@ const MIN_SAMPLE: (f64, Duration) = (16.0, Duration::from_millis(100));
 /// The time between two probes, in milliseconds.
 const PROBE_INTERVAL_MILLIS: i64 = 20_000;
 
-/// The latencies of one round, in seconds. A report gives only the mean of its calls.
+/// The max number of reports that a round keeps: its latest.
+const MAX_REPORTS: usize = 1_024;
+
+/// The latencies of one round. A report gives only the mean of its calls.
 #[derive(Debug, Default)]
 struct Sample {
-    reports: f64,
     calls: f64,
-    sum: f64,
-    sum_of_squares: f64,
+    /// In seconds.
+    reports: VecDeque<f64>,
+}
+
+/// The median latency of a round, in seconds.
+#[derive(Clone, Copy, Debug)]
+struct Median {
+    value: f64,
+    /// The upper end of its confidence interval: two standard errors in rank.
+    upper_bound: f64,
 }
 
 impl Sample {
     fn add(&mut self, calls: u32, mean: Duration) {
-        let (calls, mean) = (f64::from(calls), mean.as_secs_f64());
-        self.reports += 1.0;
-        self.calls += calls;
-        self.sum += calls * mean;
-        self.sum_of_squares += calls * mean * mean;
+        self.calls += f64::from(calls);
+        if self.reports.len() == MAX_REPORTS {
+            self.reports.pop_front();
+        }
+        self.reports.push_back(mean.as_secs_f64());
     }
 
-    fn mean(&self) -> f64 {
-        self.sum / self.calls
-    }
-
-    /// Returns the mean plus two standard errors.
-    fn upper_bound(&self) -> f64 {
-        let variance =
-            (self.sum_of_squares - self.sum * self.mean()).max(0.0) / (self.reports - 1.0).max(1.0);
-        self.mean() + 2.0 * (variance / self.calls).sqrt()
+    /// Returns the median of a sample that is not empty.
+    fn median(&mut self) -> Median {
+        let sorted = self.reports.make_contiguous();
+        sorted.sort_unstable_by(f64::total_cmp);
+        let (middle, last) = (sorted.len() / 2, sorted.len() - 1);
+        let value = sorted[middle];
+        // The bound must not land in a slow tail.
+        let upper_bound = sorted[last.min(middle + sorted.len().isqrt())].min(2.0 * value);
+        Median { value, upper_bound }
     }
 }
 
@@ -72,7 +84,7 @@ pub(super) struct LatencyLimit {
     limit: f64,
     /// In seconds; infinite if the next round is to set it.
     baseline: f64,
-    /// The mean latency of the previous round. Calls that end this soon after a change began before it, and don't count.
+    /// The median latency of the previous round. Calls that end this soon after a change began before it, and don't count.
     latency: Duration,
     round_started_at: Timestamp,
     sample: Sample,
@@ -146,8 +158,9 @@ impl LatencyLimit {
         if self.sample.calls >= MIN_SAMPLE.0
             && now.since(measured_from) >= self.latency.max(MIN_SAMPLE.1)
         {
-            let limit = self.next_limit().min(ceiling.into());
-            self.latency = Duration::try_from_secs_f64(self.sample.mean()).unwrap_or(mean);
+            let median = self.sample.median();
+            let limit = self.next_limit(median).min(ceiling.into());
+            self.latency = Duration::try_from_secs_f64(median.value).unwrap_or(mean);
             self.begin_round(limit, now);
         }
     }
@@ -158,9 +171,9 @@ impl LatencyLimit {
         (self.sample, self.peak, self.was_binding) = (Sample::default(), 0, false);
     }
 
-    fn next_limit(&mut self) -> f64 {
-        let latency = self.sample.mean();
-        self.baseline = self.baseline.min(self.sample.upper_bound());
+    fn next_limit(&mut self, median: Median) -> f64 {
+        let latency = median.value;
+        self.baseline = self.baseline.min(median.upper_bound);
         if !self.is_enforced {
             // The limit has no effect on the load, so this is an estimate from Little's law.
             return match TARGET_RATIO * self.baseline / latency {
@@ -174,7 +187,7 @@ impl LatencyLimit {
             return self.limit / 2.0;
         }
         let used = self.limit.min(self.peak.max(1).into());
-        self.review_baseline(used, latency);
+        self.review_baseline(used, median);
         let ratio = latency / self.baseline;
         let factor = match ratio <= FAST_GROWTH.0 {
             true => FAST_GROWTH.1,
@@ -189,7 +202,8 @@ impl LatencyLimit {
 
     /// Takes the current latency as the target if half the calls have not cut it by a fifth. Taking it as the baseline would
     /// make members outbid each other.
-    fn review_baseline(&mut self, calls: f64, latency: f64) {
+    fn review_baseline(&mut self, calls: f64, median: Median) {
+        let latency = median.value;
         if latency < CONGESTED_RATIO * self.baseline {
             self.congestion = None;
             return;
@@ -198,7 +212,7 @@ impl LatencyLimit {
         if calls <= (first_calls / 2.0).max(1.0) {
             self.congestion = None;
             if latency > 0.8 * first_latency {
-                self.baseline = self.sample.upper_bound() / TARGET_RATIO;
+                self.baseline = median.upper_bound / TARGET_RATIO;
             }
         }
     }
