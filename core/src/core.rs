@@ -35,7 +35,8 @@ pub use self::deferral::KeyIsolation;
 pub use self::invariants::check_invariants;
 pub use self::overload::OverloadControl;
 use crate::base::{
-    Command, CoreConfig, Gate, LaneIndex, OpenGate, PartitionSlot, Task, TaskRef, Timestamp,
+    Command, CoreConfig, Gate, LaneIndex, OpenGate, PartitionSlot, RouteId, Task, TaskRef,
+    Timestamp,
 };
 use crate::parts::buffers::Buffers;
 use crate::parts::commit_schedule::Commits;
@@ -63,6 +64,7 @@ use crate::steps::failures::FailureHandler;
 use crate::steps::keep_alive::KeepAliveHandler;
 use crate::steps::picker::Picker;
 use crate::steps::queue::LaneQueue;
+use crate::steps::reports::ReportHandler;
 use crate::steps::staging::StagingHandler;
 use crate::steps::writes::WriteHandler;
 
@@ -293,6 +295,14 @@ impl<P, G> Core<P, G> {
             retries: &mut self.retries,
             buffers: &mut self.buffers,
             stats: &mut self.stats,
+        }
+    }
+
+    fn report_handler(&mut self, route: RouteId, now: Timestamp) -> ReportHandler<'_, P> {
+        ReportHandler {
+            route: &mut self.routes[route.index()],
+            lanes: &self.lanes,
+            now,
         }
     }
 

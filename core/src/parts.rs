@@ -20,5 +20,6 @@ pub(crate) mod staged_records;
 pub(crate) mod staging;
 pub(crate) mod start_limit;
 pub(crate) mod stats;
+pub(crate) mod suspects;
 pub(crate) mod task_vectors;
 pub(crate) mod timers;

@@ -18,6 +18,7 @@ pub(crate) mod keep_alive;
 pub(crate) mod lane_snapshot;
 pub(crate) mod picker;
 pub(crate) mod queue;
+pub(crate) mod reports;
 pub(crate) mod staging;
 pub(crate) mod status;
 pub(crate) mod writes;

@@ -227,6 +227,8 @@ mutants! {
         SlowKeysTakeAllEntries,
         /// No key is deferred while the circuit breaker is open or a rate limit is reached.
         BreakerStopsDeferral,
+        /// A route that should defer only failing keys defers slow ones too.
+        DefersHealthyKeys,
     }
     /// The mutants of overload control and fairness.
     OVERLOAD {
@@ -240,6 +242,10 @@ mutants! {
         SupersededByOtherKey,
         /// A lane keeps its pinned worker although other lanes are ready.
         HotLaneKeepsWorker,
+        /// No timer ends the wait of a suspect whose retry budget is used up.
+        SuspectsForgotten,
+        /// Suspects take no turns with the ready queue.
+        SuspectsGoFirst,
     }
     /// The mutants of the causal layer, which have an effect only in a member with causal delivery.
     CAUSAL {

@@ -1,13 +1,13 @@
 //! Overload control: how many calls a route's dependency can take, and which records wait or are shed.
 //!
 //! ```text
-//!   reports --> `attribution`: whose rejection? --> `rejections` --.
+//!   reports --> `suspects`: whose rejection? -----> `rejections` --.
 //!          '--> `latency` (on request) ----------------------------+--> `limit`: may another call start?
 //!
 //!   a lane's first record --> `shedding`: delayed, expired or superseded?
 //! ```
 //!
-//! A route that has never been rejected and has no policy only counts its successes.
+//! A route without rejections, slow failures or a policy only counts its successes.
 
 use std::time::Duration;
 

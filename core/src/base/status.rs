@@ -144,6 +144,9 @@ pub struct RouteStatus {
     pub circuit: Option<CircuitState>,
     /// The number of workers that are retired but still have records.
     pub leaving: usize,
+    /// The number of suspect lanes that wait for the bulkhead.
+    #[doc(hidden)]
+    pub suspects: usize,
 }
 
 // The limit is never NaN.

@@ -123,7 +123,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         let route = self.partitions[slot.index()].route;
         if !awaiting_causes && fast_path {
             if let Some(worker) = self.dispatcher().fast_path_worker(route, task.at) {
-                self.dispatcher().start_at(route, worker, task);
+                self.dispatcher().start_at(route, worker, task, now);
                 return false;
             }
         }

@@ -177,10 +177,8 @@ impl<P, G: Gate<P>> Core<P, G> {
         if !mutated(Mutant::NoRecallOnRevoke) {
             self.recall_partition(slot);
         }
-        self.lane_queue().remove_partition(slot);
-        let partition = &mut self.partitions[slot.index()];
-        partition.queue.clear_lanes();
-        partition.dead_letters_waiting = 0;
+        self.lane_queue().clear_partition(slot);
+        self.partitions[slot.index()].dead_letters_waiting = 0;
         self.awaiting_causes
             .retain(|(awaiting_causes, _), _| *awaiting_causes != slot);
     }

@@ -17,6 +17,7 @@ use crate::base::{
 use crate::parts::rate_limit::ADMITTED;
 use crate::state::lanes::{Awaits, Waiting};
 use crate::state::partition::Phase;
+use crate::steps::reports::Results;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Event: a worker reports results. Returns the emptied vector for reuse.
@@ -66,8 +67,14 @@ impl<P, G: Gate<P>> Core<P, G> {
             in_flight.take_first(done, &mut run);
             in_flight.remove(finished.iter().map(|result| result.at));
         }
-        self.overload_control()
-            .record_report(route, run.len(), &finished, busy, now);
+        let results = Results {
+            done: &run,
+            finished: &finished,
+            busy,
+        };
+        let wall_millis = self.stats.wall().millis(now);
+        self.report_handler(route, now)
+            .record_report(&results, wall_millis);
         if self.is_transactional() || self.routes[route.index()].needs_each_result() {
             let verdict = |at| Finished {
                 at,
@@ -135,6 +142,10 @@ impl<P, G: Gate<P>> Core<P, G> {
                 at,
                 verdict: Verdict::Returned { payload },
             };
+            // The lane's first record may still be running.
+            if self.lanes.get(at.lane).in_flight == 1 {
+                self.report_handler(route, now).record_taken_back(at.lane);
+            }
             self.apply_result(route, result, 0, false, now);
         }
         self.after_results(route, now);

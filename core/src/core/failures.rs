@@ -237,8 +237,9 @@ impl<P, G: Gate<P>> Core<P, G> {
     fn resume_lane_now(&mut self, index: LaneIndex, now: Timestamp) {
         self.failure_handler().end_delay(index);
         let lane = self.lanes.get(index);
+        let route = self.partitions[lane.slot.index()].route;
+        self.routes[route.index()].suspects.clear_history(lane.id);
         if lane.in_flight == 0 {
-            let route = self.partitions[lane.slot.index()].route;
             self.lane_queue().unqueue(index);
             self.give_up_if_requested(index, now);
             self.queue_lane(index, now);

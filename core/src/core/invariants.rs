@@ -4,8 +4,10 @@ use keyway_offsets::Offset;
 
 use super::Core;
 use crate::base::PartitionSlot;
+use crate::parts::suspects::WaitList;
 use crate::state::lanes::{Awaits, Blocker, Lane, LaneState};
 use crate::state::partition::{Partition, Phase};
+use crate::state::route::Route;
 
 /// The check is linear in the records and partitions, so a debug build checks by itself only up to this many.
 const MAX_CHECKED_SIZE: usize = 64;
@@ -63,6 +65,7 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
             "{slot:?} is queued {entries} times"
         );
     }
+    check_suspects(core);
     for (route, at_workers) in core.routes.iter().zip(&by_route) {
         let counted = match route.is_pinned() {
             true => route.workers().map(|(_, its)| its.record_count()).sum(),
@@ -90,6 +93,30 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
         awaiting_causes,
         "records at the gate"
     );
+}
+
+/// Checks that the wait lists hold exactly the lanes that wait there, and that the bulkhead counts only calls in flight.
+fn check_suspects<P, G>(core: &Core<P, G>) {
+    let mut listed = 0;
+    for Route { suspects, .. } in &core.routes {
+        listed += suspects.waiting_lanes();
+        for list in WaitList::ALL {
+            let state = LaneState::Blocked(Blocker::Suspect(list));
+            let mut lanes = suspects.list(list).iter();
+            assert!(
+                lanes.all(|index| core.lanes.get(*index).state == state),
+                "a lane in a wait list is elsewhere"
+            );
+        }
+        let mut calls = suspects.in_flight().map(|id| core.lanes.find(id));
+        assert!(
+            calls.all(|index| index.is_some_and(|index| core.lanes.get(index).in_flight > 0)),
+            "the bulkhead counts a call that has ended"
+        );
+    }
+    let is_listed = |lane: &&Lane<P>| matches!(lane.state, LaneState::Blocked(Blocker::Suspect(_)));
+    let waiting = core.lanes.iter().filter(is_listed).count();
+    assert_eq!(listed, waiting, "lanes in wait lists");
 }
 
 /// Checks that a lane is in order, and that something will move it on.

@@ -1,11 +1,9 @@
 //! The entry points of [overload control](crate::base::overload), and its steps in the core's events.
 
-use std::time::Duration;
-
 use super::Core;
 use crate::base::{
-    Command, Finished, Gate, Mutant, OverloadHooks, OverloadPolicy, Pushback, ResultKind, RouteId,
-    Task, TaskRef, Timestamp, Verdict, mutated,
+    Command, Gate, Mutant, OverloadHooks, OverloadPolicy, Pushback, ResultKind, RouteId, Task,
+    TaskRef, Timestamp, Verdict, mutated,
 };
 use crate::state::lanes::{LaneState, Shed};
 use crate::state::route::shedding::Shedding;
@@ -24,62 +22,6 @@ impl<P, G: Gate<P>> OverloadControl<'_, P, G> {
         state.limit.update_force(state.concurrency());
     }
 
-    /// Passes a report to the route's limit: `done` successes reported only as a count, and `finished`.
-    pub(super) fn record_report(
-        &mut self,
-        route: RouteId,
-        done: usize,
-        finished: &[Finished<P>],
-        busy: Duration,
-        now: Timestamp,
-    ) {
-        let Core {
-            routes,
-            lanes,
-            stats,
-            ..
-        } = &mut *self.0;
-        let state = &mut routes[route.index()];
-        let (ceiling, is_batch) = (state.concurrency(), state.config.batch.is_some());
-        let (mut successes, mut failures) = (done as u32, 0);
-        // A batch is one call, which is rejected if any of its records is.
-        let mut rejected_batch = None;
-        let mut previous_lane = None;
-        for Finished { at, verdict } in finished {
-            match state.hooks.classify(verdict) {
-                ResultKind::Succeeded => successes += 1,
-                ResultKind::NotStarted => {}
-                ResultKind::Pushback(Pushback::Overloaded, after) => {
-                    failures += 1;
-                    if previous_lane.replace(at.lane) == Some(at.lane) {
-                        continue;
-                    }
-                    let is_routes = state
-                        .limit
-                        .totals
-                        .attribute(&mut lanes.get_mut(at.lane).rejections, at.offset);
-                    match is_batch {
-                        true => rejected_batch = rejected_batch.max(Some((is_routes, after))),
-                        false => state.limit.record_rejection(is_routes, after, ceiling, now),
-                    }
-                }
-                _ => failures += 1,
-            }
-        }
-        state.limit.totals.successes += u64::from(successes);
-        if let Some((is_routes, after)) = rejected_batch {
-            state.limit.record_rejection(is_routes, after, ceiling, now);
-        }
-        if successes > 0 {
-            let calls = if is_batch { 1 } else { successes };
-            // A report has only the total time of its calls, and those that fail or skip are often much quicker.
-            let latency = (failures == 0 && !busy.is_zero()).then(|| busy / calls);
-            state
-                .limit
-                .record_successes(calls, latency, ceiling, stats.wall().millis(now), now);
-        }
-    }
-
     /// Reruns a rejected or postponed record later, without using an attempt. Returns any other result.
     #[inline]
     pub(super) fn absorb_pushback(
@@ -95,22 +37,22 @@ impl<P, G: Gate<P>> OverloadControl<'_, P, G> {
         else {
             return Some(verdict);
         };
-        let streak = core.lanes.get(at.lane).rejections.as_deref();
-        let streak = streak.filter(|_| pushback == Pushback::Overloaded);
+        let suspects = &core.routes[route.index()].suspects;
+        let history = (pushback == Pushback::Overloaded)
+            .then(|| suspects.history(core.lanes.get(at.lane).id));
         match pushback {
             Pushback::Overloaded => core.stats.counters.overloaded += 1,
             Pushback::Postponed | Pushback::Unavailable => core.stats.counters.postponed += 1,
         }
-        if streak.is_some_and(|streak| streak.uses_attempt(at.offset))
-            || core.depends_on_rollback(&at)
+        if history.is_some_and(|history| history.uses_attempt(now)) || core.depends_on_rollback(&at)
         {
             return Some(verdict);
         }
         let Verdict::Failed { payload, .. } = verdict else {
             return Some(verdict);
         };
-        let delay = streak.map_or(after.unwrap_or_default(), |streak| {
-            streak.backoff(&at, after)
+        let (delay, batch_size) = history.map_or((after.unwrap_or_default(), 0), |history| {
+            (history.backoff(&at, after), history.split_batch_size())
         });
         if mutated(Mutant::PushbackCompletes) {
             return Some(Verdict::Done);
@@ -118,9 +60,13 @@ impl<P, G: Gate<P>> OverloadControl<'_, P, G> {
         if !core.drop_if_discarded(&at, false, now) {
             core.refund_starts(u64::from(at.attempt == 1), now);
             core.failure_handler()
-                .repeat_attempt(at, payload, delay, 0, now);
-            if pushback == Pushback::Postponed {
-                core.lanes.get_mut(at.lane).mark_postponed();
+                .repeat_attempt(at, payload, delay, batch_size, now);
+            let lane = core.lanes.get_mut(at.lane);
+            match pushback {
+                Pushback::Postponed => lane.mark_postponed(),
+                Pushback::Overloaded | Pushback::Unavailable => {
+                    lane.record_pushback(at.offset, now);
+                }
             }
         }
         None

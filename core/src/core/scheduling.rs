@@ -60,16 +60,19 @@ impl<P, G: Gate<P>> Core<P, G> {
         if self.leases.is_halted() {
             return;
         }
+        let has_limit = !self.routes[route.index()].limit.is_unused();
+        if has_limit {
+            self.overload_control().advance(route, now);
+        }
+        if self.routes[route.index()].suspects.is_active() {
+            self.dispatcher().picker.advance_suspects(route, now);
+        }
         if self.routes[route.index()].is_breaker_tripped() {
             // Probes are chosen among all lanes, the newest included.
             self.lane_queue().assign_lanes_of_route(route, usize::MAX);
         }
         if let Some(state) = self.dispatcher().picker.probe_if_due(route, now) {
             self.commands.push_back(Command::Circuit { route, state });
-        }
-        let has_limit = !self.routes[route.index()].limit.is_unused();
-        if has_limit {
-            self.overload_control().advance(route, now);
         }
         loop {
             match self.routes[route.index()].batch_config() {
@@ -96,7 +99,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             if let Some(index) = batch.unused_lane {
                 self.queue_lane(index, now);
             }
-            self.dispatcher().dispatch_batch(route, batch);
+            self.dispatcher().dispatch_batch(route, batch, now);
         }
     }
 

@@ -54,7 +54,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// behind one that is.
     pub fn is_idle(&self) -> bool {
         self.is_all_quiet()
-            && self.routes.iter().all(|route| route.queue.is_empty())
+            && self.routes.iter().all(|route| !route.has_waiting_lanes())
             && self.retries.next() == Timestamp::NEVER
             && self.awaiting_causes.is_empty()
             && !self.partitions.iter().any(|partition| {

@@ -1,12 +1,10 @@
 //! The concurrency limit in force on a route: the lowest of the configured one, and those by rejections and by latency.
 
-pub(crate) mod attribution;
 pub(crate) mod latency;
 pub(crate) mod rejections;
 
 use std::time::Duration;
 
-use self::attribution::RouteTotals;
 use self::latency::LatencyLimit;
 use self::rejections::{RecentSuccesses, RejectionLimit};
 use crate::base::{Adaptive, CircuitState, LimitReason, Timestamp};
@@ -27,7 +25,6 @@ struct Outage {
 
 #[derive(Debug, Default)]
 pub(crate) struct ConcurrencyLimit {
-    pub(crate) totals: RouteTotals,
     recent: RecentSuccesses,
     by_rejections: Option<RejectionLimit>,
     by_latency: Option<LatencyLimit>,
@@ -129,6 +126,22 @@ impl ConcurrencyLimit {
                 .by_rejections
                 .get_or_insert_with(|| RejectionLimit::new(ceiling, now));
             limit.record_rejection(retry_after, now);
+        }
+    }
+
+    /// Records a failed attempt. After nothing but rejections it lifts their limit: the dependency is down rather than
+    /// overloaded, and the circuit breaker needs enough calls to see that.
+    pub(crate) fn record_failure(&mut self) {
+        let is_paced = |limit: &mut RejectionLimit| limit.is_paced();
+        if self.outage.is_some() && self.by_rejections.take_if(is_paced).is_some() {
+            self.outage = None;
+        }
+    }
+
+    /// Lets the limit grow at full speed, since the load did not cause the rejections that lowered it.
+    pub(crate) fn undo_decreases(&mut self, now: Timestamp) {
+        if let Some(limit) = &mut self.by_rejections {
+            limit.restart_search(now);
         }
     }
 

@@ -16,12 +16,12 @@ use std::collections::VecDeque;
 use hashbrown::HashTable;
 use keyway_offsets::Offset;
 
-use self::failures::Failure;
+use self::failures::{Failure, Pushbacks};
 use crate::base::{
     Epoch, LaneId, LaneIndex, Mutant, PartitionSlot, Task, Timestamp, WorkerIndex, mutated,
 };
-use crate::parts::limit::attribution::RejectionStreak;
 use crate::parts::rate_limit::Whose;
+use crate::parts::suspects::WaitList;
 
 /// A record that waits in the core.
 #[derive(Debug)]
@@ -113,6 +113,8 @@ pub(crate) enum Blocker {
     DeadLetter,
     /// The hole map is too long, or would be with this record.
     HoleMap,
+    /// Its lane was rejected or has failed slowly, and waits for its turn in this list.
+    Suspect(WaitList),
     /// The user has paused its partition.
     Paused,
     /// It has never started, and the start limit is used up.
@@ -153,6 +155,8 @@ pub(crate) struct Lane<P> {
     pub(crate) writes: u32,
     /// The first offset of the records dispatched together, or the offset being written. For status reports.
     pub(crate) first_in_flight: Offset,
+    /// When they were dispatched.
+    pub(crate) dispatched_at: Timestamp,
     /// The assignment epoch of the in-flight records.
     pub(crate) in_flight_epoch: Epoch,
     /// The worker that has the in-flight records, on a route with pinned lanes.
@@ -164,8 +168,8 @@ pub(crate) struct Lane<P> {
     retry: Retry,
     /// The last failure of each record that has had one, by offset.
     pub(crate) failures: Vec<Failure>,
-    /// The overload rejections of the first record, or of an earlier one.
-    pub(crate) rejections: Option<Box<RejectionStreak>>,
+    /// Set if the first record, or an earlier one, was rejected or found its dependency unavailable.
+    pub(crate) pushbacks: Option<Box<Pushbacks>>,
     /// The arrival sequence number of the lane's newest record, counted over all records that the member has received.
     pub(crate) last_arrival: u64,
 }
@@ -320,7 +324,7 @@ impl<P> Lane<P> {
         self.state = LaneState::Unqueued;
         self.end_backoff();
         self.failures.clear();
-        self.rejections = None;
+        self.pushbacks = None;
         self.waiting
             .drain(..)
             .chain(self.returned.drain(..))
@@ -381,13 +385,14 @@ impl<P> LaneTable<P> {
                     in_flight: 0,
                     writes: 0,
                     first_in_flight: Offset::ZERO,
+                    dispatched_at: Timestamp::ZERO,
                     in_flight_epoch: Epoch::NONE,
                     worker: WorkerIndex(0),
                     last_without_permit: None,
                     flow: Flow::Open,
                     retry: Retry::Now,
                     failures: Vec::new(),
-                    rejections: None,
+                    pushbacks: None,
                     last_arrival: self.arrivals,
                 });
                 index
@@ -411,7 +416,7 @@ impl<P> LaneTable<P> {
         debug_assert!(lane.in_flight == 0 && lane.waiting.is_empty() && lane.returned.is_empty());
         lane.state = LaneState::Unqueued;
         (lane.flow, lane.retry) = (Flow::Open, Retry::Now);
-        lane.rejections = None;
+        lane.pushbacks = None;
         if !lane.failures.is_empty() {
             lane.failures = Vec::new();
         }

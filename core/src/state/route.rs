@@ -24,6 +24,7 @@ use crate::parts::circuit::Circuit;
 use crate::parts::in_flight::InFlight;
 use crate::parts::limit::ConcurrencyLimit;
 use crate::parts::service_time::ServiceTime;
+use crate::parts::suspects::Suspects;
 use crate::parts::task_vectors::TaskVectors;
 
 #[derive(Debug)]
@@ -82,6 +83,7 @@ pub(crate) struct Route<P> {
     pub(crate) service: ServiceTime,
     pub(crate) circuit: Option<Circuit>,
     pub(crate) limit: ConcurrencyLimit,
+    pub(crate) suspects: Suspects,
     pub(crate) shedding: Shedding<P>,
     pub(crate) hooks: OverloadHooks<P>,
     workers: Vec<Worker<P>>,
@@ -116,6 +118,7 @@ impl<P> Route<P> {
             config,
             service: ServiceTime::unknown(),
             limit: ConcurrencyLimit::default(),
+            suspects: Suspects::default(),
             shedding: Shedding::new(OverloadPolicy::default()),
             hooks: OverloadHooks::default(),
             workers: (0..count).map(|_| Worker::new()).collect(),
@@ -166,7 +169,19 @@ impl<P> Route<P> {
 
     /// Tells the limit how much of it is used, after a dispatch.
     pub(crate) fn record_load(&mut self) {
-        self.limit.record_load(self.calls(), !self.queue.is_empty());
+        self.limit
+            .record_load(self.calls(), self.has_waiting_lanes());
+    }
+
+    /// Returns true if lanes wait for their turn, in the ready queue or as suspects.
+    pub(crate) fn has_waiting_lanes(&self) -> bool {
+        !self.queue.is_empty() || self.suspects.waiting_lanes() > 0
+    }
+
+    /// Returns true if lanes with a bad history wait apart. Probes and sequences have orders of their own.
+    #[inline]
+    pub(crate) fn separates_suspects(&self) -> bool {
+        self.suspects.is_active() && !self.is_breaker_tripped() && !self.is_sequential()
     }
 
     #[inline]
@@ -185,7 +200,7 @@ impl<P> Route<P> {
 
     /// Returns true if the circuit breaker and a merge let a ready lane be dispatched by `until`.
     pub(crate) fn may_dispatch_by(&self, until: Timestamp) -> bool {
-        !self.queue.is_empty()
+        self.has_waiting_lanes()
             && !self.merge().is_some_and(|merge| merge.waits_beyond(until))
             && (self.allowed_by_breaker() > 0
                 || self
@@ -484,12 +499,13 @@ impl<P> Route<P> {
     /// Returns when a batch, a probe, a change of the limit or the end of a merge's wait is next due.
     pub(crate) fn deadline(&self) -> Timestamp {
         let batch = self.batch_due.filter(|_| !self.batch_waits_for_capacity);
-        let circuit = self.circuit.as_ref().filter(|_| !self.queue.is_empty());
+        let circuit = self.circuit.as_ref().filter(|_| self.has_waiting_lanes());
         let probe = circuit.map_or(Timestamp::NEVER, Circuit::next);
         batch
             .unwrap_or(Timestamp::NEVER)
             .min(probe)
             .min(self.limit.deadline())
+            .min(self.suspects.deadline())
             .min(self.merge().map_or(Timestamp::NEVER, Merge::deadline))
     }
 
@@ -510,6 +526,7 @@ impl<P> Route<P> {
                 .outage()
                 .filter(|_| !self.is_breaker_tripped())
                 .or(breaker),
+            suspects: self.suspects.waiting_suspects(),
             leaving: self.workers.iter().filter(is_leaving).count(),
         }
     }

@@ -7,7 +7,7 @@ use crate::base::{Mutant, TaskRef, Timestamp, mutated};
 use crate::parts::rate_limit::{RateLimiter, Turn};
 use crate::parts::start_limit::StartLimit;
 use crate::parts::stats::Stats;
-use crate::state::lanes::{Awaits, Blocker, Lane, Waiting};
+use crate::state::lanes::{Awaits, Blocker, Lane, LaneState, Waiting};
 use crate::state::partition::Partition;
 use crate::state::route::Route;
 
@@ -33,7 +33,8 @@ pub(crate) struct TurnLimits<'a, P> {
 pub(crate) fn blocker<P>(
     candidate: Candidate<'_, P>,
     partition: &Partition<P>,
-    turn: Option<(&Route<P>, &mut TurnLimits<'_, P>)>,
+    route: &Route<P>,
+    turn: Option<&mut TurnLimits<'_, P>>,
 ) -> Option<Blocker> {
     let at = match &candidate {
         Candidate::New(at) => *at,
@@ -57,7 +58,19 @@ pub(crate) fn blocker<P>(
     if !partition.hole_map_allows(at.offset) {
         return Some(Blocker::HoleMap);
     }
-    let (route, limits) = turn?;
+    if route.separates_suspects() {
+        let Candidate::Front(lane, _) = &candidate else {
+            return Some(Blocker::Metered);
+        };
+        // A lane that has left the queue to start has had its turn.
+        let has_turn =
+            turn.is_some() && (lane.state != LaneState::Ready || route.queue.is_released(at.lane));
+        let list = (!has_turn).then(|| route.suspects.history(lane.id).wait_list());
+        if let Some(list) = list.flatten() {
+            return Some(Blocker::Suspect(list));
+        }
+    }
+    let limits = turn?;
     if partition.paused_by_user && !mutated(Mutant::PauseIgnored) {
         return Some(Blocker::Paused);
     }

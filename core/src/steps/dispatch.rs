@@ -63,11 +63,36 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
 
     /// Starts a record at a pinned worker.
     #[inline]
-    pub(crate) fn start_at(&mut self, route: RouteId, worker: WorkerIndex, task: Task<P>) {
-        self.mark_in_flight(worker, &task.at);
-        let state = self.route(route);
-        state.record_start(std::slice::from_ref(&task));
-        state.assign(worker, task);
+    pub(crate) fn start_at(
+        &mut self,
+        route: RouteId,
+        worker: WorkerIndex,
+        task: Task<P>,
+        now: Timestamp,
+    ) {
+        self.start_record(route, worker, &task, now);
+        self.route(route).assign(worker, task);
+    }
+
+    /// Marks a record as in flight in a call of its own.
+    #[inline]
+    fn start_record(
+        &mut self,
+        route: RouteId,
+        worker: WorkerIndex,
+        task: &Task<P>,
+        now: Timestamp,
+    ) {
+        self.mark_in_flight(worker, &task.at, now);
+        let state = &mut self.picker.routes[route.index()];
+        state.record_start(std::slice::from_ref(task));
+        if state.suspects.is_active() {
+            let lane = self.picker.lanes.get(task.at.lane);
+            // Later records of the lane run only if the first succeeds.
+            if lane.in_flight == 1 {
+                state.suspects.record_start(lane.id, now);
+            }
+        }
     }
 
     #[inline]
@@ -92,7 +117,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             if let Some(task) = self.picker.pop_backlog(route) {
                 let may_queue = self.may_queue_outputs();
                 match may_queue.then(|| self.worker_for_new(route, task.at)) {
-                    Some(Some(worker)) => self.start_at(route, worker, task),
+                    Some(Some(worker)) => self.start_at(route, worker, task, now),
                     _ => self.picker.queue().add_to_lane(task),
                 }
                 continue;
@@ -186,10 +211,11 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
 
     /// Marks a task as in flight.
     #[inline]
-    pub(super) fn mark_in_flight(&mut self, worker: WorkerIndex, at: &TaskRef) {
+    pub(super) fn mark_in_flight(&mut self, worker: WorkerIndex, at: &TaskRef, now: Timestamp) {
         let lane = self.picker.lanes.get_mut(at.lane);
         if lane.in_flight == 0 {
             lane.first_in_flight = at.offset;
+            lane.dispatched_at = now;
             lane.last_without_permit = None;
         }
         if !self.picker.limits.rate_limiter.is_enabled() && !mutated(Mutant::RecalledSkipsRateLimit)
@@ -226,7 +252,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             let Some(waiting) = self.picker.take_next(index, now) else {
                 break;
             };
-            self.start_at(route, worker, waiting.task);
+            self.start_at(route, worker, waiting.task, now);
         }
     }
 }

@@ -6,6 +6,7 @@
 //! | backlog | a partition's oldest record that is in no lane, once it has no ready lane |
 //! | retries | a failed lane like any ready one, but for each, eight more lanes leave the backlog |
 //! | hot lanes | a lane behind its own in-flight records, once per turn of the ready queue |
+//! | [`suspects`] | a lane that was rejected or has failed slowly, ahead of the queue but within a bulkhead |
 //! | [`probes`] | a sample of the ready lanes, while the circuit breaker is half-open |
 //! | [`sequence`], [`merge`] | the lowest offset or timestamp, on a route with sequential dispatch |
 //!
@@ -14,6 +15,7 @@
 pub(crate) mod merge;
 pub(crate) mod probes;
 pub(crate) mod sequence;
+pub(crate) mod suspects;
 
 use super::admission::{Candidate, TurnLimits, blocker};
 use super::queue::LaneQueue;
@@ -51,8 +53,8 @@ impl<P> Picker<'_, P> {
     #[inline]
     pub(super) fn admits_new(&mut self, route: RouteId, at: TaskRef) -> bool {
         let partition = &self.partitions[at.slot.index()];
-        let turn = (&self.routes[route.index()], &mut self.limits);
-        blocker(Candidate::New(at), partition, Some(turn)).is_none()
+        let (route, turn) = (&self.routes[route.index()], Some(&mut self.limits));
+        blocker(Candidate::New(at), partition, route, turn).is_none()
     }
 
     /// Returns what blocks a lane's first record at its turn.
@@ -60,8 +62,9 @@ impl<P> Picker<'_, P> {
     fn blocker_of(&mut self, index: LaneIndex, now: Timestamp) -> Option<Blocker> {
         let lane = self.lanes.get_mut(index);
         let partition = &self.partitions[lane.slot.index()];
-        let turn = (&self.routes[partition.route.index()], &mut self.limits);
-        blocker(Candidate::Front(lane, now), partition, Some(turn))
+        let route = &self.routes[partition.route.index()];
+        let turn = Some(&mut self.limits);
+        blocker(Candidate::Front(lane, now), partition, route, turn)
     }
 
     /// Takes the oldest record of a backlog, if it is that record's turn and nothing blocks it.
@@ -75,9 +78,17 @@ impl<P> Picker<'_, P> {
     /// Returns the first lane that may run, without dequeuing it. Blocked lanes found on the way are moved to their
     /// wait lists.
     pub(super) fn peek_lane(&mut self, route: RouteId, now: Timestamp) -> Option<LaneIndex> {
+        self.peek(route, self.routes[route.index()].separates_suspects(), now)
+    }
+
+    #[inline]
+    fn peek(&mut self, route: RouteId, may_release: bool, now: Timestamp) -> Option<LaneIndex> {
         loop {
             if self.limits.rate_limiter.delays_all() {
                 return None;
+            }
+            if may_release {
+                self.release_if_due(route, now);
             }
             let (slot, index) = self.queue().front(route)?;
             if self.clear_to_start(route, slot, index, now) {

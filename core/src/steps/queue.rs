@@ -9,6 +9,7 @@
 //! | none | its partition's ready queue | |
 //! | one that ends at a time | the [`Retries`] timers | `Core::tick` |
 //! | `HoleMap` | its partition's wait list, by offset | a completion or commit that shortens the hole map |
+//! | `Suspect` | one of its route's wait lists | the [picker](super::picker::suspects) |
 //! | `StartLimit` | its partition's wait list | a raised or refunded start limit |
 //! | `Causes`, `OnHold` | no list | the causal gate; an operator |
 
@@ -18,6 +19,7 @@ use super::admission::{Candidate, blocker};
 use crate::base::{
     LaneId, LaneIndex, Mutant, PartitionSlot, RouteId, Task, TaskRef, Timestamp, mutated,
 };
+use crate::parts::suspects::WaitList;
 use crate::parts::timers::Retries;
 use crate::shared::leases::Leases;
 use crate::state::lanes::{Awaits, Blocker, LaneState, LaneTable, Waiting};
@@ -50,7 +52,8 @@ impl<P> LaneQueue<'_, P> {
             return None;
         };
         let partition = &mut self.partitions[slot.index()];
-        let blocker = blocker(Candidate::Front(lane, now), partition, None);
+        let route = &self.routes[partition.route.index()];
+        let blocker = blocker(Candidate::Front(lane, now), partition, route, None);
         if blocker == Some(Blocker::DeadLetter) && !self.leases.is_stopping() {
             lane.state = LaneState::Unqueued;
             return lane.waiting.pop_front();
@@ -59,9 +62,7 @@ impl<P> LaneQueue<'_, P> {
         } else {
             lane.state = LaneState::Ready;
             let ready = &mut partition.queue.ready;
-            match self.routes[partition.route.index()].is_sequential()
-                && !mutated(Mutant::ReadyLanesUnsorted)
-            {
+            match route.is_sequential() && !mutated(Mutant::ReadyLanesUnsorted) {
                 true => ready.insert(
                     ready.partition_point(|other| self.lanes.get(*other).front() < Some(offset)),
                     index,
@@ -78,7 +79,7 @@ impl<P> LaneQueue<'_, P> {
     pub(crate) fn unqueue(&mut self, index: LaneIndex) {
         let lane = self.lanes.get_mut(index);
         let slot = lane.slot;
-        let queue = &mut self.partitions[slot.index()].queue;
+        let Partition { queue, route, .. } = &mut self.partitions[slot.index()];
         match std::mem::replace(&mut lane.state, LaneState::Unqueued) {
             LaneState::Ready => queue.ready.retain(|ready| *ready != index),
             LaneState::Blocked(Blocker::HoleMap) => {
@@ -86,6 +87,10 @@ impl<P> LaneQueue<'_, P> {
             }
             LaneState::Blocked(Blocker::StartLimit) => {
                 queue.start_limited.retain(|waits| *waits != index);
+            }
+            LaneState::Blocked(Blocker::Suspect(list)) => {
+                let list = self.routes[route.index()].suspects.list_mut(list);
+                list.retain(|waits| *waits != index);
             }
             LaneState::Unqueued | LaneState::Blocked(_) => {}
         }
@@ -143,10 +148,8 @@ impl<P> LaneQueue<'_, P> {
         let partition = &mut self.partitions[slot.index()];
         let index = partition.queue.ready.pop_front()?;
         let ready = partition.queue.ready.len();
-        match ready > 0 || partition.may_advance_backlog() {
-            true => queue.slots.push_back(slot),
-            false => partition.queue.in_route_queue = false,
-        }
+        partition.queue.in_route_queue = ready > 0 || partition.may_advance_backlog();
+        queue.end_turn(slot, index, partition.queue.in_route_queue);
         let lane = self.lanes.get_mut(index);
         lane.state = LaneState::Unqueued;
         if !lane.failures.is_empty() {
@@ -168,13 +171,43 @@ impl<P> LaneQueue<'_, P> {
 
     fn block(&mut self, index: LaneIndex, blocker: Blocker) {
         let lane = self.lanes.get_mut(index);
-        let queue = &mut self.partitions[lane.slot.index()].queue;
+        let Partition { queue, route, .. } = &mut self.partitions[lane.slot.index()];
         lane.state = LaneState::Blocked(blocker);
         match (blocker, blocker.until()) {
             (_, Some(until)) => self.retries.push(until, index),
             (Blocker::HoleMap, _) => queue.blocked_by_map.extend(lane.front().zip(Some(index))),
             (Blocker::StartLimit, _) => queue.start_limited.push(index),
+            (Blocker::Suspect(list), _) => {
+                let suspects = &mut self.routes[route.index()].suspects;
+                suspects.list_mut(list).push_back(index);
+            }
             _ => {}
+        }
+    }
+
+    /// Moves the first lane of a route's wait list to the head of the ready queue, and returns it.
+    pub(super) fn release(&mut self, route: RouteId, list: WaitList) -> Option<LaneIndex> {
+        let state = &mut self.routes[route.index()];
+        let index = state.suspects.list_mut(list).pop_front()?;
+        let lane = self.lanes.get_mut(index);
+        let partition = &mut self.partitions[lane.slot.index()];
+        lane.state = LaneState::Ready;
+        partition.queue.ready.push_front(index);
+        if partition.may_start() {
+            partition.queue.in_route_queue = true;
+            state.queue.release(lane.slot, index);
+        }
+        Some(index)
+    }
+
+    /// Removes all lanes of a partition from the queues and wait lists.
+    pub(crate) fn clear_partition(&mut self, slot: PartitionSlot) {
+        self.remove_partition(slot);
+        let partition = &mut self.partitions[slot.index()];
+        partition.queue.clear_lanes();
+        for list in WaitList::ALL {
+            let list = self.routes[partition.route.index()].suspects.list_mut(list);
+            list.retain(|index| self.lanes.get(*index).slot != slot);
         }
     }
 

@@ -26,7 +26,7 @@ impl LaneCounts {
                 LaneState::Blocked(Blocker::RateLimit(..)) => rate_limited[lane.slot.index()] += 1,
                 LaneState::Blocked(Blocker::Backoff(_) | Blocker::OnHold) => retries += 1,
                 LaneState::Blocked(Blocker::Postponed(_) | Blocker::Delay(_)) => delayed += 1,
-                LaneState::Ready => {
+                LaneState::Ready | LaneState::Blocked(Blocker::Suspect(_)) => {
                     retries_due += usize::from(lane.waiting.front().is_some_and(is_retry));
                 }
                 _ => {}

@@ -1,6 +1,8 @@
 //! The concurrency limit in a closed loop with a server.
 
 mod model;
+mod partial_failure;
+mod server;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -8,7 +10,8 @@ use std::time::Duration;
 use keyway_core::Adaptive::{Enforce, Observe, Off};
 use keyway_core::{CircuitState, LimitReason, Shape};
 
-use self::model::{Model, Server};
+use self::model::{Model, Spread};
+use self::server::{Server, Trouble};
 
 #[track_caller]
 fn assert_rates(model: &Model, seconds: Range<u32>, min_throughput: f64, max_rejections: f64) {
@@ -22,7 +25,7 @@ fn assert_rates(model: &Model, seconds: Range<u32>, min_throughput: f64, max_rej
 
 #[track_caller]
 fn assert_no_attempt_used(model: &Model) {
-    assert_eq!(model.calls(0..1_000).find(|call| call.attempt > 1), None);
+    assert!(model.calls(0..1_000).all(|call| call.attempt == 1));
 }
 
 #[test]
@@ -100,17 +103,6 @@ fn follows_a_changing_capacity() {
     assert_eq!(model.status().limit_reason, LimitReason::Configured);
 }
 
-/// Returns the smallest share of the successes that one of four members has.
-fn smallest_share(model: &Model, seconds: Range<u32>) -> f64 {
-    let mut successes = [0.0_f64; 4];
-    model
-        .calls(seconds)
-        .filter(|call| !call.is_rejected)
-        .for_each(|call| successes[call.member] += 1.0);
-    println!("{successes:?}");
-    successes.into_iter().fold(f64::MAX, f64::min) / successes.iter().sum::<f64>()
-}
-
 #[test]
 fn late_members_get_a_share() {
     let mut model = Model::new(Server::Rejects(50), 200);
@@ -118,19 +110,19 @@ fn late_members_get_a_share() {
         model.join(200, Off).run_until(3 * member);
     }
     assert_rates(model.run_until(70), 15..70, 0.85 * 250.0, 0.05);
-    assert!(smallest_share(&model, 30..70) >= 0.125);
+    assert!(model.smallest_share(30..70) >= 0.125);
     assert_no_attempt_used(&model);
 }
 
 #[test]
 fn throttled_key_backs_off_alone() {
     let mut model = Model::new(Server::Rejects(1_000), 100);
-    (model.keys, model.throttled_key) = (100, Some(7));
-    assert_rates(model.join(50, Off).run_until(20), 0..20, 0.97 * 500.0, 0.01);
+    (model.keys, model.bad_share, model.trouble) = (100, 0.01, Some(Trouble::Rejected));
+    assert_rates(model.join(50, Off).run_until(20), 0..20, 0.97 * 500.0, 0.0);
     assert_eq!(model.status().limit_reason, LimitReason::Configured);
     let attempts: Vec<_> = model
         .calls(0..20)
-        .filter(|call| call.key == 7)
+        .filter(|call| call.record.is_bad)
         .map(|call| call.attempt)
         .collect();
     assert_eq!(attempts[..7], [1, 1, 1, 1, 1, 2, 3]);
@@ -190,19 +182,32 @@ fn baseline_does_not_creep_among_members() {
         model.join(400, Enforce).run_until(7 * member);
     }
     assert_short_queue(model.run_until(200), 100..200, 400.0);
-    assert!(smallest_share(&model, 100..200) >= 0.125);
+    assert!(model.smallest_share(100..200) >= 0.125);
 }
 
 #[test]
 fn noise_does_not_keep_the_limit_low() {
     let mut model = Model::new(Server::Queues(10_000), 100);
-    model.is_noisy = true;
+    model.spread = Spread::Exponential;
     assert_rates(
         model.join(64, Enforce).run_until(100),
         10..100,
         0.95 * 640.0,
         0.0,
     );
+}
+
+#[test]
+fn slow_tail_is_no_congestion() {
+    for (fraction, ceiling) in [(0.02, 24), (0.1, 24), (0.1, 200)] {
+        let [without, with] = [Off, Enforce].map(|adaptive| {
+            let mut model = Model::new(Server::Queues(10_000), 30);
+            model.spread = Spread::Tail(fraction);
+            model.join(ceiling, adaptive).run_until(90).rates(20..90).0
+        });
+        println!("{fraction} slow, {ceiling} workers: {:.2}", with / without);
+        assert!(with >= 0.95 * without, "{fraction}: {with} of {without}");
+    }
 }
 
 #[test]

@@ -8,6 +8,8 @@
 //! would cause thousands of rejections within a round. If most calls are rejected, their slots rest until the round ends.
 //!
 //! A small limit is a rate: at 0.5, calls start two round trips apart.
+//!
+//! Under true overload, fewer calls bring as many successes. So decreases that cost successes are undone.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -32,6 +34,19 @@ const MIN_REJECTIONS: u32 = 3;
 
 /// The limit after a round with rejections, as a fraction of the accepted concurrency.
 const HEADROOM: f64 = 0.95;
+
+/// From this accepted concurrency on, a decrease frees whole places for other members: the limit falls to this fraction
+/// of it, and by at least this many calls. It costs a single member about 3 % of the capacity.
+const FAIR_DECREASE: (f64, f64, f64) = (3.0, 0.9, 0.6);
+
+/// With pauses this long and no sign of a rate limit, one success leads to a whole call, which can keep its place.
+const STARVED_PAUSE: Duration = Duration::from_millis(500);
+
+/// Decreases are undone if the limit and the successes per second have both fallen below this fraction.
+const MIN_KEPT_GOODPUT: f64 = 0.8;
+
+/// How many undos can be saved up, and how long it takes to earn one. A capacity that really falls uses them up.
+const UNDO_BUDGET: (u32, Duration) = (3, Duration::from_secs(30));
 
 /// The factor on the limit after a round without any success.
 const OUTAGE_FACTOR: f64 = 0.25;
@@ -130,6 +145,16 @@ pub(super) struct RejectionLimit {
     held: u32,
     next_start: Timestamp,
     now: Timestamp,
+    best: BestRound,
+    /// When all undos are available again.
+    undos_full_at: Timestamp,
+}
+
+/// The round with too many rejections that had the most successes per second.
+#[derive(Debug, Default)]
+struct BestRound {
+    goodput: f64,
+    limit: f64,
 }
 
 impl RejectionLimit {
@@ -148,6 +173,8 @@ impl RejectionLimit {
             held: 0,
             next_start: now,
             now,
+            best: BestRound::default(),
+            undos_full_at: now,
         }
     }
 
@@ -165,7 +192,7 @@ impl RejectionLimit {
             .max(Duration::from_micros(1))
     }
 
-    fn is_paced(&self) -> bool {
+    pub(super) fn is_paced(&self) -> bool {
         let threshold = match self.retry_after {
             Duration::ZERO => PACED_BELOW.0,
             _ => PACED_BELOW.1,
@@ -235,6 +262,13 @@ impl RejectionLimit {
         }
     }
 
+    /// Forgets the rejections of this round, and doubles the limit with each further round.
+    pub(super) fn restart_search(&mut self, now: Timestamp) {
+        (self.round, self.previous) = (Round::new(now), Round::new(now));
+        (self.growth_rounds, self.held, self.next_start) = (DOUBLING_AFTER, 0, now);
+        self.limit = self.limit.max(self.best.limit).max(1.0);
+    }
+
     fn results(&self) -> u32 {
         self.round.successes.saturating_add(self.round.rejections)
     }
@@ -288,8 +322,15 @@ impl RejectionLimit {
         if now < self.round_end() {
             return true;
         }
-        if self.is_overloaded() {
-            self.decrease(calls, recent);
+        let is_starved = self.is_paced()
+            && self.window().is_zero()
+            && self.latency().div_f64(self.limit) >= STARVED_PAUSE;
+        if is_starved && self.round.successes > 0 {
+            (self.limit, self.growth_rounds) = (1.0, 0);
+        } else if self.is_overloaded() {
+            if !self.undo_if_costly() {
+                self.decrease(calls, recent);
+            }
         } else if self.round.was_binding {
             self.increase();
         }
@@ -297,6 +338,27 @@ impl RejectionLimit {
         self.held = 0;
         self.is_lowered = self.limit < f64::from(ceiling);
         self.is_lowered || self.previous.rejections > 0
+    }
+
+    /// Returns to an earlier limit if the decreases since have cost successes. Returns true if it did.
+    fn undo_if_costly(&mut self) -> bool {
+        if self.round.successes < self.round.rejections || self.held > 0 {
+            self.best = BestRound::default();
+            return false;
+        }
+        let (limit, length) = (self.limit, self.now.since(self.round.started_at));
+        let goodput = f64::from(self.round.successes) / length.as_secs_f64();
+        if goodput > self.best.goodput {
+            self.best = BestRound { goodput, limit };
+        }
+        let undoes = goodput < MIN_KEPT_GOODPUT * self.best.goodput
+            && limit < MIN_KEPT_GOODPUT * self.best.limit
+            && self.undos_full_at.since(self.now) <= UNDO_BUDGET.1 * (UNDO_BUDGET.0 - 1);
+        if undoes {
+            self.limit = std::mem::take(&mut self.best).limit;
+            self.undos_full_at = self.undos_full_at.max(self.now).after(UNDO_BUDGET.1);
+        }
+        undoes
     }
 
     fn decrease(&mut self, calls: u32, recent: &RecentSuccesses) {
@@ -326,10 +388,15 @@ impl RejectionLimit {
                 .max(concurrency(recent.older.1 as f64, recent.older.0))
                 .max(calls.into()),
         };
+        let accepted = accepted.min(used);
         // After an outage, nothing is known about the capacity, and the search starts at full speed.
         (self.limit, self.growth_rounds) = match accepted > 0.0 {
-            true if self.held > 0 && calls == 0 => (accepted.min(used), ROUGH_ESTIMATE_ROUNDS),
-            true => (HEADROOM * accepted.min(used), 0),
+            true if self.held > 0 && calls == 0 => (accepted, ROUGH_ESTIMATE_ROUNDS),
+            true if accepted >= FAIR_DECREASE.0 && self.window().is_zero() => {
+                let (_, fraction, calls) = FAIR_DECREASE;
+                ((fraction * accepted).min(accepted - calls), 0)
+            }
+            true => (HEADROOM * accepted, 0),
             false => (OUTAGE_FACTOR * used, DOUBLING_AFTER),
         };
         self.has_bursts = accepted > 0.0

@@ -31,7 +31,31 @@ pub(crate) struct Failure {
     pub(crate) is_refundable: bool,
 }
 
+/// The calls of one record that were rejected or found the dependency unavailable. They are no failed attempts.
+#[derive(Debug)]
+pub(crate) struct Pushbacks {
+    pub(crate) offset: Offset,
+    pub(crate) since: Timestamp,
+    pub(crate) is_repeated: bool,
+}
+
 impl<P> Lane<P> {
+    pub(crate) fn record_pushback(&mut self, offset: Offset, now: Timestamp) {
+        // The later records of a batch return with the first.
+        let is_first = self.failed_at() == Some(offset);
+        match &mut self.pushbacks {
+            Some(known) if known.offset == offset => known.is_repeated = true,
+            pushbacks if is_first => {
+                *pushbacks = Some(Box::new(Pushbacks {
+                    offset,
+                    since: now,
+                    is_repeated: false,
+                }));
+            }
+            _ => {}
+        }
+    }
+
     pub(crate) fn failure_index(&self, offset: Offset) -> Result<usize, usize> {
         self.failures
             .binary_search_by_key(&offset, |failure| failure.offset)

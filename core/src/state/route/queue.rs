@@ -11,6 +11,8 @@ pub(crate) struct RouteQueue {
     pub(crate) slots: VecDeque<PartitionSlot>,
     /// The number of turns so far, in which a ready lane or a backlog was served.
     turns: u64,
+    /// The lane that was last put at the head from a wait list, and where its partition was before.
+    released: Option<(LaneIndex, usize)>,
 }
 
 /// Where a ready lane is in the queue.
@@ -34,6 +36,28 @@ impl RouteQueue {
     pub(crate) fn pop(&mut self) -> Option<PartitionSlot> {
         self.turns += 1;
         self.slots.pop_front()
+    }
+
+    /// Queues a partition again after the turn of its lane `index`. A released lane has not used its partition's turn.
+    #[inline]
+    pub(crate) fn end_turn(&mut self, slot: PartitionSlot, index: LaneIndex, wants_more: bool) {
+        match self.released.take_if(|(released, _)| *released == index) {
+            _ if !wants_more => {}
+            Some((_, position)) => self.slots.insert(position.min(self.len()), slot),
+            None => self.slots.push_back(slot),
+        }
+    }
+
+    /// Puts a partition at the head, for its lane `index` that has left a wait list.
+    pub(crate) fn release(&mut self, slot: PartitionSlot, index: LaneIndex) {
+        let position = self.slots.iter().position(|queued| *queued == slot);
+        self.released = Some((index, position.unwrap_or(self.len())));
+        position.map(|position| self.slots.remove(position));
+        self.slots.push_front(slot);
+    }
+
+    pub(crate) fn is_released(&self, index: LaneIndex) -> bool {
+        self.released.is_some_and(|(released, _)| released == index)
     }
 
     pub(crate) fn len(&self) -> usize {

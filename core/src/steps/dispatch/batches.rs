@@ -24,15 +24,19 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         now: Timestamp,
     ) -> Option<Batch<P>> {
         self.route(route).batch_waits_for_capacity = false;
-        if !self.may_start_call(route) || self.picker.peek_lane(route, now).is_none() {
+        let first = self
+            .may_start_call(route)
+            .then(|| self.picker.peek_lane(route, now));
+        let Some(first) = first.flatten() else {
             match self.may_start_call(route) {
                 true => self.route(route).batch_due = None,
                 // With an open circuit breaker or no output capacity, the batch waits for an event, not a deadline.
                 false => self.route(route).batch_waits_for_capacity = true,
             }
             return None;
-        }
-        if !is_draining && !self.is_batch_ready(route, batch, now) {
+        };
+        let is_released = self.picker.is_released(route, first);
+        if !is_draining && !is_released && !self.is_batch_ready(route, batch, now) {
             return None;
         }
         let state = &mut self.picker.routes[route.index()];
@@ -44,15 +48,20 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             state.batch_waits_for_capacity = true;
             return None;
         };
-        state.batch_due = None;
+        // The batch that is filling up keeps its deadline while a suspect passes it.
+        state.batch_due.take_if(|_| !is_released);
         Some(self.form_batch(route, batch, worker, now))
     }
 
     /// Emits the command for a batch.
-    pub(crate) fn dispatch_batch(&mut self, route: RouteId, batch: Batch<P>) {
+    pub(crate) fn dispatch_batch(&mut self, route: RouteId, batch: Batch<P>, now: Timestamp) {
         let Batch { worker, tasks, .. } = batch;
         let state = &mut self.picker.routes[route.index()];
         state.record_start(&tasks);
+        if let Some(last) = tasks.last().filter(|_| state.suspects.is_active()) {
+            let lane = self.picker.lanes.get(last.at.lane);
+            state.suspects.record_start(lane.id, now);
+        }
         match worker {
             Some(worker) => {
                 let in_flight = state.in_flight_mut(worker);
@@ -112,9 +121,13 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     ) -> Batch<P> {
         let mut tasks = self.spare_vectors.take();
         let (mut limit, mut bytes) = (batch.max_records.max(1), 0);
-        let mut unused_lane = None;
+        let (mut first, mut unused_lane) = (None, None);
         'lanes: while tasks.len() < limit {
-            let Some(index) = self.picker.next_lane(route, now) else {
+            let next = match first {
+                None => self.picker.next_lane(route, now),
+                Some(first) => self.picker.next_lane_of_batch(route, first, now),
+            };
+            let Some(index) = next else {
                 break;
             };
             loop {
@@ -137,9 +150,10 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
                     }
                     break;
                 };
+                first.get_or_insert((index, waiting.batch_limit));
                 limit = limit.min(waiting.batch_limit as usize).max(1);
                 bytes += waiting.task.at.bytes as usize;
-                self.mark_in_flight(worker.unwrap_or(WorkerIndex(0)), &waiting.task.at);
+                self.mark_in_flight(worker.unwrap_or(WorkerIndex(0)), &waiting.task.at, now);
                 tasks.push(waiting.task);
                 if !batch.same_lane || tasks.len() >= limit {
                     break;

@@ -46,7 +46,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
                 || (misses < MAX_LOOKAHEAD_MISSES && self.may_queue(route, allowance.records)))
         {
             if let Some(task) = self.picker.pop_backlog(route) {
-                let is_added = self.add_single_run(route, task, &mut tasks);
+                let is_added = self.add_single_run(route, task, &mut tasks, now);
                 misses = if is_added { 0 } else { misses + 1 };
             } else if let Some(index) = self.picker.next_lane(route, now) {
                 self.add_run(route, index, allowance.run_length, &mut tasks, now);
@@ -145,29 +145,39 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             let Some(waiting) = self.picker.take_next(index, now) else {
                 break;
             };
-            self.add_record(route, waiting.task, tasks);
+            self.add_record(route, waiting.task, tasks, now);
         }
         self.route(route).pool.runs += 1;
     }
 
     /// Moves a record from the backlog to `tasks` as a run of its own. If its lane has older records, moves it there instead and returns false.
     #[inline]
-    fn add_single_run(&mut self, route: RouteId, task: Task<P>, tasks: &mut Vec<Task<P>>) -> bool {
+    fn add_single_run(
+        &mut self,
+        route: RouteId,
+        task: Task<P>,
+        tasks: &mut Vec<Task<P>>,
+        now: Timestamp,
+    ) -> bool {
         if !self.picker.lanes.get(task.at.lane).is_unused() {
             self.picker.queue().add_to_lane(task);
             return false;
         }
-        self.add_record(route, task, tasks);
+        self.add_record(route, task, tasks, now);
         self.route(route).pool.runs += 1;
         true
     }
 
     #[inline]
-    fn add_record(&mut self, route: RouteId, task: Task<P>, tasks: &mut Vec<Task<P>>) {
-        self.mark_in_flight(WorkerIndex(0), &task.at);
-        let state = &mut self.picker.routes[route.index()];
-        state.record_start(std::slice::from_ref(&task));
-        state.pool.records += 1;
+    fn add_record(
+        &mut self,
+        route: RouteId,
+        task: Task<P>,
+        tasks: &mut Vec<Task<P>>,
+        now: Timestamp,
+    ) {
+        self.start_record(route, WorkerIndex(0), &task, now);
+        self.route(route).pool.records += 1;
         if tasks.capacity() == 0 {
             *tasks = self.spare_vectors.take();
         }

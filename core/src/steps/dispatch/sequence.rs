@@ -77,7 +77,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             }
             match self.picker.pick_in_sequence(route, turn, now) {
                 Some((slot, Next::Backlog)) => {
-                    has_started |= self.start_oldest((route, slot), &mut worker, pending);
+                    has_started |= self.start_oldest((route, slot), &mut worker, pending, now);
                 }
                 Some((_, Next::ReadyLane(index) | Next::InFlightLane(index))) => {
                     let worker = self.worker_of_sequence(route, &mut worker, pending);
@@ -86,7 +86,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
                     }) else {
                         break;
                     };
-                    self.assign_in_sequence(route, worker, task);
+                    self.assign_in_sequence(route, worker, task, now);
                     has_started = true;
                 }
                 None => break,
@@ -103,6 +103,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         (route, slot): (RouteId, PartitionSlot),
         worker: &mut Option<WorkerIndex>,
         pending: usize,
+        now: Timestamp,
     ) -> bool {
         let Some(task) = self.picker.queue().take_oldest(slot) else {
             return false;
@@ -113,7 +114,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             .then(|| self.worker_of_sequence(route, worker, pending))
             .flatten();
         match worker {
-            Some(worker) => self.assign_in_sequence(route, worker, task),
+            Some(worker) => self.assign_in_sequence(route, worker, task, now),
             None => self.picker.queue().add_to_lane(task),
         }
         worker.is_some()
@@ -134,8 +135,14 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     }
 
     #[inline]
-    fn assign_in_sequence(&mut self, route: RouteId, worker: WorkerIndex, task: Task<P>) {
+    fn assign_in_sequence(
+        &mut self,
+        route: RouteId,
+        worker: WorkerIndex,
+        task: Task<P>,
+        now: Timestamp,
+    ) {
         self.picker.partitions[task.at.slot.index()].sequence.worker = Some(worker);
-        self.start_at(route, worker, task);
+        self.start_at(route, worker, task, now);
     }
 }

@@ -1,0 +1,147 @@
+//! The bulkhead: how much of a route's capacity its suspects may use.
+//!
+//! | suspects that | get |
+//! |---|---|
+//! | are rejected | a retry budget, which successes refill |
+//! | fail slowly | half of the workers. While no other lane is ready, more if they succeed or if nothing else does |
+//! | keep failing slowly | the same, but a sixteenth of the workers' time while other lanes have a backlog |
+//!
+//! Suspects and other ready lanes take turns, so neither starves.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{CallResult, WaitList};
+use crate::base::{LaneId, Mutant, Timestamp, mutated};
+
+/// The rejections of suspects that each success pays for, and those that each second pays for. One per worker can be
+/// saved up.
+const RETRY_BUDGET: (f64, f64) = (0.08, 0.5);
+
+/// Other lanes have a backlog if some were ready at each dispatch for this long.
+const BACKLOG_TIME: Duration = Duration::from_secs(1);
+
+/// Beside a backlog, hanging suspects get one in this many workers.
+const WORKERS_PER_HANGING_CALL: u32 = 16;
+
+#[derive(Debug, Default)]
+pub(super) struct Bulkhead {
+    /// The route's concurrency limit in force.
+    workers: u32,
+    in_flight: BTreeMap<LaneId, WaitList>,
+    /// How many of those have failed slowly.
+    slow_calls: u32,
+    /// How many may, if that is more than half of the workers and no other lane is ready.
+    raised_cap: u32,
+    /// True if the latest slow suspect has succeeded.
+    are_recovering: bool,
+    /// The duration of the latest hanging suspect's call; zero if it has succeeded.
+    hang_time: Duration,
+    /// When the next hanging suspect may start beside a backlog.
+    next_hanging_start: Timestamp,
+    /// Since when other lanes have been ready.
+    demand_since: Option<Timestamp>,
+    /// True if the latest start was a suspect's.
+    has_had_turn: bool,
+    /// The used part of the retry budget at `refilled_at`.
+    spent: f64,
+    refilled_at: Timestamp,
+}
+
+impl Bulkhead {
+    pub(super) fn in_flight(&self) -> impl Iterator<Item = LaneId> {
+        self.in_flight.keys().copied()
+    }
+
+    pub(super) fn advance(&mut self, workers: u32, now: Timestamp) {
+        self.refill(RETRY_BUDGET.1 * now.since(self.refilled_at).as_secs_f64());
+        (self.workers, self.refilled_at) = (workers, now);
+    }
+
+    fn refill(&mut self, rejections: f64) {
+        self.spent = (self.spent - rejections).max(0.0);
+    }
+
+    /// Returns by how much one more rejection would exceed the retry budget.
+    fn overdraft(&self) -> f64 {
+        self.spent + 1.0 - f64::from(self.workers)
+    }
+
+    /// Returns when a used-up retry budget allows another call.
+    pub(super) fn budget_deadline(&self) -> Timestamp {
+        let wait = Duration::try_from_secs_f64(self.overdraft() / RETRY_BUDGET.1).ok();
+        let wait = wait.filter(|_| self.overdraft() > 0.0);
+        // The extra millisecond covers rounding.
+        wait.map_or(Timestamp::NEVER, |wait| {
+            self.refilled_at.after(wait + Duration::from_millis(1))
+        })
+    }
+
+    pub(super) fn record_demand(&mut self, others_are_ready: bool, now: Timestamp) {
+        self.demand_since = others_are_ready.then(|| self.demand_since.unwrap_or(now));
+    }
+
+    /// Returns true if a suspect from this list may start.
+    pub(super) fn admits(&self, list: WaitList, others_are_ready: bool, now: Timestamp) -> bool {
+        let has_backlog = self
+            .demand_since
+            .is_some_and(|since| now.since(since) >= BACKLOG_TIME);
+        let raised_cap = if others_are_ready { 0 } else { self.raised_cap };
+        match list {
+            _ if others_are_ready && self.has_had_turn && !mutated(Mutant::SuspectsGoFirst) => {
+                false
+            }
+            WaitList::Rejected => self.overdraft() <= 0.0,
+            WaitList::Hanging if has_backlog && now < self.next_hanging_start => false,
+            _ => self.slow_calls < (self.workers / 2).max(1).max(raised_cap),
+        }
+    }
+
+    pub(super) fn record_start(&mut self, lane: LaneId, list: Option<WaitList>, now: Timestamp) {
+        match list {
+            None => return self.has_had_turn = false,
+            Some(WaitList::Retry) => return,
+            Some(WaitList::Rejected) => self.spent += 1.0,
+            Some(WaitList::Slow) => self.slow_calls += 1,
+            Some(WaitList::Hanging) => {
+                self.slow_calls += 1;
+                let pause = self.hang_time.saturating_mul(WORKERS_PER_HANGING_CALL);
+                self.next_hanging_start = now.after(pause / self.workers.max(1));
+            }
+        }
+        self.in_flight.extend(list.map(|list| (lane, list)));
+        self.has_had_turn = true;
+    }
+
+    /// Records a result. `is_outage` is true for a slow one during which no call has succeeded.
+    pub(super) fn record_result(
+        &mut self,
+        lane: LaneId,
+        result: CallResult,
+        is_outage: bool,
+        now: Timestamp,
+    ) {
+        let list = self.in_flight.remove(&lane);
+        let was_slow = matches!(list, Some(WaitList::Slow | WaitList::Hanging));
+        if list == Some(WaitList::Rejected) && !result.is_rejection() {
+            self.refill(1.0);
+        }
+        if let Some(took) = result.wasted_time() {
+            // In an outage there may be no healthy lane to keep more than one worker for.
+            self.raised_cap = u32::from(is_outage) * self.workers.saturating_sub(1);
+            self.are_recovering = false;
+            self.hang_time = if was_slow { took } else { self.hang_time };
+        } else if result == CallResult::Success {
+            self.refill(RETRY_BUDGET.0);
+            self.are_recovering |= was_slow;
+            self.raised_cap = match was_slow {
+                true => self.raised_cap.max(self.slow_calls + 1),
+                false => self.raised_cap * u32::from(self.are_recovering),
+            };
+        }
+        if list == Some(WaitList::Hanging) && result.wasted_time().is_none() {
+            (self.hang_time, self.next_hanging_start) = (Duration::ZERO, now);
+        }
+        self.slow_calls -= u32::from(was_slow);
+    }
+}

@@ -1,0 +1,73 @@
+//! Chooses between the ready queue and the wait lists of [suspects](crate::parts::suspects), and keeps them apart in
+//! batches.
+
+use super::Picker;
+use crate::base::{LaneIndex, RouteId, Timestamp};
+use crate::parts::suspects::WaitList;
+
+impl<P> Picker<'_, P> {
+    /// Updates a route's suspects before a dispatch. While its breaker is open, any lane may be the probe.
+    pub(crate) fn advance_suspects(&mut self, route: RouteId, now: Timestamp) {
+        let state = &mut self.routes[route.index()];
+        let (workers, _) = state.limit.in_force(state.concurrency());
+        state.suspects.advance(workers.ceil() as u32, now);
+        if state.is_breaker_tripped() {
+            for list in WaitList::ALL {
+                while self.queue().release(route, list).is_some() {}
+            }
+        }
+    }
+
+    /// Puts a lane from a wait list at the head of the ready queue, if it is that lane's turn.
+    pub(super) fn release_if_due(&mut self, route: RouteId, now: Timestamp) {
+        loop {
+            let front = self.queue().front(route);
+            let state = &mut self.routes[route.index()];
+            if front.is_some_and(|(_, index)| state.queue.is_released(index)) {
+                return;
+            }
+            let id_of = |index| self.lanes.get(index).id;
+            let Some(list) = state.suspects.next_list(id_of, front.is_some(), now) else {
+                return;
+            };
+            self.queue().release(route, list);
+        }
+    }
+
+    /// Returns true if a batch that begins with this lane must not wait for more: it is a retry or a suspect's.
+    pub(crate) fn is_released(&self, route: RouteId, index: LaneIndex) -> bool {
+        let state = &self.routes[route.index()];
+        state.separates_suspects() && state.queue.is_released(index)
+    }
+
+    /// Dequeues the next lane that may join a batch behind `first`: a lane like it from the same wait list, or from the
+    /// ready queue. `limit` is the batch limit of the first record.
+    pub(crate) fn next_lane_of_batch(
+        &mut self,
+        route: RouteId,
+        (first, limit): (LaneIndex, u32),
+        now: Timestamp,
+    ) -> Option<LaneIndex> {
+        let state = &self.routes[route.index()];
+        let history_of = |index| state.suspects.history(self.lanes.get(index).id);
+        let list = state
+            .separates_suspects()
+            .then(|| history_of(first).wait_list());
+        let wanted = match list {
+            None => None,
+            Some(None) if state.suspects.wants_single_control(now) => return None,
+            Some(None) => None,
+            Some(Some(list)) => {
+                let next = *state.suspects.list(list).front()?;
+                let is_alike = self.lanes.get(next).waiting.front()?.batch_limit == limit;
+                if !is_alike || history_of(first).runs_alone() || history_of(next).runs_alone() {
+                    return None;
+                }
+                self.queue().release(route, list)
+            }
+        };
+        let found = self.peek(route, false, now)?;
+        let is_wanted = wanted.is_none_or(|wanted| wanted == found);
+        is_wanted.then(|| self.queue().pop_front(route))?
+    }
+}

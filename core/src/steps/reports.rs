@@ -1,0 +1,137 @@
+//! Passes a worker's report to its route's concurrency limit and [suspects](crate::parts::suspects).
+
+use std::time::Duration;
+
+use crate::base::{Finished, LaneIndex, Pushback, ResultKind, TaskRef, Timestamp};
+use crate::parts::suspects::{CallResult, LaneResult};
+use crate::state::lanes::LaneTable;
+use crate::state::route::Route;
+
+/// The results of one report.
+pub(crate) struct Results<'a, P> {
+    /// The successes that were reported only as a count.
+    pub(crate) done: &'a [TaskRef],
+    pub(crate) finished: &'a [Finished<P>],
+    /// The time of all calls together.
+    pub(crate) busy: Duration,
+}
+
+/// Handler that draws conclusions about a route's dependency from results.
+pub(crate) struct ReportHandler<'a, P> {
+    pub(crate) route: &'a mut Route<P>,
+    pub(crate) lanes: &'a LaneTable<P>,
+    pub(crate) now: Timestamp,
+}
+
+impl<P> ReportHandler<'_, P> {
+    #[inline]
+    pub(crate) fn record_report(&mut self, results: &Results<'_, P>, wall_millis: i64) {
+        let (mut successes, mut others) = (results.done.len() as u32, 0);
+        for result in results.finished {
+            match self.route.hooks.classify(&result.verdict) {
+                ResultKind::Succeeded => successes += 1,
+                ResultKind::NotStarted => {}
+                _ => others += 1,
+            }
+        }
+        if others > 0 || self.route.suspects.is_active() {
+            self.record_each(results, successes + others);
+        }
+        if successes > 0 {
+            let (route, busy, now) = (&mut *self.route, results.busy, self.now);
+            let calls = route.config.batch.map_or(successes, |_| 1);
+            // A report has only the total time of its calls, and those that fail or skip are often much quicker.
+            let latency = (others == 0 && !busy.is_zero()).then(|| busy / calls);
+            let ceiling = route.concurrency();
+            route
+                .limit
+                .record_successes(calls, latency, ceiling, wall_millis, now);
+            route.suspects.record_any_success(now);
+        }
+    }
+
+    /// Records that a lane's records were taken back.
+    pub(crate) fn record_taken_back(&mut self, index: LaneIndex) {
+        self.record(index, CallResult::NoCall, None, false);
+    }
+
+    /// Records each lane's result. A batch is one call of `attempts` records.
+    fn record_each(&mut self, results: &Results<'_, P>, attempts: u32) {
+        for at in results.done {
+            self.record(at.lane, CallResult::Success, None, true);
+        }
+        let (is_batch, finished) = (self.route.config.batch.is_some(), results.finished);
+        let batch_size = (is_batch && self.is_whole_batch(results)).then_some(attempts);
+        for (position, Finished { at, verdict }) in finished.iter().enumerate() {
+            let (kind, next) = (
+                self.route.hooks.classify(verdict),
+                finished.get(position + 1),
+            );
+            let result = self.call_result(at.lane, kind, results.busy);
+            let is_repeated = next.is_some_and(|next| {
+                next.at.lane == at.lane && self.route.hooks.classify(&next.verdict) == kind
+            });
+            if is_batch && is_repeated {
+                continue;
+            }
+            let is_calls = !is_batch || next.is_none();
+            let is_routes = self.record(at.lane, result, batch_size, is_calls);
+            let ceiling = self.route.concurrency();
+            let limit = &mut self.route.limit;
+            match kind {
+                ResultKind::Pushback(Pushback::Overloaded, after) if is_calls => {
+                    limit.record_rejection(is_routes, after, ceiling, self.now);
+                }
+                ResultKind::Failed => limit.record_failure(),
+                _ => {}
+            }
+        }
+        if self.route.suspects.take_new_evidence() {
+            self.route.limit.undo_decreases(self.now);
+        }
+    }
+
+    /// Returns true if a batch has several lanes with one result, which then says nothing about any of them.
+    fn is_whole_batch(&self, results: &Results<'_, P>) -> bool {
+        let kinds = results.finished.iter().map(|result| {
+            let kind = self.route.hooks.classify(&result.verdict);
+            (result.at.lane, kind)
+        });
+        let mut started = kinds.filter(|(_, kind)| *kind != ResultKind::NotStarted);
+        started.next().is_some_and(|(lane, kind)| {
+            started.clone().any(|other| other.0 != lane) && started.all(|other| other.1 == kind)
+        })
+    }
+
+    fn call_result(&self, index: LaneIndex, kind: ResultKind, busy: Duration) -> CallResult {
+        // Both are upper bounds: a report may have several calls, and a record may have waited at its worker.
+        let took = busy.min(self.now.since(self.lanes.get(index).dispatched_at));
+        match kind {
+            ResultKind::Succeeded | ResultKind::Skipped => CallResult::Success,
+            ResultKind::Pushback(Pushback::Overloaded, _) => CallResult::Rejection(took),
+            ResultKind::Failed | ResultKind::GivenUp | ResultKind::DeadLetter => {
+                CallResult::Failure(took)
+            }
+            ResultKind::NotStarted | ResultKind::Pushback(..) | ResultKind::Stop => {
+                CallResult::NoCall
+            }
+        }
+    }
+
+    /// Returns true for a rejection that counts against the route.
+    fn record(
+        &mut self,
+        index: LaneIndex,
+        result: CallResult,
+        batch_size: Option<u32>,
+        is_calls: bool,
+    ) -> bool {
+        let result = LaneResult {
+            lane: self.lanes.get(index).id,
+            result,
+            batch_size,
+            is_calls,
+        };
+        self.route.suspects.record_result(result, self.now)
+    }
+}

@@ -1,0 +1,105 @@
+//! The model's dependency: its capacity, and what it does with the calls of bad keys.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::time::Duration;
+
+use keyway_core::Timestamp;
+
+/// The time after which a hanging call fails.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How the server treats calls beyond its capacity.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Server {
+    /// It rejects calls above this concurrency.
+    Rejects(usize),
+    /// It accepts this many calls in each second of its clock.
+    FixedWindow(usize),
+    /// It accepts this many calls per second, with a burst of one second.
+    TokenBucket(usize),
+    /// It runs this many calls at once, and queues the others.
+    Queues(usize),
+}
+
+pub(super) const UNLIMITED: Server = Server::Rejects(usize::MAX);
+
+/// What happens to a call with a bad key.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Trouble {
+    Rejected,
+    Hangs,
+    /// All bad keys share this rate limit.
+    Quota(Server),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Response {
+    Done,
+    Rejected,
+    TimedOut,
+}
+
+/// The state of one capacity.
+#[derive(Debug, Default)]
+struct Load {
+    /// When each call in the server ends.
+    busy_until: BinaryHeap<Reverse<Timestamp>>,
+    /// The time of the latest call in seconds, and how much of a rate limit was used then.
+    used: (f64, f64),
+}
+
+impl Load {
+    /// Returns when an accepted call ends.
+    fn admit(&mut self, server: Server, latency: Duration, now: Timestamp) -> Option<Timestamp> {
+        while self.busy_until.peek().is_some_and(|until| until.0 <= now) {
+            self.busy_until.pop();
+        }
+        let (seconds, (before, used)) = (now.since(Timestamp::ZERO).as_secs_f64(), self.used);
+        let mut take = |rate: usize, used: f64| {
+            let is_accepted = used + 1.0 <= rate as f64;
+            self.used = (seconds, used + f64::from(is_accepted));
+            is_accepted.then_some(now)
+        };
+        let starts_at = match server {
+            Server::Rejects(capacity) if self.busy_until.len() >= capacity => return None,
+            Server::FixedWindow(rate) if seconds.floor() > before.floor() => take(rate, 0.0)?,
+            Server::FixedWindow(rate) => take(rate, used)?,
+            Server::TokenBucket(rate) => {
+                take(rate, (used - (seconds - before) * rate as f64).max(0.0))?
+            }
+            Server::Queues(workers) if self.busy_until.len() >= workers => self.busy_until.pop()?.0,
+            _ => now,
+        };
+        self.busy_until.push(Reverse(starts_at.after(latency)));
+        Some(starts_at.after(latency))
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Dependency {
+    all: Load,
+    bad_keys: Load,
+}
+
+impl Dependency {
+    /// Returns the response to a call, and its duration unless it is a rejection.
+    pub(super) fn call(
+        &mut self,
+        server: Server,
+        trouble: Option<Trouble>,
+        latency: Duration,
+        now: Timestamp,
+    ) -> (Response, Option<Duration>) {
+        let is_admitted = match trouble {
+            None => true,
+            Some(Trouble::Hangs) => return (Response::TimedOut, Some(TIMEOUT)),
+            Some(Trouble::Rejected) => false,
+            Some(Trouble::Quota(quota)) => self.bad_keys.admit(quota, latency, now).is_some(),
+        };
+        match is_admitted.then(|| self.all.admit(server, latency, now)) {
+            Some(Some(ends_at)) => (Response::Done, Some(ends_at.since(now))),
+            _ => (Response::Rejected, None),
+        }
+    }
+}
