@@ -271,7 +271,7 @@ fn retries_5xx_and_dead_letters_4xx() {
     let server = Server::start(
         |request| match (request.header("keyway-key"), request.attempt()) {
             ("key-0", _) => "422 Unprocessable Entity".to_owned(),
-            (_, 1) => "503 Service Unavailable".to_owned(),
+            (_, 1) => "502 Bad Gateway".to_owned(),
             _ => OK.to_owned(),
         },
     );
@@ -284,10 +284,7 @@ fn retries_5xx_and_dead_letters_4xx() {
         (9, 3)
     );
     assert_eq!(server.requests().len(), 3 + 2 * 9);
-    let expected = [
-        "http: 422 Unprocessable Entity",
-        "http: 503 Service Unavailable",
-    ];
+    let expected = ["http: 422 Unprocessable Entity", "http: 502 Bad Gateway"];
     assert_eq!(failure_reasons(&events), expected.map(str::to_owned).into());
 }
 

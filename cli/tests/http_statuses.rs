@@ -1,7 +1,7 @@
 //! How `--handler http:URL` maps response status codes to outcomes.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::common::server::ServerProcess;
 use crate::common::{count_events, keyway, temp_file};
@@ -83,4 +83,27 @@ fn retry_after_may_be_a_date() {
     let starts = events.iter().filter(|event| event.is("start"));
     let nanos: Vec<u64> = starts.map(|it| it.0["ns"].as_u64().unwrap()).collect();
     assert!(nanos[1] - nanos[0] >= 1_900_000_000, "{nanos:?}");
+}
+
+#[test]
+fn load_shedding_uses_no_attempt() {
+    for (status, option) in [(503, ""), (529, "--overloaded-status 529")] {
+        let calls = AtomicUsize::new(0);
+        let server = Server::start(move |_| match calls.fetch_add(1, Ordering::Relaxed) {
+            1 | 3 => format!("{status} Busy"),
+            _ => OK.to_owned(),
+        });
+        let options = "--retry 1 --dead-letter dead --concurrency 1 --generate 4,4,1 --records 4";
+        let (_, events) = server.run(&format!("{options} {option}")).success();
+        let counts = ["done", "dead"].map(|kind| count_events(&events, kind));
+        assert_eq!(counts, [4, 0], "{status}");
+    }
+}
+
+#[test]
+fn lone_503_is_a_failure() {
+    let (_, events) = failing_once(&[503])
+        .run("--retry 1 --dead-letter dead --generate 1,1,1 --records 1")
+        .success();
+    assert_eq!(count_events(&events, "dead"), 1);
 }

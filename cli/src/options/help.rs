@@ -33,12 +33,13 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
         ("forward-headers", "Send these record headers too"),
         ("done-status", "Further statuses that mean done"),
         ("retry-status", "Statuses that are retried"),
+        ("overloaded-status", "Statuses that lower the concurrency"),
         ("reject-status", "Statuses that are not retried"),
     ]),
     ("Ordering", &[
         ("ordering", "What runs sequentially"),
         ("order-by", "Order by header:NAME or prefix:DELIMITER"),
-        ("defer-keys", "Leave a stuck key's backlog in Kafka"),
+        ("defer-keys", "Leave a slow key's backlog in Kafka too"),
         ("catch-up-rate", "Rate limit for reading that backlog"),
     ]),
     ("Failures", &[

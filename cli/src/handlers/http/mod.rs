@@ -12,6 +12,7 @@ mod retry_after;
 mod statuses;
 mod template;
 
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use http_body_util::{BodyExt, Full};
@@ -37,6 +38,9 @@ const MAX_BODY_BYTES: usize = 64 * 1024;
 /// Max bytes quoted from an error response. Quoting is opt-in, since a server may echo the record that it rejects.
 const MAX_QUOTED_BYTES: usize = 200;
 
+/// For this long after a success, a 503 counts as overload. That is longer than the pauses of the lowest concurrency limit.
+const SERVER_UP_FOR: Duration = Duration::from_secs(5);
+
 /// File descriptors needed besides the connections: for librdkafka, logs, and the threads' event queues.
 const RESERVED_FDS: u64 = 512;
 
@@ -51,6 +55,7 @@ pub(super) struct HttpHandler {
     extra_headers: ExtraHeaders,
     statuses: Statuses,
     max_quoted_bytes: usize,
+    succeeded_at: Mutex<Option<Instant>>,
 }
 
 impl HttpHandler {
@@ -64,6 +69,7 @@ impl HttpHandler {
             requests: Requests::new(settings.requests, settings.registry.clone()),
             extra_headers: ExtraHeaders::new(&settings.requests.header)?,
             statuses: settings.statuses.clone(),
+            succeeded_at: Mutex::default(),
             max_quoted_bytes: if settings.quote_responses {
                 MAX_QUOTED_BYTES
             } else {
@@ -103,8 +109,17 @@ impl HttpHandler {
         };
         let reason = || format!("http: {}{advice}{quoted}", head.status).into();
         let delay = retry_after::delay(&head.headers, SystemTime::now());
-        Err(match self.statuses.classify(head.status, delay.is_some()) {
-            StatusClass::Done => return Ok(()),
+        let mut succeeded_at = self
+            .succeeded_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let is_server_up =
+            delay.is_some() || succeeded_at.is_some_and(|at| at.elapsed() < SERVER_UP_FOR);
+        Err(match self.statuses.classify(head.status, is_server_up) {
+            StatusClass::Done => {
+                *succeeded_at = Some(Instant::now());
+                return Ok(());
+            }
             StatusClass::Overloaded => Outcome::Overloaded(delay, reason()),
             StatusClass::Retry => match delay {
                 Some(delay) => Outcome::RetryAfter(delay, reason()),

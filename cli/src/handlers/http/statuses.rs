@@ -23,15 +23,19 @@ pub(super) enum StatusClass {
 // Not a doc comment: clap would use it as the command's help.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Statuses {
-    /// With http:URL: statuses that complete the record, besides 2xx. In this and the next two options, a code like 409
+    /// With http:URL: statuses that complete the record, besides 2xx. In this and the next three options, a code like 409
     /// overrides a class like 4xx, and both override the defaults
     #[arg(long, value_name = "STATUS,..", value_delimiter = ',', value_parser = StatusPattern::parse)]
     done_status: Vec<StatusPattern>,
 
-    /// With http:URL: statuses that are a failed attempt, besides 3xx, 401, 403, 404, 405, 408, 409, 425 and 5xx. By default 429,
-    /// and 503 with Retry-After, use no attempt and lower the concurrency instead
+    /// With http:URL: statuses that are a failed attempt, besides 3xx, 401, 403, 404, 405, 408, 409, 425 and 5xx
     #[arg(long, value_name = "STATUS,..", value_delimiter = ',', value_parser = StatusPattern::parse)]
     retry_status: Vec<StatusPattern>,
+
+    /// With http:URL: statuses that use no attempt and lower the concurrency, besides 429, and 503 with Retry-After or while
+    /// other requests succeed
+    #[arg(long, value_name = "STATUS,..", value_delimiter = ',', value_parser = StatusPattern::parse)]
+    overloaded_status: Vec<StatusPattern>,
 
     /// With http:URL: statuses that reject the record without a retry, besides the remaining 4xx
     #[arg(long, value_name = "STATUS,..", value_delimiter = ',', value_parser = StatusPattern::parse)]
@@ -39,29 +43,36 @@ pub(crate) struct Statuses {
 }
 
 impl Statuses {
-    fn overrides(&self) -> [(StatusClass, &'static str, &[StatusPattern]); 3] {
+    fn overrides(&self) -> [(StatusClass, &'static str, &[StatusPattern]); 4] {
         [
             (StatusClass::Done, "--done-status", &self.done_status),
             (StatusClass::Retry, "--retry-status", &self.retry_status),
+            (
+                StatusClass::Overloaded,
+                "--overloaded-status",
+                &self.overloaded_status,
+            ),
             (StatusClass::Reject, "--reject-status", &self.reject_status),
         ]
     }
 
     /// Checks that no two options name the same status.
     pub(super) fn check(&self) -> Result<(), String> {
-        let [done, retry, reject] = self.overrides();
-        for ((_, one, ours), (_, other, theirs)) in [(done, retry), (done, reject), (retry, reject)]
-        {
-            if let Some(both) = ours.iter().find(|pattern| theirs.contains(pattern)) {
-                return Err(format!(
-                    "{both} is in {one} and in {other}: keep one of the two"
-                ));
+        let overrides = self.overrides();
+        for (position, (_, one, ours)) in overrides.iter().enumerate() {
+            for (_, other, theirs) in &overrides[position + 1..] {
+                if let Some(both) = ours.iter().find(|pattern| theirs.contains(pattern)) {
+                    return Err(format!(
+                        "{both} is in {one} and in {other}: keep one of the two"
+                    ));
+                }
             }
         }
         Ok(())
     }
 
-    pub(super) fn classify(&self, status: StatusCode, has_retry_after: bool) -> StatusClass {
+    /// `is_server_up` is true if the response has `Retry-After`, or other requests succeed. A 503 then sheds load.
+    pub(super) fn classify(&self, status: StatusCode, is_server_up: bool) -> StatusClass {
         let code = status.as_u16();
         let class_of = |pattern| {
             let mut overrides = self.overrides().into_iter();
@@ -70,7 +81,7 @@ impl Statuses {
         let default = match code {
             200..=299 => StatusClass::Done,
             429 => StatusClass::Overloaded,
-            503 if has_retry_after => StatusClass::Overloaded,
+            503 if is_server_up => StatusClass::Overloaded,
             300..=399 | 500..=599 => StatusClass::Retry,
             _ if TRANSIENT_STATUSES.contains(&code) => StatusClass::Retry,
             _ => StatusClass::Reject,
@@ -127,6 +138,7 @@ mod tests {
             done_status: list(done),
             retry_status: list(retry),
             reject_status: list(reject),
+            ..Statuses::default()
         }
     }
 
@@ -162,6 +174,16 @@ mod tests {
         assert_class(&statuses, StatusClass::Done, [200, 409]);
         assert_class(&statuses, StatusClass::Retry, [400, 404]);
         assert_class(&statuses, StatusClass::Reject, [422, 503]);
+    }
+
+    #[test]
+    fn other_statuses_can_mean_overload() {
+        let mut statuses = statuses("", "5xx", "");
+        statuses.overloaded_status = vec![StatusPattern::Code(529)];
+        assert_class(&statuses, StatusClass::Overloaded, [429, 529]);
+        statuses.reject_status = statuses.overloaded_status.clone();
+        let error = statuses.check().unwrap_err();
+        assert!(error.starts_with("529 is in --overloaded-status and in --reject-status"));
     }
 
     #[test]

@@ -22,6 +22,7 @@ const OPTIONS: &[(&str, &str, &str)] = &[
     ("handler.key-rate", "key-rate", ""),
     ("handler.done-status", "done-status", ""),
     ("handler.retry-status", "retry-status", ""),
+    ("handler.overloaded-status", "overloaded-status", ""),
     ("handler.reject-status", "reject-status", ""),
     ("dead-letters.topic", "dead-letter", ""),
     ("dead-letters.at-most", "max-dead-letters", ""),
