@@ -6,7 +6,9 @@
 
 use std::sync::{Arc, OnceLock};
 
-use keyway::for_stages::{Sequencing, UpstreamGroup, handle_wakes, sequence, set_partitioner};
+use keyway::for_stages::{
+    Sequencing, UpstreamGroup, handle_wakes, honour_key_offsets, sequence, set_partitioner,
+};
 use keyway::hooks::{Completing, Preparation, Sender, Stored};
 use keyway::{
     Builder, ClientConfig, CommitMode, Keyway, Observer, Ordering, Outcome, Output, Reason, Record,
@@ -135,7 +137,7 @@ impl Wiring {
                 .ordering(Ordering::Key)
                 .commit_outputs(move |commit| committing.write_changelog(commit));
         }
-        Ok(builder
+        Ok(honour_key_offsets(builder)
             .group(&self.group)
             .topics(self.sources.iter().map(|(topic, _)| &**topic))
             .commit_mode(CommitMode::Transactional(stage.commit_interval))

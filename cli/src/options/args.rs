@@ -65,10 +65,11 @@ pub(crate) struct Args {
     #[arg(long, value_name = "header:NAME|prefix:DELIMITER", value_parser = key_selector, conflicts_with = "ordering")]
     pub(crate) order_by: Option<KeySelector>,
 
-    /// Key isolation: leave the backlog of a stuck or slow key in Kafka, so that it never stalls its partition. Every
-    /// member of the group must run 0.1.2 or later, and the topic's retention must outlast the backlog
-    #[arg(long)]
-    pub(crate) defer_keys: bool,
+    /// Key isolation: leave the backlog of a stuck or slow key in Kafka, so that it never stalls its partition. Without
+    /// this option, only keys that fail and block a partition of an uncompacted topic are deferred. Set it to false while
+    /// the group has members older than 0.1.2. The topic's retention must outlast the backlog
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::parse::switch)]
+    pub(crate) defer_keys: Option<bool>,
 
     /// Ignore the timer records that a Keyway stage writes to its source topic
     #[arg(long)]

@@ -80,7 +80,6 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
         .builder()
         .log_keys(options.log_keys)
         .route(route)
-        .defer_keys(args.defer_keys)
         .skip_wakes(args.skip_wakes)
         .map_format(match args.map_format {
             MapFormat::Compact => keyway::MapFormat::Compact,
@@ -96,6 +95,9 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
         });
     if let Some(start) = client::start(args, &connection.client) {
         builder = builder.start_at(start);
+    }
+    if let Some(enabled) = args.defer_keys {
+        builder = builder.defer_keys(enabled);
     }
     if let Some(rate) = args.catch_up_rate {
         builder = builder.catch_up_rate(rate);

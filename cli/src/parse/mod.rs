@@ -10,6 +10,15 @@ use keyway_rider::RiderBytes;
 
 pub(crate) use self::offsets::{RecordPosition, offsets, record};
 
+/// Parses the value of a switch.
+pub(crate) fn switch(text: &str) -> Result<bool, String> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" | "1" => Ok(true),
+        "false" | "no" | "off" | "0" => Ok(false),
+        _ => Err("true or false".to_owned()),
+    }
+}
+
 /// Parses a rider from hex.
 pub(crate) fn rider(digits: &str) -> Result<RiderBytes, String> {
     let digits = digits.trim();

@@ -5,6 +5,7 @@ use keyway_offsets::{KeySelector, Offset};
 use super::Core;
 use crate::base::{Gate, LaneId, PartitionSlot, RouteId, Timestamp};
 use crate::parts::catch_up::CatchUp;
+use crate::parts::deferred_keys::DeferralRule;
 use crate::parts::ordering::LaneNames;
 use crate::steps::deferral::KeyHashFn;
 use crate::steps::deferral::reads::DeletedRecords;
@@ -24,7 +25,33 @@ impl<P, G: Gate<P>> KeyIsolation<'_, P, G> {
     /// whether its keys may be deferred. A route without this must have no ordering to be assigned key offsets. Neither
     /// may have batches with several records of a lane.
     pub fn order_by(&mut self, route: RouteId, selector: KeySelector, may_defer: bool) {
-        self.0.deferral.add_route(route, selector, may_defer);
+        let rule = match may_defer {
+            true => DeferralRule::IfUseful,
+            false => DeferralRule::Never,
+        };
+        self.0.deferral.add_route(route, selector, rule);
+    }
+
+    /// Like [`KeyIsolation::order_by`], for a route that defers only keys which fail and block their partition. Each
+    /// assignment needs a [permit](KeyIsolation::permit).
+    #[doc(hidden)]
+    pub fn defer_if_blocked(&mut self, route: RouteId, selector: KeySelector) {
+        let rule = DeferralRule::AwaitsPermit;
+        self.0.deferral.add_route(route, selector, rule);
+    }
+
+    /// Grants or withdraws an assignment's permit to defer keys, if its route needs one.
+    #[doc(hidden)]
+    pub fn permit(&mut self, slot: PartitionSlot, is_permitted: bool) {
+        let rule = &mut self.0.partitions[slot.index()].deferred.rule;
+        match *rule {
+            DeferralRule::AwaitsPermit if is_permitted => {
+                *rule = DeferralRule::IfBlocked;
+                self.0.deferral.wake();
+            }
+            DeferralRule::IfBlocked if !is_permitted => *rule = DeferralRule::AwaitsPermit,
+            _ => {}
+        }
     }
 
     /// Returns the partitions that have deferred keys, or had some a moment ago.

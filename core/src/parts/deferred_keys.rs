@@ -24,6 +24,20 @@ const MAX_STORED_REMAINING: u64 = (1 << 28) - 1;
 /// The max bytes before the first key offset, without the selector's argument.
 const HEADER_BYTES: usize = 18;
 
+/// When a partition's keys are deferred.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum DeferralRule {
+    /// Only restored key offsets are honoured.
+    #[default]
+    Never,
+    /// Like `IfBlocked`, once the caller has permitted it.
+    AwaitsPermit,
+    /// If they fail and block the partition.
+    IfBlocked,
+    /// Whenever other keys gain.
+    IfUseful,
+}
+
 /// The deferred keys of one assignment.
 #[derive(Debug, Default)]
 pub(crate) struct DeferredKeys {
@@ -32,8 +46,7 @@ pub(crate) struct DeferredKeys {
     pub(crate) selector: KeySelector,
     /// True if an arriving record's lane id is not that of its key, as without ordering.
     pub(crate) needs_hashing: bool,
-    /// True if the partition's route defers keys.
-    pub(crate) may_defer: bool,
+    pub(crate) rule: DeferralRule,
     /// The offsets that the restored map covers.
     pub(crate) restored: std::ops::Range<i64>,
     /// Equal to `restored` if the commit had key offsets, and otherwise empty.
@@ -167,7 +180,7 @@ impl DeferredKeys {
 
     /// Records that a lane's record at `offset` is finished although an earlier one is not.
     pub(crate) fn raise_floor(&mut self, lane: LaneId, offset: Offset) {
-        if self.may_defer {
+        if self.rule != DeferralRule::Never {
             let floor = self.floors.entry(lane).or_insert(Offset::ZERO);
             *floor = offset.next().max(*floor);
         }

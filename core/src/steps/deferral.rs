@@ -38,6 +38,7 @@ use super::queue::LaneQueue;
 use crate::base::{Counters, PartitionSlot, RouteId, Timestamp};
 use crate::parts::buffers::Buffers;
 use crate::parts::commit_schedule::Commits;
+use crate::parts::deferred_keys::DeferralRule;
 use crate::parts::ordering::LaneNames;
 use crate::parts::outputs::Outputs;
 use crate::parts::rate_limit::RateLimiter;
@@ -56,8 +57,8 @@ pub type KeyHashFn<P> = fn(&KeySelector, &P) -> Option<u64>;
 struct KeyedRoute {
     route: RouteId,
     selector: KeySelector,
-    /// If false, the route only honours the key offsets that it restores.
-    may_defer: bool,
+    /// The rule with which each assignment begins.
+    rule: DeferralRule,
 }
 
 /// The deferral state that all partitions share.
@@ -94,11 +95,11 @@ impl<P> Deferral<P> {
         (self.names, self.hash) = (names, hash);
     }
 
-    pub(crate) fn add_route(&mut self, route: RouteId, selector: KeySelector, may_defer: bool) {
+    pub(crate) fn add_route(&mut self, route: RouteId, selector: KeySelector, rule: DeferralRule) {
         self.routes.push(KeyedRoute {
             route,
             selector,
-            may_defer,
+            rule,
         });
     }
 
@@ -108,7 +109,8 @@ impl<P> Deferral<P> {
 
     /// Returns when the next review is due.
     pub(crate) fn deadline(&self, counters: &Counters) -> Timestamp {
-        match !self.slots.is_empty() || self.routes.iter().any(|route| route.may_defer) {
+        let may_defer = |route: &KeyedRoute| route.rule != DeferralRule::Never;
+        match !self.slots.is_empty() || self.routes.iter().any(may_defer) {
             true => self.schedule.deadline(counters),
             false => Timestamp::NEVER,
         }

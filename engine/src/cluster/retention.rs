@@ -12,6 +12,8 @@ pub(crate) struct Retention {
     pub(crate) is_limited_by_size: bool,
     /// `delete.retention.ms` of a compacted topic: how long it keeps a tombstone.
     pub(crate) tombstone_time: Option<Duration>,
+    /// Whether `cleanup.policy` has `compact`, if that is known.
+    pub(crate) is_compacted: Option<bool>,
     /// False if the settings are assumed.
     pub(crate) is_known: bool,
 }
@@ -22,6 +24,7 @@ impl Retention {
         time: Some(Duration::from_secs(7 * 24 * 3600)),
         is_limited_by_size: true,
         tombstone_time: None,
+        is_compacted: None,
         is_known: false,
     };
 
@@ -36,6 +39,7 @@ impl Retention {
             time: limit("delete", "retention.ms")?.map(Duration::from_millis),
             is_limited_by_size: limit("delete", "retention.bytes")?.is_some(),
             tombstone_time: limit("compact", "delete.retention.ms")?.map(Duration::from_millis),
+            is_compacted: Some(policies.contains("compact")),
             is_known: true,
         })
     }

@@ -2,13 +2,20 @@
 
 use keyway_core::Ordering;
 use keyway_offsets::KeySelector;
+use keyway_rider::MapFormat;
 
+use super::resolved::Settings;
 use super::route::{LaneRule, RoutePlan};
 
 /// The settings of key isolation.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct KeyIsolation {
-    pub(crate) defers_keys: bool,
+    /// `None` if `defer_keys` was not called.
+    pub(crate) defers_keys: Option<bool>,
+    /// True if the application has an observer, whose `stored` could ask about a record without its key.
+    pub(crate) has_own_observer: bool,
+    /// True if the state hooks are a stage's, which ask about records with their keys.
+    pub(crate) has_stage_hooks: bool,
     /// The limit of catch-up reads in bytes per second, if the user has set one.
     pub(crate) catch_up_rate: Option<u64>,
 }
@@ -24,9 +31,64 @@ pub(crate) enum KeyOffsetSupport {
     None(&'static str),
 }
 
+/// When a route defers keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Deferral {
+    /// Whenever other keys gain.
+    IfUseful,
+    /// If they fail and block their partition, and its topic is not compacted. This is the default.
+    IfBlocked,
+    /// Never, for this reason: the end of "this member ...".
+    Never(&'static str),
+}
+
+impl Settings {
+    fn has_state_hooks(&self) -> bool {
+        self.hooks.prepare.is_some() || self.hooks.commit_outputs.is_some()
+    }
+
+    /// Returns what each route does with key offsets.
+    pub(crate) fn key_offset_support(&self) -> Vec<KeyOffsetSupport> {
+        let (is_causal, has_state_hooks) = (self.causal.is_some(), self.has_state_hooks());
+        let routes = self.routes.iter();
+        routes
+            .map(|route| {
+                self.key_isolation
+                    .support(route, is_causal, has_state_hooks)
+            })
+            .collect()
+    }
+
+    /// Returns when each route defers keys.
+    pub(crate) fn deferrals(&self) -> Vec<Deferral> {
+        let deferral = |(route, support): (&RoutePlan, _)| {
+            match (support, self.key_isolation.defers_keys) {
+                (_, Some(false)) => Deferral::Never("has `defer_keys` off"),
+                (KeyOffsetSupport::None(reason), _) => Deferral::Never(reason),
+                (KeyOffsetSupport::Unordered, _) => Deferral::Never("has no ordering"),
+                _ if self.map_format != MapFormat::Compact => {
+                    Deferral::Never("writes Java's map format")
+                }
+                // With latest-wins a key has no backlog, and only a record in memory can supersede another.
+                _ if route.overload.latest_wins => Deferral::Never("has `latest_wins`"),
+                (_, Some(true)) => Deferral::IfUseful,
+                _ if self.has_state_hooks() => Deferral::Never(HAS_STATE_HOOKS),
+                _ if self.key_isolation.has_own_observer => {
+                    Deferral::Never("has an observer, and `defer_keys` is off")
+                }
+                _ => Deferral::IfBlocked,
+            }
+        };
+        let routes = self.routes.iter().zip(self.key_offset_support());
+        routes.map(deferral).collect()
+    }
+}
+
+const HAS_STATE_HOOKS: &str = "has state hooks, and `defer_keys` is off";
+
 impl KeyIsolation {
     /// Returns what a route does with key offsets. `has_state_hooks` is true with `prepare` or `commit_outputs`.
-    pub(crate) fn support(
+    fn support(
         self,
         route: &RoutePlan,
         is_causal: bool,
@@ -37,8 +99,8 @@ impl KeyIsolation {
             _ if is_causal => None("uses causal delivery"),
             _ if route.handler.is_batch() && route.batch.same_lane => None("has `batch_same_lane`"),
             // A hook that was written before key offsets existed would restore or store the wrong state.
-            _ if has_state_hooks && !self.defers_keys => {
-                None("has state hooks, and `defer_keys` is off")
+            _ if has_state_hooks && !self.has_stage_hooks && self.defers_keys != Some(true) => {
+                None(HAS_STATE_HOOKS)
             }
             LaneRule::Ordering(Ordering::Key) => Ordered(KeySelector::Key),
             LaneRule::Selector(selector) => Ordered(selector.clone()),

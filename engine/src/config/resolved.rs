@@ -20,7 +20,7 @@ use crate::api::trace::Tracer;
 use crate::base::clock::Clock;
 use crate::base::metrics::Labels;
 use crate::config::causal::CausalSettings;
-use crate::config::key_isolation::{KeyIsolation, KeyOffsetSupport};
+use crate::config::key_isolation::KeyIsolation;
 use crate::config::limits::{self, Change, Rate};
 use crate::config::route::RoutePlan;
 use crate::config::sequencing::Sequencing;
@@ -169,16 +169,6 @@ impl Settings {
     pub(crate) fn has_consumer_protocol(&self) -> bool {
         let protocol = self.client.client.get("group.protocol");
         protocol.is_some_and(|protocol| protocol.eq_ignore_ascii_case("consumer"))
-    }
-
-    /// Returns what each route does with key offsets.
-    pub(crate) fn key_offset_support(&self) -> Vec<KeyOffsetSupport> {
-        let has_state_hooks = self.hooks.prepare.is_some() || self.hooks.commit_outputs.is_some();
-        let support = |route| {
-            self.key_isolation
-                .support(route, self.causal.is_some(), has_state_hooks)
-        };
-        self.routes.iter().map(support).collect()
     }
 
     /// Returns true if any route writes dead letters.

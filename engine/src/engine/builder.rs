@@ -174,7 +174,7 @@ pub struct Builder {
     bad_metadata: Option<BadMetadata>,
     maps_without_epoch: MapsWithoutEpoch,
     map_format: MapFormat,
-    key_isolation: KeyIsolation,
+    pub(super) key_isolation: KeyIsolation,
     metadata_limit: usize,
     metadata_threshold: f64,
     max_window: u64,

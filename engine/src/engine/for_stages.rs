@@ -16,6 +16,12 @@ pub fn sequence(mut builder: Builder, sequencing: Sequencing) -> Builder {
     builder
 }
 
+/// Declares that the state hooks ask about records with their keys, so that the member can resume from key offsets.
+pub fn honour_key_offsets(mut builder: Builder) -> Builder {
+    builder.key_isolation.has_stage_hooks = true;
+    builder
+}
+
 /// Declares that the handler processes wake records, so that their failures are its own.
 pub fn handle_wakes(mut builder: Builder) -> Builder {
     builder.handles_wakes = true;

@@ -21,7 +21,7 @@ pub(crate) fn log_startup(settings: &Settings) {
         commits = describe_commit_mode(settings),
         transactional_id = id.map(|id| id.name.as_str()),
         causal = settings.causal.is_some().then_some(true),
-        defer_keys = settings.key_isolation.defers_keys.then_some(true),
+        defer_keys = settings.key_isolation.defers_keys,
         keyway = env!("CARGO_PKG_VERSION"),
         librdkafka = kafka::client_version(),
         "the engine starts"

@@ -173,6 +173,8 @@ pub struct RouteStatus {
     /// Handler calls in flight.
     #[doc(alias = "in_flight")]
     pub calls: usize,
+    /// Keys that are rejected or fail slowly, and wait for their share of the workers.
+    pub(crate) suspects: usize,
 }
 
 /// The names of [`LimitReason`], in the status and the metrics.
@@ -278,6 +280,8 @@ pub struct PartitionStatus {
     pub(crate) paused_by_delay: bool,
     /// How much of the retention the oldest incomplete record has used, if that record is stuck or loses ground.
     pub(crate) retention_used: Option<f64>,
+    /// Why no key is deferred although the partition is blocked.
+    pub(crate) not_deferred: Option<String>,
     pub(crate) slot: PartitionSlot,
     pub(crate) route: RouteId,
 }

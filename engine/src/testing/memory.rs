@@ -45,6 +45,7 @@ use crate::cluster::kafka::writer::Job;
 use crate::cluster::metadata::encoder::{MapEncoding, MetadataEncoder};
 use crate::cluster::metadata::runner::RiderRunner;
 use crate::cluster::owned::OwnedPartitions;
+use crate::cluster::retention::Retention;
 use crate::cluster::{Cluster, Response};
 use crate::config::resolved::{Settings, StartAt};
 use crate::kafka::{
@@ -501,7 +502,13 @@ impl Cluster for MemoryCluster {
                 };
                 Response::LogEndsFetched(partitions.iter().map(end).collect())
             }
-            TopicQuery::Retention(topic) => Response::RetentionFetched(topic, None),
+            TopicQuery::Retention(topic) => {
+                let retention = Retention {
+                    is_compacted: Some(false),
+                    ..Retention::UNKNOWN
+                };
+                Response::RetentionFetched(topic, Some(retention))
+            }
             TopicQuery::PartitionCount { .. } => {
                 let topics = self
                     .log

@@ -1,5 +1,6 @@
 //! Key isolation: `defer_keys`, and ordering by tenant.
 
+mod by_default;
 mod hooks;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -100,7 +101,7 @@ fn deferred(engine: &mut TestEngine) -> Option<DeferredStatus> {
 }
 
 #[test]
-fn stuck_key_stalls_its_partition_by_default() {
+fn stuck_key_stalls_its_partition_if_off() {
     let service = Service::default();
     let mut engine = service.stuck(|builder| builder.defer_keys(false));
     assert!(service.done().len() <= BUFFER);

@@ -355,3 +355,46 @@ fn settings_set_the_policies() {
     );
     assert_eq!(attempted_offsets(&engine, 0), [2]);
 }
+
+/// A server that sheds load and then goes down has left the limit at one call in two seconds.
+#[test]
+fn outage_after_overload_opens_the_breaker() {
+    let is_down = Arc::new(AtomicBool::new(false));
+    let down = Arc::clone(&is_down);
+    let handler = move |_: &Record| match down.load(Relaxed) {
+        true => Outcome::Failed("down".into()),
+        false => Outcome::Overloaded(None, "busy".into()),
+    };
+    let mut engine = engine(base_builder().handler(handler).circuit(Circuit::default()));
+    assert!(
+        feed_keys(&mut engine, 100)
+            .advance(5 * SECOND)
+            .status()
+            .routes[0]
+            .limit
+            < 1.0
+    );
+    is_down.store(true, Relaxed);
+    let status = json_of(engine.advance(3 * SECOND), "/status");
+    assert_ne!(status["routes"][0]["circuit"], "closed");
+}
+
+/// Ten of the keys hang until the timeout, and there are eight workers.
+#[test]
+fn hanging_keys_wait_as_suspects() {
+    let handler = |record: Record| tokio::time::sleep(MINUTE * u32::from(record.offset() < 10));
+    let route = keyway::Route::async_handler(handler).timeout(2 * SECOND);
+    let mut engine = engine(
+        base_builder()
+            .route(route)
+            .concurrency(8)
+            .retry_delay(SECOND / 10),
+    );
+    feed_keys(&mut engine, 10);
+    for second in 0..30 {
+        let status = engine.feed("t", 0, "healthy", "").advance(SECOND).status();
+        assert!(second < 6 || status.completed == second + 1, "{second} s");
+    }
+    let status = json_of(&mut engine, "/status");
+    assert_json_contains(&status["routes"][0], json!({"calls": 4, "suspects": 6}));
+}

@@ -1,5 +1,6 @@
 //! The order of emissions: by source partition, by timestamp across sources, and the races that a seed exposes.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use keyway::{Output, TopicPartition};
@@ -92,6 +93,26 @@ fn other_keys_keep_their_order_while_a_stuck_key_is_deferred() {
         values(test.advance(SECOND * 60)),
         Vec::from_iter((0..1_000).map(|number| number.to_string()))
     );
+}
+
+#[test]
+fn stage_without_defer_keys_honours_key_offsets() {
+    static DEFERS: AtomicBool = AtomicBool::new(true);
+    let stage = rekeying().configure(|engine| match DEFERS.load(Relaxed) {
+        true => engine.defer_keys(true).partition_buffer(100),
+        false => engine,
+    });
+    let mut test = application_of(stage).test();
+    for _ in 0..300 {
+        test.send(WORDS.send("stuck".into(), "fail".into()));
+    }
+    test.send(WORDS.send("other".into(), "before".into()));
+    assert_eq!(values(test.advance(SECOND * 60)), ["before"]);
+
+    DEFERS.store(false, Relaxed);
+    test.crash("s");
+    test.send(WORDS.send("other".into(), "after".into()));
+    assert_eq!(values(test.advance(SECOND * 60)), ["before", "after"]);
 }
 
 #[test]

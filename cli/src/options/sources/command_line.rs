@@ -106,11 +106,8 @@ impl OptionDefinitions {
     pub(super) fn to_args(&self, name: &str, setting: &Setting) -> Result<Vec<OsString>, String> {
         let (_, option) = self.find(name).ok_or("there is no such option")?;
         if !option.get_action().takes_values() {
-            return match setting.text().trim().to_ascii_lowercase().as_str() {
-                "true" | "yes" | "on" | "1" => Ok(vec![format!("--{name}").into()]),
-                "false" | "no" | "off" | "0" => Ok(Vec::new()),
-                _ => Err("true or false".to_owned()),
-            };
+            let is_set = crate::parse::switch(&setting.text())?;
+            return Ok(Vec::from_iter(is_set.then(|| format!("--{name}").into())));
         }
         let flag = format!("--{name}=");
         let word = |value: &OsString| OsString::from_iter([OsStr::new(&flag), value]);

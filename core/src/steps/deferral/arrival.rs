@@ -4,6 +4,7 @@ use keyway_offsets::{Offset, Progress};
 
 use super::DeferralHandler;
 use crate::base::{Arrival, Mutant, PartitionSlot, Task, TaskRef, mutated};
+use crate::parts::deferred_keys::DeferralRule;
 use crate::parts::deferred_keys::key::DeferredKey;
 
 /// What became of an arriving record.
@@ -36,9 +37,9 @@ impl<P> DeferralHandler<'_, P> {
             .map_or(progress.selector(), |keyed| &keyed.selector)
             .clone();
         keys.needs_hashing = route.is_none();
-        keys.may_defer = route.is_some_and(|keyed| keyed.may_defer);
+        keys.rule = route.map_or(DeferralRule::Never, |keyed| keyed.rule);
         keys.restored = map.base().get()..map.highest().saturating_add(1);
-        keys.watches_restored_map = keys.may_defer && !map.is_caught_up();
+        keys.watches_restored_map = keys.rule != DeferralRule::Never && !map.is_caught_up();
         for stored in progress.key_offsets() {
             debug_assert!(keys.selector == *progress.selector());
             let lane = self.deferral.names.hashed(slot, stored.hash);

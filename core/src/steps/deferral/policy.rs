@@ -13,6 +13,9 @@
 //! Nothing is deferred while something holds up a whole route or partition: every lane would look stuck. An open circuit
 //! breaker and a rate limit are the exceptions. Stuck keys may open the one or use up the other, while all healthy records
 //! lie behind their backlog. So once the partition is blocked, keys that have failed are deferred.
+//!
+//! That is all that [`DeferralRule::IfBlocked`] ever does. A key that is repeatedly rejected, or finds its dependency
+//! unavailable, counts as failing.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -23,10 +26,10 @@ use keyway_offsets::Offset;
 use super::DeferralHandler;
 use crate::base::{Counters, LaneId, LaneIndex, Mutant, PartitionSlot, Timestamp, mutated};
 use crate::parts::buffers::Capacity;
+use crate::parts::deferred_keys::DeferralRule;
 use crate::parts::deferred_keys::key::DeferredKey;
-use crate::state::lanes::failures::Failure;
 use crate::state::lanes::{Blocker, Lane, LaneState};
-use crate::state::partition::Phase;
+use crate::state::partition::{Partition, Phase};
 
 /// The time between two reviews.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
@@ -77,6 +80,8 @@ fn activity(counters: &Counters) -> u64 {
         + counters.skipped_complete
         + counters.completed
         + counters.failed
+        + counters.overloaded
+        + counters.postponed
         + counters.commits
 }
 
@@ -112,6 +117,8 @@ struct Pressure {
     has_idle_workers: bool,
     /// True if only keys that have failed may be deferred.
     needs_failure: bool,
+    /// True if they must be stuck.
+    needs_stuck: bool,
 }
 
 /// A lane that should be deferred.
@@ -122,8 +129,15 @@ struct Candidate {
     is_urgent: bool,
 }
 
-fn is_stuck(failure: &Failure, now: Timestamp) -> bool {
-    failure.is_on_hold || now.since(failure.first_failed_at) >= STUCK_AFTER
+/// Returns whether a lane is stuck; `None` if it is not failing.
+fn is_stuck<P>(partition: &Partition<P>, lane: &Lane<P>, now: Timestamp) -> Option<bool> {
+    let failure = partition.first_failure(lane);
+    let pushbacks = lane.pushbacks.as_ref();
+    let pushbacks =
+        pushbacks.filter(|its| its.is_repeated && !partition.is_finished(lane.id, its.offset));
+    let failed_at = failure.map(|failure| failure.first_failed_at).into_iter();
+    let since = failed_at.chain(pushbacks.map(|its| its.since)).min()?;
+    Some(failure.is_some_and(|failure| failure.is_on_hold) || now.since(since) >= STUCK_AFTER)
 }
 
 impl<P> DeferralHandler<'_, P> {
@@ -140,7 +154,7 @@ impl<P> DeferralHandler<'_, P> {
         }
         if !mutated(Mutant::NeverDefers) {
             for (slot, candidates) in self.candidates(now) {
-                let keys = self.defer_best(slot, candidates);
+                let keys = self.defer_best(slot, candidates, now);
                 let route = &mut self.routes[self.partitions[slot.index()].route.index()];
                 if let Some(circuit) = route.circuit.as_mut().filter(|its| !its.is_closed()) {
                     circuit.record_deferred(keys, now);
@@ -165,7 +179,7 @@ impl<P> DeferralHandler<'_, P> {
         for partition in self
             .partitions
             .iter_mut()
-            .filter(|partition| partition.deferred.may_defer)
+            .filter(|partition| partition.deferred.rule != DeferralRule::Never)
         {
             let has_floors = partition.has_passed_restored_map();
             let keys = &mut partition.deferred;
@@ -187,9 +201,15 @@ impl<P> DeferralHandler<'_, P> {
         }
     }
 
-    fn first_failure(&self, slot: PartitionSlot, lane: LaneId) -> Option<(&Lane<P>, &Failure)> {
+    /// Returns a lane that is failing, and whether it is stuck.
+    fn failing(
+        &self,
+        slot: PartitionSlot,
+        lane: LaneId,
+        now: Timestamp,
+    ) -> Option<(&Lane<P>, bool)> {
         let lane = self.lanes.get(self.lanes.find(lane)?);
-        Some((lane, self.partitions[slot.index()].first_failure(lane)?))
+        Some((lane, is_stuck(&self.partitions[slot.index()], lane, now)?))
     }
 
     /// Updates a deferred key after a failure or a recovery, and lets it rejoin if it has caught up.
@@ -205,9 +225,7 @@ impl<P> DeferralHandler<'_, P> {
         if let Some(index) = idle_lane.filter(|_| self.may_defer_in(slot)) {
             self.take_over_waiting(index);
         }
-        let is_stuck = self
-            .first_failure(slot, lane)
-            .map(|(_, failure)| is_stuck(failure, now));
+        let is_stuck = self.failing(slot, lane, now).map(|(_, is_stuck)| is_stuck);
         let key = self.partitions[slot.index()].deferred.get(lane);
         let recovered = key.filter(|key| key.reads_after == Timestamp::NEVER);
         let gathers_until = recovered.map(|key| self.gathering_end(slot, key, now));
@@ -246,7 +264,7 @@ impl<P> DeferralHandler<'_, P> {
         }
         let failing = keys
             .iter()
-            .filter_map(|key| self.first_failure(slot, key.lane));
+            .filter_map(|key| self.failing(slot, key.lane, now));
         let retries = failing.map(|(lane, _)| lane.retry_at().max(now));
         let last = retries.filter(|retry_at| *retry_at <= latest).max();
         // The attempt takes time, and so does the review after it.
@@ -265,7 +283,10 @@ impl<P> DeferralHandler<'_, P> {
         }
         let (route, max_keys) = (&self.routes[partition.route.index()], self.max_keys());
         let is_blocked = partition.paused || partition.is_map_blocking() || self.buffers.are_full();
-        let needs_failure = route.is_breaker_tripped()
+        let is_cautious = partition.deferred.rule == DeferralRule::IfBlocked
+            && !mutated(Mutant::DefersHealthyKeys);
+        let needs_failure = is_cautious
+            || route.is_breaker_tripped()
             || partition.queue.is_rate_limited()
             || self.rate_limiter.delays_all();
         let is_held_up = self.leases.is_halted()
@@ -292,6 +313,8 @@ impl<P> DeferralHandler<'_, P> {
             min_records: worth_an_entry(partition.buffered.records()),
             is_buffer_half_full,
             needs_failure,
+            // Full buffers are normal with a backlog, in which a key may fail for a moment.
+            needs_stuck: is_cautious && !partition.is_map_blocking() && partition.wants_turn(),
             has_idle_workers: route.queue.is_empty()
                 && route.accepts_more()
                 && !self.outputs.are_full(),
@@ -325,9 +348,11 @@ impl<P> DeferralHandler<'_, P> {
         let lane = self.lanes.get(index);
         let partition = &self.partitions[lane.slot.index()];
         let (first, records) = (lane.front()?.get(), lane.waiting.len());
-        let failure = partition.first_failure(lane);
+        let failure = is_stuck(partition, lane, now);
+        let is_stuck = failure == Some(true);
         let is_early = matches!(lane.state, LaneState::Blocked(Blocker::Delay(_)));
         if is_early
+            || (pressure.needs_stuck && !is_stuck)
             || (failure.is_none()
                 && (lane.state == LaneState::Blocked(Blocker::HoleMap) || pressure.needs_failure))
         {
@@ -342,7 +367,6 @@ impl<P> DeferralHandler<'_, P> {
             .partition_point(|waiting| waiting.task.at.offset.get() <= highest);
         let is_overtaken = first < marks.highest_complete.old;
         let is_lagging = is_overtaken && pressure.has_idle_workers;
-        let is_stuck = failure.is_some_and(|failure| is_stuck(failure, now));
         let is_long = records >= pressure.min_records;
 
         let fills_map =
@@ -358,8 +382,9 @@ impl<P> DeferralHandler<'_, P> {
             || (service.is_measured() && records > service.attempts_within(LONG_RUN.0) as usize);
         let is_burst = is_long && takes_long && blocks_others && pressure.has_idle_workers;
         let distance = u64::try_from(highest - first).unwrap_or(0);
-        let holds_base =
-            distance >= self.max_base_distance() && (failure.is_some() || is_overtaken);
+        let holds_base = distance >= self.max_base_distance()
+            && (failure.is_some() || is_overtaken)
+            && (partition.deferred.rule == DeferralRule::IfUseful || partition.is_map_blocking());
 
         // The gaps that other deferred keys leave may put the next healthy record beyond the reach of a short map.
         let holds_horizon = partition.queue.lanes_behind_map() > 0
@@ -381,11 +406,16 @@ impl<P> DeferralHandler<'_, P> {
     }
 
     /// Defers the longest candidates for which there are entries. Returns their number.
-    fn defer_best(&mut self, slot: PartitionSlot, mut candidates: Vec<Candidate>) -> usize {
+    fn defer_best(
+        &mut self,
+        slot: PartitionSlot,
+        mut candidates: Vec<Candidate>,
+        now: Timestamp,
+    ) -> usize {
         let (keys, max_keys) = (&self.partitions[slot.index()].deferred, self.max_keys());
         let slow = keys
             .iter()
-            .filter(|key| self.first_failure(slot, key.lane).is_none());
+            .filter(|key| self.failing(slot, key.lane, now).is_none());
         let mut slow_entries = (max_keys / 2).saturating_sub(slow.count());
         candidates
             .sort_unstable_by_key(|found| (!found.is_urgent, Reverse(found.records), found.lane));

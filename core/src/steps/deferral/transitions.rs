@@ -5,6 +5,7 @@ use keyway_rider::MapFormat;
 
 use super::DeferralHandler;
 use crate::base::{LaneId, LaneIndex, Mutant, PartitionSlot, mutated};
+use crate::parts::deferred_keys::DeferralRule;
 use crate::parts::deferred_keys::key::DeferredKey;
 use crate::parts::deferred_keys::max_keys;
 use crate::state::partition::Phase;
@@ -21,7 +22,11 @@ impl<P> DeferralHandler<'_, P> {
         let partition = &self.partitions[slot.index()];
         let has_floors =
             partition.has_passed_restored_map() || mutated(Mutant::DeferInsideRestoredMap);
-        partition.phase == Phase::Assigned && partition.deferred.may_defer && has_floors
+        let is_permitted = matches!(
+            partition.deferred.rule,
+            DeferralRule::IfBlocked | DeferralRule::IfUseful
+        );
+        partition.phase == Phase::Assigned && is_permitted && has_floors
     }
 
     /// Returns the waiting records of a lane that a key offset may cover, and none does yet.

@@ -80,10 +80,13 @@ impl Builder {
         self.change_default_route(move |route| route.dead_letters(letters))
     }
 
-    /// Turns on key isolation: a stuck or slow key no longer stalls its partition. Its backlog stays in Kafka, the commit
-    /// stores an offset for that key, and a second consumer reads the backlog when the key can continue. Default: off.
+    /// Turns key isolation on for slow keys too, or off. A deferred key does not stall its partition: its backlog stays in
+    /// Kafka, the commit stores an offset for that key, and a second consumer reads the backlog when the key can continue.
     ///
-    /// Turn it on once all members of the group run 0.1.2 or later: older ones discard such commits and reprocess
+    /// By default a key is deferred only if it fails and blocks its partition, the topic is not compacted, and the
+    /// application has no [`prepare`](Self::prepare), [`commit_outputs`](Self::commit_outputs) or observer.
+    ///
+    /// Turn it off while the group has members older than 0.1.2: they discard such commits and reprocess
     /// records, or stop if they use transactions. It applies to routes that order by key or with
     /// [`order_by`](Self::order_by), except with `batch_same_lane`, `latest_wins`, causal delivery or
     /// [`MapFormat::Java`](crate::MapFormat::Java).
@@ -92,7 +95,7 @@ impl Builder {
     /// [`commit_outputs`](Self::commit_outputs) must call `is_complete_for`: `is_complete` stops the engine.
     #[doc(alias("key isolation", "head-of-line blocking", "hot key", "poison pill"))]
     pub fn defer_keys(mut self, enabled: bool) -> Self {
-        self.key_isolation.defers_keys = enabled;
+        self.key_isolation.defers_keys = Some(enabled);
         self
     }
 }

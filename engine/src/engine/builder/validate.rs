@@ -225,6 +225,9 @@ impl Builder {
             .sequencing
             .filter(|sequencing| sequencing.has_merge() || !is_unordered);
         let is_keyed = routes.iter().any(|route| route.needs.is_keyed);
+        let has_observer = self.observer.is_some() || !self.hooks.observers.is_empty();
+        // The command's observer asks about no record.
+        self.key_isolation.has_own_observer = has_observer && self.admin_api.is_none();
         let keyway = Keyway {
             settings: Settings {
                 client,
@@ -386,7 +389,7 @@ fn warn_if_no_key_can_be_deferred(settings: &Settings) {
     let is_ordered = |route| matches!(route, KeyOffsetSupport::Ordered(_));
     let can_defer = settings.map_format == MapFormat::Compact
         && settings.key_offset_support().into_iter().any(is_ordered);
-    if settings.key_isolation.defers_keys && !can_defer {
+    if settings.key_isolation.defers_keys == Some(true) && !can_defer {
         tracing::warn!(
             runbook = runbook::SETTINGS,
             "`defer_keys` has no effect: it needs the compact map format, and a route that orders by key or with \

@@ -102,19 +102,20 @@ impl OngoingIssues {
 
 fn log_ongoing(trouble: &Trouble, status: &Status) {
     let kind = trouble.kind;
-    let advice = (kind == TroubleKind::MapFull && !status.member_info.defers_keys)
-        .then_some("with `defer_keys`, a stuck or slow key does not fill the hole map");
+    let mut partitions = status.partitions.iter();
+    let part = partitions.find(|part| trouble.partition().as_ref() == Some(&part.partition));
+    let not_deferred = part.and_then(|part| part.not_deferred.as_deref());
     tracing::warn!(
-            topic = trouble.topic.as_deref(),
-            partition = trouble.partition().map(tracing::field::display),
-            offset = trouble.offset,
-            key = trouble.key.as_deref(),
-            lasting = ?Duration::from_secs(trouble.lasting.as_secs()),
-            behind = trouble.behind,
-            error = trouble.error.as_deref(),
-            listed = status.troubles.iter().filter(|other| other.kind == kind).count(),
-            advice,
-    runbook = kind.runbook(),
-            "ongoing problem: {kind}"
-        );
+        topic = trouble.topic.as_deref(),
+        partition = trouble.partition().map(tracing::field::display),
+        offset = trouble.offset,
+        key = trouble.key.as_deref(),
+        lasting = ?Duration::from_secs(trouble.lasting.as_secs()),
+        behind = trouble.behind,
+        error = trouble.error.as_deref(),
+        listed = status.troubles.iter().filter(|other| other.kind == kind).count(),
+        not_deferred,
+        runbook = kind.runbook(),
+        "ongoing problem: {kind}"
+    );
 }

@@ -14,6 +14,7 @@ mod incidents;
 mod lag;
 mod latched_errors;
 mod log_ends;
+mod not_deferred;
 mod outages;
 mod readiness;
 mod retention;
@@ -34,6 +35,7 @@ use self::events::OngoingIssues;
 use self::incidents::Incidents;
 use self::latched_errors::{LatchedErrors, Probe};
 use self::log_ends::LogEnds;
+use self::not_deferred::DeferralExplainer;
 use self::outages::Outages;
 use self::retention::RetentionWatch;
 use self::snapshot::SnapshotBuilder;
@@ -72,6 +74,7 @@ pub(crate) struct HealthMonitor {
     lag_trends: LagTrends,
     log_ends: LogEnds,
     retention: RetentionWatch,
+    deferral: DeferralExplainer,
     incidents: Incidents,
     unhandled_shares: UnhandledShares,
     outages: Outages,
@@ -114,6 +117,7 @@ impl HealthMonitor {
             lag_trends: LagTrends::default(),
             log_ends: LogEnds::default(),
             retention: RetentionWatch::default(),
+            deferral: DeferralExplainer::new(settings.deferrals()),
             incidents: Incidents::default(),
             unhandled_shares: UnhandledShares::default(),
             outages: Outages::default(),
@@ -243,6 +247,11 @@ impl HealthMonitor {
         self.retention.on_response(topic, retention);
     }
 
+    /// Returns true if a topic is known not to be compacted.
+    pub(crate) fn is_uncompacted(&self, topic: &str) -> bool {
+        self.retention.of(topic).and_then(|its| its.is_compacted) == Some(false)
+    }
+
     pub(crate) fn is_status_due(&self, now: Timestamp) -> bool {
         now.since(self.published_at) >= STATUS_INTERVAL
     }
@@ -317,6 +326,7 @@ impl HealthMonitor {
             self.retention
                 .check(&mut status, &lanes, view.cluster, cx, now),
         );
+        self.deferral.explain(&mut status, &self.retention);
         of_topics.extend(self.incidents.troubles(cx.take_incidents(), now));
         self.troubles
             .fill_troubles(&mut status, &cx.slots, view.writes, &lanes, of_topics, now);

@@ -29,6 +29,9 @@ const MIN_WAIT: Duration = Duration::from_secs(5);
 /// How often the settings of a topic with waiting records are fetched.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 
+/// How often they are requested while they can't be read. By default no key is deferred without them.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
 /// By how much the used fraction must change direction to count as rising or falling. Ages are known to 1 in 128.
 const TREND_MARGIN: f64 = 0.02;
 
@@ -89,9 +92,13 @@ impl RetentionWatch {
         self.topics
             .retain(|_, topic| now.since(topic.needed_at) < REFRESH_INTERVAL);
         for (name, topic) in &mut self.topics {
+            let interval = match topic.retention {
+                Some(Retention::UNKNOWN) => RETRY_INTERVAL,
+                _ => REFRESH_INTERVAL,
+            };
             if topic
                 .requested_at
-                .is_none_or(|at| now.since(at) >= REFRESH_INTERVAL)
+                .is_none_or(|at| now.since(at) >= interval)
             {
                 topic.requested_at = Some(now);
                 cluster.topic_query(TopicQuery::Retention(Arc::clone(name)));
@@ -103,6 +110,11 @@ impl RetentionWatch {
         if let Some(topic) = self.topics.get_mut(topic) {
             topic.retention = retention.or(topic.retention).or(Some(Retention::UNKNOWN));
         }
+    }
+
+    /// Returns a topic's settings, if they were needed recently and the brokers have responded.
+    pub(super) fn of(&self, topic: &str) -> Option<Retention> {
+        self.topics.get(topic)?.retention
     }
 
     /// Fills in the used fractions of the partitions, and returns a problem for each that is at risk.
@@ -129,7 +141,9 @@ impl RetentionWatch {
                 PartitionWatch::resume(previous.remove(&part.partition), part.base, now);
             let has_waited =
                 lanes.oldest_age.max(Some(now.since(watch.base_since))) >= Some(MIN_WAIT);
-            if has_waited || part.deferred.is_some() {
+            let is_watched = has_waited || part.deferred.is_some();
+            // A failing key may soon have to be deferred, which depends on the topic's cleanup policy.
+            if is_watched || (part.keys_failing > 0 && status.member_info.defers_keys) {
                 let topic = self
                     .topics
                     .entry(Arc::clone(&part.partition.topic))
@@ -137,7 +151,7 @@ impl RetentionWatch {
                 topic.needed_at = now;
                 let log = cluster.log_start(&part.partition).zip(part.log_end);
                 let log = log.map_or(0..0, |(start, end)| start..end);
-                if let Some(retention) = topic.retention {
+                if let Some(retention) = topic.retention.filter(|_| is_watched) {
                     watch.measure(part, lanes, retention, &log, cx, now);
                 }
                 troubles.extend(watch.trouble(part, log.start, now));

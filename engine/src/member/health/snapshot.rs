@@ -55,6 +55,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
                 .circuit
                 .map(|state| CircuitStatus::of(state, self.now)),
             leaving: route.leaving,
+            suspects: route.suspects,
             calls: self.view.records.calls().count_on_route(route.route),
         }
     }
@@ -86,6 +87,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
             holes: whole_map.hole_count() + deferred.as_ref().map_or(0, |keys| keys.remaining),
             deferred,
             retention_used: None,
+            not_deferred: None,
             log_end,
             caught_up: self.view.cluster.is_caught_up(partition),
             identified: self.view.partitions.knows_topic_id(partition),

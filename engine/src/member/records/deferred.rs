@@ -11,7 +11,7 @@ use crate::api::record::Message;
 use crate::base::{metrics, runbook};
 use crate::cluster::Cluster;
 use crate::cluster::catch_up::Read;
-use crate::config::key_isolation::KeyOffsetSupport;
+use crate::config::key_isolation::{Deferral, KeyOffsetSupport};
 use crate::config::resolved::Settings;
 use crate::kafka::ClientError;
 use crate::member::context::Context;
@@ -84,11 +84,15 @@ impl DeferredKeys {
         let support = settings.key_offset_support();
         let mut isolation = core.key_isolation();
         isolation.set_hasher(LaneNames::new(seed), Message::ordering_hash);
-        for ((route, support), plan) in (0..).map(RouteId).zip(&support).zip(&settings.routes) {
-            if let KeyOffsetSupport::Ordered(selector) = support {
-                // With latest-wins a key has no backlog, and only a record in memory can supersede another.
-                let may_defer = settings.key_isolation.defers_keys && !plan.overload.latest_wins;
-                isolation.order_by(route, selector.clone(), may_defer);
+        for ((route, support), deferral) in
+            (0..).map(RouteId).zip(&support).zip(settings.deferrals())
+        {
+            let KeyOffsetSupport::Ordered(selector) = support.clone() else {
+                continue;
+            };
+            match deferral {
+                Deferral::IfBlocked => isolation.defer_if_blocked(route, selector),
+                other => isolation.order_by(route, selector, other == Deferral::IfUseful),
             }
         }
         Self {

@@ -140,6 +140,7 @@ fn route_json((route, letters): (&RouteStatus, &Option<String>)) -> Value {
         "effective_limit": route.limit,
         "limit_reason": route.limit_reason_name(),
         "latency_limit": route.latency_limit,
+        "suspects": route.suspects,
         "circuit": circuit,
         "dead_letter_topic": letters,
     })
@@ -202,6 +203,9 @@ fn partition_json(part: &PartitionStatus, status: &Status, is_detailed: bool) ->
     });
     if let Some(used) = part.retention_used {
         value["retention_used"] = round_to_hundredths(used).into();
+    }
+    if let Some(reason) = &part.not_deferred {
+        value["not_deferred"] = reason.as_str().into();
     }
     if let Some(deferred) = &part.deferred {
         value["deferred"] = json!({

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::config::key_isolation::Deferral;
 use crate::config::resolved::Settings;
 
 #[derive(Debug, Default)]
@@ -43,7 +44,10 @@ impl MemberInfo {
                 .collect(),
             shows_keys: settings.log_keys,
             admin_api: settings.admin_api,
-            defers_keys: settings.key_isolation.defers_keys,
+            defers_keys: settings
+                .key_isolation
+                .defers_keys
+                .unwrap_or_else(|| settings.deferrals().contains(&Deferral::IfBlocked)),
             buffer_limit_bytes: settings.buffers.total_bytes,
             commit_every: settings.commit.interval,
         }

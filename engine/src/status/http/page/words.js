@@ -38,6 +38,12 @@ const attempts = trouble => `Attempt ${trouble.attempt}${trouble.attempts ? ` of
 // Names a setting as the reader knows it: an option of the command, or a method of the library.
 const setting = ({admin_api}, option, method) => admin_api == null ? method : option;
 
+// Says why a blocked partition defers no key, with the setting's name as the reader knows it.
+function notDeferred(trouble, status) {
+  const reason = status.partitions.find(partition => nameOf(partition) === nameOf(trouble))?.not_deferred;
+  return reason ? ` No key is deferred: ${reason.replace("`defer_keys`", setting(status, "--defer-keys", "Builder::defer_keys"))}.` : "";
+}
+
 // The sentence and the command for an operator's action. Only commands that lose nothing get a Copy button.
 function action(status, text, path, method, isLossy = false) {
   if (status.admin_api == null) return {text: `${text} with ${method}.`};
@@ -162,7 +168,7 @@ const TROUBLES = {
     title: "A hole map is full",
     facts: `Blocked by it: ${count(trouble.behind, "record")}.`,
     next: "Later records start when earlier ones are done.",
-    advice: `Fix the oldest record, or give it up.${status.defers_keys ? "" : ` With ${setting(status, "--defer-keys", "Builder::defer_keys")}, one key does not fill the map.`}`,
+    advice: `Fix the oldest record, or give it up.${notDeferred(trouble, status)}`,
     note: "the hole map is full",
   }),
   catch_up_fails: trouble => ({
@@ -200,7 +206,7 @@ const TROUBLES = {
   }),
   key_fails: (trouble, status) => ({
     title: `${keyOf(trouble)} is failing`,
-    facts: attempts(trouble),
+    facts: attempts(trouble) + notDeferred(trouble, status),
     next: nextAttempt(trouble),
     actions: recordActions(trouble, status),
     note: "a key is failing",
