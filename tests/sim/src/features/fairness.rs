@@ -38,7 +38,11 @@ impl World {
             return Ok(());
         }
         // Partitions are served round-robin, and between two turns of the queue each worker may continue a lane.
-        let round = self.scenario.partitions * (core.concurrency(ROUTE) as usize + 1);
+        let mut round = self.scenario.partitions * (core.concurrency(ROUTE) as usize + 1);
+        // A suspect and two first retries may go before each turn.
+        if self.scenario.overload.is_some() || self.scenario.hang_rate > 0 {
+            round *= 4;
+        }
         for slot in self.scenario.slots() {
             for (position, offset) in core.ready_offsets(slot).enumerate() {
                 let due = fairness.turns + (position + 2) * round;

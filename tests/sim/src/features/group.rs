@@ -46,6 +46,7 @@ impl World {
         self.trace(|_| format!("       {:?} starts from {progress:?}", self.member.kind));
         let core = &mut self.member.core;
         let epoch = core.assigned_with(slot, &restored, &progress, self.now);
+        core.key_isolation().permit(slot, true);
         let end = progress.map().highest() + 1;
         self.member.assignments[slot.index()] = Assignment {
             epoch: epoch.0,

@@ -78,9 +78,14 @@ impl Member {
         });
         core.key_isolation()
             .set_hasher(names.clone(), |_, record| record.hash());
-        if kind != Kind::Unordered && scenario.has_key_offsets() {
-            core.key_isolation()
-                .order_by(ROUTE, KeySelector::Key, kind == Kind::Defers);
+        let mut isolation = core.key_isolation();
+        match kind {
+            _ if !scenario.has_key_offsets() => {}
+            Kind::Unordered => {}
+            Kind::Defers if scenario.defers_if_blocked => {
+                isolation.defer_if_blocked(ROUTE, KeySelector::Key);
+            }
+            _ => isolation.order_by(ROUTE, KeySelector::Key, kind == Kind::Defers),
         }
         if matches!(scenario.core.routes[0].shape, Shape::Pool { .. }) {
             core.use_ready_queue(ROUTE);

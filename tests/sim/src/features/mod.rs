@@ -47,6 +47,8 @@ crate::events! {
     RateLimited: "a rate limit delayed a partition with deferred keys",
     Released: "the gate released a record",
     Shed: "a record was shed",
+    SuspectWaited: "a suspect waited for the bulkhead",
+    BatchRejected: "a batch was rejected as a whole",
     Overtaken: "another lane started while one was ready",
 }
 

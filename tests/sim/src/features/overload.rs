@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::{Adaptive, Exhausted, OverloadHooks, OverloadPolicy, Pushback, Verdict};
+use keyway_core::{Adaptive, Exhausted, OverloadHooks, OverloadPolicy, Pushback, Task, Verdict};
 
 use super::Event;
 use super::log::Record;
@@ -43,14 +43,42 @@ impl World {
         Duration::from_millis((self.now_millis() - record.timestamp).unsigned_abs())
     }
 
-    /// Sometimes rejects or postpones a call.
-    pub(super) fn push_back(&mut self, mut payload: Record) -> Option<Verdict<Record>> {
+    /// Decides whether a call is rejected as a whole: because of a bad key, or by chance.
+    pub(super) fn rejects_call(&mut self, tasks: &[Task<Record>]) -> bool {
+        let has_bad_key = tasks
+            .iter()
+            .any(|task| self.fails_in_handler(&task.payload));
+        let rate = self
+            .scenario
+            .overload
+            .filter(|_| self.has_faults && tasks.len() > 1);
+        let is_rejected = (self.scenario.rejects_bad_keys && has_bad_key)
+            || rate.is_some_and(|(_, rate)| self.rng.chance(rate));
+        self.coverage.hit_many(
+            Event::BatchRejected,
+            u64::from(is_rejected && tasks.len() > 1),
+        );
+        is_rejected
+    }
+
+    /// Rejects a record of a rejected call, and sometimes rejects or postpones another.
+    pub(super) fn push_back(
+        &mut self,
+        mut payload: Record,
+        is_rejected: bool,
+    ) -> Option<Verdict<Record>> {
         let (_, rate) = self.scenario.overload?;
+        if is_rejected {
+            payload.pushback = Some(Pushback::Overloaded);
+            let after = None;
+            return Some(Verdict::Failed { payload, after });
+        }
         (self.has_faults && self.rng.chance(rate)).then(|| {
             payload.pushback = Some(self.rng.pick(&[
                 Pushback::Overloaded,
                 Pushback::Overloaded,
                 Pushback::Postponed,
+                Pushback::Unavailable,
             ]));
             let after = self
                 .rng

@@ -47,6 +47,12 @@ pub(super) struct Scenario {
     pub(super) is_only_slow: bool,
     /// The route's policies, and the probability per mille that a call is rejected or postpones its record.
     pub(super) overload: Option<(OverloadPolicy, u32)>,
+    /// True if the calls of bad keys are rejected, together with their whole batch, instead of failing.
+    pub(super) rejects_bad_keys: bool,
+    /// The probability per mille that a call which does not succeed takes seconds.
+    pub(super) hang_rate: u32,
+    /// True if a member that defers keys does so only if they fail and block their partition, as by default.
+    pub(super) defers_if_blocked: bool,
     pub(super) lease: Option<Duration>,
     pub(super) rate_limits: RateLimitIntervals,
     pub(super) has_early_probes: bool,
@@ -73,6 +79,7 @@ impl Scenario {
             // A rejection may count as a failure.
             scenario.is_only_slow = false;
         }
+        scenario.rejects_bad_keys &= scenario.overload.is_some();
         if !has_key_offsets {
             scenario.isolates = false;
             scenario
@@ -156,6 +163,9 @@ impl Scenario {
             isolates,
             is_only_slow,
             overload: rng.chance(350).then(|| draw_overload(rng, transactional)),
+            rejects_bad_keys: rng.chance(400),
+            hang_rate: rng.pick(&[0, 0, 0, 200, 1_000]),
+            defers_if_blocked: rng.chance(300),
             lease: rng.chance(300).then_some(Duration::from_millis(500)),
             rate_limits: draw_rate_limits(rng),
             has_early_probes: rng.chance(700),

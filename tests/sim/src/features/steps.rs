@@ -177,7 +177,12 @@ impl World {
             u64::from(has_expired && self.member.core.load().1 > 0),
         );
         deadlines::check_deadline_is_in_future(self.now, self.member.core.next_deadline())?;
-        let mut partitions = self.member.core.status().partitions.into_iter().zip(before);
+        let status = self.member.core.status();
+        self.coverage.hit_many(
+            Event::SuspectWaited,
+            status.routes[0].suspects.min(1) as u64,
+        );
+        let mut partitions = status.partitions.into_iter().zip(before);
         partitions.try_for_each(|(status, before)| self.check_limits(status, before))
     }
 
@@ -206,7 +211,11 @@ impl World {
             u64::from(deferred.keys == deferred.max_keys),
         );
         let is_only_slow = self.scenario.is_only_slow && self.has_faults;
-        let max = deferred.max_keys / if is_only_slow { 2 } else { 1 };
+        let max = match (is_only_slow, self.scenario.defers_if_blocked) {
+            (true, true) => 0,
+            (true, false) => deferred.max_keys / 2,
+            (false, _) => deferred.max_keys,
+        };
         ensure(deferred.keys <= max, "key limit", || {
             format!("{deferred:?} exceeds {max} keys")
         })

@@ -13,6 +13,9 @@ use super::world::{ROUTE, World};
 use crate::driver::{Check, ensure};
 use crate::runner::Runner;
 
+/// The duration of a call that makes its lane a suspect.
+const HANG_TIME: Duration = Duration::from_millis(1_100);
+
 impl World {
     pub(super) fn execute_commands(&mut self) -> Check {
         let mut take_backs = Vec::new();
@@ -179,17 +182,19 @@ impl World {
         at.epoch == self.member.epoch(at.slot)
     }
 
-    fn verdict(&mut self, mut payload: Record) -> Verdict<Record> {
+    /// Of the bad keys, those with an odd number fail only when their outputs are written.
+    pub(super) fn fails_in_handler(&self, record: &Record) -> bool {
+        record.is_in(&self.bad) && record.class.is_some_and(|[class]| class % 2 == 0)
+    }
+
+    fn verdict(&mut self, mut payload: Record, is_rejected: bool) -> Verdict<Record> {
         payload.pushback = None;
-        if let Some(verdict) = self.push_back(payload) {
+        if let Some(verdict) = self.push_back(payload, is_rejected) {
             return verdict;
         }
         let is_transactional = self.scenario.is_transactional();
         let (update, bytes) = (None, 10);
-        // Of the bad keys, those with an odd number fail only when their outputs are written.
-        let fails_in_handler =
-            payload.is_in(&self.bad) && payload.class.is_some_and(|[class]| class % 2 == 0);
-        if fails_in_handler {
+        if self.fails_in_handler(&payload) {
             return Verdict::Failed {
                 payload,
                 after: None,
@@ -227,8 +232,9 @@ impl World {
         };
         let is_transactional = self.scenario.is_transactional();
         let mut results = Vec::new();
+        let is_rejected = self.rejects_call(&call.tasks);
         for Task { at, payload } in call.tasks {
-            let verdict = self.verdict(payload);
+            let verdict = self.verdict(payload, is_rejected);
             let is_current = self.is_current(&at);
             let judge = &mut self.partitions[at.slot.index()].judge;
             judge.end(&payload);
@@ -243,7 +249,12 @@ impl World {
             }
             results.push(Finished { at, verdict });
         }
-        let took = Duration::from_micros(self.rng.pick(&[5, 5, 200]));
+        let mut took = Duration::from_micros(self.rng.pick(&[5, 5, 200]));
+        let has_failed = |result: &Finished<_>| matches!(result.verdict, Verdict::Failed { .. });
+        if results.iter().any(has_failed) && self.rng.chance(self.scenario.hang_rate) {
+            took = HANG_TIME;
+            self.now = self.now.after(took);
+        }
         let member = &mut self.member;
         member.runners[index].finish(&mut member.pool, results, call.batch.then_some(false), took);
     }
