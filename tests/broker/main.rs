@@ -40,6 +40,7 @@ mod non_member;
 mod oauth;
 mod outputs;
 mod park;
+mod partial_failure;
 mod patterns;
 mod proxy;
 mod reader;

@@ -1,0 +1,92 @@
+//! The command with default options against an HTTP service, while a share of the keys is in trouble.
+
+use keyway_tests::http_process::HttpProcess;
+use keyway_tests::world::{WAIT_TIMEOUT, World};
+use keyway_tests::{http_service, wait};
+use serde_json::Value;
+
+/// Fills the world's topic with records whose value is `bad` for every tenth key.
+fn fill(world: &World<'_>, records: usize, keys: usize) {
+    let record = |number: usize| {
+        let key = number % keys;
+        let value = if key % 10 == 0 { "bad" } else { "good" };
+        (None, Some(format!("key-{key}")), value)
+    };
+    world.produce((0..records).map(record));
+}
+
+/// Starts the command against a service that calls `respond` for each request with a bad record.
+fn run(world: &World<'_>, respond: fn() -> &'static str, more: &[&str]) -> HttpProcess {
+    let url = http_service::start(move |request| match request.body.contains("bad") {
+        true => respond(),
+        false => "200 OK",
+    });
+    let (group, topic) = (&*world.group, &*world.topic);
+    let own = ["--group", group, "--topic", topic, "--handler", &url];
+    let run = ["run", "--brokers", world.cluster.bootstrap()];
+    HttpProcess::command(&[&run[..], &own, more].concat())
+}
+
+#[track_caller]
+fn until_status(member: &HttpProcess, what: &str, is_met: impl Fn(&Value) -> bool) -> Value {
+    let found = wait::try_until(WAIT_TIMEOUT, || Some(member.status()).filter(&is_met));
+    found.unwrap_or_else(|| panic!("timed out waiting for {what}: {}", member.status()))
+}
+
+#[test]
+fn healthy_keys_pass_throttled_ones() {
+    for (respond, more) in [
+        ((|| "429 Busy") as fn() -> _, &[][..]),
+        (|| "429 Busy", &["--batch", "10"]),
+        (|| "503 Busy", &[]),
+    ] {
+        let world = World::new(3);
+        fill(&world, 3_000, 500);
+        let member = run(&world, respond, more);
+        let status = until_status(&member, "the healthy records", |status| {
+            status["totals"]["done"] == 2_700
+        });
+        assert_eq!(status["routes"][0]["circuit"], "closed", "{more:?}");
+    }
+}
+
+#[test]
+fn healthy_keys_pass_hanging_ones() {
+    let world = World::new(3);
+    fill(&world, 600, 200);
+    let hang = || {
+        loop {
+            std::thread::park();
+        }
+    };
+    let member = run(&world, hang, &["--concurrency=8", "--handler-timeout=2s"]);
+    until_status(&member, "the healthy records", |status| {
+        status["totals"]["done"] == 540 && status["routes"][0]["suspects"].as_u64() > Some(0)
+    });
+    // Suspects keep one worker free even while nothing else runs.
+    assert!(member.status()["routes"][0]["calls"].as_u64() < Some(8));
+}
+
+#[test]
+fn stuck_keys_are_deferred_unless_compacted() {
+    for policy in ["delete", "compact"] {
+        let world = World::with_topic(1, &[("cleanup.policy", policy)]);
+        // The bad keys' records are twice the buffer.
+        let value = |number: usize| ["bad", "good"][number % 2].repeat(3_000);
+        let record = |number| (Some(0), Some(format!("key-{}", number % 8)), value(number));
+        world.produce((0..4_000).map(record));
+        let member = run(&world, || "500 Down", &["--memory-budget=16MiB"]);
+        let status = until_status(&member, policy, |status| {
+            status["totals"]["done"] == 2_000 || status["partitions"][0]["not_deferred"].is_string()
+        });
+        let reason = status["partitions"][0]["not_deferred"].as_str();
+        assert_eq!(
+            (
+                reason.is_some_and(|reason| reason.contains("is compacted")),
+                status["totals"]["keys_deferred"] == 0
+            ),
+            (policy == "compact", policy == "compact"),
+            "{status}"
+        );
+    }
+}
