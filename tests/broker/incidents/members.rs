@@ -251,6 +251,7 @@ fn map_that_is_full_by_its_horizon_is_in_the_metric() {
         let handler = |record: &Record| (record.offset() > 0).then_some(()).ok_or("no address");
         builder
             .max_window(1_000)
+            .defer_keys(false)
             .retry(Retry::every(3_600 * SECOND))
             .handler(handler)
     });
