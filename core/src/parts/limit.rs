@@ -12,6 +12,10 @@ use crate::base::{Adaptive, CircuitState, LimitReason, Timestamp};
 /// The route is reported like an open circuit breaker after this many rejections over this long, without a success.
 const OUTAGE: (u32, Duration) = (20, Duration::from_secs(30));
 
+/// A failure shows that the dependency is down if it has only rejected calls for this long. That is more than the usual window
+/// of a rate limit.
+const DOWN_AFTER: Duration = Duration::from_secs(2);
+
 /// Rejections are forgotten this long after the last one, plus its retry delay.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 
@@ -129,12 +133,12 @@ impl ConcurrencyLimit {
         }
     }
 
-    /// Records a failed attempt. After nothing but rejections it lifts their limit: the dependency is down rather than
-    /// overloaded, and the circuit breaker needs enough calls to see that.
-    pub(crate) fn record_failure(&mut self) {
-        let is_paced = |limit: &mut RejectionLimit| limit.is_paced();
-        if self.outage.is_some() && self.by_rejections.take_if(is_paced).is_some() {
-            self.outage = None;
+    /// Records a failed attempt. After nothing but rejections for a while it lifts their limit: the dependency is down
+    /// rather than overloaded, and the circuit breaker needs enough calls to see that.
+    pub(crate) fn record_failure(&mut self, now: Timestamp) {
+        let is_long = |outage: &mut Outage| now.since(outage.since) >= DOWN_AFTER;
+        if self.outage.take_if(is_long).is_some() {
+            self.by_rejections = None;
         }
     }
 

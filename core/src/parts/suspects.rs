@@ -54,6 +54,8 @@ pub(crate) struct LaneResult {
     pub(crate) result: CallResult,
     /// The size of the batch, if it had several lanes and failed or was rejected as a whole.
     pub(crate) batch_size: Option<u32>,
+    /// True for a rejection that has named a retry delay.
+    pub(crate) has_retry_after: bool,
     /// True if this result stands for the call. In a batch that is the last one.
     pub(crate) is_calls: bool,
 }
@@ -160,7 +162,10 @@ impl Suspects {
                         || self.history(id_of(*first)).is_split()
                         || self.attribution.is_turn_of_retry(now)
                 }
-                _ => self.bulkhead.admits(*list, others_are_ready, now),
+                _ => {
+                    let is_from_batch = self.history(id_of(*first)).is_from_batch();
+                    self.bulkhead.admits(*list, is_from_batch, now)
+                }
             })
         })
     }
@@ -196,7 +201,7 @@ impl Suspects {
             return false;
         }
         let is_outage = wasted.is_some_and(|took| now.since(self.succeeded_at) >= took);
-        self.bulkhead.record_result(lane, result, is_outage, now);
+        self.bulkhead.record_result(lane, result, is_outage);
         let before = self.history(lane);
         let cause = self.attribution.record_result(of, before, now);
         let totals = self.attribution.totals();

@@ -52,13 +52,15 @@ impl<P> ReportHandler<'_, P> {
 
     /// Records that a lane's records were taken back.
     pub(crate) fn record_taken_back(&mut self, index: LaneIndex) {
-        self.record(index, CallResult::NoCall, None, false);
+        let result = self.single(index, CallResult::NoCall);
+        self.route.suspects.record_result(result, self.now);
     }
 
     /// Records each lane's result. A batch is one call of `attempts` records.
     fn record_each(&mut self, results: &Results<'_, P>, attempts: u32) {
         for at in results.done {
-            self.record(at.lane, CallResult::Success, None, true);
+            let result = self.single(at.lane, CallResult::Success);
+            self.route.suspects.record_result(result, self.now);
         }
         let (is_batch, finished) = (self.route.config.batch.is_some(), results.finished);
         let batch_size = (is_batch && self.is_whole_batch(results)).then_some(attempts);
@@ -75,14 +77,20 @@ impl<P> ReportHandler<'_, P> {
                 continue;
             }
             let is_calls = !is_batch || next.is_none();
-            let is_routes = self.record(at.lane, result, batch_size, is_calls);
+            let result = LaneResult {
+                batch_size,
+                has_retry_after: matches!(kind, ResultKind::Pushback(_, Some(_))),
+                is_calls,
+                ..self.single(at.lane, result)
+            };
+            let is_routes = self.route.suspects.record_result(result, self.now);
             let ceiling = self.route.concurrency();
             let limit = &mut self.route.limit;
             match kind {
                 ResultKind::Pushback(Pushback::Overloaded, after) if is_calls => {
                     limit.record_rejection(is_routes, after, ceiling, self.now);
                 }
-                ResultKind::Failed => limit.record_failure(),
+                ResultKind::Failed => limit.record_failure(self.now),
                 _ => {}
             }
         }
@@ -118,20 +126,14 @@ impl<P> ReportHandler<'_, P> {
         }
     }
 
-    /// Returns true for a rejection that counts against the route.
-    fn record(
-        &mut self,
-        index: LaneIndex,
-        result: CallResult,
-        batch_size: Option<u32>,
-        is_calls: bool,
-    ) -> bool {
-        let result = LaneResult {
+    /// Returns the result of a lane that had a call of its own.
+    fn single(&self, index: LaneIndex, result: CallResult) -> LaneResult {
+        LaneResult {
             lane: self.lanes.get(index).id,
             result,
-            batch_size,
-            is_calls,
-        };
-        self.route.suspects.record_result(result, self.now)
+            batch_size: None,
+            has_retry_after: false,
+            is_calls: true,
+        }
     }
 }

@@ -209,7 +209,7 @@ impl Model {
             batch: self.batch.map(|max_records| BatchConfig {
                 max_records,
                 max_bytes: usize::MAX,
-                wait: Duration::ZERO,
+                wait: SECOND / 5,
                 same_lane: false,
             }),
             retry: self.retry,
@@ -396,8 +396,8 @@ impl Model {
             Spread::Tail(fraction) if draw <= fraction => 50.0,
             Spread::Tail(_) => 0.95 + 0.1 * draw,
         };
-        let has_bad_key = tasks.iter().any(|task| task.payload.is_bad);
-        let trouble = self.trouble.filter(|_| has_bad_key);
+        let bad_records = tasks.iter().filter(|task| task.payload.is_bad).count();
+        let trouble = (self.trouble, bad_records);
         let latency = self.latency.mul_f64(factor);
         let (response, took) = self
             .dependency

@@ -171,6 +171,35 @@ fn tenant_over_its_quota_keeps_that_quota() {
     scenes.assert_met();
 }
 
+#[test]
+fn tenant_over_its_quota_in_batches() {
+    let mut scenes = Scenes::default();
+    for (batch, retry_after) in [(10, Some(SECOND)), (10, None)] {
+        // Many keys are rarely rejected alone, so the tenant is partly taken for overload.
+        for (keys, min_quiet) in [(1, 0.95), (16, 0.95), (200, 0.8)] {
+            let scene = format!("B: {keys} keys each, batch {batch}, Retry-After {retry_after:?}");
+            let targets = [
+                at_least("quiet", min_quiet),
+                at_least("noisy", 0.5),
+                NO_ATTEMPT,
+            ];
+            scenes.play(&scene, targets, |seed| {
+                let mut model = Model::seeded(UNLIMITED, 50, seed);
+                (model.keys, model.retry_after, model.batch) = (keys, retry_after, Some(batch));
+                model.traffic = Traffic::Tenants(45.0, 40.0);
+                model.trouble = Some(Trouble::Quota(Server::FixedWindow(10)));
+                let noisy = model
+                    .join(64, Off)
+                    .run_until(120)
+                    .rate(60..120, true, Response::Done);
+                let quiet = of_arrivals(&model, 60..120);
+                [quiet, noisy / 10.0, attempts_used(&model)]
+            });
+        }
+    }
+    scenes.assert_met();
+}
+
 /// Returns a server with this limit, which takes 200 ms if it is one of concurrency, and 20 ms otherwise.
 fn overloaded(server: Server, has_retry_after: bool, keys: u32, seed: u64) -> Model {
     let is_rate = !matches!(server, Server::Rejects(_));
@@ -289,8 +318,8 @@ fn hanging_keys_barely_slow_a_backlog() {
         let mut model = with_bad_keys(seed, 400, 0.025, Trouble::Hangs);
         model.latency = SECOND / 5;
         let calls = model.join(16, Off).run_until(400);
-        let hanging = 250.0 * calls.rate(150..400, true, Response::TimedOut);
-        [of_workers(&model, 150..400), hanging]
+        let hanging = 300.0 * calls.rate(100..400, true, Response::TimedOut);
+        [of_workers(&model, 100..400), hanging]
     });
     scenes.assert_met();
 }

@@ -29,7 +29,7 @@ pub(super) const UNLIMITED: Server = Server::Rejects(usize::MAX);
 pub(super) enum Trouble {
     Rejected,
     Hangs,
-    /// All bad keys share this rate limit.
+    /// All bad keys share this limit on their records.
     Quota(Server),
 }
 
@@ -50,15 +50,20 @@ struct Load {
 }
 
 impl Load {
-    /// Returns when an accepted call ends.
-    fn admit(&mut self, server: Server, latency: Duration, now: Timestamp) -> Option<Timestamp> {
+    /// Returns when an accepted call ends. It takes `cost` from a rate limit.
+    fn admit(
+        &mut self,
+        (server, cost): (Server, f64),
+        latency: Duration,
+        now: Timestamp,
+    ) -> Option<Timestamp> {
         while self.busy_until.peek().is_some_and(|until| until.0 <= now) {
             self.busy_until.pop();
         }
         let (seconds, (before, used)) = (now.since(Timestamp::ZERO).as_secs_f64(), self.used);
         let mut take = |rate: usize, used: f64| {
-            let is_accepted = used + 1.0 <= rate as f64;
-            self.used = (seconds, used + f64::from(is_accepted));
+            let is_accepted = used + cost <= rate as f64;
+            self.used = (seconds, used + cost * f64::from(is_accepted));
             is_accepted.then_some(now)
         };
         let starts_at = match server {
@@ -87,17 +92,20 @@ impl Dependency {
     pub(super) fn call(
         &mut self,
         server: Server,
-        trouble: Option<Trouble>,
+        (trouble, bad_records): (Option<Trouble>, usize),
         latency: Duration,
         now: Timestamp,
     ) -> (Response, Option<Duration>) {
-        let is_admitted = match trouble {
+        let is_admitted = match trouble.filter(|_| bad_records > 0) {
             None => true,
             Some(Trouble::Hangs) => return (Response::TimedOut, Some(TIMEOUT)),
             Some(Trouble::Rejected) => false,
-            Some(Trouble::Quota(quota)) => self.bad_keys.admit(quota, latency, now).is_some(),
+            Some(Trouble::Quota(quota)) => {
+                let quota = (quota, bad_records as f64);
+                self.bad_keys.admit(quota, latency, now).is_some()
+            }
         };
-        match is_admitted.then(|| self.all.admit(server, latency, now)) {
+        match is_admitted.then(|| self.all.admit((server, 1.0), latency, now)) {
             Some(Some(ends_at)) => (Response::Done, Some(ends_at.since(now))),
             _ => (Response::Rejected, None),
         }

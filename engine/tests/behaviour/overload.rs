@@ -398,3 +398,20 @@ fn hanging_keys_wait_as_suspects() {
     let status = json_of(&mut engine, "/status");
     assert_json_contains(&status["routes"][0], json!({"calls": 4, "suspects": 6}));
 }
+
+/// Nothing else runs, so only the split can show that keys cause the rejections.
+#[test]
+fn lone_rejected_batch_is_split_to_its_bad_keys() {
+    for bad in [&[3][..], &[1, 14], &[0, 5, 10, 15]] {
+        let handler = move |records: Vec<Record>| match records
+            .iter()
+            .any(|record| bad.contains(&record.offset()))
+        {
+            true => Err(Failure::overloaded("busy")),
+            false => Ok(()),
+        };
+        let mut engine = engine(base_builder().batch_handler(handler).batch_max(16));
+        let status = feed_keys(&mut engine, 16).advance(3 * MINUTE).status();
+        assert_eq!(status.completed as usize, 16 - bad.len(), "{bad:?}");
+    }
+}

@@ -192,7 +192,7 @@ impl RejectionLimit {
             .max(Duration::from_micros(1))
     }
 
-    pub(super) fn is_paced(&self) -> bool {
+    fn is_paced(&self) -> bool {
         let threshold = match self.retry_after {
             Duration::ZERO => PACED_BELOW.0,
             _ => PACED_BELOW.1,

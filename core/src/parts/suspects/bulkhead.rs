@@ -4,7 +4,7 @@
 //! |---|---|
 //! | are rejected | a retry budget, which successes refill |
 //! | fail slowly | half of the workers. While no other lane is ready, more if they succeed or if nothing else does |
-//! | keep failing slowly | the same, but a sixteenth of the workers' time while other lanes have a backlog |
+//! | keep failing slowly | a sixteenth of the workers' time while other lanes have a backlog |
 //!
 //! Suspects and other ready lanes take turns, so neither starves.
 
@@ -24,6 +24,14 @@ const BACKLOG_TIME: Duration = Duration::from_secs(1);
 /// Beside a backlog, hanging suspects get one in this many workers.
 const WORKERS_PER_HANGING_CALL: u32 = 16;
 
+/// Spaces out the starts of one wait list while its calls hang.
+#[derive(Debug, Default)]
+struct StartRate {
+    /// The duration of the list's latest call; zero unless it hung.
+    hang_time: Duration,
+    next_start: Timestamp,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Bulkhead {
     /// The route's concurrency limit in force.
@@ -35,10 +43,8 @@ pub(super) struct Bulkhead {
     raised_cap: u32,
     /// True if the latest slow suspect has succeeded.
     are_recovering: bool,
-    /// The duration of the latest hanging suspect's call; zero if it has succeeded.
-    hang_time: Duration,
-    /// When the next hanging suspect may start beside a backlog.
-    next_hanging_start: Timestamp,
+    /// By wait list. They apply only beside a backlog.
+    start_rates: [StartRate; WaitList::ALL.len()],
     /// Since when other lanes have been ready.
     demand_since: Option<Timestamp>,
     /// True if the latest start was a suspect's.
@@ -81,8 +87,9 @@ impl Bulkhead {
         self.demand_since = others_are_ready.then(|| self.demand_since.unwrap_or(now));
     }
 
-    /// Returns true if a suspect from this list may start.
-    pub(super) fn admits(&self, list: WaitList, others_are_ready: bool, now: Timestamp) -> bool {
+    /// Returns true if a suspect from this list may start. One that has only failed in a batch is probably healthy.
+    pub(super) fn admits(&self, list: WaitList, is_from_batch: bool, now: Timestamp) -> bool {
+        let others_are_ready = self.demand_since.is_some();
         let has_backlog = self
             .demand_since
             .is_some_and(|since| now.since(since) >= BACKLOG_TIME);
@@ -92,7 +99,12 @@ impl Bulkhead {
                 false
             }
             WaitList::Rejected => self.overdraft() <= 0.0,
-            WaitList::Hanging if has_backlog && now < self.next_hanging_start => false,
+            _ if has_backlog
+                && !is_from_batch
+                && now < self.start_rates[list as usize].next_start =>
+            {
+                false
+            }
             _ => self.slow_calls < (self.workers / 2).max(1).max(raised_cap),
         }
     }
@@ -102,11 +114,11 @@ impl Bulkhead {
             None => return self.has_had_turn = false,
             Some(WaitList::Retry) => return,
             Some(WaitList::Rejected) => self.spent += 1.0,
-            Some(WaitList::Slow) => self.slow_calls += 1,
-            Some(WaitList::Hanging) => {
+            Some(list @ (WaitList::Slow | WaitList::Hanging)) => {
                 self.slow_calls += 1;
-                let pause = self.hang_time.saturating_mul(WORKERS_PER_HANGING_CALL);
-                self.next_hanging_start = now.after(pause / self.workers.max(1));
+                let rate = &mut self.start_rates[list as usize];
+                let pause = rate.hang_time.saturating_mul(WORKERS_PER_HANGING_CALL);
+                rate.next_start = now.after(pause / self.workers.max(1));
             }
         }
         self.in_flight.extend(list.map(|list| (lane, list)));
@@ -114,23 +126,16 @@ impl Bulkhead {
     }
 
     /// Records a result. `is_outage` is true for a slow one during which no call has succeeded.
-    pub(super) fn record_result(
-        &mut self,
-        lane: LaneId,
-        result: CallResult,
-        is_outage: bool,
-        now: Timestamp,
-    ) {
+    pub(super) fn record_result(&mut self, lane: LaneId, result: CallResult, is_outage: bool) {
         let list = self.in_flight.remove(&lane);
         let was_slow = matches!(list, Some(WaitList::Slow | WaitList::Hanging));
         if list == Some(WaitList::Rejected) && !result.is_rejection() {
             self.refill(1.0);
         }
-        if let Some(took) = result.wasted_time() {
+        if result.wasted_time().is_some() {
             // In an outage there may be no healthy lane to keep more than one worker for.
             self.raised_cap = u32::from(is_outage) * self.workers.saturating_sub(1);
             self.are_recovering = false;
-            self.hang_time = if was_slow { took } else { self.hang_time };
         } else if result == CallResult::Success {
             self.refill(RETRY_BUDGET.0);
             self.are_recovering |= was_slow;
@@ -139,8 +144,11 @@ impl Bulkhead {
                 false => self.raised_cap * u32::from(self.are_recovering),
             };
         }
-        if list == Some(WaitList::Hanging) && result.wasted_time().is_none() {
-            (self.hang_time, self.next_hanging_start) = (Duration::ZERO, now);
+        if let Some(rate) = list.map(|list| &mut self.start_rates[list as usize]) {
+            match result.wasted_time() {
+                Some(took) => rate.hang_time = took,
+                None => *rate = StartRate::default(),
+            }
         }
         self.slow_calls -= u32::from(was_slow);
     }

@@ -60,8 +60,11 @@ pub(crate) struct History {
     /// The slow failures in a row. Those of whole batches count as one.
     slow_failures: u8,
     batching: Batching,
+    /// True if the lane has been rejected twice in a row before its latest success.
+    was_suspect: bool,
     /// The route's totals after the latest rejection.
     pub(super) totals: RouteTotals,
+    /// The latest rejection that was not of a whole batch.
     rejected_at: Option<Timestamp>,
     /// The latest success after a rejection.
     succeeded_at: Option<Timestamp>,
@@ -76,6 +79,8 @@ enum Batching {
     Together(u8),
     /// The batch was rejected at this size, probably because of a key, and is halved.
     Split(u32),
+    /// The batch hung, and the retry policy halves it.
+    Halved,
     /// A batch hung twice while other calls succeeded. Calls that succeed cost less than more halves that hang.
     Alone,
 }
@@ -93,12 +98,23 @@ impl History {
     }
 
     /// Returns true if the lane shares its batch with no other.
-    pub(crate) fn runs_alone(self) -> bool {
+    pub(crate) fn runs_alone(self, now: Timestamp) -> bool {
         self.batching == Batching::Alone
+            || self.is_over_quota(now)
             || matches!(
                 self.wait_list(),
                 Some(WaitList::Rejected | WaitList::Hanging)
             )
+    }
+
+    /// Returns true if the lane has been a suspect recently, and has succeeded since.
+    fn is_over_quota(self, now: Timestamp) -> bool {
+        self.was_suspect && is_recent(self.rejected_at, now)
+    }
+
+    /// Returns true if the latest result was that of a whole batch, and may well be another key's fault.
+    pub(super) fn is_from_batch(self) -> bool {
+        self.batching != Batching::Any
     }
 
     pub(super) fn is_split(self) -> bool {
@@ -131,7 +147,7 @@ impl History {
         let (attempt, jitter) = match self.batching {
             Batching::Together(rejections) => (rejections.into(), 0.0),
             Batching::Split(_) => (1, 0.0),
-            Batching::Any | Batching::Alone => (self.rejections.into(), BACKOFF.jitter),
+            _ => (self.rejections.into(), BACKOFF.jitter),
         };
         let backoff = RetryPolicy { jitter, ..BACKOFF }.delay(&TaskRef { attempt, ..*at });
         backoff.saturating_add(retry_after.unwrap_or_default())
@@ -140,14 +156,13 @@ impl History {
     /// Returns the history after a result. `is_outage` is true for a slow one during which no call has succeeded.
     pub(super) fn after(
         self,
-        LaneResult {
-            result, batch_size, ..
-        }: LaneResult,
+        of: LaneResult,
         cause: Cause,
         totals: RouteTotals,
         is_outage: bool,
         now: Timestamp,
     ) -> Self {
+        let (result, batch_size) = (of.result, of.batch_size);
         let count = |before: u8| batch_size.map_or(before.saturating_add(1), |_| before.max(1));
         let is_slow = result.wasted_time().is_some();
         match result {
@@ -156,6 +171,7 @@ impl History {
             CallResult::Success => Self {
                 rejected_at: self.rejected_at,
                 succeeded_at: Some(now),
+                was_suspect: self.was_suspect || self.rejections > 1,
                 ..Self::default()
             },
             // The retry policy takes over, and splits a batch.
@@ -164,7 +180,8 @@ impl History {
                 slow_failures: count(self.slow_failures),
                 batching: match batch_size {
                     Some(_) if self.slow_failures > 0 && !is_outage => Batching::Alone,
-                    _ => Batching::Any,
+                    Some(_) => Batching::Halved,
+                    None => Batching::Any,
                 },
                 ..Self::default()
             },
@@ -181,16 +198,22 @@ impl History {
                 },
                 batching: match (batch_size, self.batching) {
                     (None, _) => Batching::Any,
-                    (Some(size), _) if self.rejections > 0 && cause != Cause::Route => {
+                    // After the server's own delay, true overload rarely rejects a call again.
+                    (Some(size), _)
+                        if self.rejections > 0 && (cause != Cause::Route || of.has_retry_after) =>
+                    {
                         Batching::Split(size)
                     }
-                    (Some(size), Batching::Together(MAX_BATCH_REJECTIONS)) => Batching::Split(size),
+                    // Halves that ran again as they were could merge, and never get smaller.
+                    (Some(size), Batching::Together(MAX_BATCH_REJECTIONS) | Batching::Split(_)) => {
+                        Batching::Split(size)
+                    }
                     (_, Batching::Together(rejections)) => Batching::Together(rejections + 1),
                     _ => Batching::Together(1),
                 },
                 totals,
-                rejected_at: Some(now),
-                succeeded_at: self.succeeded_at,
+                rejected_at: batch_size.map_or(Some(now), |_| self.rejected_at),
+                ..self
             },
         }
     }

@@ -49,25 +49,28 @@ impl<P> Picker<'_, P> {
         now: Timestamp,
     ) -> Option<LaneIndex> {
         let state = &self.routes[route.index()];
-        let history_of = |index| state.suspects.history(self.lanes.get(index).id);
-        let list = state
-            .separates_suspects()
-            .then(|| history_of(first).wait_list());
-        let wanted = match list {
+        if !state.separates_suspects() {
+            return self.next_lane(route, now);
+        }
+        let first = state.suspects.history(self.lanes.get(first).id);
+        let wanted = match first.wait_list() {
+            _ if first.runs_alone(now) => return None,
+            None if state.suspects.wants_single_control(now) => return None,
             None => None,
-            Some(None) if state.suspects.wants_single_control(now) => return None,
-            Some(None) => None,
-            Some(Some(list)) => {
-                let next = *state.suspects.list(list).front()?;
-                let is_alike = self.lanes.get(next).waiting.front()?.batch_limit == limit;
-                if !is_alike || history_of(first).runs_alone() || history_of(next).runs_alone() {
+            Some(list) => {
+                let next = self.lanes.get(*state.suspects.list(list).front()?);
+                let is_alike = next.waiting.front()?.batch_limit == limit;
+                if !is_alike || state.suspects.history(next.id).runs_alone(now) {
                     return None;
                 }
                 self.queue().release(route, list)
             }
         };
         let found = self.peek(route, false, now)?;
-        let is_wanted = wanted.is_none_or(|wanted| wanted == found);
+        let history = self.routes[route.index()]
+            .suspects
+            .history(self.lanes.get(found).id);
+        let is_wanted = wanted.is_none_or(|wanted| wanted == found) && !history.runs_alone(now);
         is_wanted.then(|| self.queue().pop_front(route))?
     }
 }

@@ -199,7 +199,7 @@ fn draw_route(rng: &mut Rng) -> RouteConfig {
             Shape::Pool { concurrency: calls },
         ]),
         batch: rng.chance(200).then(|| BatchConfig {
-            max_records: 3,
+            max_records: rng.pick(&[3, 3, 8]),
             wait: Duration::from_millis(rng.pick(&[0, 0, 5])),
             same_lane: rng.chance(300),
             ..BatchConfig::default()
