@@ -28,7 +28,8 @@ impl DeferralExplainer {
         for part in &mut status.partitions {
             let is_full = (part.paused || status.full) && !part.paused_by_delay;
             let is_waiting = part.keys_failing > 0 || (part.running == 0 && part.buffered > 0);
-            if !part.is_map_full() && !(is_full && is_waiting) {
+            let is_blocked = part.is_map_full() || (is_full && is_waiting);
+            if !is_blocked || part.paused_by_user {
                 continue;
             }
             let topic = &part.partition.topic;
