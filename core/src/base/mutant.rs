@@ -242,8 +242,8 @@ mutants! {
         SupersededByOtherKey,
         /// A lane keeps its pinned worker although other lanes are ready.
         HotLaneKeepsWorker,
-        /// No timer ends the wait of a suspect whose retry budget is used up.
-        SuspectsForgotten,
+        /// The suspects of a revoked partition stay in their wait lists.
+        RevokedSuspectsStay,
         /// Suspects take no turns with the ready queue.
         SuspectsGoFirst,
     }

@@ -19,7 +19,7 @@ use std::time::Duration;
 use self::attribution::Attribution;
 use self::bulkhead::Bulkhead;
 use self::history::{Histories, History, MEMORY, SLOW_FAILURE};
-use crate::base::{LaneId, LaneIndex, Mutant, Timestamp, mutated};
+use crate::base::{LaneId, LaneIndex, Timestamp};
 
 /// How a call has ended for one lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,7 +141,7 @@ impl Suspects {
 
     /// Returns when a rejected suspect may start without another event.
     pub(crate) fn deadline(&self) -> Timestamp {
-        match self.list(WaitList::Rejected).is_empty() || mutated(Mutant::SuspectsForgotten) {
+        match self.list(WaitList::Rejected).is_empty() {
             true => Timestamp::NEVER,
             false => self.bulkhead.budget_deadline(),
         }

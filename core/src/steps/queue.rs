@@ -207,7 +207,9 @@ impl<P> LaneQueue<'_, P> {
         partition.queue.clear_lanes();
         for list in WaitList::ALL {
             let list = self.routes[partition.route.index()].suspects.list_mut(list);
-            list.retain(|index| self.lanes.get(*index).slot != slot);
+            list.retain(|index| {
+                self.lanes.get(*index).slot != slot || mutated(Mutant::RevokedSuspectsStay)
+            });
         }
     }
 
