@@ -9,7 +9,11 @@ use serde_json::Value;
 fn fill(world: &World<'_>, records: usize, keys: usize) {
     let record = |number: usize| {
         let key = number % keys;
-        let value = if key % 10 == 0 { "bad" } else { "good" };
+        let value = if key.is_multiple_of(10) {
+            "bad"
+        } else {
+            "good"
+        };
         (None, Some(format!("key-{key}")), value)
     };
     world.produce((0..records).map(record));
