@@ -3,6 +3,7 @@
 mod by_default;
 mod hooks;
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -500,4 +501,36 @@ fn invalid_settings_are_rejected() {
     let keyed =
         Route::keyed(|_| Ok(0), |_: &mut i32, _| ()).order_by(KeySelector::Header("tenant".into()));
     assert!(error(deferring().route(keyed)).contains("`keyed` needs each key in order"));
+}
+
+/// Key offsets take half of the map. They must not be spent on keys whose holes take less.
+#[test]
+fn too_many_stuck_keys_stall_no_earlier() {
+    for keys in [12, 18, 64, 200] {
+        let [without, with] = [false, true].map(|defers| {
+            let service = Service::default();
+            let builder = service
+                .builder()
+                .defer_keys(defers)
+                .partition_buffer(20_000);
+            let mut engine = engine(builder.metadata_limit(512).retry_delay(MINUTE));
+            for offset in 0..20_000_u64 {
+                let random = BuildHasherDefault::<DefaultHasher>::new().hash_one(offset);
+                let key = match random % 10 {
+                    0 => format!("bad-{}", random / 10 % keys),
+                    _ => format!("key-{}", random / 10 % 256),
+                };
+                engine.feed_record(TestRecord::new("t", 0).key(key));
+                // The map fills over many reviews.
+                if offset % 100 == 0 {
+                    engine.advance(SECOND / 10);
+                }
+            }
+            engine.advance(10 * SECOND);
+            service.done().len()
+        });
+        // This limit has space for 20 key offsets.
+        let min = if keys < 20 { 17_900 } else { without };
+        assert!(with >= min, "{keys} keys: {with} of {without}");
+    }
 }

@@ -307,10 +307,14 @@ impl<P> DeferralHandler<'_, P> {
         }
         // If the entries suffice for all lanes with a backlog, those below this size add up to a quarter at most.
         let min = MIN_RECORDS.min(self.buffers.limits().partition_records / MIN_RECORDS);
-        let worth_an_entry = |all: usize| (all / (4 * max_keys)).max(min).max(1);
+        let min_records = (partition.buffered.records() / (4 * max_keys))
+            .max(min)
+            .max(1);
+        // If the entries suffice for all lanes with holes, one has this many. An entry for fewer may make the map longer.
+        let min_holes = (partition.map.holes as usize / max_keys).max(min).max(1);
         Some(Pressure {
-            min_holes: is_map_half_full.then(|| worth_an_entry(partition.map.holes as usize)),
-            min_records: worth_an_entry(partition.buffered.records()),
+            min_holes: is_map_half_full.then_some(min_holes),
+            min_records,
             is_buffer_half_full,
             needs_failure,
             // Full buffers are normal with a backlog, in which a key may fail for a moment.
@@ -371,11 +375,13 @@ impl<P> DeferralHandler<'_, P> {
 
         let fills_map =
             pressure.min_holes.is_some_and(|min| holes >= min) && (failure.is_some() || is_lagging);
-        let fills_buffer = (pressure.is_buffer_half_full || partition.queue.lanes_behind_map() > 0)
+        let would_fill_map = partition.queue.lanes_behind_map() > 0
+            && pressure.min_holes.is_none_or(|min| records >= min);
+        let fills_buffer = (pressure.is_buffer_half_full || would_fill_map)
             && is_long
             && (is_stuck || (is_lagging && 2 * holes >= records));
         // What lies behind a full buffer is unknown. Finding out is worth a pass only if a few keys fill it.
-        let blocks_others = partition.queue.lanes_behind_map() > 0
+        let blocks_others = would_fill_map
             || (pressure.is_buffer_half_full && 4 * records > partition.buffered.records());
         let service = &self.routes[partition.route.index()].service;
         let takes_long = first < marks.position.old
@@ -389,6 +395,7 @@ impl<P> DeferralHandler<'_, P> {
         // The gaps that other deferred keys leave may put the next healthy record beyond the reach of a short map.
         let holds_horizon = partition.queue.lanes_behind_map() > 0
             && !partition.map.over_threshold
+            && (would_fill_map || pressure.min_holes <= Some(MIN_RECORDS))
             && first == partition.tracker.base().get()
             && is_stuck;
 
