@@ -136,3 +136,23 @@ fn failed_record_replaces_a_blocked_probe() {
     fixture.advance_clock(OPEN_FOR / 2);
     assert_eq!(fixture.running(), [0]);
 }
+
+/// While one key hangs, the retry of the other becomes due, and both have lower offsets than any healthy record.
+#[test]
+fn hanging_keys_do_not_starve_the_sequence() {
+    let mut fixture = sequential(pinned(1), 1);
+    fixture.attempt_duration = RETRY_DELAY.max(Duration::from_secs(2));
+    for (offset, key) in (0..).zip(["a", "b"]) {
+        fixture.arrive(&[(offset, key)]);
+        fixture.advance_clock(fixture.attempt_duration);
+        fixture.fail(&fixture.running());
+    }
+    fixture.arrive(&[(2, "healthy")]);
+    let has_started = (0..4).any(|_| {
+        let running = fixture.running();
+        fixture.advance_clock(fixture.attempt_duration);
+        fixture.fail(&running);
+        running.contains(&2)
+    });
+    assert!(has_started);
+}

@@ -17,14 +17,14 @@ use self::queue::RouteQueue;
 use self::shedding::Shedding;
 use super::lanes::Lane;
 use crate::base::{
-    BatchConfig, Command, Mutant, OverloadHooks, OverloadPolicy, RouteConfig, RouteId, RouteStatus,
-    Shape, Task, TaskRef, Timestamp, WorkerIndex, mutated,
+    BatchConfig, Command, LaneId, Mutant, OverloadHooks, OverloadPolicy, RouteConfig, RouteId,
+    RouteStatus, Shape, Task, TaskRef, Timestamp, WorkerIndex, mutated,
 };
 use crate::parts::circuit::Circuit;
 use crate::parts::in_flight::InFlight;
 use crate::parts::limit::ConcurrencyLimit;
 use crate::parts::service_time::ServiceTime;
-use crate::parts::suspects::Suspects;
+use crate::parts::suspects::{Suspects, WaitList};
 use crate::parts::task_vectors::TaskVectors;
 
 #[derive(Debug)]
@@ -178,10 +178,18 @@ impl<P> Route<P> {
         !self.queue.is_empty() || self.suspects.waiting_lanes() > 0
     }
 
-    /// Returns true if lanes with a bad history wait apart. Probes and sequences have orders of their own.
+    /// Returns true if lanes with a bad history wait apart. Probes are chosen among all lanes.
     #[inline]
     pub(crate) fn separates_suspects(&self) -> bool {
-        self.suspects.is_active() && !self.is_breaker_tripped() && !self.is_sequential()
+        self.suspects.is_active() && !self.is_breaker_tripped()
+    }
+
+    /// Returns where a lane waits apart. A sequence's order allows no pairs of calls, so there only slow lanes do.
+    pub(crate) fn wait_list(&self, lane: LaneId) -> Option<WaitList> {
+        let list = self.suspects.history(lane).wait_list();
+        list.filter(|list| {
+            !self.is_sequential() || matches!(list, WaitList::Slow | WaitList::Hanging)
+        })
     }
 
     #[inline]

@@ -13,6 +13,8 @@
 //! | `StartLimit` | its partition's wait list | a raised or refunded start limit |
 //! | `Causes`, `OnHold` | no list | the causal gate; an operator |
 
+use std::collections::VecDeque;
+
 use keyway_offsets::Offset;
 
 use super::admission::{Candidate, blocker};
@@ -47,10 +49,11 @@ impl<P> LaneQueue<'_, P> {
     pub(crate) fn enqueue(&mut self, index: LaneIndex, now: Timestamp) -> Option<Waiting<P>> {
         let lane = self.lanes.get_mut(index);
         debug_assert!(lane.in_flight == 0);
-        let (slot, Some(offset)) = (lane.slot, lane.front()) else {
+        let slot = lane.slot;
+        if lane.waiting.is_empty() {
             self.lanes.remove(index);
             return None;
-        };
+        }
         let partition = &mut self.partitions[slot.index()];
         let route = &self.routes[partition.route.index()];
         let blocker = blocker(Candidate::Front(lane, now), partition, route, None);
@@ -61,13 +64,9 @@ impl<P> LaneQueue<'_, P> {
             self.block(index, blocker);
         } else {
             lane.state = LaneState::Ready;
-            let ready = &mut partition.queue.ready;
             match route.is_sequential() && !mutated(Mutant::ReadyLanesUnsorted) {
-                true => ready.insert(
-                    ready.partition_point(|other| self.lanes.get(*other).front() < Some(offset)),
-                    index,
-                ),
-                false => ready.push_back(index),
+                true => insert_by_offset(&mut partition.queue.ready, index, self.lanes),
+                false => partition.queue.ready.push_back(index),
             }
             self.queue_partition(slot);
         }
@@ -185,17 +184,22 @@ impl<P> LaneQueue<'_, P> {
         }
     }
 
-    /// Moves the first lane of a route's wait list to the head of the ready queue, and returns it.
+    /// Moves the first lane of a route's wait list to the head of the ready queue, or to its place in a sequence, and
+    /// returns it.
     pub(super) fn release(&mut self, route: RouteId, list: WaitList) -> Option<LaneIndex> {
         let state = &mut self.routes[route.index()];
         let index = state.suspects.list_mut(list).pop_front()?;
         let lane = self.lanes.get_mut(index);
         let partition = &mut self.partitions[lane.slot.index()];
+        let slot = lane.slot;
         lane.state = LaneState::Ready;
-        partition.queue.ready.push_front(index);
+        match state.is_sequential() {
+            true => insert_by_offset(&mut partition.queue.ready, index, self.lanes),
+            false => partition.queue.ready.push_front(index),
+        }
         if partition.may_start() {
             partition.queue.in_route_queue = true;
-            state.queue.release(lane.slot, index);
+            state.queue.release(slot, index);
         }
         Some(index)
     }
@@ -256,6 +260,14 @@ impl<P> LaneQueue<'_, P> {
         }
         None
     }
+}
+
+/// Adds a lane to the ready lanes of a sequence, which are sorted by their first offset.
+#[inline]
+fn insert_by_offset<P>(ready: &mut VecDeque<LaneIndex>, index: LaneIndex, lanes: &LaneTable<P>) {
+    let offset = lanes.get(index).front();
+    let position = ready.partition_point(|other| lanes.get(*other).front() < offset);
+    ready.insert(position, index);
 }
 
 // The backlog. These methods must not be called while a result is being applied, since its lane may then look empty.

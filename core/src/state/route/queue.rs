@@ -56,8 +56,12 @@ impl RouteQueue {
         self.slots.push_front(slot);
     }
 
+    pub(crate) fn released(&self) -> Option<LaneIndex> {
+        self.released.map(|(index, _)| index)
+    }
+
     pub(crate) fn is_released(&self, index: LaneIndex) -> bool {
-        self.released.is_some_and(|(released, _)| released == index)
+        self.released() == Some(index)
     }
 
     pub(crate) fn len(&self) -> usize {

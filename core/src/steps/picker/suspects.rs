@@ -4,6 +4,7 @@
 use super::Picker;
 use crate::base::{LaneIndex, RouteId, Timestamp};
 use crate::parts::suspects::WaitList;
+use crate::state::lanes::LaneState;
 
 impl<P> Picker<'_, P> {
     /// Updates a route's suspects before a dispatch. While its breaker is open, any lane may be the probe.
@@ -32,6 +33,23 @@ impl<P> Picker<'_, P> {
             };
             self.queue().release(route, list);
         }
+    }
+
+    /// Lets a suspect rejoin its sequence, if it is its turn and the one before has started. Returns true if one did.
+    pub(crate) fn release_to_sequence(&mut self, route: RouteId, now: Timestamp) -> bool {
+        let state = &mut self.routes[route.index()];
+        let is_pending = |index| {
+            let lane = self.lanes.get(index);
+            lane.state == LaneState::Ready
+                && self.partitions[lane.slot.index()].may_start()
+                && state.wait_list(lane.id).is_some()
+        };
+        if !state.separates_suspects() || state.queue.released().is_some_and(is_pending) {
+            return false;
+        }
+        let (id_of, others_are_ready) = (|index| self.lanes.get(index).id, !state.queue.is_empty());
+        let list = state.suspects.next_list(id_of, others_are_ready, now);
+        list.is_some_and(|list| self.queue().release(route, list).is_some())
     }
 
     /// Returns true if a batch that begins with this lane must not wait for more: it is a retry or a suspect's.
