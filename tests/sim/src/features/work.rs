@@ -251,7 +251,9 @@ impl World {
         }
         let mut took = Duration::from_micros(self.rng.pick(&[5, 5, 200]));
         let has_failed = |result: &Finished<_>| matches!(result.verdict, Verdict::Failed { .. });
-        if results.iter().any(has_failed) && self.rng.chance(self.scenario.hang_rate) {
+        let hangs = results.iter().any(has_failed) && self.rng.chance(self.scenario.hang_rate);
+        // The clock jumps as in a suspended process. Without faults, a waiting transaction would begin meanwhile.
+        if hangs && (self.has_faults || self.member.core.status().staged == 0) {
             took = HANG_TIME;
             self.now = self.now.after(took);
         }
