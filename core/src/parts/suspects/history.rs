@@ -10,7 +10,7 @@ use crate::base::{Exhausted, LaneId, RetryPolicy, TaskRef, Timestamp};
 pub(super) const MEMORY: Duration = Duration::from_secs(60);
 
 /// A failure that takes this long makes its lane a suspect.
-pub(super) const SLOW_FAILURE: Duration = Duration::from_secs(1);
+pub(crate) const SLOW_FAILURE: Duration = Duration::from_secs(1);
 
 /// The max number of lanes in each of the table's two generations: about 6 MB together.
 const MAX_LANES: usize = 32_768;

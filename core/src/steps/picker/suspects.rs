@@ -4,6 +4,7 @@
 use super::Picker;
 use crate::base::{LaneIndex, RouteId, Timestamp};
 use crate::parts::suspects::WaitList;
+use crate::parts::suspects::history::SLOW_FAILURE;
 use crate::state::lanes::LaneState;
 
 impl<P> Picker<'_, P> {
@@ -47,7 +48,10 @@ impl<P> Picker<'_, P> {
         if !state.separates_suspects() || state.queue.released().is_some_and(is_pending) {
             return false;
         }
-        let (id_of, others_are_ready) = (|index| self.lanes.get(index).id, !state.queue.is_empty());
+        // Lanes that a rate limit delays for a moment are in no queue, but must not lose each turn to a hanging call.
+        let next_due = self.retries.next().min(self.limits.rate_limiter.next());
+        let others_are_ready = !state.queue.is_empty() || next_due <= now.after(SLOW_FAILURE);
+        let id_of = |index| self.lanes.get(index).id;
         let list = state.suspects.next_list(id_of, others_are_ready, now);
         list.is_some_and(|list| self.queue().release(route, list).is_some())
     }
