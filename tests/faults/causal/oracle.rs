@@ -122,6 +122,8 @@ struct ReplayState {
     known_causes: BTreeMap<usize, Causes>,
     /// The partitions of killed processes, whose last commit may not have been logged.
     uncertain_partitions: BTreeSet<PartitionId>,
+    /// The time of the latest kill.
+    killed_at: u64,
     /// Causes whose commit event is still expected, as (deadline, effect, cause).
     awaited_commits: Vec<(u64, usize, usize)>,
 }
@@ -299,9 +301,17 @@ impl<'a> Checker<'a> {
             (Kind::Assigned, _, Some(tp)) => {
                 self.counts.partition_moves += usize::from(state.shards.contains_key(&tp));
                 state.owned.entry(process).or_default().insert(tp);
+                // An assignment is logged once it is restored, which waits for a killed owner's open transaction.
+                let may_have_waited =
+                    self.observed.mode.is_transactional && !state.uncertain_partitions.is_empty();
                 let read = event
                     .ns
                     .saturating_sub(MAX_ASSIGNMENT_DELAY)
+                    .min(if may_have_waited {
+                        state.killed_at
+                    } else {
+                        u64::MAX
+                    })
                     .max(self.observed.processes[process].0);
                 let known_causes = state.known_causes.entry(process).or_default();
                 let cumulative_causes = state
@@ -323,6 +333,7 @@ impl<'a> Checker<'a> {
                 }
             }
             (Kind::Killed, ..) => {
+                state.killed_at = event.ns;
                 let owned = state.owned.remove(&process);
                 state
                     .uncertain_partitions
