@@ -9,6 +9,7 @@
 //! Nothing is tracked until a call is rejected or fails slowly, and all is forgotten a minute after the last one.
 
 mod attribution;
+mod batch_test;
 mod bulkhead;
 pub(crate) mod history;
 mod sign_test;
@@ -19,6 +20,7 @@ use std::time::Duration;
 use self::attribution::Attribution;
 use self::bulkhead::Bulkhead;
 use self::history::{Histories, History, MEMORY, SLOW_FAILURE};
+use self::sign_test::Side;
 use crate::base::{LaneId, LaneIndex, Timestamp};
 
 /// How a call has ended for one lane.
@@ -155,6 +157,9 @@ impl Suspects {
         now: Timestamp,
     ) -> Option<WaitList> {
         self.bulkhead.record_demand(others_are_ready, now);
+        if others_are_ready && self.attribution.due_batch_test(now).is_some() {
+            return None;
+        }
         WaitList::ALL.into_iter().find(|list| {
             self.list(*list).front().is_some_and(|first| match list {
                 WaitList::Retry => {
@@ -170,11 +175,20 @@ impl Suspects {
         })
     }
 
-    /// Returns true if the next call from the ready queue is compared with a retry. A batch should then have one record,
-    /// since a full one might contain a bad key too.
+    /// Returns true if the next call from the ready queue may exceed the route's limit, to test whether keys get whole
+    /// batches rejected.
+    pub(crate) fn wants_batch_test(&self, now: Timestamp) -> bool {
+        self.attribution.due_batch_test(now).is_some()
+    }
+
+    /// Returns true if the next call from the ready queue is compared with a retry or a batch. It should then have one
+    /// record, since a full batch might contain a bad key too.
     pub(crate) fn wants_single_control(&self, now: Timestamp) -> bool {
         let has_retry = !self.list(WaitList::Retry).is_empty();
-        self.attribution.wants_single_control(has_retry, now)
+        match self.attribution.due_batch_test(now) {
+            Some(side) => side == Side::Control,
+            None => self.attribution.wants_single_control(has_retry, now),
+        }
     }
 
     /// Records the start of a call, for the lane whose result will stand for it.

@@ -184,6 +184,11 @@ impl<P> Route<P> {
         self.suspects.is_active() && !self.is_breaker_tripped()
     }
 
+    /// Returns true if a batch of ready lanes should start now, even beyond the limit by rejections.
+    pub(crate) fn wants_batch_test(&self, now: Timestamp) -> bool {
+        self.separates_suspects() && !self.queue.is_empty() && self.suspects.wants_batch_test(now)
+    }
+
     /// Returns where a lane waits apart. A sequence's order allows no pairs of calls, so there only slow lanes do.
     pub(crate) fn wait_list(&self, lane: LaneId) -> Option<WaitList> {
         let list = self.suspects.history(lane).wait_list();

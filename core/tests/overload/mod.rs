@@ -126,6 +126,10 @@ fn throttled_key_backs_off_alone() {
         .map(|call| call.attempt)
         .collect();
     assert_eq!(attempts[..7], [1, 1, 1, 1, 1, 2, 3]);
+    assert!(
+        attempts.len() <= 25,
+        "the key does not back off: {attempts:?}"
+    );
 }
 
 #[test]

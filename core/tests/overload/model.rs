@@ -21,6 +21,8 @@ const ROUTE: RouteId = RouteId(0);
 const PARTITIONS: usize = 3;
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
+const REJECTION_TIME: Duration = Duration::from_millis(1);
+
 /// The number of keys if each record has its own.
 pub(super) const UNIQUE: u32 = u32::MAX;
 
@@ -86,9 +88,10 @@ pub(super) struct Model {
     pub(super) server: Server,
     pub(super) latency: Duration,
     pub(super) spread: Spread,
-    pub(super) rejection_time: Duration,
     pub(super) retry_after: Option<Duration>,
     pub(super) traffic: Traffic,
+    /// The producers' `linger.ms`: live records arrive at multiples of it.
+    pub(super) linger: Duration,
     pub(super) keys: u32,
     /// The fraction of the keys that is bad.
     pub(super) bad_share: f64,
@@ -127,9 +130,9 @@ impl Model {
             server,
             latency: Duration::from_millis(latency_millis),
             spread: Spread::Uniform(0.01),
-            rejection_time: Duration::from_millis(1),
             retry_after: matches!(server, Server::FixedWindow(_)).then_some(SECOND),
             traffic: Traffic::Backlog,
+            linger: Duration::from_nanos(1),
             keys: 2_000,
             bad_share: 0.0,
             trouble: None,
@@ -246,14 +249,21 @@ impl Model {
             let (deadline, mut member) = deadlines.zip(0..).min().expect("a member");
             let next = self.pending.peek().map(|call| call.0);
             let (ends_at, call) = next.unwrap_or((Timestamp::NEVER, 0));
-            let next_event = deadline.min(ends_at).min(self.next_arrival);
+            let linger = self.linger.as_nanos() as u64;
+            let arrival = self
+                .next_arrival
+                .as_nanos()
+                .div_ceil(linger)
+                .saturating_mul(linger);
+            let arrival = Timestamp::from_nanos(arrival);
+            let next_event = deadline.min(ends_at).min(arrival);
             self.now = next_event.clamp(self.now, end);
             if self.now == end {
                 return self;
             } else if ends_at <= self.now {
                 self.pending.pop();
                 member = self.finish(call);
-            } else if self.next_arrival <= self.now {
+            } else if arrival <= self.now {
                 member = (self.draw() * 1e6) as usize % self.members.len();
                 self.arrive_live(member);
             } else {
@@ -292,7 +302,7 @@ impl Model {
         };
         self.arrive(member, &[(key, is_bad)]);
         let gap = Duration::from_secs_f64(self.draw().ln().abs() / rate);
-        self.next_arrival = self.now.after(gap);
+        self.next_arrival = self.next_arrival.after(gap);
     }
 
     fn arrive(&mut self, member: usize, keys: &[(u32, bool)]) {
@@ -402,7 +412,7 @@ impl Model {
         let (response, took) = self
             .dependency
             .call(self.server, trouble, latency, self.now);
-        let took = took.unwrap_or(self.rejection_time);
+        let took = took.unwrap_or(REJECTION_TIME);
         for task in &mut tasks {
             task.payload.response = response;
         }

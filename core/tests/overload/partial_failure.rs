@@ -8,7 +8,7 @@ use std::time::Duration;
 use keyway_core::Adaptive::Off;
 use keyway_core::{Exhausted, RetryPolicy, Shape, Timestamp};
 
-use super::model::{Model, SECOND, Traffic, UNIQUE, at_second};
+use super::model::{Model, SECOND, Spread, Traffic, UNIQUE, at_second};
 use super::server::{Response, Server, Trouble, UNLIMITED};
 
 const SEEDS: u64 = 10;
@@ -174,18 +174,29 @@ fn tenant_over_its_quota_keeps_that_quota() {
 #[test]
 fn tenant_over_its_quota_in_batches() {
     let mut scenes = Scenes::default();
-    for (batch, retry_after) in [(10, Some(SECOND)), (10, None)] {
-        // Many keys are rarely rejected alone, so the tenant is partly taken for overload.
-        for (keys, min_quiet) in [(1, 0.95), (16, 0.95), (200, 0.8)] {
-            let scene = format!("B: {keys} keys each, batch {batch}, Retry-After {retry_after:?}");
-            let targets = [
-                at_least("quiet", min_quiet),
-                at_least("noisy", 0.5),
-                NO_ATTEMPT,
-            ];
+    for (batch, retry_after, linger_millis, spread) in [
+        (10, Some(SECOND), 1, Spread::Uniform(0.2)),
+        (10, Some(SECOND), 700, Spread::Uniform(0.2)),
+        (10, Some(SECOND), 1, Spread::Tail(0.02)),
+        (10, None, 1, Spread::Uniform(0.2)),
+        (10, None, 700, Spread::Uniform(0.2)),
+        (50, Some(SECOND), 1, Spread::Uniform(0.2)),
+        (50, Some(SECOND), 700, Spread::Uniform(0.2)),
+    ] {
+        // Ten keys can't fill a batch of 50, whose wait would then be the limit.
+        for keys in [1, 16, 200]
+            .into_iter()
+            .filter(|keys| *keys > 1 || batch == 10)
+        {
+            let scene = format!(
+                "B: {keys} keys each, batch {batch}, Retry-After {retry_after:?}, linger {linger_millis} ms, {spread:?}"
+            );
+            let quiet = at_least("quiet", if batch == 10 { 0.95 } else { 0.9 });
+            let targets = [quiet, at_least("noisy", 0.5), NO_ATTEMPT];
             scenes.play(&scene, targets, |seed| {
                 let mut model = Model::seeded(UNLIMITED, 50, seed);
                 (model.keys, model.retry_after, model.batch) = (keys, retry_after, Some(batch));
+                (model.linger, model.spread) = (Duration::from_millis(linger_millis), spread);
                 model.traffic = Traffic::Tenants(45.0, 40.0);
                 model.trouble = Some(Trouble::Quota(Server::FixedWindow(10)));
                 let noisy = model

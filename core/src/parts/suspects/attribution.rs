@@ -1,14 +1,17 @@
 //! Decides whether a rejection counts against the route's limit, or is caused by keys, such as a throttled tenant's.
 //!
-//! At a server's limit most calls succeed too, so one rejection says nothing about its key. There are two kinds of
+//! At a server's limit most calls succeed too, so one rejection says nothing about its key. There are three kinds of
 //! evidence:
 //!
 //! - **About one key:** it is rejected again, while nearly all other calls have succeeded.
 //! - **About a share of the keys:** under true overload, a lane that was rejected fares like the *fresh* call beside it.
 //!   If it fares worse, some rejections of fresh calls are due to their keys too, and that many are tolerated.
+//! - **About batches:** [single records fare better](super::batch_test) than the batches beside them. No rejection of a
+//!   whole batch counts then.
 
 use std::time::Duration;
 
+use super::batch_test::BatchTest;
 use super::history::{Cause, History, RouteTotals};
 use super::sign_test::{Side, SignTest};
 use super::{CallResult, LaneResult, WaitList};
@@ -33,6 +36,7 @@ pub(super) struct Attribution {
     retries: SignTest,
     /// Fresh calls of lanes that were rejected recently, against those of others. It finds keys over their quota.
     recovered: SignTest,
+    batches: BatchTest,
     /// The calls of lanes whose latest result was no rejection.
     fresh_calls: f64,
     decayed_at: Timestamp,
@@ -48,6 +52,11 @@ impl Attribution {
 
     pub(super) fn take_new_evidence(&mut self) -> bool {
         std::mem::take(&mut self.has_new_evidence)
+    }
+
+    /// Returns the call that the test of batches wants now: a batch, or a single record as its control.
+    pub(super) fn due_batch_test(&self, now: Timestamp) -> Option<Side> {
+        self.batches.due_side(now)
     }
 
     /// Returns true if a first retry should start before the next fresh call.
@@ -77,6 +86,7 @@ impl Attribution {
                 self.retries.record_start(lane, Side::Tested, now);
             }
             Some(_) => {}
+            None if self.due_batch_test(now).is_some() => self.batches.record_start(lane, now),
             None => {
                 if self.wants_control(has_retry, now) {
                     self.retries.record_start(lane, Side::Control, now);
@@ -98,15 +108,25 @@ impl Attribution {
         now: Timestamp,
     ) -> Cause {
         for test in [&mut self.retries, &mut self.recovered] {
-            if test.record_result(of.lane, of.result) {
+            let was_significant = test.is_significant();
+            test.record_result(of.lane, of.result);
+            if test.is_significant() && !was_significant {
                 (self.has_new_evidence, self.allowance) = (true, MAX_ALLOWANCE);
             }
         }
         let is_rejection = of.result.is_rejection();
+        let is_beyond_limit = self.batches.has_call(of.lane);
+        self.has_new_evidence |= self.batches.record_result(of.lane, of.result, now);
+        let is_rejected_batch = is_rejection && of.batch_size.is_some();
+        if is_rejected_batch && of.is_calls {
+            self.batches.record_rejected_batch(now);
+        }
         if !is_rejection && of.result != CallResult::Success {
             return Cause::Unknown;
         }
         let cause = match history.rejections {
+            _ if is_beyond_limit => Cause::Unknown,
+            _ if is_rejected_batch && self.batches.is_significant() => Cause::Unknown,
             0 if of.is_calls => self.cause_of_fresh(is_rejection, history, now),
             1.. if is_rejection => self.cause_of_repeated(of, history),
             _ => Cause::Unknown,
@@ -119,7 +139,9 @@ impl Attribution {
     fn cause_of_repeated(&self, of: LaneResult, history: History) -> Cause {
         let successes = self.totals.successes - history.totals.successes;
         let rejections = self.totals.rejections - history.totals.rejections;
-        let depends_on_keys = self.retries.is_significant() || self.recovered.is_significant();
+        let depends_on_keys = self.retries.is_significant()
+            || self.recovered.is_significant()
+            || self.batches.is_significant();
         let is_batch = of.batch_size.is_some();
         match successes > SUCCESSES_PER_REJECTION * rejections {
             true if is_batch => Cause::Unknown,
@@ -142,6 +164,7 @@ impl Attribution {
             (self.fresh_calls, self.decayed_at) = (self.fresh_calls / 2.0, now);
             self.retries.decay();
             self.recovered.decay();
+            self.batches.decay();
         }
         let own = self
             .retries

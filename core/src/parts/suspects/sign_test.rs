@@ -21,6 +21,18 @@ pub(super) enum Side {
     Control,
 }
 
+/// How the tested call of a pair has fared against its control.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PairResult {
+    /// Only the tested call was rejected.
+    Worse,
+    /// Only the control was rejected.
+    Better,
+    BothRejected,
+    /// Both have succeeded, or one has failed.
+    Other,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct SignTest {
     /// The calls of the class, paired or not.
@@ -51,6 +63,10 @@ impl SignTest {
         self.were_both_rejected
     }
 
+    pub(super) fn has_call(&self, lane: LaneId) -> bool {
+        self.in_flight.contains_key(&lane)
+    }
+
     /// Returns the side of a call that waits for its partner.
     pub(super) fn open_side(&self, now: Timestamp) -> Option<Side> {
         let (_, side, started_at) = self.open?;
@@ -70,50 +86,57 @@ impl SignTest {
     /// Adds a call to the open pair, or begins a new pair with it.
     pub(super) fn record_start(&mut self, lane: LaneId, side: Side, now: Timestamp) {
         let completes_pair = self.open_side(now).is_some_and(|open| open != side);
-        let open = self.open.take();
-        if !completes_pair {
-            if let Some((unpaired, ..)) = open {
-                if self.first_results.remove(&self.pairs).is_none() {
-                    self.in_flight.remove(&unpaired);
-                }
-            }
+        if completes_pair {
+            self.open = None;
+        } else {
+            self.drop_open_pair();
             self.pairs += 1;
             self.open = Some((lane, side, now));
         }
         self.in_flight.insert(lane, (self.pairs, side));
     }
 
-    /// Records a call's result. Returns true if the difference has become significant.
-    pub(super) fn record_result(&mut self, lane: LaneId, result: CallResult) -> bool {
-        let Some((pair, side)) = self.in_flight.remove(&lane) else {
-            return false;
-        };
+    /// Forgets a call that waits for its partner.
+    pub(super) fn drop_open_pair(&mut self) {
+        if let Some((unpaired, ..)) = self.open.take() {
+            if self.first_results.remove(&self.pairs).is_none() {
+                self.in_flight.remove(&unpaired);
+            }
+        }
+    }
+
+    /// Records a call's result. Returns that of its pair, if both calls have now ended.
+    pub(super) fn record_result(&mut self, lane: LaneId, result: CallResult) -> Option<PairResult> {
+        let (pair, side) = self.in_flight.remove(&lane)?;
         let Some(other) = self.first_results.remove(&pair) else {
             self.first_results.insert(pair, result);
-            return false;
+            return None;
         };
         let (tested, control) = match side {
             Side::Tested => (result, other),
             Side::Control => (other, result),
         };
-        self.were_both_rejected = tested.is_rejection() && control.is_rejection();
-        match (tested, control) {
-            (CallResult::Rejection(_), CallResult::Success) => self.worse += 1.0,
-            (CallResult::Success, CallResult::Rejection(_)) => self.better += 1.0,
-            (CallResult::Success, CallResult::Success) => self.neither += 1.0,
-            _ => {}
-        }
-        self.update_significance()
+        let result = match (tested, control) {
+            (CallResult::Rejection(_), CallResult::Success) => PairResult::Worse,
+            (CallResult::Success, CallResult::Rejection(_)) => PairResult::Better,
+            (CallResult::Rejection(_), CallResult::Rejection(_)) => PairResult::BothRejected,
+            _ => PairResult::Other,
+        };
+        self.were_both_rejected = result == PairResult::BothRejected;
+        self.worse += f64::from(result == PairResult::Worse);
+        self.better += f64::from(result == PairResult::Better);
+        self.neither += f64::from((tested, control) == (CallResult::Success, CallResult::Success));
+        self.update_significance();
+        Some(result)
     }
 
-    fn update_significance(&mut self) -> bool {
+    fn update_significance(&mut self) {
         let deviations = match self.is_significant {
             true => SIGNIFICANCE.1,
             false => SIGNIFICANCE.0,
         };
-        let is_significant =
+        self.is_significant =
             self.worse - self.better > deviations * (self.worse + self.better).sqrt();
-        !std::mem::replace(&mut self.is_significant, is_significant) && is_significant
     }
 
     /// Counts a call of the class.

@@ -24,11 +24,11 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         now: Timestamp,
     ) -> Option<Batch<P>> {
         self.route(route).batch_waits_for_capacity = false;
-        let first = self
-            .may_start_call(route)
-            .then(|| self.picker.peek_lane(route, now));
+        let may_start = self.may_start_call(route)
+            || (self.route(route).wants_batch_test(now) && self.outputs.have_capacity());
+        let first = may_start.then(|| self.picker.peek_lane(route, now));
         let Some(first) = first.flatten() else {
-            match self.may_start_call(route) {
+            match may_start {
                 true => self.route(route).batch_due = None,
                 // With an open circuit breaker or no output capacity, the batch waits for an event, not a deadline.
                 false => self.route(route).batch_waits_for_capacity = true,
@@ -36,7 +36,8 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             return None;
         };
         let is_released = self.picker.is_released(route, first);
-        if !is_draining && !is_released && !self.is_batch_ready(route, batch, now) {
+        let is_test = self.route(route).wants_batch_test(now);
+        if !is_draining && !is_released && !is_test && !self.is_batch_ready(route, batch, now) {
             return None;
         }
         let state = &mut self.picker.routes[route.index()];
