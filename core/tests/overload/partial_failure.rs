@@ -237,7 +237,7 @@ fn true_overload_is_not_taken_for_bad_keys() {
     let mut scenes = Scenes::default();
     for (server, has_retry_after, min_capacity, max_rejections) in [
         (Server::Rejects(10), false, 0.9, 5.0),
-        (Server::Rejects(50), false, 0.9, 5.0),
+        (Server::Rejects(50), false, 0.945, 5.0),
         (Server::Rejects(50), true, 0.9, 5.0),
         (Server::FixedWindow(50), true, 0.9, 5.0),
         (Server::FixedWindow(50), false, 0.9, 25.0),
@@ -390,6 +390,22 @@ fn recovery_is_no_slower() {
             model.join(workers, Off).run_until(10).trouble = Some(trouble);
             model.run_until(200).trouble = None;
             [catch_up_time(model.run_until(320), 200)]
+        });
+    }
+    scenes.assert_met();
+}
+
+#[test]
+fn late_members_gain_a_share() {
+    let mut scenes = Scenes::default();
+    for (places, members) in [(10, 2), (50, 2), (50, 4)] {
+        let scene = format!("F: {members} members join in turn, {places} places");
+        let targets = [at_least("smallest share", 0.1), at_least("capacity", 0.9)];
+        scenes.play(&scene, targets, |seed| {
+            let mut model = Model::seeded(Server::Rejects(places), 200, seed);
+            (1..=members).for_each(|member| _ = model.join(400, Off).run_until(5 * member));
+            let share = model.run_until(90).smallest_share(40..90);
+            [share, of_capacity(&model, 40..90)[0]]
         });
     }
     scenes.assert_met();

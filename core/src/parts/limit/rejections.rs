@@ -35,9 +35,9 @@ const MIN_REJECTIONS: u32 = 3;
 /// The limit after a round with rejections, as a fraction of the accepted concurrency.
 const HEADROOM: f64 = 0.95;
 
-/// From this accepted concurrency on, a decrease frees whole places for other members: the limit falls to this fraction
-/// of it, and by at least this many calls. It costs a single member about 3 % of the capacity.
-const FAIR_DECREASE: (f64, f64, f64) = (3.0, 0.9, 0.6);
+/// From this accepted concurrency on, a decrease frees whole places for other members: the limit falls by at least this
+/// many calls, and every second time to this fraction. Each time, it would cost a single member 5 % of the capacity.
+const FAIR_DECREASE: (f64, f64, f64) = (3.0, 0.6, 0.88);
 
 /// With pauses this long and no sign of a rate limit, one success leads to a whole call, which can keep its place.
 const STARVED_PAUSE: Duration = Duration::from_millis(500);
@@ -145,6 +145,8 @@ pub(super) struct RejectionLimit {
     held: u32,
     next_start: Timestamp,
     now: Timestamp,
+    /// True if the latest decrease was to the fraction of [`FAIR_DECREASE`].
+    has_given_way: bool,
     best: BestRound,
     /// When all undos are available again.
     undos_full_at: Timestamp,
@@ -173,6 +175,7 @@ impl RejectionLimit {
             held: 0,
             next_start: now,
             now,
+            has_given_way: false,
             best: BestRound::default(),
             undos_full_at: now,
         }
@@ -393,7 +396,13 @@ impl RejectionLimit {
         (self.limit, self.growth_rounds) = match accepted > 0.0 {
             true if self.held > 0 && calls == 0 => (accepted, ROUGH_ESTIMATE_ROUNDS),
             true if accepted >= FAIR_DECREASE.0 && self.window().is_zero() => {
-                let (_, fraction, calls) = FAIR_DECREASE;
+                let (_, calls, fraction) = FAIR_DECREASE;
+                self.has_given_way = !self.has_given_way;
+                let fraction = if self.has_given_way {
+                    fraction
+                } else {
+                    HEADROOM
+                };
                 ((fraction * accepted).min(accepted - calls), 0)
             }
             true => (HEADROOM * accepted, 0),
