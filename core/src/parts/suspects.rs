@@ -191,10 +191,10 @@ impl Suspects {
         }
     }
 
-    /// Records the start of a call, for the lane whose result will stand for it.
-    pub(crate) fn record_start(&mut self, lane: LaneId, now: Timestamp) {
+    /// Records the start of a call, for the lane whose result will stand for it. `list` is where it has waited.
+    pub(crate) fn record_start(&mut self, lane: LaneId, list: Option<WaitList>, now: Timestamp) {
         let history = self.history(lane);
-        self.bulkhead.record_start(lane, history.wait_list(), now);
+        self.bulkhead.record_start(lane, list, now);
         let has_retry = !self.list(WaitList::Retry).is_empty();
         self.attribution.record_start(lane, history, has_retry, now);
     }

@@ -90,7 +90,9 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             let lane = self.picker.lanes.get(task.at.lane);
             // Later records of the lane run only if the first succeeds.
             if lane.in_flight == 1 {
-                state.suspects.record_start(lane.id, now);
+                state
+                    .suspects
+                    .record_start(lane.id, state.wait_list(lane.id), now);
             }
         }
     }

@@ -61,7 +61,9 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         state.record_start(&tasks);
         if let Some(last) = tasks.last().filter(|_| state.suspects.is_active()) {
             let lane = self.picker.lanes.get(last.at.lane);
-            state.suspects.record_start(lane.id, now);
+            state
+                .suspects
+                .record_start(lane.id, state.wait_list(lane.id), now);
         }
         match worker {
             Some(worker) => {
