@@ -52,7 +52,11 @@ impl RouteQueue {
     pub(crate) fn release(&mut self, slot: PartitionSlot, index: LaneIndex) {
         let position = self.slots.iter().position(|queued| *queued == slot);
         self.released = Some((index, position.unwrap_or(self.len())));
-        position.map(|position| self.slots.remove(position));
+        self.move_to_head(slot);
+    }
+
+    fn move_to_head(&mut self, slot: PartitionSlot) {
+        self.slots.retain(|queued| *queued != slot);
         self.slots.push_front(slot);
     }
 
@@ -99,7 +103,6 @@ impl RouteQueue {
         if let Some(index) = ready.remove(lane.position) {
             ready.push_front(index);
         }
-        self.slots.retain(|queued| *queued != lane.slot);
-        self.slots.push_front(lane.slot);
+        self.move_to_head(lane.slot);
     }
 }

@@ -24,21 +24,26 @@ impl<P> Picker<'_, P> {
     pub(super) fn release_if_due(&mut self, route: RouteId, now: Timestamp) {
         loop {
             let front = self.queue().front(route);
-            let state = &mut self.routes[route.index()];
-            if front.is_some_and(|(_, index)| state.queue.is_released(index)) {
+            let queue = &self.routes[route.index()].queue;
+            if front.is_some_and(|(_, index)| queue.is_released(index))
+                || !self.release_next(route, front.is_some(), now)
+            {
                 return;
             }
-            let id_of = |index| self.lanes.get(index).id;
-            let Some(list) = state.suspects.next_list(id_of, front.is_some(), now) else {
-                return;
-            };
-            self.queue().release(route, list);
         }
+    }
+
+    /// Releases the first lane of the wait list whose turn it is. Returns false if it is the ready queue's turn.
+    fn release_next(&mut self, route: RouteId, others_are_ready: bool, now: Timestamp) -> bool {
+        let id_of = |index| self.lanes.get(index).id;
+        let suspects = &mut self.routes[route.index()].suspects;
+        let list = suspects.next_list(id_of, others_are_ready, now);
+        list.is_some_and(|list| self.queue().release(route, list).is_some())
     }
 
     /// Lets a suspect rejoin its sequence, if it is its turn and the one before has started. Returns true if one did.
     pub(crate) fn release_to_sequence(&mut self, route: RouteId, now: Timestamp) -> bool {
-        let state = &mut self.routes[route.index()];
+        let state = &self.routes[route.index()];
         let is_pending = |index| {
             let lane = self.lanes.get(index);
             lane.state == LaneState::Ready
@@ -51,9 +56,7 @@ impl<P> Picker<'_, P> {
         // Lanes that a rate limit delays for a moment are in no queue, but must not lose each turn to a hanging call.
         let next_due = self.retries.next().min(self.limits.rate_limiter.next());
         let others_are_ready = !state.queue.is_empty() || next_due <= now.after(SLOW_FAILURE);
-        let id_of = |index| self.lanes.get(index).id;
-        let list = state.suspects.next_list(id_of, others_are_ready, now);
-        list.is_some_and(|list| self.queue().release(route, list).is_some())
+        self.release_next(route, others_are_ready, now)
     }
 
     /// Returns true if a batch that begins with this lane must not wait for more: it is a retry or a suspect's.
