@@ -75,6 +75,9 @@ impl Progress {
 
     /// Returns true if the record at `offset` is complete. `key` is the record's key or, with
     /// [`KeySelector::Header`], its [ordering key](KeySelector::select).
+    ///
+    /// The key does not name a [tenant's lane](KeySelector::TenantLanes). With those, the result is that of
+    /// [`Progress::clipped`].
     pub fn is_complete(&self, offset: Offset, key: Option<&[u8]>) -> bool {
         self.map.is_complete(offset) && self.deferring(offset, key).is_none()
     }
@@ -82,12 +85,24 @@ impl Progress {
     /// Returns the key offset that keeps the record at `offset` incomplete, if there is one. `key` is as for
     /// [`Progress::is_complete`].
     pub fn deferring(&self, offset: Offset, key: Option<&[u8]>) -> Option<&KeyOffset> {
-        let reached = &self.keys[..self.keys.partition_point(|key| key.offset <= offset)];
-        if reached.is_empty() {
-            return None;
+        let lowest = self.keys.first().filter(|key| key.offset <= offset)?;
+        match self.selector.has_tenants() {
+            true => Some(lowest),
+            false => self.deferring_record(offset, key, |_| None),
         }
-        let hash = KeySelector::hash(self.selector.select(key, |_| None)?);
-        reached.iter().find(|key| key.hash == hash)
+    }
+
+    /// Like [`Progress::deferring`], and exact with every selector. `key` and `header` are as for [`KeySelector::select`].
+    #[doc(hidden)]
+    pub fn deferring_record<'r>(
+        &self,
+        offset: Offset,
+        key: Option<&'r [u8]>,
+        header: impl FnOnce(&str) -> Option<&'r [u8]>,
+    ) -> Option<&KeyOffset> {
+        let hash = self.selector.hash_of_record(offset, key, header)?;
+        let mut reached = self.keys.iter().take_while(|key| key.offset <= offset);
+        reached.find(|key| key.hash == hash)
     }
 
     /// Returns the map up to the lowest key offset. It begins at the committed offset, and completes no record that

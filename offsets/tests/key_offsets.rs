@@ -29,6 +29,11 @@ fn by_key(map: HoleMap, keys: &[KeyOffset]) -> Progress {
     Progress::new(map, KeySelector::Key, keys.to_vec())
 }
 
+fn tenant_lanes(tenant: KeySelector, lanes: u16) -> KeySelector {
+    let tenant = tenant.into();
+    KeySelector::TenantLanes { tenant, lanes }
+}
+
 fn read(committed: Offset, bytes: &[u8]) -> Result<Progress, DecodeError> {
     decode_progress(Alphabet::Dense, None, committed, bytes, WINDOW).map(|(progress, _)| progress)
 }
@@ -55,6 +60,9 @@ fn random_progress(random: &mut Random) -> Progress {
         KeySelector::Key,
         KeySelector::Header("tenant".into()),
         KeySelector::KeyPrefix("::".into()),
+        tenant_lanes(KeySelector::Key, 1),
+        tenant_lanes(KeySelector::Header("tenant".into()), 16),
+        tenant_lanes(KeySelector::KeyPrefix("/".into()), u16::MAX),
     ];
     Progress::new(map, random.pick(&selectors).clone(), keys)
 }
@@ -77,6 +85,11 @@ fn frozen_vectors() {
             with(KeySelector::KeyPrefix(":".into())),
             None,
             "d043fe753f02013a020200e6c632b61e964e1fea03032d06800538d394c2ea03c08b711ecc0c02f4",
+        ),
+        (
+            with(tenant_lanes(KeySelector::KeyPrefix(":".into()), 16)),
+            None,
+            "d0ec4596a50302013a10020200e6c632b61e964e1fea03032d06800538d394c2ea03c08b711ecc0c02f4",
         ),
     ] {
         assert_eq!(
@@ -130,6 +143,54 @@ fn selectors_fall_back_to_the_key() {
 }
 
 #[test]
+fn tenant_lane_hashes_are_frozen() {
+    let by_header = tenant_lanes(KeySelector::Header("tenant".into()), 16);
+    let by_prefix = tenant_lanes(KeySelector::KeyPrefix("/".into()), 16);
+    let hash = |selector: &KeySelector, key: Option<&str>, tenant: Option<&str>| {
+        let tenant = tenant.map(str::as_bytes);
+        selector.hash_of_record(offset(35), key.map(str::as_bytes), |_| tenant)
+    };
+    // XXH3-64 of `a` is e6c632b61e964e1f, and of the empty string 2d06800538d394c2.
+    assert_eq!(
+        hash(&by_header, Some(""), Some("a")),
+        Some(0xe6c6_32b6_1e96_0002)
+    );
+    assert_eq!(
+        hash(&by_header, Some("a"), Some("")),
+        Some(0x2d06_8005_38d3_000f)
+    );
+    assert_eq!(
+        hash(&by_header, None, Some("a")),
+        Some(0xe6c6_32b6_1e96_0003)
+    );
+    assert_eq!(
+        hash(&by_header, Some("a"), None),
+        Some(0xe6c6_32b6_1e96_4e1f)
+    );
+    assert_eq!(hash(&by_header, None, None), None);
+    assert_eq!(
+        hash(&by_prefix, Some("a"), None),
+        Some(0xe6c6_32b6_1e96_000f)
+    );
+    assert_eq!(hash(&by_prefix, None, Some("a")), None);
+}
+
+#[test]
+fn tenant_lanes_need_the_whole_record() {
+    let lane = KeyOffset {
+        hash: 0xe6c6_32b6_1e96_0002,
+        ..key("", 102)
+    };
+    let selector = tenant_lanes(KeySelector::Header("tenant".into()), 16);
+    let progress = Progress::new(HoleMap::caught_up(offset(110)), selector, vec![lane]);
+    for (at, tenant, is_deferred) in [(101, "a", false), (102, "a", true), (102, "b", false)] {
+        let found = progress.deferring_record(offset(at), Some(b""), |_| Some(tenant.as_bytes()));
+        assert_eq!(found.is_some(), is_deferred);
+        assert_eq!(progress.is_complete(offset(at), Some(b"")), at < 102);
+    }
+}
+
+#[test]
 fn derived_progress_loses_no_record() {
     let mut random = Random::new(1);
     for _ in 0..500 {
@@ -151,7 +212,10 @@ fn derived_progress_loses_no_record() {
         let more = progress.with_complete(completed);
         for (at, name) in (95..215).flat_map(|at| [b"0", b"3", b"9"].map(|name| (offset(at), name)))
         {
-            let is_in = |progress: &Progress| progress.is_complete(at, Some(name));
+            let is_in = |progress: &Progress| {
+                let deferring = progress.deferring_record(at, Some(name), |_| None);
+                progress.map().is_complete(at) && deferring.is_none()
+            };
             let was = is_in(&progress);
             assert!(was || !keyless.map.is_complete(at));
             assert_eq!(is_in(&below), was || at.get() < cut);
@@ -192,7 +256,13 @@ fn invalid_bodies_are_rejected() {
     assert!(read_body(&format!("00 05 02 00{a}01 00{b}01")).is_ok());
     for (body, error) in [
         ("00 05 00".to_owned(), "not_canonical"),
-        (format!("03 05 01 00{a}01"), "unknown_selector"),
+        (format!("04 05 01 00{a}01"), "unknown_selector"),
+        (format!("03 04 10 05 01 00{a}01"), "unknown_selector"),
+        // Nested tenants, no lane, and too many.
+        (format!("03 03 00 10 10 05 01 00{a}01"), "not_canonical"),
+        ("03".repeat(100_000), "not_canonical"),
+        (format!("03 00 00 05 01 00{a}01"), "not_canonical"),
+        (format!("03 00 808004 05 01 00{a}01"), "not_canonical"),
         (format!("01 00 05 01 00{a}01"), "not_canonical"),
         (format!("01 01ff 05 01 00{a}01"), "not_canonical"),
         (format!("00 8500 01 00{a}01"), "not_canonical"),

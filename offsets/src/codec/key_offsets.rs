@@ -3,7 +3,7 @@
 //! ```text
 //!     D0 .. D2 | u32 checksum | selector | base - committed | n | n * ( gap | u64 hash | remaining ) | map
 //!
-//!     selector = 00  |  01 length name  |  02 length delimiter
+//!     selector = 00  |  01 length name  |  02 length delimiter  |  03 selector lanes
 //! ```
 //!
 //! The checksum is that of the compact encoding. Numbers without a width are shortest LEB128 varints. A gap counts from
@@ -19,6 +19,7 @@ use crate::selector::KeySelector;
 const BY_KEY: u8 = 0;
 const BY_HEADER: u8 = 1;
 const BY_KEY_PREFIX: u8 = 2;
+const BY_TENANT_LANES: u8 = 3;
 
 const INVALID: DecodeError = DecodeError::NotCanonical(NotCanonical::KeyOffsets);
 
@@ -60,8 +61,12 @@ fn write_selector(body: &mut Vec<u8>, selector: &KeySelector) {
         KeySelector::Key => BY_KEY,
         KeySelector::Header(_) => BY_HEADER,
         KeySelector::KeyPrefix(_) => BY_KEY_PREFIX,
+        KeySelector::TenantLanes { .. } => BY_TENANT_LANES,
     });
-    if let Some(argument) = selector.argument() {
+    if let KeySelector::TenantLanes { tenant, lanes } = selector {
+        write_selector(body, tenant);
+        write_varint(body, u64::from(*lanes));
+    } else if let Some(argument) = selector.argument() {
         write_varint(body, argument.len() as u64);
         body.extend_from_slice(argument.as_bytes());
     }
@@ -157,6 +162,7 @@ impl<'b> Cursor<'b> {
             BY_KEY => return Ok(KeySelector::Key),
             BY_HEADER => KeySelector::Header,
             BY_KEY_PREFIX => KeySelector::KeyPrefix,
+            BY_TENANT_LANES => return self.tenant_lanes(),
             selector => return Err(DecodeError::UnknownSelector { selector }),
         };
         let length = usize::try_from(self.varint()?).unwrap_or(usize::MAX);
@@ -164,5 +170,17 @@ impl<'b> Cursor<'b> {
         Some(with_argument(argument.into()))
             .filter(KeySelector::is_valid)
             .ok_or(INVALID)
+    }
+
+    fn tenant_lanes(&mut self) -> Result<KeySelector, DecodeError> {
+        // Checked first, since it bounds the recursion.
+        if self.body.get(self.at) == Some(&BY_TENANT_LANES) {
+            return Err(INVALID);
+        }
+        let tenant = self.selector()?.into();
+        match u16::try_from(self.varint()?) {
+            Ok(lanes @ 1..) => Ok(KeySelector::TenantLanes { tenant, lanes }),
+            _ => Err(INVALID),
+        }
     }
 }
