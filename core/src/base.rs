@@ -10,6 +10,7 @@ pub(crate) mod overload;
 mod retry;
 mod rider;
 mod status;
+mod tenants;
 mod work;
 mod writes;
 
@@ -23,5 +24,6 @@ pub use self::overload::*;
 pub use self::retry::*;
 pub use self::rider::*;
 pub use self::status::*;
+pub use self::tenants::*;
 pub use self::work::*;
 pub use self::writes::*;

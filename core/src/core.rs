@@ -23,6 +23,7 @@ mod invariants;
 mod overload;
 mod scheduling;
 mod status;
+mod tenants;
 mod transactions;
 mod writes;
 
@@ -66,6 +67,7 @@ use crate::steps::picker::Picker;
 use crate::steps::queue::LaneQueue;
 use crate::steps::reports::ReportHandler;
 use crate::steps::staging::StagingHandler;
+use crate::steps::tenants::TenantHandler;
 use crate::steps::writes::WriteHandler;
 
 /// The state of one member: its partitions, their lanes and its routes.
@@ -300,6 +302,14 @@ impl<P, G> Core<P, G> {
 
     fn report_handler(&mut self, route: RouteId, now: Timestamp) -> ReportHandler<'_, P> {
         ReportHandler {
+            route: &mut self.routes[route.index()],
+            lanes: &self.lanes,
+            now,
+        }
+    }
+
+    fn tenant_handler(&mut self, route: RouteId, now: Timestamp) -> TenantHandler<'_, P> {
+        TenantHandler {
             route: &mut self.routes[route.index()],
             lanes: &self.lanes,
             now,

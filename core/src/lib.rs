@@ -28,6 +28,7 @@
 //! | plan | the offsets, hole maps and riders of one commit |
 //! | staged | finished, and waiting for its transaction |
 //! | deferred key | a key whose backlog stays in the log, with its own committed offset |
+//! | tenant | a failure domain whose keys share a fixed number of lanes |
 //! | cause | with causal delivery, a record that another record must wait for |
 
 mod base;
@@ -49,7 +50,9 @@ pub use base::{
     TaskRef, Timestamp, Transaction, Verdict, Work, WorkerIndex,
 };
 #[doc(hidden)]
-pub use base::{Mutant, OverloadHooks, OverloadPolicy, Pushback, mutated};
+pub use base::{
+    Mutant, OverloadHooks, OverloadPolicy, Pushback, TenantFn, TenantHealth, TenantStatus, mutated,
+};
 pub use core::Core;
 #[doc(hidden)]
 pub use core::{KeyIsolation, OverloadControl, check_invariants};
@@ -62,6 +65,8 @@ pub use parts::ordering::{LaneNames, Ordering};
 pub use parts::rate_limit::{Pace, Turn, Whose};
 pub use parts::stats::histogram::Durations;
 pub use parts::stats::{AttemptError, ErrorKind, Lens, Tally};
+#[doc(hidden)]
+pub use parts::tenants::MAX_TENANTS_IN_TROUBLE;
 pub use shared::leases::{Leases, MAX_SLOTS};
 #[doc(hidden)]
 pub use shared::ready_queue::{Next, Prefetch, QueueWorker, ReadyQueue, Staffing, TimedResult};

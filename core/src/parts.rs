@@ -22,4 +22,5 @@ pub(crate) mod start_limit;
 pub(crate) mod stats;
 pub(crate) mod suspects;
 pub(crate) mod task_vectors;
+pub(crate) mod tenants;
 pub(crate) mod timers;

@@ -21,4 +21,6 @@ pub(crate) mod queue;
 pub(crate) mod reports;
 pub(crate) mod staging;
 pub(crate) mod status;
+pub(crate) mod tenant_snapshot;
+pub(crate) mod tenants;
 pub(crate) mod writes;

@@ -246,6 +246,8 @@ mutants! {
         RevokedSuspectsStay,
         /// Suspects take no turns with the ready queue.
         SuspectsGoFirst,
+        /// A tenant whose circuit breaker is open gets no probe.
+        TenantNeverProbed,
     }
     /// The mutants of the causal layer, which have an effect only in a member with causal delivery.
     CAUSAL {

@@ -147,6 +147,9 @@ pub struct RouteStatus {
     /// The number of suspect lanes that wait for the bulkhead.
     #[doc(hidden)]
     pub suspects: usize,
+    /// The number of tenants for which state is kept, if the route has tenants.
+    #[doc(hidden)]
+    pub tenants_in_trouble: Option<usize>,
 }
 
 // The limit is never NaN.

@@ -143,11 +143,12 @@ impl<P, G: Gate<P>> Core<P, G> {
     fn has_backlog(&self, slot: PartitionSlot) -> bool {
         let partition = &self.partitions[slot.index()];
         let begins = || {
-            // Latest-wins, and batches with several records per lane, need those records in the lanes.
+            // Latest-wins, tenants, and batches with several records per lane need those records in the lanes.
             let route = &self.routes[partition.route.index()];
             partition.buffered.records() > backlog_threshold(&self.config.buffers)
                 && !route.config.batch.is_some_and(|batch| batch.same_lane)
                 && !route.shedding.policy().latest_wins
+                && route.tenants.is_none()
         };
         !partition.backlog.is_empty()
             || self.routes[partition.route.index()].is_sequential()

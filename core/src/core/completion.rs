@@ -72,6 +72,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             finished: &finished,
             busy,
         };
+        if self.routes[route.index()].tenants.is_some() {
+            self.update_tenants(route, &results, now);
+        }
         let wall_millis = self.stats.wall().millis(now);
         self.report_handler(route, now)
             .record_report(&results, wall_millis);
@@ -138,6 +141,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             if let Some(circuit) = &mut self.routes[route.index()].circuit {
                 circuit.not_started(&at);
             }
+            self.tenant_handler(route, now).record_taken_back(&at);
             let result = Finished {
                 at,
                 verdict: Verdict::Returned { payload },
@@ -286,6 +290,9 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.rerun(at, payload, now);
             }
             Verdict::Failed { payload, after } => {
+                let route = &self.routes[self.partitions[at.slot.index()].route.index()];
+                let uncounted =
+                    uncounted || route.ignores_tenants_failure(self.lanes.get(at.lane), now);
                 self.failure_handler()
                     .count_failed(&at, &payload, uncounted, now);
                 match uncounted {

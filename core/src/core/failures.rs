@@ -157,7 +157,8 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// time until the route's limit allows more.
     pub(super) fn dead_letter_delay(&mut self, at: &TaskRef, now: Timestamp) -> Option<Duration> {
         let route = self.partitions[at.slot.index()].route;
-        let (delay, on_breaker_opened) = self.breakers().request_dead_letter(route, now);
+        let tenant = self.lanes.get(at.lane).tenant;
+        let (delay, on_breaker_opened) = self.breakers().request_dead_letter(route, tenant, now);
         if let Some(state) = on_breaker_opened {
             self.on_breaker_opened(route, state, now);
         }
@@ -221,6 +222,8 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.after_results(route, now);
                 count += 1;
             }
+            let tenants = self.routes[route.index()].tenants.as_mut();
+            count += tenants.map_or(0, |tenants| tenants.expedite_probes(now));
         }
         count
     }

@@ -66,6 +66,10 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
         );
     }
     check_suspects(core);
+    for tenants in core.routes.iter().flat_map(|route| &route.tenants) {
+        let tripped = tenants.states().filter(|state| state.is_tripped());
+        assert_eq!(tenants.tripped(), tripped.count(), "tenants' open breakers");
+    }
     for (route, at_workers) in core.routes.iter().zip(&by_route) {
         let counted = match route.is_pinned() {
             true => route.workers().map(|(_, its)| its.record_count()).sum(),

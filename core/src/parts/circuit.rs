@@ -42,7 +42,7 @@ use self::dead_letter_limits::{DeadLetterLimiter, DeadLetterStreak};
 use self::detector::{Attempt, FailureKind, OutageDetector, SuccessCounters};
 use self::sampler::{ProbeCandidates, ProbeSampler};
 use crate::base::{
-    CircuitPolicy, CircuitState, Epoch, Mutant, PartitionSlot, Task, TaskRef, Timestamp, mutated,
+    CircuitPolicy, CircuitState, Epoch, Mutant, PartitionSlot, TaskRef, Timestamp, mutated,
 };
 
 /// The min time for which the breaker stays open.
@@ -150,6 +150,35 @@ impl Circuit {
             early_probes: Some(EarlyProbes::IDLE),
             ..Self::new(CircuitPolicy::default())
         }
+    }
+
+    /// Returns a tenant's breaker, with the policy and the dead-letter limits of its route's. Its owner decides when
+    /// failures open it.
+    pub(crate) fn for_tenant(route: Option<&Self>) -> Self {
+        Self {
+            opens_on_failures: false,
+            dead_letter_limiter: route.and_then(|its| Some(its.dead_letter_limiter?.unused())),
+            dead_letter_streak: route.and_then(|its| Some(its.dead_letter_streak?.unused())),
+            ..Self::new(route.map(|its| its.policy).unwrap_or_default())
+        }
+    }
+
+    pub(crate) fn policy(&self) -> &CircuitPolicy {
+        &self.policy
+    }
+
+    pub(crate) fn limits_dead_letters(&self) -> bool {
+        self.dead_letter_limiter.is_some() || self.dead_letter_streak.is_some()
+    }
+
+    pub(crate) fn is_in_dead_letter_period(&self, now: Timestamp) -> bool {
+        self.dead_letter_limiter
+            .is_some_and(|limiter| !limiter.remaining(now).is_zero())
+    }
+
+    pub(crate) fn has_dead_letter_streak(&self) -> bool {
+        self.dead_letter_streak
+            .is_some_and(|streak| streak.is_ongoing(self.successes))
     }
 
     pub(crate) fn enable_early_probes(&mut self) {
@@ -288,7 +317,7 @@ impl Circuit {
     }
 
     /// Counts a call that begins with these records.
-    pub(crate) fn record_start<P>(&mut self, tasks: &[Task<P>]) {
+    pub(crate) fn record_start<'t>(&mut self, records: impl IntoIterator<Item = &'t TaskRef>) {
         if let State::HalfOpen {
             remaining_probes,
             is_probe_chosen,
@@ -298,7 +327,7 @@ impl Circuit {
             *remaining_probes = remaining_probes.saturating_sub(1);
             *is_probe_chosen = false;
             self.probes_in_flight
-                .extend(tasks.iter().map(|task| probe_key(&task.at)));
+                .extend(records.into_iter().map(probe_key));
         }
     }
 
@@ -342,9 +371,16 @@ impl Circuit {
 
     fn trip_on_dead_letters(&mut self, now: Timestamp) {
         self.over_dead_letter_limit = true;
-        if self.is_closed() {
+        self.trip_if_closed(now);
+    }
+
+    /// Opens the breaker. Returns false if it was not closed.
+    pub(crate) fn trip_if_closed(&mut self, now: Timestamp) -> bool {
+        let was_closed = self.is_closed();
+        if was_closed {
             self.trip(now);
         }
+        was_closed
     }
 
     /// Makes the next scheduled probe due now. Returns false if the breaker is closed.

@@ -24,6 +24,9 @@ const MAX_STORED_REMAINING: u64 = (1 << 28) - 1;
 /// The max bytes before the first key offset, without the selector's argument.
 const HEADER_BYTES: usize = 18;
 
+/// The max bytes that a selector with tenants adds: its tag, and the number of lanes.
+const TENANT_SELECTOR_BYTES: usize = 4;
+
 /// When a partition's keys are deferred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum DeferralRule {
@@ -174,7 +177,11 @@ impl DeferredKeys {
     pub(crate) fn reserved_bytes_for(&self, keys: usize) -> usize {
         match keys {
             0 => 0,
-            _ => HEADER_BYTES + self.selector.argument().map_or(0, str::len) + keys * ENTRY_BYTES,
+            _ => {
+                let selector = self.selector.argument().map_or(0, str::len)
+                    + usize::from(self.selector.has_tenants()) * TENANT_SELECTOR_BYTES;
+                HEADER_BYTES + selector + keys * ENTRY_BYTES
+            }
         }
     }
 

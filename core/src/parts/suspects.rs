@@ -49,6 +49,20 @@ impl CallResult {
     }
 }
 
+/// What a rejection may be counted against. Evidence about its tenant rules out either.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RejectionScope {
+    pub(crate) route_limit: bool,
+    pub(crate) attempts: bool,
+}
+
+impl RejectionScope {
+    pub(crate) const ANY: Self = Self {
+        route_limit: true,
+        attempts: true,
+    };
+}
+
 /// A lane's part in a call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LaneResult {
@@ -60,6 +74,7 @@ pub(crate) struct LaneResult {
     pub(crate) has_retry_after: bool,
     /// True if this result stands for the call. In a batch that is the last one.
     pub(crate) is_calls: bool,
+    pub(crate) scope: RejectionScope,
 }
 
 /// Where a lane with a bad history waits instead of the ready queue.

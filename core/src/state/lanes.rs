@@ -22,6 +22,7 @@ use crate::base::{
 };
 use crate::parts::rate_limit::Whose;
 use crate::parts::suspects::WaitList;
+use crate::parts::tenants::TenantId;
 
 /// A record that waits in the core.
 #[derive(Debug)]
@@ -125,6 +126,8 @@ pub(crate) enum Blocker {
     Delay(Timestamp),
     /// It is expired or superseded, and is completed without a call.
     Shed(Shed),
+    /// Its tenant's circuit breaker is open, and it is not the probe. It is checked again at this time.
+    TenantOutage(Timestamp),
     /// The rate limiter delays it, and the others in this scope.
     RateLimit(Timestamp, Whose),
 }
@@ -136,6 +139,7 @@ impl Blocker {
             Self::Backoff(until)
             | Self::Postponed(until)
             | Self::Delay(until)
+            | Self::TenantOutage(until)
             | Self::RateLimit(until, _) => Some(until),
             _ => None,
         }
@@ -146,6 +150,8 @@ impl Blocker {
 pub(crate) struct Lane<P> {
     pub(crate) id: LaneId,
     pub(crate) slot: PartitionSlot,
+    /// Set when the lane is first queued, if its records have a tenant.
+    pub(crate) tenant: Option<TenantId>,
     pub(crate) state: LaneState,
     pub(crate) waiting: VecDeque<Waiting<P>>,
     pub(crate) returned: Vec<Waiting<P>>,
@@ -379,6 +385,7 @@ impl<P> LaneTable<P> {
                 self.lanes.push(Lane {
                     id,
                     slot,
+                    tenant: None,
                     state: LaneState::Unqueued,
                     waiting: VecDeque::new(),
                     returned: Vec::new(),
@@ -416,6 +423,7 @@ impl<P> LaneTable<P> {
         debug_assert!(lane.in_flight == 0 && lane.waiting.is_empty() && lane.returned.is_empty());
         lane.state = LaneState::Unqueued;
         (lane.flow, lane.retry) = (Flow::Open, Retry::Now);
+        lane.tenant = None;
         lane.pushbacks = None;
         if !lane.failures.is_empty() {
             lane.failures = Vec::new();

@@ -26,6 +26,7 @@ use crate::parts::limit::ConcurrencyLimit;
 use crate::parts::service_time::ServiceTime;
 use crate::parts::suspects::{Suspects, WaitList};
 use crate::parts::task_vectors::TaskVectors;
+use crate::parts::tenants::Tenants;
 
 #[derive(Debug)]
 pub(crate) struct Worker<P> {
@@ -84,6 +85,7 @@ pub(crate) struct Route<P> {
     pub(crate) circuit: Option<Circuit>,
     pub(crate) limit: ConcurrencyLimit,
     pub(crate) suspects: Suspects,
+    pub(crate) tenants: Option<Box<Tenants<P>>>,
     pub(crate) shedding: Shedding<P>,
     pub(crate) hooks: OverloadHooks<P>,
     workers: Vec<Worker<P>>,
@@ -119,6 +121,7 @@ impl<P> Route<P> {
             service: ServiceTime::unknown(),
             limit: ConcurrencyLimit::default(),
             suspects: Suspects::default(),
+            tenants: None,
             shedding: Shedding::new(OverloadPolicy::default()),
             hooks: OverloadHooks::default(),
             workers: (0..count).map(|_| Worker::new()).collect(),
@@ -162,7 +165,7 @@ impl<P> Route<P> {
     #[inline]
     pub(crate) fn record_start(&mut self, tasks: &[Task<P>]) {
         if let Some(circuit) = &mut self.circuit {
-            circuit.record_start(tasks);
+            circuit.record_start(tasks.iter().map(|task| &task.at));
         }
         self.limit.record_start();
     }
@@ -509,6 +512,20 @@ impl<P> Route<P> {
         self.is_breaker_tripped() && !mutated(Mutant::NothingForgiven)
     }
 
+    /// Returns true if the circuit breaker of this lane's tenant is not closed.
+    pub(crate) fn is_tenant_tripped(&self, lane: &Lane<P>) -> bool {
+        let tenants = self.tenants.as_ref();
+        tenants.is_some_and(|tenants| tenants.is_tripped(lane.tenant))
+    }
+
+    /// Returns true if a lane's failure does not count toward the retry limit, because of what happens to its tenant.
+    pub(crate) fn ignores_tenants_failure(&self, lane: &Lane<P>, now: Timestamp) -> bool {
+        self.tenants.as_ref().is_some_and(|tenants| {
+            tenants.is_tripped(lane.tenant)
+                || (self.config.circuit.is_some() && tenants.may_be_route_outage(now))
+        })
+    }
+
     /// Returns when a batch, a probe, a change of the limit or the end of a merge's wait is next due.
     pub(crate) fn deadline(&self) -> Timestamp {
         let batch = self.batch_due.filter(|_| !self.batch_waits_for_capacity);
@@ -540,6 +557,7 @@ impl<P> Route<P> {
                 .filter(|_| !self.is_breaker_tripped())
                 .or(breaker),
             suspects: self.suspects.waiting_suspects(),
+            tenants_in_trouble: self.tenants.as_ref().map(|its| its.states().len()),
             leaving: self.workers.iter().filter(is_leaving).count(),
         }
     }

@@ -93,6 +93,11 @@ pub(crate) fn blocker<P>(
             return Some(blocker);
         }
     }
+    if let Some(tenants) = &route.tenants {
+        if let Some(until) = tenants.blocked_until(lane.tenant, lane.id, now) {
+            return Some(Blocker::TenantOutage(until));
+        }
+    }
     // A permit is for this moment, so its record must be able to start.
     if !limits.rate_limiter.is_enabled() || !route.accepts_more() {
         return None;
@@ -111,11 +116,12 @@ pub(crate) fn blocker<P>(
     }
 }
 
-/// Returns true if each start is checked or counted: by the rate limiter, the circuit breaker or overload control.
+/// Returns true if each start is checked or counted: by the rate limiter, a circuit breaker or overload control.
 #[inline]
 pub(crate) fn is_metered<P>(route: &Route<P>, rate_limiter: &RateLimiter<P>) -> bool {
     rate_limiter.is_enabled()
         || route.is_breaker_tripped()
         || route.limit.is_in_force()
         || route.shedding.is_enabled()
+        || route.tenants.as_ref().is_some_and(|its| its.tripped() > 0)
 }

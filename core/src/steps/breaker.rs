@@ -4,31 +4,32 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::base::{
-    CircuitState, Command, Exhausted, Finished, LetterBound, Mutant, OverloadHooks, ResultKind,
-    RouteConfig, RouteId, TaskRef, Timestamp, mutated,
+    CircuitState, Command, Exhausted, Finished, LetterBound, Mutant, ResultKind, RouteConfig,
+    RouteId, TaskRef, Timestamp, mutated,
 };
 use crate::parts::circuit::dead_letter_limits::{DeadLetterLimiter, DeadLetterStreak};
 use crate::parts::circuit::detector::{Attempt, FailureKind};
 use crate::parts::circuit::{Circuit, FailureEffect};
+use crate::parts::tenants::TenantId;
 use crate::state::lanes::LaneTable;
 use crate::state::partition::Partition;
 use crate::state::route::Route;
 
 /// Converts a handler's result to an [`Attempt`] for the circuit breaker. `kind` classifies failures.
-fn attempt_of<P>(
+pub(super) fn attempt_of(
     config: &RouteConfig,
-    hooks: &OverloadHooks<P>,
-    result: &Finished<P>,
+    at: &TaskRef,
+    result: ResultKind,
     kind: impl FnOnce() -> FailureKind,
 ) -> Attempt {
-    let is_dead_letter = match hooks.classify(&result.verdict) {
+    let is_dead_letter = match result {
         ResultKind::Succeeded | ResultKind::Skipped => return Attempt::Succeeded,
         // After a pushback the dependency is up, but has not shown that it works.
         ResultKind::NotStarted | ResultKind::Pushback(..) => return Attempt::NotStarted,
         ResultKind::Failed => {
             return Attempt::Failed {
                 kind: kind(),
-                is_last: config.retry.is_last(result.at.attempt),
+                is_last: config.retry.is_last(at.attempt),
             };
         }
         ResultKind::GivenUp => config.retry.exhausted == Exhausted::DeadLetter,
@@ -77,16 +78,26 @@ impl<P> BreakerHandler<'_, P> {
             .dead_letter_streak = Some(DeadLetterStreak::new(max));
     }
 
-    /// Checks the route's dead-letter rate limit. Returns the delay until a dead letter is allowed (`None` if it is
-    /// allowed now), and the breaker's new state if this check has opened it.
+    /// Checks the dead-letter limits of this tenant, or else of the route. Returns the delay until a dead letter is allowed
+    /// (`None` if it is allowed now), and the new state of the route's breaker if this check has opened it.
     pub(crate) fn request_dead_letter(
         &mut self,
         route: RouteId,
+        tenant: Option<TenantId>,
         now: Timestamp,
     ) -> (Option<Duration>, Option<CircuitState>) {
-        let Some(circuit) = &mut self.routes[route.index()].circuit else {
+        let Route {
+            circuit, tenants, ..
+        } = &mut self.routes[route.index()];
+        let Some(circuit) = circuit.as_mut().filter(|its| its.limits_dead_letters()) else {
             return (None, None);
         };
+        if let Some((tenants, tenant)) = tenants.as_mut().zip(tenant) {
+            tenants.track(tenant, Some(circuit));
+            if let Some(delay) = tenants.update(tenant, |state| state.dead_letter_delay(now)) {
+                return (delay, None);
+            }
+        }
         let before = circuit.state();
         let delay = circuit.dead_letter_delay(now);
         let state = circuit.state();
@@ -117,14 +128,23 @@ impl<P> BreakerHandler<'_, P> {
         let previous = |at: &TaskRef| lanes.get(at.lane).successes_at_failure(at.offset);
         circuit.successes.add(done, false);
         for result in finished {
-            if attempt_of(config, hooks, result, || FailureKind::First) == Attempt::Succeeded {
+            let kind = hooks.classify(&result.verdict);
+            if matches!(kind, ResultKind::Succeeded | ResultKind::Skipped) {
                 circuit.successes.add(1, previous(&result.at).is_some());
             }
         }
         let successes = circuit.successes;
-        let attempts = finished.iter().map(|result| {
-            let kind = || successes.classify(previous(&result.at));
-            (result.at, attempt_of(config, hooks, result, kind))
+        // Probes count whatever their tenant.
+        let tenants = state.tenants.as_ref().filter(|_| circuit.is_closed());
+        let is_routes = |at: &TaskRef| {
+            tenants.is_none_or(|its| its.is_failure_routes(lanes.get(at.lane).tenant, now))
+        };
+        let attempts = finished.iter().map(|Finished { at, verdict }| {
+            let kind = || successes.classify(previous(at));
+            match attempt_of(config, at, hooks.classify(verdict), kind) {
+                Attempt::Failed { .. } if !is_routes(at) => (*at, Attempt::NotStarted),
+                attempt => (*at, attempt),
+            }
         });
         let before = circuit.state();
         let effect = if batch_failed && circuit.is_closed() {
@@ -138,8 +158,11 @@ impl<P> BreakerHandler<'_, P> {
         } else {
             circuit.record_attempts(attempts, now)
         };
+        let is_down = config.circuit.is_some() && tenants.is_some_and(|its| its.is_route_down(now));
+        let has_opened =
+            effect == FailureEffect::Opened || (is_down && circuit.trip_if_closed(now));
         let state = circuit.state();
-        if effect == FailureEffect::Opened {
+        if has_opened {
             return ReportEffect::Opened(state);
         }
         if before != state {
@@ -162,11 +185,19 @@ impl<P> BreakerHandler<'_, P> {
         if !mutated(Mutant::NoRecallOnOpenBreaker) {
             self.routes[route.index()].pool.recall(route, self.commands);
         }
+        self.refund_attempts(route, None)
+    }
+
+    /// Refunds the attempts that have opened the breaker of a route, or of one of its tenants. Returns how many records now
+    /// count as never started.
+    pub(crate) fn refund_attempts(&mut self, route: RouteId, tenant: Option<TenantId>) -> u64 {
         let partitions = &self.partitions;
         let mut unstarted = 0;
         self.lanes.for_each(|lane| {
+            let is_affected = (tenant.is_none() || lane.tenant == tenant)
+                && partitions[lane.slot.index()].route == route;
             // A record on hold is never retried, whatever the breaker's state.
-            if partitions[lane.slot.index()].route != route || lane.is_on_hold() {
+            if !is_affected || lane.is_on_hold() {
                 return;
             }
             for failure in &mut lane.failures {

@@ -37,7 +37,9 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     pub(crate) fn has_fast_path(&mut self, route: RouteId) -> bool {
         // When records have outputs, the output capacity is checked for each record.
         let has_capacity = !self.outputs.are_recently_produced() && self.outputs.have_capacity();
-        self.route(route).pipelines_lanes() && has_capacity && !self.picker.leases.is_halted()
+        // Tenants' lanes take turns.
+        let may_bypass = self.route(route).pipelines_lanes() && self.route(route).tenants.is_none();
+        may_bypass && has_capacity && !self.picker.leases.is_halted()
     }
 
     /// The fast path: returns the worker at which a new record can start without being queued in the core. That is the one
@@ -234,6 +236,11 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         lane.worker = worker;
         lane.state = LaneState::Unqueued;
         let partition = &mut self.picker.partitions[at.slot.index()];
+        if let Some(tenant) = lane.tenant {
+            if let Some(tenants) = &mut self.picker.routes[partition.route.index()].tenants {
+                tenants.update(tenant, |state| state.record_start(at, lane.id, now));
+            }
+        }
         partition.in_flight += 1;
         partition.map.record_start(at.offset);
         self.buffers.record_dispatched();

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use keyway_offsets::Offset;
 
-use crate::base::{LaneIndex, PartitionSlot, Pushback, RetryPolicy, Shape, TaskRef, Timestamp};
+use crate::base::{
+    LaneIndex, PartitionSlot, Pushback, RetryPolicy, Shape, TaskRef, TenantStatus, Timestamp,
+};
 use crate::parts::stats::{Lens, WallClock};
 use crate::state::lanes::failures::Failure;
 use crate::state::lanes::{Blocker, Lane, LaneState, LaneTable};
@@ -28,7 +30,7 @@ pub struct Survey {
     /// One snapshot per partition, indexed by partition slot.
     pub partitions: Vec<PartitionSurvey>,
     /// Lanes whose first record has failed: those on hold first, then the oldest first. Excludes lanes that wait for a
-    /// dead letter or for their route's circuit breaker.
+    /// dead letter or for the circuit breaker of their route or tenant.
     pub failing: Vec<FailingLane>,
     /// The number of further failing lanes that were truncated from `failing`.
     pub more_failing: usize,
@@ -36,6 +38,9 @@ pub struct Survey {
     pub behind_hanging: BTreeMap<(PartitionSlot, Offset), usize>,
     /// The longest lanes whose first record has not failed, the longest first.
     pub longest: Vec<LongLane>,
+    /// The tenants in trouble, the worst first, and then the largest of the others.
+    #[doc(hidden)]
+    pub tenants: Vec<TenantStatus>,
 }
 
 /// A lane with many records: a hot or slow key.
@@ -163,6 +168,7 @@ impl<P> LaneScanner<'_, P> {
     ) -> Survey {
         let mut survey = Survey {
             partitions: vec![PartitionSurvey::default(); self.partitions.len()],
+            tenants: self.tenants(now),
             ..Survey::default()
         };
         let hung = self.hung_lanes(hanging, &mut survey);
@@ -190,10 +196,9 @@ impl<P> LaneScanner<'_, P> {
             if let Some(failure) = failure {
                 found.record_failing(failure, behind);
                 let will_retry = !lane.is_on_hold();
-                if !(will_retry
-                    && (failure.is_dead_letter
-                        || self.routes[partition.route.index()].ignores_failures()))
-                {
+                let route = &self.routes[partition.route.index()];
+                let awaits_breaker = route.ignores_failures() || route.is_tenant_tripped(lane);
+                if !(will_retry && (failure.is_dead_letter || awaits_breaker)) {
                     survey.more_failing += 1;
                     keep_smallest(
                         &mut worst,
@@ -294,7 +299,7 @@ impl<P> LaneScanner<'_, P> {
     }
 
     /// Returns the number of records behind the lane's first one, including those left in the log.
-    fn records_behind_first(&self, lane: &Lane<P>) -> usize {
+    pub(super) fn records_behind_first(&self, lane: &Lane<P>) -> usize {
         let unread = self.partitions[lane.slot.index()]
             .deferred
             .unread_records(lane.id);

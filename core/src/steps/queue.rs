@@ -56,6 +56,12 @@ impl<P> LaneQueue<'_, P> {
         }
         let partition = &mut self.partitions[slot.index()];
         let route = &self.routes[partition.route.index()];
+        let mut is_tenants_new_lane = false;
+        if let Some(tenants) = route.tenants.as_ref().filter(|_| lane.tenant.is_none()) {
+            lane.tenant = tenants.id_of(&lane.waiting[0].task.payload);
+            // A deferred lane has a backlog, even if it has run out of records in memory.
+            is_tenants_new_lane = lane.tenant.is_some() && !partition.deferred.contains(lane.id);
+        }
         let blocker = blocker(Candidate::Front(lane, now), partition, route, None);
         if blocker == Some(Blocker::DeadLetter) && !self.leases.is_stopping() {
             lane.state = LaneState::Unqueued;
@@ -66,6 +72,7 @@ impl<P> LaneQueue<'_, P> {
             lane.state = LaneState::Ready;
             match route.is_sequential() && !mutated(Mutant::ReadyLanesUnsorted) {
                 true => insert_by_offset(&mut partition.queue.ready, index, self.lanes),
+                false if is_tenants_new_lane => partition.queue.push_new(index),
                 false => partition.queue.ready.push_back(index),
             }
             self.queue_partition(slot);
@@ -145,7 +152,7 @@ impl<P> LaneQueue<'_, P> {
         let queue = &mut self.routes[route.index()].queue;
         let slot = queue.pop()?;
         let partition = &mut self.partitions[slot.index()];
-        let index = partition.queue.ready.pop_front()?;
+        let index = partition.queue.pop()?;
         let ready = partition.queue.ready.len();
         partition.queue.in_route_queue = ready > 0 || partition.may_advance_backlog();
         queue.end_turn(slot, index, partition.queue.in_route_queue);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::base::{Finished, LaneIndex, Pushback, ResultKind, TaskRef, Timestamp};
-use crate::parts::suspects::{CallResult, LaneResult};
+use crate::parts::suspects::{CallResult, LaneResult, RejectionScope};
 use crate::state::lanes::LaneTable;
 use crate::state::route::Route;
 
@@ -14,6 +14,19 @@ pub(crate) struct Results<'a, P> {
     pub(crate) finished: &'a [Finished<P>],
     /// The time of all calls together.
     pub(crate) busy: Duration,
+}
+
+impl<P> Results<'_, P> {
+    /// Returns true if a batch has several lanes with one result, which then says nothing about any of them.
+    pub(super) fn is_whole_batch(&self, route: &Route<P>) -> bool {
+        let finished = self.finished.iter();
+        let kinds = finished.map(|result| (result.at.lane, route.hooks.classify(&result.verdict)));
+        let mut started = kinds.filter(|(_, kind)| *kind != ResultKind::NotStarted);
+        route.config.batch.is_some()
+            && started.next().is_some_and(|(lane, kind)| {
+                started.clone().any(|other| other.0 != lane) && started.all(|other| other.1 == kind)
+            })
+    }
 }
 
 /// Handler that draws conclusions about a route's dependency from results.
@@ -63,7 +76,7 @@ impl<P> ReportHandler<'_, P> {
             self.route.suspects.record_result(result, self.now);
         }
         let (is_batch, finished) = (self.route.config.batch.is_some(), results.finished);
-        let batch_size = (is_batch && self.is_whole_batch(results)).then_some(attempts);
+        let batch_size = results.is_whole_batch(self.route).then_some(attempts);
         for (position, Finished { at, verdict }) in finished.iter().enumerate() {
             let (kind, next) = (
                 self.route.hooks.classify(verdict),
@@ -81,6 +94,7 @@ impl<P> ReportHandler<'_, P> {
                 batch_size,
                 has_retry_after: matches!(kind, ResultKind::Pushback(_, Some(_))),
                 is_calls,
+                scope: self.rejection_scope(at.lane, result),
                 ..self.single(at.lane, result)
             };
             let is_routes = self.route.suspects.record_result(result, self.now);
@@ -99,16 +113,13 @@ impl<P> ReportHandler<'_, P> {
         }
     }
 
-    /// Returns true if a batch has several lanes with one result, which then says nothing about any of them.
-    fn is_whole_batch(&self, results: &Results<'_, P>) -> bool {
-        let kinds = results.finished.iter().map(|result| {
-            let kind = self.route.hooks.classify(&result.verdict);
-            (result.at.lane, kind)
-        });
-        let mut started = kinds.filter(|(_, kind)| *kind != ResultKind::NotStarted);
-        started.next().is_some_and(|(lane, kind)| {
-            started.clone().any(|other| other.0 != lane) && started.all(|other| other.1 == kind)
-        })
+    fn rejection_scope(&self, index: LaneIndex, result: CallResult) -> RejectionScope {
+        match (&self.route.tenants, result) {
+            (Some(tenants), CallResult::Rejection(_)) => {
+                tenants.rejection_scope(self.lanes.get(index).tenant, self.now)
+            }
+            _ => RejectionScope::ANY,
+        }
     }
 
     fn call_result(&self, index: LaneIndex, kind: ResultKind, busy: Duration) -> CallResult {
@@ -134,6 +145,7 @@ impl<P> ReportHandler<'_, P> {
             batch_size: None,
             has_retry_after: false,
             is_calls: true,
+            scope: RejectionScope::ANY,
         }
     }
 }

@@ -23,6 +23,11 @@ impl DeadLetterLimiter {
         }
     }
 
+    /// Returns the same limit with nothing counted.
+    pub(super) fn unused(self) -> Self {
+        Self::new(self.bound)
+    }
+
     /// Counts a dead letter. Returns by how many it exceeds the period's limit; 0 if it may be written.
     pub(super) fn request(&mut self, now: Timestamp) -> u64 {
         if now >= self.period_ends {
@@ -55,6 +60,16 @@ impl DeadLetterStreak {
             count: 0,
             successes: 0,
         }
+    }
+
+    /// Returns the same limit with nothing counted.
+    pub(super) fn unused(self) -> Self {
+        Self::new(self.max)
+    }
+
+    /// Returns true if there was no success since the latest dead letter.
+    pub(super) fn is_ongoing(self, successes: SuccessCounters) -> bool {
+        self.count > 0 && self.successes == successes.total()
     }
 
     /// Counts a dead letter. Returns false if it exceeds the limit.

@@ -40,6 +40,8 @@ pub(crate) struct DeferredKey {
     pub(crate) reads_after: Timestamp,
     /// The timestamp of the key's first record, when that was last in memory.
     pub(crate) timestamp: Option<i64>,
+    /// The first review after the key was deferred or last finished a record; `None` until that review.
+    pub(crate) progressed_at: Option<Timestamp>,
 }
 
 impl DeferredKey {
@@ -61,6 +63,7 @@ impl DeferredKey {
             discarded_in_flight: 0,
             reads_after: Timestamp::ZERO,
             timestamp: None,
+            progressed_at: None,
         }
     }
 
@@ -249,6 +252,7 @@ impl DeferredKey {
             return;
         };
         self.unfinished_bytes -= bytes as usize;
+        self.progressed_at = None;
         if is_staged {
             self.staged.push_back(offset);
         }

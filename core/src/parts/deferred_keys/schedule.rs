@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_offsets::Offset;
+use keyway_offsets::{KeySelector, Offset};
 
 use super::DeferredKeys;
 use super::key::DeferredKey;
@@ -16,6 +16,12 @@ pub(crate) const KEEPING_UP_PART: usize = 4;
 
 /// How long a key waits for others at its position to free capacity. Slower ones then get a pass of their own.
 const MAX_WAIT_FOR_OTHERS: Duration = Duration::from_millis(250);
+
+/// A tenant's lane is not waited for if it has finished no record for this long.
+const MAX_LANE_PAUSE: Duration = Duration::from_secs(10);
+
+/// Nor if it is behind by more than this many times what it may have in memory, or has this many times the other's backlog.
+const MAX_LANE_SKEW: u64 = 2;
 
 /// When a partition may be read next.
 #[derive(Debug, Default)]
@@ -36,6 +42,47 @@ impl DeferredKeys {
         key.unread().filter(|_| asks).map(|unread| unread.first)
     }
 
+    /// Returns where a read for this key begins, if it needs one now.
+    ///
+    /// A tenant's lanes have about the same speed, but would drift apart until each needs a pass of its own. So they are
+    /// read together, from the last of them, when all have capacity. The tenant is done when its longest lane is, either way.
+    fn read_start(&self, key: &DeferredKey, now: Timestamp) -> Option<Offset> {
+        let own = self.wanted_by(key)?;
+        if !self.selector.has_tenants() {
+            return Some(own);
+        }
+        self.iter().try_fold(own, |start, other| {
+            match self.position_of_companion(key, other, now) {
+                None => Some(start),
+                Some(position) => other
+                    .has_free(KEEPING_UP_PART, self.share)
+                    .then(|| start.min(position)),
+            }
+        })
+    }
+
+    /// Returns the first unread offset of `other`, if it is a lane of the same tenant that follows `key` closely.
+    fn position_of_companion(
+        &self,
+        key: &DeferredKey,
+        other: &DeferredKey,
+        now: Timestamp,
+    ) -> Option<Offset> {
+        if KeySelector::tenant_bits(other.hash) != KeySelector::tenant_bits(key.hash) {
+            return None;
+        }
+        let (unread, share) = (other.unread()?, self.share.records as u64);
+        let distance = u64::try_from(key.unread()?.first.get() - unread.first.get()).ok()?;
+        let behind = other.unread_records().saturating_mul(distance) / unread.len();
+        let is_close = behind <= MAX_LANE_SKEW * share
+            && other.unread_records() <= MAX_LANE_SKEW * key.unread_records() + share;
+        let is_moving = !other.is_stuck()
+            && other
+                .progressed_at
+                .is_none_or(|at| now.since(at) < MAX_LANE_PAUSE);
+        (is_close && is_moving).then_some(unread.first)
+    }
+
     /// Returns true if a key needs more records, now or after a delay.
     pub(crate) fn wants_read(&self) -> bool {
         self.iter().any(|key| self.wanted_by(key).is_some())
@@ -47,7 +94,7 @@ impl DeferredKeys {
             return None;
         }
         let due = self.iter().filter(|key| key.reads_after <= now);
-        let Some(from) = due.filter_map(|key| self.wanted_by(key)).min() else {
+        let Some(from) = due.filter_map(|key| self.read_start(key, now)).min() else {
             (self.reads.may_be_due, self.reads.waits_since) = (false, None);
             return None;
         };

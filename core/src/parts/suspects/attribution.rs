@@ -131,9 +131,16 @@ impl Attribution {
             1.. if is_rejection => self.cause_of_repeated(of, history),
             _ => Cause::Unknown,
         };
+        let is_routes = cause == Cause::Route && of.scope.route_limit;
+        // A tenant's first rejections may turn out to be the beginning of an overload.
+        let is_counted = is_routes || (cause == Cause::Route && history.rejections == 0);
         self.totals.successes += u64::from(!is_rejection && of.is_calls);
-        self.totals.rejections += u64::from(cause == Cause::Route && of.is_calls);
-        cause
+        self.totals.rejections += u64::from(is_counted && of.is_calls);
+        match cause {
+            Cause::Route if !is_routes => Cause::Unknown,
+            Cause::Key if !of.scope.attempts => Cause::Unknown,
+            cause => cause,
+        }
     }
 
     fn cause_of_repeated(&self, of: LaneResult, history: History) -> Cause {

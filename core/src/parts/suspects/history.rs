@@ -7,7 +7,7 @@ use super::{CallResult, LaneResult, WaitList};
 use crate::base::{Exhausted, LaneId, RetryPolicy, TaskRef, Timestamp};
 
 /// How long a rejection, a slow failure or a success between rejections is remembered.
-pub(super) const MEMORY: Duration = Duration::from_secs(60);
+pub(crate) const MEMORY: Duration = Duration::from_secs(60);
 
 /// A failure that takes this long makes its lane a suspect.
 pub(crate) const SLOW_FAILURE: Duration = Duration::from_secs(1);

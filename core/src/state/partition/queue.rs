@@ -12,6 +12,8 @@ use crate::base::{LaneIndex, Timestamp};
 pub(crate) struct PartitionQueue {
     /// Lanes whose first record may run.
     pub(crate) ready: VecDeque<LaneIndex>,
+    /// The first position in `ready` at which a tenant's new lane may be inserted.
+    new_lane_position: usize,
     /// True if the partition is in its route's queue.
     pub(crate) in_route_queue: bool,
     /// Lanes blocked by the hole map, by the offset of their first record.
@@ -28,6 +30,21 @@ impl PartitionQueue {
         self.ready.clear();
         self.blocked_by_map.clear();
         self.start_limited.clear();
+    }
+
+    /// Queues a tenant's lane that has just got its first record. It goes ahead of lanes with a backlog, but takes only every
+    /// second turn from them. The first lane stays, since it may have been chosen already.
+    pub(crate) fn push_new(&mut self, index: LaneIndex) {
+        let position = self.new_lane_position.max(1).min(self.ready.len());
+        self.ready.insert(position, index);
+        self.new_lane_position = position + 2;
+    }
+
+    /// Dequeues the first ready lane for its turn.
+    #[inline]
+    pub(crate) fn pop(&mut self) -> Option<LaneIndex> {
+        self.new_lane_position = self.new_lane_position.saturating_sub(1);
+        self.ready.pop_front()
     }
 
     pub(crate) fn has_ready_lanes(&self) -> bool {

@@ -7,6 +7,7 @@
 //! | has many holes in a half-full map | it has failed, or others have overtaken it and workers are idle |
 //! | has many records in a half-full buffer | it is stuck, or others have overtaken half of it and workers are idle |
 //! | is a burst that takes long to run | workers are idle, and it fills the buffer or the map blocks other lanes |
+//! | is a tenant's, and takes long to run | the tenant has an eighth of the records, in a half-full buffer or map |
 //! | is at the base, and the next records are too far ahead for the map | it is stuck |
 //! | keeps the base far behind | it has failed, or others have overtaken it |
 //!
@@ -15,7 +16,7 @@
 //! lie behind their backlog. So once the partition is blocked, keys that have failed are deferred.
 //!
 //! That is all that [`DeferralRule::IfBlocked`] ever does. A key that is repeatedly rejected, or finds its dependency
-//! unavailable, counts as failing.
+//! unavailable, counts as failing. So does a lane whose tenant's breaker is open.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -28,8 +29,9 @@ use crate::base::{Counters, LaneId, LaneIndex, Mutant, PartitionSlot, Timestamp,
 use crate::parts::buffers::Capacity;
 use crate::parts::deferred_keys::DeferralRule;
 use crate::parts::deferred_keys::key::DeferredKey;
+use crate::parts::tenants::TenantId;
 use crate::state::lanes::{Blocker, Lane, LaneState};
-use crate::state::partition::{Partition, Phase};
+use crate::state::partition::Phase;
 
 /// The time between two reviews.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
@@ -50,6 +52,10 @@ const LONG_RUN: (Duration, u64) = (Duration::from_secs(1), 10);
 
 /// The min number of holes or records that are worth a key offset.
 const MIN_RECORDS: usize = 8;
+
+/// A tenant fills a partition's buffer if it has one in this many records. That is at most seven tenants at once, whose
+/// default lanes leave key offsets for three that fail.
+const RECORDS_PER_LARGE_TENANTS_RECORD: usize = 8;
 
 /// The distance in offsets at which a lane keeps the base too far behind: a restart would fetch that much again.
 const MAX_BASE_DISTANCE: u64 = 1 << 20;
@@ -119,28 +125,34 @@ struct Pressure {
     needs_failure: bool,
     /// True if they must be stuck.
     needs_stuck: bool,
+    /// The records that wait in each tenant's lanes which are not deferred.
+    tenant_records: BTreeMap<TenantId, usize>,
 }
 
 /// A lane that should be deferred.
 struct Candidate {
     lane: LaneIndex,
     records: usize,
-    /// True if the key may take any entry. The others get at most half, so that they never crowd out a failing key.
+    /// True if the key may take any entry. Without tenants the others get at most half, so that they never crowd out a failing key.
     is_urgent: bool,
 }
 
-/// Returns whether a lane is stuck; `None` if it is not failing.
-fn is_stuck<P>(partition: &Partition<P>, lane: &Lane<P>, now: Timestamp) -> Option<bool> {
-    let failure = partition.first_failure(lane);
-    let pushbacks = lane.pushbacks.as_ref();
-    let pushbacks =
-        pushbacks.filter(|its| its.is_repeated && !partition.is_finished(lane.id, its.offset));
-    let failed_at = failure.map(|failure| failure.first_failed_at).into_iter();
-    let since = failed_at.chain(pushbacks.map(|its| its.since)).min()?;
-    Some(failure.is_some_and(|failure| failure.is_on_hold) || now.since(since) >= STUCK_AFTER)
-}
-
 impl<P> DeferralHandler<'_, P> {
+    /// Returns whether a lane is stuck; `None` if it is not failing.
+    fn is_stuck(&self, lane: &Lane<P>, now: Timestamp) -> Option<bool> {
+        let partition = &self.partitions[lane.slot.index()];
+        if self.routes[partition.route.index()].is_tenant_tripped(lane) {
+            return Some(true);
+        }
+        let failure = partition.first_failure(lane);
+        let pushbacks = lane.pushbacks.as_ref();
+        let pushbacks =
+            pushbacks.filter(|its| its.is_repeated && !partition.is_finished(lane.id, its.offset));
+        let failed_at = failure.map(|failure| failure.first_failed_at).into_iter();
+        let since = failed_at.chain(pushbacks.map(|its| its.since)).min()?;
+        Some(failure.is_some_and(|failure| failure.is_on_hold) || now.since(since) >= STUCK_AFTER)
+    }
+
     /// Reviews all partitions. Returns those that had or have deferred keys.
     pub(crate) fn review(&mut self, now: Timestamp) -> Vec<PartitionSlot> {
         self.deferral
@@ -202,14 +214,9 @@ impl<P> DeferralHandler<'_, P> {
     }
 
     /// Returns a lane that is failing, and whether it is stuck.
-    fn failing(
-        &self,
-        slot: PartitionSlot,
-        lane: LaneId,
-        now: Timestamp,
-    ) -> Option<(&Lane<P>, bool)> {
+    fn failing(&self, lane: LaneId, now: Timestamp) -> Option<(&Lane<P>, bool)> {
         let lane = self.lanes.get(self.lanes.find(lane)?);
-        Some((lane, is_stuck(&self.partitions[slot.index()], lane, now)?))
+        Some((lane, self.is_stuck(lane, now)?))
     }
 
     /// Updates a deferred key after a failure or a recovery, and lets it rejoin if it has caught up.
@@ -225,7 +232,7 @@ impl<P> DeferralHandler<'_, P> {
         if let Some(index) = idle_lane.filter(|_| self.may_defer_in(slot)) {
             self.take_over_waiting(index);
         }
-        let is_stuck = self.failing(slot, lane, now).map(|(_, is_stuck)| is_stuck);
+        let is_stuck = self.failing(lane, now).map(|(_, is_stuck)| is_stuck);
         let key = self.partitions[slot.index()].deferred.get(lane);
         let recovered = key.filter(|key| key.reads_after == Timestamp::NEVER);
         let gathers_until = recovered.map(|key| self.gathering_end(slot, key, now));
@@ -236,6 +243,7 @@ impl<P> DeferralHandler<'_, P> {
             return;
         };
         key.reads_after = gathers_until.unwrap_or(key.reads_after);
+        key.progressed_at.get_or_insert(now);
         if has_seen_all {
             self.deferral.deleted_records += key.settle_deletions();
         }
@@ -262,9 +270,7 @@ impl<P> DeferralHandler<'_, P> {
         if (now..=latest.after(2 * REVIEW_INTERVAL)).contains(&keys.reads.gathers_until) {
             return keys.reads.gathers_until;
         }
-        let failing = keys
-            .iter()
-            .filter_map(|key| self.failing(slot, key.lane, now));
+        let failing = keys.iter().filter_map(|key| self.failing(key.lane, now));
         let retries = failing.map(|(lane, _)| lane.retry_at().max(now));
         let last = retries.filter(|retry_at| *retry_at <= latest).max();
         // The attempt takes time, and so does the review after it.
@@ -317,6 +323,7 @@ impl<P> DeferralHandler<'_, P> {
             min_records,
             is_buffer_half_full,
             needs_failure,
+            tenant_records: BTreeMap::new(),
             // Full buffers are normal with a backlog, in which a key may fail for a moment.
             needs_stuck: is_cautious && !partition.is_map_blocking() && partition.wants_turn(),
             has_idle_workers: route.queue.is_empty()
@@ -328,9 +335,10 @@ impl<P> DeferralHandler<'_, P> {
     /// Returns the lanes to defer, by partition. The lanes are scanned only if some partition is under pressure.
     fn candidates(&self, now: Timestamp) -> BTreeMap<PartitionSlot, Vec<Candidate>> {
         let slots = PartitionSlot::range(self.partitions.len());
-        let pressures: Vec<_> = slots.map(|slot| self.pressure(slot)).collect();
+        let mut pressures: Vec<_> = slots.map(|slot| self.pressure(slot)).collect();
         let mut candidates = BTreeMap::<_, Vec<_>>::new();
         if pressures.iter().any(Option::is_some) {
+            self.count_tenant_records(&mut pressures);
             for (index, lane) in self.lanes.with_records() {
                 let pressure = pressures[lane.slot.index()].as_ref();
                 if let Some(found) =
@@ -343,6 +351,21 @@ impl<P> DeferralHandler<'_, P> {
         candidates
     }
 
+    fn count_tenant_records(&self, pressures: &mut [Option<Pressure>]) {
+        if self.routes.iter().all(|route| route.tenants.is_none()) {
+            return;
+        }
+        for (_, lane) in self.lanes.with_records() {
+            let is_deferred = self.partitions[lane.slot.index()]
+                .deferred
+                .contains(lane.id);
+            let tenant = lane.tenant.filter(|_| !is_deferred);
+            if let Some((pressure, tenant)) = pressures[lane.slot.index()].as_mut().zip(tenant) {
+                *pressure.tenant_records.entry(tenant).or_default() += lane.waiting.len();
+            }
+        }
+    }
+
     fn candidate(
         &self,
         index: LaneIndex,
@@ -352,12 +375,19 @@ impl<P> DeferralHandler<'_, P> {
         let lane = self.lanes.get(index);
         let partition = &self.partitions[lane.slot.index()];
         let (first, records) = (lane.front()?.get(), lane.waiting.len());
-        let failure = is_stuck(partition, lane, now);
+        let failure = self.is_stuck(lane, now);
         let is_stuck = failure == Some(true);
         let is_early = matches!(lane.state, LaneState::Blocked(Blocker::Delay(_)));
+        let of_tenant = lane
+            .tenant
+            .and_then(|its| pressure.tenant_records.get(&its));
+        let is_large_tenants = of_tenant.is_some_and(|records| {
+            RECORDS_PER_LARGE_TENANTS_RECORD * records > partition.buffered.records()
+        }) && (pressure.is_buffer_half_full || pressure.min_holes.is_some());
         if is_early
             || (pressure.needs_stuck && !is_stuck)
             || (failure.is_none()
+                && !is_large_tenants
                 && (lane.state == LaneState::Blocked(Blocker::HoleMap) || pressure.needs_failure))
         {
             return None;
@@ -386,7 +416,10 @@ impl<P> DeferralHandler<'_, P> {
         let service = &self.routes[partition.route.index()].service;
         let takes_long = first < marks.position.old
             || (service.is_measured() && records > service.attempts_within(LONG_RUN.0) as usize);
-        let is_burst = is_long && takes_long && blocks_others && pressure.has_idle_workers;
+        // Deferring a large tenant frees no worker, but lets the group consumer reach the other tenants.
+        let is_burst = is_long
+            && takes_long
+            && (is_large_tenants || (blocks_others && pressure.has_idle_workers));
         let distance = u64::try_from(highest - first).unwrap_or(0);
         let holds_base = distance >= self.max_base_distance()
             && (failure.is_some() || is_overtaken)
@@ -422,8 +455,12 @@ impl<P> DeferralHandler<'_, P> {
         let (keys, max_keys) = (&self.partitions[slot.index()].deferred, self.max_keys());
         let slow = keys
             .iter()
-            .filter(|key| self.failing(slot, key.lane, now).is_none());
-        let mut slow_entries = (max_keys / 2).saturating_sub(slow.count());
+            .filter(|key| self.failing(key.lane, now).is_none());
+        let max_slow = match keys.selector.has_tenants() {
+            true => max_keys,
+            false => max_keys / 2,
+        };
+        let mut slow_entries = max_slow.saturating_sub(slow.count());
         candidates
             .sort_unstable_by_key(|found| (!found.is_urgent, Reverse(found.records), found.lane));
         let urgent = candidates.partition_point(|found| found.is_urgent);

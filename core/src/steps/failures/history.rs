@@ -37,8 +37,9 @@ impl<P> FailureHandler<'_, P> {
             .map(Circuit::successes)
             .unwrap_or_default();
         let lane = self.lanes.get_mut(at.lane);
-        let is_refundable =
-            successes.classify(lane.successes_at_failure(at.offset)) != FailureKind::Isolated;
+        // Other tenants' successes don't show that the record is at fault.
+        let is_refundable = lane.tenant.is_some()
+            || successes.classify(lane.successes_at_failure(at.offset)) != FailureKind::Isolated;
         if lane.failures.len() == lane.failures.capacity() {
             let (partition, id) = (&self.partitions[at.slot.index()], lane.id);
             lane.failures

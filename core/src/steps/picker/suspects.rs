@@ -5,6 +5,7 @@ use super::Picker;
 use crate::base::{LaneIndex, RouteId, Timestamp};
 use crate::parts::suspects::WaitList;
 use crate::parts::suspects::history::SLOW_FAILURE;
+use crate::parts::tenants::TenantId;
 use crate::state::lanes::LaneState;
 
 impl<P> Picker<'_, P> {
@@ -74,8 +75,10 @@ impl<P> Picker<'_, P> {
         now: Timestamp,
     ) -> Option<LaneIndex> {
         let state = &self.routes[route.index()];
+        let tenant = self.lanes.get(first).tenant;
         if !state.separates_suspects() {
-            return self.next_lane(route, now);
+            let found = self.peek_lane(route, now)?;
+            return self.pop_for_tenant(route, tenant, found, now);
         }
         let first = state.suspects.history(self.lanes.get(first).id);
         let wanted = match first.wait_list() {
@@ -96,6 +99,20 @@ impl<P> Picker<'_, P> {
             .suspects
             .history(self.lanes.get(found).id);
         let is_wanted = wanted.is_none_or(|wanted| wanted == found) && !history.runs_alone(now);
-        is_wanted.then(|| self.queue().pop_front(route))?
+        is_wanted.then(|| self.pop_for_tenant(route, tenant, found, now))?
+    }
+
+    /// Dequeues the first ready lane, `found`, if it may share a batch with `tenant`.
+    fn pop_for_tenant(
+        &mut self,
+        route: RouteId,
+        tenant: Option<TenantId>,
+        found: LaneIndex,
+        now: Timestamp,
+    ) -> Option<LaneIndex> {
+        let both = (tenant, self.lanes.get(found).tenant);
+        let tenants = self.routes[route.index()].tenants.as_ref();
+        let may_share = tenants.is_none_or(|its| its.may_share_batch(both, now));
+        may_share.then(|| self.queue().pop_front(route))?
     }
 }

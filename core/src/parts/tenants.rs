@@ -1,0 +1,264 @@
+//! Evidence by tenant: keeps one tenant's failures and rejections from stopping its whole route.
+//!
+//! ```text
+//!                .--> `state`: is this tenant down, or over its quota? --> its own circuit breaker
+//!   a result ----+
+//!                '--> `spread`: is the trouble route-wide? ------------> the route's breaker and limit
+//! ```
+//!
+//! Only tenants in trouble have state. A record without a tenant counts for the route, as if there were no tenants.
+
+mod spread;
+pub(crate) mod state;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use keyway_offsets::KeySelector;
+
+use self::spread::{FailureSpread, RejectionSpread};
+use self::state::{TenantResult, TenantState};
+use super::circuit::Circuit;
+use super::circuit::detector::Attempt;
+use super::suspects::RejectionScope;
+use crate::base::{LaneId, TenantFn, Timestamp};
+
+/// The max number of a route's tenants that have state: about 10 MB. Further ones count for the route.
+pub const MAX_TENANTS_IN_TROUBLE: usize = 16_384;
+
+/// The min time between two searches for the state of tenants that have no records.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Identifies a tenant by its hash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct TenantId(NonZeroU64);
+
+impl TenantId {
+    /// Returns the tenant that has this hash, or a lane with it.
+    pub(crate) fn of_hash(hash: u64) -> Self {
+        Self(NonZeroU64::MIN | KeySelector::tenant_bits(hash))
+    }
+
+    pub(crate) fn hash(self) -> u64 {
+        KeySelector::tenant_bits(self.0.get())
+    }
+}
+
+/// The tenants of one route.
+#[derive(Debug)]
+pub(crate) struct Tenants<P> {
+    selector: KeySelector,
+    tenant_of: TenantFn<P>,
+    in_trouble: BTreeMap<TenantId, TenantState>,
+    /// How many of those have a breaker that is not closed.
+    tripped: usize,
+    failures: FailureSpread,
+    rejections: RejectionSpread,
+    swept_at: Timestamp,
+}
+
+impl<P> Tenants<P> {
+    pub(crate) fn new(selector: KeySelector, tenant_of: TenantFn<P>) -> Self {
+        Self {
+            selector,
+            tenant_of,
+            in_trouble: BTreeMap::new(),
+            tripped: 0,
+            failures: FailureSpread::default(),
+            rejections: RejectionSpread::default(),
+            swept_at: Timestamp::ZERO,
+        }
+    }
+
+    pub(crate) fn name_of<'p>(&self, payload: &'p P) -> Option<&'p [u8]> {
+        (self.tenant_of)(&self.selector, payload)
+    }
+
+    pub(crate) fn id_of(&self, payload: &P) -> Option<TenantId> {
+        Some(TenantId::of_hash(KeySelector::hash(self.name_of(payload)?)))
+    }
+
+    /// Returns a tenant's state, if it is in trouble.
+    pub(crate) fn state(&self, tenant: Option<TenantId>) -> Option<&TenantState> {
+        self.in_trouble.get(&tenant?)
+    }
+
+    pub(crate) fn states(&self) -> impl ExactSizeIterator<Item = &TenantState> {
+        self.in_trouble.values()
+    }
+
+    /// Returns the number of tenants whose breaker is not closed.
+    pub(crate) fn tripped(&self) -> usize {
+        self.tripped
+    }
+
+    pub(crate) fn is_tripped(&self, tenant: Option<TenantId>) -> bool {
+        self.tripped > 0 && self.state(tenant).is_some_and(TenantState::is_tripped)
+    }
+
+    /// Gives a tenant state, with a breaker like the route's. Returns false if there is no capacity for it.
+    pub(crate) fn track(&mut self, tenant: TenantId, route: Option<&Circuit>) -> bool {
+        if self.in_trouble.len() < MAX_TENANTS_IN_TROUBLE {
+            let new = || TenantState::new(Circuit::for_tenant(route));
+            self.in_trouble.entry(tenant).or_insert_with(new);
+        }
+        self.in_trouble.contains_key(&tenant)
+    }
+
+    /// Changes a tenant's state, if it has any.
+    pub(crate) fn update<T>(
+        &mut self,
+        tenant: TenantId,
+        change: impl FnOnce(&mut TenantState) -> T,
+    ) -> Option<T> {
+        let state = self.in_trouble.get_mut(&tenant)?;
+        self.tripped -= usize::from(state.is_tripped());
+        let result = change(state);
+        self.tripped += usize::from(state.is_tripped());
+        Some(result)
+    }
+
+    /// Returns until when a lane must wait for its tenant's breaker.
+    pub(crate) fn blocked_until(
+        &self,
+        tenant: Option<TenantId>,
+        lane: LaneId,
+        now: Timestamp,
+    ) -> Option<Timestamp> {
+        self.state(tenant)?.blocked_until(lane, now)
+    }
+
+    /// Returns true if lanes of these tenants may share a batch. A tenant in trouble would fail the others' records.
+    pub(crate) fn may_share_batch(
+        &self,
+        (one, other): (Option<TenantId>, Option<TenantId>),
+        now: Timestamp,
+    ) -> bool {
+        let is_apart = |tenant| {
+            self.state(tenant)
+                .is_some_and(|its| its.is_batched_apart(now))
+        };
+        one == other || !(is_apart(one) || is_apart(other))
+    }
+
+    pub(crate) fn record_success(&mut self, result: &TenantResult, now: Timestamp) {
+        self.failures.record_success(result.started_at);
+        let state = self.state(result.tenant);
+        let was_rejected = state.is_some_and(|its| its.is_rejected(now));
+        self.rejections
+            .record_success(result.tenant, was_rejected, now);
+        let Some(tenant) = result.tenant else {
+            return;
+        };
+        let is_settled = self.update(tenant, |state| {
+            state.record_success(result, now);
+            state.is_settled(now)
+        });
+        if is_settled == Some(true) {
+            self.in_trouble.remove(&tenant);
+        }
+    }
+
+    /// Records a call that has not succeeded, with one result for each of its lanes. Returns the tenants whose breakers
+    /// it has opened.
+    pub(crate) fn record_call(
+        &mut self,
+        results: &[TenantResult],
+        route: Option<&Circuit>,
+        now: Timestamp,
+    ) -> Vec<TenantId> {
+        let Some(first) = results.first() else {
+            return Vec::new();
+        };
+        let is_failure = matches!(first.attempt, Attempt::Failed { .. });
+        let is_trouble = is_failure || first.is_rejection;
+        let mut tenants = BTreeSet::from_iter(results.iter().filter_map(|its| its.tenant));
+        tenants.retain(|tenant| !is_trouble || self.track(*tenant, route));
+        let is_shared = results.iter().any(|other| other.tenant != first.tenant);
+        let is_known = |tenant: &TenantId| {
+            self.in_trouble
+                .get(tenant)
+                .is_some_and(|state| match is_failure {
+                    true => state.is_failing(),
+                    false => state.is_batched_apart(now),
+                })
+        };
+        if let Some(tenant) = tenants.first().filter(|_| is_trouble) {
+            // One tenant that is known to be in trouble explains a whole batch.
+            let is_onset = !tenants.iter().any(is_known);
+            match is_failure {
+                true => self.failures.record_failure(*tenant, is_onset, now),
+                false => self
+                    .rejections
+                    .record_rejection(*tenant, (is_onset, !is_shared), now),
+            }
+        }
+        // Under true overload, smaller batches would add calls.
+        let is_overload = first.is_rejection && self.rejections.is_route_wide();
+        tenants.retain(|tenant| {
+            let own = results.iter().filter(|its| its.tenant == Some(*tenant));
+            let opens = self.update(*tenant, |state| {
+                match is_shared && is_trouble {
+                    true if is_overload => {}
+                    true => state.record_shared_batch(own, now),
+                    false => return state.record_call(own, results.len() > 1, now),
+                }
+                false
+            });
+            opens == Some(true)
+        });
+        tenants.into_iter().collect()
+    }
+
+    /// Returns true if a tenant's failure counts toward opening the route's breaker.
+    pub(crate) fn is_failure_routes(&self, tenant: Option<TenantId>, now: Timestamp) -> bool {
+        self.state(tenant).is_none() || self.failures.is_route_wide(now)
+    }
+
+    /// Returns true if the route's breaker must open. Tenants' own breakers may leave it too few failures to see that.
+    pub(crate) fn is_route_down(&self, now: Timestamp) -> bool {
+        self.tripped > 0 && self.failures.is_route_wide(now)
+    }
+
+    /// Returns true while several tenants fail and none succeeds, and it is too early to call that an outage of the route.
+    pub(crate) fn may_be_route_outage(&self, now: Timestamp) -> bool {
+        self.failures.has_several() && !self.failures.is_route_wide(now)
+    }
+
+    pub(crate) fn rejection_scope(
+        &self,
+        tenant: Option<TenantId>,
+        now: Timestamp,
+    ) -> RejectionScope {
+        self.state(tenant)
+            .map_or(RejectionScope::ANY, |state| RejectionScope {
+                route_limit: self.rejections.is_route_wide(),
+                attempts: !state.is_throttled(now),
+            })
+    }
+
+    /// Makes each tenant's next probe due now. Returns the number of open breakers.
+    pub(crate) fn expedite_probes(&mut self, now: Timestamp) -> usize {
+        let states = self.in_trouble.values_mut();
+        states.for_each(|state| state.expedite_probe(now));
+        self.tripped
+    }
+
+    /// Drops the outdated state of tenants without records, if that is due. `with_records` lists the others.
+    pub(crate) fn sweep_if_due(
+        &mut self,
+        with_records: impl Iterator<Item = TenantId>,
+        now: Timestamp,
+    ) {
+        if self.in_trouble.is_empty() || now.since(self.swept_at) < SWEEP_INTERVAL {
+            return;
+        }
+        let in_use = with_records.filter(|tenant| self.in_trouble.contains_key(tenant));
+        let in_use = BTreeSet::from_iter(in_use);
+        self.in_trouble
+            .retain(|tenant, state| in_use.contains(tenant) || !state.is_outdated(now));
+        self.tripped = self.states().filter(|its| its.is_tripped()).count();
+        self.swept_at = now;
+    }
+}
