@@ -43,6 +43,10 @@ impl World {
         if self.scenario.overload.is_some() || self.scenario.hang_rate > 0 {
             round *= 4;
         }
+        // A tenant's new lane may take every second turn.
+        if self.scenario.tenants > 0 {
+            round *= 2;
+        }
         for slot in self.scenario.slots() {
             for (position, offset) in core.ready_offsets(slot).enumerate() {
                 let due = fairness.turns + (position + 2) * round;

@@ -21,10 +21,9 @@ impl Commit {
     fn completed(&self, log: &Log) -> Ids {
         let end = log.epoch_end(self.leader_epoch);
         let is_complete = |record: &&Record| {
-            record.offset < end
-                && self
-                    .progress
-                    .is_complete(record.at(), record.ordering_key())
+            let (progress, key) = (&self.progress, record.ordering_key());
+            let deferring = progress.deferring_record(record.at(), key, |_| record.tenant());
+            record.offset < end && progress.map().is_complete(record.at()) && deferring.is_none()
         };
         log.records
             .iter()

@@ -14,6 +14,7 @@ pub(super) struct Record {
     pub(super) key: Option<u8>,
     /// The bytes that are hashed. Different keys may have the same, which simulates a hash collision.
     pub(super) class: Option<[u8; 1]>,
+    pub(super) tenant: Option<[u8; 1]>,
     pub(super) leader_epoch: i32,
     pub(super) has_outputs: bool,
     /// True if the gate holds the record.
@@ -41,8 +42,12 @@ impl Record {
         self.class.is_some_and(|[class]| classes.contains(&class))
     }
 
-    pub(super) fn hash(&self) -> Option<u64> {
-        self.ordering_key().map(KeySelector::hash)
+    pub(super) fn tenant(&self) -> Option<&[u8]> {
+        self.tenant.as_ref().map(|tenant| &tenant[..])
+    }
+
+    pub(super) fn hash(&self, selector: &KeySelector) -> Option<u64> {
+        selector.hash_of_record(self.at(), self.ordering_key(), |_| self.tenant())
     }
 
     pub(super) fn arrival(self, lane: LaneId) -> Arrival<Self> {

@@ -7,7 +7,6 @@ use keyway_core::{
     AttemptError, CatchUp, Core, DeadLetter, Epoch, ErrorKind, LaneNames, Leases, Lens,
     PartitionSlot, Sending, Shape, Timestamp,
 };
-use keyway_offsets::KeySelector;
 use keyway_rider::MapFormat;
 
 use super::commits::Request;
@@ -77,15 +76,18 @@ impl Member {
             key: |_| None,
         });
         core.key_isolation()
-            .set_hasher(names.clone(), |_, record| record.hash());
-        let mut isolation = core.key_isolation();
+            .set_hasher(names.clone(), |selector, record| record.hash(selector));
+        let (mut isolation, selector) = (core.key_isolation(), scenario.selector());
         match kind {
             _ if !scenario.has_key_offsets() => {}
             Kind::Unordered => {}
-            Kind::Defers if scenario.defers_if_blocked => {
-                isolation.defer_if_blocked(ROUTE, KeySelector::Key);
+            Kind::Defers if scenario.tenants > 0 => {
+                core.set_tenants(ROUTE, selector, |_, record| record.tenant());
             }
-            _ => isolation.order_by(ROUTE, KeySelector::Key, kind == Kind::Defers),
+            Kind::Defers if scenario.defers_if_blocked => {
+                isolation.defer_if_blocked(ROUTE, selector);
+            }
+            _ => isolation.order_by(ROUTE, selector, kind == Kind::Defers),
         }
         if matches!(scenario.core.routes[0].shape, Shape::Pool { .. }) {
             core.use_ready_queue(ROUTE);

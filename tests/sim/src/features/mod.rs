@@ -1,4 +1,4 @@
-//! The simulation of all features together. Each seed draws a combination of key isolation, circuit breaker, lease, rate
+//! The simulation of all features together. Each seed draws a combination of key isolation, tenants, circuit breaker, lease, rate
 //! and start limits, overload control, shedding, batches, sequences, transactions and the gate. It runs two or three
 //! partitions under crashes, rebalances, lost commits, rejected transactions, retention, compaction, truncation and hash
 //! collisions.
@@ -48,6 +48,7 @@ crate::events! {
     Released: "the gate released a record",
     Shed: "a record was shed",
     SuspectWaited: "a suspect waited for the bulkhead",
+    TenantOutage: "a tenant's circuit breaker was open",
     BatchRejected: "a batch was rejected as a whole",
     Overtaken: "another lane started while one was ready",
 }

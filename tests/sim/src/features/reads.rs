@@ -27,19 +27,16 @@ impl World {
             return self.restart(slot);
         }
         let member = &mut self.member;
-        let ordering = if member.kind == Kind::Unordered {
-            Ordering::Unordered
-        } else {
-            Ordering::Key
-        };
+        let selector = self.scenario.selector();
         let fetched = log.from(position);
         let fetched = &fetched[..fetched.len().min(self.rng.between(1, 8))];
         let arrivals = fetched.iter().map(|record| {
-            record.arrival(
-                member
+            record.arrival(match record.hash(&selector) {
+                Some(hash) if member.kind != Kind::Unordered => member.names.hashed(slot, hash),
+                _ => member
                     .names
-                    .lane(ordering, slot, record.at(), record.ordering_key()),
-            )
+                    .lane(Ordering::Unordered, slot, record.at(), None),
+            })
         });
         let mut arrivals: Vec<_> = arrivals.collect();
         member
@@ -86,7 +83,7 @@ impl World {
             if !read.offer(
                 record.at(),
                 Some(record.leader_epoch),
-                record.hash(),
+                record.hash(read.selector()),
                 |lane| record.arrival(lane),
             ) {
                 break;

@@ -6,7 +6,7 @@ use keyway_core::{
     BatchConfig, BufferConfig, CircuitPolicy, CommitConfig, CoreConfig, Exhausted, OverloadPolicy,
     PartitionSlot, RetryPolicy, RiderSource, RouteConfig, Shape,
 };
-use keyway_offsets::{Limits, ThresholdRatio};
+use keyway_offsets::{KeySelector, Limits, ThresholdRatio};
 
 use super::overload::draw_overload;
 use super::steps::Fault;
@@ -59,6 +59,8 @@ pub(super) struct Scenario {
     pub(super) is_sequential: bool,
     /// The probability per mille that the gate holds a record.
     pub(super) gate_rate: u32,
+    /// The number of tenants; 0 for a route without.
+    pub(super) tenants: u8,
 }
 
 impl Scenario {
@@ -80,6 +82,14 @@ impl Scenario {
             scenario.is_only_slow = false;
         }
         scenario.rejects_bad_keys &= scenario.overload.is_some();
+        let has_latest_wins = scenario.overload.is_some_and(|(its, _)| its.latest_wins);
+        if !has_key_offsets || has_latest_wins || scenario.is_sequential {
+            scenario.tenants = 0;
+        }
+        if scenario.tenants > 0 {
+            // Slow lanes may take every key offset.
+            (scenario.defers_if_blocked, scenario.is_only_slow) = (false, false);
+        }
         if !has_key_offsets {
             scenario.isolates = false;
             scenario
@@ -171,11 +181,29 @@ impl Scenario {
             has_early_probes: rng.chance(700),
             is_sequential: rng.chance(500),
             gate_rate: if rng.chance(100) { 60 } else { 0 },
+            tenants: rng.pick(&[0, 0, 0, 0, 0, 0, 0, 1, 2, 7]),
         }
     }
 
     pub(super) fn slots(&self) -> impl Iterator<Item = PartitionSlot> + use<> {
         (0..self.partitions as u32).map(PartitionSlot)
+    }
+
+    /// Returns what names the lanes. Keys of different classes don't share one.
+    pub(super) fn selector(&self) -> KeySelector {
+        match self.tenants {
+            0 => KeySelector::Key,
+            _ => KeySelector::TenantLanes {
+                tenant: KeySelector::Header("t".into()).into(),
+                lanes: u16::MAX,
+            },
+        }
+    }
+
+    /// Returns the tenant of a class of keys. One class has none.
+    pub(super) fn tenant_of(&self, class: Option<[u8; 1]>) -> Option<[u8; 1]> {
+        let [class] = class.unwrap_or_default();
+        Some([class.checked_rem(self.tenants)?]).filter(|_| class != 4)
     }
 
     /// Returns true unless a feature rules out deferred keys.

@@ -1,8 +1,10 @@
 //! Picks and executes the steps of a run.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use keyway_core::{PartitionSlot, PartitionStatus, Timestamp};
+use keyway_core::{PartitionSlot, PartitionStatus, TenantHealth, Timestamp};
+use keyway_offsets::Offset;
 
 use super::Event;
 use super::log::Record;
@@ -182,6 +184,15 @@ impl World {
             Event::SuspectWaited,
             status.routes[0].suspects.min(1) as u64,
         );
+        if self.scenario.tenants > 0 {
+            let tenants = self
+                .member
+                .core
+                .survey(&BTreeSet::new(), 0, self.now)
+                .tenants;
+            let is_down = tenants.iter().any(|its| its.health == TenantHealth::Outage);
+            self.coverage.hit_many(Event::TenantOutage, is_down.into());
+        }
         let mut partitions = status.partitions.into_iter().zip(before);
         partitions.try_for_each(|(status, before)| self.check_limits(status, before))
     }
@@ -244,7 +255,11 @@ impl World {
                 let class = self
                     .rng
                     .below(self.scenario.keys.min(self.scenario.classes));
-                let lane = self.member.names.keyed(slot, &[class as u8]);
+                let (class, selector) = ([class as u8], self.scenario.selector());
+                let tenant = self.scenario.tenant_of(Some(class));
+                let header = |_: &str| tenant.as_ref().map(|tenant| &tenant[..]);
+                let hash = selector.hash_of_record(Offset::ZERO, Some(&class), header);
+                let lane = self.member.names.hashed(slot, hash.expect("a key"));
                 self.member
                     .core
                     .key_isolation()
@@ -292,6 +307,7 @@ impl World {
         // Low keys are more frequent.
         let random = self.rng.below(keys).min(self.rng.below(keys)) as u8;
         let key = key.or((!self.rng.chance(50)).then_some(random));
+        let class = key.map(|key| [key % self.scenario.classes as u8]);
         let after_marker = i64::from(self.rng.chance(100));
         self.last_id += 1;
         let partition = &mut self.partitions[slot.index()];
@@ -304,7 +320,8 @@ impl World {
             slot,
             offset: log.end + after_marker,
             key,
-            class: key.map(|key| [key % self.scenario.classes as u8]),
+            class,
+            tenant: self.scenario.tenant_of(class),
             leader_epoch: log.leader_epoch(),
             has_outputs: self.rng.chance(self.scenario.output_rate),
             has_causes: self.rng.chance(self.scenario.gate_rate),
