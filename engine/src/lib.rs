@@ -66,6 +66,7 @@ pub use config::limits::{LimitError, Limits, Rate};
 pub use config::resolved::{CommitMode, MapsWithoutEpoch, StartAt};
 pub use config::retry::Retry;
 pub use config::route::Route;
+pub use config::tenants::Tenants;
 pub use engine::Engine;
 #[cfg(feature = "serde")]
 pub use engine::builder::settings::Settings;

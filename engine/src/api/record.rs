@@ -20,7 +20,7 @@ use keyway_core::{Epoch, LaneIndex, Leases, PartitionSlot, TaskRef};
 use keyway_offsets::Offset;
 use tracing::Span;
 
-pub(crate) use self::message::{FailureSummary, Message, SharedRecord};
+pub(crate) use self::message::{FailureSummary, Message, SharedRecord, shown_key};
 use crate::api::context::{Fence, RecordId, Shared};
 use crate::api::output::Output;
 use crate::api::trace::{TraceContext, Traced};

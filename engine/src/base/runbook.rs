@@ -62,6 +62,8 @@ anchors! {
     METADATA_NOT_STORED = "metadata-not-stored";
     /// Most records expire, or their timestamps are in 1970.
     EXPIRING = "expiring";
+    /// One tenant's circuit breaker is open.
+    TENANT_OUTAGE = "tenant-outage";
     /// Records of one key are in different lanes.
     ORDER_CONFLICT = "order-conflict";
     /// Incomplete records are approaching the end of the topic's retention.

@@ -14,6 +14,8 @@ pub(crate) struct KeyIsolation {
     pub(crate) defers_keys: Option<bool>,
     /// True if the application has an observer, whose `stored` could ask about a record without its key.
     pub(crate) has_own_observer: bool,
+    /// True if the observers are known to ask about no record.
+    pub(crate) ignores_observers: bool,
     /// True if the state hooks are a stage's, which ask about records with their keys.
     pub(crate) has_stage_hooks: bool,
     /// The limit of catch-up reads in bytes per second, if the user has set one.
@@ -43,7 +45,7 @@ pub(crate) enum Deferral {
 }
 
 impl Settings {
-    fn has_state_hooks(&self) -> bool {
+    pub(super) fn has_state_hooks(&self) -> bool {
         self.hooks.prepare.is_some() || self.hooks.commit_outputs.is_some()
     }
 
@@ -72,6 +74,7 @@ impl Settings {
                 // With latest-wins a key has no backlog, and only a record in memory can supersede another.
                 _ if route.overload.latest_wins => Deferral::Never("has `latest_wins`"),
                 (_, Some(true)) => Deferral::IfUseful,
+                _ if route.tenants.is_some() => Deferral::IfUseful,
                 _ if self.has_state_hooks() => Deferral::Never(HAS_STATE_HOOKS),
                 _ if self.key_isolation.has_own_observer => {
                     Deferral::Never("has an observer, and `defer_keys` is off")
@@ -95,7 +98,7 @@ impl KeyIsolation {
         has_state_hooks: bool,
     ) -> KeyOffsetSupport {
         use KeyOffsetSupport::{None, Ordered, Unordered};
-        match &route.lanes {
+        match route.lane_rule() {
             _ if is_causal => None("uses causal delivery"),
             _ if route.handler.is_batch() && route.batch.same_lane => None("has `batch_same_lane`"),
             // A hook that was written before key offsets existed would restore or store the wrong state.
@@ -103,7 +106,7 @@ impl KeyIsolation {
                 None(HAS_STATE_HOOKS)
             }
             LaneRule::Ordering(Ordering::Key) => Ordered(KeySelector::Key),
-            LaneRule::Selector(selector) => Ordered(selector.clone()),
+            LaneRule::Selector(selector) => Ordered(selector),
             LaneRule::Ordering(Ordering::Unordered) => Unordered,
             LaneRule::Ordering(_) => None("orders by partition"),
             LaneRule::Custom(_) => None("orders with `lane_by`"),

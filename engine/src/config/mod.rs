@@ -9,6 +9,7 @@ pub(crate) mod resolved;
 pub(crate) mod retry;
 pub(crate) mod route;
 pub(crate) mod sequencing;
+pub(crate) mod tenants;
 pub(crate) mod transactional_id;
 #[cfg(feature = "serde")]
 pub(crate) mod units;

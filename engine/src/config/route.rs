@@ -27,6 +27,7 @@ use crate::api::stream::{RecordStream, StreamSender};
 use crate::config::circuit_breaker::Circuit;
 use crate::config::limits::Rate;
 use crate::config::retry::Retry;
+use crate::config::tenants::Tenants;
 
 /// The default of [`Route::concurrency`], for I/O-bound handlers.
 const DEFAULT_CONCURRENCY: u32 = 16;
@@ -256,7 +257,7 @@ impl Route {
     ///
     /// Prefer it to [`Route::lane_by`] where it suffices, since it works with
     /// [`Builder::defer_keys`](crate::Builder::defer_keys): a failing tenant then takes one key offset, however many keys
-    /// it has.
+    /// it has. To run a tenant's keys in parallel, use [`Route::tenants`] instead.
     ///
     /// ```
     /// use keyway::{KeySelector, Record, Route};
@@ -271,6 +272,14 @@ impl Route {
             KeySelector::Key => LaneRule::Ordering(Ordering::Key),
             selector => LaneRule::Selector(selector),
         });
+        self
+    }
+
+    /// Isolates tenants from each other; see [`Tenants`]. Default: none.
+    ///
+    /// It implies [`defer_keys(true)`](crate::Builder::defer_keys) for this route, and needs the default ordering.
+    pub fn tenants(mut self, tenants: Tenants) -> Self {
+        self.own_settings.tenants = Some(tenants);
         self
     }
 

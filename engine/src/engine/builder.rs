@@ -147,7 +147,7 @@ impl Keyway {
 /// |---|---|
 /// | the records to read | [`group`](Self::group), [`topics`](Self::topics), [`topic_pattern`](Self::topic_pattern), [`start_at`](Self::start_at) |
 /// | the handler | [`handler`](Self::handler) for one that blocks, [`cpu_handler`](Self::cpu_handler), [`async_handler`](Self::async_handler), one for [batches](Self::batch_handler), one with [shared state](Self::async_handler_with) or [a connection](Self::handler_with), or a [`stream`](Self::stream) |
-/// | ordering and throughput | [`ordering`](Self::ordering), [`order_by`](Self::order_by), [`concurrency`](Self::concurrency), [`rate`](Self::rate), [`memory_budget`](Self::memory_budget) |
+/// | ordering and throughput | [`ordering`](Self::ordering), [`order_by`](Self::order_by), [`tenants`](Self::tenants), [`concurrency`](Self::concurrency), [`rate`](Self::rate), [`memory_budget`](Self::memory_budget) |
 /// | error handling | [`retry`](Self::retry), [`dead_letters`](Self::dead_letters), [`circuit`](Self::circuit), [`defer_keys`](Self::defer_keys) |
 /// | commits, and exactly once | [`commit_mode`](Self::commit_mode) |
 /// | state in the offset metadata | [`rider_state`](Self::rider_state), [`rider`](Self::rider) |

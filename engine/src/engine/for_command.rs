@@ -7,10 +7,10 @@ use crate::api::errors::build::BuildError;
 use crate::api::errors::group::GroupError;
 use crate::cluster::start_error::StartError;
 use crate::config::limits::Rate;
-pub use crate::config::units::adaptive;
 pub use crate::config::units::durations::{duration, span, timeout};
 pub use crate::config::units::numbers::{count, number, rate};
 pub use crate::config::units::sizes::bytes_per_second;
+pub use crate::config::units::{adaptive, key_selector};
 use crate::engine::builder::{Builder, Keyway};
 pub use crate::status::lag_trend::{Lag, LagTrends, Trend};
 use crate::status::snapshot::{Trouble, TroubleKind};
@@ -72,8 +72,10 @@ pub fn trouble(kind: TroubleKind, lasting: Duration) -> Trouble {
     Trouble::new(kind, lasting)
 }
 
-/// Makes the status page name the command's options, and its admin API if that is enabled.
+/// Makes the status page name the command's options, and its admin API if that is enabled. Declares that the command's
+/// observer asks about no record, so that keys may be deferred.
 pub fn serve_as_command(mut builder: Builder, has_admin_api: bool) -> Builder {
     builder.admin_api = Some(has_admin_api);
+    builder.key_isolation.ignores_observers = true;
     builder
 }

@@ -50,7 +50,7 @@ fn describe_routes(settings: &Settings) -> String {
 }
 
 fn describe_route(route: &RoutePlan) -> String {
-    let order = match &route.lanes {
+    let order = match route.lane_rule() {
         LaneRule::Ordering(keyway_core::Ordering::Key) => "ordered by key",
         LaneRule::Ordering(keyway_core::Ordering::Partition) => "ordered by partition",
         LaneRule::Ordering(_) => "unordered",

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keyway_offsets::KeySelector;
+use keyway_offsets::{KeySelector, Offset};
 
 use super::NativeRecord;
 
@@ -68,8 +68,8 @@ impl NativeRecord {
     /// Returns the stable hash of the record's ordering key, if it has one.
     #[inline]
     pub(crate) fn ordering_hash(&self, selector: &KeySelector) -> Option<u64> {
-        let ordering_key = selector.select(self.key(), |name| self.last_header(name));
-        ordering_key.map(KeySelector::hash)
+        let offset = Offset::new(self.offset())?;
+        selector.hash_of_record(offset, self.key(), |name| self.last_header(name))
     }
 
     /// Returns the value of the last header with this name, unless it is null or the headers are malformed.

@@ -4,6 +4,7 @@ mod deferred;
 mod history;
 mod info;
 mod shared;
+mod tenant;
 mod trouble;
 mod window;
 
@@ -16,6 +17,7 @@ pub use self::deferred::DeferredStatus;
 pub(crate) use self::history::{Event, History, SAMPLE_INTERVAL, Sample};
 pub(crate) use self::info::MemberInfo;
 pub(crate) use self::shared::SharedStatus;
+pub(crate) use self::tenant::TenantStatus;
 pub use self::trouble::{Trouble, TroubleKind};
 pub use self::window::Window;
 use crate::api::causal_status::CausalStatus;
@@ -129,6 +131,8 @@ pub struct Status {
     pub more_troubles: usize,
     /// The longest lanes whose first record has not failed: hot or slow keys.
     pub(crate) longest_lanes: Vec<LongLane>,
+    /// The tenants in trouble, the worst first, and then the largest of the others.
+    pub(crate) tenants: Vec<TenantStatus>,
     /// The number of partitions of all subscribed topics, once it is known.
     pub(crate) group_partitions: Option<usize>,
     pub(crate) trend: Option<Trend>,
@@ -175,6 +179,8 @@ pub struct RouteStatus {
     pub calls: usize,
     /// Keys that are rejected or fail slowly, and wait for their share of the workers.
     pub(crate) suspects: usize,
+    /// The number of tenants for which state is kept, if the route has tenants.
+    pub(crate) tenants_in_trouble: Option<usize>,
 }
 
 /// The names of [`LimitReason`], in the status and the metrics.

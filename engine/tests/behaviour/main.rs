@@ -40,6 +40,7 @@ mod shutdown;
 mod spans;
 mod status_helpers;
 mod streams;
+mod tenants;
 mod transactions;
 mod troubles;
 mod versions;

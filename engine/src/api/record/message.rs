@@ -99,23 +99,8 @@ impl Message {
         shared.logs_keys().then(|| self.key_text())?
     }
 
-    /// Returns the beginning of the key as text. Control characters and bytes that are not UTF-8 are escaped.
     pub(super) fn key_text(&self) -> Option<String> {
-        let key = self.key()?;
-        let mut text = String::new();
-        for chunk in key[..key.len().min(MAX_SHOWN_KEY_BYTES)].utf8_chunks() {
-            for c in chunk.valid().chars() {
-                match c.is_control() {
-                    true => text.extend(c.escape_debug()),
-                    false => text.push(c),
-                }
-            }
-            text.extend(chunk.invalid().escape_ascii().map(char::from));
-        }
-        if key.len() > MAX_SHOWN_KEY_BYTES {
-            text.push_str("..");
-        }
-        Some(text)
+        self.key().map(shown_key)
     }
 
     pub(super) fn native(&self) -> &NativeRecord {
@@ -136,6 +121,11 @@ impl Message {
     /// See [`NativeRecord::ordering_hash`].
     pub(crate) fn ordering_hash(selector: &KeySelector, message: &Self) -> Option<u64> {
         message.native().ordering_hash(selector)
+    }
+
+    /// Returns a message's [tenant](KeySelector::tenant).
+    pub(crate) fn tenant<'m>(selector: &KeySelector, message: &'m Self) -> Option<&'m [u8]> {
+        selector.tenant(message.key(), |name| message.native().last_header(name))
     }
 
     pub(crate) fn value(&self) -> Option<&[u8]> {
@@ -286,6 +276,24 @@ impl Message {
             Message::Shared(shared) => std::mem::take(&mut lock(&shared.attachments).outputs),
         }
     }
+}
+
+/// Returns the beginning of a key as text. Control characters and bytes that are not UTF-8 are escaped.
+pub(crate) fn shown_key(key: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in key[..key.len().min(MAX_SHOWN_KEY_BYTES)].utf8_chunks() {
+        for c in chunk.valid().chars() {
+            match c.is_control() {
+                true => text.extend(c.escape_debug()),
+                false => text.push(c),
+            }
+        }
+        text.extend(chunk.invalid().escape_ascii().map(char::from));
+    }
+    if key.len() > MAX_SHOWN_KEY_BYTES {
+        text.push_str("..");
+    }
+    text
 }
 
 fn lock(attachments: &Mutex<Attachments>) -> MutexGuard<'_, Attachments> {

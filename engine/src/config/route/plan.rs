@@ -13,6 +13,7 @@ use crate::api::handler::Handler;
 use crate::config::circuit_breaker::Circuit;
 use crate::config::limits::{MAX_CONCURRENCY, MAX_THREADS, Rate, TopicRates};
 use crate::config::retry::Retry;
+use crate::config::tenants::Tenants;
 
 /// Declares each setting once, named after its method, so that none is missed when two sets are merged.
 macro_rules! settings {
@@ -46,6 +47,7 @@ macro_rules! settings {
 
 settings! {
     ordering: LaneRule,
+    tenants: Tenants,
     concurrency: u32,
     topic_rate: Rate,
     key_rate: Rate,
@@ -76,6 +78,7 @@ pub(crate) struct RoutePlan {
     pub(crate) handler: Handler,
     pub(crate) needs: HandlerRequirements,
     pub(crate) lanes: LaneRule,
+    pub(crate) tenants: Option<Tenants>,
     pub(crate) concurrency: u32,
     pub(crate) batch: BatchConfig,
     pub(crate) retry: Retry,
@@ -109,6 +112,7 @@ impl RoutePlan {
             lanes: settings
                 .ordering
                 .unwrap_or(LaneRule::Ordering(Ordering::Key)),
+            tenants: settings.tenants,
             concurrency: settings.concurrency.unwrap_or_else(|| match handler {
                 Handler::Cpu(_) => available_cores(),
                 Handler::Threads(_) | Handler::Async(_) => DEFAULT_CONCURRENCY,
@@ -144,6 +148,14 @@ impl RoutePlan {
             },
             handler,
             needs,
+        }
+    }
+
+    /// Returns the rule that puts records into lanes: that of the tenants, or else the ordering.
+    pub(crate) fn lane_rule(&self) -> LaneRule {
+        match &self.tenants {
+            Some(tenants) => LaneRule::Selector(tenants.selector()),
+            None => self.lanes.clone(),
         }
     }
 

@@ -4,6 +4,25 @@ pub(crate) mod durations;
 pub(crate) mod numbers;
 pub(crate) mod sizes;
 
+use keyway_offsets::KeySelector;
+
+/// Parses `header:NAME`, `prefix:DELIMITER` or `key`.
+///
+/// # Errors
+/// The message says what is expected.
+pub fn key_selector(text: &str) -> Result<KeySelector, String> {
+    let (kind, argument) = text.split_once([':', '=']).unwrap_or((text, ""));
+    let selector = match kind.trim().to_ascii_lowercase().as_str() {
+        "key" if argument.is_empty() => Some(KeySelector::Key),
+        "header" => Some(KeySelector::Header(argument.trim().into())),
+        "prefix" | "key-prefix" => Some(KeySelector::KeyPrefix(argument.into())),
+        _ => None,
+    };
+    selector.filter(KeySelector::is_valid).ok_or_else(|| {
+        "expected header:NAME or prefix:DELIMITER, such as header:tenant or prefix:/".to_owned()
+    })
+}
+
 /// Parses the mode of adaptive concurrency: `off`, `observe` or `enforce`, or a truth value.
 ///
 /// # Errors

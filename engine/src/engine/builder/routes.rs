@@ -16,6 +16,7 @@ use crate::base::runbook;
 use crate::config::circuit_breaker::Circuit;
 use crate::config::limits::{Rate, check_concurrency};
 use crate::config::route::{LaneRule, Route, RoutePlan, RouteSettings};
+use crate::config::tenants::Tenants;
 
 /// # Ordering
 impl Builder {
@@ -27,6 +28,11 @@ impl Builder {
     /// Orders the records of the default route by a header or a key prefix; see [`Route::order_by`].
     pub fn order_by(self, selector: KeySelector) -> Self {
         self.change_default_route(move |route| route.order_by(selector))
+    }
+
+    /// Isolates the tenants of the default route from each other; see [`Route::tenants`].
+    pub fn tenants(self, tenants: Tenants) -> Self {
+        self.change_default_route(move |route| route.tenants(tenants))
     }
 
     /// Sets a function that chooses the lanes of the default route; see [`Route::lane_by`].
@@ -280,7 +286,7 @@ impl Builder {
                 in_range(
                     "order_by",
                     selector,
-                    selector.is_valid(),
+                    selector.is_valid() && !selector.has_tenants(),
                     "a header name or a delimiter of 1 to 127 bytes",
                 )?;
             }

@@ -12,7 +12,9 @@ use crate::config::circuit_breaker::Circuit;
 use crate::config::limits::Rate;
 use crate::config::retry::Retry;
 use crate::config::route::RouteSettings;
+use crate::config::tenants::Tenants;
 use keyway_core::{Adaptive, Exhausted};
+use keyway_offsets::KeySelector;
 use keyway_rider::MapFormat;
 
 /// The settings that operators tune, as a part of your own configuration in any self-describing format of serde.
@@ -35,6 +37,7 @@ use keyway_rider::MapFormat;
 /// | `map-format` | `"compact"`, `"java"` | [`Builder::map_format`] |
 /// | `defer-keys` | `true` | [`Builder::defer_keys`] |
 /// | `catch-up-rate` | `"16MiB/s"` | [`Builder::catch_up_rate`] |
+/// | `tenants` | `{ by = "header:tenant", lanes = 16, rate = "100/s" }` | [`Tenants`]. `by` is required, and may also be `prefix:DELIMITER` or `key` |
 /// | `retry` | `{ first = "1s", factor = 2, up-to = "1m", jitter = "20%", attempts = 10, then = "dead-letter" }` | [`Retry`]. `then` is `hold`, `skip`, `dead-letter` or `stop` |
 /// | `circuit` | `{ share = "50%", of-last = 50, at-least = 20, window = "10s", open-for = "5s", up-to = "1m", probes = 1 }` | [`Circuit`]. An empty table enables the default circuit breaker |
 ///
@@ -76,6 +79,15 @@ pub struct Settings {
     catch_up_rate: Option<Parsed<ByteRate>>,
     retry: Option<RetrySettings>,
     circuit: Option<CircuitSettings>,
+    tenants: Option<TenantSettings>,
+}
+
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TenantSettings {
+    by: Parsed<KeySelector>,
+    lanes: Option<Parsed<u32>>,
+    rate: Option<Parsed<Rate>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
@@ -142,6 +154,11 @@ impl Settings {
         let retry = self.retry.map(|it| it.apply_to(route.retry));
         let backoff = self.retry.map(|it| it.apply_to(route.retry_delay));
         let circuit = self.circuit.map(|it| it.apply_to(route.circuit));
+        let tenants = self
+            .tenants
+            .as_ref()
+            .map(|it| it.apply_to(route.tenants.clone()));
+        replace(&mut route.tenants, tenants, fill_unset);
         replace(&mut route.retry, retry, fill_unset);
         replace(&mut route.retry_delay, backoff, fill_unset);
         replace(&mut route.circuit, circuit, fill_unset);
@@ -205,6 +222,15 @@ impl CircuitSettings {
     }
 }
 
+impl TenantSettings {
+    fn apply_to(&self, tenants: Option<Tenants>) -> Tenants {
+        let mut tenants = tenants.unwrap_or_else(|| Tenants::by(KeySelector::Key));
+        tenants.by = self.by.0.clone();
+        let tenants = set_if_some(tenants, self.lanes, Tenants::lanes);
+        set_if_some(tenants, self.rate, Tenants::rate)
+    }
+}
+
 /// Calls a setter if there is a value for it.
 fn set_if_some<T, V>(whole: T, value: Option<Parsed<V>>, setter: impl FnOnce(T, V) -> T) -> T {
     match value {
@@ -227,6 +253,7 @@ mod tests {
         let settings = json!({
             "concurrency": "64", "rate": 500, "key_rate": "30/min", "memory": "64Mi", "commit-interval": "5s",
             "map_format": "Java", "retry": {"first": "2s", "attempts": 7}, "circuit": {"share": "70%", "probes": 2},
+            "tenants": {"by": "Header: tenant", "rate": "5/s"},
         });
         let route = || Route::handler(|_: &Record| ());
         let mut builder = Keyway::builder(ClientConfig::new())
@@ -235,6 +262,7 @@ mod tests {
             .topic("b", route())
             .topic("c", route().concurrency(4))
             .concurrency(8)
+            .tenants(Tenants::by(KeySelector::Key).lanes(4))
             .retry(Retry::every(SECOND).attempts(3, Exhausted::Skip))
             .commit_mode(CommitMode::Transactional(SECOND))
             .settings(&from_value(settings).expect("settings"));
@@ -258,6 +286,9 @@ mod tests {
             Some(Circuit::default().share(0.7).probes(2))
         );
         assert_eq!(routes[0].rates.key, Some(Rate::per_minute(30)));
+        let tenants = Tenants::by(KeySelector::Header("tenant".into())).rate(Rate::per_second(5));
+        assert_eq!(routes[0].tenants, Some(tenants.clone().lanes(4)));
+        assert_eq!(routes[1].tenants, Some(tenants));
     }
 
     #[test]
@@ -268,6 +299,8 @@ mod tests {
             (json!({"commit-interval": 500}), "500ms or 500s"),
             (json!({"retry": {"then": "drop"}}), "dead-letter"),
             (json!({"map-format": "dense"}), "`compact` or `java`"),
+            (json!({"tenants": {"by": "tenant"}}), "header:NAME"),
+            (json!({"tenants": {"lanes": 4}}), "`by`"),
             (json!({"circuit": {"share": 50}}), "50%"),
         ] {
             let error = from_value::<Settings>(settings).expect_err(expected);

@@ -226,8 +226,7 @@ impl Builder {
             .filter(|sequencing| sequencing.has_merge() || !is_unordered);
         let is_keyed = routes.iter().any(|route| route.needs.is_keyed);
         let has_observer = self.observer.is_some() || !self.hooks.observers.is_empty();
-        // The command's observer asks about no record.
-        self.key_isolation.has_own_observer = has_observer && self.admin_api.is_none();
+        self.key_isolation.has_own_observer = has_observer && !self.key_isolation.ignores_observers;
         let keyway = Keyway {
             settings: Settings {
                 client,
@@ -276,6 +275,7 @@ impl Builder {
                 token_provider: self.token_provider,
             },
         };
+        keyway.settings.check_tenants()?;
         warn_if_no_key_can_be_deferred(&keyway.settings);
         Ok(keyway)
     }

@@ -59,6 +59,7 @@ impl OngoingIssues {
                         | TroubleKind::FallsBehind
                         | TroubleKind::MapFull
                         | TroubleKind::RetentionAtRisk
+                        | TroubleKind::TenantOutage
                 );
             if is_repeat_due(current.entry(kind).or_insert(known.unwrap_or(now)), now)
                 || is_first_report
@@ -68,7 +69,12 @@ impl OngoingIssues {
         }
         // While a circuit breaker is open, failing keys are not listed. They have not recovered, so don't report them
         // as resolved.
-        if status.keys_failing() > 0 && status.routes.iter().any(|route| route.is_circuit_open()) {
+        let is_any_open = status.routes.iter().any(|route| route.is_circuit_open())
+            || status
+                .troubles
+                .iter()
+                .any(|its| its.kind == TroubleKind::TenantOutage);
+        if status.keys_failing() > 0 && is_any_open {
             current.extend(previous.remove_entry(&TroubleKind::KeyFails));
         }
         for kind in previous.into_keys().filter(is_event) {

@@ -19,6 +19,7 @@ mod outages;
 mod readiness;
 mod retention;
 mod snapshot;
+mod tenants;
 mod troubles;
 mod unhandled_share;
 
@@ -326,6 +327,7 @@ impl HealthMonitor {
             self.retention
                 .check(&mut status, &lanes, view.cluster, cx, now),
         );
+        of_topics.extend(status.tenants.iter().filter_map(tenants::trouble));
         self.deferral.explain(&mut status, &self.retention);
         of_topics.extend(self.incidents.troubles(cx.take_incidents(), now));
         self.troubles

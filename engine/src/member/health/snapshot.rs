@@ -10,6 +10,7 @@ use super::MemberView;
 use super::deferred::deferred_status;
 use super::latched_errors::LatchedErrors;
 use super::log_ends::LogEnds;
+use super::tenants::tenant_status;
 use crate::cluster::Cluster;
 use crate::config::circuit_breaker::CircuitStatus;
 use crate::member::context::Context;
@@ -56,6 +57,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
                 .map(|state| CircuitStatus::of(state, self.now)),
             leaving: route.leaving,
             suspects: route.suspects,
+            tenants_in_trouble: route.tenants_in_trouble,
             calls: self.view.records.calls().count_on_route(route.route),
         }
     }
@@ -179,6 +181,9 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
                     key: lane.key,
                     records: lane.records,
                 })
+                .collect(),
+            tenants: (lane_snapshot.tenants.iter())
+                .map(|tenant| tenant_status(tenant, cx, now))
                 .collect(),
             retries_due: core.retries_due,
             stuck: calls.stuck_count(),

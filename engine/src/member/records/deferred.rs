@@ -82,15 +82,17 @@ impl DeferredKeys {
     /// Declares the routes' orderings to the core. `seed` is that of the lane ids.
     pub(super) fn new(settings: &Settings, core: &mut EngineCore, seed: u64) -> Self {
         let support = settings.key_offset_support();
-        let mut isolation = core.key_isolation();
-        isolation.set_hasher(LaneNames::new(seed), Message::ordering_hash);
+        core.key_isolation()
+            .set_hasher(LaneNames::new(seed), Message::ordering_hash);
         for ((route, support), deferral) in
             (0..).map(RouteId).zip(&support).zip(settings.deferrals())
         {
             let KeyOffsetSupport::Ordered(selector) = support.clone() else {
                 continue;
             };
+            let mut isolation = core.key_isolation();
             match deferral {
+                _ if selector.has_tenants() => core.set_tenants(route, selector, Message::tenant),
                 Deferral::IfBlocked => isolation.defer_if_blocked(route, selector),
                 other => isolation.order_by(route, selector, other == Deferral::IfUseful),
             }

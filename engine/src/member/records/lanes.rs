@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use keyway_core::{Arrival, Epoch, LaneId, LaneIndex, LaneNames, Ordering, PartitionSlot, TaskRef};
-use keyway_offsets::{KeySelector, Offset};
+use keyway_offsets::Offset;
 
 use super::order_conflicts::OrderConflicts;
 use crate::api::context::Shared;
@@ -12,7 +12,7 @@ use crate::api::record::{Message, Record};
 use crate::base::panics::caught;
 use crate::config::budget::buffered_bytes;
 use crate::config::resolved::Settings;
-use crate::config::route::LaneRule;
+use crate::config::route::{LaneRule, RoutePlan};
 use crate::kafka::NativeRecord;
 use crate::member::context::Context;
 
@@ -28,7 +28,7 @@ impl LaneAssigner {
     pub(super) fn new(settings: &Settings, seed: u64) -> Self {
         let routes = settings.routes.iter();
         Self {
-            rules: routes.map(|route| route.lanes.clone()).collect(),
+            rules: routes.map(RoutePlan::lane_rule).collect(),
             hasher: LaneNames::new(seed),
             conflicts: OrderConflicts::default(),
         }
@@ -68,20 +68,22 @@ impl LaneAssigner {
                 Ok((lane, Message::from(record)))
             }
             LaneRule::Selector(selector) => {
-                let ordering_key = selector.select(record.key(), |name| {
+                let mut has_header_rule = false;
+                let hash = selector.hash_of_record(offset, record.key(), |name| {
+                    has_header_rule = true;
                     let header = record.last_header(name);
                     if header.is_none() {
                         self.conflicts.count_without_header();
                     }
                     header
                 });
-                let lane_of = |key| self.hasher.hashed(slot, KeySelector::hash(key));
-                let lane = ordering_key.map_or_else(
+                let lane = hash.map_or_else(
                     || self.hasher.lane(Ordering::Unordered, slot, offset, None),
-                    lane_of,
+                    |hash| self.hasher.hashed(slot, hash),
                 );
-                if let (KeySelector::Header(_), Some(key)) = (selector, record.key()) {
-                    self.conflicts.observe(slot, offset, lane_of(key), lane);
+                if let Some(key) = record.key().filter(|_| has_header_rule) {
+                    self.conflicts
+                        .observe(slot, offset, self.hasher.keyed(slot, key), lane);
                 }
                 Ok((lane, Message::from(record)))
             }

@@ -1,4 +1,4 @@
-//! Finds keys whose records are in different lanes, on routes that order by a header.
+//! Finds keys whose records are in different lanes, on routes that order by a header, or take their tenants from one.
 //!
 //! It samples keys in a table of fixed size. Each bucket has its latest key, which finds conflicts between close records,
 //! and its key with the lowest hash, which finds them at any distance.
@@ -77,7 +77,7 @@ impl OrderConflicts {
                     %partition,
                     offset,
                     runbook = runbook::ORDER_CONFLICT,
-                    "records of one key differ in the header of `order_by`, or some lack it: they may overtake each other"
+                    "records of one key differ in the header of `order_by` or `tenants`, or some lack it: they may overtake each other"
                 );
             }
             let trouble =

@@ -1,14 +1,16 @@
 //! The rate limiters, which decide when a record may start.
 //!
-//! A record has to pass four rate limits. If a later limit delays the record, the earlier limits must not count it
+//! A record has to pass five rate limits. If a later limit delays the record, the earlier limits must not count it
 //! again. So the limits are checked in this order, and the result says how many the record has passed:
 //!
 //! ```text
-//!   limit:    per key --> per topic --> engine-wide --> share of the group's --> the record starts
-//!   delays:   its lane    its partition everything     everything
+//!   limit:    per key --> per tenant --> per topic --> engine-wide --> share of the group's --> the record starts
+//!   delays:   its lane    its lane       its partition everything      everything
 //! ```
 //!
 //! Only the member's thread uses them, so the mutex is never contended.
+
+mod keyed;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -19,11 +21,11 @@ use std::time::Duration;
 use governor::clock::Clock;
 use governor::middleware::NoOpMiddleware;
 use governor::nanos::Nanos;
-use governor::state::keyed::DashMapStateStore;
 use governor::state::{InMemoryState, NotKeyed};
 use governor::{NotUntil, RateLimiter};
-use keyway_core::{Epoch, LaneNames, Pace, PartitionSlot, TaskRef, Timestamp, Turn, Whose};
+use keyway_core::{Epoch, LaneNames, Pace, TaskRef, Timestamp, Turn, Whose};
 
+use self::keyed::{KeyLimiter, TenantLimiter};
 use crate::api::record::Message;
 use crate::api::subscription::ByTopic;
 use crate::config::limits::{Change, Rate, TopicRates};
@@ -34,10 +36,6 @@ use crate::member::gate::EngineCore;
 /// thousands of records. Throughput does not suffer, because the burst size far exceeds the records that become due
 /// between two wake-ups.
 const MIN_DELAY: Duration = Duration::from_millis(2);
-
-/// The number of keys per topic at which idle keys are evicted. A key is idle if its next record could start
-/// immediately. At a rate of one record a second or more, that takes at most a second. A key uses about 50 bytes.
-const MAX_KEYS: usize = 65_536;
 
 /// How often records check whether the member's share of the group's rate is known.
 const SHARE_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -63,50 +61,14 @@ impl Clock for LoopClock {
 
 type Middleware = NoOpMiddleware<Nanos>;
 type DirectLimiter = RateLimiter<NotKeyed, InMemoryState, LoopClock, Middleware>;
-type KeyedLimiter = RateLimiter<u64, DashMapStateStore<u64>, LoopClock, Middleware>;
-
-/// The per-key rate limiter of a topic.
-struct KeyLimiter {
-    limiter: KeyedLimiter,
-    hasher: LaneNames,
-    /// The number of checks since the keys were last counted. At most that many keys can have been added.
-    checks_since_key_count: usize,
-}
-
-impl KeyLimiter {
-    fn new(rate: Rate, clock: &LoopClock, hasher: LaneNames) -> Self {
-        Self {
-            limiter: RateLimiter::dashmap_with_clock(rate.quota(), clock.clone()),
-            hasher,
-            checks_since_key_count: 0,
-        }
-    }
-
-    /// Evicts the keys whose next record could start immediately. A fresh limiter behaves the same for them.
-    fn evict_idle(&mut self) {
-        self.limiter.retain_recent();
-        self.limiter.shrink_to_fit();
-    }
-
-    fn check(&mut self, key: &[u8]) -> Result<(), NotUntil<Nanos>> {
-        self.checks_since_key_count += 1;
-        if self.checks_since_key_count >= MAX_KEYS {
-            self.checks_since_key_count = 0;
-            if self.limiter.len() >= MAX_KEYS {
-                self.evict_idle();
-            }
-        }
-        // A key has one limit across all partitions. Two keys whose hashes collide share a limit.
-        let name = self.hasher.keyed(PartitionSlot(0), key);
-        self.limiter.check_key(&name.0)
-    }
-}
 
 /// The rate limiters of a topic.
 struct TopicLimiters {
     rates: TopicRates,
     topic_limiter: Option<DirectLimiter>,
     keys: Option<KeyLimiter>,
+    /// The index of the topic's route.
+    route: Option<usize>,
 }
 
 struct Limiters {
@@ -116,6 +78,10 @@ struct Limiters {
     by_route: ByTopic<TopicRates>,
     /// The rates of all other topics.
     default_rates: TopicRates,
+    /// The routes of topics that have their own, and that of all others.
+    routes: (ByTopic<usize>, Option<usize>),
+    /// By route.
+    tenants: Vec<Option<TenantLimiter>>,
     rate: Option<Rate>,
     engine_limiter: Option<DirectLimiter>,
     group_rate: Option<Rate>,
@@ -154,6 +120,7 @@ impl Limiters {
             rates,
             topic_limiter: self.new_direct_limiter(rates.topic),
             keys: self.new_key_limiter(rates.key),
+            route: self.routes.0.get(name).or(self.routes.1),
         });
         self.by_name.insert(name.to_owned(), index);
         index
@@ -188,6 +155,7 @@ impl Limiters {
         let by_route = self.by_route.values().chain([&self.default_rates]);
         self.rate.is_none()
             && self.group_rate.is_none()
+            && self.tenants.iter().all(Option::is_none)
             && known
                 .chain(by_route)
                 .all(|rates| *rates == TopicRates::default())
@@ -216,11 +184,13 @@ impl Limiters {
             (Some(keys), Some(key)) => keys.check(key),
             _ => Ok(()),
         };
-        let check_direct =
-            |direct: &Option<DirectLimiter>| direct.as_ref().map_or(Ok(()), RateLimiter::check);
-        let wait = |until: NotUntil<Nanos>, whose, passed| Turn::Wait {
-            until: Timestamp::from_nanos(until.earliest_possible().as_u64())
-                .max(now.after(MIN_DELAY)),
+        let check_direct = |direct: &Option<DirectLimiter>| {
+            direct
+                .as_ref()
+                .map_or(Ok(()), |its| its.check().map_err(|until| earliest(&until)))
+        };
+        let wait = |until: Timestamp, whose, passed| Turn::Wait {
+            until: until.max(now.after(MIN_DELAY)),
             whose,
             passed,
         };
@@ -228,6 +198,11 @@ impl Limiters {
             if let Err(until) = check_key(topic) {
                 return wait(until, Whose::Lane, 0);
             }
+        }
+        let tenants = topic.route.and_then(|route| self.tenants[route].as_mut());
+        let tenants = tenants.filter(|_| passed < 1);
+        if let Some(until) = tenants.and_then(|tenants| tenants.reserve(message, now)) {
+            return wait(until, Whose::Lane, 1);
         }
         if passed < 2 {
             if let Err(until) = check_direct(&topic.topic_limiter) {
@@ -265,9 +240,13 @@ impl RateLimits {
             .default_route
             .map_or(TopicRates::default(), route_rates);
         let rate = settings.rate;
+        let routes = settings.routes.iter();
+        let tenants = routes.map(|route| TenantLimiter::new(route.tenants.as_ref()?));
         let mut limiters = Limiters {
             clock: LoopClock::default(),
             hasher: LaneNames::new(seed),
+            tenants: tenants.collect(),
+            routes: (settings.by_topic(|route| route), settings.default_route),
             by_route,
             default_rates,
             rate,
@@ -315,6 +294,10 @@ impl RateLimits {
     }
 }
 
+fn earliest(until: &NotUntil<Nanos>) -> Timestamp {
+    Timestamp::from_nanos(until.earliest_possible().as_u64())
+}
+
 fn lock(limiters: &Mutex<Limiters>) -> MutexGuard<'_, Limiters> {
     limiters.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -340,37 +323,6 @@ mod tests {
 
     fn at(nanos: u64) -> Timestamp {
         Timestamp::from_nanos(nanos)
-    }
-
-    // Without `retain_recent`, all of the million keys would still be stored at the end.
-    #[test]
-    fn idle_keys_are_evicted() {
-        const NANOS_BETWEEN: u64 = 100_000; // ten thousand starts a second
-        let clock = LoopClock::default();
-        let mut keys = KeyLimiter::new(Rate::per_second(10), &clock, LaneNames::new(1));
-        let mut max_keys = 0;
-        for number in 0..1_000_000_u64 {
-            clock.set(at(1 + number * NANOS_BETWEEN));
-            assert!(keys.check(&number.to_be_bytes()).is_ok(), "each key is new");
-            if number % 1_000 == 0 {
-                max_keys = max_keys.max(keys.limiter.len());
-            }
-        }
-        assert!(max_keys < 2 * MAX_KEYS, "{max_keys}");
-    }
-
-    #[test]
-    fn throttled_key_is_not_evicted() {
-        let clock = LoopClock::default();
-        let mut keys = KeyLimiter::new(Rate::per_second(1), &clock, LaneNames::new(1));
-        clock.set(at(1));
-        assert!(keys.check(b"hot").is_ok());
-        for number in 0..2 * MAX_KEYS as u64 {
-            let _ = keys.check(&number.to_be_bytes());
-        }
-        assert!(keys.check(b"hot").is_err());
-        clock.set(at(1_000_000_001));
-        assert!(keys.check(b"hot").is_ok());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::Exhausted;
+use keyway_core::{Exhausted, MAX_TENANTS_IN_TROUBLE, TenantHealth};
 use serde_json::{Value, json};
 
 use crate::config::circuit_breaker::CircuitStatus;
@@ -10,7 +10,7 @@ use crate::kafka::TopicPartition;
 use crate::status::health::{Health, NotReady};
 use crate::status::snapshot::{
     Event, History, LongLane, MemberInfo, PartitionStatus, RouteStatus, SAMPLE_INTERVAL, Sample,
-    Status, Trouble,
+    Status, TenantStatus, Trouble,
 };
 use crate::status::verdict::{Level, Verdict};
 
@@ -52,6 +52,7 @@ pub(super) fn status(status: &Status, health: &Health, detailed: Option<&TopicPa
     all["admin_api"] = member_info.admin_api.into();
     all["group_partitions"] = status.group_partitions.into();
     all["longest_lanes"] = status.longest_lanes.iter().map(lane_json).collect();
+    all["tenants"] = status.tenants.iter().map(tenant_json).collect();
     all["not_ready"] = health.not_ready.iter().map(reason).collect();
     all["routes"] = status
         .routes
@@ -141,6 +142,8 @@ fn route_json((route, letters): (&RouteStatus, &Option<String>)) -> Value {
         "limit_reason": route.limit_reason_name(),
         "latency_limit": route.latency_limit,
         "suspects": route.suspects,
+        "tenants_in_trouble": route.tenants_in_trouble,
+        "tenants_in_trouble_limit": route.tenants_in_trouble.map(|_| MAX_TENANTS_IN_TROUBLE),
         "circuit": circuit,
         "dead_letter_topic": letters,
     })
@@ -182,6 +185,28 @@ fn lane_json(lane: &LongLane) -> Value {
         "offset": lane.offset,
         "key": lane.key.as_deref(),
         "records": lane.records,
+    })
+}
+
+fn tenant_json(tenant: &TenantStatus) -> Value {
+    let state = match tenant.health {
+        TenantHealth::Outage => "outage",
+        TenantHealth::TooManyDeadLetters => "too_many_dead_letters",
+        TenantHealth::Throttled => "throttled",
+        TenantHealth::Failing => "failing",
+        TenantHealth::Healthy => "healthy",
+    };
+    json!({
+        "topic": tenant.topic.as_deref(),
+        "id": tenant.id,
+        "name": tenant.name.as_deref(),
+        "state": state,
+        "records": tenant.records,
+        "lanes": tenant.lanes,
+        "lanes_deferred": tenant.deferred_lanes,
+        "lanes_failing": tenant.failing_lanes,
+        "failing_s": tenant.failing_for.map(seconds),
+        "error": tenant.error,
     })
 }
 

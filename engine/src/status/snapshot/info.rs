@@ -44,10 +44,12 @@ impl MemberInfo {
                 .collect(),
             shows_keys: settings.log_keys,
             admin_api: settings.admin_api,
-            defers_keys: settings
-                .key_isolation
-                .defers_keys
-                .unwrap_or_else(|| settings.deferrals().contains(&Deferral::IfBlocked)),
+            defers_keys: settings.key_isolation.defers_keys.unwrap_or_else(|| {
+                settings
+                    .deferrals()
+                    .iter()
+                    .any(|its| !matches!(its, Deferral::Never(_)))
+            }),
             buffer_limit_bytes: settings.buffers.total_bytes,
             commit_every: settings.commit.interval,
         }

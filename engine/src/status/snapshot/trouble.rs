@@ -29,7 +29,7 @@ pub struct Trouble {
     pub partitions: Vec<i32>,
     /// The offset of the affected record.
     pub offset: Option<i64>,
-    /// The key of a record that has failed, only with [`Builder::log_keys`](crate::Builder::log_keys).
+    /// The key of a record that has failed, or the name of a tenant, only with [`Builder::log_keys`](crate::Builder::log_keys).
     pub key: Option<Arc<str>>,
     /// The latest error.
     pub error: Option<String>,
@@ -84,6 +84,8 @@ pub enum TroubleKind {
     MapFull,
     /// The records of deferred keys can't be read.
     CatchUpFails,
+    /// The circuit breaker of one [tenant](crate::Tenants) is open, so it runs only probes.
+    TenantOutage,
     /// At least half of a topic's latest records [expired](crate::Route::expire_after).
     Expiring,
     /// Within the last hour, records of one key had different values of the header that [orders](crate::Route::order_by) them.
@@ -103,7 +105,7 @@ pub enum TroubleKind {
 
 impl TroubleKind {
     /// The kinds that a member reports.
-    pub(crate) const OF_MEMBERS: [Self; 19] = [
+    pub(crate) const OF_MEMBERS: [Self; 20] = [
         Self::Denied,
         Self::CircuitOpen,
         Self::DeadLettering,
@@ -117,6 +119,7 @@ impl TroubleKind {
         Self::MetadataNotStored,
         Self::MapFull,
         Self::CatchUpFails,
+        Self::TenantOutage,
         Self::Expiring,
         Self::OrderConflict,
         Self::WaitsForCause,
@@ -174,6 +177,11 @@ impl TroubleKind {
                 "records_deleted",
                 RECORDS_DELETED,
                 "unprocessed records were deleted",
+            ],
+            Self::TenantOutage => [
+                "tenant_outage",
+                TENANT_OUTAGE,
+                "a tenant's circuit breaker is open",
             ],
             Self::Expiring => ["expiring", EXPIRING, "most records expire"],
             Self::OrderConflict => [
@@ -264,7 +272,7 @@ impl Trouble {
     /// `warn`.
     pub fn is_bad(&self) -> bool {
         match self.kind {
-            TroubleKind::KeyFails | TroubleKind::WaitsForCause => {
+            TroubleKind::KeyFails | TroubleKind::WaitsForCause | TroubleKind::TenantOutage => {
                 self.lasting >= BAD_SEVERITY_AFTER
             }
             kind => kind <= TroubleKind::MetadataNotStored,

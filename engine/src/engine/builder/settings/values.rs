@@ -5,8 +5,9 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, de};
 
 use crate::config::limits::Rate;
-use crate::config::units::{adaptive, durations, numbers, sizes};
+use crate::config::units::{adaptive, durations, key_selector, numbers, sizes};
 use keyway_core::{Adaptive, Exhausted};
+use keyway_offsets::KeySelector;
 use keyway_rider::MapFormat;
 
 /// A value that accepts the same spellings as the `keyway` command.
@@ -51,6 +52,7 @@ impl_parsed! {
     Fraction: |text| sizes::share(text).map(Fraction),
     Exhausted: exhausted,
     MapFormat: map_format,
+    KeySelector: key_selector,
 }
 
 #[derive(Deserialize)]

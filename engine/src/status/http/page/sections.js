@@ -59,7 +59,7 @@ const offered = ({text, command, isLossy}, isFirst) => [
 function troubleCard(trouble, status) {
   const {title, facts, next, advice, actions = []} = describe(trouble, status);
   const place = trouble.offset == null ? trouble.topic : `${nameOf(trouble)}, offset ${trouble.offset}`;
-  return tag("article", {id: encodeURIComponent(`${trouble.kind}/${place}`), class: `pair ${trouble.level}`},
+  return tag("article", {id: encodeURIComponent(`${trouble.kind}/${place}${trouble.kind === "tenant_outage" ? `/${status.troubles.indexOf(trouble)}` : ""}`), class: `pair ${trouble.level}`},
     tag("div", {},
       tag("h3", {}, title),
       tag("p", {class: "line"}, place && tag("span", {}, place), tag("span", {}, `for ${time(trouble.since_s)}`), runbook(trouble.runbook)),
@@ -144,6 +144,11 @@ function partitions(status, view, columns, legend) {
 const longestLanes = ({longest_lanes: lanes}) => lanes.length > 0 && section("lanes", "Longest lanes", "hot or slow keys: each runs one record at a time",
   table(lanes, [["partition", nameOf], ["key", lane => lane.key ?? "not shown"], ["records", lane => number(lane.records)], ["next offset", lane => lane.offset ?? UNKNOWN]]));
 
+const tenants = ({tenants: all}) => all.length > 0 && section("tenants", "Tenants", "those in trouble, and the largest",
+  table(all.map(row => ({...row, tone: row.state !== "healthy" && "warn", note: row.state.replaceAll("_", " ")})), [
+    ["tenant", row => row.name ?? row.id], STATE, ["records", row => number(row.records)], ["lanes", row => number(row.lanes), "wide"],
+    ["deferred", row => number(row.lanes_deferred), "wide"], ["failing", row => number(row.lanes_failing), "wide"]]));
+
 const limits = ({limits, shows_keys, admin_api}) => section("limits", "Limits", null, pairs([
   ["buffers", `${number(limits.buffered_bytes / 2 ** 20)} of ${number(limits.buffer_limit_bytes / 2 ** 20)} MiB${limits.full ? "; fetching is paused" : ""}`],
   ["hole map", `${number(limits.metadata_chars)} of ${number(limits.metadata_limit_chars)} characters in the fullest partition`],
@@ -162,6 +167,7 @@ const memberPage = (status, view) => [
   verdict(view.silence ?? status.verdict),
   figures(status, memberFigures(status)),
   troubles(status, view),
+  tenants(status),
   longestLanes(status),
   partitions(status, view, MEMBER_COLUMNS, CELLS),
   tag("div", {id: "past", class: "pair"},

@@ -147,6 +147,13 @@ const TROUBLES = {
       : "Fix what blocks or slows the records, raise the topic's retention, or move them with keyway group park.",
     note: "retention is near",
   }),
+  tenant_outage: (trouble, status) => ({
+    title: `The circuit breaker of ${trouble.key == null ? "a tenant" : `tenant “${trouble.key}”`} is open`,
+    facts: `Waiting: ${count(trouble.behind, "record")}. They use no attempts meanwhile.`,
+    next: "Single records run as probes. If one succeeds, the breaker closes. Other tenants continue.",
+    advice: "Check that tenant's service or credentials.",
+    actions: [action(status, "Once it works, you can probe at once", "probe", "Engine::probe_now")],
+  }),
   expiring: () => ({
     title: "Most records expire",
     next: "They count as complete, and the handler never sees them.",
