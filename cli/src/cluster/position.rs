@@ -11,7 +11,7 @@ use std::ops::Range;
 use keyway::causality::{Shard, sections_of};
 use keyway::group::{Commit, Group, GroupError};
 use keyway::{ClientError, Record, TopicPartition};
-use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset, Progress};
+use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, KeyOffset, Offset, Progress};
 use keyway_rider::{Metadata, Rider};
 
 use super::CommandError;
@@ -119,11 +119,10 @@ pub(crate) fn remaining_below(progress: &Progress, end: i64) -> u64 {
         .min(offsets)
 }
 
-/// Returns a record's key as [`Progress::is_complete`] takes it.
-pub(crate) fn ordering_key<'r>(progress: &Progress, record: &'r Record) -> Option<&'r [u8]> {
-    progress
-        .selector()
-        .select(record.key(), |name| record.header(name).ok()??.value())
+/// Returns the key offset that keeps a record incomplete, if there is one.
+pub(crate) fn deferring<'p>(progress: &'p Progress, record: &Record) -> Option<&'p KeyOffset> {
+    let header = |name: &str| record.header(name).ok()??.value();
+    progress.deferring_record(offset(record.offset()), record.key(), header)
 }
 
 /// Returns the number of incomplete offsets below the highest complete one.
@@ -331,7 +330,7 @@ pub(crate) mod tests {
 
     /// For committed offset 100: the key `bad` has 490 records from there on, and all others are complete below 5,000.
     pub(crate) fn deferred_metadata() -> String {
-        let key = keyway_offsets::KeyOffset {
+        let key = KeyOffset {
             hash: keyway::KeySelector::hash(b"bad"),
             offset: offset(100),
             remaining: 490,

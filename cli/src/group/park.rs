@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use super::{CommandError, Target, print_json, print_text, utf16_len};
 use crate::cluster::position::{
-    PartitionPosition, fetch_positions_checked, offset, ordering_key, remaining_below,
+    PartitionPosition, deferring, fetch_positions_checked, offset, remaining_below,
 };
 use crate::cluster::{compaction, topic_ids};
 use crate::output::error::CliError;
@@ -191,7 +191,7 @@ fn copy(
 ) -> Result<(), CommandError> {
     let planned = plan.get_mut(&TopicPartition::new(record.topic(), record.partition()));
     let is_complete = |progress: &Progress| {
-        progress.is_complete(offset(record.offset()), ordering_key(progress, record))
+        progress.map().is_complete(offset(record.offset())) && deferring(progress, record).is_none()
     };
     let Some(planned) = planned.filter(|entry| !is_complete(&entry.progress)) else {
         return Ok(());

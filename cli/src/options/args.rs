@@ -62,7 +62,7 @@ pub(crate) struct Args {
 
     /// Order records by a header or by the part of the key before a delimiter, such as a tenant id, instead of by the
     /// whole key. A record without the header is ordered by its key
-    #[arg(long, value_name = "header:NAME|prefix:DELIMITER", value_parser = key_selector, conflicts_with = "ordering")]
+    #[arg(long, value_name = "header:NAME|prefix:DELIMITER", value_parser = keyway::for_command::key_selector, conflicts_with = "ordering")]
     pub(crate) order_by: Option<KeySelector>,
 
     /// Key isolation: leave the backlog of a stuck or slow key in Kafka, so that it never stalls its partition. Without
@@ -293,20 +293,6 @@ fn lease(text: &str) -> Result<Duration, String> {
         true => Ok(Duration::ZERO),
         false => parse::duration(text),
     }
-}
-
-/// Parses `--order-by`.
-fn key_selector(text: &str) -> Result<KeySelector, String> {
-    let (kind, argument) = text.split_once([':', '=']).unwrap_or((text, ""));
-    let selector = match kind.trim().to_ascii_lowercase().as_str() {
-        "key" if argument.is_empty() => Some(KeySelector::Key),
-        "header" => Some(KeySelector::Header(argument.trim().into())),
-        "prefix" | "key-prefix" => Some(KeySelector::KeyPrefix(argument.into())),
-        _ => None,
-    };
-    selector.filter(KeySelector::is_valid).ok_or_else(|| {
-        "expected header:NAME or prefix:DELIMITER, such as header:tenant or prefix:/".to_owned()
-    })
 }
 
 /// The ordering guarantee: which records run sequentially.

@@ -42,6 +42,11 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
         ("defer-keys", "Leave a slow key's backlog in Kafka too"),
         ("catch-up-rate", "Rate limit for reading that backlog"),
     ]),
+    ("Tenants", &[
+        ("tenant", "Isolate by header:NAME or prefix:DELIMITER"),
+        ("tenant-lanes", "Lanes per tenant [default: 16]"),
+        ("tenant-rate", "Rate limit of each tenant"),
+    ]),
     ("Failures", &[
         ("retry", "Max attempts, or a backoff like 1s,2,1m,5"),
         ("circuit", "Circuit breaker, like 50%/20, or off"),
@@ -109,6 +114,7 @@ const VALUE_NAMES: &[(&str, &str)] = &[
     ("X", "NAME=VALUE"),
     ("handler", "HANDLER"),
     ("order-by", "PART"),
+    ("tenant", "PART"),
     ("retry", "POLICY"),
     ("circuit", "RULE"),
     ("dead-letter-form", "FORM"),

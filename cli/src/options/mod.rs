@@ -13,6 +13,7 @@ mod overload;
 mod plan;
 mod serve;
 pub(crate) mod sources;
+mod tenants;
 pub(crate) mod traces;
 
 use std::path::PathBuf;
@@ -39,6 +40,9 @@ pub(crate) struct Options {
 
     #[command(flatten)]
     overload: overload::Overload,
+
+    #[command(flatten)]
+    tenants: tenants::TenantOptions,
 
     #[command(flatten)]
     pub(crate) shutdown: ShutdownOptions,

@@ -131,7 +131,7 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
     }
     let builder = options
         .overload
-        .apply(builder, args.dead_letter.is_some())?;
+        .apply(options.tenants.apply(builder), args.dead_letter.is_some())?;
     options.traces.apply(keyway::for_command::serve_as_command(
         builder,
         options.serve.has_admin_api(),

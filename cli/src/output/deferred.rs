@@ -12,6 +12,9 @@ pub(crate) struct DeferredJson {
     /// The header's name, or the delimiter.
     #[serde(skip_serializing_if = "Option::is_none")]
     argument: Option<String>,
+    /// Set if the selector names tenants, which have this many lanes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tenant_lanes: Option<u16>,
     keys: Vec<KeyJson>,
     /// The lowest incomplete offset of all other keys.
     base: i64,
@@ -38,13 +41,18 @@ impl DeferredJson {
             remaining: key.remaining,
         });
         let holes = map.holes().iter().take(max_ranges);
+        let (selector, tenant_lanes) = match progress.selector() {
+            KeySelector::TenantLanes { tenant, lanes } => (&**tenant, Some(*lanes)),
+            other => (other, None),
+        };
         (!progress.key_offsets().is_empty()).then(|| Self {
-            selector: match progress.selector() {
+            selector: match selector {
                 KeySelector::Header(_) => "header",
                 KeySelector::KeyPrefix(_) => "key_prefix",
                 _ => "key",
             },
-            argument: progress.selector().argument().map(str::to_owned),
+            argument: selector.argument().map(str::to_owned),
+            tenant_lanes,
             keys: keys.collect(),
             base: map.base().get(),
             highest_seen: map.highest(),

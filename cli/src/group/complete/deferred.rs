@@ -12,7 +12,7 @@ use keyway::group::{Commit, Group};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, KeyOffset, Limits, OffsetRange, Partition, Progress};
 use keyway_rider::{CommitMap, MapFormat, Offer, Rider, RiderBytes};
 
-use crate::cluster::position::{offset, ordering_key};
+use crate::cluster::position::{deferring, offset};
 use crate::group::CommandError;
 use crate::output::error::CliError;
 
@@ -98,7 +98,7 @@ fn keys_in_range(
     let (mut earlier, mut hashes, mut blocked) = (BTreeMap::new(), BTreeSet::new(), None);
     group.read_ranges(&[(partition.clone(), offsets)], |record| {
         let at = offset(record.offset());
-        match progress.deferring(at, ordering_key(progress, record)) {
+        match deferring(progress, record) {
             Some(key) if at < range.first => drop(earlier.entry(key.hash).or_insert(at)),
             Some(key) => {
                 hashes.insert(key.hash);
