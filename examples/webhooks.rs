@@ -1,4 +1,7 @@
-//! Webhooks: each event is posted to the URL of its customer, in the order of the customer's events.
+//! Webhooks: each event is posted to the URL of its customer, in the order of its subject's events.
+//!
+//! A key is `customer/subject`, such as `acme/order-17`. Each customer is a tenant, with its own lanes, rate limit and circuit
+//! breaker. So one customer's import or outage delays no other.
 //!
 //! ```sh
 //! cargo run --release --example webhooks                              # with an in-process broker
@@ -10,8 +13,8 @@
 //! | response | the event |
 //! |---|---|
 //! | 2xx | is delivered |
-//! | 408, 429, 5xx with `Retry-After` | is posted again after that time. The customer's next events wait for it, but no other customer's |
-//! | 408, 429, 5xx, no response | is retried with exponential backoff and jitter. After the last attempt it becomes a dead letter |
+//! | 408, 429, 5xx with `Retry-After` | is posted again after that time. The later events of its lane wait for it, but no other customer's |
+//! | 408, 429, 5xx, no response | is retried with exponential backoff and jitter. After the last attempt it becomes a dead letter, unless all of the customer's events fail: they then wait for a probe to succeed, and become dead letters after a day |
 //! | anything else | becomes a dead letter at once, because the same request would get the same response |
 //!
 //! An event may be posted twice: a response can be lost, and a process can die before its commit. Each attempt has the
@@ -19,12 +22,13 @@
 //! dead-letters replay` sends the dead letters back to the topic.
 //!
 //! The demonstration has a server in this process that plays four customers: one accepts everything, one is busy at
-//! times, one rejects an event, and one is down. Exits with 1 if an event was lost or reordered.
+//! times, one rejects an event, and one is down until the others have their events. Exits with 1 if an event was lost or reordered.
 
 use std::collections::{BTreeMap, HashMap};
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use http_body_util::{BodyExt, Full, Limited};
@@ -35,8 +39,8 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use keyway::{
-    Builder, Circuit, ClientConfig, DeadLetters, Exhausted, Failure, Keyway, Outcome, Rate, Record,
-    Retry, StartAt,
+    Builder, Circuit, ClientConfig, DeadLetters, Exhausted, Failure, KeySelector, Keyway, Outcome,
+    Rate, Record, Retry, StartAt, Tenants, TroubleKind,
 };
 use keyway_examples::{Cluster, Delivery, Receiver, Reply};
 use tokio::time::sleep;
@@ -59,13 +63,16 @@ const RETRY: Retry = Retry::exponential(Duration::from_millis(500))
     .jitter(0.5)
     .attempts(12, Exhausted::DeadLetter);
 
-/// The max `Retry-After` delay that a customer's server may request. The customer's later events wait too.
+/// The max `Retry-After` delay that a customer's server may request. The later events of the lane wait too.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
+
+/// The age at which an event becomes a dead letter. It bounds the backlog of a customer that is gone.
+const MAX_AGE: Duration = Duration::from_secs(86_400);
 
 /// Max bytes read from a response body. A connection can only be reused if the body was read completely.
 const MAX_BODY_BYTES: usize = 64 * 1024;
 
-/// The URL of each customer. Customers are the keys of their events.
+/// The URL of each customer.
 pub(crate) type Customers = HashMap<String, Uri>;
 
 /// Returns the engine that posts the records of `events`. Those that can't be delivered go to `dead`.
@@ -84,11 +91,11 @@ pub(crate) fn dispatcher(
         .start_at(StartAt::Earliest)
         .concurrency(CONCURRENCY)
         .timeout(RESPONSE_TIMEOUT)
-        .key_rate(RATE_PER_CUSTOMER)
+        .tenants(Tenants::by(KeySelector::KeyPrefix("/".into())).rate(RATE_PER_CUSTOMER))
+        .expire_after(MAX_AGE, Exhausted::DeadLetter)
         .retry(RETRY)
-        // If nearly all customers seem to be down, the cause is our own network. The circuit breaker then keeps their
-        // events from exhausting their retries.
-        .circuit(Circuit::default().share(0.95))
+        // If all customers seem to be down, the cause is our own network. This breaker also protects those with few events.
+        .circuit(Circuit::default())
         .dead_letters(DeadLetters::headers(dead))
         .async_handler_with(Arc::new(post), WebhookSender::deliver)
 }
@@ -100,8 +107,8 @@ struct WebhookSender {
 
 impl WebhookSender {
     async fn deliver(self: Arc<Self>, record: Record) -> Result<Outcome, Failure> {
-        let customer = String::from_utf8_lossy(record.key().unwrap_or_default());
-        let Some(url) = self.customers.get(&*customer) else {
+        let customer = customer_of(record.key());
+        let Some(url) = self.customers.get(&customer) else {
             return Err(Failure::dead_letter(format!("no customer {customer:?}")));
         };
         let event = Bytes::copy_from_slice(record.value().unwrap_or_default());
@@ -113,6 +120,11 @@ impl WebhookSender {
             .map_err(Failure::give_up)?;
         Ok(outcome(self.client.request(request).await?).await)
     }
+}
+
+fn customer_of(key: Option<&[u8]>) -> String {
+    let key = String::from_utf8_lossy(key.unwrap_or_default());
+    key.split('/').next().unwrap_or_default().to_owned()
 }
 
 async fn outcome(response: Response<Incoming>) -> Outcome {
@@ -144,12 +156,14 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
 
 // ---- the demonstration ----
 
-const EVENTS: usize = 12;
+/// Each customer's events, and the subjects that they are about.
+const EVENTS: usize = 24;
+const SUBJECTS: usize = 12;
 const PARTITIONS: i32 = 4;
 const CUSTOMERS: [&str; 4] = ["calm", "busy", "strict", "down"];
 
-/// A faster retry policy for the demonstration: four attempts within a second.
-const DEMO_RETRY: Retry = Retry::exponential(Duration::from_millis(50))
+/// A faster retry policy for the demonstration: four attempts within two seconds.
+const DEMO_RETRY: Retry = Retry::exponential(Duration::from_millis(250))
     .jitter(0.5)
     .attempts(4, Exhausted::DeadLetter);
 
@@ -157,12 +171,12 @@ const DEMO_RETRY: Retry = Retry::exponential(Duration::from_millis(50))
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Simulates the responses of the customers' servers.
-fn respond(delivery: &Delivery) -> Reply {
+fn respond(delivery: &Delivery, is_repaired: bool) -> Reply {
     let event: usize = delivery.body.parse().unwrap_or_default();
     match delivery.path.as_str() {
-        "/busy" if event % 6 == 0 && delivery.earlier == 0 => Reply::retry_after(1),
+        "/busy" if event % 12 == 0 && delivery.earlier == 0 => Reply::retry_after(1),
         "/strict" if event == 3 => Reply::status(400),
-        "/down" => Reply::status(500),
+        "/down" if !is_repaired => Reply::status(500),
         _ => Reply::status(204),
     }
 }
@@ -183,10 +197,19 @@ pub(crate) async fn run(mut cluster: Cluster) -> Result<Vec<DeliveryCounts>, Box
     let dead = cluster.extra_topic("dead").await?;
     cluster.produce_all((0..EVENTS).flat_map(|event| {
         let of_each = CUSTOMERS.into_iter();
-        of_each.map(move |customer| (customer, event.to_string()))
+        of_each.map(move |customer| {
+            (
+                format!("{customer}/{}", event % SUBJECTS),
+                event.to_string(),
+            )
+        })
     }))?;
 
-    let receiver = Receiver::start(respond)?;
+    let is_repaired = Arc::new(AtomicBool::new(false));
+    let receiver = Receiver::start({
+        let is_repaired = Arc::clone(&is_repaired);
+        move |delivery| respond(delivery, is_repaired.load(Ordering::Relaxed))
+    })?;
     let mut customers = Customers::new();
     for customer in CUSTOMERS {
         let url = receiver.url(&format!("/{customer}"));
@@ -203,6 +226,12 @@ pub(crate) async fn run(mut cluster: Cluster) -> Result<Vec<DeliveryCounts>, Box
         if start_time.elapsed() > TIMEOUT {
             return Err(format!("the events were not all delivered within {TIMEOUT:?}").into());
         }
+        let status = engine.status();
+        let mut troubles = status.troubles.iter();
+        let has_outage = troubles.any(|trouble| trouble.kind == TroubleKind::TenantOutage);
+        if has_outage && status.completed >= (EVENTS * (CUSTOMERS.len() - 1)) as u64 {
+            is_repaired.store(true, Ordering::Relaxed);
+        }
         sleep(Duration::from_millis(10)).await;
     }
     engine.drain(Duration::from_secs(10));
@@ -210,8 +239,7 @@ pub(crate) async fn run(mut cluster: Cluster) -> Result<Vec<DeliveryCounts>, Box
 
     let mut letters: BTreeMap<String, usize> = BTreeMap::new();
     cluster.read(&dead, |letter| {
-        let customer = String::from_utf8_lossy(letter.key().unwrap_or_default());
-        *letters.entry(customer.into_owned()).or_default() += 1;
+        *letters.entry(customer_of(letter.key())).or_default() += 1;
     })?;
     cluster.clean_up().await?;
     let deliveries = receiver.deliveries();
@@ -247,8 +275,15 @@ impl DeliveryCounts {
         if delivered + dead_letters != EVENTS {
             return Err(format!("{customer}: an event was lost"));
         }
-        let events = (0..EVENTS).map(|event| event.to_string());
-        if !events.eq(first.into_iter().map(|delivery| delivery.body.clone())) {
+        let events = first
+            .iter()
+            .filter_map(|delivery| delivery.body.parse().ok());
+        let of_subject = |subject| {
+            events
+                .clone()
+                .filter(move |event: &usize| event % SUBJECTS == subject)
+        };
+        if !(0..SUBJECTS).all(|subject| of_subject(subject).is_sorted()) {
             return Err(format!("{customer}: events were reordered"));
         }
         Ok(Self {
