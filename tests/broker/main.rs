@@ -52,6 +52,7 @@ mod shutdown;
 mod stages;
 mod start_offsets;
 mod status_page;
+mod tenants;
 mod testcontainers_example;
 mod tls;
 mod topics;

@@ -32,7 +32,11 @@ fn run(world: &World<'_>, respond: fn() -> &'static str, more: &[&str]) -> HttpP
 }
 
 #[track_caller]
-fn until_status(member: &HttpProcess, what: &str, is_met: impl Fn(&Value) -> bool) -> Value {
+pub(crate) fn until_status(
+    member: &HttpProcess,
+    what: &str,
+    is_met: impl Fn(&Value) -> bool,
+) -> Value {
     let found = wait::try_until(WAIT_TIMEOUT, || Some(member.status()).filter(&is_met));
     found.unwrap_or_else(|| panic!("timed out waiting for {what}: {}", member.status()))
 }

@@ -166,6 +166,23 @@ fn topic_key_and_error_are_escaped() {
 }
 
 #[test]
+fn failing_tenant_is_shown_as_text() {
+    let tenant = "<img src=tenant onerror=window.ran=1>";
+    let fixture = Fixture::new("t", 1, "down", &["--log-keys", "--tenant=prefix:/"]);
+    for number in 0..100 {
+        let key = format!("{tenant}/{number}");
+        let produced = fixture.broker.produce("t", 0, key.as_bytes(), b"poison");
+        produced.expect("written");
+    }
+    let browser = &fixture.browser;
+    browser.until_shown("#troubles", &format!("tenant “{tenant}” is open"));
+    browser.until_shown("#tenants", tenant);
+    browser.until_shown("#tenants", "outage");
+    assert_eq!(browser.count("img"), 0);
+    browser.assert_fits_a_phone();
+}
+
+#[test]
 fn large_page_is_fast_and_keyboard_accessible() {
     let fixture = Fixture::new("orders", 500, "no address", &["--retry=1"]);
     let browser = &fixture.browser;

@@ -44,19 +44,43 @@ fn run_rounds(name: &str, round: impl Fn(&mut Random, Protocol) + Sync) {
 
 #[test]
 fn plain_commits_survive_kills() {
-    run_rounds("plain", |random, protocol| {
-        let fleet = run_with_outage(random, protocol, None);
-        assert_eq!(fleet.verify().kills, 2);
-    });
+    plain_rounds(Lanes::OfKeys);
+}
+
+#[test]
+fn tenants_survive_kills() {
+    plain_rounds(Lanes::OfTenants);
 }
 
 #[test]
 fn transactions_write_each_output_once() {
-    run_rounds("transactional", |random, protocol| {
+    transactional_rounds(Lanes::OfKeys);
+}
+
+#[test]
+fn tenants_write_each_output_once() {
+    transactional_rounds(Lanes::OfTenants);
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lanes {
+    OfKeys,
+    OfTenants,
+}
+
+fn plain_rounds(lanes: Lanes) {
+    run_rounds(&format!("plain, {lanes:?}"), |random, protocol| {
+        let fleet = run_with_outage(random, protocol, lanes, None);
+        assert_eq!(fleet.verify().kills, 2);
+    });
+}
+
+fn transactional_rounds(lanes: Lanes) {
+    run_rounds(&format!("transactional, {lanes:?}"), |random, protocol| {
         let cluster = Cluster::start();
         let output = cluster.unique("output");
         cluster.create_topic(&output, 1, &[]);
-        let fleet = run_with_outage(random, protocol, Some(&output));
+        let fleet = run_with_outage(random, protocol, lanes, Some(&output));
         // The records of an aborted transaction run again, even without a crash.
         let stats = fleet.verify_with(&Rules {
             only_crashes_repeat: false,
@@ -83,6 +107,7 @@ fn transactions_write_each_output_once() {
 fn run_with_outage(
     random: &mut Random,
     protocol: Protocol,
+    lanes: Lanes,
     output: Option<&str>,
 ) -> Fleet<'static> {
     let folder = tempfile::tempdir().expect("a temporary directory");
@@ -93,12 +118,19 @@ fn run_with_outage(
     fleet
         .arguments
         .extend(output.map(|topic| format!("output={topic}")));
+    let feed = match lanes {
+        Lanes::OfKeys => Fleet::feed,
+        Lanes::OfTenants => {
+            fleet.arguments.push("tenants=true".to_owned());
+            Fleet::feed_tenants
+        }
+    };
     let (survivor, victim) = (fleet.add_slot(), fleet.add_slot());
     fleet.start_survivor(survivor);
     fleet.start(victim, None);
     fleet.until_owned_by(&[survivor, victim]);
 
-    fleet.feed(3 * BATCH);
+    feed(&fleet, 3 * BATCH);
     wait::until("deferred keys in a commit", WAIT_TIMEOUT, || {
         (fleet.deferred_keys() > 0).then_some(())
     });
@@ -107,7 +139,7 @@ fn run_with_outage(
     fleet.start(victim, None);
     fleet.until_owned_by(&[survivor, victim]);
 
-    fleet.feed(BATCH);
+    feed(&fleet, BATCH);
     assert!(fleet.deferred_keys() > 0);
     fs::remove_file(&outage).expect("the file exists");
     sleep_millis(random.below(300..1_500));

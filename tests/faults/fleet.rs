@@ -91,6 +91,20 @@ impl<'c> Fleet<'c> {
         self.produced().extend(placed);
     }
 
+    /// Like [`Fleet::feed`], with keys of five tenants, such as `t0/key-5`.
+    pub(crate) fn feed_tenants(&self, records: usize) {
+        let record = |n: usize| {
+            let (partition, key) = (n as i32 % PARTITIONS, n % KEYS);
+            (
+                Some(partition),
+                Some(format!("t{}/key-{key}", key % 5)),
+                n.to_string(),
+            )
+        };
+        let placed = self.cluster.produce(&self.topic, (0..records).map(record));
+        self.produced().extend(placed);
+    }
+
     /// Returns how many records were produced.
     pub(crate) fn produced_count(&self) -> usize {
         self.produced().len()

@@ -88,6 +88,30 @@ fn handler_in_defaults_is_rejected() {
     assert_eq!(builder.build().err(), Some(BuildError::HandlerInDefaults));
 }
 
+#[test]
+fn hazards_of_tenants_log_warnings() {
+    telemetry::keep();
+    let warnings = || {
+        ["48 lanes", "blocks other keys of its tenant"]
+            .map(|text| telemetry::logged(&["WARN", text]).len())
+    };
+    let build = |lanes, route: Route| {
+        let route = route.tenants(keyway::Tenants::by(keyway::KeySelector::Key).lanes(lanes));
+        let _ = base_builder()
+            .topic("t", route)
+            .build()
+            .expect("a valid configuration");
+    };
+    let expiring =
+        || Route::handler(reject).expire_after(Duration::from_secs(60), keyway::Exhausted::Skip);
+    build(48, expiring());
+    assert_eq!(warnings(), [0, 0]);
+    build(49, expiring());
+    assert_eq!(warnings(), [1, 0]);
+    build(16, Route::handler(reject));
+    assert_eq!(warnings(), [1, 1]);
+}
+
 /// The warning is the only sign that these settings have no effect.
 #[test]
 fn unused_setting_logs_a_warning() {

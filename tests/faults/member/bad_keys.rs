@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use keyway::{Builder, CommitMode, Outcome, Output, Record};
+use keyway::{Builder, CommitMode, KeySelector, Outcome, Output, Record, Tenants};
 
 /// The keys with a lower number are slow, and may fail.
 const BAD_KEYS: u64 = 16;
@@ -15,10 +15,15 @@ pub(crate) fn defer_early(builder: Builder) -> Builder {
     builder.defer_keys(true).partition_buffer(200)
 }
 
-/// Sleeps if this is a bad key, such as `key-3` or `3`. Returns true if it is.
+/// Makes a key's prefix its tenant. With eight partitions, the bad tenant has enough lanes for a breaker of its own.
+pub(crate) fn with_tenants(builder: Builder) -> Builder {
+    builder.tenants(Tenants::by(KeySelector::KeyPrefix("/".into())).lanes(3))
+}
+
+/// Sleeps if this is a bad key, such as `key-3`, `3` or `t0/key-3`. Returns true if it is.
 pub(crate) fn delay(key: &str) -> bool {
     let number = key.trim_start_matches("key-").parse::<u64>();
-    let is_bad = number.is_ok_and(|number| number < BAD_KEYS);
+    let is_bad = number.is_ok_and(|number| number < BAD_KEYS) || key.starts_with("t0/");
     if is_bad {
         thread::sleep(SLOW_RECORD);
     }

@@ -8,7 +8,7 @@
 //!
 //! `fault-member brokers=.. recipe=NAME application=.. protocol=.. [kill-after=RECORDS]` runs one of `recipes.rs`.
 //!
-//! With `outage=FILE [output=TOPIC]`, or `defer=true` for a fold, some keys are slow or fail, and are deferred
+//! With `outage=FILE [output=TOPIC] [tenants=true]`, or `defer=true` for a fold, some keys are slow or fail, and are deferred
 //! (`bad_keys.rs`).
 //!
 //! The observer is called before an event has any effect outside the process, so killing the process from the observer
@@ -204,6 +204,9 @@ fn main() -> ExitCode {
     if let Some(outage) = arguments.get("outage") {
         let output = arguments.get("output").map(|topic| topic.as_str().into());
         builder = bad_keys::configure(builder, outage.into(), output);
+    }
+    if arguments.contains_key("tenants") {
+        builder = bad_keys::with_tenants(builder);
     }
     if crash_at.is_some_and(|crash_at| crash_at.at == Point::BeforeCommit) {
         // The rider supplier is called for each partition just before a commit, and adds nothing to it.
