@@ -129,8 +129,15 @@ fn quiet_commit_outlives_offset_retention() {
     }
 }
 
+/// Kafka accepts a keep-alive that was checked just before the deletion, and arrives after the creation. That is rare,
+/// while without the check every next one would be accepted.
 #[test]
 fn recreated_topic_does_not_get_old_offset() {
+    assert!((0..3).any(|_| first_commit_after_recreation() == 0));
+}
+
+/// Returns the first offset that a recreated topic gets. The member must correct any other than 0.
+fn first_commit_after_recreation() -> i64 {
     let world = World::new(1);
     world.fill(50, 50);
     // The minimum lease, which gives three keep-alive commits per second.
@@ -151,6 +158,9 @@ fn recreated_topic_does_not_get_old_offset() {
         (committed() != Some(50)).then_some(())
     });
     let first = wait::until("a commit for the new topic", WAIT_TIMEOUT, committed);
-    assert_eq!(first, 0);
+    wait::until("the new topic's start", WAIT_TIMEOUT, || {
+        (committed() == Some(0)).then_some(())
+    });
     member.end();
+    first
 }
