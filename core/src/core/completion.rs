@@ -291,8 +291,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
             Verdict::Failed { payload, after } => {
                 let route = &self.routes[self.partitions[at.slot.index()].route.index()];
-                let uncounted =
-                    uncounted || route.ignores_tenants_failure(self.lanes.get(at.lane), now);
+                let uncounted = uncounted || route.ignores_tenants_failure(self.lanes.get(at.lane));
                 self.failure_handler()
                     .count_failed(&at, &payload, uncounted, now);
                 match uncounted {

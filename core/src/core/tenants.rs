@@ -24,6 +24,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         now: Timestamp,
     ) {
         for tenant in self.tenant_handler(route, now).record_report(results) {
+            self.routes[route.index()]
+                .pool
+                .recall(route, &mut self.commands);
             let unstarted = self.breakers().refund_attempts(route, Some(tenant));
             self.refund_starts(unstarted, now);
         }

@@ -188,7 +188,9 @@ impl<P> Tenants<P> {
             // One tenant that is known to be in trouble explains a whole batch.
             let is_onset = !tenants.iter().any(is_known);
             match is_failure {
-                true => self.failures.record_failure(*tenant, is_onset, now),
+                true => self
+                    .failures
+                    .record_failure(*tenant, is_onset, first.started_at, now),
                 false => self
                     .rejections
                     .record_rejection(*tenant, (is_onset, !is_shared), now),
@@ -212,18 +214,18 @@ impl<P> Tenants<P> {
     }
 
     /// Returns true if a tenant's failure counts toward opening the route's breaker.
-    pub(crate) fn is_failure_routes(&self, tenant: Option<TenantId>, now: Timestamp) -> bool {
-        self.state(tenant).is_none() || self.failures.is_route_wide(now)
+    pub(crate) fn is_failure_routes(&self, tenant: Option<TenantId>) -> bool {
+        self.state(tenant).is_none() || self.failures.is_route_wide()
     }
 
     /// Returns true if the route's breaker must open. Tenants' own breakers may leave it too few failures to see that.
-    pub(crate) fn is_route_down(&self, now: Timestamp) -> bool {
-        self.tripped > 0 && self.failures.is_route_wide(now)
+    pub(crate) fn is_route_down(&self) -> bool {
+        self.tripped > 0 && self.failures.is_route_wide()
     }
 
     /// Returns true while several tenants fail and none succeeds, and it is too early to call that an outage of the route.
-    pub(crate) fn may_be_route_outage(&self, now: Timestamp) -> bool {
-        self.failures.has_several() && !self.failures.is_route_wide(now)
+    pub(crate) fn may_be_route_outage(&self) -> bool {
+        self.failures.has_several() && !self.failures.is_route_wide()
     }
 
     pub(crate) fn rejection_scope(

@@ -17,8 +17,8 @@ use self::queue::RouteQueue;
 use self::shedding::Shedding;
 use super::lanes::Lane;
 use crate::base::{
-    BatchConfig, Command, LaneId, Mutant, OverloadHooks, OverloadPolicy, RouteConfig, RouteId,
-    RouteStatus, Shape, Task, TaskRef, Timestamp, WorkerIndex, mutated,
+    BatchConfig, Command, Mutant, OverloadHooks, OverloadPolicy, RouteConfig, RouteId, RouteStatus,
+    Shape, Task, TaskRef, Timestamp, WorkerIndex, mutated,
 };
 use crate::parts::circuit::Circuit;
 use crate::parts::in_flight::InFlight;
@@ -193,8 +193,11 @@ impl<P> Route<P> {
     }
 
     /// Returns where a lane waits apart. A sequence's order allows no pairs of calls, so there only slow lanes do.
-    pub(crate) fn wait_list(&self, lane: LaneId) -> Option<WaitList> {
-        let list = self.suspects.history(lane).wait_list();
+    pub(crate) fn wait_list(&self, lane: &Lane<P>) -> Option<WaitList> {
+        let list = self.suspects.history(lane.id).wait_list().or_else(|| {
+            let tenant = self.tenants.as_ref()?.state(lane.tenant)?;
+            tenant.is_hanging().then_some(WaitList::Slow)
+        });
         list.filter(|list| {
             !self.is_sequential() || matches!(list, WaitList::Slow | WaitList::Hanging)
         })
@@ -519,10 +522,10 @@ impl<P> Route<P> {
     }
 
     /// Returns true if a lane's failure does not count toward the retry limit, because of what happens to its tenant.
-    pub(crate) fn ignores_tenants_failure(&self, lane: &Lane<P>, now: Timestamp) -> bool {
+    pub(crate) fn ignores_tenants_failure(&self, lane: &Lane<P>) -> bool {
         self.tenants.as_ref().is_some_and(|tenants| {
             tenants.is_tripped(lane.tenant)
-                || (self.config.circuit.is_some() && tenants.may_be_route_outage(now))
+                || (self.config.circuit.is_some() && tenants.may_be_route_outage())
         })
     }
 

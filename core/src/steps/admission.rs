@@ -65,7 +65,7 @@ pub(crate) fn blocker<P>(
         // A lane that has left the queue to start has had its turn.
         let has_turn =
             turn.is_some() && (lane.state != LaneState::Ready || route.queue.is_released(at.lane));
-        let list = (!has_turn).then(|| route.wait_list(lane.id));
+        let list = (!has_turn).then(|| route.wait_list(lane));
         if let Some(list) = list.flatten() {
             return Some(Blocker::Suspect(list));
         }

@@ -137,7 +137,7 @@ impl<P> BreakerHandler<'_, P> {
         // Probes count whatever their tenant.
         let tenants = state.tenants.as_ref().filter(|_| circuit.is_closed());
         let is_routes = |at: &TaskRef| {
-            tenants.is_none_or(|its| its.is_failure_routes(lanes.get(at.lane).tenant, now))
+            tenants.is_none_or(|its| its.is_failure_routes(lanes.get(at.lane).tenant))
         };
         let attempts = finished.iter().map(|Finished { at, verdict }| {
             let kind = || successes.classify(previous(at));
@@ -158,7 +158,7 @@ impl<P> BreakerHandler<'_, P> {
         } else {
             circuit.record_attempts(attempts, now)
         };
-        let is_down = config.circuit.is_some() && tenants.is_some_and(|its| its.is_route_down(now));
+        let is_down = config.circuit.is_some() && tenants.is_some_and(|its| its.is_route_down());
         let has_opened =
             effect == FailureEffect::Opened || (is_down && circuit.trip_if_closed(now));
         let state = circuit.state();

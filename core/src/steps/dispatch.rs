@@ -94,7 +94,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             if lane.in_flight == 1 {
                 state
                     .suspects
-                    .record_start(lane.id, state.wait_list(lane.id), now);
+                    .record_start(lane.id, state.wait_list(lane), now);
             }
         }
     }

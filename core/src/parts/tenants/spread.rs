@@ -54,6 +54,8 @@ pub(super) struct FailureSpread {
     spread: Spread,
     /// The latest start of a call that has succeeded.
     success_started_at: Option<Timestamp>,
+    /// The latest start of a call that has failed. While calls hang, healthy tenants may have had no worker.
+    failure_started_at: Timestamp,
 }
 
 impl FailureSpread {
@@ -62,7 +64,14 @@ impl FailureSpread {
         self.spread.record_success();
     }
 
-    pub(super) fn record_failure(&mut self, tenant: TenantId, is_onset: bool, now: Timestamp) {
+    pub(super) fn record_failure(
+        &mut self,
+        tenant: TenantId,
+        is_onset: bool,
+        started_at: Timestamp,
+        now: Timestamp,
+    ) {
+        self.failure_started_at = self.failure_started_at.max(started_at);
         self.spread.record_trouble(tenant, is_onset, now);
     }
 
@@ -71,9 +80,9 @@ impl FailureSpread {
         self.spread.has_several
     }
 
-    pub(super) fn is_route_wide(&self, now: Timestamp) -> bool {
+    pub(super) fn is_route_wide(&self) -> bool {
         self.spread.onsets_since(MIN_ONSETS) > self.success_started_at
-            || self.spread.is_lasting(now)
+            || self.spread.is_lasting(self.failure_started_at)
     }
 }
 

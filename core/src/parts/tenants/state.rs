@@ -103,6 +103,11 @@ impl TenantState {
         self.failures > 0
     }
 
+    /// Returns true if the latest call has failed slowly, so that the tenant's other lanes will probably hang too.
+    pub(crate) fn is_hanging(&self) -> bool {
+        self.is_failing() && !self.hang_time.is_zero()
+    }
+
     pub(super) fn is_rejected(&self, now: Timestamp) -> bool {
         self.rejected_lanes.count_since(now.before(MEMORY)) > 0
     }
@@ -245,7 +250,12 @@ impl TenantState {
                 let is_slow = result.took >= SLOW_FAILURE;
                 self.hang_time = if is_slow { result.took } else { Duration::ZERO };
                 // Waiting for more failures would cost a dead letter, or the other tenants their workers.
-                (has_failed, is_urgent) = (true, (is_last || is_slow) && !is_batch);
+                has_failed = true;
+                is_urgent = match is_batch {
+                    // One record can make a batch hang.
+                    true => is_slow && self.is_failing(),
+                    false => is_slow || is_last,
+                };
                 self.troubled_at = now;
             }
         }

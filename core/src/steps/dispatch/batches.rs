@@ -63,7 +63,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             let lane = self.picker.lanes.get(last.at.lane);
             state
                 .suspects
-                .record_start(lane.id, state.wait_list(lane.id), now);
+                .record_start(lane.id, state.wait_list(lane), now);
         }
         match worker {
             Some(worker) => {

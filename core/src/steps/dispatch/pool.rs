@@ -69,7 +69,9 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         now: Timestamp,
     ) {
         let allowance = self.allowance(route);
-        if allowance.records == 0 || self.picker.leases.is_halted() {
+        // With tenants, the extra records could all be those of one that hangs.
+        let has_tenants = self.route(route).tenants.is_some();
+        if allowance.records == 0 || has_tenants || self.picker.leases.is_halted() {
             return;
         }
         let state = &self.picker.routes[route.index()];

@@ -49,7 +49,7 @@ impl<P> Picker<'_, P> {
             let lane = self.lanes.get(index);
             lane.state == LaneState::Ready
                 && self.partitions[lane.slot.index()].may_start()
-                && state.wait_list(lane.id).is_some()
+                && state.wait_list(lane).is_some()
         };
         if !state.separates_suspects() || state.queue.released().is_some_and(is_pending) {
             return false;

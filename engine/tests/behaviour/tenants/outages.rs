@@ -24,10 +24,13 @@ fn assert_others_are_unaffected(large: &[&str], batch: Option<usize>, healthy_se
         let mut engine = engine(service.builder(batch));
         service.play(&mut engine, large, healthy_seconds);
         service.break_keys("big", fault);
-        service.play(&mut engine, large, 50);
-        for _ in 0..5 {
+        // Each tenant's first calls that hang may hold all workers until their timeout. A batch that was shared
+        // does not show whose it is, and takes another.
+        let timeouts = large.len() + usize::from(batch.is_some());
+        service.play(&mut engine, large, 2 + 20 * timeouts);
+        for _ in timeouts..7 {
             service.play(&mut engine, large, 8);
-            assert!(service.remaining("quiet") <= 2, "{fault:?}");
+            assert!(service.remaining("quiet") <= 2, "{large:?}, {fault:?}");
             let reason = engine.status().routes[0].limit_reason;
             assert_eq!(reason, LimitReason::Configured, "{fault:?}");
         }

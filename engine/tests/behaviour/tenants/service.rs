@@ -19,7 +19,7 @@ pub(super) const LATENCY: Duration = Duration::from_millis(50);
 pub(super) enum Fault {
     Fails,
     Throttles,
-    /// It fails after 10 s.
+    /// It fails after 20 s.
     Hangs,
 }
 
@@ -59,7 +59,7 @@ impl Service {
             Some(Fault::Fails) => return Err("down".into()),
             Some(Fault::Throttles) => return Err(Failure::overloaded("busy")),
             Some(Fault::Hangs) => {
-                tokio::time::sleep(10 * SECOND).await;
+                tokio::time::sleep(20 * SECOND).await;
                 return Err("timed out".into());
             }
         }
