@@ -70,7 +70,7 @@ pub struct PartitionSurvey {
     pub failing_since: Option<Timestamp>,
     /// The error of the record that most recently began to fail, with the time of its first failure.
     pub newest_error: Option<(Timestamp, Arc<str>)>,
-    /// The lowest offset in any lane that is neither failing nor blocked by a hanging call.
+    /// The lowest offset in any lane that is neither failing nor blocked by a hanging call or its tenant's breaker.
     pub first_moving: Option<Offset>,
     /// The time lag: the age of the record at `first_moving` or, if there is none, of the last record received. `None`
     /// if the record has no timestamp.
@@ -176,6 +176,7 @@ impl<P> LaneScanner<'_, P> {
         let mut has_delayed = vec![false; self.partitions.len()];
         for (index, lane) in self.lanes.with_records() {
             let partition = &self.partitions[lane.slot.index()];
+            let route = &self.routes[partition.route.index()];
             let found = &mut survey.partitions[lane.slot.index()];
             if partition.phase != Phase::Assigned {
                 continue;
@@ -196,7 +197,6 @@ impl<P> LaneScanner<'_, P> {
             if let Some(failure) = failure {
                 found.record_failing(failure, behind);
                 let will_retry = !lane.is_on_hold();
-                let route = &self.routes[partition.route.index()];
                 let awaits_breaker = route.ignores_failures() || route.is_tenant_tripped(lane);
                 if !(will_retry && (failure.is_dead_letter || awaits_breaker)) {
                     survey.more_failing += 1;
@@ -212,7 +212,7 @@ impl<P> LaneScanner<'_, P> {
             ) {
                 has_delayed[lane.slot.index()] = true;
             } else if let Some(first) = self.lowest_offset(lane, partition) {
-                if !hung.contains(&index) {
+                if !hung.contains(&index) && !route.is_tenant_tripped(lane) {
                     found.record_progressing(first);
                 }
             }

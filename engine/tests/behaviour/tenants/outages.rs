@@ -35,6 +35,11 @@ fn assert_others_are_unaffected(large: &[&str], batch: Option<usize>, healthy_se
             assert_eq!(reason, LimitReason::Configured, "{fault:?}");
         }
         assert_eq!(breaker_openings(&mut engine), 0.0, "{fault:?}");
+        let time_lag = engine.status().late();
+        assert!(
+            fault == Fault::Throttles || time_lag < Some(SECOND),
+            "{fault:?}: {time_lag:?}"
+        );
         assert!(engine.status().health.is_ready());
         service.heal();
         service.assert_all_done(&mut engine);
