@@ -89,6 +89,10 @@ impl Scenario {
         if scenario.tenants > 0 {
             // Slow lanes may take every key offset.
             (scenario.defers_if_blocked, scenario.is_only_slow) = (false, false);
+            // A tenant's breaker opens only if several of its lanes fail.
+            if rng.chance(600) {
+                (scenario.keys, scenario.classes) = (24, 99);
+            }
         }
         if !has_key_offsets {
             scenario.isolates = false;

@@ -265,6 +265,10 @@ impl World {
                     .key_isolation()
                     .toggle(slot, lane, self.now);
             }
+            Fault::ChangeBadKeys if self.scenario.tenants > 0 && self.rng.chance(600) => {
+                let is_down = |class: &u8| self.scenario.tenant_of(Some([*class])) == Some([0]);
+                self.bad = (0..self.scenario.keys as u8).filter(is_down).collect();
+            }
             Fault::ChangeBadKeys => {
                 self.bad = (0..self.rng.below(3))
                     .map(|_| self.rng.below(4) as u8)
