@@ -9,6 +9,7 @@ use keyway::{Builder, Engine, Keyway, Outcome, Record, StartAt};
 use keyway_tests::benchmarks::producer_config;
 use keyway_tests::cluster::{Cluster, send_blocking};
 use keyway_tests::wait;
+use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(600);
@@ -44,11 +45,20 @@ impl Topic {
 
     /// Like [`Topic::append`], without waiting for the broker: a flush takes at least 100 ms.
     pub(crate) fn send(&self, keys: impl Iterator<Item = u32>) {
+        self.send_of(None, keys);
+    }
+
+    /// Like [`Topic::send`], with the header `tenant` if one is given.
+    pub(crate) fn send_of(&self, tenant: Option<&str>, keys: impl Iterator<Item = u32>) {
         for key in keys.map(u32::to_be_bytes) {
-            send_blocking(
-                &self.producer,
-                BaseRecord::to(&self.name).key(&key).payload(&[b'v'; 100]),
-            );
+            let mut record = BaseRecord::to(&self.name).key(&key).payload(&[b'v'; 100]);
+            if tenant.is_some() {
+                record = record.headers(OwnedHeaders::new().insert(Header {
+                    key: "tenant",
+                    value: tenant,
+                }));
+            }
+            send_blocking(&self.producer, record);
             self.producer.poll(Duration::ZERO);
         }
     }

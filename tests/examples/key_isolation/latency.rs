@@ -16,7 +16,7 @@ const TICKS_PER_SECOND: u32 = 100;
 /// The timestamp and the completion time of each healthy record, in milliseconds since 1970.
 type Samples = Arc<Mutex<Vec<(i64, i64)>>>;
 
-fn now_millis() -> i64 {
+pub(crate) fn now_millis() -> i64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .expect("after 1970")

@@ -1,7 +1,7 @@
-//! Measures key isolation on a real broker, each scenario against a run without the fault or without `defer_keys`.
+//! Measures key isolation and tenants on a real broker, each scenario against a run without the fault or without the feature.
 //!
 //! ```sh
-//! cargo run --release -p keyway-tests --example key_isolation -- [--records 5000000] [--rounds 5] [--only N]
+//! cargo run --release -p keyway-tests --example key_isolation -- [--records 5000000] [--rounds 5] [--seconds 600] [--only N]
 //! ```
 //!
 //! All topics have one partition and values of 100 bytes. Bytes are counted on the loopback interface, so that fetches
@@ -10,18 +10,26 @@
 mod backlogs;
 mod fixture;
 mod latency;
+mod tenants;
 
 use keyway_tests::benchmarks::numeric_options;
 
 fn main() {
-    let options = numeric_options([("records", 5_000_000), ("rounds", 5), ("only", 0)]);
+    let options = numeric_options([
+        ("records", 5_000_000),
+        ("rounds", 5),
+        ("seconds", 600),
+        ("only", 0),
+    ]);
     let (records, rounds) = (options["records"], options["rounds"]);
-    let scenarios: [&dyn Fn(); 5] = [
+    let scenarios: [&dyn Fn(); 7] = [
         &|| backlogs::stuck_keys(records, rounds),
         &|| backlogs::no_op(records, rounds),
         &|| backlogs::ten_keys(records / 10),
         &latency::slow_key,
         &|| latency::burst(records / 5),
+        &|| tenants::burst(records / 5),
+        &|| tenants::incidents(options["seconds"]),
     ];
     for (number, scenario) in (1..).zip(scenarios) {
         if [0, number].contains(&options["only"]) {
