@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use keyway_core::{
-    CircuitPolicy, CircuitState, CoreConfig, MAX_MERGE_WAIT, MergePlace, PartitionSlot, RouteId,
+    CircuitPolicy, CircuitState, CoreConfig, MAX_MERGE_WAIT, MergePlace, OverloadHooks,
+    OverloadPolicy, PartitionSlot, Pushback, RouteId,
 };
 
 use crate::support::{Fixture, RETRY_DELAY, pinned};
@@ -155,4 +156,30 @@ fn hanging_keys_do_not_starve_the_sequence() {
         running.contains(&2)
     });
     assert!(has_started);
+}
+
+/// Calls soon are further apart than the backoff, so a rejected record is always the lowest that is ready.
+#[test]
+fn rejected_keys_do_not_starve_the_sequence() {
+    let mut config = pinned(1);
+    config.routes[0].circuit = Some(CircuitPolicy::default());
+    let mut fixture = sequential(config, 1);
+    let hooks = OverloadHooks {
+        pushback: |_| Some(Pushback::Overloaded),
+        ..OverloadHooks::default()
+    };
+    let policy = OverloadPolicy::default();
+    fixture.with(|core, _| core.overload_control().configure(RouteId(0), hooks, policy));
+    fixture.arrive(&[(0, "a"), (1, "b"), (2, "c"), (3, "d")]);
+    let starts_healthy_record = |fixture: &mut Fixture| {
+        (0..3_000).any(|_| {
+            let running = fixture.running();
+            fixture.fail(&running);
+            fixture.advance_clock(Duration::from_millis(100));
+            running.contains(&4)
+        })
+    };
+    starts_healthy_record(&mut fixture);
+    fixture.arrive(&[(4, "healthy")]);
+    assert!(starts_healthy_record(&mut fixture));
 }

@@ -67,6 +67,12 @@ impl<P> Lane<P> {
             .is_some_and(|offset| self.failure_index(offset).is_ok())
     }
 
+    /// Returns true if a call of the lane's first record was rejected or found the dependency unavailable.
+    pub(crate) fn has_pushed_back_front(&self) -> bool {
+        let pushbacks = self.pushbacks.as_ref();
+        pushbacks.is_some_and(|its| self.front() == Some(its.offset))
+    }
+
     /// Returns the route's success counters at the record's last failure; `None` if the record has not failed.
     pub(crate) fn successes_at_failure(&self, offset: Offset) -> Option<SuccessCounters> {
         let found_at = self.failure_index(offset).ok()?;

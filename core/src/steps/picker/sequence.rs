@@ -47,14 +47,18 @@ impl<P> Picker<'_, P> {
 
     /// Returns true if the lane has failed, and the circuit breaker wants to probe another one. If no probe has started
     /// by the end of the backoff, the other one is blocked, and this lane takes its place.
+    ///
+    /// The same holds for a rejected lane while every call is rejected: calls are then further apart than its backoff.
     #[inline]
     fn makes_way_for_probe(&mut self, route: RouteId, index: LaneIndex, now: Timestamp) -> bool {
         let state = &mut self.routes[route.index()];
-        if !state.is_breaker_tripped() || !self.lanes.get(index).has_failed_front() {
+        let lane = self.lanes.get(index);
+        let is_rejected = state.limit.outage().is_some() && lane.has_pushed_back_front();
+        if !(is_rejected || (state.is_breaker_tripped() && lane.has_failed_front())) {
             return false;
         }
         match &mut state.sequencing {
-            Some(sequencing) if sequencing.probe != Some(index) => {
+            Some(sequencing) if is_rejected || sequencing.probe != Some(index) => {
                 let since = sequencing.awaits_probe_since.get_or_insert(now);
                 now < since.after(PROBE_BACKOFF)
             }
