@@ -57,6 +57,9 @@ const MIN_RECORDS: usize = 8;
 /// default lanes leave key offsets for three that fail.
 const RECORDS_PER_LARGE_TENANTS_RECORD: usize = 8;
 
+/// The key offsets that slow tenants leave to lanes that fail: the default lanes of one tenant.
+const RESERVED_FOR_FAILING_LANES: usize = 16;
+
 /// The distance in offsets at which a lane keeps the base too far behind: a restart would fetch that much again.
 const MAX_BASE_DISTANCE: u64 = 1 << 20;
 
@@ -120,6 +123,8 @@ struct Pressure {
     /// The min records of a lane.
     min_records: usize,
     is_buffer_half_full: bool,
+    /// True if the buffer is less than half full, but nothing can start that would drain it enough to resume fetching.
+    is_stalled: bool,
     has_idle_workers: bool,
     /// True if only keys that have failed may be deferred.
     needs_failure: bool,
@@ -133,7 +138,7 @@ struct Pressure {
 struct Candidate {
     lane: LaneIndex,
     records: usize,
-    /// True if the key may take any entry. Without tenants the others get at most half, so that they never crowd out a failing key.
+    /// True if the key may take any entry. The others get only some, so that they never crowd out a failing key.
     is_urgent: bool,
 }
 
@@ -322,6 +327,12 @@ impl<P> DeferralHandler<'_, P> {
             min_holes: is_map_half_full.then_some(min_holes),
             min_records,
             is_buffer_half_full,
+            is_stalled: partition.paused
+                && !partition.wants_turn()
+                && !self.buffers.is_half_full(partition.buffered)
+                && !self
+                    .buffers
+                    .may_resume(partition.buffered, partition.deferred.load()),
             needs_failure,
             tenant_records: BTreeMap::new(),
             // Full buffers are normal with a backlog, in which a key may fail for a moment.
@@ -435,6 +446,7 @@ impl<P> DeferralHandler<'_, P> {
         let is_in_the_way = holds_horizon
             || fills_map
             || fills_buffer
+            || (pressure.is_stalled && is_stuck)
             || is_burst
             || (holds_base && partition.is_map_blocking());
         ((is_in_the_way || holds_base) && self.key_for(index).is_some()).then_some(Candidate {
@@ -457,7 +469,7 @@ impl<P> DeferralHandler<'_, P> {
             .iter()
             .filter(|key| self.failing(key.lane, now).is_none());
         let max_slow = match keys.selector.has_tenants() {
-            true => max_keys,
+            true => max_keys - RESERVED_FOR_FAILING_LANES.min(max_keys / 2),
             false => max_keys / 2,
         };
         let mut slow_entries = max_slow.saturating_sub(slow.count());

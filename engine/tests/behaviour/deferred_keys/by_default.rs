@@ -123,3 +123,27 @@ fn keyed_state_qualifies() {
     service.heal();
     assert_eq!(engine.advance(MINUTE).outputs().len() as i64, RECORDS);
 }
+
+/// Together they fill more of the buffer than lets fetching resume, but each has only a few records.
+#[test]
+fn short_failing_lanes_do_not_keep_the_partition_paused() {
+    for (keys, each) in [(8, 7), (14, 7), (30, 2)] {
+        let service = Service::default();
+        let handler = service.clone();
+        let mut engine = engine(unset().async_handler(move |record: Record| {
+            let handler = handler.clone();
+            async move {
+                tokio::time::sleep(SECOND / 100).await;
+                handler.handle(&record)
+            }
+        }));
+        for number in 0..keys * each {
+            engine.feed("t", 0, format!("bad-{}", number % keys), "");
+        }
+        for number in 0..1_000 {
+            engine.feed("t", 0, format!("key-{}", number % 100), "");
+        }
+        engine.advance(MINUTE);
+        assert_eq!(service.done().len(), 1_000, "{keys} keys with {each}");
+    }
+}

@@ -117,3 +117,13 @@ fn status_names_the_largest_tenant_on_request() {
         assert_eq!(status.to_string().contains("big"), shows_keys);
     }
 }
+
+#[test]
+fn burst_leaves_key_offsets_for_failing_lanes() {
+    let service = Service::default();
+    let mut engine = engine(service.builder(None).tenants(by_prefix().lanes(200)));
+    service.feed(&mut engine, "big", 60_000, 30_000);
+    let status = engine.advance(20 * SECOND).status();
+    let deferred = status.partitions[0].deferred.as_ref().expect("a burst");
+    assert_eq!(deferred.keys, deferred.max_keys - 16);
+}
