@@ -35,6 +35,7 @@ use keyway_offsets::Offset;
 pub use self::deferral::KeyIsolation;
 pub use self::invariants::check_invariants;
 pub use self::overload::OverloadControl;
+pub use self::tenants::TenantIsolation;
 use crate::base::{
     Command, CoreConfig, Gate, LaneIndex, OpenGate, PartitionSlot, RouteId, Task, TaskRef,
     Timestamp,
@@ -212,6 +213,12 @@ impl<P, G: Gate<P>> Core<P, G> {
     #[doc(hidden)]
     pub fn overload_control(&mut self) -> OverloadControl<'_, P, G> {
         OverloadControl(self)
+    }
+
+    /// Returns the settings of tenants.
+    #[doc(hidden)]
+    pub fn tenant_isolation(&mut self) -> TenantIsolation<'_, P, G> {
+        TenantIsolation(self)
     }
 
     /// Returns the gate.

@@ -55,7 +55,7 @@ pub use base::{
 };
 pub use core::Core;
 #[doc(hidden)]
-pub use core::{KeyIsolation, OverloadControl, check_invariants};
+pub use core::{KeyIsolation, OverloadControl, TenantIsolation, check_invariants};
 #[doc(hidden)]
 pub use parts::catch_up::CatchUp;
 #[doc(hidden)]

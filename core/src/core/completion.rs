@@ -73,7 +73,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             busy,
         };
         if self.routes[route.index()].tenants.is_some() {
-            self.update_tenants(route, &results, now);
+            self.tenant_isolation().record_report(route, &results, now);
         }
         let wall_millis = self.stats.wall().millis(now);
         self.report_handler(route, now)

@@ -7,28 +7,33 @@ use crate::base::{Gate, RouteId, TenantFn, Timestamp};
 use crate::parts::tenants::Tenants;
 use crate::steps::reports::Results;
 
-impl<P, G: Gate<P>> Core<P, G> {
+/// The settings of a core's tenants.
+#[derive(Debug)]
+pub struct TenantIsolation<'c, P, G>(pub(super) &'c mut Core<P, G>);
+
+impl<P, G: Gate<P>> TenantIsolation<'_, P, G> {
     /// Declares that a route's lanes are those of a [selector with tenants](KeySelector::TenantLanes), and lets it defer
     /// them. Call it before any record arrives. It must not be combined with sequential dispatch or latest-wins.
-    #[doc(hidden)]
-    pub fn set_tenants(&mut self, route: RouteId, selector: KeySelector, tenant_of: TenantFn<P>) {
-        self.key_isolation().order_by(route, selector.clone(), true);
-        self.routes[route.index()].tenants = Some(Box::new(Tenants::new(selector, tenant_of)));
+    pub fn configure(&mut self, route: RouteId, selector: KeySelector, tenant_of: TenantFn<P>) {
+        let core = &mut *self.0;
+        core.key_isolation().order_by(route, selector.clone(), true);
+        core.routes[route.index()].tenants = Some(Box::new(Tenants::new(selector, tenant_of)));
     }
 
     /// Applies a report to the route's tenants, before the route's own breaker and limit see it.
-    pub(super) fn update_tenants(
+    pub(super) fn record_report(
         &mut self,
         route: RouteId,
         results: &Results<'_, P>,
         now: Timestamp,
     ) {
-        for tenant in self.tenant_handler(route, now).record_report(results) {
-            self.routes[route.index()]
+        let core = &mut *self.0;
+        for tenant in core.tenant_handler(route, now).record_report(results) {
+            core.routes[route.index()]
                 .pool
-                .recall(route, &mut self.commands);
-            let unstarted = self.breakers().refund_attempts(route, Some(tenant));
-            self.refund_starts(unstarted, now);
+                .recall(route, &mut core.commands);
+            let unstarted = core.breakers().refund_attempts(route, Some(tenant));
+            core.refund_starts(unstarted, now);
         }
     }
 }

@@ -92,7 +92,10 @@ impl DeferredKeys {
             };
             let mut isolation = core.key_isolation();
             match deferral {
-                _ if selector.has_tenants() => core.set_tenants(route, selector, Message::tenant),
+                _ if selector.has_tenants() => {
+                    core.tenant_isolation()
+                        .configure(route, selector, Message::tenant)
+                }
                 Deferral::IfBlocked => isolation.defer_if_blocked(route, selector),
                 other => isolation.order_by(route, selector, other == Deferral::IfUseful),
             }

@@ -82,7 +82,8 @@ impl Member {
             _ if !scenario.has_key_offsets() => {}
             Kind::Unordered => {}
             Kind::Defers if scenario.tenants > 0 => {
-                core.set_tenants(ROUTE, selector, |_, record| record.tenant());
+                core.tenant_isolation()
+                    .configure(ROUTE, selector, |_, record| record.tenant());
             }
             Kind::Defers if scenario.defers_if_blocked => {
                 isolation.defer_if_blocked(ROUTE, selector);
