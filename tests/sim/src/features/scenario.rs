@@ -94,6 +94,10 @@ impl Scenario {
                 (scenario.keys, scenario.classes) = (24, 99);
             }
         }
+        // Suspects can starve the ready queue only if there are many.
+        if scenario.overload.is_some() && scenario.classes > scenario.keys && scenario.keys == 8 {
+            scenario.keys = 40;
+        }
         if !has_key_offsets {
             scenario.isolates = false;
             scenario
