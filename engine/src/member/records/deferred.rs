@@ -94,7 +94,7 @@ impl DeferredKeys {
             match deferral {
                 _ if selector.has_tenants() => {
                     core.tenant_isolation()
-                        .configure(route, selector, Message::tenant)
+                        .configure(route, selector, Message::tenant);
                 }
                 Deferral::IfBlocked => isolation.defer_if_blocked(route, selector),
                 other => isolation.order_by(route, selector, other == Deferral::IfUseful),
