@@ -191,6 +191,15 @@ impl ClientError {
         })
     }
 
+    /// Returns the error for a consumer that would never rebalance again.
+    pub(super) fn stuck_in_rebalance() -> Self {
+        Self::Fatal {
+            code: ErrorCode::of(Rd::RD_KAFKA_RESP_ERR__STATE as i32),
+            text: "librdkafka rejoined the group during a cooperative revoke, and would ignore all further rebalances: \
+                   restart the member. `group.protocol=consumer` avoids this".to_owned(),
+        }
+    }
+
     /// Returns the error for a producer that is not created because too many earlier ones are hung.
     pub(super) fn hung_producers() -> Self {
         Self::of(Failure {

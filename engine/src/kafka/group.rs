@@ -59,7 +59,7 @@ pub(crate) struct Membership {
 /// Why a request was not passed to librdkafka.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum NotSent {
-    /// The ownership guard returned false: the assignment has changed since the commit was planned.
+    /// The assignment has changed since the commit was planned, or may have.
     Guard,
     /// This client is not in the group at the moment.
     NotAMember,
@@ -101,7 +101,8 @@ impl GroupClient {
     ) -> Result<T, NotSent> {
         let (client, _call) = self.enter().map_err(|_| NotSent::Closed)?;
         let _lock = self.shared.lock_unless_leaving().ok_or(NotSent::Closed)?;
-        if !guard() {
+        // In this order: the member ends its assignments before it marks a join as handled.
+        if client.joins().has_unhandled_generation() || !guard() {
             return Err(NotSent::Guard);
         }
         if client.assignment_lost() {

@@ -18,7 +18,7 @@
 //! ```
 //!
 //! - `source`: the consumer, for the member thread only; `rebalance`: responses to rebalance events; `positions`: the
-//!   next offsets to deliver, which work around two librdkafka bugs
+//!   next offsets to deliver, which work around two librdkafka bugs; `joins`: rejoins that have no event
 //! - `group`: commits and queries, for any thread; `admin`: a client that does not join the group; `scan`: its reads of
 //!   offset ranges
 //! - `producer`: outputs and dead letters; `transactions`: the same together with offsets
@@ -43,6 +43,7 @@ mod config;
 mod errors;
 mod group;
 mod headers;
+mod joins;
 mod leaks;
 mod log;
 mod native;

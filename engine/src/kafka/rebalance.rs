@@ -3,9 +3,10 @@
 //! ```text
 //!   librdkafka: Assign ---> event ---> engine restores ---> assign(starts)   positions set, fetching
 //!               Revoke ---> event ---> engine commits  ---> unassign(..)     released
-//!               (nothing is delivered between event and response, and the next event waits for it)
+//!               (nothing is delivered between event and response)
 //! ```
-//! Every event needs exactly one response, even an empty one.
+//! The newest event needs a response, even an empty one. Under the classic protocol librdkafka may rejoin, and send the
+//! next event, without waiting for it. A call of the other kind changes what is fetched, and is no response.
 
 use super::TopicPartition;
 use super::errors::ClientError;
@@ -18,6 +19,8 @@ use super::source::Start;
 #[derive(Debug, Default)]
 pub(super) struct Rebalance {
     outstanding: Option<Outstanding>,
+    /// True if librdkafka has rejoined during the latest event, and that was a cooperative revoke.
+    has_skipped_revoke: bool,
 }
 
 #[derive(Debug)]
@@ -38,10 +41,30 @@ impl Rebalance {
 
     /// Records that librdkafka announced revoked or lost partitions.
     pub(super) fn revoke_announced(&mut self, protocol: Protocol, partitions: Vec<TopicPartition>) {
+        self.has_skipped_revoke = false;
         self.outstanding = Some(Outstanding {
             protocol,
             revoked: Some(partitions),
         });
+    }
+
+    /// Records that librdkafka has sent a JoinGroup request since the latest event.
+    pub(super) fn rejoined(&mut self) {
+        self.has_skipped_revoke |= self.outstanding.as_ref().is_some_and(|event| {
+            event.protocol == Protocol::Cooperative && event.revoked.is_some()
+        });
+    }
+
+    /// Checks that the client is still usable, when it announces an assignment.
+    ///
+    /// librdkafka (2.16.0) keeps the second half of a cooperative rebalance until the revoke has its response. If it
+    /// rejoins first, only another revoke replaces that half. Without one it considers itself rebalancing for good, and
+    /// ignores the group's rebalances and its own eviction.
+    pub(super) fn check_usable(&self) -> Result<(), ClientError> {
+        match self.has_skipped_revoke {
+            true => Err(ClientError::stuck_in_rebalance()),
+            false => Ok(()),
+        }
     }
 
     /// Returns true if librdkafka awaits a response.
@@ -63,7 +86,7 @@ impl Rebalance {
             Protocol::Cooperative => client.incremental_assign(&list),
             Protocol::Eager | Protocol::None => client.assign_all(Some(&list)),
         };
-        self.outstanding = None;
+        self.outstanding.take_if(|event| event.revoked.is_none());
         outcome.map(|()| protocol).map_err(ClientError::of)
     }
 
@@ -81,7 +104,7 @@ impl Rebalance {
             Protocol::Cooperative => client.incremental_unassign(&list),
             Protocol::Eager | Protocol::None => client.assign_all(None),
         };
-        self.outstanding = None;
+        self.outstanding.take_if(|event| event.revoked.is_some());
         outcome.map(|()| protocol).map_err(ClientError::of)
     }
 

@@ -127,6 +127,8 @@ pub(crate) struct Source {
     failures: Vec<MessageFailure>,
     events: VecDeque<SourceEvent>,
     rebalance: Rebalance,
+    /// The number of JoinGroup requests that events have reported.
+    joins_reported: u64,
     positions: Positions,
     /// The offsets where logs were truncated, until their partitions start again.
     truncations: HashMap<TopicPartition, i64>,
@@ -161,6 +163,7 @@ impl Source {
             failures: Vec::new(),
             events: VecDeque::new(),
             rebalance: Rebalance::default(),
+            joins_reported: 0,
             positions: Positions::default(),
             truncations: HashMap::new(),
             topics: TopicNames::default(),
@@ -216,11 +219,7 @@ impl Source {
                 self.events.push_back(event);
             }
         }
-        for callback in self.shared.client().take_events() {
-            if let Some(event) = self.callback_event(callback) {
-                self.events.push_back(event);
-            }
-        }
+        self.queue_callback_events();
     }
 
     fn report_truncation(&mut self, tp: TopicPartition, offset: i64) {
@@ -233,6 +232,12 @@ impl Source {
 
     /// Returns the next event, in order. Call it after the records of the poll were handled.
     pub(crate) fn next_event(&mut self) -> Option<SourceEvent> {
+        if self.events.is_empty() {
+            self.shared
+                .client()
+                .joins()
+                .mark_handled(self.joins_reported);
+        }
         self.events.pop_front()
     }
 
@@ -273,7 +278,14 @@ impl Source {
                  are assigned to this member again"
             );
         }
-        let protocol = self.rebalance.unassign(&self.shared, partitions)?;
+        // librdkafka rejects the whole call if it names a partition whose assignment was never accepted.
+        let accepted = Vec::from_iter(
+            self.positions
+                .of(partitions)
+                .into_iter()
+                .map(|start| start.tp),
+        );
+        let protocol = self.rebalance.unassign(&self.shared, &accepted)?;
         self.is_eager = protocol != Protocol::Cooperative;
         if self.is_eager {
             self.positions.clear();

@@ -129,10 +129,12 @@ impl GroupClient {
         guard: impl FnOnce() -> bool,
     ) -> Result<TransactionMember, NotSent> {
         self.under_lock(guard, |client| {
-            joined(client)
-                .and_then(|_| client.group_metadata())
-                .map(TransactionMember)
-                .ok_or(NotSent::NotAMember)
+            let metadata = joined(client).and_then(|_| client.group_metadata());
+            // A join may have completed since the guard ran.
+            if client.joins().has_unhandled_generation() {
+                return Err(NotSent::Guard);
+            }
+            metadata.map(TransactionMember).ok_or(NotSent::NotAMember)
         })
     }
 }

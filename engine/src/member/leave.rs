@@ -48,8 +48,10 @@ impl<C: Cluster> Member<C> {
         // The final status and metrics show the member as not ready.
         self.check_and_publish(now);
         self.health.remove_stale_metrics();
-        self.abort_rebalance();
-        self.partitions.cancel_queued_rebalances();
+        if let Some(revoked) = self.partitions.abort_revoke() {
+            self.end_assignments(&revoked);
+        }
+        self.partitions.cancel_restores();
         let assigned = self.cx.slots.assigned_partitions();
         for (_, partition) in &assigned {
             self.cx.notify(|observer| observer.revoked(partition));

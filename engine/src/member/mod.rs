@@ -49,7 +49,7 @@ use self::context::Context;
 use self::gate::EngineCore;
 use self::health::{HealthMonitor, MemberView};
 pub(crate) use self::inbox::{Inbound, Inbox, InboxSender, inbox};
-use self::partitions::{Partitions, RebalanceStep, report_deleted_unread};
+use self::partitions::{Partitions, report_deleted_unread};
 pub(crate) use self::partitions::{PauseTarget, RefreshSchedule};
 use self::records::Records;
 use self::shutdown::{Shutdown, ShutdownPlan};
@@ -168,9 +168,10 @@ impl<C: Cluster> Member<C> {
         let now = self.cx.now();
         while let Some(event) = self.cluster.next_event() {
             match event {
-                SourceEvent::Assign(tps) => self.on_rebalance(RebalanceStep::Assign(tps), now),
-                SourceEvent::Revoke(tps) => self.on_rebalance(RebalanceStep::Revoke(tps), now),
-                SourceEvent::Lost(tps) => self.on_rebalance(RebalanceStep::Lost(tps), now),
+                SourceEvent::Assign(tps) => self.on_assign(&tps, now),
+                SourceEvent::Revoke(tps) => self.on_revoke(&tps, now),
+                SourceEvent::Lost(tps) => self.on_lost(&tps, now),
+                SourceEvent::Rejoined => self.on_rejoined(now),
                 SourceEvent::EndOfPartition { tp, offset } => {
                     self.health.on_partition_read(&tp);
                     self.records

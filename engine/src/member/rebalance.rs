@@ -6,6 +6,14 @@
 //!   Lost    ----------------------------------------------------------------> end_assignments  --> Cluster::unassign
 //!   restart --> end_assignments --> pause, fetch start offsets -------------> begin_assignment --> Cluster::seek, resume
 //! ```
+//!
+//! No event waits for an earlier one: librdkafka has moved on, and so has the group. The new event settles the old one.
+//!
+//! | still in progress | eager | cooperative |
+//! |---|---|---|
+//! | a revoke | its partitions are lost | its partitions are lost |
+//! | an assignment that waits for start offsets | cancelled | acknowledged, and paused until they arrive |
+//! | running partitions, at an assignment or a rejoin | lost | kept |
 
 use std::slice;
 
@@ -13,60 +21,90 @@ use keyway_core::{PartitionSlot, Timestamp};
 
 use super::Member;
 use super::context::warn_on_error;
-use super::partitions::{RebalanceStep, check_unread_deleted, start_position};
+use super::partitions::{check_unread_deleted, start_position};
 use super::slots::{SlottedPartition, without_slots};
-use crate::base::metrics;
 use crate::cluster::Cluster;
 use crate::cluster::kafka::restore::{ResolvedStart, RestoreResponse};
 use crate::kafka::{Start, TopicPartition};
 
 impl<C: Cluster> Member<C> {
-    pub(super) fn on_rebalance(&mut self, step: RebalanceStep, now: Timestamp) {
-        self.partitions.on_coordinator_response();
-        self.records.on_rebalance();
-        match &step {
-            // An empty assignment does not prove membership: librdkafka sends one after each revoke, without contacting the
-            // coordinator.
-            RebalanceStep::Assign(partitions) if !partitions.is_empty() => {
-                self.core.renew_lease(now, now);
-            }
-            // The rebalance in progress belongs to a membership that has ended.
-            RebalanceStep::Lost(_) => self.abort_rebalance(),
-            _ => {}
+    pub(super) fn on_assign(&mut self, partitions: &[TopicPartition], now: Timestamp) {
+        // The rejoin that led to this assignment may have been reported before an older event.
+        self.on_rejoined(now);
+        self.begin_rebalance_event(now);
+        // An empty assignment does not prove membership: librdkafka sends one after each revoke, without contacting the
+        // coordinator.
+        if !partitions.is_empty() {
+            self.core.renew_lease(now, now);
         }
-        self.partitions.queue_rebalance(step);
+        if self.shutdown.is_in_progress() {
+            tracing::debug!(
+                ?partitions,
+                "ignoring partitions that were assigned during shutdown"
+            );
+            return warn_on_error(self.cluster.assign(&[]));
+        }
+        self.assign(partitions, now);
+    }
+
+    pub(super) fn on_revoke(&mut self, partitions: &[TopicPartition], now: Timestamp) {
+        self.begin_rebalance_event(now);
+        self.partitions
+            .begin_revoke(&mut self.core, &mut self.cx, partitions, now);
+        self.reclaim_all_queued(now);
         self.poll_rebalance(now);
     }
 
-    pub(super) fn abort_rebalance(&mut self) {
-        if let Some(revoked) = self.partitions.abort_rebalance() {
-            self.end_assignments(&revoked);
+    pub(super) fn on_lost(&mut self, partitions: &[TopicPartition], now: Timestamp) {
+        // One response covers both, since the first would let librdkafka rejoin.
+        let mut lost = without_slots(&self.partitions.abort_revoke().unwrap_or_default());
+        lost.retain(|partition| !partitions.contains(partition));
+        lost.extend_from_slice(partitions);
+        self.begin_rebalance_event(now);
+        self.drop_lost(&lost, now);
+    }
+
+    /// Drops the partitions that a rejoin has released to the group. After a completed revoke there are none.
+    pub(super) fn on_rejoined(&mut self, now: Timestamp) {
+        self.abort_revoke(now);
+        if !self.cluster.is_eager() {
+            return;
+        }
+        let mut released = self.partitions.cancel_restores();
+        released.extend(without_slots(&self.cx.slots.assigned_partitions()));
+        if !released.is_empty() {
+            self.drop_lost(&released, now);
         }
     }
 
-    /// Runs rebalance steps until one has to wait.
+    /// Records a rebalance event, and settles the previous one if that still awaits its response.
+    fn begin_rebalance_event(&mut self, now: Timestamp) {
+        self.partitions.on_coordinator_response();
+        self.records.on_rebalance();
+        self.abort_revoke(now);
+        if self.cluster.is_eager() {
+            self.partitions.cancel_restores();
+        } else {
+            let is_stopping = self.shutdown.is_in_progress();
+            self.partitions
+                .defer_pending_assign(&mut self.cluster, is_stopping, now);
+        }
+    }
+
+    /// Ends the revoke in progress without its final commit, since the partitions may already have a new owner.
+    fn abort_revoke(&mut self, now: Timestamp) {
+        let Some(revoked) = self.partitions.abort_revoke() else {
+            return;
+        };
+        if !self.drop_lost(&without_slots(&revoked), now) {
+            self.restart_remaining(now);
+        }
+    }
+
+    /// Finishes the revoke in progress, if it has nothing more to wait for.
     pub(super) fn poll_rebalance(&mut self, now: Timestamp) {
-        while let Some(step) = self.partitions.next_rebalance_step(&mut self.core, now) {
-            match step {
-                RebalanceStep::Assign(partitions) if self.shutdown.is_in_progress() => {
-                    tracing::debug!(
-                        ?partitions,
-                        "ignoring partitions that were assigned during shutdown"
-                    );
-                    warn_on_error(self.cluster.assign(&[]));
-                }
-                RebalanceStep::Assign(partitions) => self.assign(&partitions, now),
-                RebalanceStep::Revoke(partitions) => {
-                    self.partitions
-                        .begin_revoke(&mut self.core, &mut self.cx, &partitions, now);
-                    self.reclaim_all_queued(now);
-                }
-                RebalanceStep::FinishRevoke { partitions, since } => {
-                    self.finish_revoke(&partitions, now);
-                    metrics::sample(metrics::REVOKE_DURATION, now.since(since).as_secs_f64());
-                }
-                RebalanceStep::Lost(partitions) => self.drop_lost(&partitions, now),
-            }
+        if let Some(revoked) = self.partitions.poll_revoke(&mut self.core, now) {
+            self.finish_revoke(&revoked, now);
         }
     }
 
@@ -105,16 +143,23 @@ impl<C: Cluster> Member<C> {
         }
     }
 
-    fn drop_lost(&mut self, partitions: &[TopicPartition], now: Timestamp) {
-        let partitions = self.partitions.on_lost(&mut self.cx, partitions);
+    /// Ends the assignments of lost partitions, and unassigns them. Returns true if nothing was left to commit.
+    fn drop_lost(&mut self, partitions: &[TopicPartition], now: Timestamp) -> bool {
+        let lost = self.partitions.on_lost(&mut self.cx, partitions);
+        let is_clean = self.end_without_commit(&lost, now);
+        warn_on_error(self.cluster.unassign(partitions));
+        is_clean
+    }
+
+    fn end_without_commit(&mut self, partitions: &[SlottedPartition], now: Timestamp) -> bool {
         // End the assignments before notifying the observer, so that none of their records starts while a slow observer
         // runs.
-        self.end_assignments(&partitions);
-        for (_, partition) in &partitions {
+        let is_clean = self.end_assignments(partitions);
+        for (_, partition) in partitions {
             self.cx.notify(|observer| observer.lost(partition));
         }
         self.reclaim_all_queued(now);
-        warn_on_error(self.cluster.unassign(&without_slots(&partitions)));
+        is_clean
     }
 
     /// Handles start offsets from the restorer. A response may cover only some of the requested partitions.

@@ -13,6 +13,9 @@ mod operator;
 
 mod cluster;
 
+#[cfg(test)]
+mod rebalance_tests;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -17,6 +17,7 @@
 //! | sessions and offsets never expire, so there is no lease and no keep-alive commit without [`Builder::lease`](crate::Builder::lease) | both do |
 //! | partitions are read one after the other, by name | their records come in any order |
 
+mod group;
 mod interleave;
 mod writes;
 
@@ -28,6 +29,7 @@ use keyway_causal::{Channel, GroupPartition, TopicId};
 use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, Timestamp};
 use keyway_offsets::Offset;
 
+use self::group::{Call, GroupState};
 use self::interleave::OutputOrder;
 use crate::api::context::Shared;
 use crate::api::hooks::Preparers;
@@ -97,9 +99,10 @@ pub(crate) struct MemoryCluster {
     pub(crate) log: Log,
     responses: Replies<Response>,
     /// Rebalances that the test requests, and partition EOF events.
-    events: VecDeque<SourceEvent>,
-    /// True while the member has not yet acknowledged a rebalance. No other rebalance is delivered until then.
-    is_rebalancing: bool,
+    pub(super) events: VecDeque<SourceEvent>,
+    pub(super) group: GroupState,
+    /// While this is `Some`, requests for start offsets wait in it.
+    pub(super) held_restores: Option<Vec<RestoreJob>>,
     readers: BTreeMap<TopicPartition, Reader>,
     /// The end offsets written by the current transaction.
     ends: OutputEnds,
@@ -134,7 +137,8 @@ impl MemoryCluster {
             log: Log::default(),
             responses,
             events: VecDeque::new(),
-            is_rebalancing: false,
+            group: GroupState::default(),
+            held_restores: None,
             readers: BTreeMap::new(),
             ends: OutputEnds::new(),
             output_order: OutputOrder::of(settings),
@@ -181,6 +185,12 @@ impl MemoryCluster {
     pub(crate) fn queue_partition_loss(&mut self, partition: TopicPartition) {
         self.respond_to_commits(Some(&partition));
         self.events.push_back(SourceEvent::Lost(vec![partition]));
+    }
+
+    /// Returns the partitions that the member has assigned in its client.
+    #[cfg(test)]
+    pub(super) fn assignment(&self) -> Vec<TopicPartition> {
+        self.readers.keys().cloned().collect()
     }
 
     /// Returns true while an assignment is waiting to be delivered to the member.
@@ -336,7 +346,7 @@ impl Cluster for MemoryCluster {
         if self.shared.clock().now() < self.log.fetches_from {
             return;
         }
-        if self.is_rebalancing {
+        if self.group.is_rebalancing() {
             // A client fetches nothing until a rebalance is acknowledged, not even from the partitions that it keeps.
             return;
         }
@@ -364,16 +374,11 @@ impl Cluster for MemoryCluster {
     }
 
     fn next_event(&mut self) -> Option<SourceEvent> {
-        let is_rebalance = |event: &SourceEvent| {
-            use SourceEvent::{Assign, Lost, Revoke};
-            matches!(event, Assign(_) | Revoke(_) | Lost(_))
-        };
-        let is_due = |event: &SourceEvent| !self.is_rebalancing || !is_rebalance(event);
-        if !self.events.front().is_some_and(is_due) {
+        if !self.group.may_deliver(self.events.front()?) {
             return None;
         }
         let event = self.events.pop_front()?;
-        self.is_rebalancing |= is_rebalance(&event);
+        self.group.on_delivered(&event);
         self.log.generation += i32::from(matches!(event, SourceEvent::Assign(_)));
         self.made_progress = true;
         Some(event)
@@ -391,11 +396,15 @@ impl Cluster for MemoryCluster {
     }
 
     fn is_eager(&self) -> bool {
-        false
+        self.group.is_eager
     }
 
     fn assign(&mut self, starts: &[Start]) -> Result<(), ClientError> {
-        self.is_rebalancing = false;
+        self.group.on_call(Call::Assign);
+        if self.group.is_eager {
+            self.readers
+                .retain(|name, _| starts.iter().any(|start| start.tp == *name));
+        }
         for start in starts {
             let reader = self.readers.entry(start.tp.clone()).or_insert(Reader::NEW);
             reader.seek_to(start.offset);
@@ -404,7 +413,7 @@ impl Cluster for MemoryCluster {
     }
 
     fn unassign(&mut self, partitions: &[TopicPartition]) -> Result<(), ClientError> {
-        self.is_rebalancing = false;
+        self.group.on_call(Call::Unassign);
         self.readers.retain(|name, _| !partitions.contains(name));
         Ok(())
     }
@@ -483,6 +492,9 @@ impl Cluster for MemoryCluster {
     }
 
     fn restore(&mut self, job: RestoreJob) {
+        if let Some(held) = &mut self.held_restores {
+            return held.push(job);
+        }
         let (id, restored) = match job {
             RestoreJob::PreJoin(_) => (PRE_JOIN_ID, Vec::new()),
             RestoreJob::ResolveStarts(job) => {

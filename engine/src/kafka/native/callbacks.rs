@@ -24,6 +24,7 @@ use rdkafka_sys::{
 use super::group::Protocol;
 use super::{list, raw};
 use crate::kafka::advice::Advice;
+use crate::kafka::joins::Joins;
 use crate::kafka::log::{self, Log};
 use crate::kafka::responses::Responses;
 use crate::kafka::secrets::Secrets;
@@ -60,6 +61,7 @@ pub(super) struct Callbacks {
     pub(super) log: Log,
     pub(super) advice: Advice,
     pub(super) responses: Responses,
+    pub(super) joins: Joins,
     /// Why the latest connection ended. If the broker closed it, as a TLS port does on plaintext, only the log says so.
     disconnected: Mutex<Option<String>>,
     throttles: Mutex<Vec<Throttled>>,
@@ -83,6 +85,7 @@ impl Callbacks {
             log: Log::default(),
             advice: Advice::of(properties),
             responses: Responses::new(properties),
+            joins: Joins::default(),
             pending_events: Mutex::new(Vec::new()),
             disconnected: Mutex::new(None),
             throttles: Mutex::default(),
@@ -200,6 +203,12 @@ unsafe extern "C" fn on_new(
             Some(on_response),
             opaque,
         );
+        sys::rd_kafka_interceptor_add_on_request_sent(
+            rk,
+            INTERCEPTOR.as_ptr(),
+            Some(on_request),
+            opaque,
+        );
         sys::rd_kafka_interceptor_add_on_broker_state_change(
             rk,
             INTERCEPTOR.as_ptr(),
@@ -207,6 +216,24 @@ unsafe extern "C" fn on_new(
             opaque,
         )
     }
+}
+
+/// Records a request that was sent, on the broker's thread.
+unsafe extern "C" fn on_request(
+    _rk: *mut rd_kafka_t,
+    _socket: c_int,
+    _broker_name: *const c_char,
+    _broker: i32,
+    api_key: i16,
+    _api_version: i16,
+    _correlation_id: i32,
+    _bytes: usize,
+    opaque: *mut c_void,
+) -> rd_kafka_resp_err_t {
+    // SAFETY: the pointer of `install`.
+    let callbacks = unsafe { &*opaque.cast::<Callbacks>() };
+    callbacks.joins.on_request(api_key);
+    rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR
 }
 
 /// Counts a response, on the broker's thread. A request that failed without one has a negative round trip.
@@ -227,6 +254,7 @@ unsafe extern "C" fn on_response(
     if let Ok(micros) = u64::try_from(round_trip_micros) {
         // SAFETY: the pointer of `install`.
         let callbacks = unsafe { &*opaque.cast::<Callbacks>() };
+        callbacks.joins.on_response(api_key);
         let round_trip = Duration::from_micros(micros);
         callbacks
             .responses

@@ -15,6 +15,7 @@ use super::queries::any_broker::AnyBroker;
 use super::raw::{self, ErrorText, Failure};
 use crate::kafka::config::consumer_config;
 use crate::kafka::config::diagnose;
+use crate::kafka::joins::Joins;
 use crate::kafka::log;
 use crate::kafka::responses::ResponseTotals;
 
@@ -209,6 +210,10 @@ impl Client {
 
     pub(crate) fn response_totals(&self) -> ResponseTotals {
         self.callbacks.responses.totals()
+    }
+
+    pub(in crate::kafka) fn joins(&self) -> &Joins {
+        &self.callbacks.joins
     }
 
     /// Takes the events that callbacks have queued since the last call.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rdkafka_sys::rd_kafka_resp_err_t as Rd;
 
 use super::Source;
-use crate::kafka::native::{CallbackEvent, Failure, MessageFailure};
+use crate::kafka::native::{CallbackEvent, Failure, MessageFailure, Protocol};
 use crate::kafka::{ClientError, TopicPartition};
 
 /// An event that [`Source::next_event`] returns between records.
@@ -19,6 +19,9 @@ pub(crate) enum SourceEvent {
     Revoke(Vec<TopicPartition>),
     /// These partitions already belong to other members. Respond as to `Revoke`; nothing can be committed.
     Lost(Vec<TopicPartition>),
+    /// The client has rejoined its group under the classic protocol. That releases the partitions of a revoke in
+    /// progress, and under an eager protocol all partitions. Normally there are none. It needs no response.
+    Rejoined,
     /// Everything before `offset` was delivered, and there is no record at `offset` yet.
     EndOfPartition { tp: TopicPartition, offset: i64 },
     /// The offset is outside the log, or the log was truncated: [`Source::take_truncation`] returns where. The partition
@@ -101,15 +104,44 @@ impl Source {
         SourceEvent::OffsetOutOfRange { tp, offset, error }
     }
 
+    /// Queues the events of the callbacks that ran in a poll, and reports rejoins in their place among them.
+    pub(super) fn queue_callback_events(&mut self) {
+        let joins = self.shared.client().joins().sent();
+        if std::mem::replace(&mut self.joins_reported, joins) != joins {
+            self.report_rejoin();
+        }
+        let mut has_rebalance = false;
+        for callback in self.shared.client().take_events() {
+            has_rebalance |= matches!(
+                callback,
+                CallbackEvent::Assign { .. } | CallbackEvent::Revoke { lost: false, .. }
+            );
+            let event = self.callback_event(callback);
+            self.events.extend(event);
+        }
+        if has_rebalance && self.shared.client().joins().is_in_progress() {
+            self.report_rejoin();
+        }
+    }
+
+    fn report_rejoin(&mut self) {
+        self.rebalance.rejoined();
+        self.events.push_back(SourceEvent::Rejoined);
+    }
+
     /// Converts an event queued by a callback. Statistics are consumed here and yield `None`.
-    pub(super) fn callback_event(&mut self, callback: CallbackEvent) -> Option<SourceEvent> {
+    fn callback_event(&mut self, callback: CallbackEvent) -> Option<SourceEvent> {
         Some(match callback {
             CallbackEvent::Assign {
                 partitions,
                 protocol,
             } => {
                 self.rebalance.assign_announced(protocol);
-                SourceEvent::Assign(self.topics.partitions(&partitions))
+                self.is_eager = protocol != Protocol::Cooperative;
+                match self.rebalance.check_usable() {
+                    Ok(()) => SourceEvent::Assign(self.topics.partitions(&partitions)),
+                    Err(error) => SourceEvent::Error(error),
+                }
             }
             CallbackEvent::Revoke {
                 partitions,

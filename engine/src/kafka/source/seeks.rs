@@ -88,13 +88,14 @@ impl Source {
     /// pending.
     pub(super) fn reposition(&mut self, starts: &[Start]) -> Result<(), ClientError> {
         let rejected = self.seek_to(starts)?;
-        let (starting, stopped): (Vec<_>, Vec<_>) = rejected
-            .into_iter()
-            .partition(|start| self.positions.is_starting(&start.tp));
-        let is_done = |start: &&Start| !starting.contains(start) && !stopped.contains(start);
+        // librdkafka would take the calls that restart a partition for the response to its rebalance event.
+        let (postponed, stopped): (Vec<_>, Vec<_>) = rejected.into_iter().partition(|start| {
+            self.rebalance.is_outstanding() || self.positions.is_starting(&start.tp)
+        });
+        let is_done = |start: &&Start| !postponed.contains(start) && !stopped.contains(start);
         let done: Vec<_> = starts.iter().filter(is_done).cloned().collect();
         self.positions.seek_done(&done);
-        for start in starting {
+        for start in postponed {
             self.positions.rewind(&start.tp, start.offset);
         }
         if stopped.is_empty() {

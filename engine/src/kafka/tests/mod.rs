@@ -11,6 +11,7 @@ mod producing;
 mod property_limits;
 mod queries;
 mod reading;
+mod rejoins;
 mod synthetic;
 #[cfg(any(feature = "ssl", feature = "ssl-vendored"))]
 mod tokens;
@@ -79,12 +80,20 @@ impl Consumer {
     }
 
     fn open_with(config: &ClientConfig, change: impl FnOnce(&mut SourceConfig)) -> Self {
+        Self::subscribed(config, &[TOPIC], change)
+    }
+
+    fn subscribed(
+        config: &ClientConfig,
+        topics: &[&str],
+        change: impl FnOnce(&mut SourceConfig),
+    ) -> Self {
         let prepared = prepare(config, Prefetch::default()).expect("valid properties");
         let mut config = SourceConfig::new(prepared.client);
         change(&mut config);
         let (mut source, group, waker) = Source::open(&config).expect("a source");
         source
-            .subscribe([TOPIC].into_iter())
+            .subscribe(topics.iter().copied())
             .expect("a subscription");
         Self {
             source,

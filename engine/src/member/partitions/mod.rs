@@ -34,7 +34,6 @@ use self::lease::Lease;
 pub(crate) use self::pauses::PauseTarget;
 use self::pauses::Pauses;
 use self::preparations::Preparations;
-pub(super) use self::rebalance::RebalanceStep;
 use self::rebalance::Rebalances;
 use self::restores::{InitialMetadata, Restores};
 use self::retention::OutOfRangeMaps;

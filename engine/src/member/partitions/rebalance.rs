@@ -1,8 +1,5 @@
-//! The queue of rebalance events. They are handled one at a time, while record processing continues.
-//!
-//! Until an event is acknowledged, librdkafka delivers no records of its partitions and reports no further rebalance.
+//! The state of a rebalance. Record processing continues while a revoke waits for handlers and its final commit.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use keyway_core::{CommitReason, Timestamp};
@@ -15,22 +12,9 @@ use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 use crate::member::slots::SlottedPartition;
 
-/// A step of a rebalance that the member has to execute.
-pub(crate) enum RebalanceStep {
-    Assign(Vec<TopicPartition>),
-    Revoke(Vec<TopicPartition>),
-    /// A revoke has finished waiting for its handlers and its final commit.
-    FinishRevoke {
-        partitions: Vec<SlottedPartition>,
-        since: Timestamp,
-    },
-    Lost(Vec<TopicPartition>),
-}
-
-/// The revoke in progress, and the events queued behind it.
+/// The revoke in progress, and whether the member has its assignment.
 pub(super) struct Rebalances {
     revoke_wait: Duration,
-    queue: VecDeque<RebalanceStep>,
     revoke: Option<PendingRevoke>,
     /// True if the member has its full assignment, which may be empty.
     has_assignment: bool,
@@ -75,7 +59,6 @@ impl Rebalances {
     pub(super) fn new(revoke_wait: Duration) -> Self {
         Self {
             revoke_wait,
-            queue: VecDeque::new(),
             revoke: None,
             has_assignment: false,
             first_assigned_at: None,
@@ -93,23 +76,12 @@ impl Rebalances {
         self.has_assignment = true;
         self.first_assigned_at.get_or_insert(now);
     }
-
-    fn next_step(&mut self, core: &mut EngineCore, now: Timestamp) -> Option<RebalanceStep> {
-        if self.revoke.is_none() {
-            return self.queue.pop_front();
-        }
-        let revoke = self.revoke.take_if(|revoke| revoke.poll(core, now))?;
-        Some(RebalanceStep::FinishRevoke {
-            partitions: revoke.partitions,
-            since: revoke.since,
-        })
-    }
 }
 
 impl Partitions {
     /// Returns true while partitions are being assigned or revoked.
     pub(crate) fn is_rebalancing(&self) -> bool {
-        self.rebalances.revoke.is_some() || !self.rebalances.queue.is_empty() || self.is_restoring()
+        self.rebalances.revoke.is_some() || self.is_restoring()
     }
 
     /// Returns true if the member has its full assignment, which may be empty.
@@ -137,32 +109,26 @@ impl Partitions {
         first.map_or(Duration::ZERO, |first| now.since(first))
     }
 
-    pub(crate) fn queue_rebalance(&mut self, step: RebalanceStep) {
-        self.rebalances.queue.push_back(step);
-    }
-
-    /// Returns the next step, unless an assignment or a revoke is still waiting.
-    pub(crate) fn next_rebalance_step(
+    /// Drives the revoke in progress. Returns its partitions once it has finished waiting.
+    pub(crate) fn poll_revoke(
         &mut self,
         core: &mut EngineCore,
         now: Timestamp,
-    ) -> Option<RebalanceStep> {
-        if self.restores.has_pending_assign() {
-            return None;
-        }
-        self.rebalances.next_step(core, now)
+    ) -> Option<Vec<SlottedPartition>> {
+        let revoke = self
+            .rebalances
+            .revoke
+            .take_if(|revoke| revoke.poll(core, now))?;
+        metrics::sample(
+            metrics::REVOKE_DURATION,
+            now.since(revoke.since).as_secs_f64(),
+        );
+        Some(revoke.partitions)
     }
 
-    /// Aborts the assignment or revoke in progress. Returns the partitions that were being revoked.
-    pub(crate) fn abort_rebalance(&mut self) -> Option<Vec<SlottedPartition>> {
-        self.restores.cancel_pending_assign();
+    /// Stops waiting for the revoke in progress, and returns its partitions.
+    pub(crate) fn abort_revoke(&mut self) -> Option<Vec<SlottedPartition>> {
         Some(self.rebalances.revoke.take()?.partitions)
-    }
-
-    /// Cancels the queued rebalance events and the deferred restores, when the member exits.
-    pub(crate) fn cancel_queued_rebalances(&mut self) {
-        self.restores.cancel_deferred();
-        self.rebalances.queue.clear();
     }
 
     /// Reports a new assignment, and schedules the topic refresh that follows it.

@@ -128,11 +128,6 @@ impl Restores {
         self.pending_assign.iter().chain(&self.deferred)
     }
 
-    /// Returns true while the cluster waits for an assign event to be acknowledged.
-    pub(super) fn has_pending_assign(&self) -> bool {
-        self.pending_assign.is_some()
-    }
-
     pub(super) fn longest_wait(&self, now: Timestamp) -> Option<Duration> {
         let since = self.all_restores().map(|restore| restore.since).min();
         since.map(|since| now.since(since))
@@ -162,21 +157,31 @@ impl Restores {
         self.deferred
             .retain(|restore| !restore.partitions.is_empty());
     }
-
-    pub(super) fn cancel_pending_assign(&mut self) {
-        if let Some(restore) = self.pending_assign.take() {
-            restore.cancel();
-        }
-    }
-
-    pub(super) fn cancel_deferred(&mut self) {
-        for restore in std::mem::take(&mut self.deferred) {
-            restore.cancel();
-        }
-    }
 }
 
 impl Partitions {
+    /// Cancels all restores. Returns the partitions that were assigned and paused meanwhile.
+    pub(crate) fn cancel_restores(&mut self) -> Vec<TopicPartition> {
+        self.restores.all_restores().for_each(Restore::cancel);
+        self.restores.pending_assign = None;
+        let deferred = self.restores.deferred.drain(..);
+        deferred
+            .flat_map(|restore| without_slots(&restore.partitions))
+            .collect()
+    }
+
+    /// Acknowledges the pending assign event now. Its partitions stay paused until their start offsets are known.
+    pub(crate) fn defer_pending_assign(
+        &mut self,
+        cluster: &mut impl Cluster,
+        is_stopping: bool,
+        now: Timestamp,
+    ) {
+        if let Some(restore) = self.restores.pending_assign.take() {
+            self.finish_assign(cluster, restore, Vec::new(), is_stopping, now);
+        }
+    }
+
     /// Returns true while the start offset of an assigned partition is unknown.
     pub(crate) fn is_restoring(&self) -> bool {
         self.restores.all_restores().next().is_some()
