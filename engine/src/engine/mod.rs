@@ -379,6 +379,12 @@ fn source_config(settings: &Settings) -> SourceConfig {
         // The engine subscribes to matching topics by name, so librdkafka would recreate a deleted one.
         config.client.set("allow.auto.create.topics", "false");
     }
+    if !settings.has_consumer_protocol() {
+        // librdkafka's own refresh rejoins the group even during a revoke. The member refreshes its topics instead.
+        config
+            .client
+            .set("topic.metadata.refresh.interval.ms", "-1");
+    }
     config
 }
 

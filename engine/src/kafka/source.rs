@@ -21,7 +21,7 @@ pub(crate) use self::events::SourceEvent;
 use self::events::TopicNames;
 use super::close::{self, LeaveMode, LeaveOutcome, StaticMember};
 use super::errors::ClientError;
-use super::group::{SharedClient, list_of};
+use super::group::{SharedClient, joined, list_of};
 use super::native::{
     Batch, Client, Failure, MessageFailure, NativeRecord, OffsetSpec, PartitionList, Protocol,
 };
@@ -158,7 +158,7 @@ impl Source {
         let consumer_protocol = property("group.protocol").eq_ignore_ascii_case("consumer");
         let group_id = property("group.id").to_owned();
         let source = Self {
-            shared: SharedClient::new(client, group_id, consumer_protocol),
+            shared: SharedClient::new(client.into_member(), group_id, consumer_protocol),
             batch: Batch::default(),
             failures: Vec::new(),
             events: VecDeque::new(),
@@ -189,6 +189,11 @@ impl Source {
         topics: impl ExactSizeIterator<Item = &'t str>,
     ) -> Result<(), ClientError> {
         let client = self.shared.client();
+        // librdkafka aborts the process if a client without a member id changes its subscription while it joins (an
+        // assertion in `rd_kafka_cgrp_modify_subscription`). A first subscription takes another path.
+        if !self.shared.has_consumer_protocol() && joined(client).is_none() {
+            client.unsubscribe().map_err(ClientError::of)?;
+        }
         client.subscribe(topics).map_err(ClientError::of)
     }
 

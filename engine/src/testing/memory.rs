@@ -537,12 +537,16 @@ impl Cluster for MemoryCluster {
                         .sum(),
                 ))
             }
-            TopicQuery::Topics { requested_at } => {
+            TopicQuery::Topics { requested_at, .. } => {
                 let topics = self.log.topics();
                 let matched = self.subscription.matches(&topics);
                 Response::TopicsListed(TopicsListed {
                     requested_at,
-                    found: Some(FoundTopics { topics, matched }),
+                    found: Some(FoundTopics {
+                        topics,
+                        partition_counts: BTreeMap::new(),
+                        matched,
+                    }),
                 })
             }
             TopicQuery::Ids {

@@ -108,26 +108,29 @@ impl KafkaThreads<'_> {
         self.settings.riders.log_compatibility_notice();
         let commits = self.start_commits()?;
         let restores = self.start_restorer()?;
+        let provider = self.settings.token_provider.clone();
+        let token_source = provider.clone().map(|provider| TokenSource {
+            provider,
+            runtime: self.runtime.clone(),
+        });
         let fetcher = TopicFetcher {
             group: self.group.clone(),
             responses: self.responses.clone(),
             subscription: Arc::clone(&self.settings.subscription),
+            config: self.settings.user_client.clone(),
+            tokens: token_source.clone(),
+            lister: None,
         };
         let topic_queries =
             self.start_thread("keyway-look", move |queries| fetcher.run(queries))?;
         let causal_queries = self.start_causal()?;
         let writes = self.start_writer()?;
-        let provider = self.settings.token_provider.clone();
         let sends = Sends::new(Producers::new(
             ProducerKind::Plain,
             self.settings.client.client.clone(),
             provider.clone(),
             self.runtime.clone(),
         ));
-        let token_source = provider.clone().map(|provider| TokenSource {
-            provider,
-            runtime: self.runtime.clone(),
-        });
         let catch_up = CatchUpConsumer::new(
             self.settings,
             token_source.clone(),

@@ -1,22 +1,33 @@
 //! Topic metadata queries. They have their own thread, so that an unreachable broker does not delay a restore.
+//!
+//! A listing of all topics can make librdkafka rejoin its group, so listings use a second client, which never subscribes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
 use keyway_core::Timestamp;
+use rdkafka::ClientConfig;
 
+use super::idle::next_job;
+use crate::admin::TokenSource;
 use crate::api::subscription::{Match, Subscription};
 use crate::base::replies::Replies;
 use crate::cluster::Response;
 use crate::cluster::retention::Retention;
-use crate::kafka::{ClientError, GroupClient, OffsetSpec, TopicIdentity, TopicPartition};
+use crate::kafka::{
+    AdminClient, ClientError, GroupClient, OffsetSpec, TopicIdentity, TopicPartition,
+};
 
 /// A topic metadata query.
 #[derive(Debug)]
 pub(crate) enum TopicQuery {
-    /// Lists the cluster's topics, from any broker.
-    Topics { requested_at: Timestamp },
+    /// Finds the subscription's topics, and refreshes the consumer's metadata of those and the `subscribed` ones.
+    Topics {
+        subscribed: Vec<Arc<str>>,
+        requested_at: Timestamp,
+    },
     /// Counts the partitions of the subscribed topics. Unless records wait for the count, it has a short timeout.
     PartitionCount { is_awaited: bool },
     /// Fetches the log end offsets of these partitions.
@@ -39,9 +50,12 @@ pub(crate) struct TopicsListed {
 }
 
 /// The topics that a broker lists.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct FoundTopics {
+    /// All topics if the subscription has a pattern or a missing topic, and otherwise its own.
     pub(crate) topics: Vec<String>,
+    /// The partition count of each of the subscription's topics that exists.
+    pub(crate) partition_counts: BTreeMap<String, usize>,
     /// The topics that each pattern of the subscription matches.
     pub(crate) matched: Vec<Match>,
 }
@@ -61,21 +75,32 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// connection may not be open yet.
 const PATTERN_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long the client for listings stays open after a listing.
+const LISTER_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The thread that fetches topic metadata.
 pub(crate) struct TopicFetcher {
     pub(crate) group: GroupClient,
     pub(crate) responses: Replies<Response>,
     pub(crate) subscription: Arc<Subscription>,
+    /// The application's client properties.
+    pub(crate) config: ClientConfig,
+    pub(crate) tokens: Option<TokenSource>,
+    /// The client for listings, and when it was last used.
+    pub(crate) lister: Option<(AdminClient, Instant)>,
 }
 
 impl TopicFetcher {
     /// Runs the thread until the job sender is dropped.
-    pub(crate) fn run(self, queries: &Receiver<TopicQuery>) {
-        for query in queries {
+    pub(crate) fn run(mut self, queries: &Receiver<TopicQuery>) {
+        while let Some(query) = self.next_query(queries) {
             let response = match query {
-                TopicQuery::Topics { requested_at } => Response::TopicsListed(TopicsListed {
+                TopicQuery::Topics {
+                    subscribed,
                     requested_at,
-                    found: self.topics(),
+                } => Response::TopicsListed(TopicsListed {
+                    requested_at,
+                    found: self.topics(subscribed).ok(),
                 }),
                 TopicQuery::PartitionCount { is_awaited } => {
                     Response::PartitionsCounted(self.partition_count(is_awaited))
@@ -102,6 +127,33 @@ impl TopicFetcher {
         }
     }
 
+    fn next_query(&mut self, queries: &Receiver<TopicQuery>) -> Option<TopicQuery> {
+        let query = self.lister.as_ref().and_then(|(client, used_at)| {
+            next_job(
+                client,
+                queries,
+                LISTER_IDLE_TIMEOUT.checked_sub(used_at.elapsed())?,
+            )
+        });
+        query.or_else(|| {
+            self.lister = None;
+            queries.recv().ok()
+        })
+    }
+
+    fn lister(&mut self) -> Result<GroupClient, ClientError> {
+        let client = match self.lister.take() {
+            Some((client, _)) => client,
+            None => {
+                let tokens = self.tokens.clone().map(TokenSource::into_requester);
+                AdminClient::with_tokens(&self.config, false, tokens)
+                    .map_err(|error| ClientError::unsupported(&error.to_string()))??
+            }
+        };
+        client.poll_events();
+        Ok(self.lister.insert((client, Instant::now())).0.group())
+    }
+
     fn log_ends(&self, partitions: &[TopicPartition]) -> Vec<(TopicPartition, i64)> {
         let ends = self
             .group
@@ -111,24 +163,58 @@ impl TopicFetcher {
             .collect()
     }
 
-    fn partition_count(&self, is_awaited: bool) -> Option<usize> {
+    fn partition_count(&mut self, is_awaited: bool) -> Option<usize> {
         let timeout = if is_awaited {
             PATTERN_REQUEST_TIMEOUT
         } else {
             REQUEST_TIMEOUT
         };
-        let partitions = subscribed_partitions(&self.group, &self.subscription, timeout);
+        let client = match self.subscription.has_patterns() {
+            true => self.lister().ok()?,
+            false => self.group.clone(),
+        };
+        let partitions = subscribed_partitions(&client, &self.subscription, timeout);
         Some(partitions.ok()?.len())
     }
 
-    fn topics(&self) -> Option<FoundTopics> {
-        let wait = match self.subscription.has_patterns() {
-            true => PATTERN_REQUEST_TIMEOUT,
-            false => REQUEST_TIMEOUT,
-        };
-        let topics = self.group.topics(wait).ok()?;
-        let matched = self.subscription.matches(&topics);
-        Some(FoundTopics { topics, matched })
+    fn topics(&mut self, subscribed: Vec<Arc<str>>) -> Result<FoundTopics, ClientError> {
+        if !self.subscription.has_patterns() {
+            return self.named_topics();
+        }
+        let topics = self.lister()?.topics(PATTERN_REQUEST_TIMEOUT)?;
+        let read = topics.iter().filter(|topic| self.subscription.reads(topic));
+        let wanted = Vec::from_iter(read.map(|topic| Arc::from(&**topic)).chain(subscribed));
+        Ok(FoundTopics {
+            partition_counts: self
+                .group
+                .partition_counts(&wanted, PATTERN_REQUEST_TIMEOUT)?,
+            matched: self.subscription.matches(&topics),
+            topics,
+        })
+    }
+
+    fn named_topics(&mut self) -> Result<FoundTopics, ClientError> {
+        let mut names = self.subscription.names().to_vec();
+        let partition_counts = self.group.partition_counts(&names, REQUEST_TIMEOUT)?;
+        let mut topics = Vec::from_iter(partition_counts.keys().cloned());
+        names.retain(|name| !partition_counts.contains_key(&**name));
+        if self.config.get("allow.auto.create.topics").is_some() {
+            for missing in &names {
+                self.group.auto_create(missing, REQUEST_TIMEOUT)?;
+            }
+        }
+        if !names.is_empty() {
+            // The listing only serves to suggest a similar name, so it may fail.
+            let listed = self
+                .lister()
+                .and_then(|lister| lister.topics(REQUEST_TIMEOUT));
+            topics.extend(listed.unwrap_or_default());
+        }
+        Ok(FoundTopics {
+            topics,
+            partition_counts,
+            matched: Vec::new(),
+        })
     }
 }
 

@@ -1,6 +1,6 @@
 //! Broker queries: committed offsets, log ranges and topic metadata.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -173,6 +173,8 @@ impl GroupClient {
 
     /// Returns the names of all topics visible to this client, from any broker.
     ///
+    /// Don't call it on a client that has subscribed: librdkafka may rejoin the group on the response, even during a revoke.
+    ///
     /// # Errors
     /// When no broker responds in time.
     pub(crate) fn topics(&self, timeout: Duration) -> Result<Vec<String>, ClientError> {
@@ -181,7 +183,8 @@ impl GroupClient {
         Ok(topics.into_iter().map(|(topic, _)| topic).collect())
     }
 
-    /// Returns all partitions of all topics, sorted.
+    /// Returns all partitions of all topics, sorted. Like [`GroupClient::topics`], it is not for a client that has
+    /// subscribed.
     ///
     /// # Errors
     /// When no broker responds in time.
@@ -230,6 +233,38 @@ impl GroupClient {
         }
         all.sort_unstable();
         Ok((all, leaders.len()))
+    }
+
+    /// Returns the partition counts of those of these topics that exist and are authorized. The response also refreshes
+    /// librdkafka's metadata cache, and never starts a rebalance.
+    ///
+    /// # Errors
+    /// When no broker responds in time.
+    pub(crate) fn partition_counts(
+        &self,
+        topics: &[Arc<str>],
+        timeout: Duration,
+    ) -> Result<BTreeMap<String, usize>, ClientError> {
+        if topics.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let counts = self.describe_topics(topics, timeout, |topic| topic.partitions)?;
+        Ok(counts
+            .into_iter()
+            .filter_map(|(name, count)| Some((name, count.ok()?)))
+            .collect())
+    }
+
+    /// Lets the broker create a missing topic, if this client has `allow.auto.create.topics`.
+    ///
+    /// # Errors
+    /// When no broker responds in time.
+    pub(crate) fn auto_create(&self, topic: &str, timeout: Duration) -> Result<(), ClientError> {
+        let (client, _call) = self.enter()?;
+        client
+            .partition_count(topic, timeout)
+            .map(drop)
+            .map_err(ClientError::of)
     }
 
     /// Returns the id of each of these topics.

@@ -128,6 +128,12 @@ impl Client {
         })
     }
 
+    /// Marks the client as one that will subscribe.
+    pub(crate) fn into_member(mut self) -> Self {
+        self.any_broker.is_member = true;
+        self
+    }
+
     pub(super) fn handle(&self) -> *mut rd_kafka_t {
         debug_assert!(
             !self.destroyed.load(Ordering::Relaxed),

@@ -273,10 +273,32 @@ pub(super) unsafe fn partition_count(
     topic: &str,
     timeout: Duration,
 ) -> Result<i32, Failure> {
+    // SAFETY: a live client. Only counts are read, since the response's errors may be numbers that their type does not
+    // list.
+    unsafe {
+        read_topic_metadata(handle, topic, timeout, |metadata| {
+            match (*metadata).topic_cnt {
+                1.. => (*(*metadata).topics).partition_cnt,
+                _ => 0,
+            }
+        })
+    }
+}
+
+/// Requests the metadata of one topic from any broker. It stays valid while `read` runs.
+///
+/// # Safety
+/// `handle` is a live client.
+pub(super) unsafe fn read_topic_metadata<T>(
+    handle: *mut rd_kafka_t,
+    topic: &str,
+    timeout: Duration,
+    read: impl FnOnce(*const sys::rd_kafka_metadata) -> T,
+) -> Result<T, Failure> {
     let name = raw::c_string(topic)?;
     let mut metadata = ptr::null();
     // SAFETY: a live client and a C string that is copied. The topic is ours to destroy, and so is the response, which is
-    // written when the code is 0. Only counts are read, since its errors may be numbers that their type does not list.
+    // written when the code is 0.
     unsafe {
         let topic = sys::rd_kafka_topic_new(handle, name.as_ptr(), ptr::null_mut());
         if topic.is_null() {
@@ -285,12 +307,9 @@ pub(super) unsafe fn partition_count(
         let code = raw::metadata(handle, 0, topic, &mut metadata, raw::millis(timeout));
         sys::rd_kafka_topic_destroy(topic);
         Failure::check(code)?;
-        let count = match (*metadata).topic_cnt {
-            1.. => (*(*metadata).topics).partition_cnt,
-            _ => 0,
-        };
+        let found = read(metadata);
         sys::rd_kafka_metadata_destroy(metadata);
-        Ok(count)
+        Ok(found)
     }
 }
 

@@ -441,7 +441,8 @@ unsafe fn describe_topics(
     // SAFETY: live client, options and array of C strings; the strings are copied, and so is the collection, which is
     // destroyed once.
     let event = unsafe {
-        broker.request(client, queue, operation, timeout, |options| {
+        let first = topics.first().copied().unwrap_or_default();
+        broker.request(client, queue, operation, first, timeout, |options| {
             options.include_rights(rights)?;
             let collection =
                 sys::rd_kafka_TopicCollection_of_topic_names(pointers.as_mut_ptr(), pointers.len());

@@ -48,7 +48,7 @@ use crate::api::causal_status::CausalStatus;
 use crate::api::errors::stop::StopReason;
 use crate::api::hooks::{Prepared, Preparing};
 use crate::api::rider::RiderSettings;
-use crate::api::subscription::{Match, Subscription};
+use crate::api::subscription::Subscription;
 use crate::base::replies::Replies;
 use crate::cluster::Cluster;
 use crate::cluster::barrier::Barrier;
@@ -146,12 +146,12 @@ impl Partitions {
         now: Timestamp,
     ) -> Result<(), StopReason> {
         self.topics.allow_join(now);
-        if self.subscription().has_patterns() {
+        if self.topics.needs_refreshes() {
             // List the topics again: an earlier listing may have missed topics that are in the initial metadata.
             self.topics.request_list(cluster, now);
             return Ok(());
         }
-        self.subscribe(cluster, &[], is_stopping, now)
+        self.subscribe(cluster, &FoundTopics::default(), is_stopping, now)
     }
 
     /// Requests the cluster's topic list, unless a request is in flight.
@@ -185,35 +185,29 @@ impl Partitions {
         is_stopping: bool,
         now: Timestamp,
     ) -> Result<(), StopReason> {
-        let matched = response.found.map(|found| found.matched);
-        let result = match &matched {
-            Some(matched) if self.topics.could_join_at(response.requested_at) => {
-                self.subscribe(cluster, matched, is_stopping, now)
+        let result = match &response.found {
+            Some(found) if self.topics.could_join_at(response.requested_at) => {
+                self.subscribe(cluster, found, is_stopping, now)
             }
             _ => Ok(()),
         };
-        self.topics.finish_refresh(matched, now);
+        self.topics
+            .finish_refresh(response.found.map(|found| found.matched), now);
         result
     }
 
     fn subscribe(
         &mut self,
         cluster: &mut impl Cluster,
-        matched: &[Match],
+        found: &FoundTopics,
         is_stopping: bool,
         now: Timestamp,
     ) -> Result<(), StopReason> {
         if is_stopping {
             return Ok(());
         }
-        if self.was_ever_assigned() && !self.has_assignment() {
-            // A rebalance is in progress. librdkafka aborts the process if an evicted member changes its subscription while
-            // it rejoins (an assertion in `rd_kafka_cgrp_modify_subscription`).
-            self.topics.postpone_subscribe(now);
-            return Ok(());
-        }
         self.topics
-            .subscribe(cluster, matched, now)
+            .subscribe(cluster, found, now)
             .map_err(StopReason::Client)
     }
 

@@ -10,12 +10,14 @@
 //! All members of a group refresh the topic list at the same wall-clock times. Otherwise the first member to find a
 //! topic would get all its partitions, and give up others in exchange, until the other members find it too.
 //!
-//! A new topic triggers a resubscription. Under the classic protocol, a deleted topic does not: librdkafka or the
-//! broker releases its partitions anyway, so a second rebalance would be wasted, and the topic is dropped at the next
-//! resubscription. Under the consumer protocol, a missing topic triggers a resubscription too. That protocol needs no
-//! rebalance for it, and rejects the whole subscription if it names a topic that this member is not authorized to see.
-//! Under either protocol, a topic counts as deleted only after a grace period, because a broker that has just started
-//! may not list all topics.
+//! A new topic triggers a resubscription. Under the classic protocol, so does any change of a partition count, in place
+//! of librdkafka's periodic refresh: that would rejoin the group even during a revoke, whereas a resubscription waits
+//! for the rebalance in progress. The first counts are read before the member joins, so no change goes unnoticed.
+//!
+//! Under the consumer protocol the broker watches the counts, and a missing topic triggers a resubscription. That
+//! protocol needs no rebalance for it, and rejects the whole subscription if it names a topic that this member is not
+//! authorized to see. Under either protocol, a topic leaves the subscription only after a grace period, because a broker
+//! that has just started may not list all topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -84,8 +86,9 @@ pub(super) struct Topics {
     subscribed: BTreeSet<Arc<str>>,
     /// Subscribed topics that are missing from the topic list, and since when.
     missing_since: BTreeMap<Arc<str>, Timestamp>,
-    /// True if changing the subscription costs no rebalance, as under the consumer protocol.
-    is_subscribe_cheap: bool,
+    /// The partition counts at the last subscription.
+    partition_counts: BTreeMap<String, usize>,
+    has_consumer_protocol: bool,
     /// The topics that each pattern matched at the last refresh.
     matched: Vec<Match>,
     next_refresh_at: Option<Timestamp>,
@@ -97,7 +100,7 @@ impl Topics {
     pub(super) fn new(
         subscription: Arc<Subscription>,
         schedule: Option<RefreshSchedule>,
-        is_subscribe_cheap: bool,
+        has_consumer_protocol: bool,
     ) -> Self {
         Self {
             subscription,
@@ -105,7 +108,8 @@ impl Topics {
             joinable_since: None,
             subscribed: BTreeSet::new(),
             missing_since: BTreeMap::new(),
-            is_subscribe_cheap,
+            partition_counts: BTreeMap::new(),
+            has_consumer_protocol,
             matched: Vec::new(),
             next_refresh_at: None,
             is_refreshing: false,
@@ -139,6 +143,11 @@ impl Topics {
         !self.subscription.is_named(topic) && self.subscription.reads(topic)
     }
 
+    /// Returns true if the member has to watch the topics itself.
+    pub(super) fn needs_refreshes(&self) -> bool {
+        self.subscription.has_patterns() || !self.has_consumer_protocol
+    }
+
     pub(super) fn is_refreshing(&self) -> bool {
         self.is_refreshing
     }
@@ -170,25 +179,23 @@ impl Topics {
     pub(super) fn request_list(&mut self, cluster: &mut impl Cluster, now: Timestamp) {
         self.is_refreshing = true;
         self.next_refresh_at = None;
-        cluster.topic_query(TopicQuery::Topics { requested_at: now });
-    }
-
-    /// Schedules another refresh, because the subscription can't be changed now.
-    pub(super) fn postpone_subscribe(&mut self, now: Timestamp) {
-        self.refresh_within(NO_MATCH_REFRESH_INTERVAL, now);
+        cluster.topic_query(TopicQuery::Topics {
+            subscribed: self.subscribed.iter().cloned().collect(),
+            requested_at: now,
+        });
     }
 
     /// Subscribes to the named and the matched topics, if the subscription has to change.
     pub(super) fn subscribe(
         &mut self,
         cluster: &mut impl Cluster,
-        matched: &[Match],
+        found: &FoundTopics,
         now: Timestamp,
     ) -> Result<(), ClientError> {
-        if let Some(topics) = self.update_subscribed(matched, now) {
-            return cluster.subscribe(topics);
+        if let Some(topics) = self.changed_subscription(found, now) {
+            return cluster.subscribe(self.set_subscribed(topics, found));
         }
-        if self.is_subscribe_cheap && !self.missing_since.is_empty() {
+        if self.has_consumer_protocol && !self.missing_since.is_empty() {
             self.refresh_within(MISSING_TOPIC_GRACE, now);
         }
         Ok(())
@@ -244,7 +251,7 @@ impl Topics {
         if let Some(matched) = matched {
             self.matched = matched;
         }
-        if !self.subscription.has_patterns() || self.joinable_since.is_none() {
+        if !self.needs_refreshes() || self.joinable_since.is_none() {
             return;
         }
         let max_wait = match (succeeded, self.subscribed.is_empty()) {
@@ -271,33 +278,44 @@ impl Topics {
     }
 
     /// Returns the topics to subscribe to, if the subscription has to change.
-    fn update_subscribed(
+    fn changed_subscription(
         &mut self,
-        matched: &[Match],
+        found: &FoundTopics,
         now: Timestamp,
-    ) -> Option<&BTreeSet<Arc<str>>> {
-        let mut found: BTreeSet<_> = self.names().iter().cloned().collect();
-        for matched in matched {
-            if let Match::Topics(topics) = matched {
-                found.extend(topics.iter().cloned());
+    ) -> Option<BTreeSet<Arc<str>>> {
+        let mut topics: BTreeSet<_> = self.names().iter().cloned().collect();
+        for matched in &found.matched {
+            if let Match::Topics(matched) = matched {
+                topics.extend(matched.iter().cloned());
             }
         }
-        let is_new = !found.is_subset(&self.subscribed);
-        self.missing_since.retain(|topic, _| !found.contains(topic));
-        for topic in self.subscribed.difference(&found) {
+        let is_new = !topics.is_subset(&self.subscribed);
+        self.missing_since
+            .retain(|topic, _| !topics.contains(topic));
+        for topic in self.subscribed.difference(&topics) {
             self.missing_since.entry(Arc::clone(topic)).or_insert(now);
         }
         let missing_since = self.missing_since.iter();
         let within_grace =
             missing_since.filter(|(_, since)| now.since(**since) < MISSING_TOPIC_GRACE);
-        found.extend(within_grace.map(|(topic, _)| Arc::clone(topic)));
-        let has_to_change = is_new || self.is_subscribe_cheap && found != self.subscribed;
-        if !has_to_change {
-            return None;
-        }
-        self.missing_since.retain(|topic, _| found.contains(topic));
-        self.subscribed = found;
-        Some(&self.subscribed)
+        topics.extend(within_grace.map(|(topic, _)| Arc::clone(topic)));
+        let has_changed = match self.has_consumer_protocol {
+            true => topics != self.subscribed,
+            // librdkafka rejects an empty subscription.
+            false => !topics.is_empty() && found.partition_counts != self.partition_counts,
+        };
+        (is_new || has_changed).then_some(topics)
+    }
+
+    fn set_subscribed(
+        &mut self,
+        topics: BTreeSet<Arc<str>>,
+        found: &FoundTopics,
+    ) -> &BTreeSet<Arc<str>> {
+        self.missing_since.retain(|topic, _| topics.contains(topic));
+        self.partition_counts.clone_from(&found.partition_counts);
+        self.subscribed = topics;
+        &self.subscribed
     }
 }
 
@@ -305,10 +323,10 @@ impl Topics {
 mod tests {
     use super::*;
 
-    fn topics(subscription: &[&str], is_subscribe_cheap: bool) -> Topics {
+    fn topics(subscription: &[&str], has_consumer_protocol: bool) -> Topics {
         let subscription =
             Subscription::of(subscription.iter().copied()).expect("a valid subscription");
-        Topics::new(Arc::new(subscription), None, is_subscribe_cheap)
+        Topics::new(Arc::new(subscription), None, has_consumer_protocol)
     }
 
     fn at(seconds: u64) -> Timestamp {
@@ -322,8 +340,13 @@ mod tests {
     ) -> Option<Vec<String>> {
         let existing: Vec<_> = existing.iter().map(|&topic| topic.to_owned()).collect();
         let matched = topics.subscription.matches(&existing);
-        let found = topics.update_subscribed(&matched, at(now))?;
-        Some(found.iter().map(|topic| topic.to_string()).collect())
+        let found = FoundTopics {
+            matched,
+            ..FoundTopics::default()
+        };
+        let changed = topics.changed_subscription(&found, at(now))?;
+        let subscribed = topics.set_subscribed(changed, &found);
+        Some(subscribed.iter().map(|topic| topic.to_string()).collect())
     }
 
     #[test]
@@ -359,6 +382,29 @@ mod tests {
         let subscribed = refresh_subscription(&mut topics, &["t-2", "t-3"], 40)
             .expect("a new topic changes the subscription");
         assert_eq!(subscribed, ["t-2", "t-3"]);
+    }
+
+    #[test]
+    fn classic_member_resubscribes_on_new_counts() {
+        for is_classic in [true, false] {
+            let mut topics = topics(&["t"], !is_classic);
+            let resubscribes = |count: Option<usize>| {
+                let found = FoundTopics {
+                    partition_counts: BTreeMap::from_iter(
+                        count.map(|count| ("t".to_owned(), count)),
+                    ),
+                    ..FoundTopics::default()
+                };
+                let changed = topics.changed_subscription(&found, at(0));
+                changed
+                    .map(|changed| topics.set_subscribed(changed, &found))
+                    .is_some()
+            };
+            assert_eq!(
+                [Some(2), Some(2), Some(3), None, None, Some(3)].map(resubscribes),
+                [true, false, is_classic, is_classic, false, is_classic]
+            );
+        }
     }
 
     /// Without the grace period, the topic's partitions would be released, and reassigned at the next refresh.

@@ -100,13 +100,13 @@ impl Client {
         topic: &str,
         timeout: Duration,
     ) -> Result<HashMap<String, String>, Failure> {
-        let topic = raw::c_string(topic)?;
+        let name = raw::c_string(topic)?;
         let operation = rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECONFIGS;
         let (client, queue) = (self.handle(), Queue::new(self));
         // SAFETY: live client, C string, options and queue. The resource is not null, is copied, and is destroyed once.
         let send = |options: &Options| unsafe {
             let kind = rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC;
-            let mut resource = sys::rd_kafka_ConfigResource_new(kind, topic.as_ptr());
+            let mut resource = sys::rd_kafka_ConfigResource_new(kind, name.as_ptr());
             if resource.is_null() {
                 return Err(Failure::invalid("a topic without a name"));
             }
@@ -120,7 +120,7 @@ impl Client {
         unsafe {
             let event = self
                 .any_broker
-                .request(client, &queue, operation, timeout, send)?;
+                .request(client, &queue, operation, topic, timeout, send)?;
             let result = sys::rd_kafka_event_DescribeConfigs_result(event.0.as_ptr());
             if result.is_null() {
                 return Ok(HashMap::new());

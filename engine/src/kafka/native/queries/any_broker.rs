@@ -7,11 +7,12 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use rdkafka_sys::{rd_kafka_admin_op_t, rd_kafka_t};
+use rdkafka_sys::{rd_kafka_admin_op_t, rd_kafka_metadata, rd_kafka_t};
 
 use super::{Event, Failure, Options, Queue, event_result, read_metadata, wait_for_result};
+use crate::kafka::native::group::read_topic_metadata;
 
-/// How long the first broker may take. Repeating a request costs a listing of the cluster's topics.
+/// How long the first broker may take. Repeating a request costs a Metadata request.
 const FIRST_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Chooses the broker for a client's requests.
@@ -21,6 +22,9 @@ pub(in crate::kafka::native) struct AnyBroker {
     preferred: Mutex<Option<i32>>,
     /// How long a request may wait behind a fetch on the same connection, which is added to each timeout.
     pub(in crate::kafka::native) fetch_wait: Duration,
+    /// True for a group member, which must not list all topics: librdkafka may rejoin the group on the response. Other
+    /// clients do list them, since a request for one topic makes librdkafka track it for good, and may create it.
+    pub(in crate::kafka::native) is_member: bool,
 }
 
 impl AnyBroker {
@@ -31,7 +35,7 @@ impl AnyBroker {
         }
     }
 
-    /// Calls `send` once or twice, and returns the first result that arrives on `queue`.
+    /// Calls `send` once or twice, and returns the first result that arrives on `queue`. `topic` is one of the request's.
     ///
     /// # Safety
     /// `client` is alive and `queue` its own.
@@ -40,6 +44,7 @@ impl AnyBroker {
         client: *mut rd_kafka_t,
         queue: &Queue,
         operation: rd_kafka_admin_op_t,
+        topic: &str,
         timeout: Duration,
         mut send: impl FnMut(&Options) -> Result<(), Failure>,
     ) -> Result<Event, Failure> {
@@ -58,8 +63,13 @@ impl AnyBroker {
             return event_result(Some(event));
         }
         // SAFETY: a live client, and a field of the metadata while that lives.
-        let responder =
-            unsafe { read_metadata(client, remaining(), |metadata| (*metadata).orig_broker_id) };
+        let responder = unsafe {
+            let read = |metadata: *const rd_kafka_metadata| (*metadata).orig_broker_id;
+            match self.is_member {
+                true => read_topic_metadata(client, topic, remaining(), read),
+                false => read_metadata(client, remaining(), read),
+            }
+        };
         // A bootstrap connection has no id.
         if let Some(broker) = responder.ok().filter(|broker| *broker >= 0) {
             *self.preferred() = Some(broker);

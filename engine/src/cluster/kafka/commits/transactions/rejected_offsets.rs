@@ -148,8 +148,9 @@ impl Transactor {
         if !names.iter().any(|name| unknown.contains(&name.topic)) {
             return;
         }
-        match self.group.topics(self.timeout) {
-            Ok(topics) => unknown.retain(|topic| !topics.iter().any(|name| **name == **topic)),
+        let topics = Vec::from_iter(unknown.iter().cloned());
+        match self.group.partition_counts(&topics, self.timeout) {
+            Ok(existing) => unknown.retain(|topic| !existing.contains_key(&**topic)),
             // Assume that the topics exist. If they don't, the coordinator rejects their offsets in the next
             // transaction.
             Err(_) => unknown.clear(),
