@@ -86,6 +86,8 @@ anchors! {
     LAST_COMMIT = "last-commit";
     /// The member's session ended, and its partitions are lost.
     PARTITIONS_LOST = "partitions-lost";
+    /// Another client commits to a partition of this member.
+    FOREIGN_COMMIT = "foreign-commit";
     /// A transaction failed or is in doubt.
     A_TRANSACTION_FAILS = "a-transaction-fails";
     /// librdkafka reports an error, rejects a call, or can't be closed.

@@ -65,6 +65,12 @@ pub(crate) trait Cluster {
     /// `Fatal` when the subscription is rejected.
     fn subscribe(&mut self, topics: &BTreeSet<Arc<str>>) -> Result<(), ClientError>;
 
+    /// Leaves the group and joins it again, which revokes all partitions under every protocol.
+    ///
+    /// # Errors
+    /// As [`Cluster::assign`].
+    fn rejoin(&mut self) -> Result<(), ClientError>;
+
     /// Returns this member's id and generation; `None` while it is not in the group.
     fn member(&self) -> Option<Membership>;
 

@@ -1,15 +1,17 @@
 //! The partitions that this member owns, shared with the threads that commit and write.
 
 mod overdue;
+mod sent;
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use keyway_core::{Epoch, PartitionPlan, PartitionSlot, TaskRef, Timestamp};
 use keyway_rider::Rider;
 
 use self::overdue::OverdueWarningLogged;
+use self::sent::SentCommits;
 use crate::kafka::{ClientError, CommitOffset};
 
 /// One assignment of one partition.
@@ -31,6 +33,8 @@ pub(crate) struct OwnedPartitions {
     warned: OverdueWarningLogged,
     /// When the latest commit that the coordinator accepted was sent, in nanoseconds; 0 before the first.
     proved_at: AtomicU64,
+    /// True if the broker returns other metadata than was committed.
+    alters_metadata: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -40,6 +44,7 @@ struct Assignment {
     rider: Rider,
     /// `None` until the group has a commit for this log.
     stored: Option<StoredCommit>,
+    sent: SentCommits,
     /// The error of the latest commit, if it was not stored.
     commit_error: Option<ClientError>,
 }
@@ -62,6 +67,7 @@ impl OwnedPartitions {
         let assignment = Assignment {
             epoch,
             rider,
+            sent: SentCommits::restored(stored.as_ref()),
             stored,
             commit_error: None,
         };
@@ -114,6 +120,44 @@ impl OwnedPartitions {
         (assignment.epoch == epoch).then(|| assignment.rider.clone())
     }
 
+    /// Records a commit that is about to be sent.
+    pub(crate) fn record_sent(&self, part: &PartitionPlan, metadata: &str) {
+        let mut assignments = self.lock();
+        if let Some(assignment) = assignments
+            .get_mut(&part.slot)
+            .filter(|it| it.epoch == part.epoch)
+        {
+            assignment.sent.on_sent(part.map.base().get(), metadata);
+        }
+    }
+
+    /// From now on, only offsets tell whether a commit is another client's.
+    pub(crate) fn distrust_metadata(&self) {
+        self.alters_metadata.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true if this commit of the group is another client's, and newer than the assignment's own.
+    pub(crate) fn is_foreign(
+        &self,
+        (slot, epoch): AssignmentId,
+        offset: i64,
+        metadata: &[u8],
+    ) -> bool {
+        let metadata = if self.alters_metadata.load(Ordering::Relaxed) {
+            &[]
+        } else {
+            metadata
+        };
+        match self.lock().get(&slot).filter(|it| it.epoch == epoch) {
+            Some(Assignment {
+                stored: Some(stored),
+                sent,
+                ..
+            }) => sent.is_foreign(stored, offset, metadata),
+            _ => false,
+        }
+    }
+
     pub(crate) fn record_stored(
         &self,
         part: &PartitionPlan,
@@ -123,6 +167,7 @@ impl OwnedPartitions {
         if let Some(assignment) = self.lock().get_mut(&part.slot) {
             if assignment.epoch == part.epoch {
                 assignment.commit_error = None;
+                assignment.sent.on_acknowledged();
                 assignment.stored = Some(StoredCommit {
                     offset: commit.offset,
                     leader_epoch: commit.leader_epoch,

@@ -191,6 +191,14 @@ impl ClientError {
         })
     }
 
+    /// Returns the error for a partition that another client commits to.
+    pub(crate) fn foreign_commit() -> Self {
+        Self::Transient {
+            code: ErrorCode::of(Rd::RD_KAFKA_RESP_ERR__CONFLICT as i32),
+            text: "another client has committed to the partition, so this member rejoins the group after a backoff".to_owned(),
+        }
+    }
+
     /// Returns the error for a consumer that would never rebalance again.
     pub(super) fn stuck_in_rebalance() -> Self {
         Self::Fatal {

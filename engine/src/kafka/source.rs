@@ -4,10 +4,12 @@
 //!
 //! - `events`: what librdkafka reports, as events
 //! - `seeks`: moving positions, and resynchronizing librdkafka with them
+//! - `subscription`: subscribing, and rejoining the group
 //! - `unreadable`: batches that can't be decoded
 
 mod events;
 mod seeks;
+mod subscription;
 mod unreadable;
 
 use std::collections::{HashMap, VecDeque};
@@ -19,9 +21,10 @@ use rdkafka_sys::rd_kafka_resp_err_t as Rd;
 
 pub(crate) use self::events::SourceEvent;
 use self::events::TopicNames;
+use self::subscription::Subscription;
 use super::close::{self, LeaveMode, LeaveOutcome, StaticMember};
 use super::errors::ClientError;
-use super::group::{SharedClient, joined, list_of};
+use super::group::{SharedClient, list_of};
 use super::native::{
     Batch, Client, Failure, MessageFailure, NativeRecord, OffsetSpec, PartitionList, Protocol,
 };
@@ -126,6 +129,7 @@ pub(crate) struct Source {
     batch: Batch,
     failures: Vec<MessageFailure>,
     events: VecDeque<SourceEvent>,
+    subscription: Subscription,
     rebalance: Rebalance,
     /// The number of JoinGroup requests that events have reported.
     joins_reported: u64,
@@ -162,6 +166,7 @@ impl Source {
             batch: Batch::default(),
             failures: Vec::new(),
             events: VecDeque::new(),
+            subscription: Subscription::default(),
             rebalance: Rebalance::default(),
             joins_reported: 0,
             positions: Positions::default(),
@@ -177,24 +182,6 @@ impl Source {
             shared: Arc::clone(&source.shared),
         };
         Ok((source, group, waker))
-    }
-
-    /// Replaces the subscription with these topics. The first one joins the group; each later one starts a rebalance, which
-    /// revokes everything under an eager protocol. During a rebalance librdkafka keeps the new subscription for later.
-    ///
-    /// # Errors
-    /// `Fatal` when librdkafka rejects the subscription.
-    pub(crate) fn subscribe<'t>(
-        &mut self,
-        topics: impl ExactSizeIterator<Item = &'t str>,
-    ) -> Result<(), ClientError> {
-        let client = self.shared.client();
-        // librdkafka aborts the process if a client without a member id changes its subscription while it joins (an
-        // assertion in `rd_kafka_cgrp_modify_subscription`). A first subscription takes another path.
-        if !self.shared.has_consumer_protocol() && joined(client).is_none() {
-            client.unsubscribe().map_err(ClientError::of)?;
-        }
-        client.subscribe(topics).map_err(ClientError::of)
     }
 
     /// Appends up to `max` records to `into`, and waits at most `timeout` for the first.
@@ -225,6 +212,7 @@ impl Source {
             }
         }
         self.queue_callback_events();
+        self.poll_rejoin();
     }
 
     fn report_truncation(&mut self, tp: TopicPartition, offset: i64) {

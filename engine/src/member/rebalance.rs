@@ -24,6 +24,7 @@ use super::context::warn_on_error;
 use super::partitions::{check_unread_deleted, start_position};
 use super::slots::{SlottedPartition, without_slots};
 use crate::cluster::Cluster;
+use crate::cluster::kafka::commits::KeepAliveJob;
 use crate::cluster::kafka::restore::{ResolvedStart, RestoreResponse};
 use crate::kafka::{Start, TopicPartition};
 
@@ -101,10 +102,29 @@ impl<C: Cluster> Member<C> {
         }
     }
 
-    /// Finishes the revoke in progress, if it has nothing more to wait for.
+    /// Stops the partitions for which a keep-alive has found another client's commit.
+    pub(super) fn yield_to_foreign_commits(&mut self, job: &KeepAliveJob, now: Timestamp) {
+        let contested = self
+            .partitions
+            .report_foreign_commits(&mut self.cx, job, now);
+        if contested.is_empty() {
+            return;
+        }
+        let is_clean = self.end_without_commit(&contested, now);
+        self.partitions
+            .pause_contested(&mut self.cluster, contested, now);
+        if !is_clean {
+            self.restart_remaining(now);
+        }
+    }
+
+    /// Finishes the revoke in progress once it has nothing more to wait for, and rejoins the group when that is due.
     pub(super) fn poll_rebalance(&mut self, now: Timestamp) {
         if let Some(revoked) = self.partitions.poll_revoke(&mut self.core, now) {
             self.finish_revoke(&revoked, now);
+        }
+        if !self.shutdown.is_in_progress() {
+            self.partitions.rejoin_if_due(&mut self.cluster, now);
         }
     }
 

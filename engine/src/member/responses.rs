@@ -20,6 +20,8 @@ impl<C: Cluster> Member<C> {
             Response::Committed(finished) => self.on_commit_response(&finished, now),
             Response::Transacted(response) => self.on_transaction_response(*response, now),
             Response::KeptAlive(job) => {
+                // First, so that the core plans no other commit of those partitions.
+                self.yield_to_foreign_commits(&job, now);
                 self.partitions.on_keep_alive_response(
                     &mut self.core,
                     &mut self.cluster,
@@ -28,6 +30,7 @@ impl<C: Cluster> Member<C> {
                 );
             }
             Response::MetadataNotStored(partition) => {
+                self.partitions.on_metadata_not_stored();
                 self.partitions.renew_lease(&mut self.core, now);
                 let result =
                     self.writes

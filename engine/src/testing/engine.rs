@@ -14,6 +14,8 @@ mod operator;
 mod cluster;
 
 #[cfg(test)]
+mod foreign_commit_tests;
+#[cfg(test)]
 mod rebalance_tests;
 
 use std::collections::BTreeSet;

@@ -188,7 +188,6 @@ impl MemoryCluster {
     }
 
     /// Returns the partitions that the member has assigned in its client.
-    #[cfg(test)]
     pub(super) fn assignment(&self) -> Vec<TopicPartition> {
         self.readers.keys().cloned().collect()
     }
@@ -287,6 +286,15 @@ impl MemoryCluster {
         lost: Option<&TopicPartition>,
     ) -> KeepAliveJob {
         for part in &mut job.parts {
+            let (found, owned) = (
+                self.log.stored_commit(&part.name),
+                &self.commit_builder.owned,
+            );
+            if found
+                .is_some_and(|found| part.yield_to(found.offset, found.metadata.as_bytes(), owned))
+            {
+                continue;
+            }
             let offset = Offset::new(part.commit.offset).filter(|_| lost != Some(&part.name));
             part.result = offset.map_or(CommitAnswer::MemberLost, |offset| {
                 let text = part.commit.metadata.clone();
@@ -385,6 +393,14 @@ impl Cluster for MemoryCluster {
     }
 
     fn subscribe(&mut self, _topics: &BTreeSet<Arc<str>>) -> Result<(), ClientError> {
+        Ok(())
+    }
+
+    fn rejoin(&mut self) -> Result<(), ClientError> {
+        self.events
+            .push_back(SourceEvent::Revoke(self.assignment()));
+        self.events
+            .push_back(SourceEvent::Assign(self.assignment()));
         Ok(())
     }
 

@@ -320,6 +320,10 @@ impl Cluster for KafkaCluster {
         self.source.subscribe(topics.iter().map(|topic| &**topic))
     }
 
+    fn rejoin(&mut self) -> Result<(), ClientError> {
+        self.source.rejoin()
+    }
+
     fn member(&self) -> Option<Membership> {
         self.group.membership()
     }

@@ -38,6 +38,10 @@ impl Partitions {
         self.lease.maintain(core, cx, &self.owned, now);
     }
 
+    pub(crate) fn on_metadata_not_stored(&self) {
+        self.owned.distrust_metadata();
+    }
+
     pub(crate) fn send_keep_alive(
         &mut self,
         cluster: &mut impl Cluster,
@@ -53,6 +57,7 @@ impl Partitions {
                 topic_id: self.topic_ids.id_of(partition),
                 name: partition.clone(),
                 result: CommitAnswer::Repeat,
+                foreign_offset: None,
             })
         };
         let parts: Vec<_> = plan.partitions.iter().filter_map(resend).collect();

@@ -10,6 +10,7 @@
 
 mod assignments;
 mod causal;
+mod contested;
 mod keep_alive;
 mod lease;
 mod merges;
@@ -30,6 +31,7 @@ use keyway_offsets::Progress;
 pub(super) use self::assignments::start_position;
 use self::causal::CausalRequests;
 pub(super) use self::causal::{CausalUpdate, check_unread_deleted};
+use self::contested::Rejoins;
 use self::lease::Lease;
 pub(crate) use self::pauses::PauseTarget;
 use self::pauses::Pauses;
@@ -68,6 +70,7 @@ pub(crate) struct Partitions {
     topic_ids: TopicIds,
     rebalances: Rebalances,
     restores: Restores,
+    rejoins: Rejoins,
     out_of_range: OutOfRangeMaps,
     causal: CausalRequests,
     pauses: Pauses,
@@ -101,6 +104,7 @@ impl Partitions {
             topic_ids: TopicIds::default(),
             rebalances: Rebalances::new(settings.revoke_wait),
             restores: Restores::default(),
+            rejoins: Rejoins::default(),
             out_of_range: OutOfRangeMaps::default(),
             causal: CausalRequests::default(),
             pauses: Pauses::default(),
@@ -114,10 +118,11 @@ impl Partitions {
         }
     }
 
-    /// Returns the times at which a revoke stops waiting, or a request of causal delivery is due.
+    /// Returns the times at which a revoke stops waiting, or a rejoin or a request of causal delivery is due.
     pub(crate) fn deadlines(&self, core: &EngineCore) -> impl Iterator<Item = Timestamp> {
         self.rebalances
             .deadlines()
+            .chain(self.rejoins.deadline())
             .chain(self.causal.deadlines(core))
     }
 }

@@ -65,6 +65,10 @@ impl Rebalances {
         }
     }
 
+    pub(super) fn is_revoking(&self) -> bool {
+        self.revoke.is_some()
+    }
+
     /// Returns the deadlines of the revoke in progress.
     pub(super) fn deadlines(&self) -> impl Iterator<Item = Timestamp> {
         let revoke = self.revoke.iter();
@@ -81,7 +85,7 @@ impl Rebalances {
 impl Partitions {
     /// Returns true while partitions are being assigned or revoked.
     pub(crate) fn is_rebalancing(&self) -> bool {
-        self.rebalances.revoke.is_some() || self.is_restoring()
+        self.rebalances.is_revoking() || self.is_restoring()
     }
 
     /// Returns true if the member has its full assignment, which may be empty.

@@ -71,12 +71,20 @@ pub(super) struct Restores {
     last_job_id: u64,
 }
 
+/// The state of a request for start offsets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Request {
+    /// Not sent yet. The commit, if any, was in flight and has to finish first.
+    After(Option<PlanId>),
+    /// Sent with this id.
+    Sent(u64),
+    /// Never sent: the partitions may have another owner, and wait to be revoked.
+    Contested,
+}
+
 /// Partitions whose start offsets are requested together.
 pub(crate) struct Restore {
-    /// The id of the request; `None` until it is sent.
-    job: Option<u64>,
-    /// A commit in flight that has to finish before the request is sent.
-    after_commit: Option<PlanId>,
+    request: Request,
     /// For partitions whose log was truncated, the offset from which it diverges.
     truncations: HashMap<TopicPartition, i64>,
     cancelled: Arc<AtomicBool>,
@@ -89,8 +97,7 @@ pub(crate) struct Restore {
 impl Restore {
     fn new(partitions: Vec<SlottedPartition>, now: Timestamp) -> Self {
         Self {
-            job: None,
-            after_commit: None,
+            request: Request::After(None),
             truncations: HashMap::new(),
             cancelled: Arc::default(),
             partitions,
@@ -128,6 +135,12 @@ impl Restores {
         self.pending_assign.iter().chain(&self.deferred)
     }
 
+    pub(super) fn has_contested(&self) -> bool {
+        self.deferred
+            .iter()
+            .any(|restore| restore.request == Request::Contested)
+    }
+
     pub(super) fn longest_wait(&self, now: Timestamp) -> Option<Duration> {
         let since = self.all_restores().map(|restore| restore.since).min();
         since.map(|since| now.since(since))
@@ -141,7 +154,7 @@ impl Restores {
 
     fn set_last_error(&mut self, job: u64, error: Option<ClientError>) {
         let mut restores = self.pending_assign.iter_mut().chain(&mut self.deferred);
-        if let Some(restore) = restores.find(|restore| restore.job == Some(job)) {
+        if let Some(restore) = restores.find(|restore| restore.request == Request::Sent(job)) {
             restore.last_error = error;
         }
     }
@@ -222,7 +235,7 @@ impl Partitions {
     ) {
         self.restores.last_job_id += 1;
         let id = self.restores.last_job_id;
-        restore.job = Some(id);
+        restore.request = Request::Sent(id);
         cluster.restore(RestoreJob::ResolveStarts(restore::Assigned {
             id,
             partitions: restore.partitions.clone(),
@@ -242,10 +255,7 @@ impl Partitions {
         cluster: &mut impl Cluster,
     ) {
         let in_flight = core.commit_in_flight();
-        let is_due = |restore: &&mut Restore| {
-            restore.job.is_none()
-                && (restore.after_commit.is_none() || restore.after_commit != in_flight)
-        };
+        let is_due = |restore: &&mut Restore| matches!(restore.request, Request::After(commit) if commit.is_none() || commit != in_flight);
         let mut deferred = std::mem::take(&mut self.restores.deferred);
         for restore in deferred.iter_mut().filter(is_due) {
             self.request_start_offsets(core, cluster, restore);
@@ -274,7 +284,7 @@ impl Partitions {
     pub(crate) fn take_pending_assign(&mut self, job: u64) -> Option<Restore> {
         self.restores
             .pending_assign
-            .take_if(|restore| restore.job == Some(job))
+            .take_if(|restore| restore.request == Request::Sent(job))
     }
 
     /// Removes and returns a paused partition that was waiting for the start offset request `job`.
@@ -284,7 +294,7 @@ impl Partitions {
         slot: PartitionSlot,
     ) -> Option<TopicPartition> {
         let mut deferred = self.restores.deferred.iter();
-        let restore = deferred.find(|restore| restore.job == Some(job))?;
+        let restore = deferred.find(|restore| restore.request == Request::Sent(job))?;
         let (_, partition) = restore
             .partitions
             .iter()
@@ -360,6 +370,21 @@ impl Partitions {
         })
     }
 
+    /// Pauses partitions that another client commits to, until they are revoked. Their assignments have ended.
+    pub(crate) fn pause_contested(
+        &mut self,
+        cluster: &mut impl Cluster,
+        partitions: Vec<SlottedPartition>,
+        now: Timestamp,
+    ) {
+        warn_on_error(cluster.pause(&without_slots(&partitions)));
+        self.restores.deferred.push(Restore {
+            request: Request::Contested,
+            last_error: Some(ClientError::foreign_commit()),
+            ..Restore::new(partitions, now)
+        });
+    }
+
     /// Pauses partitions whose assignments have ended for a restart, and requests their start offsets.
     pub(crate) fn begin_restart(
         &mut self,
@@ -370,7 +395,7 @@ impl Partitions {
         warn_on_error(cluster.pause(&without_slots(&restore.partitions)));
         // The commit in flight may include these partitions and be stored after their offsets are read. They would then start
         // from the previous commit, and their next commit would move the offset backwards.
-        restore.after_commit = core.commit_in_flight();
+        restore.request = Request::After(core.commit_in_flight());
         self.restores.deferred.push(restore);
         self.request_deferred_restores(core, cluster);
     }

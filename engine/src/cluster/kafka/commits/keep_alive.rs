@@ -3,6 +3,9 @@
 //! On a recreated topic the old offset would skip records. The coordinator deletes a topic's offsets with the topic, so
 //! a commit that it still has may be sent again. That check needs no other broker, and neither does the membership lease.
 //!
+//! The coordinator does not check who owns a partition. If another client has committed progress, the keep-alive would
+//! undo it, and so yields.
+//!
 //! No metadata is built, so no rider supplier or hook is called, and the commit is not counted.
 
 use std::collections::HashMap;
@@ -12,7 +15,7 @@ use std::time::Duration;
 use keyway_core::{CommitAnswer, KeepAlive, Timestamp};
 
 use crate::cluster::owned::{AssignmentId, OwnedPartitions, StoredCommit};
-use crate::kafka::{ClientError, CommitOffset, GroupClient, TopicId, TopicPartition};
+use crate::kafka::{ClientError, CommitOffset, Committed, GroupClient, TopicId, TopicPartition};
 
 /// The timeout of the request for topic ids. Ordinary commits wait meanwhile.
 const TOPIC_ID_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,7 +26,8 @@ pub(crate) struct KeepAliveJob {
     pub(crate) plan: KeepAlive,
     pub(crate) parts: Vec<Resend>,
     pub(crate) sent_at: Timestamp,
-    /// True if the coordinator has responded to the check, whether or not a commit followed.
+    /// True if the coordinator has responded to the check of a partition that will be retried,
+    /// whether or not a commit followed.
     pub(crate) has_reached_coordinator: bool,
 }
 
@@ -37,6 +41,8 @@ pub(crate) struct Resend {
     pub(crate) commit: StoredCommit,
     /// The commit result; [`CommitAnswer::Repeat`] until the commit is sent.
     pub(crate) result: CommitAnswer,
+    /// The offset of another client's commit, if the keep-alive has yielded to one.
+    pub(crate) foreign_offset: Option<i64>,
 }
 
 impl Resend {
@@ -49,6 +55,19 @@ impl Resend {
         }
     }
 
+    /// Yields if this commit of the group is another client's progress. Returns true if so.
+    pub(crate) fn yield_to(
+        &mut self,
+        offset: i64,
+        metadata: &[u8],
+        owned: &OwnedPartitions,
+    ) -> bool {
+        if owned.is_foreign(self.assignment, offset, metadata) {
+            (self.result, self.foreign_offset) = (CommitAnswer::Superseded, Some(offset));
+        }
+        self.foreign_offset.is_some()
+    }
+
     fn fail(&mut self, error: &ClientError, owned: &OwnedPartitions) {
         let (slot, epoch) = self.assignment;
         owned.record_commit_error(slot, epoch, Some(error.clone()));
@@ -59,36 +78,38 @@ impl Resend {
 }
 
 impl KeepAliveJob {
-    /// Returns the partitions that may be sent. Omits those whose topic was recreated, or may have been. `timeout` is for
-    /// the coordinator.
+    /// Returns the partitions that may be sent. Omits those with another client's commit, and those whose topic was
+    /// recreated, or may have been. `timeout` is for the coordinator.
     pub(super) fn confirmed(
         &mut self,
         group: &GroupClient,
         owned: &OwnedPartitions,
         timeout: Duration,
     ) -> Vec<&mut Resend> {
-        let parts = self.parts.iter_mut();
-        let (identified, mut confirmed): (Vec<_>, Vec<_>) =
-            parts.partition(|part| part.topic_id.is_some());
-        if identified.is_empty() {
-            return confirmed;
-        }
-        let names = Vec::from_iter(identified.iter().map(|part| part.name.clone()));
+        let names = Vec::from_iter(self.parts.iter().map(|part| part.name.clone()));
         let commits = match group.committed(&names, timeout) {
             Ok(commits) => commits,
             Err(error) => {
-                identified
-                    .into_iter()
+                self.parts
+                    .iter_mut()
                     .for_each(|part| part.fail(&error, owned));
-                return confirmed;
+                return Vec::new();
             }
         };
-        self.has_reached_coordinator = true;
-        let mut doubtful = Vec::new();
-        for (part, (_, commit)) in identified.into_iter().zip(commits) {
-            match commit.is_ok_and(|commit| commit.offset == Some(part.commit.offset)) {
-                true => confirmed.push(part),
-                false => doubtful.push(part),
+        self.has_reached_coordinator = self.parts.iter().any(|part| part.topic_id.is_some());
+        let (mut confirmed, mut doubtful) = (Vec::new(), Vec::new());
+        for (part, (_, commit)) in self.parts.iter_mut().zip(commits) {
+            match commit {
+                // Such as an open transaction, which may be another owner's.
+                Err(error) if error.is_transient() => part.fail(&error, owned),
+                Ok(Committed {
+                    offset: Some(offset),
+                    metadata,
+                    ..
+                }) if part.yield_to(offset, &metadata, owned) => {}
+                Ok(commit) if commit.offset == Some(part.commit.offset) => confirmed.push(part),
+                _ if part.topic_id.is_none() => confirmed.push(part),
+                _ => doubtful.push(part),
             }
         }
         confirmed.extend(with_same_topic_id(doubtful, group, owned));

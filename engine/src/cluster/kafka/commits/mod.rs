@@ -60,9 +60,15 @@ impl CommitBuilder {
         encoding: &MapEncoding,
     ) -> Vec<EncodedMetadata> {
         let owned = &self.owned;
-        self.encoder.encode(plan, names, encoding, |slot, epoch| {
+        let encoded = self.encoder.encode(plan, names, encoding, |slot, epoch| {
             owned.rider(slot, epoch)
-        })
+        });
+        for (part, encoded) in plan.partitions.iter().zip(&encoded) {
+            if !encoded.is_unchanged {
+                owned.record_sent(part, &encoded.text.text);
+            }
+        }
+        encoded
     }
 
     /// Records that a partition's commit was stored, and notifies the observer.
