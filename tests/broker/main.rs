@@ -41,6 +41,7 @@ mod new_partitions;
 mod non_member;
 mod oauth;
 mod outputs;
+mod ownership;
 mod park;
 mod partial_failure;
 mod patterns;

@@ -18,7 +18,7 @@ use crate::STEP_TIMEOUT;
 use crate::group::{group, group_of, live_with_a_hole, partitions, prebuild_binary};
 
 /// Returns a producer with an open transaction that contains `offset` for partition 0, sent without a member id.
-fn open_transaction(world: &World<'_>, offset: i64) -> BaseProducer {
+pub(crate) fn open_transaction(world: &World<'_>, offset: i64) -> BaseProducer {
     let producer: BaseProducer = world
         .client()
         .set("transactional.id", world.cluster.unique("open"))

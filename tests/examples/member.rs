@@ -6,6 +6,7 @@
 //!                 protocol=range|cooperative|consumer property.NAME=VALUE
 //!                 poison=KEY    every attempt for this key fails, until `heal`
 //!                 defer=true    defer keys
+//!                 count=true    the rider counts each partition's completed records
 //!                 abort=KEY     the process aborts at the first record of this key
 //!                 output=TOPIC  one output per record, with its key and a value that identifies it
 //!                 transactional=true  outputs and commits in one transaction per `interval`
@@ -25,8 +26,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use keyway::{
-    ClientConfig, CommitMode, Engine, Keyway, Observer, Outcome, Output, Record, Retry, StartAt,
-    TopicPartition,
+    Assigned, ClientConfig, CommitMode, Engine, Keyway, Observer, Outcome, Output, Record, Retry,
+    RiderState, StartAt, TopicPartition,
 };
 use keyway_tests::checker::outputs::Source;
 use keyway_tests::world::Protocol;
@@ -69,6 +70,7 @@ struct HandlerState {
     poison: Option<String>,
     abort: Option<String>,
     output: Option<Arc<str>>,
+    counts: bool,
     is_poison_disabled: AtomicBool,
     work_micros: AtomicU64,
     done_bytes: AtomicU64,
@@ -94,8 +96,34 @@ impl HandlerState {
             .fetch_add(record.size() as u64, Ordering::Relaxed);
         match &self.output {
             Some(topic) => Outcome::Send(vec![output_of(&record, topic)]),
+            None if self.counts => Outcome::done_with(()),
             None => Outcome::Done,
         }
+    }
+}
+
+#[derive(Clone)]
+struct Count(u64);
+
+impl Count {
+    fn restore(assigned: &Assigned) -> Self {
+        let stored = assigned
+            .rider
+            .bytes()
+            .and_then(|bytes| bytes.try_into().ok());
+        Self(stored.map_or(0, u64::from_be_bytes))
+    }
+}
+
+impl RiderState for Count {
+    type Update = ();
+
+    fn apply(&mut self, (): &()) {
+        self.0 += 1;
+    }
+
+    fn encode(&self, _max_bytes: usize) -> Option<Vec<u8>> {
+        Some(self.0.to_be_bytes().to_vec())
     }
 }
 
@@ -163,6 +191,7 @@ fn main() {
         poison: arguments.0.get("poison").cloned(),
         abort: arguments.0.get("abort").cloned(),
         output: arguments.0.get("output").map(|topic| topic.as_str().into()),
+        counts: arguments.0.contains_key("count"),
         work_micros: arguments.number("work", 0).into(),
         ..HandlerState::default()
     });
@@ -244,6 +273,9 @@ fn start(arguments: &Arguments, handling: &Arc<HandlerState>) -> Engine {
         .retry(Retry::exponential(RETRY_DELAY).up_to(RETRY_DELAY))
         .async_handler(move |record| Arc::clone(&handling).handle(record));
     builder = builder.defer_keys(arguments.0.contains_key("defer"));
+    if arguments.0.contains_key("count") {
+        builder = builder.rider_state(Count::restore);
+    }
     if arguments.0.contains_key("budget") {
         builder = builder.memory_budget(arguments.number("budget", 0) as usize * 1024 * 1024);
     }

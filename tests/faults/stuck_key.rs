@@ -1,10 +1,10 @@
-//! The README's scenario: an async handler with 1,000 records in flight, key isolation, one key that keeps failing, and a
-//! SIGKILL.
+//! The README's scenario: an async handler with 1,000 records in flight, key isolation, one key that keeps failing, a
+//! rider, a SIGKILL, and partitions that are added meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use keyway_offsets::Offset;
+use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway_tests::event_log::{EventLog, Kind};
 use keyway_tests::member_process::MemberProcess;
 use keyway_tests::wait;
@@ -30,6 +30,8 @@ fn start(world: &World<'_>, events: &Path) -> MemberProcess {
         "work=5000".to_owned(),
         "defer=1".to_owned(),
         "budget=32".to_owned(),
+        "count=1".to_owned(),
+        "property.topic.metadata.refresh.interval.ms=500".to_owned(),
     ])
 }
 
@@ -62,19 +64,45 @@ fn until_incomplete(world: &World<'_>, stuck: &BTreeSet<RecordId>) {
     });
 }
 
+/// Returns the sum of the riders, each of which counts its partition's completed records.
+fn counted_records(world: &World<'_>) -> usize {
+    let counts = world.committed().into_iter().map(|commit| {
+        let offset = Offset::new(commit.offset).expect("a valid offset");
+        let rider = keyway_rider::read(offset, &commit.metadata, DEFAULT_MAX_WINDOW).rider;
+        u64::from_be_bytes(
+            rider
+                .bytes()
+                .expect("a rider")
+                .try_into()
+                .expect("eight bytes"),
+        ) as usize
+    });
+    counts.sum()
+}
+
+/// Adds a partition while records are in flight, and waits until all but the stuck ones are committed.
+fn add_partition(world: &World<'_>, stuck: &mut BTreeSet<RecordId>) {
+    stuck.extend(fill(world, 2));
+    world
+        .cluster
+        .add_partitions(&world.topic, world.cluster.partitions(&world.topic) + 1);
+    stuck.extend(fill(world, 2));
+    until_incomplete(world, stuck);
+}
+
 /// Produces records of each key, and returns those of the stuck one.
 fn fill(world: &World<'_>, records_per_key: usize) -> impl Iterator<Item = RecordId> {
     let produced = world.fill(records_per_key * KEYS, KEYS).into_iter();
     produced.step_by(KEYS).map(|it| (it.partition, it.offset))
 }
 
-/// Returns the records with an event of `kind`, asserting that each key's events are in offset order.
+/// Returns the records with an event of `kind`, asserting that each lane's events are in offset order.
 fn logged_records(events: &Path, kind: Kind) -> BTreeSet<RecordId> {
     let (mut last, mut records) = (BTreeMap::new(), BTreeSet::new());
     for event in EventLog::read(events).events {
         if let Some(offset) = event.offset.filter(|_| event.kind == kind) {
             assert!(
-                last.insert(event.key.clone(), offset) <= Some(offset),
+                last.insert((event.partition, event.key.clone()), offset) <= Some(offset),
                 "{event:?}"
             );
             records.insert((event.partition, offset.get()));
@@ -107,6 +135,7 @@ fn run_through_sigkill(backlog: usize) {
     if backlog > 0 {
         assert_eq!(progress(&world.committed()[0]).key_offsets().len(), 1);
     }
+    add_partition(&world, &mut stuck);
 
     // Handlers now take an hour, so every other key has a record in flight at the kill.
     first.send_command("work 3600000000");
@@ -118,15 +147,17 @@ fn run_through_sigkill(backlog: usize) {
     first.kill();
     let stored = committed_records(&world, &stuck);
     assert_eq!(stored, logged_records(&before, Kind::Done));
+    assert_eq!(counted_records(&world), stored.len());
 
     // The key is still stuck, and the others overtake it again.
     let mut second = start(&world, &after);
-    until_incomplete(&world, &stuck);
+    add_partition(&world, &mut stuck);
     second.send_command("heal");
     wait::until("all records are committed", WAIT_TIMEOUT, || {
         (committed_records(&world, &stuck) == produced_records(&world)).then_some(())
     });
     second.stop();
+    assert_eq!(counted_records(&world), world.produced().len());
 
     let open = &produced_records(&world) - &stored;
     assert_eq!(

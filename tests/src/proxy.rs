@@ -1,5 +1,5 @@
-//! A proxy between one client and each node of a cluster. It can simulate distance, a network partition, or a broker
-//! that drops offset metadata.
+//! A proxy between one client and each node of a cluster. It can simulate distance, a network partition, slow
+//! requests, or a broker that drops offset metadata.
 
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
@@ -17,8 +17,14 @@ const HOST: &str = "127.0.0.1";
 pub const FETCH: i16 = 1;
 /// The API key of OffsetCommit.
 pub const OFFSET_COMMIT: i16 = 8;
-const OFFSET_FETCH: i16 = 9;
-const METADATA: i16 = 3;
+/// The API key of OffsetFetch.
+pub const OFFSET_FETCH: i16 = 9;
+/// The API key of Metadata.
+pub const METADATA: i16 = 3;
+/// The API key of SyncGroup.
+pub const SYNC_GROUP: i16 = 14;
+/// The API key of ConsumerGroupHeartbeat.
+pub const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
 
 /// The max number of frames on their way in one direction of a connection.
 const MAX_FRAMES_IN_FLIGHT: usize = 64;
@@ -35,7 +41,7 @@ struct ProxyState {
     ports: Vec<(u16, u16)>,
     round_trip: Duration,
     traffic: Mutex<Traffic>,
-    reconnected: Condvar,
+    unblocked: Condvar,
     drops_metadata: AtomicBool,
     is_closed: AtomicBool,
 }
@@ -44,6 +50,10 @@ struct ProxyState {
 struct Traffic {
     /// The indices of the nodes that can't be reached.
     disconnected: Vec<usize>,
+    /// The API key whose requests wait.
+    held: Option<i16>,
+    /// True once a request has waited.
+    has_held: bool,
     /// The number of responses by API key and node.
     responses: HashMap<(i16, usize), usize>,
     /// The bodies of all Metadata responses.
@@ -106,7 +116,18 @@ impl Proxy {
     /// Disconnects the nodes with these indices like [`set_disconnected`](Self::set_disconnected), and reconnects the others.
     pub fn disconnect_only(&self, nodes: impl IntoIterator<Item = usize>) {
         self.0.traffic().disconnected = nodes.into_iter().collect();
-        self.0.reconnected.notify_all();
+        self.0.unblocked.notify_all();
+    }
+
+    /// Holds back the requests with this API key, and those behind them on their connections. `None` releases them.
+    pub fn hold(&self, api_key: Option<i16>) {
+        self.0.traffic().held = api_key;
+        self.0.unblocked.notify_all();
+    }
+
+    /// Returns true once a request was held back.
+    pub fn has_held(&self) -> bool {
+        self.0.traffic().has_held
     }
 
     /// Returns the number of responses with this API key from each node.
@@ -133,6 +154,7 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         self.0.is_closed.store(true, Ordering::Relaxed);
         self.set_disconnected(false);
+        self.hold(None);
         for (port, _) in &self.0.ports {
             // Wakes the listener.
             let _ = TcpStream::connect((HOST, *port));
@@ -145,11 +167,18 @@ impl ProxyState {
         self.traffic.lock().expect("an unpoisoned lock")
     }
 
+    fn wait_while_held(&self, api_key: i16) {
+        let is_held = |traffic: &mut Traffic| traffic.held == Some(api_key);
+        let mut traffic = self.traffic();
+        traffic.has_held |= is_held(&mut traffic);
+        drop(self.unblocked.wait_while(traffic, is_held));
+    }
+
     fn connect(self: &Arc<Self>, node: usize, client: TcpStream) -> io::Result<()> {
         let broker = TcpStream::connect((HOST, self.ports[node].1))?;
         // The API key and version of each request in flight, by its correlation id.
         let requests = Arc::new(Mutex::new(HashMap::new()));
-        let sent = Arc::clone(&requests);
+        let (sent, link) = (Arc::clone(&requests), Arc::clone(self));
         self.forward(
             node,
             client.try_clone()?,
@@ -157,6 +186,7 @@ impl ProxyState {
             self.round_trip,
             move |request| {
                 let number = |at: usize| i16::from_be_bytes([request[at], request[at + 1]]);
+                link.wait_while_held(number(0));
                 let mut sent = sent.lock().expect("an unpoisoned lock");
                 sent.insert(request[4..8].to_vec(), (number(0), number(2)));
             },
@@ -209,7 +239,7 @@ impl ProxyState {
             let _ = frames.iter().try_for_each(|(due, frame)| {
                 thread::sleep(due.saturating_duration_since(Instant::now()));
                 let is_disconnected = |traffic: &mut Traffic| traffic.disconnected.contains(&node);
-                drop(link.reconnected.wait_while(link.traffic(), is_disconnected));
+                drop(link.unblocked.wait_while(link.traffic(), is_disconnected));
                 to.write_all(&(frame.len() as u32).to_be_bytes())?;
                 to.write_all(&frame)
             });

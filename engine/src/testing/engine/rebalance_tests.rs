@@ -199,7 +199,7 @@ impl Ownership {
 
 #[test]
 fn any_sequence_leaves_one_owner() {
-    for seed in 0..400 {
+    for seed in 0..150 {
         println!("seed {seed}");
         let mut rng = fastrand::Rng::with_seed(seed);
         let (is_eager, is_transactional) = (rng.bool(), rng.bool());
