@@ -14,10 +14,13 @@
 //! of librdkafka's periodic refresh: that would rejoin the group even during a revoke, whereas a resubscription waits
 //! for the rebalance in progress. The first counts are read before the member joins, so no change goes unnoticed.
 //!
+//! A deleted topic leaves a classic subscription at once. The cooperative assignor returns unknown partitions to their
+//! owner, so only unsubscribing revokes them, and only if librdkafka has not dropped the topic from its own list before.
+//!
 //! Under the consumer protocol the broker watches the counts, and a missing topic triggers a resubscription. That
 //! protocol needs no rebalance for it, and rejects the whole subscription if it names a topic that this member is not
-//! authorized to see. Under either protocol, a topic leaves the subscription only after a grace period, because a broker
-//! that has just started may not list all topics.
+//! authorized to see. A topic leaves that subscription only after a grace period, because a broker that has just started
+//! may not list all topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -88,6 +91,8 @@ pub(super) struct Topics {
     missing_since: BTreeMap<Arc<str>, Timestamp>,
     /// The partition counts at the last subscription.
     partition_counts: BTreeMap<String, usize>,
+    /// The topics that had a partition count at an earlier subscription, and now have none. Only under the classic protocol.
+    deleted: BTreeSet<String>,
     has_consumer_protocol: bool,
     /// The topics that each pattern matched at the last refresh.
     matched: Vec<Match>,
@@ -109,6 +114,7 @@ impl Topics {
             subscribed: BTreeSet::new(),
             missing_since: BTreeMap::new(),
             partition_counts: BTreeMap::new(),
+            deleted: BTreeSet::new(),
             has_consumer_protocol,
             matched: Vec::new(),
             next_refresh_at: None,
@@ -289,7 +295,6 @@ impl Topics {
                 topics.extend(matched.iter().cloned());
             }
         }
-        let is_new = !topics.is_subset(&self.subscribed);
         self.missing_since
             .retain(|topic, _| !topics.contains(topic));
         for topic in self.subscribed.difference(&topics) {
@@ -299,12 +304,42 @@ impl Topics {
         let within_grace =
             missing_since.filter(|(_, since)| now.since(**since) < MISSING_TOPIC_GRACE);
         topics.extend(within_grace.map(|(topic, _)| Arc::clone(topic)));
+        if !self.has_consumer_protocol {
+            self.remove_deleted(&mut topics, found, now);
+        }
+        let is_new = !topics.is_subset(&self.subscribed);
         let has_changed = match self.has_consumer_protocol {
             true => topics != self.subscribed,
             // librdkafka rejects an empty subscription.
             false => !topics.is_empty() && found.partition_counts != self.partition_counts,
         };
         (is_new || has_changed).then_some(topics)
+    }
+
+    /// Removes the deleted topics, unless no other would remain. librdkafka then reports their partitions as lost by itself.
+    fn remove_deleted(
+        &mut self,
+        topics: &mut BTreeSet<Arc<str>>,
+        found: &FoundTopics,
+        now: Timestamp,
+    ) {
+        let is_missing = |topic: &String| !found.partition_counts.contains_key(topic);
+        let newly_deleted = Vec::from_iter(
+            self.partition_counts
+                .keys()
+                .filter(|topic| is_missing(topic))
+                .cloned(),
+        );
+        if !newly_deleted.is_empty() {
+            // A broker that has just started may not know them yet.
+            self.refresh_within(MISSING_TOPIC_GRACE, now);
+        }
+        self.deleted.extend(newly_deleted);
+        self.deleted
+            .retain(|topic| is_missing(topic) && topics.contains(&**topic));
+        if self.deleted.len() < topics.len() {
+            topics.retain(|topic| !self.deleted.contains(&**topic));
+        }
     }
 
     fn set_subscribed(
@@ -404,6 +439,40 @@ mod tests {
                 [Some(2), Some(2), Some(3), None, None, Some(3)].map(resubscribes),
                 [true, false, is_classic, is_classic, false, is_classic]
             );
+        }
+    }
+
+    #[test]
+    fn deleted_topic_leaves_a_classic_subscription() {
+        let mut topics = topics(&["a", "b", "never"], false);
+        let mut refresh = |counts: &[(&str, usize)]| {
+            let counts = counts
+                .iter()
+                .map(|(topic, count)| ((*topic).to_owned(), *count));
+            let found = FoundTopics {
+                partition_counts: counts.collect(),
+                ..FoundTopics::default()
+            };
+            let changed = topics.changed_subscription(&found, at(0))?;
+            Some(
+                Vec::from_iter(
+                    topics
+                        .set_subscribed(changed, &found)
+                        .iter()
+                        .map(|topic| &**topic),
+                )
+                .join(" "),
+            )
+        };
+        let steps: [(&[_], _); 5] = [
+            (&[("a", 1), ("b", 1)], Some("a b never")),
+            (&[("a", 1)], Some("a never")),
+            (&[("a", 1)], None),
+            (&[("a", 2)], Some("a never")),
+            (&[("a", 2), ("b", 3)], Some("a b never")),
+        ];
+        for (counts, expected) in steps {
+            assert_eq!(refresh(counts).as_deref(), expected, "{counts:?}");
         }
     }
 
