@@ -133,7 +133,7 @@ impl<'c> Case<'c> {
     pub(super) fn enter_phase(&mut self) {
         match self.phase {
             Phase::Joining if self.protocol == Protocol::Consumer => {
-                self.add_member_until(CONSUMER_GROUP_HEARTBEAT)
+                self.add_member_until(CONSUMER_GROUP_HEARTBEAT);
             }
             Phase::Joining => self.add_member_until(SYNC_GROUP),
             Phase::Restoring => self.add_member_until(OFFSET_FETCH),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
-use rdkafka::error::KafkaError;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Headers as _};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 
@@ -85,6 +85,9 @@ pub fn read_topic(mut client: ClientConfig, topic: &str, partitions: i32) -> Vec
             None => {}
             Some(Ok(message)) => read.push(received(&message)),
             Some(Err(KafkaError::PartitionEOF(partition))) => drop(open.remove(&partition)),
+            // The client continues with the other brokers of a cluster in which one is down.
+            Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::BrokerTransportFailure))) => {
+            }
             Some(Err(error)) => panic!("reading {topic} failed: {error}"),
         }
     }
