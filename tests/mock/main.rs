@@ -38,6 +38,7 @@ mod redaction;
 mod restore;
 mod revoke;
 mod riders;
+mod runtime_shutdown;
 mod setting_bounds;
 mod shutdown;
 mod status;

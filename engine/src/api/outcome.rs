@@ -244,6 +244,19 @@ impl From<Option<Output>> for Outcome {
     fn from(output: Option<Output>) -> Self {
         output.map_or(Outcome::Done, Outcome::from)
     }
+
+    /// Returns true if the outcome uses an attempt, or gives the record up.
+    #[inline]
+    pub(crate) fn is_failure(&self) -> bool {
+        matches!(
+            self,
+            Self::Retry { .. }
+                | Self::Failed(_)
+                | Self::RetryAfter(..)
+                | Self::GiveUp(_)
+                | Self::DeadLetter(_)
+        )
+    }
 }
 
 impl From<()> for Outcome {
@@ -331,6 +344,17 @@ pub enum BatchOutcome {
     /// The batch failed because of one unidentified record. As with [`BatchOutcome::Failed`], splitting isolates that
     /// record, and the [`Failure`]'s action then applies to it alone.
     OneFailed(Failure),
+}
+
+impl BatchOutcome {
+    /// Returns true if the outcome of any record [is a failure](Outcome::is_failure).
+    pub(crate) fn has_failure(&self) -> bool {
+        match self {
+            Self::Each(outcomes) => outcomes.iter().any(Outcome::is_failure),
+            Self::All(outcome) => outcome.is_failure(),
+            Self::Failed(_) | Self::OneFailed(_) => true,
+        }
+    }
 }
 
 impl From<()> for BatchOutcome {

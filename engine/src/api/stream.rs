@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 
 use crate::api::outcome::Outcome;
 use crate::api::record::Record;
+use crate::base::runtime;
 
 /// The records of a route, each with its [`Ack`]; from [`Builder::stream`](crate::Builder::stream) or
 /// [`Route::stream`](crate::Route::stream).
@@ -41,7 +42,7 @@ use crate::api::record::Record;
 ///
 /// | event | effect |
 /// |---|---|
-/// | an [`Ack`] is dropped | the attempt has failed, and the route's [`Retry`](crate::Retry) decides. No attempt is counted if the record is [cancelled](Record::cancelled) or the stream is gone |
+/// | an [`Ack`] is dropped | the attempt has failed, and the route's [`Retry`](crate::Retry) decides. No attempt is counted if the record is [cancelled](Record::cancelled), the stream is gone, or the `Ack`'s tokio runtime shuts down |
 /// | a partition is revoked | its queued records are never yielded, and those already yielded are cancelled |
 /// | the engine begins to stop | the stream ends. Acknowledgements count until the shutdown timeout: await [`Engine::finished`](crate::Engine::finished) for the last commit |
 /// | the stream is dropped | the engine stops within [`Builder::commit_timeout`](crate::Builder::commit_timeout), with all its routes |
@@ -80,7 +81,8 @@ impl Drop for RecordStream {
     fn drop(&mut self) {
         // Queued records stay in the queue until the member stops. If they were returned to the engine now, it would
         // enqueue them again at once.
-        self.queue.lock().is_dropped = true;
+        let dropped_by = DroppedBy::current();
+        self.queue.lock().dropped_by = Some(dropped_by);
     }
 }
 
@@ -92,7 +94,7 @@ impl fmt::Debug for RecordStream {
 
 /// The acknowledgement of one record of a [`RecordStream`]. It can be sent to any task or thread, and never blocks.
 #[must_use = "a record whose `Ack` is dropped has failed"]
-pub struct Ack(oneshot::Sender<Outcome>);
+pub struct Ack(Option<oneshot::Sender<Outcome>>);
 
 impl Ack {
     /// Reports that the record is done.
@@ -101,15 +103,47 @@ impl Ack {
     }
 
     /// Ends the attempt with anything that a handler may return, such as a `Result` or an [`Output`](crate::Output).
-    pub fn finish(self, outcome: impl Into<Outcome>) {
-        // After the engine has stopped the receiver is gone, and the record runs again.
-        let _ = self.0.send(outcome.into());
+    pub fn finish(mut self, outcome: impl Into<Outcome>) {
+        self.send(outcome.into());
+    }
+
+    fn send(&mut self, outcome: Outcome) {
+        if let Some(sender) = self.0.take() {
+            // After the engine has stopped the receiver is gone, and the record runs again.
+            let _ = sender.send(outcome);
+        }
+    }
+}
+
+impl Drop for Ack {
+    fn drop(&mut self) {
+        if self.0.is_some() && DroppedBy::current() == DroppedBy::Runtime {
+            self.send(Outcome::Unavailable(ACK_INTERRUPTED.into()));
+        }
     }
 }
 
 impl fmt::Debug for Ack {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Ack")
+    }
+}
+
+/// What has dropped a stream or an [`Ack`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DroppedBy {
+    Application,
+    /// The shutdown of the tokio runtime whose task owned it.
+    Runtime,
+}
+
+impl DroppedBy {
+    /// Call it from a destructor.
+    fn current() -> Self {
+        match runtime::is_shutting_down() {
+            true => Self::Runtime,
+            false => Self::Application,
+        }
     }
 }
 
@@ -123,7 +157,7 @@ struct State {
     /// Number of members that feed the stream. Clones of one configuration share their stream.
     members: usize,
     has_ended: bool,
-    is_dropped: bool,
+    dropped_by: Option<DroppedBy>,
 }
 
 impl Queue {
@@ -148,6 +182,7 @@ impl Queue {
 pub(crate) struct StreamSender(Arc<Queue>);
 
 const ACK_DROPPED: &str = "the record's `Ack` was dropped: call `done` or `finish` on it";
+const ACK_INTERRUPTED: &str = "the tokio runtime that held the record's `Ack` shut down";
 
 impl StreamSender {
     pub(crate) fn new() -> (Arc<Self>, RecordStream) {
@@ -161,7 +196,7 @@ impl StreamSender {
         let queue = Arc::clone(&self.0);
         queue.update_and_wake(|state| {
             if !state.has_ended {
-                state.queued.push_back((record.clone(), Ack(ack)));
+                state.queued.push_back((record.clone(), Ack(Some(ack))));
             }
         });
         async move {
@@ -169,7 +204,7 @@ impl StreamSender {
                 let state = queue.lock();
                 // Report `NotTaken` where the application is not to blame: a failure could use up the last attempt, and
                 // skip a record that it never saw.
-                match record.cancelled() || state.is_dropped || state.has_ended {
+                match record.cancelled() || state.dropped_by.is_some() || state.has_ended {
                     true => Outcome::NotTaken,
                     false => Outcome::Failed(ACK_DROPPED.into()),
                 }
@@ -198,9 +233,9 @@ impl Drop for StreamSender {
 pub(crate) struct OpenStream(Arc<StreamSender>);
 
 impl OpenStream {
-    /// Returns true if the application has dropped the stream.
-    pub(crate) fn is_dropped(&self) -> bool {
-        self.0.0.lock().is_dropped
+    /// Returns `None` while the stream exists.
+    pub(crate) fn dropped_by(&self) -> Option<DroppedBy> {
+        self.0.0.lock().dropped_by
     }
 
     /// Removes cancelled records from the queue, so that a revoke does not wait for a stalled pipeline.

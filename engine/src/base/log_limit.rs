@@ -61,8 +61,8 @@ pub(crate) enum LineKind {
     DeadLetterRejected,
     /// A handler call has not returned in time.
     Stuck,
-    /// The tokio runtime dropped a handler's future.
-    Dropped,
+    /// A worker's thread could not be spawned.
+    NoThread,
     ObserverPanicked,
     /// A Kafka client error. It is keyed by the error's name instead of a topic.
     Client,
@@ -79,7 +79,7 @@ impl LineKind {
             LineKind::OutputRejected => "attempts fail since their outputs can't be sent",
             LineKind::DeadLetterRejected => "dead letters can't be written",
             LineKind::Stuck => "handler calls are stuck",
-            LineKind::Dropped => "the tokio runtime drops handlers before they return",
+            LineKind::NoThread => "worker threads can't be spawned",
             LineKind::ObserverPanicked => "observers or log subscribers panic",
             LineKind::Client => "the Kafka client keeps reporting an error",
         }
@@ -94,7 +94,7 @@ impl LineKind {
             LineKind::Unsent | LineKind::OutputRejected => runbook::OUTPUTS_REFUSED,
             LineKind::DeadLetterRejected => runbook::DEAD_LETTERS_BLOCKED,
             LineKind::Stuck => runbook::A_CALL_HANGS,
-            LineKind::Dropped => runbook::THREADS,
+            LineKind::NoThread => runbook::THREADS,
             LineKind::ObserverPanicked => runbook::A_DEFECT,
             LineKind::Client => runbook::CLIENT_ERRORS,
         }

@@ -8,4 +8,5 @@ pub mod metrics;
 pub(crate) mod panics;
 pub(crate) mod replies;
 pub(crate) mod runbook;
+pub(crate) mod runtime;
 pub(crate) mod suggest;

@@ -123,8 +123,8 @@ impl Probe {
     }
 }
 
-/// Signals on drop that the probe task ran. A runtime that was shut down also drops it; the handlers then fail by
-/// themselves, so the runtime does not count as blocked.
+/// Signals on drop that the probe task ran. A runtime that was shut down also drops it; the engine then stops by
+/// itself, so the runtime does not count as blocked.
 struct SignalOnDrop {
     has_run: Arc<AtomicBool>,
     end: Arc<ExitResult>,

@@ -56,6 +56,7 @@ use self::shutdown::{Shutdown, ShutdownPlan};
 pub(crate) use self::start::MemberParts;
 use self::writes::Writes;
 use crate::api::errors::stop::{CommitError, Report, StopReason};
+use crate::api::stream::DroppedBy;
 use crate::base::runbook;
 use crate::cluster::Cluster;
 use crate::config::limits::Change;
@@ -104,6 +105,7 @@ impl<C: Cluster> Member<C> {
         self.partitions
             .refresh_topics_if_due(&mut self.cluster, now);
         self.stop_at_record_limit(now);
+        self.stop_if_runtime_lost(now);
         self.poll_streams(now);
         if self.poll_shutdown(now) || self.shutdown.is_abandoned() {
             return false;
@@ -256,9 +258,14 @@ impl<C: Cluster> Member<C> {
         if !self.records.has_streams() {
             return;
         }
-        if !self.cx.shared.is_stopping() && self.records.is_stream_dropped() {
-            tracing::info!("the record stream was dropped: stopping the engine");
-            self.stop(now);
+        match self.records.stream_dropped_by() {
+            _ if self.cx.shared.is_stopping() => {}
+            Some(DroppedBy::Application) => {
+                tracing::info!("the record stream was dropped: stopping the engine");
+                self.stop(now);
+            }
+            Some(DroppedBy::Runtime) => self.stop_with(StopReason::RuntimeShutDown, now),
+            None => {}
         }
         if self.cx.shared.is_stopping() {
             self.records.close_streams();

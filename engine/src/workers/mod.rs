@@ -35,9 +35,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ::tokio::sync::Notify;
-use keyway_core::{Finished, RunningCall, Task, TaskRef, Verdict, Work};
+use keyway_core::{Finished, RunningCall, Task, TaskRef, Work};
 use keyway_core::{LaneIndex, RouteId, Timestamp, WorkerIndex};
 
+use self::attempt_result::unavailable_verdict;
 use self::inline::InlineThreads;
 pub(crate) use self::report::{ReportSender, Reports, Results, reports};
 pub(crate) use self::timings::Timings;
@@ -123,16 +124,13 @@ impl RouteContext {
         buffer.send();
     }
 
-    /// Returns work that could not be started to the core, which retries it after `delay`.
-    fn fail_with_delay(&self, worker: Option<WorkerIndex>, work: Work<Message>, delay: Duration) {
+    /// Returns work that the host has no resources for to the core, which retries it after a backoff and uses no attempt.
+    fn return_with_backoff(&self, worker: Option<WorkerIndex>, work: Work<Message>, error: &str) {
         let mut buffer = self.buffer(worker);
         let mut lanes = HashSet::new();
         for task in into_tasks(work) {
             if lanes.insert(task.at.lane) {
-                let verdict = Verdict::Failed {
-                    payload: task.payload,
-                    after: Some(delay),
-                };
+                let verdict = unavailable_verdict(task.payload, error, &self.shared);
                 buffer.push(Finished {
                     at: task.at,
                     verdict,
@@ -210,6 +208,11 @@ impl WorkerPool {
 
     pub(crate) fn has_ready_queue(&self) -> bool {
         self.queue_pool().is_some()
+    }
+
+    /// Returns true if the tokio runtime of an async handler has shut down, so that no call can start again.
+    pub(crate) fn has_lost_runtime(&self) -> bool {
+        self.queue_pool().is_some_and(Pool::has_lost_runtime)
     }
 
     /// Runs the next unit of work of an inline pool. Returns false if there is none.

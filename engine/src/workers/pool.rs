@@ -157,6 +157,10 @@ impl Pool {
         self.calls.calls()
     }
 
+    pub(super) fn has_lost_runtime(&self) -> bool {
+        matches!(&self.executor, Executor::Tokio(executor) if executor.has_shut_down())
+    }
+
     pub(super) fn can_grow(&self) -> bool {
         matches!(self.executor, Executor::Tokio(_))
     }

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Select, Sender};
-use keyway_core::{Finished, ReadyQueue, Report, SLOW_ATTEMPT, Task, TaskRef, Verdict};
+use keyway_core::{Finished, ReadyQueue, Report, SLOW_ATTEMPT, Task, Verdict};
 use keyway_core::{PartitionSlot, RouteId, Timestamp, WorkerIndex};
 
 use super::batch::BatchResult;
@@ -407,21 +407,18 @@ impl ReportTimer {
     }
 }
 
-/// Returns the result of an attempt that failed for reasons outside the handler.
-pub(super) fn failed_result(at: TaskRef, payload: Message) -> Finished<Message> {
-    Finished {
-        at,
-        verdict: Verdict::Failed {
-            payload,
-            after: None,
-        },
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use keyway_core::TaskRef;
+
     use super::*;
     use crate::workers::testing::Fixture;
+
+    fn failed_result(at: TaskRef, payload: Message) -> Finished<Message> {
+        let after = None;
+        let verdict = Verdict::Failed { payload, after };
+        Finished { at, verdict }
+    }
 
     fn buffer(fixture: &Fixture) -> ReportBuffer {
         ReportBuffer::new(RouteId(0), Some(WorkerIndex(2)), fixture.sender.clone())

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use keyway_core::{
-    Epoch, Finished, LaneIndex, Leases, PartitionSlot, Report, RouteId, Task, TaskRef, Verdict,
-    Work, WorkerIndex,
+    Epoch, Finished, LaneIndex, Leases, PartitionSlot, Pushback, Report, RouteId, Task, TaskRef,
+    Verdict, Work, WorkerIndex,
 };
 use keyway_offsets::Offset;
 
@@ -266,6 +266,11 @@ pub(super) fn describe_result(finished: &Finished<Message>) -> String {
     match &finished.verdict {
         Verdict::Done | Verdict::DoneWith(_) => format!("{offset} done"),
         Verdict::Skipped => format!("{offset} skipped"),
+        Verdict::Failed { payload, .. }
+            if (Message::overload_hooks().pushback)(payload) == Some(Pushback::Unavailable) =>
+        {
+            format!("{offset} unavailable")
+        }
         Verdict::Failed { after: None, .. } => format!("{offset} failed"),
         Verdict::Failed {
             after: Some(after), ..

@@ -24,6 +24,7 @@ use crate::api::context::Shared;
 use crate::api::handler::SyncHandler;
 use crate::api::record::Message;
 use crate::base::clock::Clock;
+use crate::base::log_limit::{LineKind, log};
 use crate::base::runbook;
 
 /// Below this mean attempt duration, the clock is read only once per several attempts, because a reading takes tens of
@@ -32,9 +33,6 @@ const SHORT_ATTEMPT: Duration = Duration::from_micros(1);
 
 /// The number of attempts per clock reading while attempts are shorter than `SHORT_ATTEMPT`.
 const SHORT_ATTEMPTS_PER_READING: u32 = 8;
-
-/// The delay before retrying a failed thread spawn.
-const SPAWN_RETRY: Duration = Duration::from_secs(1);
 
 /// After this time an attempt counts as slow even if its thread is runnable. It is longer than the scheduling delay on
 /// a machine with a few busy threads per CPU.
@@ -93,17 +91,25 @@ impl ThreadPool {
                 recycled
             }
             Err(error) => {
-                tracing::error!(
-                    %error,
-                    worker = worker.0,
-                    runbook = runbook::THREADS,
-                    "could not spawn a worker thread: retrying in one second"
-                );
-                self.context
-                    .fail_with_delay(Some(worker), work, SPAWN_RETRY);
+                self.on_spawn_failed(worker, work, &error);
                 None
             }
         }
+    }
+
+    fn on_spawn_failed(&self, worker: WorkerIndex, work: Work<Message>, error: &std::io::Error) {
+        let error = format!("could not spawn a worker thread: {error}");
+        let shared = &self.context.shared;
+        let now = shared.clock().now();
+        log!(
+            shared
+                .log_limiter()
+                .should_log(LineKind::NoThread, "", &error, now),
+            error,
+            runbook = runbook::THREADS,
+            "{error}: its records wait, and use no attempts"
+        );
+        self.context.return_with_backoff(Some(worker), work, &error);
     }
 
     fn spawn(&self, index: WorkerIndex, guard: WaitGuard) -> std::io::Result<WorkerHandle> {

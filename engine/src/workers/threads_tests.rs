@@ -499,3 +499,19 @@ fn spawn_failure_delays_each_lane_once() {
     let expected = ["1 failed, after 1s", "2 returned", "3 failed, after 1s"];
     assert_eq!(fixture.results(3), expected);
 }
+
+#[test]
+fn failed_spawn_uses_no_attempt() {
+    let fixture = Fixture::new();
+    let Handler::Threads(handler) = Handler::threads(|_: &Record| ()) else {
+        unreachable!()
+    };
+    let pool = ThreadPool::new(handler, 1, fixture.context());
+    let work = fixture.records(&[(1, 0), (2, 0), (3, 1)]);
+    let error = std::io::ErrorKind::WouldBlock.into();
+    pool.on_spawn_failed(WorkerIndex(0), work, &error);
+    assert_eq!(
+        fixture.results(3),
+        ["1 unavailable", "2 returned", "3 unavailable"]
+    );
+}

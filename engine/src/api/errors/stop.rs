@@ -231,6 +231,13 @@ pub enum StopReason {
         /// The limit, as it is configured or was learned from the broker.
         limit: usize,
     },
+    /// The tokio runtime that ran the async handlers, or read a [stream](crate::RecordStream), shut down before the engine
+    /// was stopped. The records that were in flight stay incomplete, and have used no attempt.
+    #[error(
+        "the tokio runtime shut down before the engine: keep it alive until the engine has ended, as with \
+         `engine.run_until(..).await`"
+    )]
+    RuntimeShutDown,
 }
 
 /// The reason why [`Engine::commit`](crate::Engine::commit) did not succeed.

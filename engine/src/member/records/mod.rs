@@ -40,7 +40,7 @@ use self::stuck_calls::StuckCallDetector;
 use super::context::Context;
 use super::gate::EngineCore;
 use crate::api::record::Message;
-use crate::api::stream::OpenStream;
+use crate::api::stream::{DroppedBy, OpenStream};
 use crate::cluster::Cluster;
 use crate::config::limits::Change;
 use crate::config::resolved::Settings;
@@ -237,6 +237,10 @@ impl Records {
         self.pools.iter().map(WorkerPool::running).sum()
     }
 
+    pub(crate) fn has_lost_runtime(&self) -> bool {
+        self.pools.iter().any(WorkerPool::has_lost_runtime)
+    }
+
     pub(crate) fn close_pools(&mut self) {
         self.pools.iter_mut().for_each(WorkerPool::close);
     }
@@ -283,8 +287,8 @@ impl Records {
         !self.streams.is_empty()
     }
 
-    pub(crate) fn is_stream_dropped(&self) -> bool {
-        self.streams.iter().any(OpenStream::is_dropped)
+    pub(crate) fn stream_dropped_by(&self) -> Option<DroppedBy> {
+        self.streams.iter().find_map(OpenStream::dropped_by)
     }
 
     pub(crate) fn close_streams(&mut self) {

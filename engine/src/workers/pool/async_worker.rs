@@ -17,18 +17,17 @@ use super::worker::Worker;
 use crate::api::handler::{AsyncHandler, BoxFuture};
 use crate::api::outcome::{BatchOutcome, Outcome};
 use crate::api::record::{Message, Record};
-use crate::base::log_limit::{LineKind, log};
-use crate::base::panics::{guarded, panic_text};
-use crate::base::runbook;
+use crate::base::panics::{caught, guarded, panic_text};
+use crate::base::runtime;
 use crate::workers::attempt::{RetainedRecord, notify_started};
 use crate::workers::attempt_result::{AttemptResult, TIMED_OUT};
 use crate::workers::batch::batch_results;
-use crate::workers::report::{ReportBuffer, failed_result};
+use crate::workers::report::ReportBuffer;
 
 /// How long a worker whose calls complete without waiting may keep its thread from the runtime's other tasks.
 const TIME_SLICE: Duration = Duration::from_micros(200);
 
-const DROPPED: &str = "the tokio runtime dropped the handler before it returned";
+const NO_TIME_DRIVER: &str = "the route's `timeout` needs tokio's timers: build the runtime with `enable_time` or `enable_all`";
 
 /// Makes handler calls until the ready queue has no more work for it.
 ///
@@ -123,6 +122,7 @@ impl AsyncWorker {
             None => Poll::Ready((self.worker.now(), None)),
             Some(Call::Record(_, future)) => {
                 let outcome = ready!(poll_handler(future, timer, timeout, cx));
+                let outcome = unless_interrupted(outcome, Outcome::is_failure);
                 let now = self.worker.now();
                 let result = outcome.map_or_else(AttemptResult::failed, AttemptResult::from);
                 Poll::Ready((now, self.end_record(result, now)))
@@ -136,7 +136,7 @@ impl AsyncWorker {
                 };
                 let (now, records) = (self.worker.now(), std::mem::take(&mut batch.records));
                 let results = batch_results(
-                    outcome,
+                    unless_interrupted(outcome, BatchOutcome::has_failure),
                     records,
                     context.observer.as_deref(),
                     &context.shared,
@@ -172,25 +172,20 @@ impl AsyncWorker {
         pin!(tokio::task::yield_now()).poll(cx)
     }
 
-    /// Fails the current call or, without one, the next work. That adds a backoff before the runtime, which may be gone
-    /// for good, is used again.
-    fn fail_after_drop(&mut self) {
+    /// Drops the current call, and reports its records as interrupted.
+    fn interrupt_call(&mut self) {
         let (now, context) = (self.worker.now(), self.worker.context().clone());
-        let fail = |retained: RetainedRecord| {
-            let result = AttemptResult::failed(DROPPED.to_owned());
+        let interrupt = |retained: RetainedRecord| {
+            let result = AttemptResult::from(interrupted());
             retained.finish_in(result, context.observer.as_deref(), &context.shared)
         };
-        let next = match self.call {
-            None => self.worker.next(None, now),
-            Some(_) => Next::Exit,
-        };
-        match (self.call.take(), next) {
-            (Some(Call::Record(retained, future)), _) => {
+        match self.call.take() {
+            Some(Call::Record(retained, future)) => {
                 guarded(|| drop(future));
                 self.worker
-                    .finish(Some((fail(retained), now.since(self.started_at))));
+                    .finish(Some((interrupt(retained), now.since(self.started_at))));
             }
-            (Some(Call::Batch(batch)), _) => {
+            Some(Call::Batch(batch)) => {
                 let BatchCall {
                     records,
                     future,
@@ -198,30 +193,12 @@ impl AsyncWorker {
                 } = *batch;
                 guarded(|| drop(future));
                 for retained in records {
-                    report.push(fail(retained));
+                    report.push(interrupt(retained));
                 }
                 report.send();
             }
-            (None, Next::Record(task, _)) => {
-                self.worker
-                    .finish(Some((failed_result(task.at, task.payload), Duration::ZERO)));
-            }
-            (None, Next::Batch(tasks)) => {
-                let (mut report, mut tasks) = (context.buffer(None), tasks.into_iter());
-                if let Some(first) = tasks.next() {
-                    report.push(failed_result(first.at, first.payload));
-                }
-                report.push_all_returned(tasks);
-                report.send();
-            }
-            (None, Next::Exit) => return,
+            None => {}
         }
-        let should_log =
-            context
-                .shared
-                .log_limiter()
-                .should_log(LineKind::Dropped, "", DROPPED, now);
-        guarded(|| log!(should_log, error, runbook = runbook::THREADS, "{DROPPED}"));
     }
 }
 
@@ -254,29 +231,52 @@ impl Future for AsyncWorker {
 
 impl Drop for AsyncWorker {
     fn drop(&mut self) {
-        if !self.worker.has_exited() {
-            self.fail_after_drop();
+        if self.call.is_some() {
+            self.interrupt_call();
         }
+    }
+}
+
+/// Returns the outcome of a call that the runtime's shutdown has ended. It uses no attempt.
+fn interrupted() -> Outcome {
+    Outcome::Unavailable("the tokio runtime shut down during the handler call".into())
+}
+
+/// Replaces a failure that comes while the runtime shuts down. One of its threads may still poll the handler when another
+/// has cancelled the tasks that the handler depends on, such as those of its connections.
+#[inline]
+fn unless_interrupted<T: From<Outcome>>(
+    outcome: Result<T, String>,
+    is_failure: fn(&T) -> bool,
+) -> Result<T, String> {
+    match outcome.as_ref().map_or(true, is_failure) && runtime::is_shutting_down() {
+        true => Ok(interrupted().into()),
+        false => outcome,
     }
 }
 
 /// Calls the handler, and starts the timer if there is a `timeout`.
 #[inline]
-fn start<T>(
+fn start<T: From<Outcome> + Send + 'static>(
     timer: &mut Option<Pin<Box<Sleep>>>,
     timeout: Option<Duration>,
     call: impl FnOnce() -> BoxFuture<T>,
 ) -> Started<T> {
-    let started = catch_unwind(AssertUnwindSafe(|| {
-        let future = call();
-        // `sleep` panics if the runtime's time driver is disabled. The attempt then fails with that message.
-        match (timer.as_mut(), timeout) {
-            (Some(timer), Some(timeout)) => timer.as_mut().reset(Instant::now() + timeout),
-            (_, timeout) => *timer = timeout.map(|timeout| Box::pin(tokio::time::sleep(timeout))),
-        }
-        future
-    }));
-    started.map_err(|panic| panic_text(panic).into())
+    let future = catch_unwind(AssertUnwindSafe(call)).map_err(panic_text)?;
+    match (timer.as_mut(), timeout) {
+        (_, None) => {}
+        (Some(timer), Some(timeout)) => timer.as_mut().reset(Instant::now() + timeout),
+        // `sleep` panics if the runtime's time driver is disabled, which would fail every record.
+        (None, Some(timeout)) => match caught(|| tokio::time::sleep(timeout)) {
+            Ok(sleep) => *timer = Some(Box::pin(sleep)),
+            Err(_) => {
+                guarded(|| drop(future));
+                let stop = Outcome::Stop(NO_TIME_DRIVER.into());
+                return Ok(Box::pin(std::future::ready(stop.into())));
+            }
+        },
+    }
+    Ok(future)
 }
 
 /// Polls a handler's future, and drops it when it is done.

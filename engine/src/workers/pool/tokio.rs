@@ -11,11 +11,13 @@ use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use super::async_worker::AsyncWorker;
 use super::worker::Worker;
 use crate::api::handler::AsyncHandler;
+use crate::base::runtime::ShutdownWatch;
 use crate::workers::WorkersError;
 
 pub(in crate::workers) struct TokioExecutor {
     handler: AsyncHandler,
     handle: Handle,
+    shutdown: ShutdownWatch,
     /// The pool's own runtime, if the application provided none.
     own_runtime: Option<Runtime>,
     /// The channel to the task that polls all workers, if they share one. The pool's concurrency bounds its length.
@@ -48,13 +50,18 @@ impl TokioExecutor {
         });
         Ok(Self {
             handler,
+            shutdown: ShutdownWatch::new(&handle),
             handle,
             own_runtime,
             single_task,
         })
     }
 
-    /// A runtime that has shut down drops the workers at once, and they return their records to the core.
+    pub(super) fn has_shut_down(&self) -> bool {
+        self.shutdown.has_shut_down()
+    }
+
+    /// A runtime that has shut down drops the workers at once. Their work stays in the queue until the member stops.
     pub(super) fn start(&self, workers: impl Iterator<Item = Worker>) {
         let workers = workers.map(|worker| AsyncWorker::new(worker, self.handler.clone(), false));
         let mut workers: Vec<_> = workers.collect();

@@ -362,19 +362,15 @@ fn runtime_shutdown_returns_all_records() {
         fixture.journal.log_lines() == ["start 1"]
     });
     runtime.shutdown_background();
-    assert_eq!(fixture.results(2), ["1 failed", "2 returned"]);
-    let lost = "failed 1: the tokio runtime dropped the handler before it returned";
+    assert_eq!(fixture.results(2), ["1 unavailable", "2 returned"]);
+    let lost = "failed 1: the tokio runtime shut down during the handler call";
     assert_eq!(fixture.journal.log_lines()[1], lost);
+    wait_until("the pool notices", || pool.has_lost_runtime());
 
     pool.dispatch(None, fixture.records(&[(3, 0), (4, 0)]));
     pool.flush(HIGH_CONCURRENCY);
-    let again = fixture.results(2);
-    assert_eq!(
-        again,
-        ["3 failed", "4 returned"],
-        "a runtime that has shut down is not retried immediately"
-    );
     assert_eq!(pool.join(LONG_TIMEOUT), 0);
+    assert_eq!(fixture.results(2), ["3 returned", "4 returned"]);
 }
 
 #[test]
@@ -400,7 +396,7 @@ fn runtime_shutdown_returns_batch_records() {
             .iter()
             .map(describe_result)
             .collect::<Vec<_>>(),
-        ["1 failed", "2 failed"]
+        ["1 unavailable", "2 unavailable"]
     );
 }
 
@@ -423,5 +419,5 @@ fn join_times_out_and_pool_drops_in_async_task() {
         .build()
         .expect("a runtime starts");
     user.block_on(async move { drop(pool) });
-    assert_eq!(fixture.results(1), ["1 failed"]);
+    assert_eq!(fixture.results(1), ["1 unavailable"]);
 }
