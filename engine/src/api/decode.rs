@@ -253,29 +253,27 @@ fn replace_formatted(reason: Option<Reason>) -> Option<Reason> {
 impl fmt::Display for CodecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         replace_formatted(Some(self.0.clone()));
-        f.write_str(self.0.as_str())
+        self.0.fmt(f)
     }
 }
 
 impl Undecodable {
-    /// Returns the text of an error, and the codec's error if its root cause is an `Undecodable`.
+    /// Returns the text of an error, and whether its root cause is an `Undecodable`.
     ///
     /// A handler's error only implements `Display`, so it can't be downcast, and a stricter bound would break callers.
     /// But formatting an error also formats the errors that it wraps. The root cause is an `Undecodable` if a
     /// [`CodecError`] is formatted during this call, which look-alike text can't fake, and its message ends the text.
-    pub(crate) fn detect(error: impl fmt::Display) -> (Reason, Option<Reason>) {
+    pub(crate) fn detect(error: impl fmt::Display) -> (Reason, bool) {
         replace_formatted(None);
         let text = Reason::of(&error);
         let cause = replace_formatted(None);
-        let root = cause.filter(|cause| text.as_str().ends_with(cause.as_str()));
-        (text, root)
+        let is_root = cause.is_some_and(|cause| text.as_str().ends_with(cause.as_str()));
+        (text, is_root)
     }
 
-    /// Returns the codec's error if `cause`, an error in a source chain, is the source of an `Undecodable`.
-    pub(crate) fn codec_error<'e>(
-        cause: &'e (dyn std::error::Error + 'static),
-    ) -> Option<&'e Reason> {
-        cause.downcast_ref().map(|CodecError(reason)| reason)
+    /// Returns true if `cause`, an error in a source chain, is the source of an `Undecodable`.
+    pub(crate) fn is_codec_error(cause: &(dyn std::error::Error + 'static)) -> bool {
+        cause.is::<CodecError>()
     }
 }
 

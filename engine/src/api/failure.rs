@@ -117,16 +117,16 @@ impl Failure {
 
     /// Converts a handler's error that only implements `Display`.
     pub(crate) fn of_display(error: impl Display) -> Self {
-        let (reason, codec_error) = Undecodable::detect(error);
-        Self::classified(reason, codec_error.as_ref())
+        let (reason, is_undecodable) = Undecodable::detect(error);
+        Self::classified(reason, is_undecodable)
     }
 
-    /// Chooses the action by the codec's error at the root of `reason`, if there is one.
-    fn classified(reason: Reason, codec_error: Option<&Reason>) -> Self {
-        let action = match codec_error {
-            Some(error) if error.is_unavailable() => Action::Unavailable,
-            Some(_) => Action::GiveUp,
-            None => Action::Retry(None),
+    /// Chooses the action for an error. `is_undecodable` is true if a codec's error is at its root.
+    fn classified(reason: Reason, is_undecodable: bool) -> Self {
+        let action = match is_undecodable {
+            _ if reason.is_unavailable() => Action::Unavailable,
+            true => Action::GiveUp,
+            false => Action::Retry(None),
         };
         Self { reason, action }
     }
@@ -150,19 +150,18 @@ impl Failure {
 impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for Failure {
     fn from(error: E) -> Self {
         let error: Box<dyn Error + Send + Sync> = error.into();
-        let codec_error = source_chain(&*error).find_map(Undecodable::codec_error);
-        Self::classified(format_with_sources(&*error).into(), codec_error)
+        let reason = Reason::from_formatting(|| format_with_sources(&*error));
+        Self::classified(
+            reason,
+            source_chain(&*error).any(Undecodable::is_codec_error),
+        )
     }
 }
 
 /// Converts an error message, such as a codec's, into a retryable failure.
 impl From<Reason> for Failure {
     fn from(reason: Reason) -> Self {
-        let action = match reason.is_unavailable() {
-            true => Action::Unavailable,
-            false => Action::Retry(None),
-        };
-        Self { reason, action }
+        Self::classified(reason, false)
     }
 }
 

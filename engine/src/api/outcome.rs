@@ -1,5 +1,6 @@
 //! The outcome that a handler returns for a record or a batch, and what converts into one.
 
+use std::cell::Cell;
 use std::fmt;
 use std::time::Duration;
 
@@ -17,15 +18,33 @@ pub struct Reason {
     is_unavailable: bool,
 }
 
+thread_local! {
+    /// True if this thread has formatted an unavailable [`Reason`] within the current [`Reason::from_formatting`].
+    static HAS_FORMATTED_UNAVAILABLE: Cell<bool> = const { Cell::new(false) };
+}
+
 impl Reason {
     /// The text of the reason.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// Formats an error in the alternate form (`{:#}`), in which `anyhow` includes the source chain.
+    /// Formats an error in the alternate form (`{:#}`), in which `anyhow` includes the source chain. The result
+    /// [is unavailable](Reason::is_unavailable) if the error is such a reason, or displays one.
     pub fn of(error: impl fmt::Display) -> Self {
-        format!("{error:#}").into()
+        Self::from_formatting(|| format!("{error:#}"))
+    }
+
+    /// Returns the text that `format` makes of an error. An error that only implements `Display` can't be downcast, but
+    /// formatting it also formats the reason that it wraps.
+    pub(crate) fn from_formatting(format: impl FnOnce() -> String) -> Self {
+        let outer = HAS_FORMATTED_UNAVAILABLE.replace(false);
+        let text = format().into();
+        let is_unavailable = HAS_FORMATTED_UNAVAILABLE.replace(outer);
+        Self {
+            text,
+            is_unavailable,
+        }
     }
 
     /// Returns a codec's error for "try later": something that it needs is down, such as a schema registry. The record is
@@ -76,6 +95,9 @@ impl From<Reason> for String {
 
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_unavailable {
+            HAS_FORMATTED_UNAVAILABLE.set(true);
+        }
         f.write_str(&self.text)
     }
 }
@@ -97,6 +119,7 @@ impl fmt::Debug for Reason {
 /// | an `Option<Output>` | the same, or [`Outcome::Done`] for `None`: a filter |
 /// | `Ok(..)` of one of these, or of an `Outcome` | the same as without the `Ok` |
 /// | `Err(error)` of any type with `Display` | [`Outcome::Failed`] with the error's text |
+/// | `Err(error)` that is, or displays, a [`Reason::unavailable`] | [`Outcome::Unavailable`] |
 /// | `Err(error)` whose root cause is [`Undecodable`](crate::decode::Undecodable) | [`Outcome::GiveUp`] |
 /// | `Err(failure)` of a [`Failure`] | the failure's action: a retry, a dead letter, a permanent failure or a stop |
 ///
@@ -219,6 +242,19 @@ impl Outcome {
             Self::Done | Self::DoneWith(_) | Self::Send(_) | Self::SendWith(..)
         )
     }
+
+    /// Returns true if the outcome uses an attempt, or gives the record up.
+    #[inline]
+    pub(crate) fn is_failure(&self) -> bool {
+        matches!(
+            self,
+            Self::Retry { .. }
+                | Self::Failed(_)
+                | Self::RetryAfter(..)
+                | Self::GiveUp(_)
+                | Self::DeadLetter(_)
+        )
+    }
 }
 
 impl From<Undecodable> for Outcome {
@@ -243,19 +279,6 @@ impl From<Vec<Output>> for Outcome {
 impl From<Option<Output>> for Outcome {
     fn from(output: Option<Output>) -> Self {
         output.map_or(Outcome::Done, Outcome::from)
-    }
-
-    /// Returns true if the outcome uses an attempt, or gives the record up.
-    #[inline]
-    pub(crate) fn is_failure(&self) -> bool {
-        matches!(
-            self,
-            Self::Retry { .. }
-                | Self::Failed(_)
-                | Self::RetryAfter(..)
-                | Self::GiveUp(_)
-                | Self::DeadLetter(_)
-        )
     }
 }
 

@@ -44,6 +44,7 @@ mod streams;
 mod tenants;
 mod transactions;
 mod troubles;
+mod unavailable;
 mod verdicts;
 mod versions;
 mod wakes;

@@ -1,0 +1,75 @@
+//! `Reason::unavailable` uses no attempt, however the handler passes it on.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use keyway::{Builder, Exhausted, Failure, Reason, Record, Retry, decode};
+
+use super::world::{SECOND, base_builder, committed_offset, engine};
+
+/// An application's error around a codec's.
+#[derive(Debug)]
+struct Wrapped(Reason);
+
+impl fmt::Display for Wrapped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} (while reading an order)", self.0)
+    }
+}
+
+impl std::error::Error for Wrapped {}
+
+type Service = Arc<dyn Fn() -> Result<(), Reason> + Send + Sync>;
+
+const HANDLERS: [fn(Builder, Service) -> Builder; 7] = [
+    |builder, call| builder.handler(decode::value(move |_: &[u8]| call(), |_: &Record, ()| ())),
+    |builder, call| {
+        builder.handler(move |record: &Record| {
+            let call = Arc::clone(&call);
+            Ok::<_, Failure>(record.value_as(move |_: &[u8]| call())?)
+        })
+    },
+    |builder, call| {
+        let codec = move |_: &[u8]| call().map_err(Wrapped);
+        builder.handler(decode::value(codec, |_: &Record, ()| ()))
+    },
+    |builder, call| builder.handler(move |_: &Record| call()),
+    |builder, call| builder.handler(move |_: &Record| call().map_err(Wrapped)),
+    |builder, call| builder.handler(move |_: &Record| Ok::<_, Failure>(call().map_err(Wrapped)?)),
+    |builder, call| builder.batch_handler(move |_: Vec<Record>| call()),
+];
+
+/// Returns the committed offset after a minute of this error, and whether the record was handled afterwards.
+fn run_outage(with_handler: fn(Builder, Service) -> Builder, error: Reason) -> (Option<i64>, bool) {
+    let [is_up, has_succeeded] = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));
+    let (up, succeeded) = (Arc::clone(&is_up), Arc::clone(&has_succeeded));
+    let service: Service = Arc::new(move || {
+        let is_up = up.load(Ordering::Relaxed);
+        succeeded.store(is_up, Ordering::Relaxed);
+        is_up.then_some(()).ok_or_else(|| error.clone())
+    });
+    let builder = base_builder().retry(Retry::every(SECOND).attempts(2, Exhausted::Skip));
+    let mut engine = engine(with_handler(builder, service));
+    engine.feed("t", 0, "k", "v").advance(60 * SECOND);
+    let during_outage = committed_offset(&engine, 0);
+    is_up.store(true, Ordering::Relaxed);
+    engine.advance(5 * SECOND);
+    assert_eq!(committed_offset(&engine, 0), Some(1));
+    (during_outage, has_succeeded.load(Ordering::Relaxed))
+}
+
+#[test]
+fn outage_uses_no_attempt() {
+    let results = HANDLERS.map(|handler| run_outage(handler, Reason::unavailable("down")));
+    assert_eq!(results, [(Some(0), true); HANDLERS.len()]);
+}
+
+#[test]
+fn other_errors_still_count() {
+    // The second error only quotes an outage.
+    for error in ["bad".to_owned(), Reason::unavailable("down").to_string()] {
+        let results = HANDLERS.map(|handler| run_outage(handler, error.as_str().into()));
+        assert_eq!(results, [(Some(1), false); HANDLERS.len()]);
+    }
+}
