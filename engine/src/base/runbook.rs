@@ -74,6 +74,8 @@ anchors! {
     CRASH_SUSPECT = "crash-suspect";
     /// Records of one key are in different lanes.
     ORDER_CONFLICT = "order-conflict";
+    /// Topics of a co-partitioned group have different partitioners.
+    PARTITIONER_MISMATCH = "partitioner-mismatch";
     /// Incomplete records are approaching the end of the topic's retention.
     RETENTION_AT_RISK = "retention-at-risk";
     /// The catch-up consumer can't read the records of deferred keys.

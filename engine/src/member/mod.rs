@@ -371,7 +371,7 @@ impl<C: Cluster> Member<C> {
         let at_millis = self.cx.shared.clock().wall_millis();
         self.core.set_wall_time(at_millis, self.cx.now());
         self.collect_counters(now);
-        self.records.report_order_conflicts(&mut self.cx, now);
+        self.records.report_order_problems(&mut self.cx, now);
         self.partitions
             .report_merge_timeouts(&mut self.core, &mut self.cx);
         let causal = self.partitions.causal_status(&self.core, &self.cx, now);

@@ -172,6 +172,13 @@ impl<C: Cluster> Member<C> {
     }
 
     fn on_causal_response(&mut self, response: CausalResponse, now: Timestamp) {
+        if let CausalResponse::Group {
+            group_snapshot: Ok(group),
+            ..
+        } = &response
+        {
+            self.records.on_causal_topics(&group.topics);
+        }
         match self
             .partitions
             .on_causal_response(&mut self.core, &self.cx, response, now)

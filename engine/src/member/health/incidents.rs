@@ -1,19 +1,22 @@
 //! Keeps problems that have no duration, such as deleted records, in the status until an operator has had time to see them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::Timestamp;
 
-use crate::kafka::TopicPartition;
 use crate::status::snapshot::{Trouble, TroubleKind};
 
 /// How long a problem is listed after its last occurrence.
 const LISTED_FOR: Duration = Duration::from_secs(3_600);
 
-/// The latest occurrence of each kind in each partition.
+/// The latest occurrence of each kind in each topic or partition.
 #[derive(Default)]
-pub(super) struct Incidents(BTreeMap<(TroubleKind, Option<TopicPartition>), Incident>);
+pub(super) struct Incidents(BTreeMap<(TroubleKind, Location), Incident>);
+
+/// The topic and the partitions of a problem.
+type Location = (Option<Arc<str>>, Vec<i32>);
 
 struct Incident {
     trouble: Trouble,
@@ -27,7 +30,10 @@ impl Incidents {
         self.0
             .retain(|_, incident| now.since(incident.last_at) < LISTED_FOR);
         for trouble in new {
-            let key = (trouble.kind, trouble.partition());
+            let key = (
+                trouble.kind,
+                (trouble.topic.clone(), trouble.partitions.clone()),
+            );
             let first_at = self.0.get(&key).map_or(now, |incident| incident.first_at);
             self.0.insert(
                 key,

@@ -190,6 +190,9 @@ impl Records {
         };
         on_read(slots.partition(slot));
         let mut arrivals = std::mem::take(&mut self.delivery.arrivals);
+        if let Some(check) = &mut self.partitioners {
+            check.observe(slots.partition(slot), &arrivals);
+        }
         self.early
             .queue_if_early(core, assignment, &mut arrivals, now);
         if !arrivals.is_empty() {

@@ -16,13 +16,16 @@ mod failures;
 mod group_share;
 mod lanes;
 mod order_conflicts;
+mod partitioners;
 mod rate_limiter;
 mod receive;
 mod reports;
 mod stuck_calls;
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use keyway_causal::TopicId;
 use keyway_core::{RouteId, Task, Timestamp, WorkerIndex};
 
 pub(super) use self::deferred::DeferredKeys;
@@ -32,6 +35,7 @@ pub(super) use self::early::notify_causal_holds;
 pub(super) use self::failures::{log_on_hold, log_rider_state_lost, report_skipped};
 use self::group_share::GroupShare;
 use self::lanes::LaneAssigner;
+use self::partitioners::PartitionerCheck;
 use self::rate_limiter::RateLimits;
 use self::receive::PollState;
 use self::reports::ProcessingStats;
@@ -60,6 +64,8 @@ pub(crate) struct Records {
     reports: Reports,
     poll_state: PollState,
     lanes: LaneAssigner,
+    /// `None` unless the group is co-partitioned.
+    partitioners: Option<PartitionerCheck>,
     delivery: Delivery,
     skips_wakes: bool,
     early: EarlyRecords,
@@ -88,6 +94,7 @@ impl Records {
             }
         }
         let open_stream = |route: &RoutePlan| Some(route.needs.stream.as_ref()?.open());
+        let causal = settings.causal.as_ref();
         Self {
             pools,
             streams: settings.routes.iter().filter_map(open_stream).collect(),
@@ -96,6 +103,9 @@ impl Records {
             reports,
             poll_state: PollState::default(),
             lanes: LaneAssigner::new(settings, seed),
+            partitioners: causal
+                .is_some_and(|settings| settings.causal.is_copartitioned)
+                .then(PartitionerCheck::default),
             delivery: Delivery::new(&settings.buffers),
             skips_wakes: settings.skips_wakes,
             early: EarlyRecords::default(),
@@ -123,8 +133,19 @@ impl Records {
         self.apply_group_share(now);
     }
 
-    pub(crate) fn report_order_conflicts(&mut self, cx: &mut Context, now: Timestamp) {
+    /// Publishes the signs in recent records that their order is at risk.
+    pub(crate) fn report_order_problems(&mut self, cx: &mut Context, now: Timestamp) {
         self.lanes.conflicts.report(cx, now);
+        if let Some(check) = &mut self.partitioners {
+            check.report(cx);
+        }
+    }
+
+    /// Takes the topics of a causal group, each with its id and partition count.
+    pub(crate) fn on_causal_topics(&mut self, topics: &[(Arc<str>, TopicId, u32)]) {
+        if let Some(check) = &mut self.partitioners {
+            check.set_topics(topics);
+        }
     }
 
     pub(crate) fn on_rebalance(&mut self) {

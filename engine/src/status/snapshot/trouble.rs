@@ -96,6 +96,9 @@ pub enum TroubleKind {
     Expiring,
     /// Within the last hour, records of one key had different values of the header that [orders](crate::Route::order_by) them.
     OrderConflict,
+    /// Within the last hour, two topics of a [co-partitioned](crate::Causal::copartitioned) group had different
+    /// partitioners, so effects could start before their causes.
+    PartitionerMismatch,
     /// Records wait for a cause that fails or hangs in this member, or has not completed for 10 s beyond the commit interval.
     /// The trouble's topic, partition and offset are those of the cause.
     WaitsForCause,
@@ -114,7 +117,7 @@ pub enum TroubleKind {
 
 impl TroubleKind {
     /// The kinds that a member reports.
-    pub(crate) const OF_MEMBERS: [Self; 23] = [
+    pub(crate) const OF_MEMBERS: [Self; 24] = [
         Self::Denied,
         Self::CrashLoop,
         Self::CircuitOpen,
@@ -133,6 +136,7 @@ impl TroubleKind {
         Self::TenantOutage,
         Self::Expiring,
         Self::OrderConflict,
+        Self::PartitionerMismatch,
         Self::WaitsForCause,
         Self::FallsBehind,
         Self::CallHangs,
@@ -211,6 +215,11 @@ impl TroubleKind {
                 "order_conflict",
                 ORDER_CONFLICT,
                 "a key's records may run out of order",
+            ],
+            Self::PartitionerMismatch => [
+                "partitioner_mismatch",
+                PARTITIONER_MISMATCH,
+                "co-partitioned topics have different partitioners",
             ],
             Self::WaitsForCause => [
                 "waits_for_cause",

@@ -195,6 +195,11 @@ const TROUBLES = {
     advice: "Give all records of a key the same header, deletes included, or order by the key.",
     note: "a key is in two lanes",
   }),
+  partitioner_mismatch: () => ({
+    title: "Co-partitioned topics have different partitioners",
+    next: "Effects can start before their causes. This is listed for an hour.",
+    advice: "Give the producers of both topics the same partitioner.",
+  }),
   metadata_not_stored: () => ({
     title: "The broker does not store commit metadata",
     next: "After a restart or rebalance, all records above the committed offset run again.",
