@@ -150,6 +150,10 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
         bytes.map_or(0, keyway_rider::rider_chars)
     }
 
+    fn next_grown_rider(&mut self) -> Option<PartitionSlot> {
+        self.frontier.next_grown()
+    }
+
     fn owes_rider(&self, slot: PartitionSlot) -> bool {
         self.frontier.is_dirty(slot)
     }

@@ -42,6 +42,8 @@ pub(super) struct Frontier {
     stamp: Option<Arc<[u8]>>,
     /// True if any shard has changed since [`Frontier::take_has_changes`] was last called.
     has_changes: bool,
+    /// The owned partitions whose shards have gained an entry, until [`Frontier::next_grown`] returns them.
+    grown: BTreeSet<PartitionSlot>,
     /// True once a shard has outgrown the offset metadata. No entries are added to shards from then on.
     has_overflowed: bool,
     /// Topics that the user has declared deleted. Their entries are not merged, unless the group consumes them.
@@ -264,6 +266,7 @@ impl Frontier {
         }
         self.in_foreign_shards.merge_all(&owned.acked_entries);
         self.shard_of_channel.retain(|_, current| *current != slot);
+        self.grown.remove(&slot);
         self.assign_all_to_shards(is_gated);
     }
 
@@ -326,8 +329,10 @@ impl Frontier {
             return;
         };
         if let Some(owned) = &mut self.slots[index] {
-            self.shard_of_channel
-                .insert(channel, PartitionSlot(index as u32));
+            let slot = PartitionSlot(index as u32);
+            if self.shard_of_channel.insert(channel, slot).is_none() {
+                self.grown.insert(slot);
+            }
             if owned.shard.learned.merge(channel, position) {
                 owned.version += 1;
                 self.has_changes = true;
@@ -338,6 +343,10 @@ impl Frontier {
     /// Returns true if the frontier entries to commit have changed for any partition since the last call.
     pub(super) fn take_has_changes(&mut self) -> bool {
         std::mem::take(&mut self.has_changes)
+    }
+
+    pub(super) fn next_grown(&mut self) -> Option<PartitionSlot> {
+        self.grown.pop_first()
     }
 
     /// Encodes the partition's part of the frontier, as the rider for its next commit.

@@ -118,6 +118,13 @@ pub trait Gate<P> {
         0
     }
 
+    /// Returns the next partition whose rider has gained an entry, which leaves less space for its hole map.
+    #[doc(hidden)]
+    #[inline]
+    fn next_grown_rider(&mut self) -> Option<PartitionSlot> {
+        None
+    }
+
     /// Returns true if the partition's rider has changed since the broker last acknowledged it.
     #[inline]
     fn owes_rider(&self, slot: PartitionSlot) -> bool {

@@ -49,12 +49,12 @@ impl<P, G: Gate<P>> Core<P, G> {
         if let Some((merge, first)) = self.routes[route.index()].merge().zip(arrivals.first()) {
             merge.record_arrival(&mut self.partitions[slot.index()], first.offset, now);
         }
-        let fast_path = self.dispatcher().has_fast_path(route);
+        let mut fast_path = self.dispatcher().has_fast_path(route);
         let fetch_pause =
             self.routes[route.index()]
                 .shedding
                 .fetch_pause(arrivals, &self.stats, now);
-        let mut waits = false;
+        let (mut waits, mut has_grown) = (false, false);
         loop {
             // Records that are already complete use no capacity, so later ones may still fit.
             let admitted = self.admitted(slot, arrivals);
@@ -63,6 +63,10 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
             for arrival in arrivals.drain(..admitted) {
                 waits |= self.accept_record(slot, epoch, arrival, fast_path, now);
+                if self.measure_maps_beside_grown_riders(now) {
+                    // The measurement may have queued lanes.
+                    (fast_path, waits, has_grown) = (false, true, true);
+                }
             }
         }
         if mutated(Mutant::RestForgotten) {
@@ -80,6 +84,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.commits.mark_changed();
         }
         self.pass_gate(now);
+        if has_grown {
+            self.dispatch_all(now);
+        }
         self.back_pressure()
             .pause_if_full(slot, was_at_threshold, now);
         if let Some(until) = fetch_pause {
@@ -261,7 +268,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Releases the records that the gate has unblocked.
     #[doc(alias = "poll_gate")]
     pub fn pass_gate(&mut self, now: Timestamp) {
-        let mut freed = false;
+        let mut freed = self.measure_maps_beside_grown_riders(now);
         while let Some((slot, offset)) = self.gate.next_freed() {
             freed |= self.release_from_gate(slot, offset, now);
         }

@@ -96,9 +96,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         let writes_sections = self.crash_guard.is_some()
             || (self.gate.keeps_cut() && self.config.riders != RiderSource::None);
         partition.rider = PartitionRider::restored(&restored.rider, writes_sections);
-        partition.measure_map(self.commits.format(), self.commits.limits());
         let base = partition.tracker.base();
         self.gate.begun(slot, base, restored);
+        self.measure_map(slot, now);
         if !self.buffers.have_assignments() {
             self.rider_refresh.restart(now);
         }

@@ -278,8 +278,21 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Measures a partition's hole map, and requeues the lanes that it no longer blocks.
     pub(super) fn measure_map(&mut self, slot: PartitionSlot, now: Timestamp) {
-        self.partitions[slot.index()].measure_map(self.commits.format(), self.commits.limits());
+        let gate_chars = self.gate.rider_chars(slot);
+        let (format, limits) = (self.commits.format(), self.commits.limits());
+        self.partitions[slot.index()].measure_map(format, limits, gate_chars);
         self.requeue_unblocked_by_map(slot, now);
+    }
+
+    /// Measures the hole maps whose partitions' riders have grown. Returns true if there were any.
+    #[inline]
+    pub(super) fn measure_maps_beside_grown_riders(&mut self, now: Timestamp) -> bool {
+        let mut has_grown = false;
+        while let Some(slot) = self.gate.next_grown_rider() {
+            self.measure_map(slot, now);
+            has_grown = true;
+        }
+        has_grown
     }
 
     /// Measures the hole map if it blocks lanes. Returns true if any were unblocked.

@@ -246,6 +246,11 @@ impl Gate<Message> for EngineGate {
     }
 
     #[inline]
+    fn next_grown_rider(&mut self) -> Option<PartitionSlot> {
+        Gate::<Message>::next_grown_rider(self.as_causal_mut()?)
+    }
+
+    #[inline]
     fn owes_rider(&self, slot: PartitionSlot) -> bool {
         match self {
             Self::Open => false,

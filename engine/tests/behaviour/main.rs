@@ -9,6 +9,7 @@ mod batches;
 mod causal;
 mod causal_partitioners;
 mod causal_scope;
+mod causal_shards;
 mod causal_status;
 mod circuits;
 mod cluster;

@@ -16,6 +16,9 @@
 //! - Below the threshold, no record starts beyond the **horizon**: the highest offset at which the map still fits into
 //!   the metadata limit (the cap), whichever of the records up to there complete. Without the horizon, a fast handler
 //!   with thousands of records in flight would jump from below the threshold to above the cap.
+//!
+//! A commit prefers the gate's rider (a causal shard) to the map, so both limits derive from the space that it leaves.
+//! An application's rider gives way to the map, and does not count.
 
 use keyway_offsets::{
     HoleMap, Limits, Offset, Tracker, encode_compact, encode_payload, plain_text_len, text,
@@ -32,6 +35,8 @@ pub(crate) struct HoleMapPressure {
     pub(crate) over_threshold: bool,
     /// The length of the encoded hole map and the space reserved for key offsets, in characters.
     pub(crate) chars: usize,
+    /// The bytes left to the gate's rider, with its framing and growth.
+    gate_bytes: usize,
     /// The number of incomplete offsets in the map.
     pub(crate) holes: u64,
     /// The highest offset that was ever dispatched. Unlike the other fields, it is always current.
@@ -53,6 +58,7 @@ impl Default for HoleMapPressure {
         Self {
             over_threshold: false,
             chars: 0,
+            gate_bytes: 0,
             holes: 0,
             highest_started: -1,
             horizon: -1,
@@ -80,6 +86,10 @@ const RUNS_PER_COMPLETION_WHILE_BLOCKING: u64 = 32;
 
 /// A safety margin below the metadata limit, in bytes, that the horizon leaves for compression overhead.
 const COMPRESSION_MARGIN_BYTES: usize = 64;
+/// A shard's offsets are varints, so it grows even without new entries. The map leaves it this many bytes for its own
+/// partition's offset, and one more per 16 bytes for those of its entries.
+const GATE_GROWTH_BYTES: usize = 8;
+const GATE_BYTES_PER_GROWTH_BYTE: usize = 16;
 /// The cost of an offset above the highest complete one, in quarter bits: two bits. A bitmap needs one; the other
 /// allows for compression getting worse as the content changes.
 const OFFSET_QUARTER_BITS: u64 = 8;
@@ -97,7 +107,7 @@ impl HoleMapPressure {
         self.highest_started = self.highest_started.max(offset.get());
     }
 
-    /// Returns the max bytes of the tracker's compact map, whichever of its holes and the started records complete.
+    /// Returns the max bytes of the gate's rider and the tracker's compact map, whichever of its holes and the started records complete.
     pub(crate) fn worst_case_bytes(&self, tracker: &Tracker) -> usize {
         let map = tracker.snapshot();
         let ahead = u64::try_from(self.highest_started.saturating_sub(map.highest())).unwrap_or(0);
@@ -112,7 +122,7 @@ impl HoleMapPressure {
             / (8 * 8);
         by_holes
             .min(by_span as usize)
-            .saturating_add(COMPRESSION_MARGIN_BYTES)
+            .saturating_add(COMPRESSION_MARGIN_BYTES + self.gate_bytes)
     }
 }
 
@@ -170,8 +180,13 @@ impl<P> Partition<P> {
         self.map.over_threshold || self.queue.lanes_behind_map() > 0
     }
 
-    /// Measures the encoded hole map, and updates which offsets may start.
-    pub(crate) fn measure_map(&mut self, format: MapFormat, broker: &Limits) {
+    /// Measures the encoded hole map, and updates which offsets may start. `gate_chars` is the length of the gate's rider
+    /// in Base64.
+    pub(crate) fn measure_map(&mut self, format: MapFormat, broker: &Limits, gate_chars: usize) {
+        let gate_bytes = match text::bytes_within(gate_chars) {
+            0 => 0,
+            bytes => bytes + GATE_GROWTH_BYTES + bytes / GATE_BYTES_PER_GROWTH_BYTE,
+        };
         let map = self.tracker.snapshot();
         // Key offsets are always written with a compact map.
         let reserved = self.deferred.reserved_bytes();
@@ -180,7 +195,7 @@ impl<P> Partition<P> {
         } else {
             format
         };
-        let limits = format.limits(broker);
+        let limits = limits_beside(gate_bytes, format, broker);
         let (chars, coded_runs) = match format {
             MapFormat::Compact => {
                 let bytes = compact_bytes(&map).saturating_add(reserved);
@@ -201,14 +216,22 @@ impl<P> Partition<P> {
         self.map = HoleMapPressure {
             over_threshold: limits.hold_back(chars, map.span()),
             chars,
+            gate_bytes,
             holes: map.hole_count(),
             highest_started: self.map.highest_started,
             horizon: horizon.min(widest),
-            safe_span: span_that_always_fits(format, broker, reserved),
+            safe_span: span_that_always_fits(format, broker, gate_bytes, reserved),
             coded_runs,
             completions_since_measured: 0,
         };
     }
+}
+
+/// Returns the limits for a map of this format that shares the metadata with `gate_bytes`.
+fn limits_beside(gate_bytes: usize, format: MapFormat, broker: &Limits) -> Limits {
+    let limits = format.limits(broker);
+    let gate_chars = format.alphabet().chars_of(gate_bytes);
+    limits.lowered_to(limits.cap_chars.saturating_sub(gate_chars))
 }
 
 /// Returns by how much a map may grow while its holes are filled, in quarter bits.
@@ -218,20 +241,25 @@ fn hole_quarter_bits(map: &HoleMap) -> u64 {
     holes.saturating_mul(HOLE_QUARTER_BITS + u64::from(hole_distance.ilog2()) + 1)
 }
 
-/// Returns the widest offset range for which every hole map fits into the metadata limit, beside the bytes `reserved`
-/// for key offsets. Without those, Java's bitmap is the fallback of both formats.
-fn span_that_always_fits(format: MapFormat, broker: &Limits, reserved: usize) -> u64 {
+/// Returns the widest offset range for which every hole map fits into the metadata limit, beside the gate's rider and
+/// the bytes `reserved` for key offsets. Without those, Java's bitmap is the fallback of both formats.
+fn span_that_always_fits(
+    format: MapFormat,
+    broker: &Limits,
+    gate_bytes: usize,
+    reserved: usize,
+) -> u64 {
     let bitmap = if reserved > 0 {
         1
     } else {
-        broker.span_that_always_fits()
+        limits_beside(gate_bytes, MapFormat::Java, broker).span_that_always_fits()
     };
     if format != MapFormat::Compact {
         return bitmap;
     }
     let bytes = format
         .alphabet()
-        .bytes_within(format.limits(broker).cap_chars);
+        .bytes_within(limits_beside(gate_bytes, format, broker).cap_chars);
     let eighths = bytes.saturating_sub(COMPRESSION_MARGIN_BYTES + reserved) as u64 * 8 * 8;
     bitmap.max((eighths / COMPACT_OFFSET_EIGHTH_BITS).min(broker.max_window))
 }
