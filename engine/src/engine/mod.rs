@@ -52,7 +52,18 @@ use crate::workers::{ReportSender, RouteContext, Wake, WorkerPool, reports};
 ///
 /// Its methods never wait, except [`Engine::wait`], [`Engine::commit`], [`Engine::give_up`] and those that retry or probe.
 /// Dropping it asks the engine to stop within 10 s, and does not wait either.
+///
+/// So an engine must be kept in a variable:
+///
+/// ```compile_fail
+/// # #![deny(unused_must_use)]
+/// # fn run(keyway: keyway::Keyway) -> Result<(), keyway::StartError> {
+/// keyway.start()?; // stops at once
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug)]
+#[must_use = "dropping it stops the engine: keep it, and await `run_until` or `finished`"]
 pub struct Engine {
     pub(crate) inbox: InboxSender,
     clock: Clock,
