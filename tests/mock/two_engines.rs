@@ -65,6 +65,52 @@ fn all_engine_threads_use_the_label() {
 }
 
 #[test]
+fn equal_labels_get_a_warning() {
+    telemetry::keep();
+    let world = World::of(1);
+    let start = |name: &str| {
+        world.start(|builder| builder.metric_label("twin", name).handler(|_: &Record| ()))
+    };
+    let warnings = || telemetry::logged(&["WARN", "metric_label", "twin"]).len();
+    start("ann").stop();
+    let _distinct = ["ann", "bob"].map(start);
+    assert_eq!(warnings(), 0);
+    let _second = start("ann");
+    assert_eq!(warnings(), 1);
+}
+
+#[test]
+fn ended_engine_holds_nothing() {
+    telemetry::keep();
+    for (name, is_abandoned) in [("stopped", false), ("abandoned", true)] {
+        let world = World::filled(5);
+        let run = world.start(|builder| {
+            let builder = builder.metric_label("engine", name);
+            builder.handler(|_: &Record| Err::<(), _>("not yet"))
+        });
+        let gauges = || {
+            [
+                metrics::PARTITIONS_ASSIGNED,
+                metrics::RECORDS_BUFFERED,
+                metrics::LAG_TOTAL,
+            ]
+            .map(|gauge| telemetry::gauge(gauge, name))
+        };
+        wait::until("the gauges", WAIT_TIMEOUT, || {
+            (gauges() == [1.0, 5.0, 5.0].map(Some)).then_some(())
+        });
+        match is_abandoned {
+            true => run.engine.abandon(),
+            false => run.engine.stop(WAIT_TIMEOUT),
+        }
+        assert_eq!(run.end().is_err(), is_abandoned);
+        assert_eq!(gauges(), [Some(0.0); 3], "{name}");
+        assert_eq!(telemetry::gauge(metrics::READY, name), Some(0.0));
+        assert!(telemetry::gauge(metrics::START_TIME, name) > Some(0.0));
+    }
+}
+
+#[test]
 fn reserved_label_names_are_rejected() {
     let world = World::of(1);
     let build = |name: &str| {

@@ -7,6 +7,7 @@
 //! Values are published four times a second from the engine's own counts. To tell several engines of one process apart, see
 //! [`Builder::metric_label`](crate::Builder::metric_label).
 
+mod claims;
 mod facades;
 mod labels;
 pub(crate) mod names;
@@ -16,6 +17,7 @@ pub(crate) mod series;
 mod tests;
 mod text;
 
+pub(crate) use self::claims::LabelClaim;
 pub(crate) use self::labels::Labels;
 pub use self::names::*;
 pub(crate) use self::registry::{

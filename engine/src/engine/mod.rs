@@ -28,7 +28,7 @@ use crate::api::handler::Handler;
 use crate::api::hooks::{Receipt, Sender};
 use crate::api::output::Output;
 use crate::base::clock::Clock;
-use crate::base::metrics::{Registry, inherited};
+use crate::base::metrics::{LabelClaim, Registry, inherited};
 use crate::base::panics::caught;
 use crate::cluster::kafka::writer::{ProducerKind, Producers};
 use crate::cluster::kafka::{KafkaCluster, KafkaThreads};
@@ -145,7 +145,7 @@ impl Engine {
             end: Arc::clone(&end),
             runtime: handler_runtime,
         };
-        spawn_member_thread(member, end)?;
+        spawn_member_thread(member, LabelClaim::new(&settings.metric_labels), end)?;
         Ok(engine)
     }
 
@@ -434,6 +434,7 @@ fn start_pools(
 /// Starts the member's thread.
 fn spawn_member_thread(
     member: Member<KafkaCluster>,
+    labels: LabelClaim,
     end: Arc<ExitResult>,
 ) -> Result<(), StartError> {
     let body = move || {
@@ -443,7 +444,10 @@ fn spawn_member_thread(
                 "`{MEMBER_THREAD_NAME}`: {panic}"
             )))
         };
-        end.set(caught(|| member.run()).unwrap_or_else(panic_to_stop_reason));
+        let result = caught(|| member.run()).unwrap_or_else(panic_to_stop_reason);
+        // Whoever sees the end may start the next engine with these labels.
+        drop(labels);
+        end.set(result);
     };
     let thread = std::thread::Builder::new().name(MEMBER_THREAD_NAME.to_owned());
     let spawned = thread.spawn(inherited(body));

@@ -1,5 +1,7 @@
 //! Constant labels that distinguish the engines of one process.
 
+use std::fmt;
+
 /// Label names that the application may not use: those of the first release's metrics, and two that Prometheus reserves
 /// for histograms and summaries.
 const RESERVED_LABELS: [&str; 8] = [
@@ -16,6 +18,20 @@ const RESERVED_LABELS: [&str; 8] = [
 /// The labels that the application gives to an engine's metrics.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Labels(Vec<(String, String)>);
+
+/// The order of labels does not distinguish series.
+impl PartialEq for Labels {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.len() == other.0.len() && self.0.iter().all(|label| other.0.contains(label))
+    }
+}
+
+impl fmt::Display for Labels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let labels = self.0.iter().map(|(name, value)| (name, value));
+        f.debug_map().entries(labels).finish()
+    }
+}
 
 impl Labels {
     /// Returns the first name that is empty or reserved.

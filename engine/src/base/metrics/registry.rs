@@ -103,6 +103,15 @@ impl Registry {
         }
     }
 
+    /// Sets all gauges to 0, except those with these names.
+    pub(crate) fn zero_gauges_except(&self, kept: &[&str]) {
+        for series in self.all_series() {
+            if matches!(series.metric.kind, Kind::Gauge) && !kept.contains(&series.metric.name) {
+                series.set(0.0);
+            }
+        }
+    }
+
     /// Returns all series as Prometheus text.
     pub(crate) fn text(&self) -> String {
         Self::combined_text([self])

@@ -377,7 +377,7 @@ impl HealthMonitor {
 
     /// Removes the metric series that would be wrong after the member has exited.
     pub(crate) fn remove_stale_metrics(&mut self) {
-        self.metrics.clear_partition_metrics();
+        self.metrics.publish_end(&self.shared_status);
     }
 
     /// Adds a snapshot to the history, and fills in the fields that depend on earlier snapshots.

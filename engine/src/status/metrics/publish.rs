@@ -83,13 +83,12 @@ impl MetricsPublisher {
         }
     }
 
-    /// Removes the series of all partitions, at shutdown.
-    pub(crate) fn clear_partition_metrics(&mut self) {
+    /// Publishes that the member has ended: it holds no partition or record, and is not ready. Recorders keep a gauge's
+    /// last value for as long as the process lives.
+    pub(crate) fn publish_end(&mut self, shared_status: &SharedStatus) {
         self.lags.publish(std::iter::empty());
-        self.topics.clear_gauges();
-        for kind in TroubleKind::OF_MEMBERS {
-            series(TROUBLE, &[kind.name()]).set(0.0);
-        }
+        let kept = [MEMBER_INFO, START_TIME, BUFFER_LIMIT, NOT_READY, SEVERITY];
+        shared_status.metrics.zero_gauges_except(&kept);
     }
 }
 

@@ -221,14 +221,4 @@ impl TopicMetrics {
             keep
         });
     }
-
-    /// Sets all gauges to 0, so that no alert keeps firing for a stopped member.
-    pub(crate) fn clear_gauges(&self) {
-        let gauges = self
-            .0
-            .values()
-            .flat_map(|topic| &topic.series)
-            .flat_map(|series| &series.gauges);
-        gauges.for_each(|gauge| gauge.set(0.0));
-    }
 }
