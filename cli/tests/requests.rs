@@ -140,3 +140,18 @@ fn errors_of_the_engine_name_options() {
         );
     }
 }
+
+/// Some servers respond 411 to a POST without a length.
+#[test]
+fn empty_body_has_content_length() {
+    let server = Server::start(|_| OK.to_owned());
+    let mut run = server.run("--generate 2,2,0 --records 2");
+    run.wait_until("a result", |events| {
+        count_events(events, "done") + count_events(events, "failed") > 0
+    });
+    assert_eq!(failure_reasons(&run.events()).first(), None);
+    run.success();
+    let requests = server.requests();
+    let lengths = requests.iter().map(|it| it.header("content-length"));
+    assert_eq!(Vec::from_iter(lengths), ["0", "0"]);
+}

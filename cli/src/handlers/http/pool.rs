@@ -9,7 +9,7 @@ use std::time::Duration;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{HOST, HeaderValue};
+use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::time::{Instant, timeout};
@@ -121,6 +121,8 @@ impl Pool {
 
     fn request(&self, mut headers: HeaderMap, body: Bytes) -> Request<Full<Bytes>> {
         headers.entry(HOST).or_insert_with(|| self.host.clone());
+        // hyper omits the length of an empty body, and some servers respond 411 to such a POST.
+        headers.insert(CONTENT_LENGTH, body.len().into());
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = Method::POST;
         *request.uri_mut() = self.target.clone();
