@@ -155,3 +155,15 @@ fn empty_body_has_content_length() {
     let lengths = requests.iter().map(|it| it.header("content-length"));
     assert_eq!(Vec::from_iter(lengths), ["0", "0"]);
 }
+
+#[test]
+fn config_check_rejects_invalid_port() {
+    for (port, code) in [("80800", 2), ("8o80", 2), ("65536", 2), ("65535", 0)] {
+        let (actual, stderr) = run_stderr(
+            "config check --brokers mock --generate 1,1,1 --handler",
+            &[&format!("http://127.0.0.1:{port}/orders")],
+        );
+        assert_eq!(actual, Some(code), "{port}: {stderr}");
+        assert_eq!(stderr.contains("port must be"), code == 2, "{stderr}");
+    }
+}

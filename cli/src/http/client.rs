@@ -5,6 +5,7 @@ use std::path::Path;
 use http_body_util::Full;
 use hyper::Uri;
 use hyper::body::Bytes;
+use hyper::http::uri::Authority;
 use hyper_util::client::legacy;
 use hyper_util::rt::TokioExecutor;
 use keyway_registry::for_command::TlsError;
@@ -27,9 +28,18 @@ pub(crate) fn url(text: &str) -> Result<Uri, String> {
         Some(authority) if authority.as_str().contains('@') => {
             Err("a URL with a user or a password is not accepted".to_owned())
         }
+        Some(authority) if has_invalid_port(authority) => {
+            Err("the URL's port must be a number up to 65535".to_owned())
+        }
         Some(authority) if !authority.host().is_empty() => Ok(url),
         _ => Err("the URL has no host".to_owned()),
     }
+}
+
+/// `Uri` takes an invalid port for none, so requests would go to the scheme's default port.
+fn has_invalid_port(authority: &Authority) -> bool {
+    let after_host = authority.as_str().strip_prefix(authority.host());
+    authority.port().is_none() && !matches!(after_host, Some("" | ":"))
 }
 
 pub(crate) type Client = legacy::Client<Connector, Full<Bytes>>;

@@ -255,7 +255,13 @@ mod tests {
 
     #[test]
     fn url_needs_scheme_and_host_without_password() {
-        for text in ["http://h", "https://h:8443/a?b=c", "http://[::1]:80/"] {
+        for text in [
+            "http://h",
+            "https://h:8443/a?b=c",
+            "http://[::1]:80/",
+            "http://[::1]/",
+            "http://h:/",
+        ] {
             assert!(url(text).is_ok(), "{text}");
         }
         for text in [
@@ -268,6 +274,10 @@ mod tests {
             "http:///a",
             "http://u:p@h/",
             "http://h /",
+            "http://h:80800/",
+            "http://h:8o80",
+            "http://h:-1/",
+            "https://[::1]:65536/",
         ] {
             assert!(url(text).is_err(), "{text}");
         }
