@@ -24,6 +24,7 @@ mod http_server;
 mod http_statuses;
 mod idle;
 mod kafka_options;
+mod line_separators;
 mod login;
 mod man_pages;
 mod metadata;

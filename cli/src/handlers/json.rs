@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::request::{Requests, undecodable};
+use crate::output::escape;
 
 /// Bytes in JSON: text if they are UTF-8, else `{"hex":".."}`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -143,5 +144,7 @@ fn serialize(
                 }))
                 .collect(),
         };
-    serde_json::to_vec(&request).map_err(|error| error.to_string())
+    let mut line = Vec::new();
+    escape::write_json(&mut line, &request).map_err(|error| error.to_string())?;
+    Ok(line)
 }

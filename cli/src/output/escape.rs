@@ -7,7 +7,6 @@ use std::io::{self, Write};
 
 use keyway::for_command::is_unsafe;
 use serde::Serialize;
-use serde_json::ser::{Formatter, Serializer};
 
 /// Returns the text as one line, with unsafe characters written as in Rust: `\n`, `\u{1b}`.
 pub(crate) fn line(text: &str) -> Cow<'_, str> {
@@ -35,26 +34,27 @@ fn escape(text: &str, is_escaped: fn(char) -> bool) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// Writes compact JSON with all unsafe characters as `\uXXXX`. JSON itself requires that only below U+0020.
-pub(crate) fn write_json(out: impl Write, value: &impl Serialize) -> io::Result<()> {
-    Ok(value.serialize(&mut Serializer::with_formatter(out, SafeJson))?)
+/// Writes compact JSON, escaped by [`json`].
+pub(crate) fn write_json(mut out: impl Write, value: &impl Serialize) -> io::Result<()> {
+    out.write_all(json(&serde_json::to_string(value)?).as_bytes())
 }
 
-struct SafeJson;
-
-impl Formatter for SafeJson {
-    fn write_string_fragment<W: Write + ?Sized>(
-        &mut self,
-        out: &mut W,
-        text: &str,
-    ) -> io::Result<()> {
-        let mut rest = text;
-        while let Some((at, character)) = rest.char_indices().find(|(_, c)| is_unsafe(*c)) {
-            write!(out, "{}\\u{:04x}", &rest[..at], u32::from(character))?;
-            rest = &rest[at + character.len_utf8()..];
-        }
-        out.write_all(rest.as_bytes())
+/// Returns JSON text with all unsafe characters as `\uXXXX`. JSON itself requires that only below U+0020, but many line
+/// readers also end a line at U+0085, U+2028 and U+2029. Valid JSON has the others only within strings, so the value
+/// stays the same.
+pub(crate) fn json(text: &str) -> Cow<'_, str> {
+    let is_escaped = |character| character >= '\x7f' && is_unsafe(character);
+    // A fast path for large records.
+    if text.is_ascii() && !text.contains('\x7f') {
+        return Cow::Borrowed(text);
     }
+    let (mut escaped, mut copied) = (String::with_capacity(text.len()), 0);
+    for (at, character) in text.char_indices().filter(|(_, c)| is_escaped(*c)) {
+        escaped.push_str(&text[copied..at]);
+        escaped.push_str(&format!("\\u{:04x}", u32::from(character)));
+        copied = at + character.len_utf8();
+    }
+    Cow::Owned(escaped + &text[copied..])
 }
 
 #[cfg(test)]

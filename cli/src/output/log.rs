@@ -1,7 +1,7 @@
 //! The log on stderr.
 
 use std::fmt::Display;
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Write};
 use std::sync::OnceLock;
 
 use tracing::Level;
@@ -9,6 +9,7 @@ use tracing_subscriber::filter::{FilterExt, Targets, filter_fn};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, Layer, Registry};
 
+use crate::output::escape;
 use crate::output::progress::AboveProgress;
 
 /// The log levels if `RUST_LOG` is not set.
@@ -42,7 +43,7 @@ pub(crate) fn init(format: Format, spans: Option<SpanLayer>) {
     let levels =
         || EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(DEFAULT_LEVELS));
     let log = tracing_subscriber::fmt::layer()
-        .with_writer(AboveProgress)
+        .with_writer(move || LogWriter(format))
         .log_internal_errors(true);
     let log = match format {
         Format::Text => log.with_ansi(io::stderr().is_terminal()).boxed(),
@@ -61,6 +62,23 @@ pub(crate) fn init(format: Format, spans: Option<SpanLayer>) {
     Registry::default().with(log.and_then(spans)).init();
 }
 
+/// Receives each log line in one write.
+struct LogWriter(Format);
+
+impl Write for LogWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        match (self.0, str::from_utf8(line)) {
+            (Format::Json, Ok(json)) => AboveProgress.write_all(escape::json(json).as_bytes())?,
+            _ => AboveProgress.write_all(line)?,
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        AboveProgress.flush()
+    }
+}
+
 /// Prints a final error in the configured log format, regardless of the log level.
 pub(crate) fn print_error(error: impl Display) {
     match FORMAT.get() {
@@ -71,7 +89,7 @@ pub(crate) fn print_error(error: impl Display) {
                 "message": error.to_string(),
                 "target": "keyway",
             });
-            eprintln!("{line}");
+            eprintln!("{}", escape::json(&line.to_string()));
         }
         _ => eprintln!("keyway: {error}"),
     }

@@ -8,7 +8,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use keyway::Status;
-use tracing_subscriber::fmt::MakeWriter;
 
 /// The refresh interval of the line.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
@@ -86,14 +85,6 @@ fn redraw_codes(line: &str) -> String {
 /// Writes whole lines to stderr, above the progress line.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AboveProgress;
-
-impl MakeWriter<'_> for AboveProgress {
-    type Writer = Self;
-
-    fn make_writer(&self) -> Self {
-        Self
-    }
-}
 
 impl Write for AboveProgress {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {

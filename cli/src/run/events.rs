@@ -4,7 +4,7 @@
 //! dependent events, such as the records of a lane, or a commit and the records that it covers, are in order in the
 //! file. If the process is killed, every externally visible event is in the file.
 
-use std::cell::RefCell;
+use std::borrow::Cow;
 use std::fs::{File, OpenOptions};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
@@ -19,10 +19,14 @@ use serde::Serialize;
 /// because the fault-injection tests include this file on its own.
 type FatalError = Arc<OnceLock<String>>;
 
+/// Escapes a line of JSON. It is passed in for the same reason.
+type Escape = fn(&str) -> Cow<'_, str>;
+
 /// Writes the events of one member.
 pub(super) struct EventLog {
     file: File,
     member: String,
+    escape: Escape,
     fatal_error: FatalError,
 }
 
@@ -60,18 +64,20 @@ struct PartitionLine<'a> {
     partition: i32,
 }
 
-thread_local! {
-    static LINE_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-}
-
 impl EventLog {
     /// Opens the file for appending, and creates it if it does not exist.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         Ok(Self {
             file: OpenOptions::new().create(true).append(true).open(path)?,
             member: member(),
+            escape: |line| Cow::Borrowed(line),
             fatal_error: FatalError::default(),
         })
+    }
+
+    /// Applies `escape` to each line.
+    pub(super) fn escaped_by(self, escape: Escape) -> Self {
+        Self { escape, ..self }
     }
 
     /// Returns the error that is set when a write fails.
@@ -80,13 +86,10 @@ impl EventLog {
     }
 
     fn write(&self, line: &impl Serialize) {
-        let result = LINE_BUFFER.with_borrow_mut(|text| {
-            text.clear();
-            serde_json::to_writer(&mut *text, line)?;
-            text.push(b'\n');
+        let result = serde_json::to_string(line)
+            .map_err(io::Error::from)
             // This is one write(2) unless the disk is full.
-            (&self.file).write_all(text)
-        });
+            .and_then(|line| (&self.file).write_all((self.escape)(&(line + "\n")).as_bytes()));
         if let Err(error) = result {
             let _ = self
                 .fatal_error

@@ -38,8 +38,8 @@ use crate::options::sources::{CommandLine, Resolved};
 use crate::options::traces::Traces;
 use crate::options::{Options, Plan, args};
 use crate::output::error::CliError;
-use crate::output::log;
 use crate::output::progress::Progress;
+use crate::output::{escape, log};
 use crate::properties::GROUP;
 use crate::supervisor::{self, Supervisor, signals};
 
@@ -168,7 +168,8 @@ fn open_output_files(
     args: &args::Args,
 ) -> Result<(Option<EventLog>, Option<Arc<RecordFile>>), CliError> {
     let events = args.events.as_deref().map(|path| {
-        EventLog::open(path).map_err(|error| {
+        let events = EventLog::open(path).map(|events| events.escaped_by(escape::json));
+        events.map_err(|error| {
             CliError::BadInput(format!("{} can't be written: {error}", path.display()))
         })
     });

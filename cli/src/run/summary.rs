@@ -1,6 +1,5 @@
 //! The final JSON summary and the exit code.
 
-use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -9,8 +8,8 @@ use serde::Serialize;
 
 use crate::handlers::HandlerStats;
 use crate::options::guard::hit_dead_letter_limit;
-use crate::output::exit;
 use crate::output::log::print_error;
+use crate::output::{exit, print_json};
 use crate::supervisor::{RunResult, StopCause};
 
 /// The statistics of a run. Scripts rely on the field names.
@@ -86,10 +85,7 @@ pub(super) fn print_and_exit_code(
             Summary::of_status(status, end.elapsed, stats)
         }
     };
-    let printed = serde_json::to_string(&summary)
-        .map_err(io::Error::from)
-        .and_then(|line| writeln!(io::stdout(), "{line}"));
-    if let Err(error) = printed {
+    if let Err(error) = print_json(&summary) {
         print_error(format!("the summary can't be printed: {error}"));
     }
     if let Some(fatal_error) = &end.fatal_error {
