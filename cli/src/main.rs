@@ -1,4 +1,6 @@
 #![doc = include_str!("../README.md")]
+// These macros panic if the stream is closed or full. Use `output`.
+#![warn(clippy::print_stderr, clippy::print_stdout)]
 
 mod blocks;
 mod causes;
@@ -28,7 +30,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::options::sources::CommandLine;
-use crate::output::log;
+use crate::output::{log, stderr};
 
 /// Process a Kafka consumer group's records concurrently while each key stays in order.
 ///
@@ -92,6 +94,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    let _flush = stderr::FlushGuard;
     let cli = Cli::try_parse().unwrap_or_else(|error| usage::without_secrets(error).exit());
     // `keyway run` initializes logging itself, since its configuration sets the log format.
     if !matches!(cli.command, Command::Run(_)) {

@@ -37,6 +37,7 @@ mod released;
 mod requests;
 mod run;
 mod shutdown;
+mod stderr;
 mod top;
 mod topics;
 #[cfg(feature = "otel")]

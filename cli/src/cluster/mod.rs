@@ -18,6 +18,7 @@ use serde::Serialize;
 use crate::login::{Connection, Login};
 use crate::options::sources::ServiceSettings;
 use crate::output::error::CliError;
+use crate::output::log::print_error;
 use crate::output::{NamedError, exit, print_json};
 use crate::parse;
 use crate::properties::{self, BROKERS, GROUP, Properties};
@@ -240,7 +241,7 @@ pub(crate) fn finish_command(result: Result<ExitCode, CommandError>, json: bool)
         Err(CommandError::Rejected { name, error }) => report_error(name, error, json),
         Err(CommandError::Stdout(error)) => {
             if error.kind() != io::ErrorKind::BrokenPipe {
-                eprintln!("keyway: stdout can't be written: {error}");
+                print_error(format!("stdout can't be written: {error}"));
             }
             exit::negative()
         }

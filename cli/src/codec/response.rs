@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 
 use crate::output::escape::write_json;
 use crate::output::exit;
+use crate::output::log::print_error;
 
 /// The error name for a malformed request.
 const BAD_INPUT: &str = "bad_input";
@@ -110,7 +111,7 @@ pub(super) fn write_all<A: Serialize>(
 /// Reports that stdout can't be written.
 pub(super) fn report_write_error(error: &io::Error) -> ExitCode {
     if error.kind() != io::ErrorKind::BrokenPipe {
-        eprintln!("keyway: stdout can't be written: {error}");
+        print_error(format!("stdout can't be written: {error}"));
     }
     exit::negative()
 }

@@ -15,6 +15,7 @@ use super::{
     format_bytes, format_time,
 };
 use crate::cluster::CommandError;
+use crate::output::log::print_error;
 use crate::output::table::{Row, or_unknown, pluralize, table, truncated};
 use crate::output::{escape, exit, print_json, print_text};
 use crate::parse;
@@ -99,8 +100,8 @@ pub(super) fn list(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
         ControlFlow::Continue(())
     })?;
     if mark_replayed(args, &partitions, &mut report.letters).is_err() {
-        eprintln!(
-            "keyway: which dead letters were replayed is unknown, since the progress group can't be read"
+        print_error(
+            "which dead letters were replayed is unknown, since the progress group can't be read",
         );
     }
     // Partitions arrive in the order in which their brokers respond.

@@ -20,6 +20,7 @@ use serde::Serialize;
 
 use crate::cluster::{CommandError, Target, finish_command};
 use crate::output::error::CliError;
+use crate::output::log::print_error;
 use crate::parse;
 
 /// The `group.id` for reading the topic. The group has no members and no commits.
@@ -122,7 +123,7 @@ fn for_each_record(
         Ok(()) => Ok(Vec::new()),
         Err(GroupError::Hidden { ref from, .. }) => {
             if let Err(error) = &read {
-                eprintln!("keyway: some dead letters could not be read: {error}");
+                print_error(format!("some dead letters could not be read: {error}"));
             }
             let hidden = from.iter().map(|(partition, offset)| HiddenOffset {
                 partition: partition.partition,

@@ -9,8 +9,8 @@ use tracing_subscriber::filter::{FilterExt, Targets, filter_fn};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, Layer, Registry};
 
-use crate::output::escape;
 use crate::output::progress::AboveProgress;
+use crate::output::{escape, stderr};
 
 /// The log levels if `RUST_LOG` is not set.
 const DEFAULT_LEVELS: &str = "warn,keyway=info";
@@ -79,19 +79,29 @@ impl Write for LogWriter {
     }
 }
 
-/// Prints a final error in the configured log format, regardless of the log level.
+/// Prints an error or a caveat about the result in the configured log format, regardless of the log level.
 pub(crate) fn print_error(error: impl Display) {
+    stderr::write_result(&line(Level::ERROR, error));
+}
+
+/// Returns the line that reports dropped lines.
+pub(super) fn dropped_lines(count: usize) -> String {
+    let message = format!("dropped {count} log lines, because stderr was full or not read");
+    line(Level::WARN, message)
+}
+
+fn line(level: Level, message: impl Display) -> String {
     match FORMAT.get() {
         Some(Format::Json) => {
             let line = serde_json::json!({
                 "timestamp": format!("{:.6}", jiff::Timestamp::now()),
-                "level": "ERROR",
-                "message": error.to_string(),
+                "level": level.as_str(),
+                "message": message.to_string(),
                 "target": "keyway",
             });
-            eprintln!("{}", escape::json(&line.to_string()));
+            format!("{}\n", escape::json(&line.to_string()))
         }
-        _ => eprintln!("keyway: {error}"),
+        _ => format!("keyway: {message}\n"),
     }
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod log;
 pub(crate) mod option_names;
 pub(crate) mod progress;
 pub(crate) mod rider;
+pub(crate) mod stderr;
 pub(crate) mod table;
 
 use std::fmt;
@@ -43,11 +44,13 @@ pub(crate) fn print_json(value: &impl Serialize) -> io::Result<()> {
     let mut line = Vec::new();
     escape::write_json(&mut line, value)?;
     line.push(b'\n');
+    stderr::catch_up();
     io::stdout().lock().write_all(&line)
 }
 
 /// Prints human-readable text, with control characters escaped.
 pub(crate) fn print_text(text: &str) -> io::Result<()> {
+    stderr::catch_up();
     io::stdout()
         .lock()
         .write_all(escape::lines(text).as_bytes())

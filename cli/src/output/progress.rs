@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use keyway::Status;
 
+use crate::output::stderr::Stderr;
+
 /// The refresh interval of the line.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -58,13 +60,12 @@ impl Progress {
             status.buffered,
             status.retries,
         );
-        // Ignore write errors: the progress line is not essential, and the terminal may be gone.
-        let _ = replace(&mut io::stderr(), &mut shown(), line);
+        let _ = replace(&mut Stderr, &mut shown(), line);
     }
 
     /// Removes the line.
     pub(crate) fn clear(self) {
-        let _ = replace(&mut io::stderr(), &mut shown(), String::new());
+        let _ = replace(&mut Stderr, &mut shown(), String::new());
     }
 }
 
@@ -88,12 +89,12 @@ pub(crate) struct AboveProgress;
 
 impl Write for AboveProgress {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
-        write_above(&mut io::stderr(), &shown(), lines)?;
+        write_above(&mut Stderr, &shown(), lines)?;
         Ok(lines.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        Stderr.flush()
     }
 }
 

@@ -140,6 +140,7 @@ fn run(command_line: CommandLine, json: bool) -> Result<ExitCode, CliError> {
             true => children.kill(),
             false => children.end(),
         }
+        children.finish_stderr();
         end.fatal_error = end.fatal_error.or_else(contradiction);
     }
     for line in record_file
@@ -156,6 +157,7 @@ fn run(command_line: CommandLine, json: bool) -> Result<ExitCode, CliError> {
         &end,
         &engine.status(),
         &plan.stats,
+        &signals,
     ))
 }
 

@@ -1,7 +1,9 @@
 //! The final JSON summary and the exit code.
 
 use std::process::ExitCode;
-use std::time::Duration;
+use std::sync::mpsc::{Receiver, channel};
+use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use keyway::{Report, Status};
 use serde::Serialize;
@@ -9,11 +11,15 @@ use serde::Serialize;
 use crate::handlers::HandlerStats;
 use crate::options::guard::hit_dead_letter_limit;
 use crate::output::log::print_error;
-use crate::output::{exit, print_json};
+use crate::output::{exit, print_json, stderr};
+use crate::supervisor::signals::Signal;
 use crate::supervisor::{RunResult, StopCause};
 
+/// How long stdout may block before the deadline and signals are checked, and between these checks.
+const STDOUT_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The statistics of a run. Scripts rely on the field names.
-#[derive(Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize)]
 struct Summary {
     records: u64,
     seconds: f64,
@@ -77,6 +83,7 @@ pub(super) fn print_and_exit_code(
     end: &RunResult,
     status: &Status,
     stats: &HandlerStats,
+    signals: &Receiver<Signal>,
 ) -> ExitCode {
     let summary = match &end.result {
         Ok(report) => Summary::of_report(report, status, stats),
@@ -85,7 +92,7 @@ pub(super) fn print_and_exit_code(
             Summary::of_status(status, end.elapsed, stats)
         }
     };
-    if let Err(error) = print_json(&summary) {
+    if let Err(error) = print(summary, end.deadline, signals) {
         print_error(format!("the summary can't be printed: {error}"));
     }
     if let Some(fatal_error) = &end.fatal_error {
@@ -102,6 +109,30 @@ pub(super) fn print_and_exit_code(
     match &end.result {
         Ok(report) if is_success(end.cause, report) => exit::SUCCESS,
         _ => exit::negative(),
+    }
+}
+
+/// Prints the summary. If stdout is not read, this waits until the exit deadline or a signal.
+fn print(
+    summary: Summary,
+    deadline: Option<Instant>,
+    signals: &Receiver<Signal>,
+) -> io::Result<()> {
+    stderr::catch_up();
+    let (sender, printed) = channel();
+    let printer = thread::Builder::new().spawn(move || sender.send(print_json(&summary)));
+    if printer.is_err() {
+        return print_json(&summary);
+    }
+    loop {
+        if let Ok(result) = printed.recv_timeout(STDOUT_POLL_INTERVAL) {
+            return result;
+        }
+        // Give up if the next check would come too late.
+        let is_late = deadline.is_some_and(|end| Instant::now() + STDOUT_POLL_INTERVAL >= end);
+        if is_late || signals.try_recv().is_ok() {
+            return Err(io::Error::other("stdout is not read"));
+        }
     }
 }
 

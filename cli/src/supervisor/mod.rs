@@ -5,18 +5,18 @@ mod idle;
 pub(crate) mod signals;
 mod unavailable;
 
-use std::process;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use keyway::{Builder, Engine, Keyway, Report, StartError, Status};
 
 use self::idle::UntilIdle;
-use self::signals::{FORCED_EXIT_CODE, ShutdownOptions, Signal};
+use self::signals::{ShutdownOptions, Signal, force_exit};
 use self::unavailable::{Availability, AvailabilityMonitor};
 use crate::output::error::{CliError, FatalError};
 use crate::output::option_names::with_option_names;
 use crate::output::progress::Progress;
+use crate::output::stderr;
 
 /// The drain timeout after the run has become idle. Little work remains by then.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -124,7 +124,9 @@ impl Supervisor<'_> {
             if let Some(signal) = self.poll_signal().filter(counts) {
                 signals += 1;
                 cause = cause.or(Some(StopCause::Signal));
-                exit_deadline = Some(self.handle_signal(signal, signals));
+                let deadline = self.handle_signal(signal, signals);
+                stderr::set_exit_deadline(deadline);
+                exit_deadline = Some(deadline);
             }
             let ended = self.engine.ended();
             let is_past_deadline =
@@ -203,7 +205,7 @@ impl Supervisor<'_> {
             }
             _ => {
                 (self.before_exit)();
-                process::exit(FORCED_EXIT_CODE)
+                force_exit()
             }
         };
         Instant::now() + timeout.max(MIN_SHUTDOWN_TIME)

@@ -10,13 +10,15 @@
 //! Each needs a handler, since PID 1 of a container ignores signals that have none.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::{Duration, Instant};
 use std::{process, thread};
 
-use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGXFSZ};
 use signal_hook::iterator::Signals;
 
+use crate::output::stderr;
 use crate::parse;
 
 /// Identical signals within this time count as one. timeout(1) sends one to the command and another to its process
@@ -30,7 +32,7 @@ const MAX_PENDING_SIGNALS: usize = 2;
 const MAX_POLL_DELAY: Duration = Duration::from_millis(200);
 
 /// The exit code after a forced exit.
-pub(crate) const FORCED_EXIT_CODE: i32 = 1;
+const FORCED_EXIT_CODE: i32 = 1;
 
 /// The default of `--grace`. It is longer than most handler calls, and 5 s shorter than Kubernetes' termination grace
 /// period.
@@ -80,6 +82,10 @@ pub(crate) fn listen() -> io::Result<Receiver<Signal>> {
 /// Installs the signal handlers, for SIGHUP only if `hangup` is set. Also returns a sender, for HTTP requests that act
 /// as signals.
 pub(crate) fn listen_to(hangup: bool) -> io::Result<(SyncSender<Signal>, Receiver<Signal>)> {
+    // From here on a signal no longer kills the process, so a stalled stderr must not keep it from reacting.
+    stderr::detach()?;
+    // A write beyond `ulimit -f` then fails as on a full disk, instead of killing the process.
+    signal_hook::flag::register(SIGXFSZ, Arc::default())?;
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGQUIT])?;
     if hangup && !is_hangup_ignored() {
         signals.add_signal(SIGHUP)?;
@@ -116,8 +122,15 @@ fn forward(sender: &SyncSender<Signal>, action: Signal) -> bool {
     match result {
         Ok(()) => true,
         Err(TrySendError::Disconnected(_)) => false,
-        Err(TrySendError::Full(_)) => process::exit(FORCED_EXIT_CODE),
+        Err(TrySendError::Full(_)) => force_exit(),
     }
+}
+
+/// Ends the process, with only a moment for the last log lines.
+pub(super) fn force_exit() -> ! {
+    stderr::set_exit_deadline(Instant::now());
+    stderr::flush();
+    process::exit(FORCED_EXIT_CODE)
 }
 
 /// Debounces signals by remembering the latest one and its time.

@@ -16,13 +16,26 @@ use tempfile::{NamedTempFile, TempDir};
 use tokio::net::TcpSocket;
 
 /// The timeout for any awaited condition.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns a `keyway` command with these space-separated arguments.
 pub(crate) fn keyway(arguments: &str) -> Command {
-    hangup::reset_for_children();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_keyway"));
+    let mut command = isolated(env!("CARGO_BIN_EXE_keyway"));
     command.args(arguments.split_whitespace());
+    command
+}
+
+/// Returns a `keyway` command without arguments, which runs under a `ulimit` such as `-n 128`.
+pub(crate) fn keyway_with_ulimit(limit: &str) -> Command {
+    let mut command = isolated("sh");
+    let script = format!("ulimit {limit} && exec \"$0\" \"$@\"");
+    command.args(["-c", &script, env!("CARGO_BIN_EXE_keyway")]);
+    command
+}
+
+fn isolated(program: &str) -> Command {
+    hangup::reset_for_children();
+    let mut command = Command::new(program);
     // The command would otherwise pick up the test suite's variables, such as KEYWAY_BROKERS, and export spans to the
     // developer's own collector.
     for (name, _) in std::env::vars_os() {

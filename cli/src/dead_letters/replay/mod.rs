@@ -37,6 +37,7 @@ use super::{TopicArgs, for_each_record};
 
 use crate::cluster::{CommandError, polling};
 use crate::output::error::CliError;
+use crate::output::log::print_error;
 use crate::output::progress::Progress;
 use crate::output::{escape, exit, print_json, print_text};
 use crate::parse;
@@ -131,7 +132,7 @@ pub(super) fn replay(args: &Args, json: bool) -> Result<ExitCode, CommandError> 
     report.warnings = preflight::check_targets(args, &group, &report)?;
     drop(group);
     for warning in &report.warnings {
-        eprintln!("keyway: {}", escape::line(warning));
+        print_error(escape::line(warning));
     }
     let is_finished = match args.yes {
         _ if args.filter.is_set() => send_filtered(args, &plan, &mut report)?,
@@ -341,16 +342,16 @@ fn send_pass(
     report.replayed += replayed.load(Ordering::Relaxed);
     let engine_report = end.result.map_err(CliError::Failed)?;
     if end.cause == StopCause::Idle {
-        eprintln!(
-            "keyway: no record has arrived for {STALL_TIMEOUT:?}, and the end of the topic was not reached: repeat the \
+        print_error(format!(
+            "no record has arrived for {STALL_TIMEOUT:?}, and the end of the topic was not reached: repeat the \
              replay when the cluster responds"
-        );
+        ));
     }
     let was_assigned = !engine.status().partitions.is_empty();
     if end.cause == StopCause::Done && !was_assigned {
-        eprintln!(
-            "keyway: other members of group {group} own the topic's partitions: make sure that no other replay runs, and repeat this one. A replay that was killed counts as a member until its session ends"
-        );
+        print_error(format!(
+            "other members of group {group} own the topic's partitions: make sure that no other replay runs, and repeat this one. A replay that was killed counts as a member until its session ends"
+        ));
     }
     Ok(end.cause == StopCause::Done && was_assigned && engine_report.all_committed)
 }

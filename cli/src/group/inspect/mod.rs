@@ -17,6 +17,7 @@ use crate::cluster::members::{LeftTopics, set_owners};
 use crate::cluster::polling;
 use crate::cluster::position::{PartitionPosition, fetch_positions_checked, totals};
 use crate::output::exit;
+use crate::output::log::print_error;
 use crate::output::table::{Row, or_unknown, pluralize, table};
 
 /// Moves the cursor home and clears the screen.
@@ -153,10 +154,10 @@ fn query_and_print(group: &Group, args: &Args, json: bool) -> Result<ExitCode, C
         } else {
             " in these topics"
         };
-        eprintln!(
-            "keyway: group {} has committed nothing{suffix}",
+        print_error(format!(
+            "group {} has committed nothing{suffix}",
             report.group
-        );
+        ));
     }
     Ok(exit::of(
         found && positions.iter().all(|position| position.error().is_none()),

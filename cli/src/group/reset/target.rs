@@ -5,6 +5,7 @@ use keyway::group::{Group, GroupError};
 
 use crate::cluster::CommandError;
 use crate::cluster::position::{PartitionPosition, fetch_positions_checked};
+use crate::output::log::print_error;
 use crate::parse;
 
 // Not a doc comment: clap would use it as the command's help.
@@ -56,10 +57,10 @@ impl ResetTarget {
             let log = position.log.clone()?;
             let offset = target.unwrap_or(log.end).min(log.end).max(log.start);
             if let Some(requested) = self.to_offset.filter(|_| target != Some(offset)) {
-                eprintln!(
-                    "keyway: {} has no offset {requested}: the nearest is {offset}",
+                print_error(format!(
+                    "{} has no offset {requested}: the nearest is {offset}",
                     position.tp
-                );
+                ));
             }
             Ok(Some(offset))
         };

@@ -16,12 +16,10 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufR
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use super::audit::Audits;
+use crate::output::stderr::PIPE_BYTES;
 
 /// Max size of a response including its newline: enough for outputs of librdkafka's max message size, as text.
 const MAX_RESPONSE_BYTES: u64 = 4 * 1024 * 1024;
-
-/// The size of a pipe's buffer on Linux.
-const PIPE_BYTES: usize = 64 * 1024;
 
 /// A child process that responds to requests. Its pipes are close-on-exec, so that no sibling keeps them open.
 #[derive(Debug)]
@@ -91,19 +89,19 @@ impl fmt::Display for Exit {
 }
 
 impl ChildProcess {
-    pub(super) fn start(command: &str) -> Result<Self, String> {
+    pub(super) fn start(command: &str, stderr: Stdio) -> io::Result<Self> {
         // The child gets a process group of its own. Otherwise ^C in a terminal would reach it before the engine has
         // drained.
         let mut child = Command::new("sh")
             .args(["-c", command])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
+            .stderr(stderr)
             .process_group(0)
             .kill_on_drop(true)
-            .spawn()
-            .map_err(|error| format!("the child can't be started: {error}"))?;
+            .spawn()?;
         let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
-            return Err("the child has no pipes".to_owned());
+            return Err(io::Error::other("it has no pipes"));
         };
         Ok(Self {
             stdin: Some(stdin),

@@ -18,6 +18,8 @@ mod child;
 mod line;
 
 use std::collections::VecDeque;
+use std::io::{self, IsTerminal};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
@@ -30,6 +32,7 @@ use super::batch::Batch;
 use super::request::Requests;
 use super::{External, OnSuccess, Settings, json};
 use crate::output::error::FatalError;
+use crate::output::stderr::Relay;
 use audit::OutcomeClass;
 use child::{ChildError, ChildProcess, Exit, NoResponse, ProcessGroup};
 use line::RequestId;
@@ -76,6 +79,23 @@ struct LiveChildren {
     groups: Vec<Weak<ProcessGroup>>,
     /// True after shutdown: no more children are spawned.
     closed: bool,
+    /// Started with the first child.
+    stderr: Option<Relay>,
+}
+
+impl LiveChildren {
+    fn start(&mut self, command: &str) -> io::Result<ChildProcess> {
+        let stderr = match &mut self.stderr {
+            Some(relay) => relay.stdio()?,
+            // Children keep a terminal, for their colours and prompts.
+            None if io::stderr().is_terminal() => Stdio::inherit(),
+            relay @ None => relay.insert(Relay::start()?).stdio()?,
+        };
+        let process = ChildProcess::start(command, stderr)?;
+        self.groups.retain(|group| group.strong_count() > 0);
+        self.groups.push(Arc::downgrade(&process.group));
+        Ok(process)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -263,10 +283,8 @@ impl ChildPool {
         if live.closed {
             return Err("shutting down".to_owned());
         }
-        let process = ChildProcess::start(&self.command)?;
-        live.groups.retain(|group| group.strong_count() > 0);
-        live.groups.push(Arc::downgrade(&process.group));
-        Ok(process)
+        live.start(&self.command)
+            .map_err(|error| format!("the child can't be started: {error}"))
     }
 
     /// Shuts the children down: closes their stdin, and kills those that don't exit in time.
@@ -286,6 +304,12 @@ impl ChildPool {
     /// Kills the children.
     pub(crate) fn kill(&self) {
         kill(&self.close());
+    }
+
+    /// Waits for the last log lines of the children, after they have ended.
+    pub(crate) fn finish_stderr(&self) {
+        let relay = lock(&self.live).stderr.take();
+        relay.into_iter().for_each(Relay::finish);
     }
 
     /// Prevents new children, and returns those that exist.
