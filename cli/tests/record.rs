@@ -2,12 +2,12 @@
 
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::common::{Run, count_events, keyway};
+use crate::common::{Event, Run, count_events, keyway, keyway_with_ulimit};
 
 fn record_file_path() -> (TempDir, PathBuf) {
     let folder = tempfile::tempdir().unwrap();
@@ -154,29 +154,58 @@ fn file_is_locked_to_one_writer() {
     assert_eq!(complete_blocks(&path).len(), 10);
 }
 
-/// `ulimit` caps the record file at 16 KiB (32 KiB with some shells). After the write error, the partial block must be
-/// truncated.
-#[test]
-fn write_error_stops_run_and_truncates_file() {
-    let (_folder, path) = record_file_path();
-    let limited = "trap '' XFSZ; ulimit -f 32; exec \"$0\" \"$@\"";
-    let child = Command::new("sh")
-        .args(["-c", limited, env!("CARGO_BIN_EXE_keyway"), "run"])
-        .args(["--brokers", "mock", "--generate", "1000,100,1000"])
-        .args(["--handler", "sleep:5ms", "--record"])
-        .arg(&path)
+/// Runs until the file of `option` is full, at 16 KiB (32 KiB with some shells). Returns the number of completed records,
+/// and stderr.
+fn run_until_full(option: &str, path: &Path, handler: &str) -> (usize, String) {
+    let output = keyway_with_ulimit("-f 32")
+        .args("run --brokers mock --generate 1000,100,1000 --records 1000".split(' '))
+        .args([option, path.to_str().unwrap()])
+        .args(handler.split(' '))
         .stdin(Stdio::null())
         .output()
         .unwrap();
-    let stderr = String::from_utf8(child.stderr).unwrap();
-    assert_eq!(child.status.code(), Some(1), "{stderr}");
-    let length = fs::metadata(&path).unwrap().len();
-    assert!(
-        stderr.contains(&format!("the file is complete up to byte {length}\n")),
-        "{stderr}"
-    );
-    let recorded = complete_blocks(&path).len();
-    assert!(recorded > 0);
-    let expected = format!("contains {recorded} of the records that ran");
-    assert!(stderr.contains(&expected), "{stderr}");
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{handler}: {stderr}");
+    let summary: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(summary["failed"], 0, "{handler}");
+    (summary["records"].as_u64().unwrap() as usize, stderr)
+}
+
+#[test]
+fn unwritten_record_stays_incomplete() {
+    for handler in [
+        "--handler noop",
+        "--handler noop --batch 7",
+        "--handler spin:1us",
+        "--handler spin:1us --batch 7",
+        "--handler sleep:1ms",
+        "--handler sleep:1ms --batch 7",
+        "--handler exec:cat",
+        "--handler exec:cat --batch 7",
+    ] {
+        let (_folder, path) = record_file_path();
+        let (completed, stderr) = run_until_full("--record", &path, handler);
+        let length = fs::metadata(&path).unwrap().len();
+        assert!(
+            stderr.contains(&format!("the file is complete up to byte {length}\n")),
+            "{stderr}"
+        );
+        let recorded = complete_blocks(&path).len();
+        assert!(recorded > 0);
+        assert!(completed <= recorded, "{handler}: {completed} > {recorded}");
+    }
+}
+
+#[test]
+fn no_call_without_its_start_event() {
+    let (_folder, path) = record_file_path();
+    let (completed, stderr) = run_until_full("--events", &path, "--handler noop");
+    assert!(stderr.contains("the event log is incomplete"), "{stderr}");
+    let text = fs::read_to_string(&path).unwrap();
+    assert!(text.ends_with('\n'), "the last line is torn");
+    let events = text
+        .lines()
+        .map(|line| Event(serde_json::from_str(line).unwrap()));
+    let started = count_events(&Vec::from_iter(events), "start");
+    assert!(completed <= started, "{completed} > {started}");
 }

@@ -64,7 +64,7 @@ impl Checks {
 
 pub(super) fn execute(args: &CheckArgs, json: bool) -> Result<ExitCode, CommandError> {
     let resolved = Resolved::of(&args.command_line)?;
-    let plan = Plan::of(&resolved.options)?;
+    let plan = Plan::of(&resolved.options, Vec::new())?;
     check_clients(&supervisor::build(plan.builder)?).map_err(supervisor::start_error)?;
     let mut checks = Checks {
         ok: true,

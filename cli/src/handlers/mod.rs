@@ -16,7 +16,7 @@ use hyper::Uri;
 use keyway::{BatchOutcome, Outcome, Output, Record, Route};
 use keyway_registry::Registry;
 
-use crate::output::error::CliError;
+use crate::output::error::{CliError, FatalError};
 use crate::parse;
 pub(crate) use exec::ChildPool;
 use http::HttpHandler;
@@ -35,6 +35,8 @@ pub(crate) struct Settings<'a> {
     pub(crate) tls: &'a TlsOptions,
     pub(crate) requests: &'a RequestOptions,
     pub(crate) registry: Option<Registry>,
+    /// The errors of the files that a record is written to before its call.
+    pub(crate) write_errors: Vec<FatalError>,
 }
 
 /// The value of `--handler`.
@@ -175,6 +177,26 @@ impl Drop for InFlightGuard<'_> {
     }
 }
 
+/// The step before each call of a handler.
+struct Admission {
+    stats: Arc<HandlerStats>,
+    write_errors: Vec<FatalError>,
+}
+
+impl Admission {
+    /// Counts the records as in flight. Returns `None` after a failed write to `--record` or `--events`: the observer
+    /// makes these writes just before the call, and can't prevent it.
+    fn enter(&self, records: usize) -> Option<InFlightGuard<'_>> {
+        let is_written = self.write_errors.iter().all(|error| error.get().is_none());
+        is_written.then(|| self.stats.enter(records as u64))
+    }
+}
+
+/// Returns the outcome of a call that is not admitted. Its records stay incomplete while the supervisor stops the run.
+fn not_admitted<T: From<Outcome>>() -> T {
+    Outcome::Unavailable("the file of --record or --events can't be written".into()).into()
+}
+
 /// Builds the outcome of a successfully handled record.
 #[derive(Clone, Debug)]
 struct OnSuccess {
@@ -200,8 +222,8 @@ impl OnSuccess {
         }
     }
 
-    fn of_all(&self, records: &[Record]) -> Vec<Outcome> {
-        records.iter().map(|record| self.of(record)).collect()
+    fn of_all(&self, records: &[Record]) -> BatchOutcome {
+        BatchOutcome::Each(records.iter().map(|record| self.of(record)).collect())
     }
 }
 
@@ -210,7 +232,10 @@ pub(crate) fn route(
     settings: &Settings<'_>,
     stats: &Arc<HandlerStats>,
 ) -> Result<(Route, Option<Arc<ChildPool>>), CliError> {
-    let stats = Arc::clone(stats);
+    let admission = Arc::new(Admission {
+        stats: Arc::clone(stats),
+        write_errors: settings.write_errors.clone(),
+    });
     let on_success = OnSuccess::new(settings);
     let mut children = None;
     let url = match settings.handler {
@@ -219,28 +244,28 @@ pub(crate) fn route(
     };
     settings.tls.check(url).map_err(CliError::BadInput)?;
     let route = match settings.handler {
-        HandlerKind::Noop => {
-            blocking_route(settings.batch, stats, move |record| on_success.of(record))
-        }
+        HandlerKind::Noop => blocking_route(settings.batch, admission, move |record| {
+            on_success.of(record)
+        }),
         HandlerKind::Fail(probability) => {
             let bernoulli = Bernoulli::new(*probability);
-            blocking_route(settings.batch, stats, move |record| {
+            blocking_route(settings.batch, admission, move |record| {
                 match bernoulli.sample() {
                     true => Outcome::Failed("simulated by --handler fail:P".into()),
                     false => on_success.of(record),
                 }
             })
         }
-        HandlerKind::Spin(time) => spin_route(settings.batch, stats, *time, on_success),
-        HandlerKind::Sleep(time) => sleep_route(settings.batch, stats, *time, on_success),
+        HandlerKind::Spin(time) => spin_route(settings.batch, admission, *time, on_success),
+        HandlerKind::Sleep(time) => sleep_route(settings.batch, admission, *time, on_success),
         HandlerKind::Exec(command) => {
             let handler = Arc::new(ChildPool::new(command, settings));
             children = Some(Arc::clone(&handler));
-            external_route(settings.batch, stats, handler)
+            external_route(settings.batch, admission, handler)
         }
         HandlerKind::Http(url) => {
             let handler = HttpHandler::new(url.clone(), settings).map_err(CliError::BadInput)?;
-            external_route(settings.batch, stats, Arc::new(handler))
+            external_route(settings.batch, admission, Arc::new(handler))
         }
     };
     let calls = settings.handler.effective_concurrency(settings.concurrency);
@@ -257,20 +282,25 @@ trait External: Send + Sync + 'static {
 
 fn external_route(
     batch: Option<usize>,
-    stats: Arc<HandlerStats>,
+    admission: Arc<Admission>,
     handler: Arc<impl External>,
 ) -> Route {
     match batch {
-        None => {
-            Route::async_handler_with((stats, handler), |(stats, handler), record| async move {
-                let _guard = stats.enter(1);
+        None => Route::async_handler_with(
+            (admission, handler),
+            |(admission, handler), record| async move {
+                let Some(_guard) = admission.enter(1) else {
+                    return not_admitted();
+                };
                 handler.handle(&record).await
-            })
-        }
+            },
+        ),
         Some(max) => Route::async_batch_handler_with(
-            (stats, handler),
-            |(stats, handler), records| async move {
-                let _guard = stats.enter(records.len() as u64);
+            (admission, handler),
+            |(admission, handler), records| async move {
+                let Some(_guard) = admission.enter(records.len()) else {
+                    return not_admitted();
+                };
                 handler.handle_batch(&records).await
             },
         )
@@ -285,17 +315,21 @@ fn core_count() -> u32 {
 /// Returns a route whose handler computes each outcome immediately.
 fn blocking_route(
     batch: Option<usize>,
-    stats: Arc<HandlerStats>,
+    admission: Arc<Admission>,
     decide: impl Fn(&Record) -> Outcome + Send + Sync + 'static,
 ) -> Route {
     match batch {
         None => Route::handler(move |record: &Record| {
-            let _guard = stats.enter(1);
+            let Some(_guard) = admission.enter(1) else {
+                return not_admitted();
+            };
             decide(record)
         }),
         Some(max) => Route::batch_handler(move |records: Vec<Record>| {
-            let _guard = stats.enter(records.len() as u64);
-            records.iter().map(&decide).collect::<Vec<Outcome>>()
+            let Some(_guard) = admission.enter(records.len()) else {
+                return not_admitted();
+            };
+            BatchOutcome::Each(records.iter().map(&decide).collect())
         })
         .batch_max(max),
     }
@@ -304,18 +338,22 @@ fn blocking_route(
 /// Returns a handler that keeps a core busy for `time` in each call.
 fn spin_route(
     batch: Option<usize>,
-    stats: Arc<HandlerStats>,
+    admission: Arc<Admission>,
     time: Duration,
     on_success: OnSuccess,
 ) -> Route {
     match batch {
         None => Route::cpu_handler(move |record: &Record| {
-            let _guard = stats.enter(1);
+            let Some(_guard) = admission.enter(1) else {
+                return not_admitted();
+            };
             spin(time);
             on_success.of(record)
         }),
         Some(max) => Route::cpu_batch_handler(move |records: Vec<Record>| {
-            let _guard = stats.enter(records.len() as u64);
+            let Some(_guard) = admission.enter(records.len()) else {
+                return not_admitted();
+            };
             spin(time);
             on_success.of_all(&records)
         })
@@ -333,23 +371,27 @@ fn spin(time: Duration) {
 /// Returns a handler that waits for `time` in each call, without a thread.
 fn sleep_route(
     batch: Option<usize>,
-    stats: Arc<HandlerStats>,
+    admission: Arc<Admission>,
     time: Duration,
     on_success: OnSuccess,
 ) -> Route {
     match batch {
         None => Route::async_handler(move |record: Record| {
-            let (stats, on_success) = (Arc::clone(&stats), on_success.clone());
+            let (admission, on_success) = (Arc::clone(&admission), on_success.clone());
             async move {
-                let _guard = stats.enter(1);
+                let Some(_guard) = admission.enter(1) else {
+                    return not_admitted();
+                };
                 tokio::time::sleep(time).await;
                 on_success.of(&record)
             }
         }),
         Some(max) => Route::async_batch_handler(move |records: Vec<Record>| {
-            let (stats, on_success) = (Arc::clone(&stats), on_success.clone());
+            let (admission, on_success) = (Arc::clone(&admission), on_success.clone());
             async move {
-                let _guard = stats.enter(records.len() as u64);
+                let Some(_guard) = admission.enter(records.len()) else {
+                    return not_admitted();
+                };
                 tokio::time::sleep(time).await;
                 on_success.of_all(&records)
             }

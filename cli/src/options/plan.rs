@@ -11,7 +11,7 @@ use super::{Options, client};
 use crate::handlers::{self, ChildPool, HandlerStats};
 use crate::http::Token;
 use crate::login::Connection;
-use crate::output::error::CliError;
+use crate::output::error::{CliError, FatalError};
 use crate::parse::Retries;
 
 /// Everything needed to start a run. Building it writes no file, spawns no child and contacts no cluster.
@@ -27,7 +27,8 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn of(options: &Options) -> Result<Self, CliError> {
+    /// No handler is called once one of `write_errors` is set.
+    pub(crate) fn of(options: &Options, write_errors: Vec<FatalError>) -> Result<Self, CliError> {
         let args = &options.args;
         let token = options.serve.token()?;
         let mock = MockCluster::start(args)?;
@@ -48,6 +49,7 @@ impl Plan {
             tls: &args.tls,
             requests: &args.requests,
             registry: args.registry.open(&connection.client)?,
+            write_errors,
         };
         let (route, children) = handlers::route(&handler, &stats)?;
         let builder = builder(options, &connection, route)?.topics(&topics);

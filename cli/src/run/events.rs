@@ -7,9 +7,9 @@
 use std::borrow::Cow;
 use std::fs::{File, OpenOptions};
 use std::hash::{BuildHasher, RandomState};
-use std::io::{self, Write};
+use std::io::{self, Seek, Write};
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use keyway::{Observer, Record, TopicPartition};
@@ -24,7 +24,7 @@ type Escape = fn(&str) -> Cow<'_, str>;
 
 /// Writes the events of one member.
 pub(super) struct EventLog {
-    file: File,
+    file: Mutex<File>,
     member: String,
     escape: Escape,
     fatal_error: FatalError,
@@ -68,7 +68,7 @@ impl EventLog {
     /// Opens the file for appending, and creates it if it does not exist.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         Ok(Self {
-            file: OpenOptions::new().create(true).append(true).open(path)?,
+            file: Mutex::new(OpenOptions::new().create(true).append(true).open(path)?),
             member: member(),
             escape: |line| Cow::Borrowed(line),
             fatal_error: FatalError::default(),
@@ -88,13 +88,32 @@ impl EventLog {
     fn write(&self, line: &impl Serialize) {
         let result = serde_json::to_string(line)
             .map_err(io::Error::from)
-            // This is one write(2) unless the disk is full.
-            .and_then(|line| (&self.file).write_all((self.escape)(&(line + "\n")).as_bytes()));
+            .and_then(|line| self.append((self.escape)(&(line + "\n")).as_bytes()));
         if let Err(error) = result {
             let _ = self
                 .fatal_error
                 .set(format!("the event log is incomplete: {error}"));
         }
+    }
+
+    /// Appends a line, with one write(2) unless the disk is full. A partial line is removed, since it would also corrupt
+    /// the next one.
+    fn append(&self, line: &[u8]) -> io::Result<()> {
+        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = 0;
+        let error = loop {
+            match file.write(&line[written..]) {
+                Ok(0) => break io::ErrorKind::WriteZero.into(),
+                Ok(bytes) if written + bytes == line.len() => return Ok(()),
+                Ok(bytes) => written += bytes,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => break error,
+            }
+        };
+        if written > 0 {
+            let _ = remove_last(&mut file, written as u64);
+        }
+        Err(error)
     }
 
     fn record(&self, event: &'static str, record: &Record, reason: Option<&str>) {
@@ -189,6 +208,15 @@ impl Observer for EventLog {
             offset,
             metadata,
         });
+    }
+}
+
+/// Removes the last bytes written, unless another member shares the file and has appended to it since.
+fn remove_last(file: &mut File, bytes: u64) -> io::Result<()> {
+    let end = file.stream_position()?;
+    match file.metadata()?.len() == end {
+        true => file.set_len(end.saturating_sub(bytes)),
+        false => Ok(()),
     }
 }
 

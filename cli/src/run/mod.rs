@@ -59,11 +59,16 @@ fn run(command_line: CommandLine, json: bool) -> Result<ExitCode, CliError> {
 
     let (events, record_file) = open_output_files(args)?;
     let dead_letter_counter = options.guard.dead_letter_counter(args).map(Arc::new);
-    let plan = Plan::of(options)?;
-    let fatal_errors = [
-        plan.children.as_deref().map(ChildPool::fatal_error),
+    let write_errors = [
         events.as_ref().map(EventLog::fatal_error),
         record_file.as_deref().map(RecordFile::fatal_error),
+    ];
+    let plan = Plan::of(options, write_errors.iter().flatten().cloned().collect())?;
+    let [events_error, record_file_error] = write_errors;
+    let fatal_errors = [
+        plan.children.as_deref().map(ChildPool::fatal_error),
+        events_error,
+        record_file_error,
         dead_letter_counter
             .as_ref()
             .map(|dead_letter_counter| dead_letter_counter.fatal_error()),
@@ -143,11 +148,8 @@ fn run(command_line: CommandLine, json: bool) -> Result<ExitCode, CliError> {
         children.finish_stderr();
         end.fatal_error = end.fatal_error.or_else(contradiction);
     }
-    for line in record_file
-        .iter()
-        .flat_map(|record_file| record_file.report())
-    {
-        log::print_error(line);
+    if let Some(warning) = record_file.as_deref().and_then(RecordFile::report) {
+        log::print_error(warning);
     }
     if let Some(server) = server {
         server.finish();

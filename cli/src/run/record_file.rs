@@ -6,7 +6,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use keyway::Record;
 use keyway_records::{Header, ReadError, Record as Block, RecordReader, append_record};
@@ -61,11 +61,8 @@ struct State {
     block: Vec<u8>,
     /// The length of the file.
     bytes: u64,
-    recorded: u64,
     /// The number of recorded records whose headers did not all fit into a block.
     without_headers: u64,
-    /// The number of records that ran and are not in the file.
-    unwritten_records: u64,
 }
 
 impl RecordFile {
@@ -95,9 +92,7 @@ impl RecordFile {
                 file,
                 block: Vec::new(),
                 bytes,
-                recorded: 0,
                 without_headers: 0,
-                unwritten_records: 0,
             }),
             fatal_error: FatalError::default(),
         })
@@ -113,43 +108,37 @@ impl RecordFile {
         if record.attempt() > 1 {
             return;
         }
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        // After a failed write, only count the records: appending more would leave a gap in the file.
-        if state.unwritten_records > 0 {
-            state.unwritten_records += 1;
-        } else if let Err(error) = state.append(record) {
-            state.unwritten_records = 1;
+        let mut state = self.state();
+        // Appending after a failed write would leave a gap in the file.
+        if self.fatal_error.get().is_some() {
+            return;
+        }
+        if let Err(error) = state.append(record) {
             let suffix = match state.file.set_len(state.bytes) {
                 Ok(()) => String::new(),
                 Err(error) => format!("; the rest could not be truncated ({error})"),
             };
             let _ = self.fatal_error.set(format!(
-                "{} can't be written: {error}; the file is complete up to byte {}{suffix}",
+                "{} can't be written: {error}; the remaining records stay incomplete, and the file is complete up to byte {}{suffix}",
                 self.path.display(),
                 state.bytes
             ));
         }
     }
 
-    /// Returns the warnings to print at exit.
-    pub(super) fn report(&self) -> Vec<String> {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let path = self.path.display();
-        let mut lines = Vec::new();
-        if state.unwritten_records > 0 {
-            let (recorded, unwritten_records) = (state.recorded, state.unwritten_records);
-            lines.push(format!(
-                "{path} contains {recorded} of the records that ran, and is missing {unwritten_records}"
-            ));
-        }
-        if state.without_headers > 0 {
-            let count = state.without_headers;
-            lines.push(format!(
+    /// Returns the warning to print at exit.
+    pub(super) fn report(&self) -> Option<String> {
+        let (path, count) = (self.path.display(), self.state().without_headers);
+        (count > 0).then(|| {
+            format!(
                 "{path}: {count} records lack some of their headers, because a record block can't store them: their names \
                  are not UTF-8, there are too many, or they break Kafka's protocol"
-            ));
-        }
-        lines
+            )
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -174,7 +163,6 @@ impl State {
         }
         self.file.write_all(&self.block)?;
         self.bytes += self.block.len() as u64;
-        self.recorded += 1;
         self.without_headers += u64::from(!has_all_headers);
         Ok(())
     }
@@ -234,9 +222,9 @@ mod tests {
         assert_eq!(headers, [("a", Some(b"1".as_slice())), ("a", None)]);
         assert_eq!((record.key, record.value), (None, Some(b"v".as_slice())));
         assert_eq!(blocks.read().unwrap(), None);
-        let report = record_file.report();
+        let report = record_file.report().unwrap();
         assert!(
-            report[0].contains("1 records lack some of their headers"),
+            report.contains("1 records lack some of their headers"),
             "{report:?}"
         );
     }
