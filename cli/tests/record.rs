@@ -1,6 +1,6 @@
 //! `keyway run --record FILE` and the record file that it writes.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -95,39 +95,45 @@ fn record_is_written_before_handler_runs() {
     );
 }
 
-/// The run must check the end of the record file. Blocks appended after a partial block would be unreadable.
+/// Blocks appended after a partial block would be unreadable.
 #[test]
-fn rejects_file_with_torn_block() {
+fn rerun_repairs_torn_block() {
     let (_folder, path) = record_file_path();
     start_recording(&path, "--generate 10,10,30 --records 10").success();
-    let whole = fs::metadata(&path).unwrap().len();
-    let torn = OpenOptions::new().write(true).open(&path).unwrap();
-    torn.set_len(whole - 1).unwrap();
+    let whole = fs::read(&path).unwrap();
+    let block = whole.len() / 10;
+    for length in [whole.len() - 1, 4 * block + 3, block - 1] {
+        fs::write(&path, &whole[..length]).unwrap();
+        let intact = length / block;
+        let (mut lines, code) = decode_record_file(&path);
+        let last = lines.pop().unwrap();
+        assert_eq!(
+            (lines.len(), code, &last["error"]),
+            (intact, Some(2), &"torn".into())
+        );
+        let detail = last["detail"].as_str().unwrap();
+        assert!(detail.contains(&(intact * block).to_string()), "{last}");
 
-    let (mut lines, code) = decode_record_file(&path);
-    let last = lines.pop().unwrap();
-    assert_eq!(
-        (lines.len(), code, &last["error"]),
-        (9, Some(2), &"torn".into())
-    );
-    let cut_at = whole / 10 * 9;
-    assert!(
-        last["detail"]
-            .as_str()
-            .unwrap()
-            .contains(&cut_at.to_string()),
-        "{last}"
-    );
-    assert!(rejection_of(&path).contains(&format!("truncate -s {cut_at}")));
-    assert_eq!(
-        fs::metadata(&path).unwrap().len(),
-        whole - 1,
-        "the file is unchanged"
-    );
+        start_recording(&path, "--generate 10,10,30 --records 10").success();
+        let blocks = complete_blocks(&path);
+        assert_eq!((blocks.len(), &blocks[..intact]), (intact + 10, &lines[..]));
+    }
+}
 
-    torn.set_len(cut_at).unwrap();
+/// A length that points past the end of the file looks like a torn block, and so does any file of a few bytes.
+#[test]
+fn other_damage_is_not_truncated() {
+    const VALUE_LENGTH_AT: usize = 18;
+    let (_folder, path) = record_file_path();
     start_recording(&path, "--generate 10,10,30 --records 10").success();
-    assert_eq!(complete_blocks(&path).len(), 19);
+    let mut corrupt = fs::read(&path).unwrap();
+    let block = corrupt.len() / 10;
+    corrupt[3 * block + VALUE_LENGTH_AT + 1] = 1;
+    for content in [&corrupt[..], &corrupt[..corrupt.len() - 1], b"hi\n"] {
+        fs::write(&path, content).unwrap();
+        assert!(rejection_of(&path).contains("truncate -s"));
+        assert_eq!(fs::read(&path).unwrap(), content);
+    }
 }
 
 /// The record file must be validated before the run starts.

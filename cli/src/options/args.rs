@@ -271,8 +271,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE")]
     pub(crate) events: Option<PathBuf>,
 
-    /// Append each record to this file when its first attempt begins; "keyway record decode --file" reads the file. A
-    /// file with a truncated last record is rejected
+    /// Append each record to this file when its first attempt begins; "keyway record decode --file" reads the file. An
+    /// incomplete last record, left by a kill, is removed
     #[arg(long, value_name = "FILE")]
     pub(crate) record: Option<PathBuf>,
 

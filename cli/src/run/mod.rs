@@ -14,6 +14,7 @@ mod record_file;
 mod rejections;
 mod resumed;
 mod summary;
+mod torn_tail;
 mod tuning;
 
 use std::cell::RefCell;

@@ -1,10 +1,11 @@
 //! `--record FILE`: appends each record to a file, as a record block.
 //!
 //! The file has a single writer, which knows its length, so after a failed write the incomplete block is truncated.
-//! That is impossible after a kill, and a file with a torn last block is rejected.
+//! After a kill, the next run does that. A record is written before its call, so a torn one is still incomplete.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -12,7 +13,9 @@ use keyway::Record;
 use keyway_records::{Header, ReadError, Record as Block, RecordReader, append_record};
 use rustix::fs::{FlockOperation, flock};
 
+use super::torn_tail::is_torn;
 use crate::output::error::FatalError;
+use crate::output::log;
 
 /// The timestamp of a block that has none.
 const NO_TIMESTAMP: i64 = -1;
@@ -28,7 +31,7 @@ pub(super) enum OpenError {
     NotRegularFile,
     /// Another process holds the file's lock.
     Locked,
-    /// The file does not consist of record blocks, or its last block is truncated.
+    /// The file does not consist of record blocks, or it is corrupt.
     Damaged(ReadError),
 }
 
@@ -40,8 +43,8 @@ impl OpenError {
             Self::NotRegularFile => format!("{path} is not a regular file"),
             Self::Locked => format!("{path} is being written by another process"),
             Self::Damaged(ReadError::Torn { offset, .. }) => format!(
-                "{path} ends with an incomplete block, at byte {offset}: the program that wrote it was killed. \
-                 Everything before that can be read. To append to the file, truncate it there first (truncate -s \
+                "{path} has a block at byte {offset} that reaches past the end of the file, and may be corrupt rather \
+                 than incomplete. Everything before it can be read. Use another file, or discard the rest (truncate -s \
                  {offset} {path})"
             ),
             Self::Damaged(error) => format!("{path} is not a file of record blocks: {error}"),
@@ -66,7 +69,7 @@ struct State {
 }
 
 impl RecordFile {
-    /// Opens the file for appending and checks its contents. Creates it if it does not exist.
+    /// Opens the file for appending and checks or repairs its contents. Creates it if it does not exist.
     pub(super) fn open(path: &Path) -> Result<Self, OpenError> {
         let mut options = OpenOptions::new();
         let file = options
@@ -83,9 +86,10 @@ impl RecordFile {
             Err(rustix::io::Errno::WOULDBLOCK) => return Err(OpenError::Locked),
             Err(error) => return Err(OpenError::Io(error.into())),
         }
-        let mut blocks = RecordReader::new(BufReader::with_capacity(READ_BUFFER_BYTES, &file));
-        while blocks.read().map_err(OpenError::Damaged)?.is_some() {}
-        let bytes = blocks.offset();
+        let bytes = match scan(&file) {
+            Ok(bytes) => bytes,
+            Err(error) => repair(path, &file, error)?,
+        };
         Ok(Self {
             path: path.to_owned(),
             state: Mutex::new(State {
@@ -140,6 +144,36 @@ impl RecordFile {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Reads all blocks, and returns their total length.
+fn scan(file: &File) -> Result<u64, ReadError> {
+    let mut blocks = RecordReader::new(BufReader::with_capacity(READ_BUFFER_BYTES, file));
+    while blocks.read()?.is_some() {}
+    Ok(blocks.offset())
+}
+
+/// Truncates the file if the error is a torn last block. Returns the new length.
+fn repair(path: &Path, file: &File, error: ReadError) -> Result<u64, OpenError> {
+    let ReadError::Torn {
+        offset, present, ..
+    } = error
+    else {
+        return Err(OpenError::Damaged(error));
+    };
+    let mut tail = vec![0; present as usize];
+    file.read_exact_at(&mut tail, offset)
+        .map_err(OpenError::Io)?;
+    if !is_torn(offset, &tail) {
+        return Err(OpenError::Damaged(error));
+    }
+    file.set_len(offset).map_err(OpenError::Io)?;
+    tracing::warn!(
+        runbook = log::SETTINGS,
+        "{}: removed an incomplete last block of {present} bytes, at byte {offset}",
+        path.display()
+    );
+    Ok(offset)
 }
 
 impl State {
