@@ -95,6 +95,20 @@ fn record_is_written_before_handler_runs() {
     );
 }
 
+/// A call that uses no attempt repeats attempt 1.
+#[test]
+fn postponed_record_is_recorded_once() {
+    let (_folder, path) = record_file_path();
+    let child = r#"exec:read -r line; echo '{"outcome":"postpone","after":"1ms"}'
+        while read -r line; do echo ok; done"#;
+    let run = Run::with_args(
+        &["--record", path.to_str().unwrap(), "--handler", child],
+        "--generate 10,10,30 --records 10",
+    );
+    assert!(count_events(&run.success().1, "start") > 10);
+    assert_eq!(complete_blocks(&path).len(), 10);
+}
+
 /// Blocks appended after a partial block would be unreadable.
 #[test]
 fn rerun_repairs_torn_block() {

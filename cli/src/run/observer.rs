@@ -34,6 +34,9 @@ impl Observer for RunObserver {
 
     fn done(&self, record: &Record) {
         self.stats.done(record);
+        if let Some(record_file) = &self.record_file {
+            record_file.completed(record);
+        }
         if let Some(dead_letter_counter) = &self.dead_letter_counter {
             dead_letter_counter.done();
         }
@@ -44,6 +47,9 @@ impl Observer for RunObserver {
 
     fn dead(&self, record: &Record) {
         self.stats.done(record);
+        if let Some(record_file) = &self.record_file {
+            record_file.completed(record);
+        }
         if let Some(dead_letter_counter) = &self.dead_letter_counter {
             dead_letter_counter.dead();
         }
@@ -54,6 +60,9 @@ impl Observer for RunObserver {
 
     fn failed(&self, record: &Record, error: &str) {
         let error = stored_error(error);
+        if let Some(record_file) = &self.record_file {
+            record_file.failed(record);
+        }
         if let Some(dead_letter_counter) = &self.dead_letter_counter {
             dead_letter_counter.failed(&escape::line(error));
         }
@@ -83,6 +92,12 @@ impl Observer for RunObserver {
     fn lost(&self, partition: &TopicPartition) {
         if let Some(events) = &self.events {
             events.lost(partition);
+        }
+    }
+
+    fn left(&self, partition: &TopicPartition) {
+        if let Some(record_file) = &self.record_file {
+            record_file.left(partition);
         }
     }
 

@@ -3,13 +3,14 @@
 //! The file has a single writer, which knows its length, so after a failed write the incomplete block is truncated.
 //! After a kill, the next run does that. A record is written before its call, so a torn one is still incomplete.
 
+use std::collections::HashSet;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use keyway::Record;
+use keyway::{Record, RecordId, TopicPartition};
 use keyway_records::{Header, ReadError, Record as Block, RecordReader, append_record};
 use rustix::fs::{FlockOperation, flock};
 
@@ -66,6 +67,8 @@ struct State {
     bytes: u64,
     /// The number of recorded records whose headers did not all fit into a block.
     without_headers: u64,
+    /// The records whose last call was attempt 1, and has failed.
+    awaiting_retry: HashSet<RecordId>,
 }
 
 impl RecordFile {
@@ -97,6 +100,7 @@ impl RecordFile {
                 block: Vec::new(),
                 bytes,
                 without_headers: 0,
+                awaiting_retry: HashSet::new(),
             }),
             fatal_error: FatalError::default(),
         })
@@ -109,10 +113,10 @@ impl RecordFile {
 
     /// Appends a record when its first attempt begins.
     pub(super) fn started(&self, record: &Record) {
-        if record.attempt() > 1 {
+        let mut state = self.state();
+        if state.forget(record) || record.attempt() > 1 {
             return;
         }
-        let mut state = self.state();
         // Appending after a failed write would leave a gap in the file.
         if self.fatal_error.get().is_some() {
             return;
@@ -128,6 +132,23 @@ impl RecordFile {
                 state.bytes
             ));
         }
+    }
+
+    /// Remembers a record whose first call has failed. If that used no attempt, the next call is attempt 1 again.
+    pub(super) fn failed(&self, record: &Record) {
+        if record.attempt() == 1 {
+            self.state().awaiting_retry.insert(record.id());
+        }
+    }
+
+    pub(super) fn completed(&self, record: &Record) {
+        self.state().forget(record);
+    }
+
+    pub(super) fn left(&self, partition: &TopicPartition) {
+        let is_other =
+            |id: &RecordId| id.partition != partition.partition || id.topic != *partition.topic;
+        self.state().awaiting_retry.retain(is_other);
     }
 
     /// Returns the warning to print at exit.
@@ -177,6 +198,11 @@ fn repair(path: &Path, file: &File, error: ReadError) -> Result<u64, OpenError> 
 }
 
 impl State {
+    /// Returns true if the record was awaiting a retry.
+    fn forget(&mut self, record: &Record) -> bool {
+        !self.awaiting_retry.is_empty() && self.awaiting_retry.remove(&record.id())
+    }
+
     fn append(&mut self, record: &Record) -> io::Result<()> {
         let (headers, has_all) = headers(record);
         let mut block = Block {
