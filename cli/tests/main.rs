@@ -14,6 +14,7 @@ mod config;
 mod echo;
 mod environment;
 mod exec;
+mod exhaustion;
 mod group;
 mod guards;
 mod handler_errors;

@@ -1,7 +1,9 @@
 //! The handlers of `keyway run`, and their statistics.
 
 mod batch;
+mod concurrency;
 mod exec;
+mod exhaustion;
 mod http;
 mod json;
 mod request;
@@ -18,6 +20,7 @@ use keyway_registry::Registry;
 
 use crate::output::error::{CliError, FatalError};
 use crate::parse;
+pub(crate) use concurrency::Concurrency;
 pub(crate) use exec::ChildPool;
 use http::HttpHandler;
 pub(crate) use http::{Statuses, TlsOptions};
@@ -26,7 +29,7 @@ pub(crate) use request::RequestOptions;
 /// The options that choose and configure the handler.
 pub(crate) struct Settings<'a> {
     pub(crate) handler: &'a HandlerKind,
-    pub(crate) concurrency: u32,
+    pub(crate) concurrency: &'a Arc<Concurrency>,
     pub(crate) batch: Option<usize>,
     pub(crate) output: Option<&'a str>,
     pub(crate) handler_timeout: Duration,
@@ -88,11 +91,15 @@ impl HandlerKind {
         }
     }
 
-    /// Raises the open file limit to allow one connection per call, if the handler needs connections.
+    /// Raises the open file limit to allow a connection or a child for each call, if the handler needs them.
     pub(crate) fn raise_file_limit(&self, calls: u32) {
-        if let Self::Http(_) = self {
-            http::raise_open_file_limit(calls);
-        }
+        let fds_per_call = match self {
+            Self::Http(_) => 1,
+            // Two pipes, and the pidfd that tokio waits on.
+            Self::Exec(_) => 3,
+            _ => return,
+        };
+        exhaustion::raise_open_file_limit(u64::from(calls) * fds_per_call);
     }
 
     /// Parses `noop`, `sleep:2ms`, `spin:50us`, `fail:0.1`, `exec:CMD`, `http:URL`.
@@ -268,7 +275,7 @@ pub(crate) fn route(
             external_route(settings.batch, admission, Arc::new(handler))
         }
     };
-    let calls = settings.handler.effective_concurrency(settings.concurrency);
+    let calls = settings.concurrency.configured();
     settings.handler.raise_file_limit(calls);
     Ok((route.concurrency(calls), children))
 }

@@ -8,7 +8,7 @@ use super::args::{self, DeadLetterForm, MapFormat, MapsWithoutEpoch, Ordering};
 use super::guard::Guard;
 use super::mock_broker::MockCluster;
 use super::{Options, client};
-use crate::handlers::{self, ChildPool, HandlerStats};
+use crate::handlers::{self, ChildPool, Concurrency, HandlerStats};
 use crate::http::Token;
 use crate::login::Connection;
 use crate::output::error::{CliError, FatalError};
@@ -22,6 +22,7 @@ pub(crate) struct Plan {
     /// The in-process mock broker, which must outlive the engine.
     pub(crate) mock: Option<MockCluster>,
     pub(crate) stats: Arc<HandlerStats>,
+    pub(crate) concurrency: Arc<Concurrency>,
     pub(crate) children: Option<Arc<ChildPool>>,
     pub(crate) token: Option<Token>,
 }
@@ -38,9 +39,11 @@ impl Plan {
             .guard
             .check_output(args, &connection.client, &topics)?;
         let stats = Arc::new(HandlerStats::default());
+        let calls = args.handler.effective_concurrency(args.concurrency);
+        let concurrency = Arc::new(Concurrency::new(calls));
         let handler = handlers::Settings {
             handler: &args.handler,
-            concurrency: args.concurrency,
+            concurrency: &concurrency,
             batch: args.batch,
             output: args.output.as_deref(),
             handler_timeout: args.handler_timeout,
@@ -59,6 +62,7 @@ impl Plan {
             topics,
             mock,
             stats,
+            concurrency,
             children,
             token,
         })

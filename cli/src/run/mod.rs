@@ -90,6 +90,7 @@ fn run(command_line: CommandLine, json: bool) -> Result<ExitCode, CliError> {
 
     let tuning = RuntimeLimits {
         limits: engine.limits(),
+        concurrency: Arc::clone(&plan.concurrency),
         handler: args.handler.clone(),
     };
     if let Some(hangups) = hangups {
@@ -109,7 +110,7 @@ fn run(command_line: CommandLine, json: bool) -> Result<ExitCode, CliError> {
     let server = listener.map(|listener| listener.serve(move |request| admin.respond(request)));
     let server = server.transpose()?;
 
-    let children = plan.children;
+    let (children, limits) = (plan.children, engine.limits());
     let progress = Progress::on_terminal().filter(|_| !json && options.log == log::Format::Text);
     let periodic_log = progress
         .is_none()
@@ -124,6 +125,7 @@ fn run(command_line: CommandLine, json: bool) -> Result<ExitCode, CliError> {
             periodic_log
                 .iter()
                 .for_each(|it| it.borrow_mut().poll(status));
+            plan.concurrency.apply(&limits);
             children.iter().for_each(|children| children.audit_if_due());
             false
         }),

@@ -7,7 +7,7 @@ use keyway::for_command::check_rate;
 use keyway::{LimitError, Limits, Rate};
 use signal_hook::iterator::Signals;
 
-use crate::handlers::HandlerKind;
+use crate::handlers::{Concurrency, HandlerKind};
 use crate::options::sources::{CommandLine, Resolved};
 
 /// The options that can change without a restart.
@@ -17,6 +17,7 @@ const RELOADABLE: [&str; 2] = ["concurrency", "rate"];
 #[derive(Clone)]
 pub(super) struct RuntimeLimits {
     pub(super) limits: Limits,
+    pub(super) concurrency: Arc<Concurrency>,
     pub(super) handler: HandlerKind,
 }
 
@@ -35,7 +36,7 @@ impl RuntimeLimits {
         if let Some(concurrency) =
             concurrency.map(|requested| self.handler.effective_concurrency(requested))
         {
-            self.limits.set_concurrency(concurrency)?;
+            self.concurrency.configure(concurrency, &self.limits)?;
             self.handler.raise_file_limit(concurrency);
             done.push(format!("concurrency is {concurrency}"));
         }

@@ -16,6 +16,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufR
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use super::audit::Audits;
+use crate::handlers::exhaustion::Exhaustion;
 use crate::output::stderr::PIPE_BYTES;
 
 /// Max size of a response including its newline: enough for outputs of librdkafka's max message size, as text.
@@ -55,8 +56,20 @@ pub(super) struct NoResponse {
 pub(super) enum ChildError {
     /// The child has closed a pipe, usually because it exited.
     Closed,
+    /// The host lacks a resource for using a pipe.
+    Exhausted(Exhaustion, String),
     /// Any other error, with its message.
     Other(String),
+}
+
+impl ChildError {
+    fn of(action: &str, error: &io::Error) -> Self {
+        let message = format!("{action} failed: {error}");
+        match Exhaustion::of(error) {
+            Some(cause) => Self::Exhausted(cause, message),
+            None => Self::Other(message),
+        }
+    }
 }
 
 /// A child's exit status.
@@ -178,7 +191,7 @@ impl ChildProcess {
                     .await
                     .map_err(|error| match error.kind() {
                         io::ErrorKind::BrokenPipe => ChildError::Closed,
-                        _ => ChildError::Other(format!("writing to the child failed: {error}")),
+                        _ => ChildError::of("writing to the child", &error),
                     })?;
             }
             Ok(())
@@ -198,7 +211,7 @@ async fn read_line(stdout: &mut BufReader<ChildStdout>) -> Result<Vec<u8>, Child
     let mut response = Vec::new();
     let mut bounded = stdout.take(MAX_RESPONSE_BYTES);
     let read: io::Result<usize> = bounded.read_until(b'\n', &mut response).await;
-    read.map_err(|error| ChildError::Other(format!("reading from the child failed: {error}")))?;
+    read.map_err(|error| ChildError::of("reading from the child", &error))?;
     match response.pop() {
         Some(b'\n') => Ok(response),
         _ if response.len() as u64 + 1 == MAX_RESPONSE_BYTES => Err(ChildError::Other(format!(

@@ -25,16 +25,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use keyway::for_command::HANDLER_TIMEOUT;
-use keyway::{BatchOutcome, Outcome, Record};
+use keyway::{BatchOutcome, Outcome, Reason, Record};
 use tokio::sync::watch;
 
 use super::batch::Batch;
+use super::exhaustion::Exhaustion;
 use super::request::Requests;
-use super::{External, OnSuccess, Settings, json};
+use super::{Concurrency, External, OnSuccess, Settings, json};
 use crate::output::error::FatalError;
 use crate::output::stderr::Relay;
 use audit::OutcomeClass;
-use child::{ChildError, ChildProcess, Exit, NoResponse, ProcessGroup};
+use child::{ChildError, ChildProcess, NoResponse, ProcessGroup};
 use line::RequestId;
 
 /// The initial backoff before a failed child is replaced. It doubles each time the replacement fails before giving a
@@ -63,7 +64,10 @@ pub(crate) struct ChildPool {
     /// Worker slots that no call is using. Those with a running child are at the back, with the most recently used
     /// last.
     free_slots: Mutex<VecDeque<WorkerSlot>>,
+    /// Children beyond a lowered concurrency, whose stdin is closed, with the time at which they are killed.
+    exiting: Mutex<Vec<(ChildProcess, Instant)>>,
     live: Mutex<LiveChildren>,
+    concurrency: Arc<Concurrency>,
     /// True once any child has given a valid response, which proves that the command works.
     has_responded: AtomicBool,
     /// Set at shutdown to cut restart backoffs short, since shutdown waits for in-flight calls.
@@ -116,7 +120,9 @@ impl ChildPool {
             requests: Requests::new(settings.requests, settings.registry.clone()),
             is_batch: settings.batch.is_some(),
             free_slots: Mutex::default(),
+            exiting: Mutex::default(),
             live: Mutex::default(),
+            concurrency: Arc::clone(settings.concurrency),
             has_responded: AtomicBool::new(false),
             shutting_down: watch::Sender::default(),
             contradiction: FatalError::default(),
@@ -135,13 +141,39 @@ impl ChildPool {
         if audited_at.elapsed() >= AUDIT_INTERVAL {
             *audited_at = Instant::now();
             self.for_each_idle_child(|child| self.report_contradiction(child.audit_extra_output()));
+            self.stop_extra_children();
+        }
+    }
+
+    /// Shuts down idle children beyond a lowered concurrency. They hold what the brokers' connections, the status server
+    /// and the other children need.
+    fn stop_extra_children(&self) {
+        let (mut free_slots, mut exiting) = (lock(&self.free_slots), lock(&self.exiting));
+        let now = Instant::now();
+        exiting.retain_mut(|(child, deadline)| {
+            let is_over = child.group.has_exited() || now >= *deadline;
+            self.report_contradiction(child.audit_extra_output());
+            !is_over
+        });
+        let Some(limit) = self.concurrency.lowered() else {
+            return;
+        };
+        let kept = limit.saturating_sub(self.concurrency.calls());
+        let idle = free_slots
+            .iter_mut()
+            .rev()
+            .filter(|slot| slot.child.is_some());
+        for mut child in idle.skip(kept).filter_map(|slot| slot.child.take()) {
+            child.close_stdin();
+            exiting.push((child, now + SHUTDOWN_TIMEOUT));
         }
     }
 
     fn for_each_idle_child(&self, action: impl FnMut(&mut ChildProcess)) {
-        let mut free_slots = lock(&self.free_slots);
+        let (mut free_slots, mut exiting) = (lock(&self.free_slots), lock(&self.exiting));
         let children = free_slots.iter_mut().filter_map(|slot| slot.child.as_mut());
-        children.for_each(action);
+        let exiting = exiting.iter_mut().map(|(child, _)| child);
+        children.chain(exiting).for_each(action);
     }
 
     /// Stops the run the first time that a child contradicts its own response. Later contradictions are logged, since
@@ -198,6 +230,7 @@ impl ChildPool {
         mut request: Vec<u8>,
     ) -> Result<Vec<Outcome>, CallFailure> {
         request.push(b'\n');
+        let _call = self.concurrency.enter();
         let mut slot = lock(&self.free_slots).pop_back().unwrap_or_default();
         let result = slot.send_request(self, records, &request).await;
         let mut free_slots = lock(&self.free_slots);
@@ -262,6 +295,31 @@ impl ChildPool {
         responses.into_iter().zip(ids).map(parse).collect()
     }
 
+    /// Attributes a missing response to the record, the host or the command.
+    async fn classify(&self, failure: NoResponse, child: &ProcessGroup) -> CallFailure {
+        let exit = match failure.error {
+            ChildError::Other(reason) => return reason.into(),
+            ChildError::Exhausted(cause, error) => {
+                return CallFailure::Unavailable(self.concurrency.exhausted(cause, error));
+            }
+            ChildError::Closed => child.exit().await,
+        };
+        let Some(exit) = exit else {
+            return "the child closed its stdin or stdout".to_owned().into();
+        };
+        let message = format!("the child exited before it responded, with {exit}");
+        if exit.is_command_not_runnable() && !self.has_responded_once() {
+            return CallFailure::Stop(message);
+        }
+        // At the process limit, the shell may start and then fail to fork.
+        let exhausted = failure
+            .unread
+            .then(|| self.concurrency.exhausted_if_evident(&message));
+        exhausted
+            .flatten()
+            .map_or(message.into(), CallFailure::Unavailable)
+    }
+
     fn has_responded_once(&self) -> bool {
         self.has_responded.load(Ordering::Relaxed)
     }
@@ -278,13 +336,18 @@ impl ChildPool {
         }
     }
 
-    fn start(&self) -> Result<ChildProcess, String> {
+    fn start(&self) -> Result<ChildProcess, CallFailure> {
         let mut live = lock(&self.live);
         if live.closed {
-            return Err("shutting down".to_owned());
+            return Err(CallFailure::Unavailable("shutting down".into()));
         }
-        live.start(&self.command)
-            .map_err(|error| format!("the child can't be started: {error}"))
+        live.start(&self.command).map_err(|error| {
+            let message = format!("the child can't be started: {error}");
+            match Exhaustion::of(&error) {
+                Some(cause) => CallFailure::Unavailable(self.concurrency.exhausted(cause, message)),
+                None => CallFailure::Failed(message),
+            }
+        })
     }
 
     /// Shuts the children down: closes their stdin, and kills those that don't exit in time.
@@ -298,6 +361,7 @@ impl ChildPool {
             std::thread::sleep(SHUTDOWN_POLL_INTERVAL);
         }
         lock(&self.free_slots).clear();
+        lock(&self.exiting).clear();
         kill(&exiting);
     }
 
@@ -346,6 +410,8 @@ impl External for ChildPool {
 /// Why a call got no valid response.
 enum CallFailure {
     Failed(String),
+    /// The cause is not the record or the child, so no attempt is used.
+    Unavailable(Reason),
     Stop(String),
 }
 
@@ -359,6 +425,7 @@ impl From<CallFailure> for Outcome {
     fn from(failure: CallFailure) -> Self {
         match failure {
             CallFailure::Failed(reason) => Outcome::Failed(format!("exec: {reason}").into()),
+            CallFailure::Unavailable(reason) => Outcome::Unavailable(reason.context("exec")),
             CallFailure::Stop(reason) => Outcome::Stop(format!("exec: {reason}").into()),
         }
     }
@@ -383,9 +450,8 @@ impl WorkerSlot {
                 && records.iter().any(|record| record.cancelled())
                 && !*children.shutting_down.borrow()
             {
-                return Err("cancelled while the child was being replaced"
-                    .to_owned()
-                    .into());
+                let reason = "cancelled while the child was being replaced";
+                return Err(CallFailure::Unavailable(reason.into()));
             }
             let exchange =
                 tokio::time::timeout(children.timeout, child.send_request(request)).await;
@@ -403,18 +469,10 @@ impl WorkerSlot {
                     self.child = None;
                     continue;
                 }
-                Ok(Err(failure)) => match failure.error {
-                    ChildError::Other(reason) => Err(reason),
-                    ChildError::Closed => match child.group.exit().await {
-                        Some(exit)
-                            if exit.is_command_not_runnable() && !children.has_responded_once() =>
-                        {
-                            return Err(CallFailure::Stop(self.fail(exit_message(exit))));
-                        }
-                        Some(exit) => Err(exit_message(exit)),
-                        None => Err("the child closed its stdin or stdout".to_owned()),
-                    },
-                },
+                Ok(Err(failure)) => {
+                    let failure = children.classify(failure, &child.group).await;
+                    return Err(self.discard_child(failure));
+                }
                 Err(_) => Err(children.timeout_error()),
             };
             return match result {
@@ -431,14 +489,16 @@ impl WorkerSlot {
     }
 
     /// Returns this worker slot's child process, spawning one if necessary.
-    async fn child(&mut self, children: &ChildPool) -> Result<&mut ChildProcess, String> {
+    async fn child(&mut self, children: &ChildPool) -> Result<&mut ChildProcess, CallFailure> {
         let child = match self.child.take() {
             Some(child) => child,
             None => {
                 if let Some(not_before) = self.not_before.take() {
                     children.wait_for_backoff(not_before).await;
                 }
-                children.start().map_err(|reason| self.fail(reason))?
+                children
+                    .start()
+                    .map_err(|failure| self.discard_child(failure))?
             }
         };
         Ok(self.child.insert(child))
@@ -457,6 +517,15 @@ impl WorkerSlot {
         }
     }
 
+    /// Kills the child. The restart backoff applies unless the cause is the host, for which the record backs off.
+    fn discard_child(&mut self, failure: CallFailure) -> CallFailure {
+        match failure {
+            CallFailure::Unavailable(_) => self.child = None,
+            CallFailure::Failed(_) | CallFailure::Stop(_) => _ = self.fail(String::new()),
+        }
+        failure
+    }
+
     /// Kills the child and starts the restart backoff.
     fn fail(&mut self, reason: String) -> String {
         self.child = None;
@@ -465,10 +534,6 @@ impl WorkerSlot {
         self.not_before = Some(Instant::now() + backoff.min(MAX_BACKOFF));
         reason
     }
-}
-
-fn exit_message(exit: Exit) -> String {
-    format!("the child exited before it responded, with {exit}")
 }
 
 /// Kills each process group, even if other references to it exist.

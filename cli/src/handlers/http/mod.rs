@@ -15,7 +15,7 @@ mod suspects;
 mod template;
 mod tls;
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use http_body_util::BodyExt;
@@ -23,12 +23,10 @@ use hyper::body::Incoming;
 use hyper::header::LOCATION;
 use hyper::http::response::Parts;
 use hyper::{HeaderMap, Response, StatusCode, Uri};
-use keyway::for_command::HANDLER_TIMEOUT;
 use keyway::{BatchOutcome, Failure, Outcome, Record};
-use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::time::{Instant, timeout_at};
 
-use self::pool::Pool;
+use self::pool::{Pool, PostError};
 use self::statuses::StatusClass;
 pub(crate) use self::statuses::Statuses;
 use self::suspects::Suspects;
@@ -37,7 +35,7 @@ pub(super) use self::template::HeaderTemplate;
 pub(crate) use self::tls::TlsOptions;
 use super::batch::Batch;
 use super::request::Requests;
-use super::{External, OnSuccess, Settings};
+use super::{Concurrency, External, OnSuccess, Settings};
 pub(super) use crate::http::client::{MISSING_SCHEME, url};
 
 /// Max bytes of a response body that are drained so that the connection can be reused.
@@ -49,13 +47,11 @@ const MAX_QUOTED_BYTES: usize = 200;
 /// For this long after a success, a 503 counts as overload. That is longer than the pauses of the lowest concurrency limit.
 const SERVER_UP_FOR: Duration = Duration::from_secs(5);
 
-/// File descriptors needed besides the connections: for librdkafka, logs, and the threads' event queues.
-const RESERVED_FDS: u64 = 512;
-
 /// Posts records to a server.
 #[derive(Debug)]
 pub(super) struct HttpHandler {
     pool: Pool,
+    concurrency: Arc<Concurrency>,
     suspects: Suspects,
     timeout: Duration,
     on_success: OnSuccess,
@@ -72,6 +68,7 @@ impl HttpHandler {
         let connector = settings.tls.connector(&url)?;
         Ok(Self {
             pool: Pool::new(url, connector, settings.handler_timeout)?,
+            concurrency: Arc::clone(settings.concurrency),
             suspects: Suspects::default(),
             timeout: settings.handler_timeout,
             on_success: OnSuccess::new(settings),
@@ -96,15 +93,14 @@ impl HttpHandler {
     ) -> Result<(), Outcome> {
         self.extra_headers.add_to(&mut headers);
         let deadline = Instant::now() + self.timeout;
-        let request = async {
-            if self.suspects.take(records) {
-                self.pool.post_once(headers, body.into()).await
-            } else {
-                self.pool.post(headers, body.into()).await
-            }
+        let _call = self.concurrency.enter();
+        let is_suspect = self.suspects.take(records);
+        let posted = match is_suspect {
+            true => self.pool.post_once(headers, body.into(), deadline).await,
+            false => self.pool.post(headers, body.into(), deadline).await,
         };
-        let reason = match timeout_at(deadline, request).await {
-            Ok(Ok((response, connection))) => {
+        let (unavailable, error) = match posted {
+            Ok((response, connection)) => {
                 // These come from a proxy whose upstream did not respond.
                 if matches!(
                     response.status(),
@@ -114,13 +110,27 @@ impl HttpHandler {
                 }
                 let result = self.classify(response, deadline).await;
                 self.pool.release(connection).await;
+                if let Some(limit) = self.concurrency.lowered() {
+                    let other_calls = self.concurrency.calls() - 1;
+                    self.pool.shrink_to(limit.saturating_sub(other_calls));
+                }
                 return result;
             }
-            Ok(Err(reason)) => reason,
-            Err(_) => format!("no response within {:?} {HANDLER_TIMEOUT}", self.timeout),
+            Err(PostError::Exhausted(cause, error)) => {
+                (Some(self.concurrency.exhausted(cause, &error)), error)
+            }
+            Err(PostError::NotConnected(error)) => {
+                (self.concurrency.exhausted_if_evident(&error), error)
+            }
+            Err(PostError::Failed(error)) => (None, error),
         };
-        self.suspects.add(records);
-        Err(Outcome::Failed(format!("http: {reason}").into()))
+        if is_suspect || unavailable.is_none() {
+            self.suspects.add(records);
+        }
+        Err(match unavailable {
+            Some(reason) => Outcome::Unavailable(reason.context("http")),
+            None => Outcome::Failed(format!("http: {error}").into()),
+        })
     }
 
     async fn classify(
@@ -228,23 +238,6 @@ async fn drain_body(mut body: Incoming, deadline: Instant, max: usize) -> String
     match shown.trim_ascii() {
         b"" => String::new(),
         shown => format!(": {:?}", String::from_utf8_lossy(shown)),
-    }
-}
-
-/// Raises the soft limit on open files, at most to the hard limit. Many systems default to 1,024.
-pub(super) fn raise_open_file_limit(calls: u32) {
-    let needed = u64::from(calls) + RESERVED_FDS;
-    let mut limit = getrlimit(Resource::Nofile);
-    if limit.current.is_none_or(|current| current >= needed) {
-        return;
-    }
-    limit.current = Some(limit.maximum.map_or(needed, |max| max.min(needed)));
-    let is_enough = limit.current == Some(needed);
-    if setrlimit(Resource::Nofile, limit).is_err() || !is_enough {
-        tracing::warn!(
-            runbook = crate::output::log::SETTINGS,
-            "http: this concurrency may need {needed} open files, and the system allows fewer (ulimit -n)"
-        );
     }
 }
 

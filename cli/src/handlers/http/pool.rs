@@ -1,6 +1,7 @@
 //! The connection pool of `http:URL`. Unlike hyper-util's, it limits a connection's age, and knows whether a failed
 //! request was on a reused connection.
 
+use std::error::Error;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,10 +13,12 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
-use tokio::time::{Instant, timeout};
+use keyway::for_command::HANDLER_TIMEOUT;
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::io::InspectReader;
 use tower::ServiceExt;
 
+use crate::handlers::exhaustion::{Exhaustion, errno};
 use crate::http::client::{Connector, format_error_chain, is_https};
 
 /// A connection takes requests for a random time in this range. A TCP load balancer picks a replica for each connection,
@@ -43,6 +46,33 @@ pub(super) struct Connection {
     /// True once a byte of the current response has arrived.
     has_response: Arc<AtomicBool>,
     expires_at: Instant,
+}
+
+/// Why a request got no response, with the error message.
+#[derive(Debug)]
+pub(super) enum PostError {
+    Exhausted(Exhaustion, String),
+    /// Connecting failed without an error code. The resolver reports none when it lacks a descriptor, and it hangs when
+    /// it lacks a thread.
+    NotConnected(String),
+    Failed(String),
+}
+
+impl PostError {
+    fn of(error: &(dyn Error + 'static)) -> Self {
+        let message = format_error_chain(error);
+        match Exhaustion::of(error) {
+            Some(cause) => Self::Exhausted(cause, message),
+            None => Self::Failed(message),
+        }
+    }
+
+    fn of_connect(error: &(dyn Error + 'static)) -> Self {
+        match errno(error) {
+            Some(_) => Self::of(error),
+            None => Self::NotConnected(format_error_chain(error)),
+        }
+    }
 }
 
 impl Pool {
@@ -75,18 +105,18 @@ impl Pool {
         &self,
         headers: HeaderMap,
         body: Bytes,
-    ) -> Result<(Response<Incoming>, Connection), String> {
+        deadline: Instant,
+    ) -> Result<(Response<Incoming>, Connection), PostError> {
         if let Some(mut connection) = self.take_idle() {
-            match connection
-                .send(self.request(headers.clone(), body.clone()))
-                .await
-            {
+            let request = self.request(headers.clone(), body.clone());
+            let sent = timeout_at(deadline, connection.send(request)).await;
+            match sent.map_err(|_| PostError::Failed(self.timeout_error()))? {
                 Ok(response) => return Ok((response, connection)),
                 Err(error) if connection.has_response.load(Ordering::Relaxed) => return Err(error),
                 Err(_) => self.idle().clear(),
             }
         }
-        self.post_once(headers, body).await
+        self.post_once(headers, body, deadline).await
     }
 
     /// Posts on a new connection, and never resends.
@@ -94,12 +124,23 @@ impl Pool {
         &self,
         headers: HeaderMap,
         body: Bytes,
-    ) -> Result<(Response<Incoming>, Connection), String> {
+        deadline: Instant,
+    ) -> Result<(Response<Incoming>, Connection), PostError> {
         // The new one replaces an idle one, so that there are never more connections than concurrent calls.
         drop(self.take_idle());
-        let mut connection = self.connect().await?;
-        let response = connection.send(self.request(headers, body)).await?;
+        let connected = timeout_at(deadline, self.connect()).await;
+        let mut connection =
+            connected.map_err(|_| PostError::NotConnected(self.timeout_error()))??;
+        let sent = timeout_at(deadline, connection.send(self.request(headers, body))).await;
+        let response = sent.map_err(|_| PostError::Failed(self.timeout_error()))??;
         Ok((response, connection))
+    }
+
+    fn timeout_error(&self) -> String {
+        format!(
+            "no response within {:?} {HANDLER_TIMEOUT}",
+            self.request_timeout
+        )
     }
 
     /// Returns a connection to the pool, after its response has been read.
@@ -107,6 +148,13 @@ impl Pool {
         if let Ok(Ok(())) = timeout(RELEASE_TIMEOUT, connection.sender.ready()).await {
             self.idle().push(connection);
         }
+    }
+
+    /// Closes the least recently used idle connections beyond `max`.
+    pub(super) fn shrink_to(&self, max: usize) {
+        let mut idle = self.idle();
+        let extra = idle.len().saturating_sub(max);
+        idle.drain(..extra);
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
@@ -130,9 +178,9 @@ impl Pool {
         request
     }
 
-    async fn connect(&self) -> Result<Connection, String> {
+    async fn connect(&self) -> Result<Connection, PostError> {
         let stream = self.connector.clone().oneshot(self.url.clone()).await;
-        let stream = stream.map_err(|error| format_error_chain(&*error))?;
+        let stream = stream.map_err(|error| PostError::of_connect(&*error))?;
         let has_response = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&has_response);
         let stream = InspectReader::new(TokioIo::new(stream), move |bytes| {
@@ -140,7 +188,7 @@ impl Pool {
         });
         let (sender, driver) = handshake(TokioIo::new(stream))
             .await
-            .map_err(|error| format_error_chain(&error))?;
+            .map_err(|error| PostError::of(&error))?;
         let max_age = Duration::from_millis(fastrand::u64(MAX_AGE_MILLIS));
         let expires_at = Instant::now() + max_age;
         // This closes a connection that stays idle, once its last possible request has timed out.
@@ -157,11 +205,14 @@ impl Pool {
 }
 
 impl Connection {
-    async fn send(&mut self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, String> {
+    async fn send(
+        &mut self,
+        request: Request<Full<Bytes>>,
+    ) -> Result<Response<Incoming>, PostError> {
         // Relaxed is enough: hyper's channels order this with the connection's task.
         self.has_response.store(false, Ordering::Relaxed);
         let response = self.sender.send_request(request).await;
-        response.map_err(|error| format_error_chain(&error))
+        response.map_err(|error| PostError::of(&error))
     }
 }
 
