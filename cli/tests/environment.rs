@@ -1,8 +1,10 @@
 //! Environment variables: alternative spellings, unknown names and empty values.
 
+use std::process::Command;
+
 use serde_json::Value;
 
-use crate::common::{keyway, run_json, temp_file, unresponsive_port};
+use crate::common::{Run, keyway, run_json, temp_file, unresponsive_port};
 
 /// Runs a `keyway config` subcommand with these variables, and with `text` as the config file if given.
 fn run_config(arguments: &str, variables: &[(&str, &str)], text: Option<&str>) -> (i32, Value) {
@@ -177,4 +179,28 @@ fn values_are_trimmed() {
             ("kafka/client.id", "me"),
         ],
     );
+}
+
+/// Returns the variables of an `exec:` child whose command begins with `prefix`.
+fn child_environment(command: &mut Command, prefix: &str) -> String {
+    let seen = temp_file("");
+    let path = seen.path().display();
+    let handler = format!("exec:{prefix} sh -c 'env > {path}; cat'");
+    let arguments = "--generate 1,1,1 --records 1";
+    Run::from_command(command, &["--handler", &handler], arguments).success();
+    std::fs::read_to_string(seen.path()).unwrap()
+}
+
+#[test]
+fn children_inherit_password_unless_avoided() {
+    const NAME: &str = "KEYWAY_X_SASL_PASSWORD";
+    let with_variable = |prefix| child_environment(keyway("").env(NAME, "hunter2"), prefix);
+    assert!(with_variable("").contains(&format!("{NAME}=hunter2")));
+    assert!(!with_variable(&format!("exec env -u {NAME}")).contains("hunter2"));
+
+    let password = temp_file("hunter2");
+    let path = password.path().display();
+    let file = temp_file(format!("[kafka]\n'sasl.password' = {{ file = '{path}' }}"));
+    let variables = child_environment(keyway("").env("KEYWAY_FILE", file.path()), "");
+    assert!(variables.contains("KEYWAY_FILE=") && !variables.contains("hunter2"));
 }
