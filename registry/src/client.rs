@@ -4,7 +4,6 @@
 //! else is [`Reason::unavailable`]: expired credentials, an ingress that responds 404, or a subject that is not registered
 //! yet would fail every record.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -22,6 +21,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
 use crate::grace::{GRACE_PERIOD, UnknownIds};
+use crate::references::{self, Reference};
 use crate::settings::Settings;
 use crate::transport::{Connector, format_error_chain};
 use crate::wire::SchemaId;
@@ -35,9 +35,6 @@ const SUBJECT_FALLBACK_AFTER: Duration = Duration::from_secs(10);
 
 /// The max size of a response. Confluent Cloud accepts schemas of up to 1 MB.
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
-
-/// The max number of schemas that one schema may reference, directly or not.
-const MAX_REFERENCES: usize = 1_000;
 
 /// The registry's error codes for a missing subject, version and schema.
 const NOT_FOUND_CODES: [u32; 3] = [40401, 40402, 40403];
@@ -64,6 +61,13 @@ impl Query {
                 .filter(|_| matches!(id, SchemaId::Number(_)))
                 .map(subject),
         )
+    }
+
+    pub(crate) fn subject(&self) -> Option<&str> {
+        match self {
+            Self::Id(_, subject) => subject.as_deref(),
+            Self::Subject(subject, _) => Some(subject),
+        }
     }
 
     fn path(&self) -> String {
@@ -104,25 +108,19 @@ pub(crate) struct Sources {
     /// `AVRO`, `PROTOBUF` or `JSON`.
     pub(crate) schema_type: String,
     pub(crate) text: String,
-    /// Each reference's name and text.
+    /// Each reference's name and text, in the order of [precedence](crate::references).
     pub(crate) references: Vec<(String, String)>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct SchemaResponse {
+pub(crate) struct SchemaResponse {
     id: Option<i32>,
     schema_type: Option<String>,
-    schema: String,
-    references: Option<Vec<Reference>>,
-}
-
-#[derive(Deserialize)]
-struct Reference {
-    name: String,
-    subject: String,
-    /// -1 for the latest.
-    version: i32,
+    /// With its context. Some registries report none for an id.
+    pub(crate) subject: Option<String>,
+    pub(crate) schema: String,
+    pub(crate) references: Option<Vec<Reference>>,
 }
 
 #[derive(Deserialize)]
@@ -169,8 +167,8 @@ impl Client {
 
     /// Fetches a schema and its references. Blocks.
     pub(crate) fn fetch(&self, query: &Query) -> Result<Sources, Reason> {
-        let root = self.fetch_root(query)?;
-        let schema_type = match (root.schema_type, query, root.id) {
+        let mut root = self.fetch_root(query)?;
+        let schema_type = match (root.schema_type.take(), query, root.id) {
             // No type means Avro, but Apicurio omits it from a subject's response for every format.
             (None, Query::Subject(subject, _), Some(id)) => self
                 .get(&Query::Id(SchemaId::Number(id), Some(subject.clone())).path())?
@@ -181,7 +179,9 @@ impl Client {
         // JSON describes itself, so nothing in its schema is needed to read it.
         let references = match schema_type.as_str() {
             "JSON" => Vec::new(),
-            _ => self.fetch_references(query, root.references.unwrap_or_default())?,
+            _ => references::resolve(query, &root, |reference| {
+                self.fetch_reference(query, reference)
+            })?,
         };
         Ok(Sources {
             id: root.id,
@@ -221,37 +221,15 @@ impl Client {
         unknown_ids.record(Instant::now())
     }
 
-    fn fetch_references(
-        &self,
-        root: &Query,
-        mut pending: Vec<Reference>,
-    ) -> Result<Vec<(String, String)>, Reason> {
-        let (mut seen, mut texts) = (BTreeSet::new(), Vec::new());
-        while let Some(Reference {
-            name,
-            subject,
-            version,
-        }) = pending.pop()
-        {
-            if !seen.insert(name.clone()) {
-                continue;
-            }
-            if seen.len() > MAX_REFERENCES {
-                return Err(format!("{root} has more than {MAX_REFERENCES} references").into());
-            }
-            let query = Query::Subject(subject, u32::try_from(version).ok());
-            // Old records may still need a version that was soft-deleted.
-            let response = self.get(&format!("{}?deleted=true", query.path()))?;
-            let response = response.ok_or_else(|| {
-                unknown(
-                    format!("{root} references {query}, which the schema registry doesn't have"),
-                    self.record_unknown(),
-                )
-            })?;
-            pending.extend(response.references.unwrap_or_default());
-            texts.push((name, response.schema));
-        }
-        Ok(texts)
+    fn fetch_reference(&self, root: &Query, query: &Query) -> Result<SchemaResponse, Reason> {
+        // Old records may still need a version that was soft-deleted.
+        let response = self.get(&format!("{}?deleted=true", query.path()))?;
+        response.ok_or_else(|| {
+            unknown(
+                format!("{root} references {query}, which the schema registry doesn't have"),
+                self.record_unknown(),
+            )
+        })
     }
 
     /// Tries each URL until one has the schema. Returns `None` if all that respond lack it.

@@ -14,6 +14,7 @@ mod formats;
 mod grace;
 mod limits;
 mod properties;
+mod references;
 mod registry;
 mod settings;
 mod transport;

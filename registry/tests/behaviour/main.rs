@@ -6,9 +6,11 @@ mod avro;
 mod events;
 mod lookups;
 mod protobuf;
+mod references;
 mod released;
 mod server;
 mod tls;
+mod warnings;
 
 use std::time::Duration;
 

@@ -31,6 +31,7 @@ impl Server {
     pub(crate) fn with_transport<S: Read + Write>(
         wrap: impl Fn(TcpStream) -> S + Send + 'static,
     ) -> Self {
+        crate::warnings::collect();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let server = Self {
             url: format!("http://{}", listener.local_addr().unwrap()),
