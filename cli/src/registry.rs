@@ -13,6 +13,7 @@ pub(crate) struct RegistryOption {
     ///
     /// Without a URL, the property schema.registry.url has it. Credentials come from basic.auth.user.info. While the
     /// registry is down, records wait and use no attempts. --output and dead letters keep the original bytes.
+    /// For an Avro schema that is only a decimal, set schema.registry.avro.decimal.framing to confluent or avro.
     #[arg(long, value_name = "URL", num_args = 0..=1, default_missing_value = "on")]
     schema_registry: Option<String>,
 

@@ -143,6 +143,7 @@ impl Client {
             urls,
             mut headers,
             connector,
+            ..
         }: Settings,
     ) -> Self {
         headers.insert(

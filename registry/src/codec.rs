@@ -10,7 +10,7 @@ use keyway::{Reason, Record};
 use crate::client::Query;
 use crate::formats::{Options, Reads, Writes};
 use crate::registry::Registry;
-use crate::wire::{self, Frame};
+use crate::wire::{self, Frame, SchemaId};
 
 /// Reads and writes the type `T` in the format `F`; from [`Registry`]. Clones are cheap.
 ///
@@ -160,12 +160,17 @@ impl<T: 'static, F: Writes<T>> Codec<T, F> {
             .as_ref()
             .ok_or("the codec has no subject: set one with `Codec::subject`")?;
         let schema = self.registry.cache.get(subject)?;
-        let mut output = wire::prefix(
-            schema
-                .id
-                .ok_or_else(|| format!("the schema registry reports no id for {subject}"))?,
-        );
-        F::write(&schema, value, self.options(), &mut output)?;
+        let id = schema
+            .id
+            .ok_or_else(|| format!("the schema registry reports no id for {subject}"))?;
+        let mut output = wire::prefix(id);
+        F::write(
+            &schema,
+            SchemaId::Number(id),
+            value,
+            self.options(),
+            &mut output,
+        )?;
         Ok(output)
     }
 }

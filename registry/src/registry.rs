@@ -10,7 +10,7 @@ use keyway::{ClientConfig, Reason, Record};
 use crate::cache::Cache;
 use crate::client::{Client, Query};
 use crate::codec::Codec;
-use crate::formats::{Decoded, Options};
+use crate::formats::{DecimalFraming, Decoded, Options};
 use crate::limits::DEFAULT_MAX_DECODED_BYTES;
 use crate::settings::{Settings, SetupError, URL};
 use crate::wire::{self, Frame};
@@ -22,6 +22,7 @@ pub struct Registry {
     pub(crate) cache: Arc<Cache>,
     max_decoded_bytes: usize,
     tags_unions: Option<bool>,
+    decimal_framing: Option<DecimalFraming>,
     trailing_values: Arc<AtomicU64>,
 }
 
@@ -47,18 +48,21 @@ impl Registry {
     /// | `schema.registry.ssl.ca.location` | a PEM file of CA certificates, or the server's self-signed one. Default: the system's |
     /// | `schema.registry.ssl.certificate.location`, `schema.registry.ssl.key.location` | a client certificate in PEM, read for each connection |
     /// | `schema.registry.ssl.truststore.location`, `schema.registry.ssl.keystore.location` | Java's names for those, if the store's `type` is `PEM` |
+    /// | `schema.registry.avro.decimal.framing` | Keyway's own, for an Avro schema that is only a `bytes` decimal: `confluent` reads and writes it without a length, as Confluent's serializers do, and `avro` with one. Default: `avro`, with a warning for each such schema |
     ///
     /// Any other property of those clients gets a warning.
     ///
     /// # Errors
     /// If a property is missing or invalid.
     pub fn from_properties(properties: &ClientConfig) -> Result<Self, SetupError> {
-        let cache =
-            Cache::start(Client::new(Settings::of(properties)?)).map_err(SetupError::Threads)?;
+        let settings = Settings::of(properties)?;
+        let decimal_framing = settings.decimal_framing;
+        let cache = Cache::start(Client::new(settings)).map_err(SetupError::Threads)?;
         Ok(Self {
             cache: Arc::new(cache),
             max_decoded_bytes: DEFAULT_MAX_DECODED_BYTES,
             tags_unions: None,
+            decimal_framing,
             trailing_values: Arc::default(),
         })
     }
@@ -153,6 +157,7 @@ impl Registry {
         Options {
             max_decoded_bytes: self.max_decoded_bytes,
             tags_unions: self.tags_unions,
+            decimal_framing: self.decimal_framing,
             trailing_values: &self.trailing_values,
             message: None,
         }

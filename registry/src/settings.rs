@@ -1,4 +1,4 @@
-//! The connection's settings, from the standard properties of Confluent's clients. No error quotes a value, since even
+//! The client's settings, from the standard properties of Confluent's clients. No error quotes a value, since even
 //! the URL may contain a password.
 
 use std::path::PathBuf;
@@ -10,10 +10,12 @@ use hyper::{HeaderMap, Uri};
 use keyway::ClientConfig;
 use percent_encoding::percent_decode_str;
 
+use crate::formats::DecimalFraming;
 use crate::properties::Properties;
 use crate::transport::{self, Connector, TlsError, TlsFiles};
 
 pub(crate) const URL: &str = "schema.registry.url";
+pub(crate) const DECIMAL_FRAMING: &str = "schema.registry.avro.decimal.framing";
 const CA: &str = "schema.registry.ssl.ca.location";
 const CERTIFICATE: &str = "schema.registry.ssl.certificate.location";
 const KEY: &str = "schema.registry.ssl.key.location";
@@ -54,6 +56,7 @@ pub(crate) struct Settings {
     /// The credentials.
     pub(crate) headers: HeaderMap,
     pub(crate) connector: Connector,
+    pub(crate) decimal_framing: Option<DecimalFraming>,
 }
 
 impl Settings {
@@ -80,6 +83,7 @@ impl Settings {
                 TlsError::Key(problem) => invalid(KEY, problem),
             })?;
         let headers = credentials(&properties, user_infos.into_iter().flatten().next())?;
+        let decimal_framing = decimal_framing(&properties)?;
         let unused = properties.unused();
         if !unused.is_empty() {
             tracing::warn!(
@@ -92,7 +96,21 @@ impl Settings {
             urls,
             headers,
             connector,
+            decimal_framing,
         })
+    }
+}
+
+fn decimal_framing(properties: &Properties<'_>) -> Result<Option<DecimalFraming>, SetupError> {
+    let value = properties.get(DECIMAL_FRAMING).map(str::to_ascii_lowercase);
+    match value.as_deref() {
+        None => Ok(None),
+        Some("avro") => Ok(Some(DecimalFraming::Avro)),
+        Some("confluent") => Ok(Some(DecimalFraming::Confluent)),
+        Some(_) => Err(invalid(
+            DECIMAL_FRAMING,
+            "must be confluent, for top-level decimals without a length, or avro, for those with one",
+        )),
     }
 }
 

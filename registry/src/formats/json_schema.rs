@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::{Compiled, Options, Reads, Schema, Writes};
 use crate::limits::Budget;
-use crate::wire::Frame;
+use crate::wire::{Frame, SchemaId};
 
 /// The format of [`Registry::json_schema`](crate::Registry::json_schema).
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +54,7 @@ impl<T: DeserializeOwned + 'static> Reads<T> for JsonSchema {
 impl<T: Serialize> Writes<T> for JsonSchema {
     fn write(
         schema: &Schema,
+        _: SchemaId,
         value: &T,
         _: Options<'_>,
         output: &mut Vec<u8>,

@@ -24,6 +24,7 @@ pub struct Schema {
     /// Each warning is logged once per schema.
     trailing_warning: Once,
     union_warning: Once,
+    framing_warning: Once,
 }
 
 /// A key or value as JSON, from [`Registry::decode`](crate::Registry::decode).
@@ -58,10 +59,21 @@ pub struct Options<'o> {
     pub(crate) max_decoded_bytes: usize,
     /// Whether JSON names the branch of a union with several records; `None` if the user has not decided.
     pub(crate) tags_unions: Option<bool>,
+    /// `None` if the user has not decided.
+    pub(crate) decimal_framing: Option<DecimalFraming>,
     /// Counts the values that had bytes after their end.
     pub(crate) trailing_values: &'o AtomicU64,
     /// The full name of a Protobuf message.
     pub(crate) message: Option<&'o str>,
+}
+
+/// How an Avro schema that is only a `bytes` decimal is encoded.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DecimalFraming {
+    /// With a length.
+    Avro,
+    /// Without a length.
+    Confluent,
 }
 
 /// A format that can be read into `T`.
@@ -83,6 +95,7 @@ pub trait Writes<T>: 'static {
     /// Appends everything that follows the schema id.
     fn write(
         schema: &Schema,
+        id: SchemaId,
         value: &T,
         options: Options<'_>,
         output: &mut Vec<u8>,
@@ -107,6 +120,7 @@ impl Schema {
             compiled,
             trailing_warning: Once::new(),
             union_warning: Once::new(),
+            framing_warning: Once::new(),
         })
     }
 

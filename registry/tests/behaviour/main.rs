@@ -4,6 +4,7 @@
 
 mod avro;
 mod events;
+mod framing;
 mod lookups;
 mod protobuf;
 mod references;

@@ -12,6 +12,7 @@
 mod content;
 mod de;
 mod decimal;
+mod framing;
 mod json;
 mod reader;
 mod schema;
@@ -27,10 +28,11 @@ use serde::de::DeserializeOwned;
 use self::de::Datum;
 use self::json::JsonWriter;
 use self::reader::Reader;
+use self::schema::Type;
 pub(super) use self::schema::Types;
 use super::{Compiled, Options, Reads, Schema, Writes};
 use crate::limits::Budget;
-use crate::wire::Frame;
+use crate::wire::{Frame, SchemaId};
 
 /// The format of [`Registry::avro`](crate::Registry::avro).
 #[derive(Clone, Copy, Debug)]
@@ -43,13 +45,14 @@ fn types_of(schema: &Schema) -> Result<&Types, Reason> {
     }
 }
 
-/// Checks that the payload is intact and within the limits. Returns a reader at its start.
+/// Checks that the payload is intact and within the limits. Returns a reader at its start, and its type.
 fn validate<'a>(
     schema: &'a Schema,
     frame: Frame<'a>,
     options: Options<'_>,
-) -> Result<Reader<'a>, Reason> {
+) -> Result<(Reader<'a>, &'a Type), Reason> {
     let types = types_of(schema)?;
+    let root = framing::root(schema, types, frame.id, options);
     let (budget, start) = (
         Budget::new(options.max_decoded_bytes),
         Reader {
@@ -58,7 +61,12 @@ fn validate<'a>(
         },
     );
     let mut reader = start;
-    reader.skip(types.root(), &budget, 0).map_err(|_| {
+    let skipped = reader.skip(root, &budget, 0);
+    let is_one_value = skipped.is_ok() && reader.rest.is_empty() && !frame.body.is_empty();
+    if types.unprefixed_decimal().is_some() && !is_one_value {
+        return Err(budget.error_or(framing::mismatch(frame.id)));
+    }
+    skipped.map_err(|_| {
         budget.error_or(format_args!(
             "it is not valid Avro for schema id {}: it is truncated or damaged",
             frame.id
@@ -67,7 +75,7 @@ fn validate<'a>(
     if !reader.rest.is_empty() {
         count_trailing_bytes(schema, frame, options);
     }
-    Ok(start)
+    Ok((start, root))
 }
 
 /// Confluent's deserializers ignore such bytes too, but they may mean that the id names the wrong schema.
@@ -91,7 +99,7 @@ pub(super) fn to_json(
     frame: Frame<'_>,
     options: Options<'_>,
 ) -> Result<(String, Option<Arc<str>>), Reason> {
-    let reader = validate(schema, frame, options)?;
+    let (reader, root) = validate(schema, frame, options)?;
     if options.tags_unions.is_none() && reader.types.has_ambiguous_union() {
         schema.union_warning.call_once(|| {
             tracing::warn!(
@@ -101,7 +109,7 @@ pub(super) fn to_json(
             );
         });
     }
-    let root = { reader }.branch(reader.types.root()).ok();
+    let branch = { reader }.branch(root).ok();
     let mut writer = JsonWriter {
         tags_unions: options.tags_unions == Some(true),
         reader,
@@ -110,19 +118,18 @@ pub(super) fn to_json(
     // Escapes and Base64 make the text longer than what validation has counted.
     let budget = Budget::new(options.max_decoded_bytes);
     let written = writer
-        .value(reader.types.root())
+        .value(root)
         .and_then(|()| Ok(budget.spend(writer.output.len())?));
     written.map_err(|_| budget.error_or("it can't be written as JSON"))?;
     Ok((
         String::from_utf8(writer.output).map_err(Reason::of)?,
-        root.and_then(|kind| kind.full_name().cloned()),
+        branch.and_then(|kind| kind.full_name().cloned()),
     ))
 }
 
 impl<T: DeserializeOwned> Reads<T> for Avro {
     fn read(schema: &Schema, frame: Frame<'_>, options: Options<'_>) -> Result<T, Reason> {
-        let mut reader = validate(schema, frame, options)?;
-        let root = reader.types.root();
+        let (mut reader, root) = validate(schema, frame, options)?;
         T::deserialize(Datum::new(&mut reader, root)).map_err(|error| {
             format!(
                 "schema id {} doesn't fit the Rust type: {}",
@@ -146,11 +153,14 @@ fn without_data(error: &str) -> &str {
 impl<T: Serialize> Writes<T> for Avro {
     fn write(
         schema: &Schema,
+        id: SchemaId,
         value: &T,
-        _: Options<'_>,
+        options: Options<'_>,
         output: &mut Vec<u8>,
     ) -> Result<(), Reason> {
-        ser::write(types_of(schema)?, value, output)
+        let types = types_of(schema)?;
+        let root = framing::root(schema, types, id, options);
+        ser::write(types, root, value, output)
             .map_err(|error| format!("the value doesn't fit the subject's schema: {error}").into())
     }
 }

@@ -82,7 +82,7 @@ impl<'a> Reader<'a> {
                 unscaled: self.bytes(length)?,
                 scale: (*scale).into(),
             }),
-            Type::BigDecimal => Item::Decimal(self.big_decimal()?),
+            Type::BigDecimal(length) => Item::Decimal(self.big_decimal(length)?),
             Type::Duration => Item::Duration(self.array()?),
             Type::Record(record) => Item::Record(record),
             Type::Array(items) => Item::Array(blocks(*items)),
@@ -150,8 +150,8 @@ impl<'a> Reader<'a> {
         Ok(budget.spend(size.saturating_add(BYTES_PER_VALUE))?)
     }
 
-    fn big_decimal(&mut self) -> Result<Decimal<'a>, Invalid> {
-        let rest = self.bytes(&Length::Prefixed)?;
+    fn big_decimal(&mut self, length: &Length) -> Result<Decimal<'a>, Invalid> {
+        let rest = self.bytes(length)?;
         let mut inner = Self { rest, ..*self };
         let decimal = Decimal {
             unscaled: inner.bytes(&Length::Prefixed)?,

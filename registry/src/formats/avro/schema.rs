@@ -28,7 +28,7 @@ pub(super) enum Type {
         scale: u32,
     },
     /// A decimal whose scale is in each value.
-    BigDecimal,
+    BigDecimal(Length),
     Duration,
     Enum(Arc<Named<String>>),
     Record(Arc<Named<Field>>),
@@ -45,7 +45,7 @@ pub(super) enum Length {
         name: Arc<str>,
         size: usize,
     },
-    /// Confluent's serializers write the top-level schema `"bytes"` without a length.
+    /// Confluent's serializers write a top-level `bytes` type without a length; see [`framing`](super::framing).
     Rest,
 }
 
@@ -97,7 +97,7 @@ impl Type {
             Self::Double => "Double",
             Self::Bytes(_) => "Bytes",
             Self::Decimal { .. } => "Decimal",
-            Self::BigDecimal => "BigDecimal",
+            Self::BigDecimal(_) => "BigDecimal",
             Self::Duration => "Duration",
             Self::Array(_) => "Array",
             Self::Map(_) => "Map",
@@ -111,6 +111,7 @@ impl Type {
 pub(crate) struct Types {
     all: Vec<Type>,
     root: TypeId,
+    unprefixed_decimal: Option<Type>,
     has_ambiguous_union: bool,
 }
 
@@ -128,6 +129,7 @@ impl Types {
             *length = Length::Rest;
         }
         let mut types = Self {
+            unprefixed_decimal: without_length(all[root.0].clone()),
             all,
             root,
             has_ambiguous_union: false,
@@ -153,6 +155,23 @@ impl Types {
     pub(super) fn root(&self) -> &Type {
         self.get(self.root)
     }
+
+    /// Returns the root in Confluent's framing, if it is a decimal that otherwise has a length.
+    pub(super) fn unprefixed_decimal(&self) -> Option<&Type> {
+        self.unprefixed_decimal.as_ref()
+    }
+}
+
+fn without_length(mut decimal: Type) -> Option<Type> {
+    match &mut decimal {
+        Type::Decimal {
+            length: length @ Length::Prefixed,
+            ..
+        }
+        | Type::BigDecimal(length) => *length = Length::Rest,
+        _ => return None,
+    }
+    Some(decimal)
 }
 
 #[derive(Default)]
@@ -218,7 +237,7 @@ impl Parser {
             ("double", _) => Type::Double,
             ("string", "uuid") => Type::String("Uuid"),
             ("string", _) => Type::String("String"),
-            ("bytes", "big-decimal") => Type::BigDecimal,
+            ("bytes", "big-decimal") => Type::BigDecimal(Length::Prefixed),
             ("bytes", "decimal") => decimal(object, Length::Prefixed),
             ("bytes", _) => Type::Bytes(Length::Prefixed),
             // Without attributes, these words can only be names.

@@ -11,6 +11,7 @@ type Mismatch = String;
 
 pub(super) fn write(
     types: &Types,
+    root: &Type,
     value: &impl Serialize,
     output: &mut Vec<u8>,
 ) -> Result<(), Mismatch> {
@@ -18,7 +19,7 @@ pub(super) fn write(
         .human_readable()
         .serialize(value);
     let captured = captured.map_err(|_| "its `Serialize` implementation failed")?;
-    Writer { types, output }.value(types.root(), Content::of(&captured))
+    Writer { types, output }.value(root, Content::of(&captured))
 }
 
 struct Writer<'w> {
@@ -133,7 +134,7 @@ impl Writer<'_> {
                 }
                 self.bytes(length, &unscaled)?;
             }
-            (Type::BigDecimal, _) => {
+            (Type::BigDecimal(length), _) => {
                 let (unscaled, scale) = decimal::parse(&content.number_text()?, None)?;
                 let mut output = Vec::new();
                 let mut inner = Writer {
@@ -142,7 +143,7 @@ impl Writer<'_> {
                 };
                 inner.bytes(&Length::Prefixed, &unscaled)?;
                 inner.long(scale);
-                self.bytes(&Length::Prefixed, &output)?;
+                self.bytes(length, &output)?;
             }
             (Type::Duration, _) => self.output.extend(duration_bytes(content)?),
             _ => return None,
@@ -254,14 +255,14 @@ fn rank(kind: &Type, content: &Content<'_>) -> Option<u8> {
         | (C::Text(_), Type::Enum(_))
         | (C::UnitVariant(_) | C::Bytes(_), Type::String(_))
         | (C::Items(_), Type::Bytes(_)) => 1,
-        (C::Int(_) | C::Long(_) | C::Double(_), Type::Decimal { .. } | Type::BigDecimal)
+        (C::Int(_) | C::Long(_) | C::Double(_), Type::Decimal { .. } | Type::BigDecimal(_))
         | (C::UnitVariant(_), Type::Null)
         | (C::Bytes(_) | C::Items(_) | C::Entries(_), Type::Duration) => 2,
         (C::Int(_) | C::Long(_), Type::Enum(_)) => 3,
         (C::Text(_) | C::UnitStruct(_) | C::UnitVariant(_), Type::Bytes(_)) => {
             3 + u8::from(is_fixed)
         }
-        (C::Text(_), Type::Decimal { .. } | Type::BigDecimal) => 5,
+        (C::Text(_), Type::Decimal { .. } | Type::BigDecimal(_)) => 5,
         _ => return None,
     })
 }

@@ -16,7 +16,7 @@ use prost_reflect::{DynamicMessage, Kind, MessageDescriptor};
 pub(super) use self::compile::ProtoFile;
 use super::{Compiled, Options, Reads, Schema, Writes};
 use crate::limits::{BYTES_PER_VALUE, Budget};
-use crate::wire::Frame;
+use crate::wire::{Frame, SchemaId};
 
 /// The format of [`Registry::protobuf`](crate::Registry::protobuf).
 #[derive(Clone, Copy, Debug)]
@@ -165,6 +165,7 @@ impl<T: Message + Default> Reads<T> for Protobuf {
 impl<T: Message> Writes<T> for Protobuf {
     fn write(
         schema: &Schema,
+        _: SchemaId,
         value: &T,
         options: Options<'_>,
         output: &mut Vec<u8>,
