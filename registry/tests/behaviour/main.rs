@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod avro;
+mod enums;
 mod events;
 mod framing;
 mod lookups;

@@ -18,7 +18,7 @@ fn registry(schema: &Value) -> Registry {
 }
 
 #[track_caller]
-fn assert_reads<T: DeserializeOwned + PartialEq + Debug + 'static>(
+pub(crate) fn assert_reads<T: DeserializeOwned + PartialEq + Debug + 'static>(
     schema: Value,
     payload: &[u8],
     value: T,
@@ -37,7 +37,7 @@ fn assert_writes<T: Serialize + 'static>(schema: Value, payload: &[u8], value: T
 }
 
 #[track_caller]
-fn assert_both<T>(schema: Value, payload: &[u8], value: T)
+pub(crate) fn assert_both<T>(schema: Value, payload: &[u8], value: T)
 where
     T: Serialize + DeserializeOwned + PartialEq + Debug + Clone + 'static,
 {

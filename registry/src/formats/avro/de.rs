@@ -1,15 +1,16 @@
 //! Deserializes a validated payload into a serde type. Record fields and enum symbols are matched by name.
 //!
-//! A Rust enum stands for a union if its variants have the [names of the branches](Type::variant_name).
+//! [`variant`] has the rules for Rust enums.
 
 use serde::de::value::{Error, MapDeserializer, SeqDeserializer, StrDeserializer};
 use serde::de::{
-    self, Deserialize as _, DeserializeSeed, Deserializer, EnumAccess, IgnoredAny,
-    IntoDeserializer as _, MapAccess, SeqAccess, VariantAccess, Visitor,
+    self, Deserialize as _, DeserializeSeed, Deserializer, EnumAccess, IgnoredAny, MapAccess,
+    SeqAccess, VariantAccess, Visitor,
 };
 
 use super::reader::{Blocks, Invalid, Item, Reader, duration_fields};
-use super::schema::{Field, Type};
+use super::schema::{Field, Type, TypeId};
+use super::variant::{self, Selector};
 use crate::limits::Budget;
 
 impl From<Invalid> for Error {
@@ -22,8 +23,8 @@ impl From<Invalid> for Error {
 pub(super) struct Datum<'r, 'de> {
     reader: &'r mut Reader<'de>,
     kind: &'de Type,
-    /// True if `kind` is the branch of a union that has several besides null.
-    is_branch: bool,
+    /// The union of which `kind` is a branch, unless an `Option` stands for all of it. Otherwise empty.
+    branches: &'de [TypeId],
 }
 
 impl<'r, 'de> Datum<'r, 'de> {
@@ -31,7 +32,14 @@ impl<'r, 'de> Datum<'r, 'de> {
         Self {
             reader,
             kind,
-            is_branch: false,
+            branches: &[],
+        }
+    }
+
+    fn branches(&self) -> &'de [TypeId] {
+        match self.kind {
+            Type::Union(branches) => branches,
+            _ => self.branches,
         }
     }
 
@@ -171,20 +179,15 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let types = self.reader.types;
-        let is_branch = match self.kind {
-            Type::Union(branches) => {
-                branches.len() != 2
-                    || !branches
-                        .iter()
-                        .any(|id| matches!(types.get(*id), Type::Null))
-            }
-            _ => self.is_branch,
+        let branches = match self.branches() {
+            branches if types.is_optional(branches) => &[],
+            branches => branches,
         };
         match self.reader.branch(self.kind)? {
             Type::Null => visitor.visit_none(),
             kind => visitor.visit_some(Self {
                 kind,
-                is_branch,
+                branches,
                 ..self
             }),
         }
@@ -227,23 +230,13 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &'static str,
-        _: &'static [&'static str],
+        variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let is_branch = self.is_branch || matches!(self.kind, Type::Union(_));
+        let branches = self.branches();
         let kind = self.reader.branch(self.kind)?;
-        let names_variant = matches!(
-            kind,
-            Type::Int("Int")
-                | Type::Long("Long")
-                | Type::String("String")
-                | Type::Bytes(_)
-                | Type::Enum(_)
-        );
-        match names_variant && !is_branch {
-            true => visitor.visit_enum(UnitVariant(self)),
-            false => visitor.visit_enum(Self::new(self.reader, kind)),
-        }
+        let selector = variant::select(*self.reader, kind, branches, variants);
+        visitor.visit_enum(Variant(selector, Self::new(self.reader, kind)))
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -260,14 +253,27 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
     }
 }
 
-/// The value's type names the variant, and the value is its content.
-impl<'de> EnumAccess<'de> for Datum<'_, 'de> {
-    type Error = Error;
-    type Variant = Self;
+/// A value that is read as a variant of an enum.
+struct Variant<'r, 'de>(Selector<'de>, Datum<'r, 'de>);
 
-    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
-        let name: StrDeserializer<'_, Error> = self.kind.variant_name().into_deserializer();
-        Ok((seed.deserialize(name)?, self))
+impl<'r, 'de> EnumAccess<'de> for Variant<'r, 'de> {
+    type Error = Error;
+    type Variant = Datum<'r, 'de>;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(
+        self,
+        seed: S,
+    ) -> Result<(S::Value, Self::Variant), Error> {
+        match self {
+            Self(Selector::Type(name), content) => Ok((
+                seed.deserialize(StrDeserializer::<Error>::new(name))?,
+                content,
+            )),
+            Self(Selector::Value, Datum { reader, kind, .. }) => Ok((
+                seed.deserialize(Datum::new(reader, kind))?,
+                Datum::new(reader, &Type::Null),
+            )),
+        }
     }
 }
 
@@ -292,25 +298,6 @@ impl<'de> VariantAccess<'de> for Datum<'_, 'de> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         self.deserialize_any(visitor)
-    }
-}
-
-/// A value that is the name or the index of a variant without content.
-struct UnitVariant<'r, 'de>(Datum<'r, 'de>);
-
-impl<'r, 'de> EnumAccess<'de> for UnitVariant<'r, 'de> {
-    type Error = Error;
-    type Variant = Datum<'r, 'de>;
-
-    fn variant_seed<S: DeserializeSeed<'de>>(
-        self,
-        seed: S,
-    ) -> Result<(S::Value, Self::Variant), Error> {
-        let Datum { reader, kind, .. } = self.0;
-        Ok((
-            seed.deserialize(Datum::new(reader, kind))?,
-            Datum::new(reader, &Type::Null),
-        ))
     }
 }
 

@@ -17,6 +17,7 @@ mod json;
 mod reader;
 mod schema;
 mod ser;
+mod variant;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

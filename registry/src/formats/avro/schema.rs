@@ -148,6 +148,14 @@ impl Types {
         matches!(kind, Type::Union(branches) if branches.iter().filter(is_record).nth(1).is_some())
     }
 
+    /// Returns true if these are the branches of a union of null and one other type.
+    pub(super) fn is_optional(&self, branches: &[TypeId]) -> bool {
+        branches.len() == 2
+            && branches
+                .iter()
+                .any(|id| matches!(self.get(*id), Type::Null))
+    }
+
     pub(super) fn has_ambiguous_union(&self) -> bool {
         self.has_ambiguous_union
     }

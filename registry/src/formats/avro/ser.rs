@@ -5,6 +5,7 @@ use serde::Serialize;
 use super::content::Content;
 use super::decimal;
 use super::schema::{DURATION_FIELDS, Field, Length, Named, Type, TypeId, Types};
+use super::variant::branch_named;
 
 /// Why a value doesn't fit. It names only fields and types of the schema.
 type Mismatch = String;
@@ -203,14 +204,7 @@ fn select_branch<'c>(
 ) -> Result<(usize, Content<'c>), Mismatch> {
     let kinds = || branches.iter().map(|id| types.get(*id));
     if let Content::Named(name, inner) = content {
-        let has_short_name = |kind: &Type| match kind {
-            Type::Decimal { .. } if name == "Decimal" => true,
-            _ => kind.variant_name().rsplit('.').next() == Some(name),
-        };
-        return match kinds()
-            .position(|kind| kind.variant_name() == name)
-            .or_else(|| kinds().rposition(has_short_name))
-        {
+        return match branch_named(types, branches, name) {
             Some(index) => Ok((index, *inner)),
             None => select_branch(types, branches, *inner),
         };
