@@ -18,6 +18,7 @@ mod references;
 mod registry;
 mod settings;
 mod transport;
+mod uuid;
 mod wire;
 
 pub use codec::Codec;

@@ -12,6 +12,8 @@ use std::fmt;
 use keyway::decode::Part;
 use keyway::{Reason, Record};
 
+use crate::uuid;
+
 /// The header in which a serializer may put the schema id of the value, instead of in the value.
 pub const VALUE_SCHEMA_ID_HEADER: &str = "__value_schema_id";
 const KEY_SCHEMA_ID_HEADER: &str = "__key_schema_id";
@@ -33,19 +35,7 @@ impl fmt::Display for SchemaId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::Number(id) => write!(f, "{id}"),
-            Self::Guid(guid) => {
-                let hex = format!("{guid:032x}");
-                f.write_str(
-                    &[
-                        &hex[..8],
-                        &hex[8..12],
-                        &hex[12..16],
-                        &hex[16..20],
-                        &hex[20..],
-                    ]
-                    .join("-"),
-                )
-            }
+            Self::Guid(guid) => f.write_str(&uuid::format(guid)),
         }
     }
 }

@@ -13,6 +13,7 @@ mod released;
 mod server;
 mod tls;
 mod warnings;
+mod writing;
 
 use std::time::Duration;
 

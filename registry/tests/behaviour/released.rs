@@ -31,7 +31,7 @@ pub(crate) fn assert_reads<T: DeserializeOwned + PartialEq + Debug + 'static>(
 }
 
 #[track_caller]
-fn assert_writes<T: Serialize + 'static>(schema: Value, payload: &[u8], value: T) {
+pub(crate) fn assert_writes<T: Serialize + 'static>(schema: Value, payload: &[u8], value: T) {
     let written = registry(&schema).avro().subject("s1").encode(&value);
     assert_eq!(written, Ok(Some(framed(1, payload))), "{schema}");
 }

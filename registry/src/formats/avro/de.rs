@@ -12,6 +12,7 @@ use super::reader::{Blocks, Invalid, Item, Reader, duration_fields};
 use super::schema::{Field, Type, TypeId};
 use super::variant::{self, Selector};
 use crate::limits::Budget;
+use crate::uuid;
 
 impl From<Invalid> for Error {
     fn from(_: Invalid) -> Self {
@@ -153,7 +154,12 @@ impl<'de> Deserializer<'de> for Datum<'_, 'de> {
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        match self.item()? {
+        let kind = self.reader.branch(self.kind)?;
+        match Self::new(self.reader, kind).item()? {
+            (Item::Bytes(bytes), _) if matches!(kind, Type::FixedUuid(_)) => {
+                let bytes = bytes.try_into().map_err(|_| Invalid)?;
+                visitor.visit_string(uuid::format(u128::from_be_bytes(bytes)))
+            }
             (Item::Bytes(bytes), _) => match str::from_utf8(bytes) {
                 Ok(text) => visitor.visit_borrowed_str(text),
                 Err(_) => Err(de::Error::custom("invalid bytes, expected UTF-8")),

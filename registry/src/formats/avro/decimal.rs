@@ -60,8 +60,17 @@ impl fmt::Display for Decimal<'_> {
     }
 }
 
-/// Parses a number, and returns its unscaled bytes and its scale. To a given `scale` it rounds half away from zero.
-pub(super) fn parse(text: &str, scale: Option<u32>) -> Option<(Vec<u8>, i64)> {
+/// A decimal that is to be written.
+pub(super) struct Parsed {
+    /// Big-endian two's complement.
+    pub(super) unscaled: Vec<u8>,
+    pub(super) scale: i64,
+    /// The number of digits of `unscaled`.
+    pub(super) precision: u64,
+}
+
+/// Parses a number. To a given `scale` it rounds half away from zero.
+pub(super) fn parse(text: &str, scale: Option<u32>) -> Option<Parsed> {
     let is_bounded = |digits: i64| digits.unsigned_abs() <= MAX_DIGITS;
     let text = Some(text).filter(|text| text.len() as u64 <= 2 * MAX_DIGITS)?;
     let number: BigDecimal = text.parse().ok()?;
@@ -69,10 +78,11 @@ pub(super) fn parse(text: &str, scale: Option<u32>) -> Option<(Vec<u8>, i64)> {
     let scale = scale.map_or(own_scale.max(0), i64::from);
     let scaled = (is_bounded(own_scale) && is_bounded(scale))
         .then(|| number.with_scale_round(scale, RoundingMode::HalfUp))?;
-    Some((
-        scaled.into_bigint_and_exponent().0.to_signed_bytes_be(),
+    Some(Parsed {
+        precision: scaled.digits(),
+        unscaled: scaled.into_bigint_and_exponent().0.to_signed_bytes_be(),
         scale,
-    ))
+    })
 }
 
 /// Extends two's complement bytes to `size`; `None` if they are longer.

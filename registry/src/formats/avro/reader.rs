@@ -72,13 +72,13 @@ impl<'a> Reader<'a> {
             Type::Long(_) => Item::Long(self.long()?),
             Type::Float => Item::Float(f32::from_le_bytes(*self.array()?)),
             Type::Double => Item::Double(f64::from_le_bytes(*self.array()?)),
-            Type::Bytes(length) => Item::Bytes(self.bytes(length)?),
+            Type::Bytes(length) | Type::FixedUuid(length) => Item::Bytes(self.bytes(length)?),
             Type::String(_) => Item::String(self.string()?),
             Type::Enum(symbols) => {
                 let index = self.size()?;
                 Item::Symbol(index, symbols.members.get(index).ok_or(Invalid)?)
             }
-            Type::Decimal { length, scale } => Item::Decimal(Decimal {
+            Type::Decimal { length, scale, .. } => Item::Decimal(Decimal {
                 unscaled: self.bytes(length)?,
                 scale: (*scale).into(),
             }),

@@ -23,8 +23,11 @@ pub(super) enum Type {
     Float,
     Double,
     Bytes(Length),
+    /// Sixteen bytes, which a serde type may also have as text.
+    FixedUuid(Length),
     Decimal {
         length: Length,
+        precision: u32,
         scale: u32,
     },
     /// A decimal whose scale is in each value.
@@ -60,6 +63,7 @@ pub(super) struct Named<T> {
 pub(super) struct Field {
     pub(super) name: String,
     pub(super) kind: TypeId,
+    pub(super) default: Option<Value>,
 }
 
 /// The fields of a duration, each an unsigned little-endian number of four bytes.
@@ -72,6 +76,7 @@ impl Type {
             Self::Record(record) => Some(&record.name),
             Self::Enum(symbols) => Some(&symbols.name),
             Self::Bytes(Length::Fixed { name, .. })
+            | Self::FixedUuid(Length::Fixed { name, .. })
             | Self::Decimal {
                 length: Length::Fixed { name, .. },
                 ..
@@ -86,6 +91,7 @@ impl Type {
             Self::Record(record) => &record.name,
             Self::Enum(symbols) => &symbols.name,
             Self::Bytes(Length::Fixed { name, .. })
+            | Self::FixedUuid(Length::Fixed { name, .. })
             | Self::Decimal {
                 length: Length::Fixed { name, .. },
                 ..
@@ -95,7 +101,7 @@ impl Type {
             Self::Boolean => "Boolean",
             Self::Float => "Float",
             Self::Double => "Double",
-            Self::Bytes(_) => "Bytes",
+            Self::Bytes(_) | Self::FixedUuid(_) => "Bytes",
             Self::Decimal { .. } => "Decimal",
             Self::BigDecimal(_) => "BigDecimal",
             Self::Duration => "Duration",
@@ -290,6 +296,7 @@ impl Parser {
         let id = self.add(match (logical, size) {
             ("decimal", _) => decimal(object, length),
             ("duration", 12) => Type::Duration,
+            ("uuid", 16) => Type::FixedUuid(length),
             _ => Type::Bytes(length),
         });
         self.defined.entry(name).or_insert(id);
@@ -307,6 +314,7 @@ impl Parser {
             (Some(name), Some(kind)) => Ok(Field {
                 name: name.to_owned(),
                 kind: self.parse(kind, namespace)?,
+                default: field.get("default").cloned(),
             }),
             _ => Err(Reason::from(format!(
                 "a field of {name} lacks its name or type"
@@ -358,7 +366,11 @@ fn decimal(object: &Map<String, Value>, length: Length) -> Type {
         object.get("scale").map_or(Some(0), number),
     ) {
         (Some(precision), Some(scale)) if (scale.max(1)..=max_precision).contains(&precision) => {
-            Type::Decimal { length, scale }
+            Type::Decimal {
+                length,
+                precision,
+                scale,
+            }
         }
         _ => Type::Bytes(length),
     }

@@ -3,32 +3,45 @@
 use serde::Serialize;
 
 use super::content::Content;
-use super::decimal;
 use super::schema::{DURATION_FIELDS, Field, Length, Named, Type, TypeId, Types};
 use super::variant::branch_named;
+use super::{decimal, defaults};
+use crate::uuid;
 
 /// Why a value doesn't fit. It names only fields and types of the schema.
 type Mismatch = String;
 
+/// Returns the precision of a decimal type, if a number that was written exceeds it.
 pub(super) fn write(
     types: &Types,
     root: &Type,
     value: &impl Serialize,
     output: &mut Vec<u8>,
-) -> Result<(), Mismatch> {
+) -> Result<Option<u32>, Mismatch> {
     let captured = serde_content::Serializer::new()
         .human_readable()
         .serialize(value);
     let captured = captured.map_err(|_| "its `Serialize` implementation failed")?;
-    Writer { types, output }.value(root, Content::of(&captured))
+    let mut writer = Writer::new(types, output);
+    writer.value(root, Content::of(&captured))?;
+    Ok(writer.exceeded_precision)
 }
 
-struct Writer<'w> {
-    types: &'w Types,
-    output: &'w mut Vec<u8>,
+pub(super) struct Writer<'w> {
+    pub(super) types: &'w Types,
+    pub(super) output: &'w mut Vec<u8>,
+    exceeded_precision: Option<u32>,
 }
 
-impl Writer<'_> {
+impl<'w> Writer<'w> {
+    fn new(types: &'w Types, output: &'w mut Vec<u8>) -> Self {
+        Self {
+            types,
+            output,
+            exceeded_precision: None,
+        }
+    }
+
     fn value(&mut self, kind: &Type, content: Content<'_>) -> Result<(), Mismatch> {
         let types = self.types;
         let mismatch = || format!("expected {}", kind.variant_name());
@@ -40,11 +53,12 @@ impl Writer<'_> {
             }
             (_, Content::Named(_, content)) => self.value(kind, *content),
             (Type::Record(record), Content::Entries(entries)) => self.record(record, entries),
-            (Type::Array(items), Content::Items(values)) => self.block(values, |writer, value| {
-                writer.value(types.get(*items), value)
-            }),
+            (Type::Array(items), Content::Items(values)) => self
+                .block(values.into_iter(), |writer, value| {
+                    writer.value(types.get(*items), value)
+                }),
             (Type::Map(values), Content::Entries(entries)) => {
-                self.block(entries, |writer, (key, value)| {
+                self.block(entries.into_iter(), |writer, (key, value)| {
                     writer.value(&Type::String("String"), key)?;
                     writer.value(types.get(*values), value)
                 })
@@ -81,28 +95,38 @@ impl Writer<'_> {
                 Some(value) => self
                     .value(kind, value)
                     .map_err(|error| format!("{}: {error}", field.name))?,
-                None => self
-                    .value(kind, Content::Null)
-                    .map_err(|_| format!("missing field {}", field.name))?,
+                None => self.omitted(field)?,
             }
         }
         Ok(())
     }
 
-    fn block<T>(
+    /// Writes null if the field allows it, since serde may omit a `None`, and otherwise its default.
+    fn omitted(&mut self, field: &Field) -> Result<(), Mismatch> {
+        let (kind, name) = (self.types.get(field.kind), &field.name);
+        self.value(kind, Content::Null)
+            .or_else(|_| match &field.default {
+                Some(default) => defaults::write(self, kind, default).ok_or_else(|| {
+                    format!("missing field {name}, whose default doesn't fit its type")
+                }),
+                None => Err(format!("missing field {name}")),
+            })
+    }
+
+    pub(super) fn block<T, E>(
         &mut self,
-        items: Vec<T>,
-        mut write: impl FnMut(&mut Self, T) -> Result<(), Mismatch>,
-    ) -> Result<(), Mismatch> {
-        if !items.is_empty() {
+        mut items: impl ExactSizeIterator<Item = T>,
+        mut write: impl FnMut(&mut Self, T) -> Result<(), E>,
+    ) -> Result<(), E> {
+        if items.len() > 0 {
             self.long(items.len() as i64);
         }
-        items.into_iter().try_for_each(|item| write(self, item))?;
+        items.try_for_each(|item| write(self, item))?;
         self.long(0);
         Ok(())
     }
 
-    fn scalar(&mut self, kind: &Type, content: &Content<'_>) -> Option<()> {
+    pub(super) fn scalar(&mut self, kind: &Type, content: &Content<'_>) -> Option<()> {
         match (kind, content) {
             (Type::Null, Content::Null | Content::UnitStruct(_) | Content::UnitVariant("Null")) => {
             }
@@ -117,8 +141,18 @@ impl Writer<'_> {
                 self.output.extend(f64::from(*value).to_le_bytes());
             }
             (Type::Double, Content::Double(value)) => self.output.extend(value.to_le_bytes()),
+            (Type::Float, _) => self
+                .output
+                .extend((content.integer::<i128>()? as f32).to_le_bytes()),
+            (Type::Double, _) => self
+                .output
+                .extend((content.integer::<i128>()? as f64).to_le_bytes()),
             (Type::String(_), _) => self.bytes(&Length::Prefixed, content.text()?.as_bytes())?,
             (Type::Bytes(length), _) => self.bytes(length, &content.bytes()?)?,
+            (Type::FixedUuid(length), _) => match content.text().and_then(uuid::parse) {
+                Some(uuid) => self.bytes(length, &uuid.to_be_bytes())?,
+                None => self.bytes(length, &content.bytes()?)?,
+            },
             (Type::Enum(symbols), _) => {
                 let index = match content.text() {
                     Some(text) => symbols.members.iter().position(|symbol| *symbol == text),
@@ -128,22 +162,29 @@ impl Writer<'_> {
                 };
                 self.long(index? as i64);
             }
-            (Type::Decimal { length, scale }, _) => {
-                let (mut unscaled, _) = decimal::parse(&content.number_text()?, Some(*scale))?;
-                if let Length::Fixed { size, .. } = length {
-                    unscaled = decimal::sign_extend(&unscaled, *size)?;
+            (
+                Type::Decimal {
+                    length,
+                    precision,
+                    scale,
+                },
+                _,
+            ) => {
+                let mut number = decimal::parse(&content.number_text()?, Some(*scale))?;
+                if number.precision > u64::from(*precision) {
+                    self.exceeded_precision = Some(*precision);
                 }
-                self.bytes(length, &unscaled)?;
+                if let Length::Fixed { size, .. } = length {
+                    number.unscaled = decimal::sign_extend(&number.unscaled, *size)?;
+                }
+                self.bytes(length, &number.unscaled)?;
             }
             (Type::BigDecimal(length), _) => {
-                let (unscaled, scale) = decimal::parse(&content.number_text()?, None)?;
+                let number = decimal::parse(&content.number_text()?, None)?;
                 let mut output = Vec::new();
-                let mut inner = Writer {
-                    types: self.types,
-                    output: &mut output,
-                };
-                inner.bytes(&Length::Prefixed, &unscaled)?;
-                inner.long(scale);
+                let mut inner = Writer::new(self.types, &mut output);
+                inner.bytes(&Length::Prefixed, &number.unscaled)?;
+                inner.long(number.scale);
                 self.bytes(length, &output)?;
             }
             (Type::Duration, _) => self.output.extend(duration_bytes(content)?),
@@ -152,7 +193,7 @@ impl Writer<'_> {
         Some(())
     }
 
-    fn bytes(&mut self, length: &Length, bytes: &[u8]) -> Option<()> {
+    pub(super) fn bytes(&mut self, length: &Length, bytes: &[u8]) -> Option<()> {
         match length {
             Length::Prefixed => self.long(bytes.len() as i64),
             Length::Fixed { size, .. } if *size != bytes.len() => return None,
@@ -163,7 +204,7 @@ impl Writer<'_> {
     }
 
     /// Writes a zigzag varint.
-    fn long(&mut self, value: i64) {
+    pub(super) fn long(&mut self, value: i64) {
         let mut zigzag = ((value << 1) ^ (value >> 63)) as u64;
         while zigzag >= 0x80 {
             self.output.push(zigzag as u8 | 0x80);
@@ -229,8 +270,10 @@ fn select_branch<'c>(
 /// Returns how well a branch suits a value, the best first; `None` if it doesn't.
 fn rank(kind: &Type, content: &Content<'_>) -> Option<u8> {
     use Content as C;
-    let is_fixed = matches!(kind, Type::Bytes(Length::Fixed { .. }));
+    let is_fixed = matches!(kind, Type::Bytes(Length::Fixed { .. }) | Type::FixedUuid(_));
     Some(match (content, kind) {
+        (_, Type::Int(_)) if content.integer::<i32>().is_none() => return None,
+        (_, Type::Long(_)) if content.integer::<i64>().is_none() => return None,
         (C::Null | C::UnitStruct(_), Type::Null)
         | (C::Boolean(_), Type::Boolean)
         | (C::Int(_), Type::Int(_))
@@ -239,7 +282,7 @@ fn rank(kind: &Type, content: &Content<'_>) -> Option<u8> {
         | (C::Double(_), Type::Double)
         | (C::Text(_) | C::UnitStruct(_), Type::String(_))
         | (C::UnitVariant(_) | C::UnitStruct(_), Type::Enum(_))
-        | (C::Bytes(_), Type::Bytes(_))
+        | (C::Bytes(_), Type::Bytes(_) | Type::FixedUuid(_))
         | (C::Items(_), Type::Array(_))
         | (C::Entries(_), Type::Record(_) | Type::Map(_)) => 0,
         (C::Int(_), Type::Long(_))
@@ -248,15 +291,21 @@ fn rank(kind: &Type, content: &Content<'_>) -> Option<u8> {
         | (C::Double(_), Type::Float)
         | (C::Text(_), Type::Enum(_))
         | (C::UnitVariant(_) | C::Bytes(_), Type::String(_))
-        | (C::Items(_), Type::Bytes(_)) => 1,
-        (C::Int(_) | C::Long(_) | C::Double(_), Type::Decimal { .. } | Type::BigDecimal(_))
+        | (C::Items(_), Type::Bytes(_) | Type::FixedUuid(_)) => 1,
+        (
+            C::Int(_) | C::Long(_) | C::Float(_) | C::Double(_),
+            Type::Decimal { .. } | Type::BigDecimal(_),
+        )
         | (C::UnitVariant(_), Type::Null)
         | (C::Bytes(_) | C::Items(_) | C::Entries(_), Type::Duration) => 2,
         (C::Int(_) | C::Long(_), Type::Enum(_)) => 3,
-        (C::Text(_) | C::UnitStruct(_) | C::UnitVariant(_), Type::Bytes(_)) => {
-            3 + u8::from(is_fixed)
-        }
+        (
+            C::Text(_) | C::UnitStruct(_) | C::UnitVariant(_),
+            Type::Bytes(_) | Type::FixedUuid(_),
+        ) => 3 + u8::from(is_fixed),
         (C::Text(_), Type::Decimal { .. } | Type::BigDecimal(_)) => 5,
+        (C::Int(_) | C::Long(_), Type::Double) => 6,
+        (C::Int(_) | C::Long(_), Type::Float) => 7,
         _ => return None,
     })
 }
