@@ -1,7 +1,7 @@
 #![doc = include_str!("../README.md")]
 // Each format uses a part of the shared code.
 #![cfg_attr(
-    not(all(feature = "avro", feature = "protobuf")),
+    not(all(feature = "avro", feature = "json-schema", feature = "protobuf")),
     allow(dead_code, unused)
 )]
 
@@ -12,6 +12,7 @@ mod codec;
 pub mod for_command;
 mod formats;
 mod grace;
+mod json_text;
 mod limits;
 mod properties;
 mod references;

@@ -9,8 +9,7 @@ use std::{fmt, io};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use keyway::Reason;
-use serde::Serialize;
-use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::{Serialize, de};
 use serde_json::ser::Formatter;
 
 /// The default max decoded size: about what the largest record that Kafka accepts by default can reach, if it
@@ -76,18 +75,6 @@ impl Budget {
         }
     }
 
-    /// Reads a whole value, and discards it.
-    pub(crate) fn measure<'de, D: Deserializer<'de>>(
-        &self,
-        deserializer: D,
-    ) -> Result<(), D::Error> {
-        Measure {
-            budget: self,
-            depth: 0,
-        }
-        .deserialize(deserializer)
-    }
-
     /// Writes compact JSON, with bytes in base64.
     pub(crate) fn to_json(&self, value: &impl Serialize) -> Result<String, serde_json::Error> {
         let mut output = BoundedOutput {
@@ -107,84 +94,8 @@ impl Budget {
 }
 
 impl Exceeded {
-    fn de<E: de::Error>(self) -> E {
-        E::custom("a limit is exceeded")
-    }
-
     fn io(self) -> io::Error {
         io::ErrorKind::OutOfMemory.into()
-    }
-}
-
-#[derive(Clone, Copy)]
-struct Measure<'b> {
-    budget: &'b Budget,
-    depth: usize,
-}
-
-impl Measure<'_> {
-    fn nested<E: de::Error>(self) -> Result<Self, E> {
-        Ok(Self {
-            depth: self.budget.descend(self.depth).map_err(Exceeded::de)?,
-            ..self
-        })
-    }
-}
-
-impl<'de> DeserializeSeed<'de> for Measure<'_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        self.budget.spend(BYTES_PER_VALUE).map_err(Exceeded::de)?;
-        deserializer.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Measure<'_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("any value")
-    }
-
-    fn visit_unit<E>(self) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_bool<E>(self, _: bool) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_i64<E>(self, _: i64) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_u64<E>(self, _: u64) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_f64<E>(self, _: f64) -> Result<(), E> {
-        Ok(())
-    }
-
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<(), E> {
-        self.visit_bytes(text.as_bytes())
-    }
-
-    fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<(), E> {
-        self.budget.spend(bytes.len()).map_err(Exceeded::de)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        let item = self.nested()?;
-        while items.next_element_seed(item)?.is_some() {}
-        Ok(())
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
-        let entry = self.nested()?;
-        while entries.next_entry_seed(entry, entry)?.is_some() {}
-        Ok(())
     }
 }
 

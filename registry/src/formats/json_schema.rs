@@ -1,14 +1,16 @@
 //! JSON Schema: the payload is plain JSON. It is not validated against its schema, as by default in Confluent's Java
 //! serializers.
 
+use std::fmt;
 use std::sync::Arc;
 
 use keyway::Reason;
 use keyway::decode::{Decode, json};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::{Compiled, Options, Reads, Schema, Writes};
+use crate::json_text;
 use crate::limits::Budget;
 use crate::wire::{Frame, SchemaId};
 
@@ -29,18 +31,24 @@ fn check_format(schema: &Schema) -> Result<(), Reason> {
     }
 }
 
-/// Checks that the payload is JSON, and within the limits.
-fn validate(frame: Frame<'_>, options: Options<'_>) -> Result<(), Reason> {
+/// Checks that the payload is JSON, and within the limits. Returns its text.
+fn validate<'r>(frame: Frame<'r>, options: Options<'_>) -> Result<&'r str, Reason> {
     let budget = Budget::new(options.max_decoded_bytes);
-    let mut reader = serde_json::Deserializer::from_slice(frame.body);
-    let measured = budget.measure(&mut reader).and_then(|()| reader.end());
-    // A syntax error has only fixed text and a position.
-    measured.map_err(|error| budget.error_or(format_args!("it is not valid JSON: {error}")))
+    // These errors have only fixed text and a position.
+    let invalid =
+        |error: &dyn fmt::Display| budget.error_or(format_args!("it is not valid JSON: {error}"));
+    let extent = json_text::measure(frame.body);
+    budget
+        .descend(extent.depth.saturating_sub(1))
+        .and_then(|_| budget.spend(extent.decoded_bytes))
+        .map_err(|_| budget.error_or("it exceeds a limit"))?;
+    let text = str::from_utf8(frame.body).map_err(|error| invalid(&error))?;
+    serde_json::from_str::<IgnoredAny>(text).map_err(|error| invalid(&error))?;
+    Ok(text)
 }
 
 pub(super) fn to_json(frame: Frame<'_>, options: Options<'_>) -> Result<String, Reason> {
-    validate(frame, options)?;
-    String::from_utf8(frame.body.to_vec()).map_err(Reason::of)
+    validate(frame, options).map(str::to_owned)
 }
 
 impl<T: DeserializeOwned + 'static> Reads<T> for JsonSchema {

@@ -6,6 +6,7 @@ mod avro;
 mod enums;
 mod events;
 mod framing;
+mod json;
 mod lookups;
 mod protobuf;
 mod references;
