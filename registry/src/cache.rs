@@ -20,6 +20,7 @@ use tokio::sync::Notify;
 
 use crate::client::{Client, Query};
 use crate::formats::Schema;
+use crate::limits::MAX_SCHEMA_DEPTH;
 
 /// How long callers wait for a first lookup. The lookup itself goes on.
 const MAX_WAIT: Duration = Duration::from_secs(3);
@@ -32,6 +33,9 @@ const CAPACITY: usize = 4_096;
 
 /// The max number of concurrent lookups.
 const THREADS: usize = 4;
+
+/// The stack size of a lookup's thread. Parsers recurse, and a debug build uses several KiB for each level of a schema.
+const STACK_BYTES: usize = MAX_SCHEMA_DEPTH * (16 << 10);
 
 type Lookup = Result<Arc<Schema>, Reason>;
 
@@ -77,6 +81,7 @@ impl Cache {
                 (Arc::clone(&client), Arc::clone(&shared), received.clone());
             thread::Builder::new()
                 .name("keyway-registry".to_owned())
+                .stack_size(STACK_BYTES)
                 .spawn(move || serve(&client, &shared, &received))?;
         }
         Ok(Self { shared, queries })

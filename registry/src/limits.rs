@@ -19,6 +19,9 @@ pub(crate) const DEFAULT_MAX_DECODED_BYTES: usize = 32 << 20;
 /// The max nesting of records, messages, arrays and maps. Protobuf's own limit is 100.
 pub(crate) const MAX_DEPTH: usize = 64;
 
+/// The max nesting of the JSON of an Avro schema. It is the default of Jackson, with which Java's registries parse.
+pub(crate) const MAX_SCHEMA_DEPTH: usize = 1_000;
+
 /// The size that is counted for each number, string or container: that of a `serde_json::Value`.
 pub(crate) const BYTES_PER_VALUE: usize = 32;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use keyway::Reason;
 use keyway::decode::{Decode, json};
-use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
 
 use super::{Compiled, Options, Reads, Schema, Writes};
 use crate::json_text;
@@ -19,9 +19,14 @@ use crate::wire::{Frame, SchemaId};
 pub struct JsonSchema;
 
 pub(super) fn title(schema: &str) -> Option<Arc<str>> {
-    serde_json::from_str::<serde_json::Value>(schema).ok()?["title"]
-        .as_str()
-        .map(Arc::from)
+    /// The other members are skipped, at any depth.
+    #[derive(Deserialize)]
+    struct Titled {
+        title: String,
+    }
+
+    let Titled { title } = serde_json::from_str(schema).ok()?;
+    Some(title.into())
 }
 
 fn check_format(schema: &Schema) -> Result<(), Reason> {

@@ -8,6 +8,7 @@ mod events;
 mod framing;
 mod json;
 mod lookups;
+mod nesting;
 mod protobuf;
 mod references;
 mod released;

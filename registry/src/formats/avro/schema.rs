@@ -4,9 +4,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use keyway::Reason;
+use serde::Deserialize as _;
 use serde_json::{Map, Value};
 
 use crate::client::Sources;
+use crate::json_text;
+use crate::limits::MAX_SCHEMA_DEPTH;
 
 /// A type's index in its [`Types`]. Records may be recursive.
 #[derive(Clone, Copy, Debug)]
@@ -124,8 +127,7 @@ pub(crate) struct Types {
 impl Types {
     pub(crate) fn compile(sources: &Sources) -> Result<Self, Reason> {
         let mut parser = Parser::default();
-        // serde_json limits the nesting of each document, and so the parser's recursion.
-        let mut parse = |text| parser.parse(&serde_json::from_str(text).map_err(Reason::of)?, "");
+        let mut parse = |text| parser.parse(&parse_json(text)?, "");
         let root = parse(&sources.text)?;
         for (_, text) in &sources.references {
             parse(text)?;
@@ -186,6 +188,19 @@ fn without_length(mut decimal: Type) -> Option<Type> {
         _ => return None,
     }
     Some(decimal)
+}
+
+/// Bounds the nesting of a document, and so the parser's recursion. `serde_json`'s own limit of 128 is too low, since one
+/// level of a value takes up to four in its schema.
+fn parse_json(text: &str) -> Result<Value, Reason> {
+    if json_text::measure(text.as_bytes()).depth > MAX_SCHEMA_DEPTH {
+        return Err(format!("its JSON is nested deeper than {MAX_SCHEMA_DEPTH} levels").into());
+    }
+    let mut reader = serde_json::Deserializer::from_str(text);
+    reader.disable_recursion_limit();
+    let document = Value::deserialize(&mut reader).map_err(Reason::of)?;
+    reader.end().map_err(Reason::of)?;
+    Ok(document)
 }
 
 #[derive(Default)]
