@@ -46,7 +46,7 @@ impl Registry {
     /// | `bearer.auth.token` | a static bearer token |
     /// | `bearer.auth.logical.cluster`, `bearer.auth.identity.pool.id` | sent with the token, for Confluent Cloud |
     /// | `schema.registry.ssl.ca.location` | a PEM file of CA certificates, or the server's self-signed one. Default: the system's |
-    /// | `schema.registry.ssl.certificate.location`, `schema.registry.ssl.key.location` | a client certificate in PEM, read for each connection |
+    /// | `schema.registry.ssl.certificate.location`, `schema.registry.ssl.key.location` | a client certificate in PEM, read for each connection. With an encrypted key, none is sent, and a warning is logged |
     /// | `schema.registry.ssl.truststore.location`, `schema.registry.ssl.keystore.location` | Java's names for those, if the store's `type` is `PEM` |
     /// | `schema.registry.avro.decimal.framing` | Keyway's own, for an Avro schema that is only a `bytes` decimal: `confluent` reads and writes it without a length, as Confluent's serializers do, and `avro` with one. Default: `avro`, with a warning for each such schema |
     ///

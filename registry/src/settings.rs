@@ -76,11 +76,14 @@ impl Settings {
             ));
         }
         let needs_tls = urls.iter().any(|url| url.starts_with("https:"));
-        let connector = transport::connector(needs_tls.then(|| tls_files(&properties)).as_ref())
-            .map_err(|error| match error {
-                TlsError::Ca(problem) => invalid(CA, problem),
-                TlsError::Certificate(problem) => invalid(CERTIFICATE, problem),
-                TlsError::Key(problem) => invalid(KEY, problem),
+        let files = needs_tls.then(|| tls_files(&properties));
+        let connector =
+            transport::connector_with(files.as_ref(), skip_unsupported_key).map_err(|error| {
+                match error {
+                    TlsError::Ca(problem) => invalid(CA, problem),
+                    TlsError::Certificate(problem) => invalid(CERTIFICATE, problem),
+                    TlsError::Key(problem) => invalid(KEY, problem),
+                }
             })?;
         let headers = credentials(&properties, user_infos.into_iter().flatten().next())?;
         let decimal_framing = decimal_framing(&properties)?;
@@ -112,6 +115,15 @@ fn decimal_framing(properties: &Properties<'_>) -> Result<Option<DecimalFraming>
             "must be confluent, for top-level decimals without a length, or avro, for those with one",
         )),
     }
+}
+
+/// The properties are often shared with other clients, which can use such a key, and the registry may not require one.
+fn skip_unsupported_key(problem: &str) -> Result<(), TlsError> {
+    tracing::warn!(
+        runbook = crate::RUNBOOK_SETTINGS,
+        "no client certificate is sent to the schema registry, since `{KEY}` or the keystore {problem}"
+    );
+    Ok(())
 }
 
 /// Returns the files that librdkafka's names set, or else Java's stores of the type PEM.

@@ -1,5 +1,6 @@
 //! HTTP connections and their TLS, for the registry and for the `keyway` command.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -18,6 +19,9 @@ use rustls::{
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What marks an encrypted key in a PEM file: in PKCS #8, and in OpenSSL's traditional format.
+const ENCRYPTED_KEY_MARKERS: [&str; 2] = ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"];
 
 /// Opens `http` and `https` connections.
 pub type Connector = HttpsConnector<HttpConnector>;
@@ -49,6 +53,15 @@ pub enum TlsError {
 /// # Errors
 /// If a file can't be used.
 pub fn connector(files: Option<&TlsFiles>) -> Result<Connector, TlsError> {
+    connector_with(files, |problem| Err(TlsError::Key(problem.to_owned())))
+}
+
+/// Like [`connector`]. If the client's key is of an unsupported kind and `on_unsupported_key` accepts that, the connector has
+/// no client certificate.
+pub(crate) fn connector_with(
+    files: Option<&TlsFiles>,
+    on_unsupported_key: impl FnOnce(&str) -> Result<(), TlsError>,
+) -> Result<Connector, TlsError> {
     let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| TlsError::Ca(format!("can't be used: {error}")))?;
@@ -60,9 +73,14 @@ pub fn connector(files: Option<&TlsFiles>) -> Result<Connector, TlsError> {
             let builder = builder
                 .dangerous()
                 .with_custom_certificate_verifier(Arc::new(Verifier::load(files.ca.as_deref())?));
-            match ClientCertificate::load(files)? {
-                Some(certificate) => builder.with_client_cert_resolver(Arc::new(certificate)),
-                None => builder.with_no_client_auth(),
+            match ClientCertificate::load(files) {
+                Ok(Some(certificate)) => builder.with_client_cert_resolver(Arc::new(certificate)),
+                Ok(None) => builder.with_no_client_auth(),
+                Err(IdentityError::UnsupportedKey(problem)) => {
+                    on_unsupported_key(problem)?;
+                    builder.with_no_client_auth()
+                }
+                Err(IdentityError::Invalid(error)) => return Err(error),
             }
         }
     };
@@ -200,14 +218,28 @@ struct ClientCertificate {
     last_valid: Mutex<Arc<CertifiedKey>>,
 }
 
+/// Why a client certificate can't be used.
+enum IdentityError {
+    Invalid(TlsError),
+    /// A key that other clients can use. The text follows the name of its setting.
+    UnsupportedKey(&'static str),
+}
+
+impl From<TlsError> for IdentityError {
+    fn from(error: TlsError) -> Self {
+        Self::Invalid(error)
+    }
+}
+
 impl ClientCertificate {
-    fn load(files: &TlsFiles) -> Result<Option<Self>, TlsError> {
+    fn load(files: &TlsFiles) -> Result<Option<Self>, IdentityError> {
         let certificate = match (&files.certificate, &files.key) {
             (Some(certificate), _) => certificate.clone(),
             (None, Some(_)) => {
                 return Err(TlsError::Certificate(
                     "is missing: a key needs its certificate".to_owned(),
-                ));
+                )
+                .into());
             }
             (None, None) => return Ok(None),
         };
@@ -221,14 +253,37 @@ impl ClientCertificate {
     }
 }
 
-fn read_identity(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, TlsError> {
+fn read_identity(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, IdentityError> {
+    // This comes first, since the headers of an encrypted key also make the certificates in its file unreadable.
+    let key = match read_key(key) {
+        Err(error @ IdentityError::UnsupportedKey(_)) => return Err(error),
+        key => key,
+    };
     let chain = read_certificates(certificate).map_err(TlsError::Certificate)?;
-    let key = PrivateKeyDer::from_pem_file(key)
-        .map_err(|error| TlsError::Key(describe(&error, "an unencrypted private key")))?;
-    let identity = CertifiedKey::from_der(chain, key, &default_provider());
-    identity
-        .map(Arc::new)
-        .map_err(|error| TlsError::Key(format!("can't be used with the certificate: {error}")))
+    match CertifiedKey::from_der(chain, key?, &default_provider()) {
+        Ok(identity) => Ok(Arc::new(identity)),
+        // The provider has no parser for the key.
+        Err(Error::General(_)) => Err(IdentityError::UnsupportedKey(
+            "must name a key of a supported type: RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519",
+        )),
+        Err(error) => {
+            Err(TlsError::Key(format!("can't be used with the certificate: {error}")).into())
+        }
+    }
+}
+
+fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, IdentityError> {
+    let invalid = |error| TlsError::Key(describe(&error, "an unencrypted private key"));
+    let bytes = fs::read(path).map_err(|error| invalid(pem::Error::Io(error)))?;
+    PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| {
+        let text = String::from_utf8_lossy(&bytes);
+        match ENCRYPTED_KEY_MARKERS.iter().any(|marker| text.contains(marker)) {
+            true => IdentityError::UnsupportedKey(
+                "must name a PEM file with an unencrypted private key: decrypt it with `openssl pkey`",
+            ),
+            false => invalid(error).into(),
+        }
+    })
 }
 
 impl ResolvesClientCert for ClientCertificate {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use keyway::ClientConfig;
 use keyway::decode::Decode;
+use keyway_registry::for_command::{self, TlsError, TlsFiles};
 use keyway_registry::{Registry, SetupError};
 use rcgen::{BasicConstraints, Certificate, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::server::WebPkiClientVerifier;
@@ -12,8 +13,8 @@ use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-use crate::framed;
 use crate::server::Server;
+use crate::{framed, warnings};
 
 struct Identity {
     params: CertificateParams,
@@ -197,5 +198,56 @@ fn bad_file_names_its_property() {
     ] {
         let error = client("https://127.0.0.1:1", ssl).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn unsupported_key_is_skipped() {
+    let authority = Identity::valid();
+    let (ca, own) = (authority.file(), authority.issue());
+    let open = authority.issue().serve(None);
+    let mutual = authority.issue().serve(Some(&authority));
+    let logged = |words| {
+        warnings::with("no client certificate is sent")
+            .pop()
+            .is_some_and(|line| line.contains(words))
+    };
+    // Neither is decrypted or parsed, so the keys' contents don't matter.
+    for (label, headers, words) in [
+        ("ENCRYPTED PRIVATE KEY", "", "decrypt it"),
+        ("PRIVATE KEY", "", "supported type"),
+        (
+            "RSA PRIVATE KEY",
+            "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n",
+            "decrypt it",
+        ),
+    ] {
+        let file = NamedTempFile::new().unwrap();
+        let key = format!("-----BEGIN {label}-----\n{headers}MAA=\n-----END {label}-----\n");
+        fs::write(&file, key).unwrap();
+        let (certificate, keystore) = (own.file(), own.file());
+        fs::write(
+            &keystore,
+            own.certificate.pem() + &fs::read_to_string(&file).unwrap(),
+        )
+        .unwrap();
+        for ssl in [
+            &[("ca", &ca), ("certificate", &certificate), ("key", &file)][..],
+            &[("ca", &ca), ("keystore", &keystore)],
+        ] {
+            assert_eq!(read(&client(&open, ssl).unwrap()), Ok(21), "{label}");
+            assert!(logged(words), "{label}");
+            assert!(read(&client(&mutual, ssl).unwrap()).is_err());
+        }
+        // The command's own options ask for a certificate explicitly.
+        let files = TlsFiles {
+            ca: Some(ca.path().into()),
+            certificate: Some(certificate.path().into()),
+            key: Some(file.path().into()),
+        };
+        assert!(matches!(
+            for_command::connector(Some(&files)),
+            Err(TlsError::Key(_))
+        ));
     }
 }
