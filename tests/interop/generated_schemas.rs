@@ -1,14 +1,19 @@
-//! A differential test: random schemas and values, written by Confluent's serializers, decode to the values that went in.
+//! A differential test with random schemas, which have references. What Confluent's serializers write decodes to the values
+//! that went in. What Keyway writes, also for an evolved schema, is the same value to Confluent's deserializer.
 
-use keyway::Reason;
+use std::collections::BTreeMap;
+use std::fs;
+
+use keyway::decode::Encode;
 use keyway_registry::Registry;
+use keyway_tests::peers;
 use keyway_tests::schema_registry::SchemaRegistry;
-use keyway_tests::world::WAIT_TIMEOUT;
-use keyway_tests::{peers, wait};
-use serde::Deserialize;
-use serde_json::Value;
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::{Value, json};
 
-/// Schemas of each format. Each gets ten values.
+use crate::registry_client::{confluent_client, to_json, when_available};
+
+/// Schemas of each kind: Avro records, top-level decimals and Protobuf. Each gets ten values.
 const SCHEMAS: usize = 60;
 
 #[derive(Deserialize)]
@@ -17,51 +22,85 @@ struct Case {
     schema: String,
     hex: String,
     json: Value,
+    input: Option<Input>,
+    /// The subjects for which `input` is written.
+    #[serde(default)]
+    subjects: Vec<String>,
+}
+
+/// A value with the kinds that serde has and JSON lacks.
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Input {
+    Json(Value),
+    Bytes(Vec<u8>),
+    Double(String),
+    Items(Vec<Self>),
+    Entries(BTreeMap<String, Self>),
+}
+
+impl Serialize for Input {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Json(value) => value.serialize(serializer),
+            Self::Bytes(bytes) => serializer.serialize_bytes(bytes),
+            Self::Double(text) => serializer.serialize_f64(text.parse().expect("a number")),
+            Self::Items(items) => items.serialize(serializer),
+            Self::Entries(entries) => entries.serialize(serializer),
+        }
+    }
 }
 
 #[test]
 fn generated_values_match_confluent() {
     let seed = std::env::var("KEYWAY_FUZZ_SEED").unwrap_or("1".to_owned());
-    let server = SchemaRegistry::start();
+    let url = &SchemaRegistry::shared().url;
     let cases: Vec<Case> = peers::json_of(
         "generated_schemas.py",
-        &[&server.url, &seed, &SCHEMAS.to_string()],
+        &["write", url, &seed, &SCHEMAS.to_string()],
     );
-    assert_eq!(cases.len(), SCHEMAS * 20);
+    assert_eq!(cases.len(), SCHEMAS * 30);
 
-    let registry = Registry::new(&server.url).expect("a valid URL");
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .build()
-        .expect("a runtime");
-    let decode = |bytes: &[u8]| {
-        wait::until("the schema", WAIT_TIMEOUT, || {
-            Some(runtime.block_on(registry.to_json(bytes, None)))
-                .filter(|result| !result.as_ref().is_err_and(Reason::is_unavailable))
-        })
-    };
-    for Case {
-        format,
-        schema,
-        hex,
-        json,
-    } in cases
-    {
-        let bytes = hex::decode(&hex).expect("hex");
-        let decoded =
-            decode(&bytes).map(|text| serde_json::from_str::<Value>(&text).expect("JSON"));
-        assert_eq!(
-            decoded.map_err(String::from),
-            Ok(json),
-            "seed {seed}: {hex} with\n{schema}"
-        );
-        // A prefix of a Protobuf message may be a message. One of an Avro record never is.
-        for length in (0..bytes.len()).step_by(1 + bytes.len() / 20) {
-            let result = decode(&bytes[..length]);
-            assert!(
-                result.is_err() || format == "protobuf",
-                "seed {seed}: {length} bytes of {hex} with\n{schema}"
-            );
+    let registry = confluent_client(url);
+    let mut pairs = Vec::new();
+    for case in &cases {
+        let context = format!("seed {seed}: {} with\n{}", case.hex, case.schema);
+        assert_reads(&registry, case, &context);
+        for subject in &case.subjects {
+            let codec = registry.avro().subject(subject);
+            let input = case.input.as_ref().expect("an input");
+            let written = when_available(|| codec.encode(input));
+            let written = written.unwrap_or_else(|error| panic!("{subject}: {error}; {context}"));
+            pairs.push(json!({"theirs": case.hex, "ours": written.map(hex::encode)}));
         }
+    }
+    assert_eq!(pairs.len(), SCHEMAS * 30);
+
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    fs::write(&file, json!(pairs).to_string()).expect("a writable file");
+    let path = file.path().to_str().expect("UTF-8");
+    let different: Vec<Value> = peers::json_of("generated_schemas.py", &["compare", url, path]);
+    assert_eq!(
+        different.first(),
+        None,
+        "seed {seed}: {} values differ",
+        different.len()
+    );
+}
+
+fn assert_reads(registry: &Registry, case: &Case, context: &str) {
+    let bytes = hex::decode(&case.hex).expect("hex");
+    assert_eq!(
+        to_json(registry, &bytes).as_ref(),
+        Ok(&case.json),
+        "{context}"
+    );
+    // A prefix of a message or of a decimal may be one too. That of an Avro record never is.
+    for length in (0..bytes.len()).step_by(1 + bytes.len() / 20) {
+        let result = to_json(registry, &bytes[..length]);
+        assert!(
+            result.is_err() || case.format != "avro",
+            "{length} bytes; {context}"
+        );
     }
 }

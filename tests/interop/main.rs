@@ -11,6 +11,7 @@ mod handover;
 mod java_only;
 mod migration;
 mod mirror;
+mod registry_client;
 mod riders;
 mod schema_registry;
 mod web_services;

@@ -1,13 +1,18 @@
 """Random Avro and Protobuf schemas and values, written by Confluent's serializers.
 
-    generated_schemas.py REGISTRY_URL SEED SCHEMAS   prints [{"format", "schema", "hex", "json"}, ..]
+    generated_schemas.py write URL SEED SCHEMAS   prints [{"format", "schema", "hex", "json", "input", "subjects"}, ..]
+    generated_schemas.py compare URL FILE         reads [{"theirs", "ours"}, ..], and prints those that differ
 
-"json" is what the value must decode to. For Protobuf it comes from Google's JSON mapping.
+"json" is what the value must decode to. For Protobuf it comes from Google's JSON mapping. A schema's parts may be references.
+
+An Avro case also has its value as "input", to be written for each of its "subjects": the schema's own, and an evolved version.
+`compare` reads that result, and resolves the original value to the same schema, by Avro's rules.
 """
 
 import base64
 import datetime
 import decimal
+import functools
 import itertools
 import json
 import math
@@ -16,15 +21,18 @@ import random
 import sys
 import tempfile
 import uuid
+from collections.abc import Callable, Iterator
+from typing import Any
 from unittest import mock
 
 import grpc_tools
 from confluent_kafka.schema_registry import (
     Schema,
+    SchemaReference,
     SchemaRegistryClient,
     topic_subject_name_strategy,
 )
-from confluent_kafka.schema_registry.avro import AvroSerializer
+from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import (
@@ -171,12 +179,112 @@ def avro_array(items, make):
     return {"type": "array", "items": items}, value
 
 
-def avro_cases(client, context):
-    schema, make = avro_record(4)
-    schema = json.dumps({**schema, "namespace": "generated"})
+def map_types(schema: Any, convert: Callable[[Any], Any]) -> Any:
+    """Returns a copy of a type in which the types that it directly contains are converted."""
+    match schema:
+        case list():
+            return [convert(branch) for branch in schema]
+        case {"fields": fields}:
+            return {**schema, "fields": [{**field, "type": convert(field["type"])} for field in fields]}
+        case dict():
+            return {key: convert(it) if key in ("items", "values") else it for key, it in schema.items()}
+    return schema
+
+
+def with_references(client: SchemaRegistryClient, named: dict[str, Any]) -> Schema:
+    """Moves some of the named types inside a type to subjects of their own."""
+    references = []
+
+    def extract(schema: Any) -> Any:
+        if not (isinstance(schema, dict) and "name" in schema and rng.random() < 0.3):
+            return map_types(schema, extract)
+        name = f"generated.{schema['name']}"
+        client.register_schema(name, with_references(client, schema))
+        references.append(SchemaReference(name, name, 1))
+        return name
+
+    text = json.dumps({**map_types(named, extract), "namespace": "generated"})
+    return Schema(text, "AVRO", references)
+
+
+def defaulted_field() -> dict[str, Any]:
+    """Returns a field with a default. None has bytes, which fastavro would leave as text."""
+    name, number = next(names), integer(32)
+    kind, default = rng.choice([
+        ("boolean", rng.random() < 0.5),
+        ("long", integer(64)),
+        ("double", number / 8),
+        ("string", text()),
+        (["null", "string"], None),
+        (["int", "string"], number),
+        ({"type": "enum", "name": name, "symbols": ["A", "B"]}, "B"),
+        ({"type": "array", "items": "string"}, [text(), text()]),
+        ({"type": "map", "values": "int"}, {text(): number}),
+        ({"type": "record", "name": name, "fields": [{"name": "v", "type": "int"}]}, {"v": number}),
+    ])
+    return {"name": next(names), "type": kind, "default": default}
+
+
+def evolve(schema: Any) -> Any:
+    """Returns a backward compatible version: with wider numbers, and with fields that are new or nullable."""
+    if schema in ("int", "long"):
+        return rng.choice(["long", "double"])
+    schema = map_types(schema, evolve)
+    if isinstance(schema, dict) and "fields" in schema:
+        for field in schema["fields"]:
+            if not isinstance(field["type"], list) and rng.random() < 0.3:
+                field["type"] = ["null", field["type"]]
+        schema["fields"].insert(rng.randint(0, len(schema["fields"])), defaulted_field())
+    return schema
+
+
+def as_input(value: Any, expected: Any) -> dict[str, Any]:
+    """Returns a value as a Rust program has it. That is its JSON, except for bytes and floating-point numbers."""
+    match value:
+        case bytes():
+            return {"bytes": list(value)}
+        case float():
+            return {"double": repr(value)}
+        case list():
+            return {"items": list(map(as_input, value, expected))}
+        case dict():
+            return {"entries": {key: as_input(it, expected[key]) for key, it in value.items()}}
+    return {"json": expected}
+
+
+def avro_cases(client: SchemaRegistryClient, context: SerializationContext) -> Iterator[dict[str, Any]]:
+    record, make = avro_record(4)
+    schema = with_references(client, record)
     serializer = AvroSerializer(client, schema, conf=CONFIG)
+    subjects = [f"{context.topic}-value", f"{context.topic}-evolved"]
+    client.register_schema(subjects[1], Schema(json.dumps({**evolve(record), "namespace": "generated"}), "AVRO"))
     for value, expected in (make() for _ in range(VALUES_PER_SCHEMA)):
-        yield {"format": "avro", "schema": schema, "hex": serializer(value, context).hex(), "json": expected}
+        yield {
+            "format": "avro",
+            "schema": schema.schema_str,
+            "hex": serializer(value, context).hex(),
+            "json": expected,
+            "input": as_input(value, expected),
+            "subjects": subjects,
+        }
+
+
+def decimal_cases(client: SchemaRegistryClient, context: SerializationContext) -> Iterator[dict[str, Any]]:
+    """Yields values of a schema that is only a decimal. For that, the serializer takes the unscaled bytes."""
+    scale = rng.randrange(4)
+    schema = json.dumps({"type": "bytes", "logicalType": "decimal", "precision": 19, "scale": scale})
+    serializer = AvroSerializer(client, schema, conf=CONFIG)
+    for unscaled in (integer(64) for _ in range(VALUES_PER_SCHEMA)):
+        value = unscaled.to_bytes(max(unscaled, ~unscaled).bit_length() // 8 + 1, "big", signed=True)
+        expected = f"{decimal.Decimal(unscaled).scaleb(-scale):.{scale}f}"
+        yield {
+            "format": "decimal",
+            "schema": schema,
+            "hex": serializer(value, context).hex(),
+            "json": expected,
+            "input": {"json": expected},
+            "subjects": [f"{context.topic}-value"],
+        }
 
 
 # A Protobuf type is its name, and a function that returns a value in the JSON mapping.
@@ -236,11 +344,18 @@ def proto_message(scope, depth, messages):
     return f"message {name} {{\n" + "\n".join(nested + lines) + "\n}"
 
 
-def compile_proto(source):
+def proto_file(body: str, imports: list[str]) -> str:
+    known = {"Timestamp": "timestamp", "Duration": "duration", "Value ": "wrappers", "Value>": "wrappers"}
+    files = sorted({f"google/protobuf/{file}.proto" for word, file in known.items() if word in body})
+    return "\n".join(['syntax = "proto3";\npackage generated;', *(f'import "{it}";' for it in files + imports), body])
+
+
+def compile_proto(sources: dict[str, str]) -> descriptor_pool.DescriptorPool:
     with tempfile.TemporaryDirectory() as folder:
-        pathlib.Path(folder, "generated.proto").write_text(source)
+        for name, source in sources.items():
+            pathlib.Path(folder, name).write_text(source)
         includes = [f"-I{folder}", f"-I{pathlib.Path(grpc_tools.__file__).parent / '_proto'}"]
-        assert protoc.main(["protoc", *includes, "--include_imports", f"-o{folder}/set", "generated.proto"]) == 0
+        assert protoc.main(["protoc", *includes, "--include_imports", f"-o{folder}/set", *sources]) == 0
         files = descriptor_pb2.FileDescriptorSet.FromString(pathlib.Path(folder, "set").read_bytes())
     pool = descriptor_pool.DescriptorPool()
     for file in files.file:
@@ -248,22 +363,19 @@ def compile_proto(source):
     return pool
 
 
-def protobuf_cases(client, context):
-    messages = []
-    body = "\n".join(proto_message("generated", 2, messages) for _ in range(rng.randint(1, 3)))
-    imports = {"Timestamp": "timestamp", "Duration": "duration", "Value ": "wrappers", "Value>": "wrappers"}
-    files = sorted({file for word, file in imports.items() if word in body})
-    schema = "\n".join([
-        'syntax = "proto3";\npackage generated;',
-        *(f'import "google/protobuf/{file}.proto";' for file in files),
-        "enum Colour { NONE = 0; RED = 1; NEGATIVE = -1; }",
-        body,
-    ])
-    pool = compile_proto(schema)
-    registered = client.register_schema_full_response(f"{context.topic}-value", Schema(schema, "PROTOBUF"))
-    # The registry has the schema's text, as from Java. This serializer would register a binary descriptor.
-    client = mock.Mock(wraps=client, **{"register_schema_full_response.return_value": registered})
-    for name, make in rng.choices(messages, k=VALUES_PER_SCHEMA):
+def protobuf_cases(client: SchemaRegistryClient, context: SerializationContext) -> Iterator[dict[str, Any]]:
+    messages, file = [], f"{context.topic}.proto"
+    colour = "enum Colour { NONE = 0; RED = 1; NEGATIVE = -1; }\n"
+    imported = proto_file(colour + proto_message("generated", 1, messages), [])
+    imported_messages = len(messages)
+    schema = proto_file("\n".join(proto_message("generated", 2, messages) for _ in range(rng.randint(1, 3))), [file])
+    pool = compile_proto({file: imported, "generated.proto": schema})
+    client.register_schema(file, Schema(imported, "PROTOBUF"))
+    root = Schema(schema, "PROTOBUF", [SchemaReference(file, file, 1)])
+    registered = client.register_schema_full_response(f"{context.topic}-value", root)
+    # The registry has the schemas' text, as from Java. This serializer would register binary descriptors.
+    client = mock.Mock(**{"register_schema_full_response.return_value": registered})
+    for name, make in rng.choices(messages[imported_messages:], k=VALUES_PER_SCHEMA):
         kind = message_factory.GetMessageClass(pool.FindMessageTypeByName(name))
         message = json_format.ParseDict(make(), kind())
         expected = json_format.MessageToDict(
@@ -273,14 +385,30 @@ def protobuf_cases(client, context):
         yield {"format": "protobuf", "schema": schema, "hex": value.hex(), "json": expected}
 
 
-def main(url, seed, schemas):
-    decimal.getcontext().prec = 200
+def write(client: SchemaRegistryClient, seed: str, schemas: str) -> list[dict[str, Any]]:
     rng.seed(int(seed))
-    client, cases = SchemaRegistryClient({"url": url}), []
-    for number, generate in itertools.product(range(int(schemas)), (avro_cases, protobuf_cases)):
+    cases = []
+    for number, generate in itertools.product(range(int(schemas)), (avro_cases, decimal_cases, protobuf_cases)):
         cases.extend(generate(client, SerializationContext(f"{generate.__name__}-{number}", MessageField.VALUE)))
-    print(json.dumps(cases))
+    return cases
+
+
+def compare(client: SchemaRegistryClient, file: str) -> list[dict[str, Any]]:
+    @functools.cache
+    def deserializer(schema_id: int) -> AvroDeserializer:
+        return AvroDeserializer(client, client.get_schema(schema_id), conf=CONFIG)
+
+    def read(pair: dict[str, str]) -> dict[str, str]:
+        """Returns both values as text, in which NaN equals itself."""
+        deserialize = deserializer(int(pair["ours"][2:10], 16))
+        values = {side: deserialize(bytes.fromhex(pair[side])) for side in pair}
+        return {side: json.dumps(value, sort_keys=True, default=repr) for side, value in values.items()}
+
+    pairs = map(read, json.loads(pathlib.Path(file).read_text()))
+    return [pair for pair in pairs if pair["ours"] != pair["theirs"]]
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    decimal.getcontext().prec = 200
+    action = {"write": write, "compare": compare}[sys.argv[1]]
+    print(json.dumps(action(SchemaRegistryClient({"url": sys.argv[2]}), *sys.argv[3:])))

@@ -4,8 +4,10 @@ use std::fs;
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use crate::{java, wait};
@@ -29,11 +31,18 @@ pub struct SchemaRegistry {
 }
 
 impl SchemaRegistry {
+    /// Returns the registry that the tests of this process share. Use unique subjects, and don't pause it.
+    pub fn shared() -> &'static Self {
+        static SHARED: OnceLock<SchemaRegistry> = OnceLock::new();
+        SHARED.get_or_init(Self::start)
+    }
+
     /// Starts an empty registry, and waits until it responds.
     pub fn start() -> Self {
         let jar =
             java::built(&java::REGISTRY).join("libs/apicurio-registry-app-2.3.1.Final-runner.jar");
         let log = NamedTempFile::new().expect("a temporary file");
+        let output = log.reopen().expect("the path exists");
         let supervisor = Command::new("sh")
             .args(["-c", SUPERVISOR, "supervisor"])
             .arg(java::program("java"))
@@ -48,7 +57,8 @@ impl SchemaRegistry {
             .arg(jar)
             .process_group(0)
             .stdin(Stdio::piped())
-            .stdout(log.reopen().expect("the path exists"))
+            .stderr(output.try_clone().expect("a file descriptor"))
+            .stdout(output)
             .spawn()
             .expect("sh is installed");
         let text = || fs::read_to_string(log.path()).unwrap_or_default();
@@ -66,6 +76,28 @@ impl SchemaRegistry {
             supervisor,
             url: url.unwrap_or_else(|| panic!("the registry did not start:\n{}", text())),
         }
+    }
+
+    /// Registers an Avro schema as the subject's next version, and returns its id.
+    ///
+    /// # Errors
+    /// The HTTP status, if the registry rejects the schema.
+    pub fn register(
+        &self,
+        subject: &str,
+        schema: &Value,
+        references: &[Value],
+    ) -> Result<u32, u16> {
+        let body = json!({"schema": schema.to_string(), "references": references});
+        let response = minreq::post(format!("{}/subjects/{subject}/versions", self.url))
+            .with_header("content-type", "application/json")
+            .with_body(body.to_string())
+            .with_timeout(START_TIMEOUT.as_secs())
+            .send()
+            .expect("a response");
+        let body: Value = serde_json::from_slice(response.as_bytes()).expect("JSON");
+        let id = body["id"].as_u64().and_then(|id| id.try_into().ok());
+        id.ok_or(response.status_code)
     }
 
     /// Freezes the registry, so that requests get no response, or lets it continue.
