@@ -334,3 +334,44 @@ fn confluent_serializers_interoperate() {
     fixture.assert_server_gets_type_and_key();
     fixture.assert_command_outlasts_an_outage();
 }
+
+#[test]
+fn lone_surrogate_reaches_child_and_show() {
+    const VALUE: &str = r#"{"text":"hi \ud83d"}"#;
+    let cluster = Cluster::start();
+    let registry = http_service::start_with_body(|_| {
+        (
+            "200 OK",
+            json!({"schemaType": "JSON", "schema": "{}"}).to_string(),
+        )
+    });
+    let [input, dead, group] = ["input", "dead", "group"].map(|name| cluster.unique(name));
+    cluster.create_topic(&input, 1, &[]);
+    cluster.create_topic(&dead, 1, &[]);
+    cluster.produce(
+        &input,
+        [(None, Some("k"), format!("\0\0\0\0\x01{VALUE}\n"))],
+    );
+    let seen = tempfile::NamedTempFile::new().expect("a temporary file");
+    let child = format!(
+        r#"exec:while read -r line; do printf %s "$line" > {}; echo dead-letter; done"#,
+        seen.path().display()
+    );
+    let common = format!("-b {} --schema-registry {registry}", cluster.bootstrap());
+    let run =
+        format!("run {common} -G {group} -t {input} --dead-letter {dead} --records 1 --handler");
+    let run = run_json(&Vec::from_iter(run.split(' ').chain([&*child])));
+    assert_eq!(run.code, 0, "{run:?}");
+    let line = fs::read_to_string(&seen).expect("the file");
+    assert!(line.contains(&format!(r#""value":{VALUE}"#)), "{line}");
+
+    let show = format!("dead-letters show {common} -t {dead} --partition 0 --offset 0 --json");
+    let log = tempfile::NamedTempFile::new().expect("a temporary file");
+    let show = Running::logged(
+        &Vec::from_iter(show.split(' ')),
+        log.reopen().expect("the path exists"),
+    );
+    assert!(show.join(WAIT_TIMEOUT).success());
+    let shown = fs::read_to_string(&log).expect("the file");
+    assert!(shown.contains(&format!(r#""decoded":{VALUE}"#)), "{shown}");
+}

@@ -10,6 +10,7 @@ use keyway::{Reason, TopicPartition};
 use keyway_registry::for_command::decode_value;
 use keyway_registry::{Registry, VALUE_SCHEMA_ID_HEADER};
 use serde::Serialize;
+use serde_json::value::RawValue;
 
 use super::{
     DeadLetterJson, READER_GROUP, TopicArgs, for_each_record, format_bytes, format_time, text_of,
@@ -113,8 +114,9 @@ fn locate(args: &Args, group: &Group) -> Result<(i32, i64), CommandError> {
 /// The value as the schema registry decodes it.
 #[derive(Debug, Serialize)]
 enum Decoded {
+    /// Kept as text, since a `Value` can't hold a lone surrogate.
     #[serde(rename = "decoded")]
-    Json(serde_json::Value),
+    Json(Box<RawValue>),
     #[serde(rename = "decode_error")]
     Error(String),
 }
@@ -135,7 +137,8 @@ impl Decoded {
             let id = id.and_then(|header| header.value());
             let decoded =
                 runtime.block_on(decode_value(registry, &dead_letter.story.topic, value, id))?;
-            serde_json::from_str(&decoded.json).map_err(Reason::of)
+            // In valid JSON these are always whitespace.
+            RawValue::from_string(decoded.json.replace(['\r', '\n', '\t'], " ")).map_err(Reason::of)
         };
         Some(decode().map_or_else(|error| Self::Error(error.into()), Self::Json))
     }
