@@ -172,6 +172,11 @@ fn split_user_info(url: &str) -> Result<(String, Option<String>), SetupError> {
         ),
         None => (None, authority.as_str()),
     };
+    // `Uri` takes an invalid port for none, so requests would go to the scheme's default port.
+    if authority.port().is_none() && !matches!(host.strip_prefix(authority.host()), Some("" | ":"))
+    {
+        return Err(invalid(URL, "must have a port from 0 to 65535, or none"));
+    }
     Ok((
         format!("{scheme}://{host}{}", parsed.path().trim_end_matches('/')),
         user_info,
@@ -238,6 +243,18 @@ fn user_info(properties: &Properties<'_>) -> Result<Option<String>, SetupError> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn invalid_port_is_rejected() {
+        for authority in ["h:80800", "h:8o80", "u:p@h:-1", "[::1]:x"] {
+            let url = format!("http://{authority}/");
+            assert!(split_user_info(&url).is_err(), "{url}");
+        }
+        for authority in ["h", "h:", "h:8081", "u:p@h", "u:p@[::1]:8081", "[::1]"] {
+            let url = format!("http://{authority}/");
+            assert!(split_user_info(&url).is_ok(), "{url}");
+        }
+    }
 
     #[test]
     fn ignored_properties_are_known() {
