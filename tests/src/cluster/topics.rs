@@ -5,6 +5,7 @@ use std::time::Duration;
 use keyway::causality::TopicId;
 use keyway::group::{Group, OpenTransactions};
 use rdkafka::admin::{AdminOptions, NewPartitions, NewTopic, TopicReplication};
+use rdkafka::client::{Client, ClientContext};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::metadata::MetadataPartition;
 use rdkafka::producer::Producer as _;
@@ -38,13 +39,8 @@ impl Cluster {
     /// Waits until each partition's leader serves it. A node reports itself as leader before it has created the log,
     /// and rejects records meanwhile, so that a later batch can overtake the first.
     fn await_logs(&self, topic: &str, partitions: i32) {
-        let client = self.admin.inner();
         for partition in 0..partitions {
-            wait::until("the log of a new partition", WAIT_TIMEOUT, || {
-                client
-                    .fetch_watermarks(topic, partition, Duration::from_secs(5))
-                    .ok()
-            });
+            await_watermarks(self.admin.inner(), topic, partition);
         }
     }
 
@@ -191,13 +187,7 @@ impl Cluster {
     /// Returns true if each partition's last stable offset has reached its entry in `offsets`.
     pub(super) fn is_stable_up_to(&self, topic: &str, offsets: &[i64]) -> bool {
         // librdkafka's default isolation level is `read_committed`.
-        let reader = self.admin.inner();
-        let last_stable = |partition| {
-            wait::until("a partition's last stable offset", WAIT_TIMEOUT, || {
-                let found = reader.fetch_watermarks(topic, partition, Duration::from_secs(5));
-                found.ok().map(|(_, end)| end)
-            })
-        };
+        let last_stable = |partition| await_watermarks(self.admin.inner(), topic, partition).1;
         (0..)
             .zip(offsets)
             .all(|(partition, &offset)| last_stable(partition) >= offset)
@@ -221,13 +211,7 @@ impl Cluster {
                 .create()
                 .expect("a consumer needs no network to be created")
         });
-        let of = |partition| {
-            wait::until("a partition's watermarks", WAIT_TIMEOUT, || {
-                watermark_client
-                    .fetch_watermarks(topic, partition, Duration::from_secs(5))
-                    .ok()
-            })
-        };
+        let of = |partition| await_watermarks(watermark_client.client(), topic, partition);
         (0..self.partitions(topic)).map(of).collect()
     }
 
@@ -249,4 +233,25 @@ fn admin_options() -> AdminOptions {
     AdminOptions::new()
         .request_timeout(Some(WAIT_TIMEOUT))
         .operation_timeout(Some(WAIT_TIMEOUT))
+}
+
+/// Waits until a partition's leader reports its watermarks.
+///
+/// librdkafka takes the leader from its cache, and does not refresh an entry that has an error or names an unknown
+/// broker. A node that lags after a restart can leave such an entry, so each failure is followed by a refresh.
+fn await_watermarks(
+    client: &Client<impl ClientContext>,
+    topic: &str,
+    partition: i32,
+) -> (i64, i64) {
+    let timeout = Duration::from_secs(5);
+    let mut last_error = None;
+    let found = wait::try_until(WAIT_TIMEOUT, || {
+        let found = client.fetch_watermarks(topic, partition, timeout);
+        let refresh = |error| {
+            last_error = Some((error, client.fetch_metadata(Some(topic), timeout).err()));
+        };
+        found.map_err(refresh).ok()
+    });
+    found.unwrap_or_else(|| panic!("no watermarks of {topic}[{partition}]: {last_error:?}"))
 }
