@@ -74,6 +74,7 @@ fn old_command_lines_parse() {
         "operating-lines.txt",
         "0.1.1/command-lines.txt",
         "0.1.2/command-lines.txt",
+        "0.1.3/command-lines.txt",
     ]
     .map(|name| fs::read_to_string(fixture_path(name)).unwrap())
     .concat();
@@ -124,6 +125,7 @@ fn codec_responses_are_unchanged() {
         "blocks.jsonl",
         "0.1.1/compact.jsonl",
         "0.1.2/key-offsets.jsonl",
+        "0.1.3/commits.jsonl",
     ] {
         for line in read_jsonl_fixture(file) {
             let command = line["command"].as_str().unwrap().to_owned();

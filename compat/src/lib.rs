@@ -19,4 +19,5 @@ pub mod settings;
 pub mod totals;
 pub mod v0_1_1;
 pub mod v0_1_2;
+pub mod v0_1_3;
 pub mod watching;

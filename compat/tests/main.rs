@@ -13,4 +13,5 @@ mod runs;
 mod stored;
 mod v0_1_1;
 mod v0_1_2;
+mod v0_1_3;
 mod write;

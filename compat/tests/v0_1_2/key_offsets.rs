@@ -107,7 +107,7 @@ fn member_resumes_from_stored_key_offsets() {
     assert_eq!(engine.wait().expect("an orderly end").records, 200);
 }
 
-fn decoded_by_the_command(line: &Value) -> Value {
+pub fn decoded_by_the_command(line: &Value) -> Value {
     let command = std::env::var("KEYWAY_COMMAND").expect("the command of the release");
     let mut child = Command::new(command)
         .args(["metadata", "decode", "--lines"])

@@ -2,8 +2,8 @@
 //!
 //! Each ignored test `write_*` wrote one of those files: see README.md.
 
-mod key_offsets;
-mod names;
+pub mod key_offsets;
+pub mod names;
 mod stages;
 
 use std::time::Duration;

@@ -24,7 +24,7 @@ fn published() -> BTreeSet<String> {
 }
 
 /// Returns every metric, alert and runbook anchor. The workspace's tests compare these files with the sources.
-fn documented() -> BTreeSet<String> {
+pub fn documented() -> BTreeSet<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut names = BTreeSet::new();
     for (kind, file, before, after) in [
