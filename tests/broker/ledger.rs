@@ -1,4 +1,4 @@
-//! The failure ledger on a real broker: attempts across rebalances and restarts, and the previous release.
+//! The failure ledger on a real broker: attempts across rebalances and restarts, and release 0.1.2.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};

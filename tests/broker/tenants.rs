@@ -1,4 +1,4 @@
-//! Tenants on a real broker: the command, the group tools, and the previous release.
+//! Tenants on a real broker: the command, the group tools, and release 0.1.2.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 

@@ -23,8 +23,11 @@ pub struct Release {
 /// The last release that writes Java's format by default, and can't read key offsets.
 pub static V0_1_1: Release = Release::new("0.1.1", "11a998830632");
 
-/// The previous release.
+/// The last release without tenants, rider sections and the failure ledger.
 pub static V0_1_2: Release = Release::new("0.1.2", "9a7e50c03676");
+
+/// The previous release.
+pub static V0_1_3: Release = Release::new("0.1.3", "b67b03d29b9b");
 
 impl Release {
     const fn new(version: &'static str, commit: &'static str) -> Self {
@@ -98,8 +101,9 @@ fn extract_release(release: &Release, tree: &Path) {
          build named keyway-{version}: {}",
         String::from_utf8_lossy(&git.stderr)
     );
+    // With the commit's time on the files, cargo would reuse what it has built from later sources of the same version.
     let tar = Command::new("tar")
-        .arg("-xf")
+        .arg("-xmf")
         .arg(archive)
         .current_dir(tree)
         .status();

@@ -1,4 +1,4 @@
-//! Runs the previous and the current command against the same group. The current one must keep the exit codes, JSON
+//! Runs earlier commands and the current one against the same group. The current one must keep the exit codes, JSON
 //! fields, metric names and HTTP routes.
 
 use std::collections::BTreeSet;
@@ -36,12 +36,13 @@ fn field_paths(path: &str, value: &Value) -> BTreeSet<String> {
 
 #[track_caller]
 fn assert_backward_compatible(describe: impl Fn(&Path) -> BTreeSet<String>) {
-    let (before, after) = (
-        describe(released::V0_1_2.keyway()),
-        describe(command::keyway()),
-    );
-    assert!(before.len() > 5, "{before:?}");
-    assert_eq!(&before - &after, BTreeSet::new());
+    let releases = [&released::V0_1_2, &released::V0_1_3];
+    let earlier = releases.map(|release| (release, describe(release.keyway())));
+    let after = describe(command::keyway());
+    for (release, before) in earlier {
+        assert!(before.len() > 5, "{release:?}: {before:?}");
+        assert_eq!(&before - &after, BTreeSet::new(), "{release:?}");
+    }
 }
 
 /// This test uses its own cluster, since `group list` shows every group.

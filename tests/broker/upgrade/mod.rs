@@ -1,6 +1,7 @@
 //! Upgrades and rollbacks between the current command and the real binaries of earlier releases.
 
 mod interface;
+mod tenants;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -25,7 +26,7 @@ const STUCK_KEY_HANDLER: &str = r#"exec:while read -r line; do case $line in
 #[test]
 fn earlier_releases_build() {
     let decode = ["metadata", "decode", "--committed", "100", "bAAK5gMA"];
-    for release in [&released::V0_1_1, &released::V0_1_2] {
+    for release in [&released::V0_1_1, &released::V0_1_2, &released::V0_1_3] {
         let decoded = run_json_with(release.keyway(), &decode);
         assert_eq!(decoded.json["highest_seen"], 109, "{decoded:?}");
     }
@@ -126,8 +127,7 @@ fn assert_only_stuck_records_remain(
     mut logs: Vec<EventLog>,
     events: &Path,
 ) {
-    let records = world.produced().len();
-    let remaining = (records / KEYS).to_string();
+    let remaining = (world.produced().len() / KEYS).to_string();
     let path = events.to_str().expect("a UTF-8 path");
     let last = run_arguments(
         world,
@@ -146,6 +146,11 @@ fn assert_only_stuck_records_remain(
             .success()
     );
     logs.push(EventLog::read(events));
+    assert_each_finished_once(world, logs);
+}
+
+fn assert_each_finished_once(world: &World<'_>, logs: Vec<EventLog>) {
+    let records = world.produced().len();
     let evidence = Evidence::of(logs, &world.topic, &world.produced());
     let evidence = evidence.after(&world.topic, &world.committed());
     let stats = verify(&evidence, &CLEAN).unwrap_or_else(|violations| panic!("{violations}"));
@@ -153,7 +158,7 @@ fn assert_only_stuck_records_remain(
 }
 
 #[test]
-fn previous_release_shares_deferred_keys() {
+fn release_0_1_2_shares_deferred_keys() {
     let (current, previous) = (command::keyway(), released::V0_1_2.keyway());
     let world = World::new(1);
     let folder = tempfile::tempdir().expect("a temporary directory");
