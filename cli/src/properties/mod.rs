@@ -62,6 +62,19 @@ pub(crate) fn canonical_name(name: &str) -> &str {
     }
 }
 
+/// Trims the whitespace that a secret or a template often adds to a value. From a password, only trailing newlines are
+/// trimmed.
+pub(crate) fn trimmed<'v>(name: &str, value: &'v str) -> &'v str {
+    match name.ends_with("password") || name.ends_with("secret") {
+        true => without_line_end(value),
+        false => value.trim(),
+    }
+}
+
+pub(crate) fn without_line_end(value: &str) -> &str {
+    value.trim_end_matches(['\r', '\n'])
+}
+
 /// Checks that brokers and group are given, as an option or as a property.
 pub(crate) fn require_brokers_and_group(client: &ClientConfig) -> Result<(), CliError> {
     for (property, option) in [(BROKERS, "--brokers"), (GROUP, "--group")] {

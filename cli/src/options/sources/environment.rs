@@ -19,8 +19,9 @@ use keyway::rdkafka::error::KafkaError;
 use keyway::rdkafka::types::RDKafkaConfRes;
 
 use super::command_line::OptionDefinitions;
-use super::layer::{Layer, Setting, Source, trimmed};
+use super::layer::{Layer, Setting, Source};
 use super::tables;
+use crate::properties::trimmed;
 
 /// The prefix of variables that override the file.
 pub(super) const PREFIX: &str = "KEYWAY_";

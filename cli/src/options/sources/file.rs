@@ -11,10 +11,11 @@ use keyway::for_command::nearest;
 use toml::de::{DeTable, DeValue};
 
 use super::command_line::{FILE, OptionDefinitions};
-use super::layer::{Layer, Setting, Source, trimmed};
+use super::layer::{Layer, Setting, Source};
 use super::tables::{self, KAFKA, RETRY};
 use super::variables;
 use crate::parse::text_file;
+use crate::properties::trimmed;
 
 /// Characters pasted from a web page or a word processor that look like TOML's spaces and quotes.
 const PASTED_CHARS: [char; 6] = ['\u{a0}', '\u{200b}', '‘', '’', '“', '”'];

@@ -16,19 +16,6 @@ pub(crate) const EQUIVALENT_PROPERTIES: [(&str, &str); 4] = [
     ("from-beginning", properties::START),
 ];
 
-/// Trims the whitespace that a secret or a template often adds to a value. From a password, only trailing newlines are
-/// trimmed.
-pub(super) fn trimmed<'v>(name: &str, value: &'v str) -> &'v str {
-    match name.ends_with("password") || name.ends_with("secret") {
-        true => without_line_end(value),
-        false => value.trim(),
-    }
-}
-
-pub(super) fn without_line_end(value: &str) -> &str {
-    value.trim_end_matches(['\r', '\n'])
-}
-
 /// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Source {

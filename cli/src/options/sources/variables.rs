@@ -2,7 +2,7 @@
 //!
 //! This happens after parsing, so a variable may contain quotes and newlines. Interpolation is not recursive.
 
-use super::layer::without_line_end;
+use crate::properties::without_line_end;
 
 /// Replaces `${NAME}`, `${NAME:default}`, `${NAME:-default}` and `$$`. Any other dollar stays, as at the end of a pattern.
 pub(super) fn interpolate(
