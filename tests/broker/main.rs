@@ -44,6 +44,7 @@ mod outputs;
 mod ownership;
 mod park;
 mod partial_failure;
+mod passwords;
 mod patterns;
 mod reader;
 mod requests;

@@ -32,7 +32,7 @@ struct Value {
 impl Value {
     /// Returns `text` with the setting's source. The value is redacted if `text` is `None` or the setting is a secret.
     fn of(setting: &Setting, text: Option<String>) -> Self {
-        let text = text.filter(|_| !setting.is_secret);
+        let text = text.filter(|_| setting.file.is_none());
         Self {
             value: text.unwrap_or_else(|| REDACTED.to_owned()),
             from: setting.source.to_string(),

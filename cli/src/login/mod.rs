@@ -1,4 +1,4 @@
-//! OAUTHBEARER login, for every command that connects to a cluster.
+//! The login of every command that connects to a cluster: OAUTHBEARER tokens, and rotated passwords (`rotation`).
 //!
 //! ```text
 //!   OIDC client credentials (oidc) --.
@@ -10,6 +10,7 @@
 
 mod oidc;
 mod provider;
+mod rotation;
 mod source;
 mod token;
 
@@ -21,6 +22,8 @@ use keyway::group::{Group, GroupError, OpenTransactions};
 use keyway::{Builder, ClientConfig, Keyway};
 
 use self::provider::Provider;
+pub(crate) use self::rotation::CredentialFile;
+use self::rotation::Rotation;
 use self::source::Source;
 use crate::output::error::CliError;
 use crate::output::log;
@@ -42,6 +45,9 @@ pub(crate) struct Login {
     /// For OIDC client credentials, set the sasl.oauthbearer properties instead.
     #[arg(long, value_name = "CMD")]
     oauth_token_command: Option<String>,
+
+    #[arg(skip)]
+    pub(crate) credential_files: Vec<CredentialFile>,
 }
 
 /// Client properties, with the token provider if they need one.
@@ -55,10 +61,12 @@ impl Login {
     pub(crate) fn new(
         oauth_token_file: Option<PathBuf>,
         oauth_token_command: Option<String>,
+        credential_files: Vec<CredentialFile>,
     ) -> Self {
         Self {
             oauth_token_file,
             oauth_token_command,
+            credential_files,
         }
     }
 
@@ -72,7 +80,15 @@ impl Login {
     }
 
     /// Takes the login properties out of `client`, since librdkafka is built without an HTTP client and rejects them.
+    /// Starts to follow the files of a user and a password.
     pub(crate) fn connection(&self, mut client: ClientConfig) -> Result<Connection, CliError> {
+        if let Some(rotation) = Rotation::of(&client, &self.credential_files) {
+            rotation.start().map_err(|error| {
+                CliError::Failed(format!(
+                    "the thread that rereads the SASL credentials can't be started: {error}"
+                ))
+            })?;
+        }
         keyway::for_command::translate_jaas(&mut client);
         let provider = self.provider(&mut client).map_err(CliError::BadInput)?;
         Ok(Connection {

@@ -66,6 +66,12 @@ pub fn translate_jaas(client: &mut rdkafka::ClientConfig) {
     crate::kafka::translate_jaas(client);
 }
 
+/// Replaces the SASL user and password of every client in this process that has a password, later ones too. Each uses
+/// them from its next login on. The error quotes neither.
+pub fn rotate_credentials(username: &str, password: &str) -> Result<(), String> {
+    crate::kafka::rotate_credentials(username, password)
+}
+
 /// Returns true if the bytes start like the wire format of a schema registry.
 pub fn looks_framed(bytes: &[u8]) -> bool {
     crate::api::decode::looks_framed(bytes)

@@ -83,6 +83,8 @@ pub(crate) use group::{
     max_commit_lifetime,
 };
 pub(crate) use keyway_causal::TopicId;
+#[cfg(feature = "serde")]
+pub(crate) use native::rotate_credentials;
 pub(crate) use native::{Description, NativeRecord, OffsetSpec, Outgoing, RawHeader};
 pub(crate) use native::{Failure as NativeFailure, MockCluster};
 pub use native::{MemberAssignment, Rights, crc32_partition_of, partition_of};

@@ -3,6 +3,8 @@
 //! A value is a secret unless its property is on an allowlist. A denylist would miss a password under a misspelt name,
 //! or in a property that a later librdkafka adds.
 
+use std::sync::{PoisonError, RwLock};
+
 use rdkafka::ClientConfig;
 
 /// Properties without secrets. Their values are public names or librdkafka keywords. Booleans and numbers are covered
@@ -76,29 +78,36 @@ pub(crate) fn is_harmless(property: &str, value: &str) -> bool {
 }
 
 /// The secrets of a client's configuration, which librdkafka's messages may quote.
-pub(super) struct Secrets(Vec<String>);
+pub(super) struct Secrets(RwLock<Vec<String>>);
 
 impl Secrets {
     pub(super) fn of(config: &ClientConfig) -> Self {
+        let secrets = Self(RwLock::default());
+        secrets.add(config);
+        secrets
+    }
+
+    /// Adds the secrets of further properties. Replaced values stay secret.
+    pub(super) fn add(&self, config: &ClientConfig) {
         let properties = config.config_map().into_keys();
         let values = properties.filter_map(|name| Some((name, config.get(name)?)));
         let secrets = values.filter(|(name, value)| !is_harmless(name, value));
         // librdkafka quotes parts of values too: a list from its first error on, or a command with its variables replaced.
         let is_separator = |c: char| c.is_whitespace() || ",;=\"'".contains(c);
-        let mut parts: Vec<String> = secrets
+        let added = secrets
             .flat_map(|(_, value)| value.split(is_separator).chain([value]))
             .filter(|part| part.len() >= MIN_SECRET_LEN)
-            .map(str::to_owned)
-            .collect();
+            .map(str::to_owned);
+        let mut parts = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        parts.extend(added);
         // The longest first: a shorter secret inside a longer one would leave the rest visible.
         parts.sort_by(|a, b| b.len().cmp(&a.len()).then_with(|| a.cmp(b)));
         parts.dedup();
-        Self(parts)
     }
 
     /// Replaces the secrets in a text.
     pub(super) fn redact(&self, mut text: String) -> String {
-        for part in &self.0 {
+        for part in &*self.0.read().unwrap_or_else(PoisonError::into_inner) {
             if text.contains(part) {
                 text = text.replace(part, REDACTED);
             }

@@ -115,22 +115,16 @@ impl TlsCluster {
                 client: &client,
             },
         );
-        cluster.create_user(&USER);
+        let [_, _, (_, username), (_, password)] = USER;
+        cluster.set_scram_password(username, password);
         TlsCluster { cluster, authority }
     }
 }
 
 impl Cluster {
-    /// Creates the SCRAM user that these client properties describe.
-    fn create_user(&self, user: &[(&str, &str)]) {
-        let value = |wanted| {
-            let found = user.iter().find(|(name, _)| *name == wanted);
-            found
-                .map(|(_, value)| *value)
-                .expect("the user has this property")
-        };
-        let name = CString::new(value("sasl.username")).expect("no zero byte in a name");
-        let password = value("sasl.password").as_bytes();
+    /// Sets a user's password for SCRAM-SHA-512, and creates the user if it is new.
+    pub fn set_scram_password(&self, username: &str, password: &str) {
+        let name = CString::new(username).expect("no zero byte in a name");
         // SAFETY: the strings are alive and passed with their lengths; a null salt is generated. Destroyed below, once.
         let known = unsafe {
             sys::rd_kafka_UserScramCredentialUpsertion_new(

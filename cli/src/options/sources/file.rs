@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::env;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::ArgAction;
 use keyway::for_command::nearest;
@@ -82,20 +82,37 @@ impl Reader<'_> {
                 }
                 value => {
                     let location = self.location(key.span().start);
-                    let read = value_strings(&name, value, &mut self.file.interpolated).and_then(
-                        |value_strings| {
-                            let value_strings =
-                                value_strings.iter().map(|text| trimmed(&name, text));
-                            let mut setting = Setting::new(value_strings, location.clone());
-                            setting.is_secret = value.is_table();
-                            self.set(&name, setting)
-                        },
-                    );
+                    let read = self
+                        .setting(&name, value, location.clone())
+                        .and_then(|setting| self.set(&name, setting));
                     read.map_err(|error| format!("{location}: `{name}`: {error}"))?;
                 }
             }
         }
         Ok(())
+    }
+
+    fn setting(
+        &mut self,
+        name: &str,
+        value: &DeValue<'_>,
+        source: Source,
+    ) -> Result<Setting, String> {
+        let interpolated = &mut self.file.interpolated;
+        let (texts, file) = match value.as_table().and_then(|it| file_reference(name, it)) {
+            Some(path) => {
+                let path = interpolate(path, interpolated)?;
+                let text = text_file::text(Path::new(&path));
+                let text = text.map_err(|error| format!("{path} {error}"))?;
+                (vec![text], Some(PathBuf::from(path)))
+            }
+            None => (value_strings(value, interpolated)?, None),
+        };
+        let values = texts.iter().map(|text| trimmed(name, text));
+        Ok(Setting {
+            file,
+            ..Setting::new(values, source)
+        })
     }
 
     fn set(&mut self, written: &str, setting: Setting) -> Result<(), String> {
@@ -173,22 +190,23 @@ fn file_reference<'t>(name: &str, table: &'t DeTable<'_>) -> Option<&'t str> {
     path.get_ref().as_str()
 }
 
+/// Expands the variables in a text, and adds their names to `interpolated`.
+fn interpolate(text: &str, interpolated: &mut BTreeSet<String>) -> Result<String, String> {
+    variables::interpolate(text, |name| {
+        interpolated.insert(name.to_owned());
+        env::var(name).ok()
+    })
+}
+
 /// Converts a TOML value to command-line strings, one per list item. Adds the variables that it references to
 /// `interpolated`.
 fn value_strings(
-    name: &str,
     value: &DeValue<'_>,
     interpolated: &mut BTreeSet<String>,
 ) -> Result<Vec<String>, String> {
     const EXPECTED: &str = "write a string, a number, a list of these, or { file = \"PATH\" }";
-    let mut interpolate = |text| {
-        variables::interpolate(text, |name| {
-            interpolated.insert(name.to_owned());
-            env::var(name).ok()
-        })
-    };
     let text = match value {
-        DeValue::String(text) => interpolate(text)?,
+        DeValue::String(text) => interpolate(text, interpolated)?,
         DeValue::Integer(number) => {
             let number = i128::from_str_radix(number.as_str(), number.radix());
             number.map_err(|error| error.to_string())?.to_string()
@@ -196,19 +214,13 @@ fn value_strings(
         DeValue::Float(number) => number.as_str().to_owned(),
         DeValue::Boolean(switch) => switch.to_string(),
         DeValue::Datetime(time) => time.to_string(),
-        DeValue::Array(list) if list.iter().any(|item| item.get_ref().is_table()) => {
-            return Err(EXPECTED.to_owned());
-        }
         DeValue::Array(list) => {
             let items = list
                 .iter()
-                .map(|item| value_strings(name, item.get_ref(), interpolated));
+                .map(|item| value_strings(item.get_ref(), interpolated));
             return Ok(items.collect::<Result<Vec<_>, _>>()?.concat());
         }
-        DeValue::Table(table) => {
-            let path = interpolate(file_reference(name, table).ok_or(EXPECTED)?)?;
-            text_file::text(Path::new(&path)).map_err(|error| format!("{path} {error}"))?
-        }
+        DeValue::Table(_) => return Err(EXPECTED.to_owned()),
     };
     Ok(vec![text])
 }

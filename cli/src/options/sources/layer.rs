@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fmt;
+use std::path::PathBuf;
 
 use super::tables::RETRY;
+use crate::login::CredentialFile;
 use crate::parse::Retries;
 use crate::properties::{self, BROKERS, GROUP};
 
@@ -45,8 +47,8 @@ impl fmt::Display for Source {
 pub(crate) struct Setting {
     pub(crate) values: Vec<OsString>,
     pub(crate) source: Source,
-    /// True if the value was given as `{ file = ".." }`, which is how secrets are given.
-    pub(crate) is_secret: bool,
+    /// The path, if the value was given as `{ file = "PATH" }`, which is how secrets are given.
+    pub(crate) file: Option<PathBuf>,
 }
 
 impl Setting {
@@ -57,8 +59,13 @@ impl Setting {
         Self {
             values: values.into_iter().map(Into::into).collect(),
             source,
-            is_secret: false,
+            file: None,
         }
+    }
+
+    /// Returns the file of this property, if it holds credentials that are read again.
+    pub(super) fn credential_file(&self, property: &str) -> Option<CredentialFile> {
+        CredentialFile::new(property, self.file.clone()?, self.text())
     }
 
     /// Returns the values joined by commas.
@@ -84,6 +91,13 @@ impl Layer {
     pub(super) fn set_property(&mut self, name: &str, setting: Setting) -> Option<Setting> {
         self.properties
             .insert(properties::canonical_name(name).to_owned(), setting)
+    }
+
+    pub(super) fn credential_files(&self) -> Vec<CredentialFile> {
+        let properties = self.properties.iter();
+        properties
+            .filter_map(|(name, setting)| setting.credential_file(name))
+            .collect()
     }
 
     /// Converts the `[retry]` table to the `--retry` option. With a dead-letter topic, attempts are limited by default.

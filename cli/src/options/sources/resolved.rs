@@ -89,11 +89,18 @@ impl Resolved {
         setting.map_or(&Source::Default, |setting| &setting.source)
     }
 
-    /// Returns the names of the options and properties that differ in `other`.
+    /// Returns the names of the options and properties that differ in `other`. Credentials that are read again differ only
+    /// if their file's path does.
     pub(crate) fn differences<'r>(&'r self, other: &'r Self) -> BTreeSet<&'r str> {
         let [ours, theirs] = [self, other].map(|Self { settings, .. }| {
             let all = settings.options.iter().chain(&settings.properties);
-            BTreeSet::from_iter(all.map(|(name, setting)| (name.as_str(), &setting.values)))
+            BTreeSet::from_iter(all.map(|(name, setting)| {
+                let values = setting
+                    .credential_file(name)
+                    .is_none()
+                    .then_some(&setting.values);
+                (name.as_str(), (&setting.file, values))
+            }))
         });
         ours.symmetric_difference(&theirs)
             .map(|(name, _)| *name)
@@ -149,6 +156,7 @@ fn parse(definitions: &OptionDefinitions, settings: &Layer) -> Result<Options, S
             .map(|(name, setting)| (name.clone(), setting.text()))
             .collect(),
     };
+    options.args.login.credential_files = settings.credential_files();
     Ok(options)
 }
 

@@ -55,6 +55,7 @@ impl ServiceSettings {
             login: Login::new(
                 option("oauth-token-file").map(PathBuf::from),
                 option("oauth-token-command"),
+                settings.credential_files(),
             ),
         })
     }

@@ -10,6 +10,7 @@ use rdkafka::config::NativeClientConfig;
 use rdkafka_sys::{self as sys, rd_kafka_message_t, rd_kafka_queue_t, rd_kafka_t, rd_kafka_type_t};
 
 use super::callbacks::{self, CallbackEvent, Callbacks};
+use super::credentials;
 use super::message::NativeRecord;
 use super::queries::any_broker::AnyBroker;
 use super::raw::{self, ErrorText, Failure};
@@ -84,6 +85,7 @@ impl Client {
         token_refresh: bool,
         fetch_wait: Duration,
     ) -> Result<Self, Failure> {
+        let config = &credentials::with_rotated(config);
         // librdkafka first validates all properties. Then the producer-only ones are removed.
         diagnose::native(config)?;
         let native = diagnose::native(&consumer_config(config))?;
@@ -115,6 +117,8 @@ impl Client {
             return Err(Failure::of_code(redirected));
         };
         callbacks.set_queue(queue.as_ptr());
+        // SAFETY: the boxed callbacks outlive the handle, and `destroy` unregisters it first.
+        unsafe { credentials::register(handle, &callbacks.secrets, config) };
         Ok(Self {
             handle,
             queue,
@@ -292,6 +296,7 @@ impl Client {
         if !self.is_unused() || self.destroyed.swap(true, Ordering::SeqCst) {
             return;
         }
+        credentials::unregister(self.handle);
         self.callbacks.set_queue(ptr::null_mut());
         // SAFETY: no record lives and no call is in progress or can begin; the source, which polls without a call
         // guard, is dropped before calls are rejected (`close.rs`). Queues go first, and the flag above ensures that

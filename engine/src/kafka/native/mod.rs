@@ -7,6 +7,8 @@
 //! - **Counted users.** A [`NativeRecord`] is counted from the moment when it is received until its message is destroyed. A
 //!   call from another thread needs a [`Call`], and there is none after closing began.
 //! - **Shared producers.** An `Arc` counts the owners of a [`NativeProducer`], and nothing points into it.
+//! - **Unregistered first.** A client with a password is listed in `credentials.rs`, and leaves that list before it is
+//!   destroyed.
 //! - **Callbacks queue and return.** They run inside a poll. They hold no lock while librdkafka's code runs, and call
 //!   none of its functions except `rd_kafka_queue_yield` (see `callbacks.rs`).
 //! - **Codes are integers.** A broker may send an error code that the bindings' enum lacks. Reading it as that enum
@@ -17,6 +19,7 @@
 
 mod callbacks;
 mod client;
+mod credentials;
 #[cfg(any(feature = "ssl", feature = "ssl-vendored"))]
 mod exit;
 mod group;
@@ -33,6 +36,8 @@ mod transactions;
 
 pub(crate) use callbacks::CallbackEvent;
 pub(crate) use client::{Batch, Call, Client, MessageFailure};
+#[cfg(feature = "serde")]
+pub(crate) use credentials::rotate_credentials;
 pub(crate) use group::{CommitReply, PendingCommit, Protocol};
 pub(crate) use list::{Element, PartitionList};
 #[cfg(test)]

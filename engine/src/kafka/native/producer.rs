@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 
 use super::callbacks::{self, Callbacks, Throttled};
 use super::client::{self, MessageFailure};
+use super::credentials;
 use super::group::{Event, Queue, partition_count, set_token, set_token_failure};
 use super::message::Report;
 use super::raw::{self, ErrorText, Failure};
@@ -77,6 +78,7 @@ pub(crate) enum ProducerEvent {
 impl NativeProducer {
     /// Creates a producer, without waiting for a broker.
     pub(crate) fn open(config: &ClientConfig, token_refresh: bool) -> Result<Self, Failure> {
+        let config = &credentials::with_rotated(config);
         let native = diagnose::native(config)?;
         let callbacks = Callbacks::new(config);
         let mut events =
@@ -99,6 +101,8 @@ impl NativeProducer {
             );
             NonNull::new(sys::rd_kafka_queue_get_main(handle.as_ptr()))
         };
+        // SAFETY: the boxed callbacks outlive the handle, and `drop` unregisters it first.
+        unsafe { credentials::register(handle, &callbacks.secrets, config) };
         Ok(Self {
             handle,
             queue: queue.map(Queue),
@@ -282,6 +286,7 @@ impl NativeProducer {
 impl Drop for NativeProducer {
     /// Discards messages that were not sent, and blocks until librdkafka has ended its threads.
     fn drop(&mut self) {
+        credentials::unregister(self.handle);
         self.queue = None;
         for topic in self
             .topics

@@ -1,0 +1,192 @@
+//! Follows PLAIN and SCRAM credentials that are given as `{ file = "PATH" }`, so that a rotation needs no restart.
+//!
+//! The files are polled, since a mounted secret changes through a symbolic link, and nothing signals that.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use std::{fmt, io, thread};
+
+use keyway::ClientConfig;
+use keyway::for_command::{rotate_credentials, translate_jaas};
+
+use crate::output::log;
+use crate::parse::text_file;
+use crate::properties::trimmed;
+
+const USERNAME: &str = "sasl.username";
+const PASSWORD: &str = "sasl.password";
+
+/// The properties that can hold credentials. The user is among them, since some secret stores rotate it too.
+const PROPERTIES: [&str; 3] = [USERNAME, PASSWORD, "sasl.jaas.config"];
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The file of a property that holds credentials.
+#[derive(Clone)]
+pub(crate) struct CredentialFile {
+    property: &'static str,
+    path: PathBuf,
+    /// The value at startup.
+    initial: String,
+}
+
+/// Omits the value.
+impl fmt::Debug for CredentialFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CredentialFile")
+            .field("path", &self.path)
+            .finish_non_exhaustive()
+    }
+}
+
+impl CredentialFile {
+    /// Returns `None` for other properties, and for a pipe, which can be read only once.
+    pub(crate) fn new(property: &str, path: PathBuf, initial: String) -> Option<Self> {
+        let property = PROPERTIES.into_iter().find(|known| *known == property)?;
+        path.is_file().then_some(Self {
+            property,
+            path,
+            initial,
+        })
+    }
+
+    fn read(&self) -> Result<String, String> {
+        let path = self.path.display();
+        let text = text_file::text(&self.path).map_err(|error| format!("{path} {error}"))?;
+        match trimmed(self.property, &text) {
+            "" => Err(format!("{path} is empty")),
+            value => Ok(value.to_owned()),
+        }
+    }
+}
+
+/// A user and a password.
+type Credentials = (String, String);
+
+fn credentials_of(mut client: ClientConfig) -> Option<Credentials> {
+    translate_jaas(&mut client);
+    let get = |property| client.get(property).map(str::to_owned);
+    get(USERNAME).zip(get(PASSWORD))
+}
+
+/// The credentials in use, and where to read newer ones.
+pub(super) struct Rotation {
+    client: ClientConfig,
+    files: Vec<CredentialFile>,
+    current: Credentials,
+}
+
+impl Rotation {
+    /// Returns `None` unless the client has credentials that come from these files.
+    pub(super) fn of(client: &ClientConfig, files: &[CredentialFile]) -> Option<Self> {
+        let mut files = files.to_vec();
+        // A tool's `-X` and `--config` override the service's file.
+        files.retain(|file| client.get(file.property) == Some(&file.initial));
+        let current = credentials_of(client.clone())?;
+        (!files.is_empty()).then(|| Self {
+            client: client.clone(),
+            files,
+            current,
+        })
+    }
+
+    /// Polls the files until the process exits. A command has one login, so only the first call has an effect.
+    pub(super) fn start(self) -> io::Result<()> {
+        static IS_STARTED: AtomicBool = AtomicBool::new(false);
+        if IS_STARTED.swap(true, Ordering::Relaxed) {
+            return Ok(());
+        }
+        let thread = thread::Builder::new().name("keyway-login".to_owned());
+        thread.spawn(|| self.run()).map(drop)
+    }
+
+    fn run(mut self) {
+        let mut logged = None;
+        loop {
+            thread::sleep(POLL_INTERVAL);
+            let error = self.poll().err();
+            if let Some(error) = error.as_ref().filter(|_| error != logged) {
+                tracing::warn!(
+                    runbook = log::DENIED,
+                    "keeping the current SASL credentials: {error}"
+                );
+            }
+            logged = error;
+        }
+    }
+
+    fn poll(&mut self) -> Result<(), String> {
+        let credentials = self.read()?;
+        if credentials != self.current {
+            rotate_credentials(&credentials.0, &credentials.1)?;
+            self.current = credentials;
+            tracing::info!("the SASL credentials have changed: each new login uses them");
+        }
+        Ok(())
+    }
+
+    fn read(&self) -> Result<Credentials, String> {
+        let mut client = self.client.clone();
+        for file in &self.files {
+            client.set(file.property, file.read()?);
+        }
+        credentials_of(client).ok_or_else(|| {
+            "`sasl.jaas.config` needs one login module with a username and a password".to_owned()
+        })
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::fs;
+
+    use tempfile::NamedTempFile;
+
+    use super::*;
+
+    const JAAS: &str = "sasl.jaas.config";
+
+    fn credential_file(property: &str, file: &NamedTempFile, initial: &str) -> CredentialFile {
+        CredentialFile::new(property, file.path().into(), initial.to_owned()).unwrap()
+    }
+
+    #[test]
+    fn overridden_file_is_not_followed() {
+        let file = NamedTempFile::new().unwrap();
+        let files = [credential_file(PASSWORD, &file, "from the file")];
+        for (password, is_followed) in [("from the file", true), ("from -X", false)] {
+            let mut client = ClientConfig::new();
+            client.set(USERNAME, "ann").set(PASSWORD, password);
+            assert_eq!(Rotation::of(&client, &files).is_some(), is_followed);
+        }
+    }
+
+    #[test]
+    fn jaas_config_is_followed() {
+        let jaas =
+            |password| format!("a.PlainLoginModule required username='ann' password='{password}';");
+        let file = NamedTempFile::new().unwrap();
+        let files = [credential_file(JAAS, &file, &jaas("first"))];
+        let rotation = Rotation::of(ClientConfig::new().set(JAAS, jaas("first")), &files).unwrap();
+        fs::write(&file, jaas("second") + "\n").unwrap();
+        assert_eq!(rotation.read(), Ok(("ann".into(), "second".into())));
+        fs::write(&file, jaas("third").trim_end_matches("';")).unwrap();
+        let error = rotation.read().unwrap_err();
+        assert!(error.contains(JAAS) && !error.contains("third"), "{error}");
+    }
+
+    #[test]
+    fn password_with_nul_is_rejected() {
+        let file = NamedTempFile::new().unwrap();
+        let mut client = ClientConfig::new();
+        client.set(USERNAME, "ann").set(PASSWORD, "first");
+        let files = [credential_file(PASSWORD, &file, "first")];
+        let mut rotation = Rotation::of(&client, &files).unwrap();
+        fs::write(&file, "sec\0ond").unwrap();
+        let error = "`sasl.password` contains a NUL byte";
+        assert_eq!(rotation.poll(), Err(error.to_owned()));
+        assert_eq!(rotation.current.1, "first");
+    }
+}
