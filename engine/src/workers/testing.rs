@@ -266,10 +266,11 @@ pub(super) fn describe_result(finished: &Finished<Message>) -> String {
     match &finished.verdict {
         Verdict::Done | Verdict::DoneWith(_) => format!("{offset} done"),
         Verdict::Skipped => format!("{offset} skipped"),
-        Verdict::Failed { payload, .. }
-            if (Message::overload_hooks().pushback)(payload) == Some(Pushback::Unavailable) =>
-        {
-            format!("{offset} unavailable")
+        Verdict::Failed {
+            payload,
+            after: Some(after),
+        } if (Message::overload_hooks().pushback)(payload) == Some(Pushback::Unavailable) => {
+            format!("{offset} unavailable for {after:?}")
         }
         Verdict::Failed { after: None, .. } => format!("{offset} failed"),
         Verdict::Failed {

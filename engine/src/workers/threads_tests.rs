@@ -490,17 +490,6 @@ fn observer_panic_fails_attempt_only_at_start() {
 }
 
 #[test]
-fn spawn_failure_delays_each_lane_once() {
-    let fixture = Fixture::new();
-    let work = fixture.records(&[(1, 0), (2, 0), (3, 1)]);
-    fixture
-        .context()
-        .fail_with_delay(Some(FIRST_WORKER), work, SPAWN_RETRY);
-    let expected = ["1 failed, after 1s", "2 returned", "3 failed, after 1s"];
-    assert_eq!(fixture.results(3), expected);
-}
-
-#[test]
 fn failed_spawn_uses_no_attempt() {
     let fixture = Fixture::new();
     let Handler::Threads(handler) = Handler::threads(|_: &Record| ()) else {
@@ -512,6 +501,6 @@ fn failed_spawn_uses_no_attempt() {
     pool.on_spawn_failed(WorkerIndex(0), work, &error);
     assert_eq!(
         fixture.results(3),
-        ["1 unavailable", "2 returned", "3 unavailable"]
+        ["1 unavailable for 1s", "2 returned", "3 unavailable for 1s"]
     );
 }

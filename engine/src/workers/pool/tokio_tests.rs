@@ -362,7 +362,7 @@ fn runtime_shutdown_returns_all_records() {
         fixture.journal.log_lines() == ["start 1"]
     });
     runtime.shutdown_background();
-    assert_eq!(fixture.results(2), ["1 unavailable", "2 returned"]);
+    assert_eq!(fixture.results(2), ["1 unavailable for 1s", "2 returned"]);
     let lost = "failed 1: the tokio runtime shut down during the handler call";
     assert_eq!(fixture.journal.log_lines()[1], lost);
     wait_until("the pool notices", || pool.has_lost_runtime());
@@ -396,7 +396,7 @@ fn runtime_shutdown_returns_batch_records() {
             .iter()
             .map(describe_result)
             .collect::<Vec<_>>(),
-        ["1 unavailable", "2 unavailable"]
+        ["1 unavailable for 1s", "2 unavailable for 1s"]
     );
 }
 
@@ -419,5 +419,5 @@ fn join_times_out_and_pool_drops_in_async_task() {
         .build()
         .expect("a runtime starts");
     user.block_on(async move { drop(pool) });
-    assert_eq!(fixture.results(1), ["1 unavailable"]);
+    assert_eq!(fixture.results(1), ["1 unavailable for 1s"]);
 }
