@@ -12,7 +12,7 @@ use keyway::{
 
 use super::causal::{base_builder, encode_causes, handle, output_cause_offset};
 use super::cluster::{TestEngine, TestRecord, client};
-use super::world::{SECOND, engine};
+use super::world::{SECOND, attempted_offsets, engine};
 
 fn causal() -> Builder {
     base_builder().handler(handle)
@@ -216,26 +216,47 @@ fn supplier_can_use_all_of_max_bytes() {
     }
 }
 
+fn is_stuck(number: i64) -> bool {
+    number * number % 7 < 2
+}
+
+/// Feeds records that leave a hole map of many runs.
+fn feed_holes(engine: &mut TestEngine) {
+    let value = |number| if is_stuck(number) { "stuck" } else { "v" };
+    let records = (0..100).map(|number| (number.to_string(), value(number)));
+    engine.feed_all("answers", 0, records);
+    engine.advance(SECOND);
+}
+
+fn with_small_limits() -> impl Iterator<Item = (usize, TestEngine)> {
+    (64..220).rev().step_by(4).map(|limit| {
+        let builder = supplying(causal(), &[7; 40]).map_format(MapFormat::Java);
+        (limit, engine(builder.metadata_limit(limit)))
+    })
+}
+
+#[test]
+fn map_never_outgrows_the_space_beside_a_shard() {
+    for (limit, mut engine) in with_small_limits() {
+        engine.feed_record(after_far(41, "stuck"));
+        feed_holes(&mut engine);
+        engine.crash().advance(SECOND);
+        let mut done = attempted_offsets(&engine, 0);
+        done.retain(|offset| *offset > 0 && !is_stuck(offset - 1));
+        let runs = done.len();
+        done.sort_unstable();
+        done.dedup();
+        assert_eq!(done.len(), runs, "records ran again at a limit of {limit}");
+    }
+}
+
 #[test]
 fn shrinking_budget_sheds_in_ladder_order() {
     let mut rungs = Vec::new();
-    for limit in (64..220).rev().step_by(4) {
-        let builder = supplying(causal(), &[7; 40]).map_format(MapFormat::Java);
-        let mut engine = engine(builder.metadata_limit(limit));
-        let value = |offset: u32| {
-            if offset * offset % 7 < 2 {
-                "stuck"
-            } else {
-                "v"
-            }
-        };
-        engine.feed_record(after_far(41, "stuck"));
-        engine.feed_all(
-            "answers",
-            0,
-            (0..100).map(|offset| (offset.to_string(), value(offset))),
-        );
-        engine.advance(SECOND);
+    for (limit, mut engine) in with_small_limits() {
+        // Back-pressure leaves space for a shard, so this one grows only afterwards.
+        feed_holes(&mut engine);
+        engine.feed_record(after_far(41, "stuck")).advance(SECOND);
         let learned = Shard::of(&stored(&engine)).expect("a shard").learned;
         assert_eq!(learned.len(), 1, "{limit}");
         let application = sections(&engine).map_or("none", |it| it.application.name());
