@@ -54,7 +54,8 @@ impl Serialize for Input {
 #[test]
 fn generated_values_match_confluent() {
     let seed = std::env::var("KEYWAY_FUZZ_SEED").unwrap_or("1".to_owned());
-    let url = &SchemaRegistry::shared().url;
+    let server = SchemaRegistry::start();
+    let url = &server.url;
     let cases: Vec<Case> = peers::json_of(
         "generated_schemas.py",
         &["write", url, &seed, &SCHEMAS.to_string()],

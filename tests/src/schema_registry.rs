@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -31,7 +31,8 @@ pub struct SchemaRegistry {
 }
 
 impl SchemaRegistry {
-    /// Returns the registry that the tests of this process share. Use unique subjects, and don't pause it.
+    /// Returns the registry that the tests of this process share. Use unique subjects, add them only through
+    /// [`Self::register`], and don't pause it.
     pub fn shared() -> &'static Self {
         static SHARED: OnceLock<SchemaRegistry> = OnceLock::new();
         SHARED.get_or_init(Self::start)
@@ -88,6 +89,9 @@ impl SchemaRegistry {
         schema: &Value,
         references: &[Value],
     ) -> Result<u32, u16> {
+        // Apicurio's in-memory storage responds 500 to concurrent registrations.
+        static WRITER: Mutex<()> = Mutex::new(());
+        let _writer = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
         let body = json!({"schema": schema.to_string(), "references": references});
         let response = minreq::post(format!("{}/subjects/{subject}/versions", self.url))
             .with_header("content-type", "application/json")
