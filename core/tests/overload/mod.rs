@@ -1,7 +1,12 @@
 //! The concurrency limit in a closed loop with a server.
 
+mod baseline;
+mod faults;
+mod member;
 mod model;
 mod partial_failure;
+mod plain;
+mod scenario;
 mod server;
 
 use std::ops::Range;

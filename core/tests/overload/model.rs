@@ -1,24 +1,20 @@
-//! A discrete-event model of members, each a real core with several partitions, that call one server.
+//! A discrete-event model of members, each with several partitions, that call one server.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, VecDeque};
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{
-    Adaptive, Arrival, BatchConfig, BufferConfig, CircuitPolicy, Command, CommitConfig, Core,
-    CoreConfig, Epoch, Finished, LaneNames, OverloadHooks, OverloadPolicy, PartitionSlot, Pushback,
-    Report, Restored, RetryPolicy, RiderSource, RouteConfig, RouteId, RouteStatus, Shape, Task,
-    Timestamp, Verdict, Work, WorkerIndex,
-};
-use keyway_offsets::{Limits, Offset, ThresholdRatio};
-use keyway_rider::Rider;
+use keyway_core::{Adaptive, Pushback, RouteStatus, Shape, Task, Timestamp, WorkerIndex};
 
-use super::server::{Dependency, Response, Server, Trouble};
+use super::faults::{Downtime, Faults};
+use super::member::{Action, Consumer, EndedCall, Keyway, Settings};
+use super::plain::PlainRetries;
+use super::server::{Dependency, Response, Server, TIMEOUT, Trouble};
 
-const ROUTE: RouteId = RouteId(0);
-const PARTITIONS: usize = 3;
+/// The number of tenants, among which the keys are divided.
+const TENANTS: u32 = 7;
+
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 const REJECTION_TIME: Duration = Duration::from_millis(1);
@@ -37,6 +33,8 @@ pub(super) enum Traffic {
     Live(f64),
     /// Healthy keys get the first number of records per second, and [`Model::keys`] bad keys the second.
     Tenants(f64, f64),
+    /// Only the records of [`Model::script`] arrive.
+    Scripted,
 }
 
 /// How long the server takes, relative to [`Model::latency`].
@@ -51,11 +49,16 @@ pub(super) enum Spread {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Record {
+    /// The record's position in [`Model::arrived`].
+    pub(super) id: u32,
     pub(super) key: u32,
+    pub(super) tenant: [u8; 1],
     pub(super) is_bad: bool,
     pub(super) arrived_at: Timestamp,
-    /// The response to its latest call.
+    pub(super) calls: u32,
+    /// The response to its latest call, and how the handler has reported that.
     pub(super) response: Response,
+    pub(super) pushback: Option<Pushback>,
 }
 
 /// One record's part in a finished call.
@@ -72,13 +75,11 @@ struct InFlight {
     member: usize,
     worker: Option<WorkerIndex>,
     tasks: Vec<Task<Record>>,
-    took: Duration,
+    started_at: Timestamp,
 }
 
 struct Member {
-    core: Core<Record>,
-    /// The epoch and the next offset of each partition.
-    partitions: Vec<(Epoch, i64)>,
+    consumer: Box<dyn Consumer>,
     /// The number of incomplete records of healthy keys.
     healthy: usize,
     next_key: u32,
@@ -96,10 +97,15 @@ pub(super) struct Model {
     /// The fraction of the keys that is bad.
     pub(super) bad_share: f64,
     pub(super) trouble: Option<Trouble>,
-    /// The batch size of the members that join. A batch with a bad key is treated like that key.
-    pub(super) batch: Option<usize>,
-    pub(super) retry: RetryPolicy,
+    pub(super) faults: Faults,
+    /// How the server rejects a call beyond its capacity.
+    pub(super) when_full: Response,
+    pub(super) settings: Settings,
     pub(super) arrived: Vec<Record>,
+    pub(super) given_up: Vec<(Record, Timestamp)>,
+    pub(super) crashes: u32,
+    /// The arrival time and the key of each scripted record that is still to come, and whether it is bad.
+    script: VecDeque<(Timestamp, u32, bool)>,
     members: Vec<Member>,
     dependency: Dependency,
     now: Timestamp,
@@ -113,7 +119,7 @@ pub(super) struct Model {
 }
 
 /// Maps a number to a pseudo-random one above 0 and up to 1 (SplitMix64).
-fn uniform(value: u64) -> f64 {
+pub(super) fn uniform(value: u64) -> f64 {
     let mixed = value.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -136,9 +142,13 @@ impl Model {
             keys: 2_000,
             bad_share: 0.0,
             trouble: None,
-            batch: None,
-            retry: RetryPolicy::fixed(SECOND),
+            faults: Faults::default(),
+            when_full: Response::Rejected,
+            settings: Settings::default(),
             arrived: Vec::new(),
+            given_up: Vec::new(),
+            crashes: 0,
+            script: VecDeque::new(),
             members: Vec::new(),
             dependency: Dependency::default(),
             now: Timestamp::ZERO,
@@ -171,34 +181,16 @@ impl Model {
     }
 
     pub(super) fn join_as(&mut self, shape: Shape, adaptive: Adaptive) -> &mut Self {
-        let mut core = Core::new(self.config(shape), Arc::default());
-        let hooks = OverloadHooks {
-            pushback: |record: &Record| {
-                (record.response == Response::Rejected).then_some(Pushback::Overloaded)
-            },
-            ..OverloadHooks::default()
-        };
-        let policy = OverloadPolicy {
-            adaptive,
-            ..OverloadPolicy::default()
-        };
-        core.overload_control().configure(ROUTE, hooks, policy);
-        core.enable_early_probes(ROUTE);
-        let restored = Restored {
-            committed: Some(Offset::ZERO),
-            start: Offset::ZERO,
-            map: None,
-            leader_epoch: None,
-            rider: Rider::None,
-        };
-        let assign = |_| {
-            let slot = core.add_partition(ROUTE).expect("a free slot");
-            (core.assigned(slot, &restored, self.now), 0)
-        };
-        let partitions = (0..PARTITIONS).map(assign).collect();
+        self.add_member(Keyway::new(self.settings, shape, adaptive, self.now))
+    }
+
+    pub(super) fn join_plain(&mut self, concurrency: u32) -> &mut Self {
+        self.add_member(PlainRetries::new(self.settings.retry, concurrency))
+    }
+
+    fn add_member(&mut self, consumer: impl Consumer + 'static) -> &mut Self {
         self.members.push(Member {
-            core,
-            partitions,
+            consumer: Box::new(consumer),
             healthy: 0,
             next_key: 0,
         });
@@ -206,38 +198,13 @@ impl Model {
         self
     }
 
-    fn config(&self, shape: Shape) -> CoreConfig {
-        let route = RouteConfig {
-            shape,
-            batch: self.batch.map(|max_records| BatchConfig {
-                max_records,
-                max_bytes: usize::MAX,
-                wait: SECOND / 5,
-                same_lane: false,
-            }),
-            retry: self.retry,
-            circuit: Some(CircuitPolicy::default()),
-            dead_letters: false,
-        };
-        // The records of bad keys pile up, and there is no key isolation here.
-        CoreConfig {
-            routes: vec![route],
-            limits: Limits::new(1 << 24, ThresholdRatio::default()),
-            buffers: BufferConfig {
-                partition_records: 1 << 22,
-                total_records: 1 << 24,
-                ..BufferConfig::default()
-            },
-            commit: CommitConfig {
-                interval: 86_400 * SECOND,
-                ..CommitConfig::default()
-            },
-            riders: RiderSource::None,
-        }
+    /// Sets the records that arrive, in order of time. Each goes to the member that owns its key.
+    pub(super) fn script(&mut self, records: Vec<(Timestamp, u32, bool)>) {
+        (self.traffic, self.script) = (Traffic::Scripted, records.into());
     }
 
     pub(super) fn status(&self) -> RouteStatus {
-        self.members[0].core.status().routes.remove(0)
+        self.members[0].consumer.status().expect("a core")
     }
 
     /// Runs until this second.
@@ -245,7 +212,7 @@ impl Model {
         let end = at_second(second);
         loop {
             let members = self.members.iter();
-            let deadlines = members.map(|member| member.core.next_deadline());
+            let deadlines = members.map(|member| member.consumer.next_deadline());
             let (deadline, mut member) = deadlines.zip(0..).min().expect("a member");
             let next = self.pending.peek().map(|call| call.0);
             let (ends_at, call) = next.unwrap_or((Timestamp::NEVER, 0));
@@ -267,8 +234,8 @@ impl Model {
                 member = (self.draw() * 1e6) as usize % self.members.len();
                 self.arrive_live(member);
             } else {
-                self.members[member].core.tick(self.now);
-                assert!(self.members[member].core.next_deadline() > self.now);
+                self.members[member].consumer.tick(self.now);
+                assert!(self.members[member].consumer.next_deadline() > self.now);
             }
             self.serve(member);
         }
@@ -289,6 +256,7 @@ impl Model {
         let key = (self.draw() * f64::from(self.keys)) as u32 % self.keys;
         let (rate, key, is_bad) = match self.traffic {
             Traffic::Backlog => return self.next_arrival = Timestamp::NEVER,
+            Traffic::Scripted => return self.arrive_scripted(),
             Traffic::Live(rate) => (rate, key, self.is_bad(key)),
             Traffic::Tenants(quiet, noisy) => match self.draw() * (quiet + noisy) <= noisy {
                 true => (quiet + noisy, key, true),
@@ -305,66 +273,67 @@ impl Model {
         self.next_arrival = self.next_arrival.after(gap);
     }
 
-    fn arrive(&mut self, member: usize, keys: &[(u32, bool)]) {
-        let (member, names) = (&mut self.members[member], LaneNames::new(0));
-        for (slot, (epoch, next)) in (0..).map(PartitionSlot).zip(&mut member.partitions) {
-            let mut arrivals = Vec::new();
-            let is_here = |(key, _): &&(u32, bool)| *key as usize % PARTITIONS == slot.index();
-            for &(key, is_bad) in keys.iter().filter(is_here) {
-                let payload = Record {
-                    key,
-                    is_bad,
-                    arrived_at: self.now,
-                    response: Response::Done,
-                };
-                arrivals.push(Arrival {
-                    offset: Offset::new(*next).expect("an offset"),
-                    lane: names.keyed(slot, &key.to_be_bytes()),
-                    bytes: 1,
-                    leader_epoch: None,
-                    payload,
-                });
-                *next += 1;
-                member.healthy += usize::from(!is_bad);
-                self.arrived.push(payload);
-            }
-            if !arrivals.is_empty() {
-                member.core.records(slot, *epoch, &mut arrivals, self.now);
-            }
-            assert!(arrivals.is_empty(), "the buffer is full");
+    fn arrive_scripted(&mut self) {
+        let due = self.script.partition_point(|(at, ..)| *at <= self.now);
+        let due = Vec::from_iter(
+            self.script
+                .drain(..due)
+                .map(|(_, key, is_bad)| (key, is_bad)),
+        );
+        let members = self.members.len();
+        for member in 0..members {
+            let is_own = |(key, _): &(u32, bool)| {
+                (uniform((*key).into()) * 1e6) as usize % members == member
+            };
+            self.arrive(member, &Vec::from_iter(due.iter().copied().filter(is_own)));
+            self.serve(member);
         }
+        self.next_arrival = self.script.front().map_or(Timestamp::NEVER, |(at, ..)| *at);
+    }
+
+    fn arrive(&mut self, member: usize, keys: &[(u32, bool)]) {
+        let (member, first) = (&mut self.members[member], self.arrived.len());
+        for &(key, is_bad) in keys {
+            member.healthy += usize::from(!is_bad);
+            self.arrived.push(Record {
+                id: self.arrived.len() as u32,
+                key,
+                tenant: [(key % TENANTS) as u8],
+                is_bad,
+                arrived_at: self.now,
+                calls: 0,
+                response: Response::Done,
+                pushback: None,
+            });
+        }
+        member.consumer.arrive(&self.arrived[first..], self.now);
     }
 
     /// Reports a call to its member, and returns that.
     fn finish(&mut self, call: usize) -> usize {
         let call = self.in_flight[call].take().expect("a call ends once");
         let member = &mut self.members[call.member];
-        let response = call.tasks[0].payload.response;
-        let result = |Task { at, payload }: Task<Record>| {
+        let (response, took) = (
+            call.tasks[0].payload.response,
+            self.now.since(call.started_at),
+        );
+        for &Task { at, payload } in &call.tasks {
             self.calls.push(Call {
                 ends_at: self.now,
-                took: call.took,
+                took,
                 member: call.member,
                 attempt: at.attempt,
                 record: payload,
             });
             member.healthy -= usize::from(response == Response::Done && !payload.is_bad);
-            let after = self.retry_after.filter(|_| response == Response::Rejected);
-            let verdict = match response {
-                Response::Done => Verdict::Done,
-                _ => Verdict::Failed { payload, after },
-            };
-            Finished { at, verdict }
-        };
-        let report = Report {
-            route: ROUTE,
+        }
+        let ended = EndedCall {
             worker: call.worker,
-            finished: call.tasks.into_iter().map(result).collect(),
-            busy: call.took,
-            slow: 1,
-            batch_failed: self.batch.is_some() && response == Response::TimedOut,
+            tasks: call.tasks,
+            took,
+            retry_after: self.retry_after.filter(|_| response == Response::Rejected),
         };
-        member.core.completed(report, self.now);
+        member.consumer.finish(ended, self.now);
         call.member
     }
 
@@ -378,43 +347,18 @@ impl Model {
             let keys = Vec::from_iter(keys.map(|key| (key, self.is_bad(key))));
             self.arrive(member, &keys);
         }
-        while let Some(command) = self.members[member].core.next_command() {
-            let Command::Dispatch { work, worker, .. } = command else {
-                continue;
-            };
-            let tasks = match work {
-                Work::Batch(tasks) => tasks,
-                Work::Records(mut tasks) => {
-                    // Before the first report, a worker may get a second record. The engine takes it back from a slow call.
-                    if tasks.len() > 1 {
-                        let (core, from) = (&mut self.members[member].core, worker);
-                        let from = from.unwrap_or(WorkerIndex(0));
-                        core.taken_back(ROUTE, from, &mut tasks.split_off(1), self.now);
-                    }
-                    tasks
-                }
-            };
-            self.start(member, worker, tasks);
+        while let Some(action) = self.members[member].consumer.next_action(self.now) {
+            match action {
+                Action::Call(worker, tasks) => self.start(member, worker, tasks),
+                Action::GiveUp(record) => self.given_up.push((record, self.now)),
+            }
         }
     }
 
     fn start(&mut self, member: usize, worker: Option<WorkerIndex>, mut tasks: Vec<Task<Record>>) {
-        let draw = self.draw();
-        let factor = match self.spread {
-            Spread::Uniform(width) => 1.0 + width * (2.0 * draw - 1.0),
-            Spread::Exponential => draw.ln().abs(),
-            Spread::Tail(fraction) if draw <= fraction => 50.0,
-            Spread::Tail(_) => 0.95 + 0.1 * draw,
-        };
-        let bad_records = tasks.iter().filter(|task| task.payload.is_bad).count();
-        let trouble = (self.trouble, bad_records);
-        let latency = self.latency.mul_f64(factor);
-        let (response, took) = self
-            .dependency
-            .call(self.server, trouble, latency, self.now);
-        let took = took.unwrap_or(REJECTION_TIME);
-        for task in &mut tasks {
-            task.payload.response = response;
+        let (response, took) = self.call(&tasks);
+        for Task { payload, .. } in &mut tasks {
+            (payload.response, payload.calls) = (response, payload.calls + 1);
         }
         self.pending
             .push(Reverse((self.now.after(took), self.in_flight.len())));
@@ -422,8 +366,79 @@ impl Model {
             member,
             worker,
             tasks,
-            took,
+            started_at: self.now,
         }));
+    }
+
+    /// Returns three random numbers for a call. With a script they depend on its record, and not on the consumer.
+    fn luck(&mut self, first: &Record) -> [f64; 3] {
+        let call =
+            uniform(self.seed + u64::from(first.id) * 256 + u64::from(first.calls)).to_bits();
+        let [replica, noise, latency] =
+            [0, 1, 2].map(|index| uniform(call.wrapping_mul(3).wrapping_add(index)));
+        match self.traffic {
+            Traffic::Scripted => [replica, noise, latency],
+            _ => [replica, noise, self.draw()],
+        }
+    }
+
+    /// Returns the response to a call, and its duration.
+    fn call(&mut self, tasks: &[Task<Record>]) -> (Response, Duration) {
+        let [replica, noise, draw] = self.luck(&tasks[0].payload);
+        let factor = match self.spread {
+            Spread::Uniform(width) => 1.0 + width * (2.0 * draw - 1.0),
+            Spread::Exponential => draw.ln().abs(),
+            Spread::Tail(fraction) if draw <= fraction => 50.0,
+            Spread::Tail(_) => 0.95 + 0.1 * draw,
+        };
+        let latency = self.latency.mul_f64(factor);
+        let bad_records = tasks.iter().filter(|task| task.payload.is_bad).count();
+        let (response, took) = match (
+            self.faults.at_start([replica, noise], self.now),
+            self.trouble,
+        ) {
+            (Some(Response::TimedOut), _) => (Response::TimedOut, TIMEOUT),
+            (Some(response @ (Response::Error | Response::Reset)), _) => (response, latency),
+            (Some(response), _) => return (response, REJECTION_TIME),
+            (None, Some(Trouble::Crashes(downtime))) if bad_records > 0 => {
+                return self.crash(downtime);
+            }
+            (None, trouble) => {
+                match self
+                    .dependency
+                    .call(self.server, (trouble, bad_records), latency, self.now)
+                {
+                    (response, Some(took)) => (response, took),
+                    (_, None) if bad_records > 0 => (Response::Rejected, REJECTION_TIME),
+                    (_, None) => (self.when_full, REJECTION_TIME),
+                }
+            }
+        };
+        let cut_off = self.faults.cut_off(replica, took, self.now);
+        cut_off.map_or((response, took), |took| {
+            (self.faults.proxy.when_cut_off(), took)
+        })
+    }
+
+    /// Takes the server down, and cuts off all its calls. Returns the result of the call that has caused it.
+    fn crash(&mut self, downtime: Duration) -> (Response, Duration) {
+        self.crashes += 1;
+        self.faults.downtimes.push(Downtime {
+            during: self.now..self.now.after(downtime),
+            share: 1.0,
+        });
+        let (response, ends_at) = (
+            self.faults.proxy.when_cut_off(),
+            self.now.after(REJECTION_TIME),
+        );
+        for Reverse((due, index)) in std::mem::take(&mut self.pending) {
+            let call = self.in_flight[index].as_mut().expect("a call in flight");
+            for task in call.tasks.iter_mut().filter(|_| due > ends_at) {
+                task.payload.response = response;
+            }
+            self.pending.push(Reverse((due.min(ends_at), index)));
+        }
+        (response, REJECTION_TIME)
     }
 
     /// Returns the calls that ended in these seconds, once for each of their records.

@@ -9,19 +9,10 @@ use keyway_core::Adaptive::Off;
 use keyway_core::{Exhausted, RetryPolicy, Shape, Timestamp};
 
 use super::model::{Model, SECOND, Spread, Traffic, UNIQUE, at_second};
+use super::scenario::BACKOFF;
 use super::server::{Response, Server, Trouble, UNLIMITED};
 
 const SEEDS: u64 = 10;
-
-/// The engine's default.
-const BACKOFF: RetryPolicy = RetryPolicy {
-    initial: SECOND,
-    factor: 2.0,
-    max: Duration::from_secs(60),
-    jitter: 0.2,
-    attempts: None,
-    exhausted: Exhausted::Hold,
-};
 
 /// A figure's name, and the range that its mean must be in.
 type Target = (&'static str, Range<f64>);
@@ -69,13 +60,13 @@ impl Scenes {
 fn with_bad_keys(seed: u64, keys: u32, share: f64, trouble: Trouble) -> Model {
     let mut model = Model::seeded(UNLIMITED, 50, seed);
     (model.keys, model.bad_share, model.trouble) = (keys, share, Some(trouble));
-    model.retry = BACKOFF;
+    model.settings.retry = BACKOFF;
     model
 }
 
 /// Returns the healthy keys' throughput as a fraction of what 16 workers can do.
 fn of_workers(model: &Model, seconds: Range<u32>) -> f64 {
-    let records = 16 * model.batch.unwrap_or(1);
+    let records = 16 * model.settings.batch.unwrap_or(1);
     model.rates(seconds).0 * model.latency.as_secs_f64() / records as f64
 }
 
@@ -133,7 +124,7 @@ fn rejected_keys_with_every_handler_kind() {
         let scene = format!("A: {share} of the keys, {shape:?}, batch {batch:?}");
         scenes.play(&scene, [at_least("healthy", 0.9), NO_ATTEMPT], |seed| {
             let mut model = with_bad_keys(seed, 2_000, share, Trouble::Rejected);
-            (model.batch, model.latency) = (batch, SECOND / 5);
+            (model.settings.batch, model.latency) = (batch, SECOND / 5);
             model.join_as(shape, Off).run_until(80);
             [of_workers(&model, 60..80), attempts_used(&model)]
         });
@@ -195,7 +186,8 @@ fn tenant_over_its_quota_in_batches() {
             let targets = [quiet, at_least("noisy", 0.5), NO_ATTEMPT];
             scenes.play(&scene, targets, |seed| {
                 let mut model = Model::seeded(UNLIMITED, 50, seed);
-                (model.keys, model.retry_after, model.batch) = (keys, retry_after, Some(batch));
+                (model.keys, model.retry_after, model.settings.batch) =
+                    (keys, retry_after, Some(batch));
                 (model.linger, model.spread) = (Duration::from_millis(linger_millis), spread);
                 model.traffic = Traffic::Tenants(45.0, 40.0);
                 model.trouble = Some(Trouble::Quota(Server::FixedWindow(10)));
@@ -228,7 +220,7 @@ fn of_capacity(model: &Model, seconds: Range<u32>) -> [f64; 3] {
         }
     };
     let (done, rejections) = model.rates(seconds);
-    let capacity = calls * model.batch.unwrap_or(1) as f64;
+    let capacity = calls * model.settings.batch.unwrap_or(1) as f64;
     [done / capacity, 100.0 * rejections, attempts_used(model)]
 }
 
@@ -254,7 +246,7 @@ fn true_overload_is_not_taken_for_bad_keys() {
             ];
             scenes.play(&scene, targets, |seed| {
                 let mut model = overloaded(server, has_retry_after, keys, seed);
-                model.batch = batch;
+                model.settings.batch = batch;
                 of_capacity(model.join(100, Off).run_until(60), 10..60)
             });
         }
@@ -310,7 +302,7 @@ fn hanging_keys_leave_workers_for_the_others() {
         let scene = format!("E: a quarter of {keys} keys, {shape:?}, batch {batch:?}");
         scenes.play(&scene, [at_least("healthy", 0.9)], |seed| {
             let mut model = with_bad_keys(seed, keys, 0.25, Trouble::Hangs);
-            (model.traffic, model.batch) = (Traffic::Live(20.0), batch);
+            (model.traffic, model.settings.batch) = (Traffic::Live(20.0), batch);
             let known = until_each_has_failed(model.join_as(shape, Off));
             [of_arrivals(
                 model.run_until(known + 300),
@@ -340,7 +332,7 @@ fn suspects_reach_their_last_attempt() {
     for trouble in [Trouble::Rejected, Trouble::Hangs] {
         let mut model = with_bad_keys(1, 400, 0.025, trouble);
         model.latency = SECOND / 5;
-        model.retry = RetryPolicy {
+        model.settings.retry = RetryPolicy {
             attempts: NonZeroU32::new(4),
             exhausted: Exhausted::Hold,
             ..BACKOFF

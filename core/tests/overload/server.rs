@@ -7,7 +7,7 @@ use std::time::Duration;
 use keyway_core::Timestamp;
 
 /// The time after which a hanging call fails.
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How the server treats calls beyond its capacity.
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +29,10 @@ pub(super) const UNLIMITED: Server = Server::Rejects(usize::MAX);
 pub(super) enum Trouble {
     Rejected,
     Hangs,
+    Fails,
+    /// The server goes down with all its calls, for this long.
+    #[expect(dead_code)]
+    Crashes(Duration),
     /// All bad keys share this limit on their records.
     Quota(Server),
 }
@@ -36,8 +40,18 @@ pub(super) enum Trouble {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Response {
     Done,
+    /// Explicit pushback, such as a 429.
     Rejected,
     TimedOut,
+    /// The server's own error, such as a 500.
+    Error,
+    /// A 503 without `Retry-After`.
+    Bare503,
+    BadGateway,
+    /// The connection was closed before the response.
+    Reset,
+    /// The connection was refused, so the request was not sent.
+    Refused,
 }
 
 /// The state of one capacity.
@@ -99,6 +113,7 @@ impl Dependency {
         let is_admitted = match trouble.filter(|_| bad_records > 0) {
             None => true,
             Some(Trouble::Hangs) => return (Response::TimedOut, Some(TIMEOUT)),
+            Some(Trouble::Fails | Trouble::Crashes(_)) => return (Response::Error, Some(latency)),
             Some(Trouble::Rejected) => false,
             Some(Trouble::Quota(quota)) => {
                 let quota = (quota, bad_records as f64);

@@ -1,0 +1,274 @@
+//! The consumers of the model. This one is Keyway: a real core, set up as the engine does.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use keyway_core::{
+    Adaptive, Arrival, BatchConfig, BufferConfig, CircuitPolicy, Command, CommitConfig, Core,
+    CoreConfig, Epoch, Finished, LaneNames, OverloadHooks, OverloadPolicy, PartitionSlot, Pushback,
+    Report, Restored, RetryPolicy, RiderSource, RouteConfig, RouteId, RouteStatus, Shape, Task,
+    Timestamp, Verdict, Work, WorkerIndex,
+};
+use keyway_offsets::{KeySelector, Limits, Offset, ThresholdRatio};
+use keyway_rider::Rider;
+
+use super::model::{Record, SECOND};
+use super::server::Response;
+
+const ROUTE: RouteId = RouteId(0);
+
+/// The engine's default for `stuck_after`.
+const MAX_CALL_TIME: Duration = Duration::from_secs(300);
+
+/// For this long after a success, the command takes a bare 503 for overload.
+const SERVER_UP_FOR: Duration = Duration::from_secs(5);
+
+/// What a consumer wants next.
+pub(super) enum Action {
+    Call(Option<WorkerIndex>, Vec<Task<Record>>),
+    GiveUp(Record),
+}
+
+/// A call that has ended. Each of its records has the response.
+pub(super) struct EndedCall {
+    pub(super) worker: Option<WorkerIndex>,
+    pub(super) tasks: Vec<Task<Record>>,
+    pub(super) took: Duration,
+    pub(super) retry_after: Option<Duration>,
+}
+
+pub(super) trait Consumer {
+    fn arrive(&mut self, records: &[Record], now: Timestamp);
+    fn finish(&mut self, call: EndedCall, now: Timestamp);
+    fn tick(&mut self, now: Timestamp);
+    fn next_deadline(&self) -> Timestamp;
+    fn next_action(&mut self, now: Timestamp) -> Option<Action>;
+    fn status(&self) -> Option<RouteStatus>;
+}
+
+/// How a handler reports the server's responses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Handler {
+    /// A typical one of the library's users: it returns every error but an explicit rejection with `?`.
+    Library,
+    /// The command's `http:`.
+    Command,
+}
+
+/// The settings of the members that join.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Settings {
+    pub(super) handler: Handler,
+    pub(super) retry: RetryPolicy,
+    pub(super) circuit: Option<CircuitPolicy>,
+    /// A batch with a bad key is treated like that key.
+    pub(super) batch: Option<usize>,
+    pub(super) has_tenants: bool,
+    pub(super) partitions: usize,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            handler: Handler::Library,
+            retry: RetryPolicy::fixed(SECOND),
+            circuit: Some(CircuitPolicy::default()),
+            batch: None,
+            has_tenants: false,
+            partitions: 3,
+        }
+    }
+}
+
+impl Settings {
+    fn config(&self, shape: Shape) -> CoreConfig {
+        let route = RouteConfig {
+            shape,
+            batch: self.batch.map(|max_records| BatchConfig {
+                max_records,
+                max_bytes: usize::MAX,
+                wait: SECOND / 5,
+                same_lane: false,
+            }),
+            retry: self.retry,
+            circuit: self.circuit,
+            dead_letters: false,
+        };
+        // The records of bad keys pile up, and there is no key isolation here.
+        CoreConfig {
+            routes: vec![route],
+            limits: Limits::new(1 << 24, ThresholdRatio::default()),
+            buffers: BufferConfig {
+                partition_records: 1 << 22,
+                total_records: 1 << 24,
+                ..BufferConfig::default()
+            },
+            commit: CommitConfig {
+                interval: 86_400 * SECOND,
+                ..CommitConfig::default()
+            },
+            riders: RiderSource::None,
+        }
+    }
+}
+
+pub(super) struct Keyway {
+    core: Core<Record>,
+    settings: Settings,
+    /// The epoch and the next offset of each partition.
+    partitions: Vec<(Epoch, i64)>,
+    succeeded_at: Option<Timestamp>,
+}
+
+impl Keyway {
+    pub(super) fn new(
+        settings: Settings,
+        shape: Shape,
+        adaptive: Adaptive,
+        now: Timestamp,
+    ) -> Self {
+        let mut core = Core::new(settings.config(shape), Arc::default());
+        let hooks = OverloadHooks {
+            pushback: |record: &Record| record.pushback,
+            ..OverloadHooks::default()
+        };
+        let policy = OverloadPolicy {
+            adaptive,
+            ..OverloadPolicy::default()
+        };
+        core.overload_control().configure(ROUTE, hooks, policy);
+        core.crash_isolation().configure(ROUTE, MAX_CALL_TIME);
+        core.enable_early_probes(ROUTE);
+        if settings.has_tenants {
+            let selector = KeySelector::TenantLanes {
+                tenant: KeySelector::Header("tenant".into()).into(),
+                lanes: u16::MAX,
+            };
+            core.tenant_isolation()
+                .configure(ROUTE, selector, |_, record| Some(&record.tenant));
+        }
+        let restored = Restored {
+            committed: Some(Offset::ZERO),
+            start: Offset::ZERO,
+            map: None,
+            leader_epoch: None,
+            rider: Rider::None,
+        };
+        let assign = |_| {
+            let slot = core.add_partition(ROUTE).expect("a free slot");
+            (core.assigned(slot, &restored, now), 0)
+        };
+        let partitions = (0..settings.partitions).map(assign).collect();
+        Self {
+            core,
+            settings,
+            partitions,
+            succeeded_at: None,
+        }
+    }
+
+    fn pushback(&self, response: Response, now: Timestamp) -> Option<Pushback> {
+        let is_up = self
+            .succeeded_at
+            .is_some_and(|at| now.since(at) < SERVER_UP_FOR);
+        match (response, self.settings.handler) {
+            (Response::Rejected, _) => Some(Pushback::Overloaded),
+            (Response::Bare503, Handler::Command) if is_up => Some(Pushback::Overloaded),
+            _ => None,
+        }
+    }
+}
+
+impl Consumer for Keyway {
+    fn arrive(&mut self, records: &[Record], now: Timestamp) {
+        let (names, count) = (LaneNames::new(0), self.partitions.len());
+        for (slot, (epoch, next)) in (0..).map(PartitionSlot).zip(&mut self.partitions) {
+            let is_here = |record: &&Record| record.key as usize % count == slot.index();
+            let arrival = |record: &Record| {
+                *next += 1;
+                Arrival {
+                    offset: Offset::new(*next - 1).expect("an offset"),
+                    lane: names.keyed(slot, &record.key.to_be_bytes()),
+                    bytes: 1,
+                    leader_epoch: None,
+                    payload: *record,
+                }
+            };
+            let mut arrivals = Vec::from_iter(records.iter().filter(is_here).map(arrival));
+            if !arrivals.is_empty() {
+                self.core.records(slot, *epoch, &mut arrivals, now);
+            }
+            assert!(arrivals.is_empty(), "the buffer is full");
+        }
+    }
+
+    fn finish(&mut self, call: EndedCall, now: Timestamp) {
+        let response = call.tasks[0].payload.response;
+        let pushback = self.pushback(response, now);
+        if response == Response::Done {
+            self.succeeded_at = Some(now);
+        }
+        let result = |Task { at, payload }: Task<Record>| {
+            let verdict = match response {
+                Response::Done => Verdict::Done,
+                _ => Verdict::Failed {
+                    payload: Record {
+                        pushback,
+                        ..payload
+                    },
+                    after: call.retry_after,
+                },
+            };
+            Finished { at, verdict }
+        };
+        let is_error = response != Response::Done && pushback != Some(Pushback::Overloaded);
+        let report = Report {
+            route: ROUTE,
+            worker: call.worker,
+            finished: call.tasks.into_iter().map(result).collect(),
+            busy: call.took,
+            slow: 1,
+            batch_failed: self.settings.batch.is_some() && is_error,
+        };
+        self.core.completed(report, now);
+    }
+
+    fn tick(&mut self, now: Timestamp) {
+        self.core.tick(now);
+    }
+
+    fn next_deadline(&self) -> Timestamp {
+        self.core.next_deadline()
+    }
+
+    fn next_action(&mut self, now: Timestamp) -> Option<Action> {
+        loop {
+            match self.core.next_command()? {
+                Command::PassedOver { payload, .. } => return Some(Action::GiveUp(payload)),
+                Command::Dispatch {
+                    work: Work::Batch(tasks),
+                    worker,
+                    ..
+                } => return Some(Action::Call(worker, tasks)),
+                Command::Dispatch {
+                    work: Work::Records(mut tasks),
+                    worker,
+                    ..
+                } => {
+                    // Before the first report, a worker may get a second record. The engine takes it back from a slow call.
+                    if tasks.len() > 1 {
+                        let from = worker.unwrap_or(WorkerIndex(0));
+                        self.core
+                            .taken_back(ROUTE, from, &mut tasks.split_off(1), now);
+                    }
+                    return Some(Action::Call(worker, tasks));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn status(&self) -> Option<RouteStatus> {
+        self.core.status().routes.pop()
+    }
+}

@@ -1,0 +1,295 @@
+//! Seeded scenarios of ordinary trouble: traffic, a service with faults, and the consumers' settings.
+//!
+//! Explicit pushback is obeyed by design, so it is not drawn. `partial_failure` has its guarantees.
+
+use std::fmt;
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use keyway_core::Adaptive::Off;
+use keyway_core::{CircuitPolicy, Exhausted, RetryPolicy, Timestamp};
+
+use super::faults::{Downtime, Faults, Proxy};
+use super::member::{Handler, Settings};
+use super::model::{Model, SECOND, Spread, uniform};
+use super::server::{Response, TIMEOUT, Trouble, UNLIMITED};
+
+/// The engine's default.
+pub(super) const BACKOFF: RetryPolicy = RetryPolicy {
+    initial: SECOND,
+    factor: 2.0,
+    max: Duration::from_secs(60),
+    jitter: 0.2,
+    attempts: None,
+    exhausted: Exhausted::Hold,
+};
+
+/// A scenario lasts for as long as its workers need for this many calls, within [`SECONDS`].
+const CALLS: f64 = 20_000.0;
+const SECONDS: (f64, f64) = (40.0, 240.0);
+
+/// Returns the settings of `keyway run --handler http:..` with this concurrency.
+pub(super) fn command_defaults(concurrency: u32) -> Settings {
+    let default = CircuitPolicy::default();
+    let window = default.window + TIMEOUT * default.at_least.div_ceil(concurrency);
+    Settings {
+        handler: Handler::Command,
+        circuit: Some(CircuitPolicy { window, ..default }),
+        retry: BACKOFF,
+        ..Settings::default()
+    }
+}
+
+/// Returns the default backoff, after which a record is skipped.
+pub(super) fn with_attempts(attempts: u32) -> RetryPolicy {
+    RetryPolicy {
+        attempts: NonZeroU32::new(attempts),
+        exhausted: Exhausted::Skip,
+        ..BACKOFF
+    }
+}
+
+/// Returns `count` downtimes of `seconds` each, which begin `every` so many seconds from `first` on.
+pub(super) fn downtimes(
+    (first, every, count): (f64, f64, u32),
+    seconds: f64,
+    share: f64,
+) -> Vec<Downtime> {
+    let at = |second| Timestamp::ZERO.after(SECOND.mul_f64(second));
+    let starts = (0..count).map(|index| first + every * f64::from(index));
+    Vec::from_iter(starts.map(|start| Downtime {
+        during: at(start)..at(start + seconds),
+        share,
+    }))
+}
+
+struct Dice(u64);
+
+impl Dice {
+    fn fraction(&mut self) -> f64 {
+        self.0 += 1;
+        uniform(self.0)
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[(self.fraction() * 1e9) as usize % choices.len()]
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Load {
+    /// This many records are stored at the start, and no more follow.
+    Stored(usize),
+    /// This many arrive per second.
+    Trickle(f64),
+    /// 40 % of what the workers can do.
+    Steady,
+    /// More is stored than the workers can do.
+    Backlog,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Incident {
+    None,
+    /// Each minute, a third of the replicas is down for 10 s.
+    RollingDeploys,
+    /// The service is down for this many seconds, once.
+    Restart(f64),
+    /// The same, three times with 4 s between them.
+    ThreeRestarts(f64),
+    RestartEachMinute(f64),
+}
+
+#[derive(Debug)]
+pub(super) struct Scenario {
+    seed: u64,
+    load: Load,
+    keys: u32,
+    is_zipf: bool,
+    latency_millis: u64,
+    spread: Spread,
+    noise: Option<(f64, Response)>,
+    incident: Incident,
+    proxy: Proxy,
+    bad_records: usize,
+    members: u32,
+    concurrency: u32,
+    pub(super) settings: Settings,
+    pub(super) seconds: u32,
+}
+
+impl Scenario {
+    pub(super) fn draw(seed: u64) -> Self {
+        let dice = &mut Dice(seed << 20);
+        let latency_millis = dice.pick(&[10, 50, 50, 200, 200, 400, 2_000]);
+        let concurrency = match latency_millis {
+            ..200 => dice.pick(&[4, 16, 16]),
+            _ => dice.pick(&[4, 16, 16, 64]),
+        };
+        let members = dice.pick(&[1, 1, 2, 3]);
+        let defaults = match dice.pick(&[Handler::Library, Handler::Command]) {
+            Handler::Command => command_defaults(concurrency),
+            Handler::Library => Settings {
+                circuit: dice.pick(&[None, Some(CircuitPolicy::default())]),
+                ..Settings::default()
+            },
+        };
+        let settings = Settings {
+            retry: with_attempts(dice.pick(&[0, 0, 3, 5, 5])),
+            has_tenants: dice.fraction() < 0.15,
+            partitions: dice.pick(&[1, 2, 4, 12 / members as usize]),
+            ..defaults
+        };
+        let errors = [
+            Response::Error,
+            Response::Bare503,
+            Response::Bare503,
+            Response::Reset,
+            Response::TimedOut,
+        ];
+        let noise = (
+            dice.pick(&[0.0, 0.0, 0.01, 0.05, 0.1, 0.25]),
+            dice.pick(&errors),
+        );
+        let down = dice.pick(&[1.0, 3.0, 10.0, 20.0]);
+        let incidents = [
+            Incident::None,
+            Incident::None,
+            Incident::RollingDeploys,
+            Incident::Restart(down),
+            Incident::ThreeRestarts(down.min(3.0)),
+            Incident::RestartEachMinute(down.min(10.0)),
+        ];
+        let loads = [
+            Load::Stored(dice.pick(&[10, 100, 1_000])),
+            Load::Trickle(dice.pick(&[0.2, 1.0, 5.0])),
+            Load::Steady,
+            Load::Backlog,
+        ];
+        let calls_per_second = f64::from(members * concurrency) * 1e3 / latency_millis as f64;
+        let load = dice.pick(&loads);
+        let seconds = match load {
+            Load::Stored(_) | Load::Trickle(_) => SECONDS.1,
+            Load::Steady | Load::Backlog => (CALLS / calls_per_second).clamp(SECONDS.0, SECONDS.1),
+        };
+        Self {
+            seed,
+            load,
+            keys: dice.pick(&[3, 20, 100, 1_000, 100_000]),
+            is_zipf: dice.fraction() < 0.3,
+            latency_millis,
+            spread: dice.pick(&[
+                Spread::Uniform(0.5),
+                Spread::Exponential,
+                Spread::Tail(0.005),
+            ]),
+            noise: Some(noise).filter(|(share, _)| *share > 0.0),
+            incident: dice.pick(&incidents),
+            proxy: dice.pick(&Proxy::ALL),
+            bad_records: dice.pick(&[0, 0, 1, 3]),
+            members,
+            concurrency,
+            settings,
+            seconds: seconds as u32,
+        }
+    }
+
+    /// Plays one run of the scenario. Both kinds of consumer get the same records, and the same luck in each call.
+    pub(super) fn run(&self, run: u64, is_plain: bool) -> Model {
+        let seed = 1 + self.seed * 16 + run;
+        let dice = &mut Dice(!(seed << 30) >> 1);
+        let mut model = Model::seeded(UNLIMITED, self.latency_millis, seed);
+        (model.spread, model.settings) = (self.spread, self.settings);
+        model.trouble = Some(Trouble::Fails);
+        // Stored records may be done within moments, so their incident comes early.
+        let first = match self.load {
+            Load::Stored(_) => dice.fraction(),
+            _ => 5.0 + 10.0 * dice.fraction(),
+        };
+        model.faults = Faults {
+            noise: self.noise,
+            proxy: self.proxy,
+            downtimes: match self.incident {
+                Incident::None => Vec::new(),
+                Incident::RollingDeploys => downtimes((first, 60.0, 4), 10.0, 1.0 / 3.0),
+                Incident::Restart(seconds) => downtimes((first, 0.0, 1), seconds, 1.0),
+                Incident::ThreeRestarts(seconds) => {
+                    downtimes((first, seconds + 4.0, 3), seconds, 1.0)
+                }
+                Incident::RestartEachMinute(seconds) => downtimes((first, 60.0, 4), seconds, 1.0),
+            },
+        };
+        model.script(self.records(dice));
+        for _ in 0..self.members {
+            match is_plain {
+                true => model.join_plain(self.concurrency),
+                false => model.join(self.concurrency, Off),
+            };
+        }
+        model.run_until(self.seconds);
+        model
+    }
+
+    /// Returns the arrival time and the key of each record, and whether it is bad.
+    fn records(&self, dice: &mut Dice) -> Vec<(Timestamp, u32, bool)> {
+        let seconds = f64::from(self.seconds);
+        let calls_per_second =
+            f64::from(self.members * self.concurrency) * 1e3 / self.latency_millis as f64;
+        let (count, gap) = match self.load {
+            Load::Stored(count) => (count as f64, 0.0),
+            Load::Trickle(rate) => (rate * seconds, 1.0 / rate),
+            Load::Steady => (0.4 * calls_per_second * seconds, 2.5 / calls_per_second),
+            Load::Backlog => (1.05 * calls_per_second * seconds, 0.0),
+        };
+        let (mut second, keys) = (0.0, f64::from(self.keys));
+        let mut records = Vec::from_iter((0..count as usize).map(|_| {
+            second += gap * dice.fraction().ln().abs();
+            let key = match self.is_zipf {
+                true => (keys + 1.0).powf(dice.fraction()) - 1.0,
+                false => keys * dice.fraction(),
+            };
+            (
+                Timestamp::ZERO.after(SECOND.mul_f64(second)),
+                key as u32 % self.keys,
+                false,
+            )
+        }));
+        // The bad records are in the first quarter, so that there is time to give them up.
+        for _ in 0..self.bad_records {
+            records[(dice.fraction() * count / 4.0) as usize].2 = true;
+        }
+        records
+    }
+}
+
+impl fmt::Display for Scenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { settings, .. } = self;
+        let zipf = if self.is_zipf { " Zipf" } else { "" };
+        let breaker = settings.circuit.map_or("", |_| ", breaker");
+        let tenants = if settings.has_tenants {
+            ", tenants"
+        } else {
+            ""
+        };
+        write!(
+            f,
+            "seed {}: {:?} for {} s, {}{zipf} keys, {} bad | {} ms {:?}, {:?}, {:?}, proxy {:?} | {:?}{breaker}{tenants}, {} x {}, \
+             {:?} attempts",
+            self.seed,
+            self.load,
+            self.seconds,
+            self.keys,
+            self.bad_records,
+            self.latency_millis,
+            self.spread,
+            self.noise,
+            self.incident,
+            self.proxy,
+            settings.handler,
+            self.members,
+            self.concurrency,
+            settings.retry.attempts,
+        )
+    }
+}
