@@ -36,6 +36,7 @@
 mod base;
 mod core;
 mod parts;
+mod resilience;
 mod shared;
 mod state;
 mod steps;
@@ -71,7 +72,7 @@ pub use parts::rate_limit::{Pace, Turn, Whose};
 pub use parts::stats::histogram::Durations;
 pub use parts::stats::{AttemptError, ErrorKind, Lens, Tally};
 #[doc(hidden)]
-pub use parts::tenants::MAX_TENANTS_IN_TROUBLE;
+pub use resilience::tenants::MAX_TENANTS_IN_TROUBLE;
 pub use shared::leases::{Leases, MAX_SLOTS};
 #[doc(hidden)]
 pub use shared::ready_queue::{Next, Prefetch, QueueWorker, ReadyQueue, Staffing, TimedResult};

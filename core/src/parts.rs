@@ -1,9 +1,8 @@
-//! Self-contained pieces of state, such as buffers, limits and the circuit breaker. None knows a lane, partition or route.
+//! Self-contained pieces of state, such as buffers and rate limits. None knows a lane, partition or route.
 
 pub(crate) mod backlog;
 pub(crate) mod buffers;
 pub(crate) mod catch_up;
-pub(crate) mod circuit;
 pub(crate) mod commit_overflow;
 pub(crate) mod commit_schedule;
 pub(crate) mod commit_state;
@@ -12,9 +11,7 @@ pub(crate) mod deferred_keys;
 pub(crate) mod in_flight;
 pub(crate) mod keep_alive;
 pub(crate) mod ledger;
-pub(crate) mod limit;
 pub(crate) mod ordering;
-pub(crate) mod outages;
 pub(crate) mod outputs;
 pub(crate) mod rate_limit;
 pub(crate) mod rider;
@@ -23,7 +20,5 @@ pub(crate) mod staged_records;
 pub(crate) mod staging;
 pub(crate) mod start_limit;
 pub(crate) mod stats;
-pub(crate) mod suspects;
 pub(crate) mod task_vectors;
-pub(crate) mod tenants;
 pub(crate) mod timers;

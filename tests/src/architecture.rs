@@ -49,7 +49,7 @@ const CLI: Layers = &[
 
 const CORE: Layers = &[
     &["base"],
-    &["parts", "shared"],
+    &["parts", "resilience", "shared"],
     &["state"],
     &["steps"],
     &["core"],

@@ -4,7 +4,7 @@ use keyway_offsets::Offset;
 
 use super::Core;
 use crate::base::PartitionSlot;
-use crate::parts::suspects::WaitList;
+use crate::resilience::suspects::WaitList;
 use crate::state::lanes::{Awaits, Blocker, Lane, LaneState};
 use crate::state::partition::{Partition, Phase};
 use crate::state::route::Route;

@@ -1,10 +1,10 @@
-//! The entry point for [tenants](crate::parts::tenants), and their step in a worker's report.
+//! The entry point for [tenants](crate::resilience::tenants), and their step in a worker's report.
 
 use keyway_offsets::KeySelector;
 
 use super::Core;
 use crate::base::{Gate, RouteId, TenantFn, Timestamp};
-use crate::parts::tenants::Tenants;
+use crate::resilience::tenants::Tenants;
 use crate::steps::reports::Results;
 
 /// The settings of a core's tenants.

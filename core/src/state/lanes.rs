@@ -21,8 +21,8 @@ use crate::base::{
     Epoch, LaneId, LaneIndex, Mutant, PartitionSlot, Task, Timestamp, WorkerIndex, mutated,
 };
 use crate::parts::rate_limit::Whose;
-use crate::parts::suspects::WaitList;
-use crate::parts::tenants::TenantId;
+use crate::resilience::suspects::WaitList;
+use crate::resilience::tenants::TenantId;
 
 /// A record that waits in the core.
 #[derive(Debug)]

@@ -20,14 +20,14 @@ use crate::base::{
     BatchConfig, Command, Mutant, OverloadHooks, OverloadPolicy, RouteConfig, RouteId, RouteStatus,
     Shape, Task, TaskRef, Timestamp, WorkerIndex, mutated,
 };
-use crate::parts::circuit::Circuit;
 use crate::parts::in_flight::InFlight;
-use crate::parts::limit::ConcurrencyLimit;
-use crate::parts::outages::{Charge, Outages};
 use crate::parts::service_time::ServiceTime;
-use crate::parts::suspects::{Suspects, WaitList};
 use crate::parts::task_vectors::TaskVectors;
-use crate::parts::tenants::Tenants;
+use crate::resilience::circuit::Circuit;
+use crate::resilience::limit::ConcurrencyLimit;
+use crate::resilience::outages::{Charge, Outages};
+use crate::resilience::suspects::{Suspects, WaitList};
+use crate::resilience::tenants::Tenants;
 
 #[derive(Debug)]
 pub(crate) struct Worker<P> {

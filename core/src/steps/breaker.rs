@@ -7,10 +7,10 @@ use crate::base::{
     CircuitState, Command, Exhausted, Finished, LetterBound, Mutant, ResultKind, RouteConfig,
     RouteId, TaskRef, Timestamp, mutated,
 };
-use crate::parts::circuit::dead_letter_limits::{DeadLetterLimiter, DeadLetterStreak};
-use crate::parts::circuit::detector::{Attempt, FailureKind};
-use crate::parts::circuit::{Circuit, FailureEffect};
-use crate::parts::tenants::TenantId;
+use crate::resilience::circuit::dead_letter_limits::{DeadLetterLimiter, DeadLetterStreak};
+use crate::resilience::circuit::detector::{Attempt, FailureKind};
+use crate::resilience::circuit::{Circuit, FailureEffect};
+use crate::resilience::tenants::TenantId;
 use crate::state::lanes::LaneTable;
 use crate::state::partition::Partition;
 use crate::state::route::Route;

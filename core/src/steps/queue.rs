@@ -22,8 +22,8 @@ use super::admission::{Candidate, blocker};
 use crate::base::{
     LaneId, LaneIndex, Mutant, PartitionSlot, RouteId, Task, TaskRef, Timestamp, mutated,
 };
-use crate::parts::suspects::WaitList;
 use crate::parts::timers::Retries;
+use crate::resilience::suspects::WaitList;
 use crate::shared::leases::Leases;
 use crate::state::lanes::{Awaits, Blocker, LaneState, LaneTable, Waiting};
 use crate::state::partition::Partition;

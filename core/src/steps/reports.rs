@@ -1,11 +1,11 @@
-//! Passes a worker's report to its route's concurrency limit, [suspects](crate::parts::suspects) and
-//! [outages](crate::parts::outages).
+//! Passes a worker's report to its route's concurrency limit, [suspects](crate::resilience::suspects) and
+//! [outages](crate::resilience::outages).
 
 use std::time::Duration;
 
 use crate::base::{Finished, LaneIndex, Pushback, ResultKind, TaskRef, Timestamp};
-use crate::parts::outages::FailedCall;
-use crate::parts::suspects::{CallResult, LaneResult, RejectionScope};
+use crate::resilience::outages::FailedCall;
+use crate::resilience::suspects::{CallResult, LaneResult, RejectionScope};
 use crate::state::lanes::LaneTable;
 use crate::state::route::Route;
 

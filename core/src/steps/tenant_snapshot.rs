@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::lane_snapshot::LaneScanner;
 use crate::base::{RouteId, TenantHealth, TenantStatus, Timestamp};
-use crate::parts::tenants::TenantId;
+use crate::resilience::tenants::TenantId;
 use crate::state::lanes::Lane;
 use crate::state::lanes::failures::Failure;
 use crate::state::partition::Phase;

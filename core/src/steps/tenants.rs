@@ -1,11 +1,11 @@
-//! Passes a worker's report to its route's [tenants](crate::parts::tenants).
+//! Passes a worker's report to its route's [tenants](crate::resilience::tenants).
 
 use super::breaker::attempt_of;
 use super::reports::Results;
 use crate::base::{Pushback, ResultKind, TaskRef, Timestamp};
-use crate::parts::circuit::detector::{Attempt, FailureKind};
-use crate::parts::tenants::TenantId;
-use crate::parts::tenants::state::TenantResult;
+use crate::resilience::circuit::detector::{Attempt, FailureKind};
+use crate::resilience::tenants::TenantId;
+use crate::resilience::tenants::state::TenantResult;
 use crate::state::lanes::LaneTable;
 use crate::state::route::Route;
 

@@ -6,7 +6,7 @@
 use super::lane_snapshot::PartitionSurvey;
 use crate::base::{Pushback, Timestamp, WaitReason};
 use crate::parts::stats::Lens;
-use crate::parts::suspects::WaitList;
+use crate::resilience::suspects::WaitList;
 use crate::shared::leases::Leases;
 use crate::state::lanes::{Blocker, Lane, LaneState, LaneTable, Waiting};
 use crate::state::partition::{Partition, Phase};

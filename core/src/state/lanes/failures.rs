@@ -8,7 +8,7 @@ use keyway_offsets::Offset;
 
 use super::Lane;
 use crate::base::Timestamp;
-use crate::parts::circuit::detector::SuccessCounters;
+use crate::resilience::circuit::detector::SuccessCounters;
 
 /// The last failure of a record.
 #[derive(Clone, Debug)]

@@ -11,8 +11,8 @@ use keyway_offsets::Offset;
 use keyway_rider::ledger::UsedAttempts;
 
 use crate::base::{Mutant, Timestamp, mutated};
-use crate::parts::circuit::detector::SuccessCounters;
 use crate::parts::stats::WallClock;
+use crate::resilience::circuit::detector::SuccessCounters;
 use crate::state::lanes::Lane;
 use crate::state::lanes::failures::Failure;
 

@@ -29,7 +29,7 @@ use crate::base::{Counters, LaneId, LaneIndex, Mutant, PartitionSlot, Timestamp,
 use crate::parts::buffers::Capacity;
 use crate::parts::deferred_keys::DeferralRule;
 use crate::parts::deferred_keys::key::DeferredKey;
-use crate::parts::tenants::TenantId;
+use crate::resilience::tenants::TenantId;
 use crate::state::lanes::{Blocker, Lane, LaneState};
 use crate::state::partition::Phase;
 

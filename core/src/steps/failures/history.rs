@@ -2,9 +2,9 @@
 
 use super::FailureHandler;
 use crate::base::{TaskRef, Timestamp};
-use crate::parts::circuit::Circuit;
-use crate::parts::circuit::detector::FailureKind;
 use crate::parts::stats::ErrorKind;
+use crate::resilience::circuit::Circuit;
+use crate::resilience::circuit::detector::FailureKind;
 use crate::state::lanes::failures::Failure;
 
 impl<P> FailureHandler<'_, P> {

@@ -11,8 +11,8 @@
 
 use super::Picker;
 use crate::base::{CircuitState, LaneIndex, Mutant, RouteId, Timestamp, mutated};
-use crate::parts::circuit::sampler::ProbeCandidates;
-use crate::parts::circuit::{Circuit, EARLY_PROBE_INTERVAL};
+use crate::resilience::circuit::sampler::ProbeCandidates;
+use crate::resilience::circuit::{Circuit, EARLY_PROBE_INTERVAL};
 use crate::state::lanes::Lane;
 use crate::state::route::queue::QueuePosition;
 

@@ -1,11 +1,11 @@
-//! Chooses between the ready queue and the wait lists of [suspects](crate::parts::suspects), and keeps them apart in
+//! Chooses between the ready queue and the wait lists of [suspects](crate::resilience::suspects), and keeps them apart in
 //! batches.
 
 use super::Picker;
 use crate::base::{LaneIndex, RouteId, Timestamp};
-use crate::parts::suspects::WaitList;
-use crate::parts::suspects::history::SLOW_FAILURE;
-use crate::parts::tenants::TenantId;
+use crate::resilience::suspects::WaitList;
+use crate::resilience::suspects::history::SLOW_FAILURE;
+use crate::resilience::tenants::TenantId;
 use crate::state::lanes::LaneState;
 
 impl<P> Picker<'_, P> {
