@@ -42,15 +42,15 @@ use crate::base::{
     Command, CoreConfig, Gate, LaneIndex, OpenGate, PartitionSlot, RouteId, Task, TaskRef,
     Timestamp,
 };
-use crate::parts::buffers::Buffers;
-use crate::parts::commit_schedule::Commits;
-use crate::parts::crash_guard::CrashGuard;
-use crate::parts::keep_alive::KeepAlives;
-use crate::parts::outputs::Outputs;
-use crate::parts::rate_limit::RateLimiter;
-use crate::parts::rider::RiderRefresh;
-use crate::parts::staging::Staging;
-use crate::parts::start_limit::StartLimit;
+use crate::parts::commits::keep_alive::KeepAlives;
+use crate::parts::commits::rider::RiderRefresh;
+use crate::parts::commits::schedule::Commits;
+use crate::parts::commits::staging::Staging;
+use crate::parts::crashes::guard::CrashGuard;
+use crate::parts::flow_control::buffers::Buffers;
+use crate::parts::flow_control::outputs::Outputs;
+use crate::parts::flow_control::rate_limit::RateLimiter;
+use crate::parts::flow_control::start_limit::StartLimit;
 use crate::parts::stats::Stats;
 use crate::parts::task_vectors::TaskVectors;
 use crate::parts::timers::Retries;

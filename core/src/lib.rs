@@ -64,11 +64,11 @@ pub use core::{
 };
 #[doc(hidden)]
 pub use parts::catch_up::CatchUp;
+pub use parts::commits::keep_alive::KeepAlive;
 #[doc(hidden)]
-pub use parts::commit_overflow::CommitOverflow;
-pub use parts::keep_alive::KeepAlive;
+pub use parts::commits::overflow::CommitOverflow;
+pub use parts::flow_control::rate_limit::{Pace, Turn, Whose};
 pub use parts::ordering::{LaneNames, Ordering};
-pub use parts::rate_limit::{Pace, Turn, Whose};
 pub use parts::stats::histogram::Durations;
 pub use parts::stats::{AttemptError, ErrorKind, Lens, Tally};
 #[doc(hidden)]

@@ -17,7 +17,7 @@ use super::Core;
 use crate::base::{
     Command, Epoch, Gate, Mutant, PartitionSlot, Restored, RiderSource, RouteId, Timestamp, mutated,
 };
-use crate::parts::rider::PartitionRider;
+use crate::parts::commits::rider::PartitionRider;
 use crate::shared::leases::MAX_SLOTS;
 use crate::state::partition::{Partition, Phase};
 

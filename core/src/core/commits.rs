@@ -10,7 +10,7 @@ use crate::base::{
     CommitAnswer, CommitFinished, CommitReason, Gate, Mutant, PartitionAnswer, PartitionPlan,
     PartitionSlot, PlanId, PlannedRider, Timestamp, mutated,
 };
-use crate::parts::keep_alive::KeepAlive;
+use crate::parts::commits::keep_alive::KeepAlive;
 use crate::state::partition::{Partition, Phase};
 use crate::steps::commits::CommitMark;
 

@@ -14,7 +14,7 @@ use crate::base::{
     Carried, Command, Exhausted, Finished, Gate, LaneIndex, Mutant, PartitionSlot, Report, RouteId,
     Sending, StopCause, Task, TaskRef, Timestamp, Verdict, WorkerIndex, mutated,
 };
-use crate::parts::rate_limit::ADMITTED;
+use crate::parts::flow_control::rate_limit::ADMITTED;
 use crate::resilience::outages::Charge;
 use crate::state::lanes::{Awaits, Waiting};
 use crate::state::partition::Phase;

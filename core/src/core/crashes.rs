@@ -1,4 +1,4 @@
-//! The entry points for records that crash a process, and the steps of the [crash guard](crate::parts::crash_guard) in the
+//! The entry points for records that crash a process, and the steps of the [crash guard](crate::parts::crashes::guard) in the
 //! core's events.
 
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::base::{
     CrashEvent, CrashLoop, Finished, Gate, LaneIndex, PartitionPlan, PartitionSlot, Restored,
     ResultKind, RouteId, Task, TaskRef, Timestamp,
 };
-use crate::parts::crash_guard::{CrashGuard, Wave};
+use crate::parts::crashes::guard::{CrashGuard, Wave};
 use crate::state::lanes::LaneState;
 use crate::state::partition::Phase;
 use crate::steps::crash_guard::CrashHandler;

@@ -6,8 +6,8 @@ use super::Core;
 use crate::base::{
     BatchConfig, Command, Gate, LaneIndex, Mutant, PartitionSlot, RouteId, Timestamp, mutated,
 };
-use crate::parts::crash_guard::Wave;
-use crate::parts::rate_limit::{ADMITTED, Pace};
+use crate::parts::crashes::guard::Wave;
+use crate::parts::flow_control::rate_limit::{ADMITTED, Pace};
 use crate::state::lanes::Awaits;
 use crate::state::partition::sequence::{MergePlace, UpstreamBarrier};
 use crate::state::route::Route;

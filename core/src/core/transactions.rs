@@ -9,7 +9,7 @@ use crate::base::{
     Carried, CommitAnswer, CommitFinished, DeadLetter, Gate, Mutant, PartitionAnswer,
     PartitionSlot, Sending, Staged, TaskRef, Timestamp, Verdict, mutated,
 };
-use crate::parts::commit_overflow::CommitOverflow;
+use crate::parts::commits::overflow::CommitOverflow;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Returns true if outputs and offsets are committed together.

@@ -9,8 +9,8 @@
 
 use keyway_offsets::{KeySelector, Offset, OffsetRange};
 
-use super::buffers::Capacity;
 use crate::base::{Arrival, Epoch, LaneId, Mutant, PartitionSlot, mutated};
+use crate::parts::flow_control::buffers::Capacity;
 
 /// A read of one partition's log for its deferred keys.
 #[derive(Debug)]

@@ -11,9 +11,9 @@ use keyway_rider::MapFormat;
 
 use self::key::DeferredKey;
 use self::schedule::{AgeMarks, ReadState};
-use super::buffers::Capacity;
-use super::commit_schedule::Commits;
 use crate::base::{LaneId, Mutant, mutated};
+use crate::parts::commits::schedule::Commits;
+use crate::parts::flow_control::buffers::Capacity;
 
 /// The max bytes of one key offset in a commit: the hash, 6 for its gap, and 4 for its remaining records.
 const ENTRY_BYTES: usize = 18;

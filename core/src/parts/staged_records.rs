@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use keyway_offsets::{Limits, Offset, Progress, Tracker, plain_text_len};
 use keyway_rider::{CommitMap, MapFormat};
 
-use super::commit_schedule::Commits;
 use super::deferred_keys::DeferredKeys;
 use crate::base::{Carried, LaneId, Mutant, StageOrder, Staged, mutated};
+use crate::parts::commits::schedule::Commits;
 
 /// The records of one partition that are finished but neither complete nor in the transaction in flight.
 #[derive(Debug)]

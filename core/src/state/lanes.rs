@@ -20,7 +20,7 @@ use self::failures::{Failure, Pushbacks};
 use crate::base::{
     Epoch, LaneId, LaneIndex, Mutant, PartitionSlot, Task, Timestamp, WorkerIndex, mutated,
 };
-use crate::parts::rate_limit::Whose;
+use crate::parts::flow_control::rate_limit::Whose;
 use crate::resilience::suspects::WaitList;
 use crate::resilience::tenants::TenantId;
 

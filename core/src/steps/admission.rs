@@ -4,8 +4,8 @@
 //! Limits on a route's *calls* are not a record's own: see `Dispatcher::may_start_call`.
 
 use crate::base::{Mutant, TaskRef, Timestamp, mutated};
-use crate::parts::rate_limit::{RateLimiter, Turn};
-use crate::parts::start_limit::StartLimit;
+use crate::parts::flow_control::rate_limit::{RateLimiter, Turn};
+use crate::parts::flow_control::start_limit::StartLimit;
 use crate::parts::stats::Stats;
 use crate::resilience::outages::LoneWait;
 use crate::state::lanes::{Awaits, Blocker, Lane, LaneState, Waiting};

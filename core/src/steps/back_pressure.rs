@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use crate::base::{Command, Counters, Mutant, PartitionSlot, Timestamp, mutated};
-use crate::parts::buffers::Buffers;
+use crate::parts::flow_control::buffers::Buffers;
 use crate::state::partition::{Partition, Phase};
 
 /// Handler that pauses and resumes the fetching of partitions.

@@ -14,8 +14,8 @@ use std::collections::VecDeque;
 use crate::base::{Command, CoreConfig, Counters, Epoch, Gate, PartitionSlot};
 #[cfg(doc)]
 use crate::core::Core;
-use crate::parts::commit_schedule::Commits;
-use crate::parts::staging::Staging;
+use crate::parts::commits::schedule::Commits;
+use crate::parts::commits::staging::Staging;
 use crate::state::partition::Partition;
 
 /// A marker for the completions that were uncommitted at one moment. [`Core::is_stored`] reports when they are

@@ -1,4 +1,4 @@
-//! The steps of the [crash guard](crate::parts::crash_guard): takes over a ledger, chooses waves, and ends a crash loop.
+//! The steps of the [crash guard](crate::parts::crashes::guard): takes over a ledger, chooses waves, and ends a crash loop.
 //!
 //! A lane whose first record is not in the wave waits in its partition's list. The next wave is chosen from these lists.
 
@@ -12,8 +12,8 @@ use keyway_rider::ledger::CrashMarks;
 use crate::base::{
     CrashEvent, LaneIndex, Mutant, PartitionSlot, RouteId, TaskRef, Timestamp, mutated,
 };
-use crate::parts::crash_guard::{CrashGuard, MAX_WAVE_RECORDS, RECOVERY_TIME, Wave};
-use crate::parts::ledger::{Admits, CRASHES_OF_CULPRIT, PartitionLedger};
+use crate::parts::crashes::guard::{CrashGuard, MAX_WAVE_RECORDS, RECOVERY_TIME, Wave};
+use crate::parts::crashes::ledger::{Admits, CRASHES_OF_CULPRIT, PartitionLedger};
 use crate::state::partition::{Partition, Phase};
 use crate::state::route::Route;
 

@@ -15,8 +15,8 @@ use crate::base::{
     Command, Gate, LaneIndex, Mutant, RouteId, Shape, Task, TaskRef, Timestamp, Work, WorkerIndex,
     mutated,
 };
-use crate::parts::buffers::Buffers;
-use crate::parts::outputs::Outputs;
+use crate::parts::flow_control::buffers::Buffers;
+use crate::parts::flow_control::outputs::Outputs;
 use crate::parts::task_vectors::TaskVectors;
 use crate::state::lanes::{Blocker, Lane, LaneState};
 use crate::state::route::Route;

@@ -9,7 +9,7 @@ pub(crate) mod intervention;
 use std::time::Duration;
 
 use crate::base::{LaneIndex, Mutant, RetryPolicy, Task, TaskRef, Timestamp, mutated};
-use crate::parts::buffers::Buffers;
+use crate::parts::flow_control::buffers::Buffers;
 use crate::parts::stats::Stats;
 use crate::parts::timers::Retries;
 use crate::state::lanes::{Awaits, LaneTable, Waiting};

@@ -1,8 +1,8 @@
-//! Plans [keep-alive commits](crate::parts::keep_alive) and applies their results.
+//! Plans [keep-alive commits](crate::parts::commits::keep_alive) and applies their results.
 
 use crate::base::{CommitAnswer, Mutant, PartitionSlot, Timestamp, mutated};
-use crate::parts::commit_schedule::Commits;
-use crate::parts::keep_alive::{KeepAlive, KeepAliveState, KeepAlives};
+use crate::parts::commits::keep_alive::{KeepAlive, KeepAliveState, KeepAlives};
+use crate::parts::commits::schedule::Commits;
 use crate::state::partition::{Partition, Phase};
 
 /// A failed keep-alive is retried after the interval divided by this number. Ordinary commits can be sent between the

@@ -21,7 +21,7 @@ pub(crate) mod suspects;
 use super::admission::{Candidate, TurnLimits, blocker};
 use super::queue::LaneQueue;
 use crate::base::{LaneIndex, PartitionSlot, RouteId, Task, TaskRef, Timestamp};
-use crate::parts::rate_limit::Whose;
+use crate::parts::flow_control::rate_limit::Whose;
 use crate::parts::timers::Retries;
 use crate::shared::leases::Leases;
 use crate::state::lanes::{Awaits, Blocker, LaneTable, Shed, Waiting};

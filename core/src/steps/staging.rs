@@ -16,9 +16,9 @@
 use keyway_rider::Update;
 
 use crate::base::{BufferConfig, Carried, LaneId, PartitionSlot, Staged, TaskRef};
-use crate::parts::buffers::Buffers;
-use crate::parts::outputs::Outputs;
-use crate::parts::staging::Staging;
+use crate::parts::commits::staging::Staging;
+use crate::parts::flow_control::buffers::Buffers;
+use crate::parts::flow_control::outputs::Outputs;
 use crate::state::partition::Partition;
 
 /// The buffer bytes charged for a staged record without outputs: the size of its entry.

@@ -5,8 +5,8 @@
 //! like any other.
 
 use crate::base::{Counters, TaskRef, WriteKind};
-use crate::parts::buffers::Buffers;
-use crate::parts::outputs::Outputs;
+use crate::parts::flow_control::buffers::Buffers;
+use crate::parts::flow_control::outputs::Outputs;
 use crate::state::lanes::LaneTable;
 use crate::state::partition::Partition;
 

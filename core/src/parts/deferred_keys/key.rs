@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use keyway_offsets::{KeyOffset, Offset, OffsetRange};
 
 use crate::base::{LaneId, Mutant, Timestamp, mutated};
-use crate::parts::buffers::Capacity;
+use crate::parts::flow_control::buffers::Capacity;
 
 /// How many more records a key may have in memory for each that succeeds. A key that fails again soon has then caused few
 /// reads, and a healthy one has its full share after three.

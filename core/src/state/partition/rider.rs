@@ -2,7 +2,7 @@
 
 use super::{Partition, Phase};
 use crate::base::RiderSource;
-use crate::parts::rider::FinalRider;
+use crate::parts::commits::rider::FinalRider;
 
 impl<P> Partition<P> {
     /// Returns true if a rider refresh includes this partition: it is not being revoked and has nothing else to commit.

@@ -2,9 +2,9 @@
 //! written within its timeout.
 
 use crate::base::{Carried, Gate, PartitionSlot, StageOrder, Timestamp};
-use crate::parts::commit_schedule::Commits;
+use crate::parts::commits::schedule::Commits;
+use crate::parts::commits::staging::Staging;
 use crate::parts::staged_records::HoleMapBudget;
-use crate::parts::staging::Staging;
 use crate::state::partition::Partition;
 
 /// Handler that computes where the next transaction ends in the staging order.

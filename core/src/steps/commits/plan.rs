@@ -13,7 +13,7 @@ use crate::base::{
     Command, CommitPlan, CommitReason, Gate, Mutant, PartitionPlan, PartitionSlot, PlanId,
     StageOrder, Staged, Timestamp, Transaction, mutated,
 };
-use crate::parts::commit_overflow::{CommitOverflow, OverflowWatch};
+use crate::parts::commits::overflow::{CommitOverflow, OverflowWatch};
 use crate::parts::staged_records::{HoleMapBudget, StagedSelection};
 
 /// The parameters of a commit plan.

@@ -26,9 +26,9 @@ use keyway_offsets::Offset;
 
 use super::DeferralHandler;
 use crate::base::{Counters, LaneId, LaneIndex, Mutant, PartitionSlot, Timestamp, mutated};
-use crate::parts::buffers::Capacity;
 use crate::parts::deferred_keys::DeferralRule;
 use crate::parts::deferred_keys::key::DeferredKey;
+use crate::parts::flow_control::buffers::Capacity;
 use crate::resilience::tenants::TenantId;
 use crate::state::lanes::{Blocker, Lane, LaneState};
 use crate::state::partition::Phase;

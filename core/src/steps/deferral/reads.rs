@@ -10,10 +10,10 @@ use keyway_offsets::{Offset, OffsetRange};
 
 use super::DeferralHandler;
 use crate::base::{Mutant, PartitionSlot, Timestamp, mutated};
-use crate::parts::buffers::Capacity;
 use crate::parts::catch_up::{CatchUp, KeyRead};
 use crate::parts::deferred_keys::key::DeferredKey;
 use crate::parts::deferred_keys::schedule::{KEEPING_UP_PART, ReadState};
+use crate::parts::flow_control::buffers::Capacity;
 use crate::state::partition::{Partition, Phase};
 
 /// The initial and the max backoff after a read without progress.

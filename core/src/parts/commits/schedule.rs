@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use keyway_offsets::Limits;
 use keyway_rider::MapFormat;
 
-use super::commit_overflow::CommitOverflow;
+use super::overflow::CommitOverflow;
 use crate::base::{Mutant, PartitionAnswer, PartitionSlot, PlanId, Timestamp, mutated};
 
 /// The state of commits that all partitions share.

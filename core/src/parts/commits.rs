@@ -1,0 +1,8 @@
+//! When a commit is due, and what is known about it.
+
+pub(crate) mod keep_alive;
+pub(crate) mod overflow;
+pub(crate) mod rider;
+pub(crate) mod schedule;
+pub(crate) mod staging;
+pub(crate) mod state;

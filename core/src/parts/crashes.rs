@@ -1,0 +1,4 @@
+//! The search for records that crash the member's process.
+
+pub(crate) mod guard;
+pub(crate) mod ledger;
