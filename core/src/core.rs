@@ -22,6 +22,7 @@ mod deferral;
 mod failures;
 mod invariants;
 mod overload;
+mod reports;
 mod scheduling;
 mod status;
 mod tenants;
@@ -39,8 +40,7 @@ pub use self::invariants::check_invariants;
 pub use self::overload::OverloadControl;
 pub use self::tenants::TenantIsolation;
 use crate::base::{
-    Command, CoreConfig, Gate, LaneIndex, OpenGate, PartitionSlot, RouteId, Task, TaskRef,
-    Timestamp,
+    Command, CoreConfig, Gate, LaneIndex, OpenGate, PartitionSlot, Task, TaskRef, Timestamp,
 };
 use crate::parts::commits::keep_alive::KeepAlives;
 use crate::parts::commits::rider::RiderRefresh;
@@ -54,6 +54,7 @@ use crate::parts::flow_control::start_limit::StartLimit;
 use crate::parts::stats::Stats;
 use crate::parts::task_vectors::TaskVectors;
 use crate::parts::timers::Retries;
+use crate::resilience::Call;
 use crate::shared::leases::Leases;
 use crate::state::lanes::LaneTable;
 use crate::state::membership::MembershipLease;
@@ -69,9 +70,7 @@ use crate::steps::failures::FailureHandler;
 use crate::steps::keep_alive::KeepAliveHandler;
 use crate::steps::picker::Picker;
 use crate::steps::queue::LaneQueue;
-use crate::steps::reports::ReportHandler;
 use crate::steps::staging::StagingHandler;
-use crate::steps::tenants::TenantHandler;
 use crate::steps::writes::WriteHandler;
 
 /// The state of one member: its partitions, their lanes and its routes.
@@ -111,6 +110,8 @@ pub struct Core<P, G = OpenGate> {
     rider_refresh: RiderRefresh,
     /// Scratch buffer for the consecutive successes in a worker's report, reused to avoid allocations.
     success_buffer: Vec<TaskRef>,
+    /// The same for the calls of a report.
+    call_buffer: Vec<Call>,
     last_epoch: u64,
 }
 
@@ -154,6 +155,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             chains_lanes: false,
 
             success_buffer: Vec::new(),
+            call_buffer: Vec::new(),
             last_epoch: 0,
         }
     }
@@ -334,22 +336,6 @@ impl<P, G> Core<P, G> {
             retries: &mut self.retries,
             buffers: &mut self.buffers,
             stats: &mut self.stats,
-        }
-    }
-
-    fn report_handler(&mut self, route: RouteId, now: Timestamp) -> ReportHandler<'_, P> {
-        ReportHandler {
-            route: &mut self.routes[route.index()],
-            lanes: &self.lanes,
-            now,
-        }
-    }
-
-    fn tenant_handler(&mut self, route: RouteId, now: Timestamp) -> TenantHandler<'_, P> {
-        TenantHandler {
-            route: &mut self.routes[route.index()],
-            lanes: &self.lanes,
-            now,
         }
     }
 

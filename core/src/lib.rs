@@ -72,7 +72,7 @@ pub use parts::ordering::{LaneNames, Ordering};
 pub use parts::stats::histogram::Durations;
 pub use parts::stats::{AttemptError, ErrorKind, Lens, Tally};
 #[doc(hidden)]
-pub use resilience::tenants::MAX_TENANTS_IN_TROUBLE;
+pub use resilience::MAX_TENANTS_IN_TROUBLE;
 pub use shared::leases::{Leases, MAX_SLOTS};
 #[doc(hidden)]
 pub use shared::ready_queue::{Next, Prefetch, QueueWorker, ReadyQueue, Staffing, TimedResult};

@@ -1,7 +1,187 @@
-//! The failure policy of a route.
+//! The failure policy of a route: what a result says about its dependency, whether it uses an attempt, and what it slows down.
+//! `docs/failure-policy.md` describes it for users.
+//!
+//! ```text
+//!                        .--> `tenants`   is one tenant down, or over its quota?   --.
+//!                        +--> `suspects`  is one key rejected, or slow?              +--> `attempts`: does it use one?
+//!   `report`: each call -+--> `limit`     is the dependency overloaded?              |
+//!   is classified once   +--> `outages`   does one record crash it?                  +--> `starts`, `probes`, `wait_lists`:
+//!                        '--> `circuit`   is it down?                              --'    what may start?
+//! ```
+//!
+//! The five parts are private, and [`Resilience`] is their only entry point. It knows lanes by their ids alone.
 
-pub(crate) mod circuit;
-pub(crate) mod limit;
-pub(crate) mod outages;
-pub(crate) mod suspects;
-pub(crate) mod tenants;
+mod attempts;
+mod circuit;
+mod limit;
+mod outages;
+mod probes;
+mod report;
+mod starts;
+mod suspects;
+mod tenants;
+mod wait_lists;
+
+use std::time::Duration;
+
+use keyway_offsets::Offset;
+
+pub(crate) use self::attempts::Charge;
+use self::circuit::Circuit;
+use self::circuit::dead_letter_limits::{DeadLetterLimiter, DeadLetterStreak};
+pub(crate) use self::circuit::detector::SuccessCounters;
+pub(crate) use self::circuit::sampler::ProbeCandidates;
+use self::limit::ConcurrencyLimit;
+pub(crate) use self::outages::LoneWait;
+use self::outages::Outages;
+pub(crate) use self::report::{BreakerChange, Call, Calls, Effects, LastFailure};
+use self::suspects::Suspects;
+pub(crate) use self::suspects::WaitList;
+pub(crate) use self::suspects::history::SLOW_FAILURE;
+pub use self::tenants::MAX_TENANTS_IN_TROUBLE;
+pub(crate) use self::tenants::TenantId;
+use self::tenants::Tenants;
+pub(crate) use self::wait_lists::BatchPartner;
+use crate::base::{
+    Adaptive, CircuitState, LetterBound, LimitReason, PartitionSlot, RouteConfig, TaskRef,
+    TenantHealth, Timestamp,
+};
+
+/// The failure policy of one route.
+#[derive(Debug)]
+pub(crate) struct Resilience {
+    config: RouteConfig,
+    circuit: Option<Circuit>,
+    limit: ConcurrencyLimit,
+    suspects: Suspects,
+    outages: Outages,
+    /// True if failures are passed to `outages`.
+    finds_crashes: bool,
+    tenants: Option<Box<Tenants>>,
+    /// True if the circuit breaker was not closed at some point of the latest report.
+    was_tripped_in_report: bool,
+}
+
+/// The policy's part of a route's status.
+pub(crate) struct PolicyStatus {
+    pub(crate) limit: f64,
+    pub(crate) limit_reason: LimitReason,
+    pub(crate) latency_limit: Option<u32>,
+    pub(crate) circuit: Option<CircuitState>,
+    pub(crate) is_fully_rejected: bool,
+    pub(crate) suspects: usize,
+    pub(crate) tenants_in_trouble: Option<usize>,
+}
+
+impl Resilience {
+    pub(crate) fn new(config: RouteConfig) -> Self {
+        Self {
+            circuit: config.circuit.map(Circuit::new),
+            config,
+            limit: ConcurrencyLimit::default(),
+            suspects: Suspects::default(),
+            outages: Outages::default(),
+            finds_crashes: false,
+            tenants: None,
+            was_tripped_in_report: false,
+        }
+    }
+
+    pub(crate) fn set_adaptive(&mut self, mode: Adaptive, concurrency: u32) {
+        self.limit.set_adaptive(mode);
+        self.limit.update_force(concurrency);
+    }
+
+    /// Isolates records that crash the dependency. Other records wait up to `max_call_time` for such a call.
+    pub(crate) fn find_crashes(&mut self, max_call_time: Duration) {
+        (self.finds_crashes, self.outages.max_call_time) = (true, max_call_time);
+    }
+
+    pub(crate) fn track_tenants(&mut self) {
+        self.tenants = Some(Box::default());
+    }
+
+    /// Limits the dead letters to `bound`. Exceeding the limit opens the circuit breaker.
+    pub(crate) fn limit_dead_letters(&mut self, bound: LetterBound) {
+        self.circuit
+            .get_or_insert_with(Circuit::for_dead_letters_only)
+            .dead_letter_limiter = Some(DeadLetterLimiter::new(bound));
+    }
+
+    /// Limits the dead letters in a row. Exceeding the limit opens the circuit breaker.
+    pub(crate) fn limit_dead_letter_streak(&mut self, max: u32) {
+        self.circuit
+            .get_or_insert_with(Circuit::for_dead_letters_only)
+            .dead_letter_streak = Some(DeadLetterStreak::new(max));
+    }
+
+    pub(crate) fn enable_early_probes(&mut self) {
+        if let Some(circuit) = &mut self.circuit {
+            circuit.enable_early_probes();
+        }
+    }
+
+    /// Returns true if the circuit breaker is open or half-open.
+    #[inline]
+    pub(crate) fn is_breaker_tripped(&self) -> bool {
+        self.circuit
+            .as_ref()
+            .is_some_and(|circuit| !circuit.is_closed())
+    }
+
+    /// Returns true if this tenant's own circuit breaker is open or half-open.
+    pub(crate) fn is_tenant_tripped(&self, tenant: Option<TenantId>) -> bool {
+        let tenants = self.tenants.as_ref();
+        tenants.is_some_and(|tenants| tenants.is_tripped(tenant))
+    }
+
+    /// Returns true if every call has been rejected for long.
+    pub(crate) fn is_fully_rejected(&self) -> bool {
+        self.limit.outage().is_some()
+    }
+
+    /// Returns a tenant's health, unless only its lanes can tell.
+    pub(crate) fn tenant_health(&self, tenant: TenantId, now: Timestamp) -> Option<TenantHealth> {
+        self.tenants.as_ref()?.state(Some(tenant))?.health(now)
+    }
+
+    /// Returns the records that may have crashed the dependency.
+    pub(crate) fn crash_suspects(&self) -> impl Iterator<Item = (PartitionSlot, Offset)> {
+        self.outages.suspects()
+    }
+
+    pub(crate) fn status(&self, concurrency: u32) -> PolicyStatus {
+        let (limit, limit_reason) = self.limit.in_force(concurrency);
+        let outage = self.limit.outage().filter(|_| !self.is_breaker_tripped());
+        PolicyStatus {
+            limit,
+            limit_reason,
+            latency_limit: self.limit.by_latency(concurrency),
+            circuit: outage.or(self.circuit.as_ref().map(Circuit::state)),
+            is_fully_rejected: outage.is_some(),
+            suspects: self.suspects.waiting_suspects(),
+            tenants_in_trouble: self.tenants.as_ref().map(|its| its.states().len()),
+        }
+    }
+
+    /// Forgets records that are complete.
+    #[inline]
+    pub(crate) fn forget(&mut self, records: &[TaskRef]) {
+        if self.outages.is_active() {
+            records.iter().for_each(|at| self.outages.forget(at));
+        }
+    }
+
+    /// Forgets the records of a partition whose assignment has ended.
+    pub(crate) fn forget_partition(&mut self, slot: PartitionSlot) {
+        self.outages.forget_partition(slot);
+    }
+
+    /// Recounts the cached counters.
+    pub(crate) fn check_invariants(&self) {
+        if let Some(tenants) = &self.tenants {
+            let tripped = tenants.states().filter(|state| state.is_tripped());
+            assert_eq!(tenants.tripped(), tripped.count(), "tenants' open breakers");
+        }
+    }
+}

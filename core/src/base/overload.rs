@@ -63,14 +63,23 @@ pub(crate) enum ResultKind {
     /// The call was no error of the record. The handler may have chosen a delay.
     Pushback(Pushback, Option<Duration>),
     Failed,
+    /// The call has succeeded, but the broker has rejected its outputs.
+    OutputsFailed,
     /// The handler wants no retry.
     GivenUp,
     DeadLetter,
     Stop,
 }
 
+impl ResultKind {
+    /// Returns true for the kinds of a [`Verdict::Failed`].
+    pub(crate) fn is_retried(self) -> bool {
+        matches!(self, Self::Failed | Self::Pushback(..))
+    }
+}
+
 impl<P> OverloadHooks<P> {
-    /// Classifies a result, for the concurrency limit, the circuit breaker and the retry policy alike.
+    /// Classifies a result, once for all parts of the failure policy.
     #[inline]
     pub(crate) fn classify(&self, verdict: &Verdict<P>) -> ResultKind {
         match verdict {

@@ -127,6 +127,15 @@ pub enum Verdict<P> {
 }
 
 impl<P> Verdict<P> {
+    /// Returns true if the handler has processed the record.
+    #[inline]
+    pub(crate) fn is_success(&self) -> bool {
+        matches!(
+            self,
+            Self::Done | Self::DoneWith(_) | Self::Outputs { .. } | Self::Staged { .. }
+        )
+    }
+
     /// Returns true if the worker starts no more records of this lane until the core reopens it.
     pub fn closes_lane(&self) -> bool {
         match self {

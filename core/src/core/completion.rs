@@ -11,14 +11,14 @@ use keyway_rider::Update;
 
 use super::Core;
 use crate::base::{
-    Carried, Command, Exhausted, Finished, Gate, LaneIndex, Mutant, PartitionSlot, Report, RouteId,
-    Sending, StopCause, Task, TaskRef, Timestamp, Verdict, WorkerIndex, mutated,
+    Carried, Command, Exhausted, Finished, Gate, LaneIndex, Mutant, PartitionSlot, Pushback,
+    Report, ResultKind, RouteId, Sending, StopCause, Task, TaskRef, Timestamp, Verdict,
+    WorkerIndex, mutated,
 };
 use crate::parts::flow_control::rate_limit::ADMITTED;
-use crate::resilience::outages::Charge;
+use crate::resilience::Charge;
 use crate::state::lanes::{Awaits, Waiting};
 use crate::state::partition::Phase;
-use crate::steps::reports::Results;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Event: a worker reports results. Returns the emptied vector for reuse.
@@ -57,44 +57,27 @@ impl<P, G: Gate<P>> Core<P, G> {
         let Report {
             route,
             worker,
-            mut finished,
             busy,
             slow,
             batch_failed,
+            ..
         } = report;
         let mut run = std::mem::take(&mut self.success_buffer);
         if let Some(worker) = worker {
             let in_flight = self.routes[route.index()].in_flight_mut(worker);
             in_flight.take_first(done, &mut run);
-            in_flight.remove(finished.iter().map(|result| result.at));
+            in_flight.remove(report.finished.iter().map(|result| result.at));
         }
-        let results = Results {
-            done: &run,
-            finished: &finished,
-            busy,
-        };
-        if self.routes[route.index()].tenants.is_some() {
-            self.tenant_isolation().record_report(route, &results, now);
-        }
-        if self
-            .crash_guard
-            .as_ref()
-            .is_some_and(|guard| guard.is_active)
-        {
-            self.crash_isolation()
-                .record_report(route, &run, &finished, now);
-        }
-        let wall_millis = self.stats.wall().millis(now);
-        self.report_handler(route, now)
-            .record_report(&results, wall_millis);
-        if self.is_transactional() || self.routes[route.index()].needs_each_result() {
+        let mut calls = std::mem::take(&mut self.call_buffer);
+        self.report_to_policy(&report, &run, &mut calls, now);
+        let mut finished = report.finished;
+        if self.is_transactional() || self.routes[route.index()].resilience.needs_each_result() {
             let verdict = |at| Finished {
                 at,
                 verdict: Verdict::Done,
             };
             finished.splice(0..0, run.drain(..).map(verdict));
         }
-        let uncounted = self.update_breaker(route, run.len(), &finished, batch_failed, now);
         let state = &mut self.routes[route.index()];
         let attempts = finished
             .iter()
@@ -122,12 +105,15 @@ impl<P, G: Gate<P>> Core<P, G> {
             true => attempts as u32,
             false => 0,
         };
+        let kinds = calls.iter().map(|call| call.kind);
+        let mut failures = kinds.filter(|kind| kind.is_retried());
         for result in finished.drain(..) {
-            // A dead letter among these results may have exceeded the route's rate limit and opened its circuit
-            // breaker.
-            let uncounted = uncounted || self.routes[route.index()].ignores_failures();
-            self.apply_result(route, result, failed_batch_size, uncounted, now);
+            let is_failure = matches!(result.verdict, Verdict::Failed { .. });
+            let kind = is_failure.then(|| failures.next()).flatten();
+            self.apply_result(route, result, kind, failed_batch_size, now);
         }
+        calls.clear();
+        self.call_buffer = calls;
         self.after_results(route, now);
         finished
     }
@@ -147,19 +133,12 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.retire_if_empty(route, worker);
         }
         for Task { at, payload } in tasks.drain(..) {
-            if let Some(circuit) = &mut self.routes[route.index()].circuit {
-                circuit.not_started(&at);
-            }
-            self.tenant_handler(route, now).record_taken_back(&at);
-            let result = Finished {
-                at,
-                verdict: Verdict::Returned { payload },
-            };
-            // The lane's first record may still be running.
-            if self.lanes.get(at.lane).in_flight == 1 {
-                self.report_handler(route, now).record_taken_back(at.lane);
-            }
-            self.apply_result(route, result, 0, false, now);
+            let lane = self.lanes.get(at.lane);
+            let call = lane.call(at, ResultKind::NotStarted);
+            let resilience = &mut self.routes[route.index()].resilience;
+            resilience.on_taken_back(&call, lane.in_flight == 1, now);
+            let verdict = Verdict::Returned { payload };
+            self.apply_result(route, Finished { at, verdict }, None, 0, now);
         }
         self.after_results(route, now);
     }
@@ -221,12 +200,13 @@ impl<P, G: Gate<P>> Core<P, G> {
         partition.is_current(at.epoch) && !dropped
     }
 
+    /// Applies one result. `failure` classifies a [`Verdict::Failed`].
     fn apply_result(
         &mut self,
         route: RouteId,
         result: Finished<P>,
+        failure: Option<ResultKind>,
         failed_batch_size: u32,
-        uncounted: bool,
         now: Timestamp,
     ) {
         let Finished { at, verdict } = result;
@@ -238,12 +218,14 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         if self.is_result_current(&at) {
             self.partitions[at.slot.index()].in_flight -= 1;
-            if let Some(verdict) = self
-                .overload_control()
-                .absorb_pushback(route, at, verdict, now)
-            {
-                self.apply_handler_result(at, verdict, failed_batch_size, uncounted, now);
+            match failure {
+                Some(ResultKind::Pushback(Pushback::Overloaded, _)) => {
+                    self.stats.counters.overloaded += 1;
+                }
+                Some(ResultKind::Pushback(..)) => self.stats.counters.postponed += 1,
+                _ => {}
             }
+            self.apply_handler_result(at, verdict, failure, failed_batch_size, now);
         } else {
             self.discard_late_result(&at);
             // The worker stopped running this lane after the failure, so the lane must be reopened even though the
@@ -256,14 +238,14 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Applies a handler's result under the current assignment. `failed_batch_size` is the size of the batch that
-    /// failed as a whole, or 0 for an individual result. If `uncounted` is true, a failure does not count toward the
-    /// retry limit.
+    /// failed as a whole, or 0 for an individual result. `failure` classifies a failed call, and is `None` if its outputs have
+    /// failed instead.
     pub(super) fn apply_handler_result(
         &mut self,
         at: TaskRef,
         verdict: Verdict<P>,
+        failure: Option<ResultKind>,
         failed_batch_size: u32,
-        uncounted: bool,
         now: Timestamp,
     ) {
         let was_refunded = at.attempt == 1 && matches!(verdict, Verdict::Returned { .. });
@@ -303,31 +285,19 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.rerun(at, payload, now);
             }
             Verdict::Failed { payload, after } => {
-                let route = &self.routes[self.partitions[at.slot.index()].route.index()];
-                let charge = route.charge(&at, now);
-                let uncounted = (charge == Charge::Never
-                    || (uncounted && charge != Charge::Always))
-                    || route.ignores_tenants_failure(self.lanes.get(at.lane));
-                self.failure_handler()
-                    .count_failed(&at, &payload, uncounted, now);
-                if charge == Charge::Always {
-                    let lane = self.lanes.get_mut(at.lane);
-                    lane.update_failure(at.offset, |failure| failure.is_refundable = false);
-                }
-                match uncounted {
-                    true => self.retry_uncounted(at, payload, after, failed_batch_size, now),
-                    false => self.retry_or_give_up(at, payload, after, failed_batch_size, now),
-                }
+                let kind = failure.unwrap_or(ResultKind::OutputsFailed);
+                let call = self.lanes.get(at.lane).call(at, kind);
+                self.apply_failure(&call, payload, after, failed_batch_size, now);
             }
             Verdict::GiveUp { payload } => {
                 self.failure_handler()
-                    .count_failed(&at, &payload, false, now);
+                    .count_failed(&at, &payload, Charge::Attempt, now);
                 let exhausted = self.failure_handler().retry_policy(&at).exhausted;
                 self.give_up(exhausted, at, payload, now);
             }
             Verdict::DeadLetter { payload } => {
                 self.failure_handler()
-                    .count_failed(&at, &payload, false, now);
+                    .count_failed(&at, &payload, Charge::Attempt, now);
                 self.give_up(Exhausted::DeadLetter, at, payload, now);
             }
             Verdict::Stop { payload, reason } => {
@@ -426,13 +396,13 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub(super) fn release_completed(&mut self, records: &[TaskRef], now: Timestamp) {
         let Some(first) = records.first() else { return };
         let partition = &mut self.partitions[first.slot.index()];
-        let outages = &mut self.routes[partition.route.index()].outages;
-        if partition.has_failures() || outages.is_active() {
+        if partition.has_failures() {
             for at in records {
                 partition.forget_failures(at.offset);
-                outages.forget(at);
             }
         }
+        let route = &mut self.routes[partition.route.index()];
+        route.resilience.forget(records);
         let timestamps = &mut partition.timestamps;
         self.stats
             .count_completed(first.slot, timestamps, records, now);

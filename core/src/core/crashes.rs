@@ -9,10 +9,11 @@ use keyway_rider::ledger::Ledger;
 
 use super::Core;
 use crate::base::{
-    CrashEvent, CrashLoop, Finished, Gate, LaneIndex, PartitionPlan, PartitionSlot, Restored,
-    ResultKind, RouteId, Task, TaskRef, Timestamp,
+    CrashEvent, CrashLoop, Gate, LaneIndex, PartitionPlan, PartitionSlot, Restored, ResultKind,
+    RouteId, Task, Timestamp,
 };
 use crate::parts::crashes::guard::{CrashGuard, Wave};
+use crate::resilience::{Call, Charge};
 use crate::state::lanes::LaneState;
 use crate::state::partition::Phase;
 use crate::steps::crash_guard::CrashHandler;
@@ -26,7 +27,8 @@ impl<P, G: Gate<P>> CrashIsolation<'_, P, G> {
     /// to `max_call_time` for a call that must run apart from them.
     pub fn configure(&mut self, route: RouteId, max_call_time: Duration) {
         let state = &mut self.0.routes[route.index()];
-        (state.tracks_failures, state.outages.max_call_time) = (true, max_call_time);
+        state.max_call_time = Some(max_call_time);
+        state.resilience.find_crashes(max_call_time);
     }
 
     /// Keeps a failure ledger for each partition. Call it before the first assignment, with all routes
@@ -126,7 +128,7 @@ impl<P, G: Gate<P>> CrashIsolation<'_, P, G> {
         let core = &mut *self.0;
         let partition = &core.partitions[slot.index()];
         core.routes[partition.route.index()]
-            .outages
+            .resilience
             .forget_partition(slot);
         if let Some(guard) = &mut core.crash_guard {
             guard.needs_review = true;
@@ -137,22 +139,11 @@ impl<P, G: Gate<P>> CrashIsolation<'_, P, G> {
     }
 
     /// Passes the calls that have returned to the guard.
-    pub(super) fn record_report(
-        &mut self,
-        route: RouteId,
-        done: &[TaskRef],
-        finished: &[Finished<P>],
-        now: Timestamp,
-    ) {
-        let hooks = self.0.routes[route.index()].hooks;
+    pub(super) fn record_report(&mut self, calls: &[Call], now: Timestamp) {
         let Some(mut handler) = self.handler() else {
             return;
         };
-        let done = done.iter().map(|at| (at, ResultKind::Succeeded));
-        let finished = finished
-            .iter()
-            .map(|its| (&its.at, hooks.classify(&its.verdict)));
-        for (at, kind) in done.chain(finished) {
+        for &Call { ref at, kind, .. } in calls {
             if kind != ResultKind::NotStarted
                 && handler.partitions[at.slot.index()].is_current(at.epoch)
             {
@@ -214,7 +205,7 @@ impl<P, G: Gate<P>> CrashIsolation<'_, P, G> {
         core.start_limit.count(&at);
         core.gate.started(at.slot, at.offset);
         core.failure_handler()
-            .count_failed(&at, &payload, false, now);
+            .count_failed(&at, &payload, Charge::Attempt, now);
         let exhausted = core.failure_handler().retry_policy(&at).exhausted;
         core.give_up(exhausted, at, payload, now);
         core.advance_lane(route, index, now);
@@ -285,6 +276,6 @@ impl<'c, P, G> CrashStatus<'c, P, G> {
         self.0
             .routes
             .iter()
-            .flat_map(|route| route.outages.suspects())
+            .flat_map(|route| route.resilience.crash_suspects())
     }
 }

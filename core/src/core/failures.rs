@@ -6,28 +6,38 @@ use keyway_offsets::Offset;
 
 use super::Core;
 use crate::base::{
-    CircuitState, Command, DeadLetter, Exhausted, Finished, Gate, LaneIndex, LetterBound, Mutant,
-    PartitionSlot, RouteId, StopCause, TaskRef, Timestamp, mutated,
+    Command, DeadLetter, Exhausted, Gate, LaneIndex, LetterBound, Mutant, PartitionSlot, Pushback,
+    RouteId, StopCause, TaskRef, Timestamp, mutated,
 };
-use crate::steps::breaker::ReportEffect;
+use crate::resilience::{Call, Charge};
 use crate::steps::failures::intervention::GivenUp;
 
 impl<P, G: Gate<P>> Core<P, G> {
-    /// Schedules a retry after a failure, or gives the record up after its last attempt.
-    pub(super) fn retry_or_give_up(
+    /// Schedules a retry after a call that did not succeed, or gives the record up after its last attempt.
+    pub(super) fn apply_failure(
         &mut self,
-        at: TaskRef,
+        call: &Call,
         payload: P,
         after: Option<Duration>,
         failed_batch_size: u32,
         now: Timestamp,
     ) {
-        let policy = self.failure_handler().retry_policy(&at);
-        // When a whole batch fails, the failing record is unknown. So the batch is split until that record runs alone.
-        if policy.is_last(at.attempt) && failed_batch_size <= 1 {
+        let at = call.at;
+        let route = &self.routes[self.partitions[at.slot.index()].route.index()];
+        let (charge, policy) = (route.resilience.uses_attempt(call, now), route.config.retry);
+        if let Charge::Pushback(pushback) = charge {
+            let backoff = route.resilience.backoff(call, after);
+            return self.apply_pushback(at, payload, pushback, backoff, now);
+        }
+        self.failure_handler()
+            .count_failed(&at, &payload, charge, now);
+        let delay = after.unwrap_or_else(|| policy.delay(&at));
+        if charge == Charge::Spared {
+            self.retry_uncounted(at, payload, delay, failed_batch_size, now);
+        } else if policy.is_last(at.attempt) && failed_batch_size <= 1 {
+            // When a whole batch fails, the failing record is unknown. So the batch is split until that record runs alone.
             self.give_up(policy.exhausted, at, payload, now);
         } else {
-            let delay = after.unwrap_or_else(|| policy.delay(&at));
             self.failure_handler()
                 .schedule_retry(at, payload, delay, failed_batch_size, now);
         }
@@ -38,17 +48,37 @@ impl<P, G: Gate<P>> Core<P, G> {
         &mut self,
         at: TaskRef,
         payload: P,
-        after: Option<Duration>,
+        delay: Duration,
         failed_batch_size: u32,
         now: Timestamp,
     ) {
-        let policy = self.failure_handler().retry_policy(&at);
-        let delay = after.unwrap_or_else(|| policy.delay(&at));
         self.refund_starts(u64::from(at.attempt == 1), now);
         let lane = self.lanes.get_mut(at.lane);
         lane.update_failure(at.offset, |failure| failure.is_refundable = false);
         self.failure_handler()
             .repeat_attempt(at, payload, delay, failed_batch_size, now);
+    }
+
+    /// Reruns a rejected or postponed record after `delay`. A batch of `batch_size` records is halved.
+    fn apply_pushback(
+        &mut self,
+        at: TaskRef,
+        payload: P,
+        pushback: Pushback,
+        (delay, batch_size): (Duration, u32),
+        now: Timestamp,
+    ) {
+        if mutated(Mutant::PushbackCompletes) {
+            return self.complete_or_stage(at, None, now);
+        }
+        self.refund_starts(u64::from(at.attempt == 1), now);
+        self.failure_handler()
+            .repeat_attempt(at, payload, delay, batch_size, now);
+        let lane = self.lanes.get_mut(at.lane);
+        match pushback {
+            Pushback::Postponed => lane.mark_postponed(),
+            Pushback::Overloaded | Pushback::Unavailable => lane.record_pushback(at.offset, now),
+        }
     }
 
     /// Reruns a record that did not fail. The retry policy is bypassed, and no attempt is used.
@@ -118,39 +148,22 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Limits the route's dead letters to `bound`. Exceeding the limit opens its circuit breaker.
     #[doc(alias = "dead letter rate limit")]
     pub fn bound_letters(&mut self, route: RouteId, bound: LetterBound) {
-        self.breakers().limit_dead_letters(route, bound);
+        self.routes[route.index()]
+            .resilience
+            .limit_dead_letters(bound);
     }
 
     /// Limits the route's dead letters without a success between them. Exceeding the limit opens its circuit breaker.
     pub fn limit_dead_letter_streak(&mut self, route: RouteId, max: u32) {
-        self.breakers().limit_dead_letter_streak(route, max);
+        self.routes[route.index()]
+            .resilience
+            .limit_dead_letter_streak(max);
     }
 
     /// Enables early probes: between the scheduled probes, the route's open circuit breaker also probes lanes that have
     /// never failed.
     pub fn enable_early_probes(&mut self, route: RouteId) {
-        if let Some(circuit) = &mut self.routes[route.index()].circuit {
-            circuit.enable_early_probes();
-        }
-    }
-
-    /// Applies a report to the route's circuit breaker: `done` successes reported only as a count, and `finished`.
-    /// Returns true if its failures do not count toward the retry limit.
-    pub(super) fn update_breaker(
-        &mut self,
-        route: RouteId,
-        done: usize,
-        finished: &[Finished<P>],
-        batch_failed: bool,
-        now: Timestamp,
-    ) -> bool {
-        let effect = self
-            .breakers()
-            .record_report(route, done, finished, batch_failed, now);
-        if let ReportEffect::Opened(state) = effect {
-            self.on_breaker_opened(route, state, now);
-        }
-        effect != ReportEffect::Counts && !mutated(Mutant::NothingForgiven)
+        self.routes[route.index()].resilience.enable_early_probes();
     }
 
     /// Checks the dead-letter rate limit for this record. Returns `None` if its dead letter may be written, or else the
@@ -158,20 +171,10 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub(super) fn dead_letter_delay(&mut self, at: &TaskRef, now: Timestamp) -> Option<Duration> {
         let route = self.partitions[at.slot.index()].route;
         let tenant = self.lanes.get(at.lane).tenant;
-        let (delay, on_breaker_opened) = self.breakers().request_dead_letter(route, tenant, now);
-        if let Some(state) = on_breaker_opened {
-            self.on_breaker_opened(route, state, now);
-        }
+        let resilience = &mut self.routes[route.index()].resilience;
+        let (delay, change) = resilience.on_dead_letter(tenant, now);
+        self.apply_breaker_change(route, change, now);
         delay
-    }
-
-    fn on_breaker_opened(&mut self, route: RouteId, state: CircuitState, now: Timestamp) {
-        // Dispatch the work pending from this event first, so that it is taken back with the rest.
-        self.dispatcher().flush(route);
-        self.commands.push_back(Command::Circuit { route, state });
-        self.stats.counters.circuits_opened += 1;
-        let unstarted = self.breakers().stop_route(route);
-        self.refund_starts(unstarted, now);
     }
 
     /// Event: an operator gives up on this record, so it is not retried. Returns `None`, and changes nothing, unless
@@ -215,17 +218,17 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub fn probe_now(&mut self, now: Timestamp) -> usize {
         let mut count = 0;
         for route in (0..self.routes.len()).map(|index| RouteId(index as u16)) {
-            let circuit = self.routes[route.index()].circuit.as_mut();
-            if circuit.is_some_and(|circuit| circuit.expedite_probe(now)) {
+            let resilience = &mut self.routes[route.index()].resilience;
+            if resilience.expedite_probe(now) {
                 self.after_results(route, now);
                 count += 1;
-            } else if self.routes[route.index()].limit.expedite_probe(now) {
+            } else if resilience.expedite_rejected_call(now) {
                 self.resume_rejected_lane(route, now);
                 self.after_results(route, now);
                 count += 1;
             }
-            let tenants = self.routes[route.index()].tenants.as_mut();
-            count += tenants.map_or(0, |tenants| tenants.expedite_probes(now));
+            let resilience = &mut self.routes[route.index()].resilience;
+            count += resilience.expedite_tenant_probes(now);
         }
         count
     }
@@ -263,7 +266,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.failure_handler().end_delay(index);
         let lane = self.lanes.get(index);
         let route = self.partitions[lane.slot.index()].route;
-        self.routes[route.index()].suspects.clear_history(lane.id);
+        self.routes[route.index()].resilience.clear_history(lane.id);
         if lane.in_flight == 0 {
             self.lane_queue().unqueue(index);
             self.give_up_if_requested(index, now);

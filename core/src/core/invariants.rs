@@ -4,7 +4,7 @@ use keyway_offsets::Offset;
 
 use super::Core;
 use crate::base::PartitionSlot;
-use crate::resilience::suspects::WaitList;
+use crate::resilience::WaitList;
 use crate::state::lanes::{Awaits, Blocker, Lane, LaneState};
 use crate::state::partition::{Partition, Phase};
 use crate::state::route::Route;
@@ -67,9 +67,8 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
         );
     }
     check_suspects(core);
-    for tenants in core.routes.iter().flat_map(|route| &route.tenants) {
-        let tripped = tenants.states().filter(|state| state.is_tripped());
-        assert_eq!(tenants.tripped(), tripped.count(), "tenants' open breakers");
+    for route in &core.routes {
+        route.resilience.check_invariants();
     }
     for (route, at_workers) in core.routes.iter().zip(&by_route) {
         let counted = match route.is_pinned() {
@@ -103,17 +102,17 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
 /// Checks that the wait lists hold exactly the lanes that wait there, and that the bulkhead counts only calls in flight.
 fn check_suspects<P, G>(core: &Core<P, G>) {
     let mut listed = 0;
-    for Route { suspects, .. } in &core.routes {
-        listed += suspects.waiting_lanes();
+    for Route { resilience, .. } in &core.routes {
+        listed += resilience.waiting_lanes();
         for list in WaitList::ALL {
             let state = LaneState::Blocked(Blocker::Suspect(list));
-            let mut lanes = suspects.list(list).iter();
+            let mut lanes = resilience.waiting(list).iter();
             assert!(
                 lanes.all(|index| core.lanes.get(*index).state == state),
                 "a lane in a wait list is elsewhere"
             );
         }
-        let mut calls = suspects.in_flight().map(|id| core.lanes.find(id));
+        let mut calls = resilience.lanes_in_bulkhead().map(|id| core.lanes.find(id));
         assert!(
             calls.all(|index| index.is_some_and(|index| core.lanes.get(index).in_flight > 0)),
             "the bulkhead counts a call that has ended"

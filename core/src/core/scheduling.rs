@@ -64,18 +64,12 @@ impl<P, G: Gate<P>> Core<P, G> {
         if self.leases.is_halted() {
             return;
         }
-        let state = &mut self.routes[route.index()];
-        if state.outages.stops_route() {
-            state.outages.advance(state.calls(), now);
+        let has_timers = self.routes[route.index()].resilience.has_timers();
+        if has_timers {
+            self.advance_policy(route, now);
         }
-        let has_limit = !self.routes[route.index()].limit.is_unused();
-        if has_limit {
-            self.overload_control().advance(route, now);
-        }
-        if self.routes[route.index()].suspects.is_active() {
-            self.dispatcher().picker.advance_suspects(route, now);
-        }
-        if self.routes[route.index()].is_breaker_tripped() {
+        if self.routes[route.index()].resilience.is_breaker_tripped() {
+            self.dispatcher().picker.release_all(route);
             // Probes are chosen among all lanes, the newest included.
             self.lane_queue().assign_lanes_of_route(route, usize::MAX);
         }
@@ -93,9 +87,22 @@ impl<P, G: Gate<P>> Core<P, G> {
                 break;
             }
         }
-        if has_limit {
-            self.routes[route.index()].record_load();
+        if has_timers {
+            let state = &mut self.routes[route.index()];
+            let (calls, has_waiting) = (state.calls(), state.has_waiting_lanes());
+            state.resilience.after_dispatch(calls, has_waiting);
         }
+    }
+
+    fn advance_policy(&mut self, route: RouteId, now: Timestamp) {
+        let state = &mut self.routes[route.index()];
+        let (calls, concurrency) = (state.calls(), state.concurrency());
+        let (is_newly_limited, change) = state.resilience.before_dispatch(calls, concurrency, now);
+        if is_newly_limited {
+            state.pool.recall(route, &mut self.commands);
+        }
+        self.commands
+            .extend(change.map(|state| Command::Circuit { route, state }));
     }
 
     fn fill_batches(&mut self, route: RouteId, config: BatchConfig, now: Timestamp) {

@@ -59,7 +59,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                     payload,
                     after: None,
                 };
-                self.apply_handler_result(at, verdict, 0, false, now);
+                self.apply_handler_result(at, verdict, None, 0, now);
             }
         }
         self.after_write(&at, now);
@@ -88,7 +88,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                     .retry_policy(&letter.at)
                     .delay(&letter.at),
             );
-            return self.retry_uncounted(letter.at, letter.payload, Some(delay), 0, now);
+            return self.retry_uncounted(letter.at, letter.payload, delay, 0, now);
         }
         if self.is_transactional() {
             let waiting = self.partitions[letter.at.slot.index()].dead_letters_waiting;

@@ -203,10 +203,6 @@ impl Circuit {
         matches!(self.state, State::Closed)
     }
 
-    pub(crate) fn successes(&self) -> SuccessCounters {
-        self.successes
-    }
-
     /// Returns how many calls may begin now.
     pub(crate) fn allowed_calls(&self) -> u32 {
         match self.state {
@@ -307,12 +303,14 @@ impl Circuit {
         }
     }
 
-    pub(crate) fn set_probe_chosen(&mut self, is_chosen: bool) {
+    /// Records that the next probe was chosen from these candidates.
+    pub(crate) fn record_chosen_probe(&mut self, candidates: ProbeCandidates) {
+        self.sampler.record(candidates);
         if let State::HalfOpen {
             is_probe_chosen, ..
         } = &mut self.state
         {
-            *is_probe_chosen = is_chosen;
+            *is_probe_chosen = true;
         }
     }
 

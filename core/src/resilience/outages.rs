@@ -54,15 +54,14 @@ pub(crate) struct FailedCall {
     pub(crate) is_unexpected: bool,
 }
 
-/// Whether a failure uses an attempt.
+/// Whose fault a failure is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Charge {
-    /// The circuit breaker decides.
-    AsUsual,
+pub(crate) enum Attribution {
+    Unknown,
     /// The outage began with this record's lone call.
-    Always,
+    Own,
     /// Another record may have caused the outage.
-    Never,
+    Other,
 }
 
 /// What keeps a record from starting.
@@ -345,17 +344,17 @@ impl Outages {
     }
 
     /// Returns whether a failure of the current report uses an attempt.
-    pub(crate) fn charge(&self, at: &TaskRef, now: Timestamp) -> Charge {
+    pub(crate) fn attribution(&self, at: &TaskRef, now: Timestamp) -> Attribution {
         let record = (at.slot, at.offset);
         let Some(streak) = self.recent_streak(now) else {
-            return Charge::AsUsual;
+            return Attribution::Unknown;
         };
         let is_victim = streak.repeaters.iter().any(|other| *other != record)
             || (self.is_suspect(at.slot, at.offset) && streak.other_failed_at.is_some());
         match is_victim {
-            _ if self.charged == Some(record) => Charge::Always,
-            true => Charge::Never,
-            false => Charge::AsUsual,
+            _ if self.charged == Some(record) => Attribution::Own,
+            true => Attribution::Other,
+            false => Attribution::Unknown,
         }
     }
 

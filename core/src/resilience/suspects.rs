@@ -77,6 +77,20 @@ pub(crate) struct LaneResult {
     pub(crate) scope: RejectionScope,
 }
 
+impl LaneResult {
+    /// Returns the result of a lane that had a call of its own.
+    pub(crate) fn single(lane: LaneId, result: CallResult) -> Self {
+        Self {
+            lane,
+            result,
+            batch_size: None,
+            has_retry_after: false,
+            is_calls: true,
+            scope: RejectionScope::ANY,
+        }
+    }
+}
+
 /// Where a lane with a bad history waits instead of the ready queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitList {

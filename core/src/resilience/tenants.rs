@@ -22,7 +22,7 @@ use self::state::{TenantResult, TenantState};
 use super::circuit::Circuit;
 use super::circuit::detector::Attempt;
 use super::suspects::RejectionScope;
-use crate::base::{LaneId, TenantFn, Timestamp};
+use crate::base::{LaneId, Timestamp};
 
 /// The max number of a route's tenants that have state: about 10 MB. Further ones count for the route.
 pub const MAX_TENANTS_IN_TROUBLE: usize = 16_384;
@@ -46,10 +46,8 @@ impl TenantId {
 }
 
 /// The tenants of one route.
-#[derive(Debug)]
-pub(crate) struct Tenants<P> {
-    selector: KeySelector,
-    tenant_of: TenantFn<P>,
+#[derive(Debug, Default)]
+pub(crate) struct Tenants {
     in_trouble: BTreeMap<TenantId, TenantState>,
     /// How many of those have a breaker that is not closed.
     tripped: usize,
@@ -58,27 +56,7 @@ pub(crate) struct Tenants<P> {
     swept_at: Timestamp,
 }
 
-impl<P> Tenants<P> {
-    pub(crate) fn new(selector: KeySelector, tenant_of: TenantFn<P>) -> Self {
-        Self {
-            selector,
-            tenant_of,
-            in_trouble: BTreeMap::new(),
-            tripped: 0,
-            failures: FailureSpread::default(),
-            rejections: RejectionSpread::default(),
-            swept_at: Timestamp::ZERO,
-        }
-    }
-
-    pub(crate) fn name_of<'p>(&self, payload: &'p P) -> Option<&'p [u8]> {
-        (self.tenant_of)(&self.selector, payload)
-    }
-
-    pub(crate) fn id_of(&self, payload: &P) -> Option<TenantId> {
-        Some(TenantId::of_hash(KeySelector::hash(self.name_of(payload)?)))
-    }
-
+impl Tenants {
     /// Returns a tenant's state, if it is in trouble.
     pub(crate) fn state(&self, tenant: Option<TenantId>) -> Option<&TenantState> {
         self.in_trouble.get(&tenant?)

@@ -21,8 +21,7 @@ use crate::base::{
     Epoch, LaneId, LaneIndex, Mutant, PartitionSlot, Task, Timestamp, WorkerIndex, mutated,
 };
 use crate::parts::flow_control::rate_limit::Whose;
-use crate::resilience::suspects::WaitList;
-use crate::resilience::tenants::TenantId;
+use crate::resilience::{TenantId, WaitList};
 
 /// A record that waits in the core.
 #[derive(Debug)]

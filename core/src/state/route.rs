@@ -7,6 +7,7 @@ pub(crate) mod merge;
 pub(crate) mod pool;
 pub(crate) mod queue;
 pub(crate) mod shedding;
+pub(crate) mod tenants;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use self::merge::{Merge, Sequencing};
 use self::pool::PoolLoad;
 use self::queue::RouteQueue;
 use self::shedding::Shedding;
+use self::tenants::TenantNames;
 use super::lanes::Lane;
 use crate::base::{
     BatchConfig, Command, Mutant, OverloadHooks, OverloadPolicy, RouteConfig, RouteId, RouteStatus,
@@ -23,11 +25,7 @@ use crate::base::{
 use crate::parts::in_flight::InFlight;
 use crate::parts::service_time::ServiceTime;
 use crate::parts::task_vectors::TaskVectors;
-use crate::resilience::circuit::Circuit;
-use crate::resilience::limit::ConcurrencyLimit;
-use crate::resilience::outages::{Charge, Outages};
-use crate::resilience::suspects::{Suspects, WaitList};
-use crate::resilience::tenants::Tenants;
+use crate::resilience::{Resilience, WaitList};
 
 #[derive(Debug)]
 pub(crate) struct Worker<P> {
@@ -83,13 +81,10 @@ impl<P> Worker<P> {
 pub(crate) struct Route<P> {
     pub(crate) config: RouteConfig,
     pub(crate) service: ServiceTime,
-    pub(crate) circuit: Option<Circuit>,
-    pub(crate) limit: ConcurrencyLimit,
-    pub(crate) suspects: Suspects,
-    pub(crate) outages: Outages,
-    /// True if failures are passed to `outages`, and to the partitions' attempts.
-    pub(crate) tracks_failures: bool,
-    pub(crate) tenants: Option<Box<Tenants<P>>>,
+    pub(crate) resilience: Resilience,
+    /// Set if attempts are kept beyond an assignment: how long other records wait for a call that must run apart from them.
+    pub(crate) max_call_time: Option<Duration>,
+    pub(crate) tenants: Option<Box<TenantNames<P>>>,
     pub(crate) shedding: Shedding<P>,
     pub(crate) hooks: OverloadHooks<P>,
     workers: Vec<Worker<P>>,
@@ -120,13 +115,10 @@ impl<P> Route<P> {
             Shape::Pool { concurrency } => (0, concurrency.max(1)),
         };
         Self {
-            circuit: config.circuit.map(Circuit::new),
+            resilience: Resilience::new(config.clone()),
             config,
             service: ServiceTime::unknown(),
-            limit: ConcurrencyLimit::default(),
-            suspects: Suspects::default(),
-            outages: Outages::default(),
-            tracks_failures: false,
+            max_call_time: None,
             tenants: None,
             shedding: Shedding::new(OverloadPolicy::default()),
             hooks: OverloadHooks::default(),
@@ -144,22 +136,11 @@ impl<P> Route<P> {
         }
     }
 
-    /// Returns how many calls may start now. While overload control limits the route, they start one by one.
+    /// Returns how many calls the failure policy lets start now.
     #[inline]
     pub(crate) fn allowed_calls(&self) -> u32 {
-        match self.limit.is_in_force() {
-            _ if self.outages.stops_route() => 0,
-            true => self
-                .allowed_by_breaker()
-                .min(self.limit.allows(self.calls(), self.concurrency()).into()),
-            false => self.allowed_by_breaker(),
-        }
-    }
-
-    /// Returns true if overload control, and not the configured concurrency, keeps another call from starting.
-    pub(crate) fn is_throttled(&self) -> bool {
-        let (calls, ceiling) = (self.calls(), self.concurrency());
-        self.limit.is_in_force() && calls < ceiling && !self.limit.allows(calls, ceiling)
+        self.resilience
+            .allowed_calls(|| self.calls(), self.concurrency())
     }
 
     /// Returns the number of calls in flight.
@@ -183,77 +164,35 @@ impl<P> Route<P> {
         per_call.saturating_mul(self.concurrency() as usize)
     }
 
-    /// Counts a call that begins with these records.
-    #[inline]
-    pub(crate) fn record_start(&mut self, tasks: &[Task<P>]) {
-        if let Some(circuit) = &mut self.circuit {
-            circuit.record_start(tasks.iter().map(|task| &task.at));
-        }
-        self.limit.record_start();
-    }
-
-    /// Tells the limit how much of it is used, after a dispatch.
-    pub(crate) fn record_load(&mut self) {
-        self.limit
-            .record_load(self.calls(), self.has_waiting_lanes());
-    }
-
     /// Returns true if lanes wait for their turn, in the ready queue or as suspects.
     pub(crate) fn has_waiting_lanes(&self) -> bool {
-        !self.queue.is_empty() || self.suspects.waiting_lanes() > 0
-    }
-
-    /// Returns true if lanes with a bad history wait apart. Probes are chosen among all lanes.
-    #[inline]
-    pub(crate) fn separates_suspects(&self) -> bool {
-        self.suspects.is_active() && !self.is_breaker_tripped()
+        !self.queue.is_empty() || self.resilience.waiting_lanes() > 0
     }
 
     /// Returns true if a batch of ready lanes should start now, even beyond the limit by rejections.
     pub(crate) fn wants_batch_test(&self, now: Timestamp) -> bool {
-        self.separates_suspects() && !self.queue.is_empty() && self.suspects.wants_batch_test(now)
+        !self.queue.is_empty() && self.resilience.wants_batch_test(now)
     }
 
     /// Returns where a lane waits apart. A sequence's order allows no pairs of calls, so there only slow lanes do.
     pub(crate) fn wait_list(&self, lane: &Lane<P>) -> Option<WaitList> {
-        let list = self.suspects.history(lane.id).wait_list().or_else(|| {
-            let tenant = self.tenants.as_ref()?.state(lane.tenant)?;
-            tenant.is_hanging().then_some(WaitList::Slow)
-        });
+        let list = self.resilience.wait_list(lane.id, lane.tenant);
         list.filter(|list| {
             !self.is_sequential() || matches!(list, WaitList::Slow | WaitList::Hanging)
         })
-    }
-
-    #[inline]
-    fn allowed_by_breaker(&self) -> u32 {
-        self.circuit
-            .as_ref()
-            .map_or(u32::MAX, Circuit::allowed_calls)
-    }
-
-    /// Returns true if the circuit breaker must see each result individually.
-    pub(crate) fn needs_each_result(&self) -> bool {
-        self.circuit
-            .as_ref()
-            .is_some_and(Circuit::needs_each_result)
     }
 
     /// Returns true if the circuit breaker and a merge let a ready lane be dispatched by `until`.
     pub(crate) fn may_dispatch_by(&self, until: Timestamp) -> bool {
         self.has_waiting_lanes()
             && !self.merge().is_some_and(|merge| merge.waits_beyond(until))
-            && (self.allowed_by_breaker() > 0
-                || self
-                    .circuit
-                    .as_ref()
-                    .is_none_or(|other| other.next_scheduled_probe() <= until))
+            && self.resilience.allows_call_by(until)
     }
 
     /// Returns the max number of records per worker. With batches it is 1: nothing queues behind a call that lasts as
     /// long as its slowest record. Under overload control's limit it is 1 too.
     pub(crate) fn depth(&self) -> u32 {
-        if self.config.batch.is_some() || self.limit.is_in_force() {
+        if self.config.batch.is_some() || self.resilience.limits_concurrency() {
             1
         } else {
             self.service.depth()
@@ -529,80 +468,36 @@ impl<P> Route<P> {
     pub(crate) fn batch_config(&self) -> Option<BatchConfig> {
         let mut batch = self.config.batch?;
         // A probe has one record, since a single bad record would fail a whole batch of good ones.
-        if self.is_breaker_tripped() {
+        if self.resilience.is_breaker_tripped() {
             batch.max_records = 1;
         }
         Some(batch)
     }
 
-    pub(crate) fn is_breaker_tripped(&self) -> bool {
-        self.circuit
-            .as_ref()
-            .is_some_and(|circuit| !circuit.is_closed())
-    }
-
-    /// Returns true if a failure reported now does not count toward the retry limit.
-    pub(crate) fn ignores_failures(&self) -> bool {
-        self.is_breaker_tripped() && !mutated(Mutant::NothingForgiven)
-    }
-
-    /// Returns whether the route's outages decide if a failure uses an attempt. With a circuit breaker, outages in a row take
-    /// no record's last one.
-    pub(crate) fn charge(&self, at: &TaskRef, now: Timestamp) -> Charge {
-        let is_spared = self.config.circuit.is_some()
-            && self.config.retry.is_last(at.attempt)
-            && self.outages.is_unstable(now);
-        match self.outages.charge(at, now) {
-            Charge::AsUsual if is_spared => Charge::Never,
-            charge => charge,
-        }
-    }
-
-    /// Returns true if the circuit breaker of this lane's tenant is not closed.
-    pub(crate) fn is_tenant_tripped(&self, lane: &Lane<P>) -> bool {
-        let tenants = self.tenants.as_ref();
-        tenants.is_some_and(|tenants| tenants.is_tripped(lane.tenant))
-    }
-
-    /// Returns true if a lane's failure does not count toward the retry limit, because of what happens to its tenant.
-    pub(crate) fn ignores_tenants_failure(&self, lane: &Lane<P>) -> bool {
-        self.tenants.as_ref().is_some_and(|tenants| {
-            tenants.is_tripped(lane.tenant)
-                || (self.config.circuit.is_some() && tenants.may_be_route_outage())
-        })
-    }
-
     /// Returns when a batch, a probe, a change of the limit or the end of a wait is next due.
     pub(crate) fn deadline(&self) -> Timestamp {
         let batch = self.batch_due.filter(|_| !self.batch_waits_for_capacity);
-        let circuit = self.circuit.as_ref().filter(|_| self.has_waiting_lanes());
-        let probe = circuit.map_or(Timestamp::NEVER, Circuit::next);
         batch
             .unwrap_or(Timestamp::NEVER)
-            .min(probe)
-            .min(self.limit.deadline())
-            .min(self.suspects.deadline())
-            .min(self.outages.deadline())
+            .min(self.resilience.deadline(|| self.has_waiting_lanes()))
             .min(self.merge().map_or(Timestamp::NEVER, Merge::deadline))
     }
 
     pub(crate) fn status(&self, route: RouteId) -> RouteStatus {
         let is_leaving = |worker: &&Worker<P>| worker.retired && !worker.in_flight.is_empty();
-        let (limit, limit_reason) = self.limit.in_force(self.configured_concurrency);
-        let breaker = self.circuit.as_ref().map(Circuit::state);
-        let outage = self.limit.outage().filter(|_| !self.is_breaker_tripped());
+        let policy = self.resilience.status(self.configured_concurrency);
         RouteStatus {
             route,
-            limit,
-            limit_reason,
-            latency_limit: self.limit.by_latency(self.configured_concurrency),
+            limit: policy.limit,
+            limit_reason: policy.limit_reason,
+            latency_limit: policy.latency_limit,
             mean_service: self.service.mean(),
             depth: self.depth(),
             concurrency: self.configured_concurrency,
-            circuit: outage.or(breaker),
-            is_fully_rejected: outage.is_some(),
-            suspects: self.suspects.waiting_suspects(),
-            tenants_in_trouble: self.tenants.as_ref().map(|its| its.states().len()),
+            circuit: policy.circuit,
+            is_fully_rejected: policy.is_fully_rejected,
+            suspects: policy.suspects,
+            tenants_in_trouble: policy.tenants_in_trouble,
             leaving: self.workers.iter().filter(is_leaving).count(),
         }
     }

@@ -1,13 +1,13 @@
 //! Admission: what keeps a record from starting. Every path that queues or starts a record asks [`blocker`], so a new
 //! limit is added here and nowhere else.
 //!
-//! Limits on a route's *calls* are not a record's own: see `Dispatcher::may_start_call`.
+//! Limits on a route's *calls* are not a record's own. They are in [`route_blocker`].
 
-use crate::base::{Mutant, TaskRef, Timestamp, mutated};
+use crate::base::{Mutant, TaskRef, Timestamp, WaitReason, mutated};
 use crate::parts::flow_control::rate_limit::{RateLimiter, Turn};
 use crate::parts::flow_control::start_limit::StartLimit;
 use crate::parts::stats::Stats;
-use crate::resilience::outages::LoneWait;
+use crate::resilience::LoneWait;
 use crate::state::lanes::{Awaits, Blocker, Lane, LaneState, Waiting};
 use crate::state::partition::Partition;
 use crate::state::route::Route;
@@ -65,7 +65,7 @@ pub(crate) fn blocker<P>(
     if !partition.ledger.admits(at.offset) {
         return Some(Blocker::Wave);
     }
-    if route.separates_suspects() {
+    if route.resilience.separates_suspects() {
         let Candidate::Front(lane, _) = &candidate else {
             return Some(Blocker::Metered);
         };
@@ -84,13 +84,12 @@ pub(crate) fn blocker<P>(
     if !limits.start_limit.allows(&at) {
         return Some(Blocker::StartLimit);
     }
-    // Probes have one record anyway.
-    if route.outages.affects_starts() && !route.is_breaker_tripped() {
+    if route.resilience.isolates_crashes() {
         let wait = match &candidate {
-            Candidate::New(_) => route.outages.stops_route().then_some(LoneWait::Route),
+            Candidate::New(_) => route.resilience.stops_route().then_some(LoneWait::Route),
             Candidate::Front(lane, now) => {
                 let calls = || route.calls().max(lane.in_flight);
-                route.outages.wait_of(&at, calls, *now)
+                route.resilience.crash_wait(&at, calls, *now)
             }
         };
         match wait {
@@ -115,10 +114,8 @@ pub(crate) fn blocker<P>(
             return Some(blocker);
         }
     }
-    if let Some(tenants) = &route.tenants {
-        if let Some(until) = tenants.blocked_until(lane.tenant, lane.id, now) {
-            return Some(Blocker::TenantOutage(until));
-        }
+    if let Some(until) = route.resilience.tenant_wait(lane.id, lane.tenant, now) {
+        return Some(Blocker::TenantOutage(until));
     }
     // A permit is for this moment, so its record must be able to start.
     if !limits.rate_limiter.is_enabled() || !route.accepts_more() {
@@ -138,12 +135,25 @@ pub(crate) fn blocker<P>(
     }
 }
 
+/// Returns what keeps a route from starting another call, whatever its record and however many workers are free.
+#[inline]
+pub(crate) fn route_blocker<P>(
+    route: &Route<P>,
+    are_outputs_full: impl FnOnce() -> bool,
+) -> Option<WaitReason> {
+    if route.allowed_calls() > 0 {
+        return are_outputs_full().then_some(WaitReason::Writes);
+    }
+    Some(match &route.resilience {
+        policy if policy.is_breaker_tripped() => WaitReason::CircuitBreaker,
+        policy if policy.stops_route() => WaitReason::CrashIsolation,
+        _ if route.calls() < route.concurrency() => WaitReason::Overload,
+        _ => WaitReason::Workers,
+    })
+}
+
 /// Returns true if each start is checked or counted: by the rate limiter, a circuit breaker or overload control.
 #[inline]
 pub(crate) fn is_metered<P>(route: &Route<P>, rate_limiter: &RateLimiter<P>) -> bool {
-    rate_limiter.is_enabled()
-        || route.is_breaker_tripped()
-        || route.limit.is_in_force()
-        || route.shedding.is_enabled()
-        || route.tenants.as_ref().is_some_and(|its| its.tripped() > 0)
+    rate_limiter.is_enabled() || route.resilience.is_metered() || route.shedding.is_enabled()
 }

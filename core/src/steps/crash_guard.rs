@@ -143,7 +143,7 @@ impl<P> CrashHandler<'_, P> {
         match self.guard.wave {
             Wave::Off | Wave::Storing => {}
             Wave::Running { busy_until } => {
-                let limit = self.routes.iter().map(|route| route.outages.max_call_time);
+                let limit = self.routes.iter().filter_map(|route| route.max_call_time);
                 let busy_until =
                     busy_until.unwrap_or(now.after(limit.max().unwrap_or(Duration::ZERO)));
                 let is_over = is_quiet || now >= busy_until;

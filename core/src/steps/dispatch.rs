@@ -10,6 +10,7 @@ pub(crate) mod sequence;
 
 use std::collections::VecDeque;
 
+use super::admission::route_blocker;
 use super::picker::Picker;
 use crate::base::{
     Command, Gate, LaneIndex, Mutant, RouteId, Shape, Task, TaskRef, Timestamp, Work, WorkerIndex,
@@ -87,14 +88,13 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     ) {
         self.mark_in_flight(worker, &task.at, now);
         let state = &mut self.picker.routes[route.index()];
-        state.record_start(std::slice::from_ref(task));
-        if state.suspects.is_active() {
+        state.resilience.on_call([&task.at]);
+        if state.resilience.tracks_lanes() {
             let lane = self.picker.lanes.get(task.at.lane);
             // Later records of the lane run only if the first succeeds.
             if lane.in_flight == 1 {
-                state
-                    .suspects
-                    .record_start(lane.id, state.wait_list(lane), now);
+                let list = state.wait_list(lane);
+                state.resilience.on_lane_call(lane.id, list, now);
             }
         }
     }
@@ -215,7 +215,8 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             }
         }
         self.picker.choose_probe(route);
-        self.route(route).allowed_calls() > 0 && self.outputs.have_capacity()
+        let are_outputs_full = || !self.outputs.have_capacity();
+        route_blocker(&self.picker.routes[route.index()], are_outputs_full).is_none()
     }
 
     /// Marks a task as in flight.
@@ -236,15 +237,8 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         lane.worker = worker;
         lane.state = LaneState::Unqueued;
         let partition = &mut self.picker.partitions[at.slot.index()];
-        if let Some(tenant) = lane.tenant {
-            if let Some(tenants) = &mut self.picker.routes[partition.route.index()].tenants {
-                tenants.update(tenant, |state| state.record_start(at, lane.id, now));
-            }
-        }
         let route = &mut self.picker.routes[partition.route.index()];
-        if route.outages.affects_starts() && !route.is_breaker_tripped() {
-            route.outages.record_start(at, now);
-        }
+        route.resilience.on_start(at, lane.id, lane.tenant, now);
         partition.in_flight += 1;
         partition.map.record_start(at.offset);
         self.buffers.record_dispatched();

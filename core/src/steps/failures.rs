@@ -53,7 +53,7 @@ impl<P> FailureHandler<'_, P> {
         lane.mark_failed(at.offset);
         lane.back_off(now.after(delay));
         let partition = &mut self.partitions[at.slot.index()];
-        let is_tracked = self.routes[partition.route.index()].tracks_failures;
+        let is_tracked = self.routes[partition.route.index()].max_call_time.is_some();
         if let Some(position) = lane.failure_index(at.offset).ok().filter(|_| is_tracked) {
             let clock = (self.stats.wall(), now);
             partition

@@ -203,7 +203,7 @@ impl<P> LaneScanner<'_, P> {
             if let Some(failure) = failure {
                 found.record_failing(failure, behind);
                 let will_retry = !lane.is_on_hold();
-                let awaits_breaker = route.ignores_failures() || route.is_tenant_tripped(lane);
+                let awaits_breaker = route.resilience.awaits_breaker(lane.tenant);
                 if !(will_retry && (failure.is_dead_letter || awaits_breaker)) {
                     survey.more_failing += 1;
                     keep_smallest(
@@ -218,7 +218,7 @@ impl<P> LaneScanner<'_, P> {
             ) {
                 has_delayed[lane.slot.index()] = true;
             } else if let Some(first) = self.lowest_offset(lane, partition) {
-                if !hung.contains(&index) && !route.is_tenant_tripped(lane) {
+                if !hung.contains(&index) && !route.resilience.is_tenant_tripped(lane.tenant) {
                     found.record_progressing(first);
                 }
             }

@@ -79,7 +79,11 @@ impl<P> Picker<'_, P> {
     /// Returns the first lane that may run, without dequeuing it. Blocked lanes found on the way are moved to their
     /// wait lists.
     pub(super) fn peek_lane(&mut self, route: RouteId, now: Timestamp) -> Option<LaneIndex> {
-        self.peek(route, self.routes[route.index()].separates_suspects(), now)
+        self.peek(
+            route,
+            self.routes[route.index()].resilience.separates_suspects(),
+            now,
+        )
     }
 
     #[inline]
@@ -101,7 +105,7 @@ impl<P> Picker<'_, P> {
     /// Returns true while a limit blocks all lanes of the route, which then keep their places.
     #[inline]
     fn is_stopped(&self, route: RouteId) -> bool {
-        self.limits.rate_limiter.delays_all() || self.routes[route.index()].outages.stops_route()
+        self.limits.rate_limiter.delays_all() || self.routes[route.index()].resilience.stops_route()
     }
 
     /// Returns true if no limit blocks a partition's first ready lane. Otherwise applies that limit.
@@ -119,7 +123,7 @@ impl<P> Picker<'_, P> {
         match blocker {
             Blocker::Shed(reason) => self.shed_front(route, index, reason, now),
             Blocker::Paused => self.queue().remove_partition(slot),
-            Blocker::LoneCall => self.routes[route.index()].outages.begin_drain(now),
+            Blocker::LoneCall => self.routes[route.index()].resilience.begin_drain(now),
             Blocker::Unrestored => {
                 self.queue().unqueue_front(slot);
                 self.queue().enqueue(index, now);

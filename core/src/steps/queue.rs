@@ -23,7 +23,7 @@ use crate::base::{
     LaneId, LaneIndex, Mutant, PartitionSlot, RouteId, Task, TaskRef, Timestamp, mutated,
 };
 use crate::parts::timers::Retries;
-use crate::resilience::suspects::WaitList;
+use crate::resilience::WaitList;
 use crate::shared::leases::Leases;
 use crate::state::lanes::{Awaits, Blocker, LaneState, LaneTable, Waiting};
 use crate::state::partition::Partition;
@@ -102,7 +102,7 @@ impl<P> LaneQueue<'_, P> {
                 queue.start_limited.retain(|waits| *waits != index);
             }
             LaneState::Blocked(Blocker::Suspect(list)) => {
-                let list = self.routes[route.index()].suspects.list_mut(list);
+                let list = self.routes[route.index()].resilience.waiting_mut(list);
                 list.retain(|waits| *waits != index);
             }
             LaneState::Unqueued | LaneState::Blocked(_) => {}
@@ -192,8 +192,8 @@ impl<P> LaneQueue<'_, P> {
             (Blocker::Wave, _) => queue.awaiting_wave.extend(lane.front().zip(Some(index))),
             (Blocker::StartLimit, _) => queue.start_limited.push(index),
             (Blocker::Suspect(list), _) => {
-                let suspects = &mut self.routes[route.index()].suspects;
-                suspects.list_mut(list).push_back(index);
+                let resilience = &mut self.routes[route.index()].resilience;
+                resilience.waiting_mut(list).push_back(index);
             }
             _ => {}
         }
@@ -203,7 +203,7 @@ impl<P> LaneQueue<'_, P> {
     /// returns it.
     pub(super) fn release(&mut self, route: RouteId, list: WaitList) -> Option<LaneIndex> {
         let state = &mut self.routes[route.index()];
-        let index = state.suspects.list_mut(list).pop_front()?;
+        let index = state.resilience.waiting_mut(list).pop_front()?;
         let lane = self.lanes.get_mut(index);
         let partition = &mut self.partitions[lane.slot.index()];
         let slot = lane.slot;
@@ -225,7 +225,9 @@ impl<P> LaneQueue<'_, P> {
         let partition = &mut self.partitions[slot.index()];
         partition.queue.clear_lanes();
         for list in WaitList::ALL {
-            let list = self.routes[partition.route.index()].suspects.list_mut(list);
+            let list = self.routes[partition.route.index()]
+                .resilience
+                .waiting_mut(list);
             list.retain(|index| {
                 self.lanes.get(*index).slot != slot || mutated(Mutant::RevokedSuspectsStay)
             });

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::lane_snapshot::LaneScanner;
 use crate::base::{RouteId, TenantHealth, TenantStatus, Timestamp};
-use crate::resilience::tenants::TenantId;
+use crate::resilience::TenantId;
 use crate::state::lanes::Lane;
 use crate::state::lanes::failures::Failure;
 use crate::state::partition::Phase;
@@ -48,8 +48,8 @@ impl<'a, P> LaneScanner<'a, P> {
             }
         }
         let ranked = all.iter().filter_map(|(&(route, tenant), sums)| {
-            let tenants = self.routes[route.index()].tenants.as_ref()?;
-            let own = tenants.state(Some(tenant)).and_then(|its| its.health(now));
+            let resilience = &self.routes[route.index()].resilience;
+            let own = resilience.tenant_health(tenant, now);
             let health = own.unwrap_or(match sums.failures.is_empty() {
                 true => TenantHealth::Healthy,
                 false => TenantHealth::Failing,

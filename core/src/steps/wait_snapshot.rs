@@ -3,10 +3,11 @@
 //! All records of a lane share the reason of its first. A blocked lane has that in its [`Blocker`]. A ready lane and the backlog
 //! wait for their turn, so their reason is whatever stops the partition or the route, and otherwise the workers.
 
+use super::admission::route_blocker;
 use super::lane_snapshot::PartitionSurvey;
 use crate::base::{Pushback, Timestamp, WaitReason};
 use crate::parts::stats::Lens;
-use crate::resilience::suspects::WaitList;
+use crate::resilience::WaitList;
 use crate::shared::leases::Leases;
 use crate::state::lanes::{Blocker, Lane, LaneState, LaneTable, Waiting};
 use crate::state::partition::{Partition, Phase};
@@ -103,20 +104,21 @@ impl<P> WaitScanner<'_, P> {
                 WaitReason::Paused,
                 partition.paused_by_user || self.leases.is_stopping(),
             ),
-            (WaitReason::CircuitBreaker, route.is_breaker_tripped()),
-            (WaitReason::Overload, route.limit.outage().is_some()),
-        ];
-        let limits = [
             (
-                WaitReason::CrashIsolation,
-                partition.ledger.is_opening || route.outages.stops_route(),
+                WaitReason::CircuitBreaker,
+                route.resilience.is_breaker_tripped(),
             ),
+            (WaitReason::Overload, route.resilience.is_fully_rejected()),
+        ];
+        let of_route =
+            route_blocker(route, || self.are_outputs_full).unwrap_or(WaitReason::Workers);
+        let limits = [
+            (WaitReason::CrashIsolation, partition.ledger.is_opening),
             (
                 WaitReason::RateLimit,
                 self.is_rate_limited || partition.queue.is_rate_limited(),
             ),
-            (WaitReason::Overload, route.is_throttled()),
-            (WaitReason::Writes, self.are_outputs_full),
+            (of_route, of_route != WaitReason::Workers),
             (
                 WaitReason::HoleMap,
                 route.is_sequential() && partition.queue.lanes_behind_map() > 0,
@@ -159,7 +161,13 @@ impl<P> WaitScanner<'_, P> {
             // These would remain if a breaker closed or a pause ended.
             WaitReason::OnHold | WaitReason::Causes | WaitReason::Delay | WaitReason::Writes => own,
             _ if turn.holds_retries => turn.reason,
-            _ if self.route_of(partition).is_tenant_tripped(lane) => WaitReason::TenantOutage,
+            _ if self
+                .route_of(partition)
+                .resilience
+                .is_tenant_tripped(lane.tenant) =>
+            {
+                WaitReason::TenantOutage
+            }
             _ => own,
         }
     }

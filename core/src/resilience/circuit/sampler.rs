@@ -15,11 +15,19 @@ pub(crate) struct ProbeSampler {
 }
 
 impl ProbeSampler {
-    pub(crate) fn count(&mut self, candidates: ProbeCandidates) -> &mut u32 {
+    pub(crate) fn count(&self, candidates: ProbeCandidates) -> u32 {
         match candidates {
+            ProbeCandidates::NeverFailed => self.never_failed,
+            ProbeCandidates::All => self.all,
+        }
+    }
+
+    pub(crate) fn record(&mut self, candidates: ProbeCandidates) {
+        let count = match candidates {
             ProbeCandidates::NeverFailed => &mut self.never_failed,
             ProbeCandidates::All => &mut self.all,
-        }
+        };
+        *count = count.wrapping_add(1);
     }
 
     /// Returns the candidates for a scheduled probe when early probes are off: every third samples all lanes.

@@ -65,7 +65,7 @@ pub(crate) struct TenantState {
     failed_lanes: RecentLanes,
     rejected_lanes: RecentLanes,
     /// True from a batch that failed or was rejected as a whole, with other tenants in it, until the next success.
-    is_suspect: bool,
+    was_in_failed_batch: bool,
     succeeded_at: Option<Timestamp>,
     troubled_at: Timestamp,
     /// The lanes that have been probes. The others go first, so that a poison record can't keep the breaker open.
@@ -82,7 +82,7 @@ impl TenantState {
             failures: 0,
             failed_lanes: RecentLanes::default(),
             rejected_lanes: RecentLanes::default(),
-            is_suspect: false,
+            was_in_failed_batch: false,
             succeeded_at: None,
             troubled_at: Timestamp::ZERO,
             probed: BTreeSet::new(),
@@ -117,7 +117,10 @@ impl TenantState {
     }
 
     pub(super) fn is_batched_apart(&self, now: Timestamp) -> bool {
-        self.is_suspect || self.is_tripped() || self.is_rejected(now) || self.has_failed_lanes()
+        self.was_in_failed_batch
+            || self.is_tripped()
+            || self.is_rejected(now)
+            || self.has_failed_lanes()
     }
 
     fn has_failed_lanes(&self) -> bool {
@@ -198,7 +201,7 @@ impl TenantState {
     }
 
     pub(super) fn record_success(&mut self, result: &TenantResult, now: Timestamp) {
-        (self.failures, self.is_suspect, self.succeeded_at) = (0, false, Some(now));
+        (self.failures, self.was_in_failed_batch, self.succeeded_at) = (0, false, Some(now));
         // A slow call that began before an outage says nothing about it.
         self.failed_lanes
             .0
@@ -217,7 +220,7 @@ impl TenantState {
         results: impl Iterator<Item = &'r TenantResult>,
         now: Timestamp,
     ) {
-        (self.is_suspect, self.troubled_at) = (true, now);
+        (self.was_in_failed_batch, self.troubled_at) = (true, now);
         let failed = results.filter(|result| !result.is_rejection);
         for result in failed {
             self.failures = self.failures.max(1);

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use keyway_offsets::Offset;
 
 use super::Lane;
-use crate::base::Timestamp;
-use crate::resilience::circuit::detector::SuccessCounters;
+use crate::base::{ResultKind, TaskRef, Timestamp};
+use crate::resilience::{Call, LastFailure, SuccessCounters};
 
 /// The last failure of a record.
 #[derive(Clone, Debug)]
@@ -73,10 +73,21 @@ impl<P> Lane<P> {
         pushbacks.is_some_and(|its| self.front() == Some(its.offset))
     }
 
-    /// Returns the route's success counters at the record's last failure; `None` if the record has not failed.
-    pub(crate) fn successes_at_failure(&self, offset: Offset) -> Option<SuccessCounters> {
-        let found_at = self.failure_index(offset).ok()?;
-        Some(self.failures[found_at].successes)
+    /// Describes the call of one of the lane's records for the failure policy.
+    #[inline]
+    pub(crate) fn call(&self, at: TaskRef, kind: ResultKind) -> Call {
+        let failure = self.failure_index(at.offset).ok();
+        Call {
+            at,
+            kind,
+            lane: self.id,
+            tenant: self.tenant,
+            dispatched_at: self.dispatched_at,
+            last_failure: failure.map(|index| LastFailure {
+                first_failed_at: self.failures[index].first_failed_at,
+                successes: self.failures[index].successes,
+            }),
+        }
     }
 
     /// Applies `mark` to the record's failure entry, if it has one.

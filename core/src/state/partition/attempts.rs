@@ -12,7 +12,7 @@ use keyway_rider::ledger::UsedAttempts;
 
 use crate::base::{Mutant, Timestamp, mutated};
 use crate::parts::stats::WallClock;
-use crate::resilience::circuit::detector::SuccessCounters;
+use crate::resilience::SuccessCounters;
 use crate::state::lanes::Lane;
 use crate::state::lanes::failures::Failure;
 

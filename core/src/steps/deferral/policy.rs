@@ -29,7 +29,7 @@ use crate::base::{Counters, LaneId, LaneIndex, Mutant, PartitionSlot, Timestamp,
 use crate::parts::deferred_keys::DeferralRule;
 use crate::parts::deferred_keys::key::DeferredKey;
 use crate::parts::flow_control::buffers::Capacity;
-use crate::resilience::tenants::TenantId;
+use crate::resilience::TenantId;
 use crate::state::lanes::{Blocker, Lane, LaneState};
 use crate::state::partition::Phase;
 
@@ -146,7 +146,10 @@ impl<P> DeferralHandler<'_, P> {
     /// Returns whether a lane is stuck; `None` if it is not failing.
     fn is_stuck(&self, lane: &Lane<P>, now: Timestamp) -> Option<bool> {
         let partition = &self.partitions[lane.slot.index()];
-        if self.routes[partition.route.index()].is_tenant_tripped(lane) {
+        if self.routes[partition.route.index()]
+            .resilience
+            .is_tenant_tripped(lane.tenant)
+        {
             return Some(true);
         }
         let failure = partition.first_failure(lane);
@@ -173,9 +176,7 @@ impl<P> DeferralHandler<'_, P> {
             for (slot, candidates) in self.candidates(now) {
                 let keys = self.defer_best(slot, candidates, now);
                 let route = &mut self.routes[self.partitions[slot.index()].route.index()];
-                if let Some(circuit) = route.circuit.as_mut().filter(|its| !its.is_closed()) {
-                    circuit.record_deferred(keys, now);
-                }
+                route.resilience.on_keys_deferred(keys, now);
             }
         }
         let reviewed = Vec::from_iter(self.deferral.slots.iter().copied());
@@ -297,7 +298,7 @@ impl<P> DeferralHandler<'_, P> {
         let is_cautious = partition.deferred.rule == DeferralRule::IfBlocked
             && !mutated(Mutant::DefersHealthyKeys);
         let needs_failure = is_cautious
-            || route.is_breaker_tripped()
+            || route.resilience.is_breaker_tripped()
             || partition.queue.is_rate_limited()
             || self.rate_limiter.delays_all();
         let is_held_up = self.leases.is_halted()

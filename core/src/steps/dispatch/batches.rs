@@ -58,12 +58,11 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     pub(crate) fn dispatch_batch(&mut self, route: RouteId, batch: Batch<P>, now: Timestamp) {
         let Batch { worker, tasks, .. } = batch;
         let state = &mut self.picker.routes[route.index()];
-        state.record_start(&tasks);
-        if let Some(last) = tasks.last().filter(|_| state.suspects.is_active()) {
+        state.resilience.on_call(tasks.iter().map(|task| &task.at));
+        if let Some(last) = tasks.last().filter(|_| state.resilience.tracks_lanes()) {
             let lane = self.picker.lanes.get(last.at.lane);
-            state
-                .suspects
-                .record_start(lane.id, state.wait_list(lane), now);
+            let list = state.wait_list(lane);
+            state.resilience.on_lane_call(lane.id, list, now);
         }
         match worker {
             Some(worker) => {

@@ -3,8 +3,7 @@
 use super::FailureHandler;
 use crate::base::{TaskRef, Timestamp};
 use crate::parts::stats::ErrorKind;
-use crate::resilience::circuit::Circuit;
-use crate::resilience::circuit::detector::FailureKind;
+use crate::resilience::Charge;
 use crate::state::lanes::failures::Failure;
 
 impl<P> FailureHandler<'_, P> {
@@ -13,11 +12,14 @@ impl<P> FailureHandler<'_, P> {
         &mut self,
         at: &TaskRef,
         payload: &P,
-        uncounted: bool,
+        charge: Charge,
         now: Timestamp,
     ) {
         let kind = self.record_failure(at, payload, now);
-        self.stats.count_failed(at, kind, uncounted);
+        self.stats.count_failed(at, kind, charge == Charge::Spared);
+        let is_refundable = charge == Charge::Refundable;
+        let lane = self.lanes.get_mut(at.lane);
+        lane.update_failure(at.offset, |failure| failure.is_refundable = is_refundable);
     }
 
     /// Marks the record as waiting for its dead letter to be written.
@@ -31,15 +33,8 @@ impl<P> FailureHandler<'_, P> {
     fn record_failure(&mut self, at: &TaskRef, payload: &P, now: Timestamp) -> ErrorKind {
         let error = (self.stats.lens().error)(payload);
         let route = &self.routes[self.partitions[at.slot.index()].route.index()];
-        let successes = route
-            .circuit
-            .as_ref()
-            .map(Circuit::successes)
-            .unwrap_or_default();
+        let successes = route.resilience.successes();
         let lane = self.lanes.get_mut(at.lane);
-        // Other tenants' successes don't show that the record is at fault.
-        let is_refundable = lane.tenant.is_some()
-            || successes.classify(lane.successes_at_failure(at.offset)) != FailureKind::Isolated;
         if lane.failures.len() == lane.failures.capacity() {
             let (partition, id) = (&self.partitions[at.slot.index()], lane.id);
             lane.failures
@@ -62,7 +57,7 @@ impl<P> FailureHandler<'_, P> {
                 is_dead_letter: false,
                 is_given_up: false,
                 successes,
-                is_refundable,
+                is_refundable: false,
             };
             // Reserve exactly one entry: several records of a lane fail together only in a batch.
             lane.failures
@@ -75,7 +70,6 @@ impl<P> FailureHandler<'_, P> {
             failure.attempt = at.attempt;
             failure.key = failure.key.take().or_else(|| key(payload));
             failure.successes = successes;
-            failure.is_refundable = is_refundable;
             failure.error = error.map(|error| error.text);
         });
         kind

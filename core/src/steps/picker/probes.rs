@@ -11,8 +11,7 @@
 
 use super::Picker;
 use crate::base::{CircuitState, LaneIndex, Mutant, RouteId, Timestamp, mutated};
-use crate::resilience::circuit::sampler::ProbeCandidates;
-use crate::resilience::circuit::{Circuit, EARLY_PROBE_INTERVAL};
+use crate::resilience::ProbeCandidates;
 use crate::state::lanes::Lane;
 use crate::state::route::queue::QueuePosition;
 
@@ -23,32 +22,22 @@ const GOLDEN_RATIO_STEP: u32 = 0x9e37_79b9;
 impl<P> Picker<'_, P> {
     /// Half-opens the route's breaker if a probe is due. Returns its new state if that is an early probe.
     pub(crate) fn probe_if_due(&mut self, route: RouteId, now: Timestamp) -> Option<CircuitState> {
-        let circuit = self.routes[route.index()].circuit.as_mut();
-        let circuit = circuit.filter(|circuit| circuit.next() <= now)?;
-        if circuit.next_scheduled_probe() <= now {
-            circuit.begin_scheduled_probes(now);
+        if !self.routes[route.index()].resilience.begin_due_probes(now) {
             return None;
         }
-        let found = self.promote_probe(route, ProbeCandidates::NeverFailed);
-        let circuit = self.routes[route.index()].circuit.as_mut()?;
-        match found {
-            true => circuit.begin_early_probe(now),
-            false => circuit.schedule_early_probe(EARLY_PROBE_INTERVAL, now),
-        }
-        found.then(|| circuit.state())
+        let has_record = self.promote_probe(route, ProbeCandidates::NeverFailed);
+        let resilience = &mut self.routes[route.index()].resilience;
+        resilience.begin_early_probe(has_record, now)
     }
 
     /// Chooses the record of the route's next probe, if one may begin.
     #[inline]
     pub(crate) fn choose_probe(&mut self, route: RouteId) {
-        let circuit = self.routes[route.index()].circuit.as_ref();
-        let Some(candidates) = circuit.and_then(Circuit::probe_candidates) else {
+        let Some(candidates) = self.routes[route.index()].resilience.probe_candidates() else {
             return;
         };
-        let found = self.promote_probe(route, candidates)
-            || self.promote_probe(route, ProbeCandidates::All);
-        if let Some(circuit) = &mut self.routes[route.index()].circuit {
-            circuit.set_probe_chosen(found);
+        if !self.promote_probe(route, candidates) {
+            self.promote_probe(route, ProbeCandidates::All);
         }
     }
 
@@ -57,10 +46,9 @@ impl<P> Picker<'_, P> {
     ///
     /// The cost is linear in the route's ready lanes.
     fn promote_probe(&mut self, route: RouteId, candidates: ProbeCandidates) -> bool {
-        let Some(circuit) = &mut self.routes[route.index()].circuit else {
-            return false;
-        };
-        let count = *circuit.sampler.count(candidates);
+        let count = self.routes[route.index()]
+            .resilience
+            .probe_count(candidates);
         let Some((position, lane)) = self.sample(route, candidates, count) else {
             return false;
         };
@@ -71,9 +59,7 @@ impl<P> Picker<'_, P> {
             }
             _ => state.queue.promote(self.partitions, position),
         }
-        if let Some(circuit) = &mut state.circuit {
-            *circuit.sampler.count(candidates) = count.wrapping_add(1);
-        }
+        state.resilience.on_probe_chosen(candidates);
         true
     }
 
@@ -89,13 +75,12 @@ impl<P> Picker<'_, P> {
         let ready = ready.map(|(position, index)| ((position, index), self.lanes.get(index)));
         let ready = ready
             .filter(|(_, lane)| candidates == ProbeCandidates::All || lane.failures.is_empty());
-        let outages = &self.routes[route.index()].outages;
+        let resilience = &self.routes[route.index()].resilience;
         let may_crash = |lane: &Lane<P>| {
             lane.front()
-                .is_some_and(|at| outages.was_in_onset(lane.slot, at))
+                .is_some_and(|at| resilience.may_crash(lane.slot, at))
         };
-        let has_others =
-            outages.affects_starts() && ready.clone().any(|(_, lane)| !may_crash(lane));
+        let has_others = ready.clone().any(|(_, lane)| !may_crash(lane));
         let mut ready = ready.filter(|(_, lane)| !(has_others && may_crash(lane)));
         let chosen = if count % 2 == 0 {
             ready.max_by_key(|(_, lane)| lane.last_arrival)

@@ -53,8 +53,8 @@ impl<P> Picker<'_, P> {
     fn makes_way_for_probe(&mut self, route: RouteId, index: LaneIndex, now: Timestamp) -> bool {
         let state = &mut self.routes[route.index()];
         let lane = self.lanes.get(index);
-        let is_rejected = state.limit.outage().is_some() && lane.has_pushed_back_front();
-        if !(is_rejected || (state.is_breaker_tripped() && lane.has_failed_front())) {
+        let is_rejected = state.resilience.is_fully_rejected() && lane.has_pushed_back_front();
+        if !(is_rejected || (state.resilience.is_breaker_tripped() && lane.has_failed_front())) {
             return false;
         }
         match &mut state.sequencing {

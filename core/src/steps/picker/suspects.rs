@@ -1,23 +1,16 @@
-//! Chooses between the ready queue and the wait lists of [suspects](crate::resilience::suspects), and keeps them apart in
+//! Chooses between the ready queue and the wait lists of [suspects](crate::resilience), and keeps them apart in
 //! batches.
 
 use super::Picker;
 use crate::base::{LaneIndex, RouteId, Timestamp};
-use crate::resilience::suspects::WaitList;
-use crate::resilience::suspects::history::SLOW_FAILURE;
-use crate::resilience::tenants::TenantId;
+use crate::resilience::{BatchPartner, SLOW_FAILURE, TenantId, WaitList};
 use crate::state::lanes::LaneState;
 
 impl<P> Picker<'_, P> {
-    /// Updates a route's suspects before a dispatch. While its breaker is open, any lane may be the probe.
-    pub(crate) fn advance_suspects(&mut self, route: RouteId, now: Timestamp) {
-        let state = &mut self.routes[route.index()];
-        let (workers, _) = state.limit.in_force(state.concurrency());
-        state.suspects.advance(workers.ceil() as u32, now);
-        if state.is_breaker_tripped() {
-            for list in WaitList::ALL {
-                while self.queue().release(route, list).is_some() {}
-            }
+    /// Makes all lanes of the wait lists ready, so that any may be the circuit breaker's probe.
+    pub(crate) fn release_all(&mut self, route: RouteId) {
+        for list in WaitList::ALL {
+            while self.queue().release(route, list).is_some() {}
         }
     }
 
@@ -37,8 +30,8 @@ impl<P> Picker<'_, P> {
     /// Releases the first lane of the wait list whose turn it is. Returns false if it is the ready queue's turn.
     fn release_next(&mut self, route: RouteId, others_are_ready: bool, now: Timestamp) -> bool {
         let id_of = |index| self.lanes.get(index).id;
-        let suspects = &mut self.routes[route.index()].suspects;
-        let list = suspects.next_list(id_of, others_are_ready, now);
+        let resilience = &mut self.routes[route.index()].resilience;
+        let list = resilience.next_wait_list(id_of, others_are_ready, now);
         list.is_some_and(|list| self.queue().release(route, list).is_some())
     }
 
@@ -51,7 +44,8 @@ impl<P> Picker<'_, P> {
                 && self.partitions[lane.slot.index()].may_start()
                 && state.wait_list(lane).is_some()
         };
-        if !state.separates_suspects() || state.queue.released().is_some_and(is_pending) {
+        if !state.resilience.separates_suspects() || state.queue.released().is_some_and(is_pending)
+        {
             return false;
         }
         // Lanes that a rate limit delays for a moment are in no queue, but must not lose each turn to a hanging call.
@@ -63,7 +57,7 @@ impl<P> Picker<'_, P> {
     /// Returns true if a batch that begins with this lane must not wait for more: it is a retry or a suspect's.
     pub(crate) fn is_released(&self, route: RouteId, index: LaneIndex) -> bool {
         let state = &self.routes[route.index()];
-        state.separates_suspects() && state.queue.is_released(index)
+        state.resilience.separates_suspects() && state.queue.is_released(index)
     }
 
     /// Dequeues the next lane that may join a batch behind `first`: a lane like it from the same wait list, or from the
@@ -76,29 +70,26 @@ impl<P> Picker<'_, P> {
     ) -> Option<LaneIndex> {
         let state = &self.routes[route.index()];
         let tenant = self.lanes.get(first).tenant;
-        if !state.separates_suspects() {
+        if !state.resilience.separates_suspects() {
             let found = self.peek_lane(route, now)?;
             return self.pop_for_tenant(route, tenant, found, now);
         }
-        let first = state.suspects.history(self.lanes.get(first).id);
-        let wanted = match first.wait_list() {
-            _ if first.runs_alone(now) => return None,
-            None if state.suspects.wants_single_control(now) => return None,
-            None => None,
-            Some(list) => {
-                let next = self.lanes.get(*state.suspects.list(list).front()?);
+        let policy = &state.resilience;
+        let wanted = match policy.batch_partner(self.lanes.get(first).id, now)? {
+            BatchPartner::Ready => None,
+            BatchPartner::Waiting(list) => {
+                let next = self.lanes.get(*policy.waiting(list).front()?);
                 let is_alike = next.waiting.front()?.batch_limit == limit;
-                if !is_alike || state.suspects.history(next.id).runs_alone(now) {
+                if !is_alike || policy.runs_alone(next.id, now) {
                     return None;
                 }
                 self.queue().release(route, list)
             }
         };
         let found = self.peek(route, false, now)?;
-        let history = self.routes[route.index()]
-            .suspects
-            .history(self.lanes.get(found).id);
-        let is_wanted = wanted.is_none_or(|wanted| wanted == found) && !history.runs_alone(now);
+        let policy = &self.routes[route.index()].resilience;
+        let is_wanted = wanted.is_none_or(|wanted| wanted == found)
+            && !policy.runs_alone(self.lanes.get(found).id, now);
         is_wanted.then(|| self.pop_for_tenant(route, tenant, found, now))?
     }
 
@@ -111,9 +102,8 @@ impl<P> Picker<'_, P> {
         now: Timestamp,
     ) -> Option<LaneIndex> {
         let (lane, state) = (self.lanes.get(found), &self.routes[route.index()]);
-        let tenants = state.tenants.as_ref();
-        let may_share = tenants.is_none_or(|its| its.may_share_batch((tenant, lane.tenant), now))
-            && !state.outages.is_suspect(lane.slot, lane.front()?);
+        let (tenants, record) = ((tenant, lane.tenant), (lane.slot, lane.front()?));
+        let may_share = state.resilience.may_join_batch(tenants, record, now);
         may_share.then(|| self.queue().pop_front(route))?
     }
 }

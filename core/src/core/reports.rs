@@ -1,0 +1,84 @@
+//! Passes a worker's report to its route's [failure policy](crate::resilience), and executes the effects.
+
+use super::Core;
+use crate::base::{Command, Gate, Report, ResultKind, RouteId, TaskRef, Timestamp};
+use crate::resilience::{BreakerChange, Call, Calls, Effects};
+
+impl<P, G: Gate<P>> Core<P, G> {
+    /// Classifies the results into `calls`, unless all are successes that need only be counted. `done` has the successes
+    /// before those in `report`.
+    #[inline]
+    pub(super) fn report_to_policy(
+        &mut self,
+        report: &Report<P>,
+        done: &[TaskRef],
+        calls: &mut Vec<Call>,
+        now: Timestamp,
+    ) {
+        let route = &mut self.routes[report.route.index()];
+        let mut summary = Calls {
+            each: &[],
+            busy: report.busy,
+            batch_failed: report.batch_failed,
+            concurrency: route.concurrency(),
+            max_running: route.max_running_records(),
+            wall_millis: self.stats.wall().millis(now),
+            now,
+        };
+        let is_guarded = self.crash_guard.as_ref().is_some_and(|its| its.is_active);
+        let finished = report.finished.iter();
+        if route.resilience.is_quiet()
+            && !is_guarded
+            && finished.clone().all(|its| its.verdict.is_success())
+        {
+            let records = done.len() + finished.len();
+            return route.resilience.on_successes(records, &summary);
+        }
+        let done = done.iter().map(|at| (*at, ResultKind::Succeeded));
+        let finished = finished.map(|its| (its.at, route.hooks.classify(&its.verdict)));
+        let call = |(at, kind): (TaskRef, _)| self.lanes.get(at.lane).call(at, kind);
+        calls.extend(done.chain(finished).map(call));
+        summary.each = calls;
+        let effects = {
+            let mut tenants = self.lanes.iter().filter_map(|lane| lane.tenant);
+            route.resilience.on_report(&summary, &mut tenants)
+        };
+        if is_guarded {
+            self.crash_isolation().record_report(calls, now);
+        }
+        self.apply_effects(report.route, effects, now);
+    }
+
+    fn apply_effects(&mut self, route: RouteId, effects: Effects, now: Timestamp) {
+        for tenant in effects.opened_tenants {
+            self.routes[route.index()]
+                .pool
+                .recall(route, &mut self.commands);
+            let unstarted = self.breakers().refund_attempts(route, Some(tenant));
+            self.refund_starts(unstarted, now);
+        }
+        self.apply_breaker_change(route, effects.breaker, now);
+    }
+
+    pub(super) fn apply_breaker_change(
+        &mut self,
+        route: RouteId,
+        change: Option<BreakerChange>,
+        now: Timestamp,
+    ) {
+        match change {
+            Some(BreakerChange::Opened(state)) => {
+                // Dispatch the work pending from this event first, so that it is taken back with the rest.
+                self.dispatcher().flush(route);
+                self.commands.push_back(Command::Circuit { route, state });
+                self.stats.counters.circuits_opened += 1;
+                let unstarted = self.breakers().stop_route(route);
+                self.refund_starts(unstarted, now);
+            }
+            Some(BreakerChange::Other(state)) => {
+                self.commands.push_back(Command::Circuit { route, state });
+            }
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Decides whether a failure uses one of its record's attempts.
+
+use std::time::Duration;
+
+use super::circuit::detector::{FailureKind, SuccessCounters};
+use super::outages::Attribution;
+use super::tenants::TenantId;
+use super::{Call, Resilience};
+use crate::base::{Mutant, Pushback, ResultKind, Timestamp, mutated};
+
+/// What a call that did not succeed costs its record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Charge {
+    /// Nothing, and it is not counted as a failure.
+    Pushback(Pushback),
+    /// No attempt: the next one has the same number.
+    Spared,
+    /// An attempt, which is refunded if a circuit breaker opens before the retry.
+    Refundable,
+    Attempt,
+}
+
+impl Resilience {
+    /// Decides about a call of the latest report, or about outputs that have failed.
+    pub(crate) fn uses_attempt(&self, call: &Call, now: Timestamp) -> Charge {
+        if let ResultKind::Pushback(pushback, _) = call.kind {
+            let is_keys_fault = pushback == Pushback::Overloaded
+                && self.suspects.history(call.lane).uses_attempt(now);
+            if !is_keys_fault {
+                return Charge::Pushback(pushback);
+            }
+        }
+        let has_breaker = self.config.circuit.is_some();
+        let is_tenants_outage = self.tenants.as_ref().is_some_and(|tenants| {
+            tenants.is_tripped(call.tenant) || (has_breaker && tenants.may_be_route_outage())
+        });
+        let is_breaker_open = call.kind != ResultKind::OutputsFailed
+            && (self.was_tripped_in_report || self.is_breaker_tripped())
+            && !mutated(Mutant::NothingForgiven);
+        // Outages in a row take no record's last attempt.
+        let is_unstable = has_breaker
+            && self.config.retry.is_last(call.at.attempt)
+            && self.outages.is_unstable(now);
+        // Other tenants' successes don't show that the record is at fault.
+        let is_isolated =
+            call.tenant.is_none() && call.failure_kind(self.successes()) == FailureKind::Isolated;
+        match self.outages.attribution(&call.at, now) {
+            _ if is_tenants_outage => Charge::Spared,
+            Attribution::Own => Charge::Attempt,
+            Attribution::Other => Charge::Spared,
+            Attribution::Unknown if is_breaker_open || is_unstable => Charge::Spared,
+            Attribution::Unknown if is_isolated => Charge::Attempt,
+            Attribution::Unknown => Charge::Refundable,
+        }
+    }
+
+    /// Returns true while this tenant's records wait for a circuit breaker, and use no attempts.
+    pub(crate) fn awaits_breaker(&self, tenant: Option<TenantId>) -> bool {
+        self.is_breaker_tripped() || self.is_tenant_tripped(tenant)
+    }
+
+    /// Returns the delay after a [`Charge::Pushback`], and the size of the batch that is to be halved, or 0.
+    pub(crate) fn backoff(&self, call: &Call, after: Option<Duration>) -> (Duration, u32) {
+        if !call.is_rejection() {
+            return (after.unwrap_or_default(), 0);
+        }
+        let history = self.suspects.history(call.lane);
+        (history.backoff(&call.at, after), history.split_batch_size())
+    }
+
+    /// Returns the counters that a failure keeps for [`Call::last_failure`].
+    pub(crate) fn successes(&self) -> SuccessCounters {
+        let circuit = self.circuit.as_ref();
+        circuit.map(|its| its.successes).unwrap_or_default()
+    }
+}

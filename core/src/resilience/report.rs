@@ -1,0 +1,378 @@
+//! Passes a worker's report to the parts of the policy.
+
+use std::time::Duration;
+
+use super::Resilience;
+use super::circuit::detector::{Attempt, FailureKind, SuccessCounters};
+use super::circuit::{Circuit, FailureEffect};
+use super::outages::FailedCall;
+use super::suspects::{CallResult, LaneResult, RejectionScope};
+use super::tenants::TenantId;
+use super::tenants::state::TenantResult;
+use crate::base::{
+    CircuitState, Exhausted, LaneId, Pushback, ResultKind, RouteConfig, TaskRef, Timestamp,
+};
+
+/// One record's part in a call that has ended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Call {
+    pub(crate) at: TaskRef,
+    pub(crate) kind: ResultKind,
+    pub(crate) lane: LaneId,
+    pub(crate) tenant: Option<TenantId>,
+    /// A lower bound on the start of the call: the record may have waited at its worker.
+    pub(crate) dispatched_at: Timestamp,
+    pub(crate) last_failure: Option<LastFailure>,
+}
+
+/// What is known about a record that has failed before.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LastFailure {
+    pub(crate) first_failed_at: Timestamp,
+    /// The route's success counters at the latest failure.
+    pub(crate) successes: SuccessCounters,
+}
+
+/// The calls of one report.
+pub(crate) struct Calls<'a> {
+    pub(crate) each: &'a [Call],
+    /// The time of all calls together.
+    pub(crate) busy: Duration,
+    pub(crate) batch_failed: bool,
+    /// The route's concurrency, and how many records can be in calls at once.
+    pub(crate) concurrency: u32,
+    pub(crate) max_running: usize,
+    pub(crate) wall_millis: i64,
+    pub(crate) now: Timestamp,
+}
+
+/// What the caller has to do after a report.
+#[derive(Debug, Default)]
+pub(crate) struct Effects {
+    /// The tenants whose breakers have opened. Their attempts are refunded.
+    pub(crate) opened_tenants: Vec<TenantId>,
+    pub(crate) breaker: Option<BreakerChange>,
+}
+
+/// A new state of the route's circuit breaker.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum BreakerChange {
+    /// It was closed. Queued work is taken back, and attempts are refunded.
+    Opened(CircuitState),
+    Other(CircuitState),
+}
+
+impl BreakerChange {
+    fn between(before: CircuitState, after: CircuitState) -> Option<Self> {
+        (before != after).then_some(match before {
+            CircuitState::Closed => Self::Opened(after),
+            _ => Self::Other(after),
+        })
+    }
+}
+
+impl Call {
+    pub(super) fn is_rejection(&self) -> bool {
+        matches!(self.kind, ResultKind::Pushback(Pushback::Overloaded, _))
+    }
+
+    /// Returns a result as a circuit breaker sees it. `kind` classifies a failure.
+    fn attempt(&self, config: &RouteConfig, kind: FailureKind) -> Attempt {
+        let retry = &config.retry;
+        let is_dead_letter = match self.kind {
+            ResultKind::Succeeded | ResultKind::Skipped => return Attempt::Succeeded,
+            // After a pushback the dependency is up, but has not shown that it works.
+            ResultKind::NotStarted | ResultKind::Pushback(..) => return Attempt::NotStarted,
+            ResultKind::Failed | ResultKind::OutputsFailed => {
+                let is_last = retry.is_last(self.at.attempt);
+                return Attempt::Failed { kind, is_last };
+            }
+            ResultKind::GivenUp => retry.exhausted == Exhausted::DeadLetter,
+            ResultKind::DeadLetter => true,
+            ResultKind::Stop => false,
+        };
+        Attempt::Rejected {
+            kind,
+            is_dead_letter: is_dead_letter && config.dead_letters,
+        }
+    }
+
+    /// Classifies a failure by the route's successes since the record's previous one.
+    pub(super) fn failure_kind(&self, successes: SuccessCounters) -> FailureKind {
+        successes.classify(self.last_failure.map(|last| last.successes))
+    }
+}
+
+impl Calls<'_> {
+    /// Returns an upper bound on a call's duration. A report may have several, and a record may have waited at its worker.
+    fn duration(&self, call: &Call) -> Duration {
+        self.busy.min(self.now.since(call.dispatched_at))
+    }
+
+    fn of_kind(&self, kind: ResultKind) -> impl Iterator<Item = &Call> + Clone {
+        self.each.iter().filter(move |call| call.kind == kind)
+    }
+}
+
+impl Resilience {
+    /// Returns true if a report of nothing but successes needs only [`Self::on_successes`].
+    #[inline]
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.circuit.is_none()
+            && self.tenants.is_none()
+            && !self.suspects.is_active()
+            && !self.outages.is_active()
+    }
+
+    /// Returns true if the circuit breaker must see each result individually.
+    pub(crate) fn needs_each_result(&self) -> bool {
+        self.circuit
+            .as_ref()
+            .is_some_and(Circuit::needs_each_result)
+    }
+
+    /// Applies a report. `with_records` lists the tenants that have records.
+    pub(crate) fn on_report(
+        &mut self,
+        calls: &Calls<'_>,
+        with_records: &mut dyn Iterator<Item = TenantId>,
+    ) -> Effects {
+        // The tenants come first: they decide which trouble is the route's.
+        let opened_tenants = self.report_to_tenants(calls, with_records);
+        let successes = calls.of_kind(ResultKind::Succeeded).count();
+        let others = calls.each.len() - successes - calls.of_kind(ResultKind::NotStarted).count();
+        if others > 0 || self.suspects.is_active() {
+            self.report_to_suspects(calls, (successes + others) as u32);
+        }
+        if (others > 0 && self.finds_crashes) || self.outages.is_active() {
+            self.report_to_outages(calls);
+        }
+        // A report has only the total time of its calls, and those that fail or skip are often much quicker.
+        let busy = if others == 0 {
+            calls.busy
+        } else {
+            Duration::ZERO
+        };
+        self.on_successes(successes, &Calls { busy, ..*calls });
+        Effects {
+            opened_tenants,
+            breaker: self.report_to_breaker(calls),
+        }
+    }
+
+    /// Counts successful records, whose calls took all of `calls.busy`.
+    #[inline]
+    pub(crate) fn on_successes(&mut self, records: usize, calls: &Calls<'_>) {
+        if records == 0 {
+            return;
+        }
+        let count = self.config.batch.map_or(records as u32, |_| 1);
+        let latency = (!calls.busy.is_zero()).then(|| calls.busy / count);
+        self.limit.record_successes(
+            count,
+            latency,
+            calls.concurrency,
+            calls.wall_millis,
+            calls.now,
+        );
+        self.suspects.record_any_success(calls.now);
+    }
+
+    /// Records that a record was taken back. If it was a probe, another may start. `is_lane_idle` is false while the lane's
+    /// first record may still be running.
+    pub(crate) fn on_taken_back(&mut self, call: &Call, is_lane_idle: bool, now: Timestamp) {
+        if let Some(circuit) = &mut self.circuit {
+            circuit.not_started(&call.at);
+        }
+        if let Some((tenants, tenant)) = self.tenants.as_mut().zip(call.tenant) {
+            tenants.update(tenant, |state| state.record_not_started(&call.at));
+        }
+        if is_lane_idle {
+            let result = LaneResult::single(call.lane, CallResult::NoCall);
+            self.suspects.record_result(result, now);
+        }
+    }
+
+    /// Checks the dead-letter limits of this tenant, or else of the route. Returns the delay until a dead letter is allowed,
+    /// or `None` if it is allowed now.
+    pub(crate) fn on_dead_letter(
+        &mut self,
+        tenant: Option<TenantId>,
+        now: Timestamp,
+    ) -> (Option<Duration>, Option<BreakerChange>) {
+        let circuit = self.circuit.as_mut();
+        let Some(circuit) = circuit.filter(|its| its.limits_dead_letters()) else {
+            return (None, None);
+        };
+        if let Some((tenants, tenant)) = self.tenants.as_mut().zip(tenant) {
+            tenants.track(tenant, Some(circuit));
+            if let Some(delay) = tenants.update(tenant, |state| state.dead_letter_delay(now)) {
+                return (delay, None);
+            }
+        }
+        let before = circuit.state();
+        let delay = circuit.dead_letter_delay(now);
+        (delay, BreakerChange::between(before, circuit.state()))
+    }
+
+    /// Returns true if a batch has several lanes with one result, which then says nothing about any of them.
+    fn is_whole_batch(&self, calls: &Calls<'_>) -> bool {
+        let each = calls.each.iter();
+        let mut started = each.filter(|call| call.kind != ResultKind::NotStarted);
+        self.config.batch.is_some()
+            && started.next().is_some_and(|first| {
+                started.clone().any(|other| other.at.lane != first.at.lane)
+                    && started.all(|other| other.kind == first.kind)
+            })
+    }
+
+    /// Returns the tenants whose breakers have opened.
+    fn report_to_tenants(
+        &mut self,
+        calls: &Calls<'_>,
+        with_records: &mut dyn Iterator<Item = TenantId>,
+    ) -> Vec<TenantId> {
+        let is_whole_batch = self.is_whole_batch(calls);
+        let Some(tenants) = &mut self.tenants else {
+            return Vec::new();
+        };
+        let result = |call: &Call| {
+            let state = tenants.state(call.tenant);
+            let succeeded_at = state.and_then(|its| its.succeeded_at());
+            let kind = match call.last_failure {
+                None => FailureKind::First,
+                Some(last) if succeeded_at >= Some(last.first_failed_at) => FailureKind::Isolated,
+                Some(_) => FailureKind::Repeated,
+            };
+            TenantResult {
+                at: call.at,
+                lane: call.lane,
+                tenant: call.tenant,
+                attempt: call.attempt(&self.config, kind),
+                is_rejection: call.is_rejection(),
+                started_at: call.dispatched_at,
+                took: calls.duration(call),
+            }
+        };
+        let mut each = Vec::from_iter(calls.each.iter().map(result));
+        let mut lanes_per_call = 1;
+        if is_whole_batch {
+            // Records that did not start may come first, and must not speak for the call.
+            each.sort_by_key(|its| its.attempt == Attempt::NotStarted && !its.is_rejection);
+            lanes_per_call = each.len();
+        }
+        let mut opened = Vec::new();
+        for call in each.chunks(lanes_per_call) {
+            if call[0].attempt != Attempt::Succeeded {
+                opened.extend(tenants.record_call(call, self.circuit.as_ref(), calls.now));
+                continue;
+            }
+            for result in call.iter().filter(|its| its.attempt == Attempt::Succeeded) {
+                tenants.record_success(result, calls.now);
+            }
+        }
+        tenants.sweep_if_due(with_records, calls.now);
+        opened
+    }
+
+    /// Records each lane's result, and passes those to the limit that are the route's. A batch is one call of `started`
+    /// records.
+    fn report_to_suspects(&mut self, calls: &Calls<'_>, started: u32) {
+        let (is_batch, now) = (self.config.batch.is_some(), calls.now);
+        let batch_size = self.is_whole_batch(calls).then_some(started);
+        for (position, call) in calls.each.iter().enumerate() {
+            let next = calls.each.get(position + 1);
+            let is_repeated = |next: &Call| next.at.lane == call.at.lane && next.kind == call.kind;
+            if is_batch && next.is_some_and(is_repeated) {
+                continue;
+            }
+            let result = match call.kind {
+                ResultKind::Succeeded | ResultKind::Skipped => CallResult::Success,
+                _ if call.is_rejection() => CallResult::Rejection(calls.duration(call)),
+                ResultKind::Failed | ResultKind::GivenUp | ResultKind::DeadLetter => {
+                    CallResult::Failure(calls.duration(call))
+                }
+                _ => CallResult::NoCall,
+            };
+            let is_calls = !is_batch || next.is_none();
+            let result = LaneResult {
+                batch_size,
+                has_retry_after: matches!(call.kind, ResultKind::Pushback(_, Some(_))),
+                is_calls,
+                scope: match &self.tenants {
+                    Some(tenants) if call.is_rejection() => {
+                        tenants.rejection_scope(call.tenant, now)
+                    }
+                    _ => RejectionScope::ANY,
+                },
+                ..LaneResult::single(call.lane, result)
+            };
+            let is_routes = self.suspects.record_result(result, now);
+            match call.kind {
+                ResultKind::Pushback(Pushback::Overloaded, after) if is_calls => {
+                    self.limit
+                        .record_rejection(is_routes, after, calls.concurrency, now);
+                }
+                ResultKind::Failed => self.limit.record_failure(now),
+                _ => {}
+            }
+        }
+        if self.suspects.take_new_evidence() {
+            self.limit.undo_decreases(now);
+        }
+    }
+
+    fn report_to_outages(&mut self, calls: &Calls<'_>) {
+        self.outages.begin_report();
+        let successes = calls.of_kind(ResultKind::Succeeded);
+        let has_recovered = successes.clone().any(|call| call.last_failure.is_some());
+        if let Some(latest) = successes.map(|call| call.dispatched_at).max() {
+            self.outages
+                .record_success(latest, has_recovered, calls.now);
+        }
+        for call in calls.of_kind(ResultKind::Failed) {
+            // A tenant's outage is none of the route.
+            if self.is_tenant_tripped(call.tenant) {
+                continue;
+            }
+            let call = FailedCall {
+                at: call.at,
+                dispatched_at: call.dispatched_at,
+                is_unexpected: call.last_failure.is_none() || self.is_breaker_tripped(),
+            };
+            self.outages
+                .record_failure(&call, calls.max_running, calls.now);
+        }
+    }
+
+    fn report_to_breaker(&mut self, calls: &Calls<'_>) -> Option<BreakerChange> {
+        let circuit = self.circuit.as_mut()?;
+        for call in calls.each {
+            if matches!(call.kind, ResultKind::Succeeded | ResultKind::Skipped) {
+                circuit.successes.add(1, call.last_failure.is_some());
+            }
+        }
+        let (before, successes, now) = (circuit.state(), circuit.successes, calls.now);
+        // Probes count whatever their tenant.
+        let tenants = self.tenants.as_ref().filter(|_| circuit.is_closed());
+        let attempts = calls.each.iter().map(|call| {
+            let is_routes = tenants.is_none_or(|its| its.is_failure_routes(call.tenant));
+            match call.attempt(&self.config, call.failure_kind(successes)) {
+                Attempt::Failed { .. } if !is_routes => (call.at, Attempt::NotStarted),
+                attempt => (call.at, attempt),
+            }
+        });
+        let effect = if calls.batch_failed && circuit.is_closed() {
+            // A batch that failed as a whole counts as one attempt, since the failing record is unknown.
+            let strongest = attempts.max_by_key(|(_, other)| other.outage_evidence());
+            circuit.record_attempts(strongest.into_iter(), now)
+        } else {
+            circuit.record_attempts(attempts, now)
+        };
+        if self.config.circuit.is_some() && tenants.is_some_and(|its| its.is_route_down()) {
+            circuit.trip_if_closed(now);
+        }
+        self.was_tripped_in_report = effect != FailureEffect::Counts || !circuit.is_closed();
+        BreakerChange::between(before, circuit.state())
+    }
+}

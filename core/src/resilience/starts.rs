@@ -1,0 +1,161 @@
+//! Which calls may start, and when that changes.
+
+use super::circuit::Circuit;
+use super::outages::LoneWait;
+use super::tenants::TenantId;
+use super::{Resilience, WaitList};
+use crate::base::{CircuitState, LaneId, TaskRef, Timestamp};
+
+impl Resilience {
+    /// Returns how many calls may start beside those that `calls` counts. Under a concurrency limit they start one by one.
+    #[inline]
+    pub(crate) fn allowed_calls(&self, calls: impl FnOnce() -> u32, concurrency: u32) -> u32 {
+        let by_breaker = self.allowed_by_breaker();
+        match self.limit.is_in_force() {
+            _ if self.outages.stops_route() => 0,
+            true => by_breaker.min(self.limit.allows(calls(), concurrency).into()),
+            false => by_breaker,
+        }
+    }
+
+    #[inline]
+    fn allowed_by_breaker(&self) -> u32 {
+        self.circuit
+            .as_ref()
+            .map_or(u32::MAX, Circuit::allowed_calls)
+    }
+
+    /// Returns true if the circuit breaker lets a call start by `until`.
+    pub(crate) fn allows_call_by(&self, until: Timestamp) -> bool {
+        let circuit = self.circuit.as_ref();
+        circuit.is_none_or(|its| its.allowed_calls() > 0 || its.next_scheduled_probe() <= until)
+    }
+
+    /// Returns true while rejections or latency limit the concurrency.
+    #[inline]
+    pub(crate) fn limits_concurrency(&self) -> bool {
+        self.limit.is_in_force()
+    }
+
+    /// Returns true if each start is checked or counted.
+    #[inline]
+    pub(crate) fn is_metered(&self) -> bool {
+        self.is_breaker_tripped()
+            || self.limit.is_in_force()
+            || self.tenants.as_ref().is_some_and(|its| its.tripped() > 0)
+    }
+
+    /// Returns true while no call may start, because of a crash suspect's lone call.
+    #[inline]
+    pub(crate) fn stops_route(&self) -> bool {
+        self.outages.stops_route()
+    }
+
+    /// Returns true if starts must be checked with [`Self::crash_wait`]. Probes have one record anyway.
+    #[inline]
+    pub(crate) fn isolates_crashes(&self) -> bool {
+        self.outages.affects_starts() && !self.is_breaker_tripped()
+    }
+
+    pub(crate) fn crash_wait(
+        &self,
+        at: &TaskRef,
+        calls: impl FnOnce() -> u32,
+        now: Timestamp,
+    ) -> Option<LoneWait> {
+        self.outages.wait_of(at, calls, now)
+    }
+
+    /// Stops the route until its calls have ended.
+    pub(crate) fn begin_drain(&mut self, now: Timestamp) {
+        self.outages.begin_drain(now);
+    }
+
+    /// Returns until when a lane must wait for its tenant's breaker.
+    pub(crate) fn tenant_wait(
+        &self,
+        lane: LaneId,
+        tenant: Option<TenantId>,
+        now: Timestamp,
+    ) -> Option<Timestamp> {
+        self.tenants.as_ref()?.blocked_until(tenant, lane, now)
+    }
+
+    /// Counts a record that starts.
+    #[inline]
+    pub(crate) fn on_start(
+        &mut self,
+        at: &TaskRef,
+        lane: LaneId,
+        tenant: Option<TenantId>,
+        now: Timestamp,
+    ) {
+        if let Some((tenant, tenants)) = tenant.zip(self.tenants.as_mut()) {
+            tenants.update(tenant, |state| state.record_start(at, lane, now));
+        }
+        if self.isolates_crashes() {
+            self.outages.record_start(at, now);
+        }
+    }
+
+    /// Counts a call that begins with these records.
+    #[inline]
+    pub(crate) fn on_call<'t>(&mut self, records: impl IntoIterator<Item = &'t TaskRef>) {
+        if let Some(circuit) = &mut self.circuit {
+            circuit.record_start(records);
+        }
+        self.limit.record_start();
+    }
+
+    /// Counts a call for the lane whose result will stand for it, while [lanes are tracked](Self::tracks_lanes). `list` is
+    /// where it has waited.
+    pub(crate) fn on_lane_call(&mut self, lane: LaneId, list: Option<WaitList>, now: Timestamp) {
+        self.suspects.record_start(lane, list, now);
+    }
+
+    /// Returns true if dispatches need [`Self::before_dispatch`] and [`Self::after_dispatch`].
+    #[inline]
+    pub(crate) fn has_timers(&self) -> bool {
+        self.outages.stops_route() || !self.limit.is_unused() || self.suspects.is_active()
+    }
+
+    /// Ends the waits that are over. Returns true if a concurrency limit has come into force, and the state to report if
+    /// every call has begun or ceased to be rejected.
+    pub(crate) fn before_dispatch(
+        &mut self,
+        calls: u32,
+        concurrency: u32,
+        now: Timestamp,
+    ) -> (bool, Option<CircuitState>) {
+        self.outages.advance(calls, now);
+        let mut changes = (false, None);
+        if !self.limit.is_unused() {
+            self.limit.advance(calls, concurrency, now);
+            let outage = self.limit.take_outage_change();
+            changes = (
+                self.limit.update_force(concurrency),
+                outage.filter(|_| !self.is_breaker_tripped()),
+            );
+        }
+        if self.suspects.is_active() {
+            let (workers, _) = self.limit.in_force(concurrency);
+            self.suspects.advance(workers.ceil() as u32, now);
+        }
+        changes
+    }
+
+    /// Records how much of the concurrency limit is used.
+    pub(crate) fn after_dispatch(&mut self, calls: u32, has_waiting: bool) {
+        self.limit.record_load(calls, has_waiting);
+    }
+
+    /// Returns when a probe, a change of the limit or the end of a wait is next due.
+    pub(crate) fn deadline(&self, has_waiting: impl FnOnce() -> bool) -> Timestamp {
+        let circuit = self.circuit.as_ref().filter(|_| has_waiting());
+        circuit
+            .map_or(Timestamp::NEVER, Circuit::next)
+            .min(self.limit.deadline())
+            .min(self.suspects.deadline())
+            .min(self.outages.deadline())
+    }
+}

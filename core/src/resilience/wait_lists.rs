@@ -1,0 +1,105 @@
+//! Where lanes wait that were rejected or have failed slowly, and which lanes may share a batch.
+
+use std::collections::VecDeque;
+
+use keyway_offsets::Offset;
+
+use super::tenants::TenantId;
+use super::{Resilience, WaitList};
+use crate::base::{LaneId, LaneIndex, PartitionSlot, Timestamp};
+
+/// Where the next lane of a batch comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BatchPartner {
+    Ready,
+    Waiting(WaitList),
+}
+
+impl Resilience {
+    /// Returns true if each lane's results are tracked. Most routes never get there.
+    #[inline]
+    pub(crate) fn tracks_lanes(&self) -> bool {
+        self.suspects.is_active()
+    }
+
+    /// Returns true if lanes with a bad history wait apart. Probes are chosen among all lanes.
+    #[inline]
+    pub(crate) fn separates_suspects(&self) -> bool {
+        self.suspects.is_active() && !self.is_breaker_tripped()
+    }
+
+    /// Returns where a lane waits; `None` for the ready queue.
+    pub(crate) fn wait_list(&self, lane: LaneId, tenant: Option<TenantId>) -> Option<WaitList> {
+        self.suspects.history(lane).wait_list().or_else(|| {
+            let tenant = self.tenants.as_ref()?.state(tenant)?;
+            tenant.is_hanging().then_some(WaitList::Slow)
+        })
+    }
+
+    /// Lets a lane start like any other.
+    pub(crate) fn clear_history(&mut self, lane: LaneId) {
+        self.suspects.clear_history(lane);
+    }
+
+    pub(crate) fn waiting(&self, list: WaitList) -> &VecDeque<LaneIndex> {
+        self.suspects.list(list)
+    }
+
+    pub(crate) fn waiting_mut(&mut self, list: WaitList) -> &mut VecDeque<LaneIndex> {
+        self.suspects.list_mut(list)
+    }
+
+    /// Returns the number of lanes in all wait lists.
+    #[inline]
+    pub(crate) fn waiting_lanes(&self) -> usize {
+        self.suspects.waiting_lanes()
+    }
+
+    /// Returns the lanes whose calls count against the bulkhead.
+    pub(crate) fn lanes_in_bulkhead(&self) -> impl Iterator<Item = LaneId> {
+        self.suspects.in_flight()
+    }
+
+    /// Returns the wait list whose first lane starts next; `None` if it is the ready queue's turn.
+    pub(crate) fn next_wait_list(
+        &mut self,
+        id_of: impl Fn(LaneIndex) -> LaneId,
+        others_are_ready: bool,
+        now: Timestamp,
+    ) -> Option<WaitList> {
+        self.suspects.next_list(id_of, others_are_ready, now)
+    }
+
+    /// Returns true if a batch of ready lanes should start now, even beyond the limit by rejections.
+    pub(crate) fn wants_batch_test(&self, now: Timestamp) -> bool {
+        self.separates_suspects() && self.suspects.wants_batch_test(now)
+    }
+
+    /// Returns which lanes may join a batch that begins with `first`: those like it. `None` if no lane may.
+    pub(crate) fn batch_partner(&self, first: LaneId, now: Timestamp) -> Option<BatchPartner> {
+        let history = self.suspects.history(first);
+        match history.wait_list() {
+            _ if history.runs_alone(now) => None,
+            None if self.suspects.wants_single_control(now) => None,
+            None => Some(BatchPartner::Ready),
+            Some(list) => Some(BatchPartner::Waiting(list)),
+        }
+    }
+
+    /// Returns true if the lane's history lets it share a batch with no other.
+    pub(crate) fn runs_alone(&self, lane: LaneId, now: Timestamp) -> bool {
+        self.suspects.history(lane).runs_alone(now)
+    }
+
+    /// Returns true if a record of the second tenant may join a batch of the first. A crash suspect joins none.
+    pub(crate) fn may_join_batch(
+        &self,
+        tenants: (Option<TenantId>, Option<TenantId>),
+        (slot, offset): (PartitionSlot, Offset),
+        now: Timestamp,
+    ) -> bool {
+        let by_tenant = self.tenants.as_ref();
+        by_tenant.is_none_or(|its| its.may_share_batch(tenants, now))
+            && !self.outages.is_suspect(slot, offset)
+    }
+}
