@@ -21,11 +21,11 @@ mod crashes;
 mod deferral;
 mod failures;
 mod invariants;
-mod overload;
 mod reports;
 mod scheduling;
+mod setup;
+mod shedding;
 mod status;
-mod tenants;
 mod transactions;
 mod writes;
 
@@ -34,11 +34,8 @@ use std::sync::Arc;
 
 use keyway_offsets::Offset;
 
-pub use self::crashes::{CrashIsolation, CrashStatus};
-pub use self::deferral::KeyIsolation;
 pub use self::invariants::check_invariants;
-pub use self::overload::OverloadControl;
-pub use self::tenants::TenantIsolation;
+pub use self::setup::{LedgerSetup, RouteSetup, Setup};
 use crate::base::{
     Command, CoreConfig, Gate, LaneIndex, OpenGate, PartitionSlot, Task, TaskRef, Timestamp,
 };
@@ -173,8 +170,8 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.queue_lane(index, now);
             }
             self.dispatch_all(now);
-            self.key_isolation().review_if_due(now);
-            self.crash_isolation().review(now);
+            self.review_deferral_if_due(now);
+            self.review_crashes(now);
             // A record that has just left a backlog may have a restored backoff that is over.
             if self.retries.next() > now {
                 break;
@@ -221,36 +218,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Recycles the vector of a dispatch, so that the next dispatch needs no allocation.
     pub fn recycle(&mut self, tasks: Vec<Task<P>>) {
         self.spare_vectors.recycle(tasks);
-    }
-
-    /// Returns the operations on deferred keys.
-    #[doc(hidden)]
-    pub fn key_isolation(&mut self) -> KeyIsolation<'_, P, G> {
-        KeyIsolation(self)
-    }
-
-    /// Returns the settings of overload control.
-    #[doc(hidden)]
-    pub fn overload_control(&mut self) -> OverloadControl<'_, P, G> {
-        OverloadControl(self)
-    }
-
-    /// Returns the settings of tenants.
-    #[doc(hidden)]
-    pub fn tenant_isolation(&mut self) -> TenantIsolation<'_, P, G> {
-        TenantIsolation(self)
-    }
-
-    /// Returns the settings and events of the search for records that crash a process.
-    #[doc(hidden)]
-    pub fn crash_isolation(&mut self) -> CrashIsolation<'_, P, G> {
-        CrashIsolation(self)
-    }
-
-    /// Returns the state of that search.
-    #[doc(hidden)]
-    pub fn crash_status(&self) -> CrashStatus<'_, P, G> {
-        CrashStatus(self)
     }
 
     /// Returns the gate.

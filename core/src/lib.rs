@@ -59,9 +59,7 @@ pub use base::{
 };
 pub use core::Core;
 #[doc(hidden)]
-pub use core::{
-    CrashIsolation, CrashStatus, KeyIsolation, OverloadControl, TenantIsolation, check_invariants,
-};
+pub use core::{LedgerSetup, RouteSetup, Setup, check_invariants};
 #[doc(hidden)]
 pub use parts::catch_up::CatchUp;
 pub use parts::commits::keep_alive::KeepAlive;

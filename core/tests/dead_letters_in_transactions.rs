@@ -75,9 +75,10 @@ fn truncation_keeps_the_floor_of_a_key() {
     let mut fixture = Fixture::with_gate(config, OpenGate, 1);
     let (names, slot) = (LaneNames::new(1), PartitionSlot(0));
     fixture.core.set_map_format(MapFormat::Compact);
-    let mut keys = fixture.core.key_isolation();
-    keys.set_hasher(names.clone(), |_, _| Some(KeySelector::hash(b"a")));
-    keys.order_by(RouteId(0), KeySelector::Key, true);
+    fixture
+        .core
+        .set_key_hasher(names.clone(), |_, _| Some(KeySelector::hash(b"a")));
+    fixture.core.order_by(RouteId(0), KeySelector::Key, true);
     fixture.assign_from(0, Some(7), 0, None);
     fixture.arrive(&[(0, "a"), (1, "a")]);
     fixture.report(0, &[0], false, |payload| Verdict::DeadLetter { payload });
@@ -85,8 +86,7 @@ fn truncation_keeps_the_floor_of_a_key() {
     fixture.reject(0);
     fixture.advance_clock(SECOND / 5);
     fixture.with(|core, now| {
-        core.key_isolation()
-            .toggle(slot, names.keyed(slot, b"a"), now);
+        core.toggle_deferral(slot, names.keyed(slot, b"a"), now);
     });
     assert_eq!(fixture.core.status().partitions[0].deferred, None);
 }

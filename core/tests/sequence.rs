@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use keyway_core::{
     CircuitPolicy, CircuitState, CoreConfig, MAX_MERGE_WAIT, MergePlace, OverloadHooks,
-    OverloadPolicy, PartitionSlot, Pushback, RouteId,
+    PartitionSlot, Pushback, RouteId,
 };
 
 use crate::support::{Fixture, RETRY_DELAY, pinned};
@@ -163,13 +163,13 @@ fn hanging_keys_do_not_starve_the_sequence() {
 fn rejected_keys_do_not_starve_the_sequence() {
     let mut config = pinned(1);
     config.routes[0].circuit = Some(CircuitPolicy::default());
-    let mut fixture = sequential(config, 1);
+    config.commit.transactional = true;
     let hooks = OverloadHooks {
         pushback: |_| Some(Pushback::Overloaded),
         ..OverloadHooks::default()
     };
-    let policy = OverloadPolicy::default();
-    fixture.with(|core, _| core.overload_control().configure(RouteId(0), hooks, policy));
+    let mut fixture = Fixture::with_hooks(config, hooks);
+    fixture.core.dispatch_sequentially(RouteId(0));
     fixture.arrive(&[(0, "a"), (1, "b"), (2, "c"), (3, "d")]);
     let starts_healthy_record = |fixture: &mut Fixture| {
         (0..3_000).any(|_| {

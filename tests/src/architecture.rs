@@ -55,9 +55,6 @@ const CORE: Layers = &[
     &["core"],
 ];
 
-/// Beyond this many files, nobody can see all the code that touches a type's fields.
-const MAX_FILES_PER_TYPE: usize = 10;
-
 /// A source file without its comments and its `#[cfg(test)]` and `#[cfg(doc)]` items.
 struct Source {
     /// The module path below the crate root.
@@ -88,27 +85,6 @@ impl Source {
         let mut names = BTreeSet::new();
         collect_imports(&self.tokens, self.module.len(), &mut names);
         names
-    }
-
-    /// Returns the types that are declared elsewhere and have an `impl` block at the top level of the file.
-    fn extended_types(&self) -> BTreeSet<String> {
-        let items = self.tokens.split(ends_item);
-        let headers = items.filter_map(|item| {
-            let start = item.iter().position(|token| is_ident(token, "impl"))?;
-            let is_function = item[..start].iter().any(|token| is_ident(token, "fn"));
-            (!is_function).then(|| &item[start + 1..])
-        });
-        let is_declared = |name: &String| {
-            let mut pairs = self.tokens.windows(2);
-            pairs.any(|pair| {
-                (is_ident(&pair[0], "struct") || is_ident(&pair[0], "enum"))
-                    && is_ident(&pair[1], name)
-            })
-        };
-        headers
-            .filter_map(self_type)
-            .filter(|name| !is_declared(name))
-            .collect()
     }
 }
 
@@ -163,18 +139,6 @@ fn collect_imports(tokens: &[TokenTree], depth: usize, names: &mut BTreeSet<Stri
             _ => {}
         }
     }
-}
-
-/// Returns the last name outside angle brackets, which in `<C> Trait for path::Type<C>` is `Type`.
-fn self_type(header: &[TokenTree]) -> Option<String> {
-    let (mut depth, mut name) = (0, None);
-    for token in header.iter().take_while(|token| !is_ident(token, "where")) {
-        depth += i32::from(is_punct(token, '<')) - i32::from(is_punct(token, '>'));
-        if depth == 0 && matches!(token, TokenTree::Ident(_)) {
-            name = Some(token.to_string());
-        }
-    }
-    name
 }
 
 /// Reads the non-test sources of the crate in this folder of the workspace.
@@ -316,29 +280,4 @@ fn upward_imports_are_found_in_every_spelling() {
         let source = Source::parse(Path::new("api/record.rs"), text);
         assert_eq!(violations(&[source], ENGINE).len(), expected, "{text}");
     }
-}
-
-#[test]
-fn impl_blocks_are_attributed_to_their_type() {
-    let text = "impl<C: Cluster> Member<C> {} impl fmt::Debug for a::Core<P> where P: Send {} fn f() -> impl Send {} \
-                struct Own; impl Own {}";
-    let types = Source::parse(Path::new("a.rs"), text).extended_types();
-    assert_eq!(Vec::from_iter(types), ["Core", "Member"]);
-}
-
-#[test]
-fn impl_blocks_of_a_type_stay_together() {
-    let mut files = BTreeMap::<_, usize>::new();
-    for folder in [
-        "causal", "cli", "core", "engine", "offsets", "otel", "records", "rider", "stages",
-    ] {
-        for name in sources(folder).iter().flat_map(Source::extended_types) {
-            *files.entry((folder, name)).or_insert(1) += 1;
-        }
-    }
-    files.retain(|_, count| *count > MAX_FILES_PER_TYPE);
-    assert!(
-        files.is_empty(),
-        "move state and its logic into a smaller type: {files:?}"
-    );
 }

@@ -90,8 +90,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         let (committed, progress) = (progress, progress.clip_below(restored.start));
         self.partitions[slot.index()].restore(epoch, restored, &progress);
         self.deferral_handler().restore(slot, &progress, committed);
-        self.crash_isolation()
-            .restore(slot, restored, &progress.clipped(), now);
+        self.restore_ledger(slot, restored, &progress.clipped(), now);
         let partition = &mut self.partitions[slot.index()];
         let writes_sections = self.crash_guard.is_some()
             || (self.gate.keeps_cut() && self.config.riders != RiderSource::None);
@@ -150,7 +149,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.leases.end(slot);
         self.drop_waiting(slot);
         self.staging_handler().drop_staged(slot);
-        self.crash_isolation().end_assignment(slot);
+        self.forget_crashes(slot);
         self.partitions[slot.index()].vacate();
         if let Some(merge) = self.routes[self.partitions[slot.index()].route.index()].merge_mut() {
             merge.record_departure();

@@ -110,7 +110,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Makes the final commit call the rider supplier once more for each partition, so that it stores the latest
     /// riders. Idempotent.
     pub fn begin_last_commit(&mut self) {
-        self.crash_isolation().shut_down();
+        self.close_ledgers();
         for partition in &mut self.partitions {
             partition.require_final_rider(self.config.riders);
         }

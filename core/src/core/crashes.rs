@@ -1,8 +1,6 @@
 //! The entry points for records that crash a process, and the steps of the [crash guard](crate::parts::crashes::guard) in the
 //! core's events.
 
-use std::time::Duration;
-
 use keyway_offsets::{HoleMap, Offset};
 use keyway_rider::Sections;
 use keyway_rider::ledger::Ledger;
@@ -10,52 +8,32 @@ use keyway_rider::ledger::Ledger;
 use super::Core;
 use crate::base::{
     CrashEvent, CrashLoop, Gate, LaneIndex, PartitionPlan, PartitionSlot, Restored, ResultKind,
-    RouteId, Task, Timestamp,
+    Task, Timestamp,
 };
-use crate::parts::crashes::guard::{CrashGuard, Wave};
+use crate::parts::crashes::guard::Wave;
 use crate::resilience::{Call, Charge};
 use crate::state::lanes::LaneState;
 use crate::state::partition::Phase;
 use crate::steps::crash_guard::CrashHandler;
 
-/// The settings and reports of a core's search for records that crash a process.
-#[derive(Debug)]
-pub struct CrashIsolation<'c, P, G>(pub(super) &'c mut Core<P, G>);
-
-impl<P, G: Gate<P>> CrashIsolation<'_, P, G> {
-    /// Makes a route isolate records that crash its dependency, and keep attempts beyond an assignment. Other records wait up
-    /// to `max_call_time` for a call that must run apart from them.
-    pub fn configure(&mut self, route: RouteId, max_call_time: Duration) {
-        let state = &mut self.0.routes[route.index()];
-        state.max_call_time = Some(max_call_time);
-        state.resilience.find_crashes(max_call_time);
-    }
-
-    /// Keeps a failure ledger for each partition. Call it before the first assignment, with all routes
-    /// [configured](Self::configure), and not with a merge.
-    ///
-    /// `process` must differ from that of other members. `mark_blamed` stores in a payload, for its dead letter, that it was
-    /// blamed for crashes at this Unix time in milliseconds.
-    pub fn remember_failures(&mut self, process: u32, mark_blamed: fn(P, i64) -> P) {
-        self.0.crash_guard = Some(Box::new(CrashGuard::new(process, mark_blamed)));
-    }
-
+impl<P, G: Gate<P>> Core<P, G> {
     /// Takes the events since the last call.
-    pub fn take_events(&mut self) -> Vec<CrashEvent> {
-        let guard = self.0.crash_guard.as_mut();
+    #[doc(hidden)]
+    pub fn take_crash_events(&mut self) -> Vec<CrashEvent> {
+        let guard = self.crash_guard.as_mut();
         guard.map_or(Vec::new(), |guard| std::mem::take(&mut guard.events))
     }
 
-    fn handler(&mut self) -> Option<CrashHandler<'_, P>> {
+    fn crash_handler(&mut self) -> Option<CrashHandler<'_, P>> {
         Some(CrashHandler {
-            guard: self.0.crash_guard.as_mut()?,
-            partitions: &mut self.0.partitions,
-            routes: &self.0.routes,
+            guard: self.crash_guard.as_mut()?,
+            partitions: &mut self.partitions,
+            routes: &self.routes,
         })
     }
 
     /// Restores the crash marks and attempts of an assignment that begins with `map`.
-    pub(super) fn restore(
+    pub(super) fn restore_ledger(
         &mut self,
         slot: PartitionSlot,
         restored: &Restored,
@@ -73,22 +51,22 @@ impl<P, G: Gate<P>> CrashIsolation<'_, P, G> {
             .unwrap_or_default();
         let (commit, wall) = (
             committed.map(|offset| (offset, restored.leader_epoch)),
-            self.0.stats.wall(),
+            self.stats.wall(),
         );
-        self.0.partitions[slot.index()]
+        self.partitions[slot.index()]
             .attempts
             .restore(commit, &attempts, (wall, now));
-        if let Some(mut handler) = self.handler() {
+        if let Some(mut handler) = self.crash_handler() {
             handler.open(slot, marks);
         }
-        let partition = &mut self.0.partitions[slot.index()];
+        let partition = &mut self.partitions[slot.index()];
         partition.forget_complete_failures(map);
         partition.epoch_of_failures = restored.leader_epoch.filter(|_| partition.has_failures());
-        self.update(now);
+        self.apply_ledgers(now);
     }
 
     fn stored_ledger(&mut self, slot: PartitionSlot, restored: &Restored) -> Option<Ledger> {
-        let guard = self.0.crash_guard.as_mut()?;
+        let guard = self.crash_guard.as_mut()?;
         let bytes = Sections::decode(restored.rider.bytes()?)?.ledger?;
         let ledger = Ledger::decode(&bytes).filter(|its| Some(its.committed) == restored.committed);
         guard
@@ -98,39 +76,37 @@ impl<P, G: Gate<P>> CrashIsolation<'_, P, G> {
     }
 
     /// Applies a change of the ledgers at once. Records that are queued at workers may have to wait for a wave.
-    fn update(&mut self, now: Timestamp) {
-        let Some(mut handler) = self.handler() else {
+    fn apply_ledgers(&mut self, now: Timestamp) {
+        let Some(mut handler) = self.crash_handler() else {
             return;
         };
         let was_off = handler.guard.wave == Wave::Off;
         handler.update();
         handler.guard.needs_review = true;
         if was_off && handler.guard.wave != Wave::Off {
-            self.0.recall_all();
+            self.recall_all();
         }
-        self.schedule_commit(now);
+        self.schedule_ledger_commit(now);
     }
 
-    fn schedule_commit(&mut self, now: Timestamp) {
-        let core = &mut *self.0;
+    fn schedule_ledger_commit(&mut self, now: Timestamp) {
         // A partition whose commit is in flight or backs off is committed again after that.
-        for partition in &core.partitions {
+        for partition in &self.partitions {
             if partition.ledger.is_awaited() && partition.committed.not_before() <= now {
-                core.commits.schedule_commit_at(now);
+                self.commits.schedule_commit_at(now);
             } else if partition.ledger.owes_commit() {
-                core.commits.mark_changed();
+                self.commits.mark_changed();
             }
         }
     }
 
     /// Forgets what is known about a partition's records, before its assignment ends.
-    pub(super) fn end_assignment(&mut self, slot: PartitionSlot) {
-        let core = &mut *self.0;
-        let partition = &core.partitions[slot.index()];
-        core.routes[partition.route.index()]
+    pub(super) fn forget_crashes(&mut self, slot: PartitionSlot) {
+        let partition = &self.partitions[slot.index()];
+        self.routes[partition.route.index()]
             .resilience
             .forget_partition(slot);
-        if let Some(guard) = &mut core.crash_guard {
+        if let Some(guard) = &mut self.crash_guard {
             guard.needs_review = true;
             if partition.ledger.open_suspects().next().is_some() {
                 guard.has_culprit = None;
@@ -139,8 +115,8 @@ impl<P, G: Gate<P>> CrashIsolation<'_, P, G> {
     }
 
     /// Passes the calls that have returned to the guard.
-    pub(super) fn record_report(&mut self, calls: &[Call], now: Timestamp) {
-        let Some(mut handler) = self.handler() else {
+    pub(super) fn report_to_crash_guard(&mut self, calls: &[Call], now: Timestamp) {
+        let Some(mut handler) = self.crash_handler() else {
             return;
         };
         for &Call { ref at, kind, .. } in calls {
@@ -153,80 +129,79 @@ impl<P, G: Gate<P>> CrashIsolation<'_, P, G> {
     }
 
     /// Gives up the blamed records, and ends or begins a wave.
-    pub(super) fn review(&mut self, now: Timestamp) {
-        let guard = self.0.crash_guard.as_ref();
+    pub(super) fn review_crashes(&mut self, now: Timestamp) {
+        let guard = self.crash_guard.as_ref();
         if guard.is_none_or(|guard| guard.deadline() > now) {
             return;
         }
-        while !self.0.leases.is_halted() && self.advance(now) {
-            self.0.dispatch_all(now);
+        while !self.leases.is_halted() && self.advance_waves(now) {
+            self.dispatch_all(now);
         }
-        let is_halted = self.0.leases.is_halted();
-        if let Some(guard) = &mut self.0.crash_guard {
+        let is_halted = self.leases.is_halted();
+        if let Some(guard) = &mut self.crash_guard {
             guard.needs_review = false;
             if let (Wave::Running { busy_until }, true) = (&mut guard.wave, is_halted) {
                 (*busy_until, guard.probe_at) = (None, None);
             }
         }
-        self.schedule_commit(now);
+        self.schedule_ledger_commit(now);
     }
 
     /// Returns true if lanes were queued.
-    fn advance(&mut self, now: Timestamp) -> bool {
-        let is_quiet = self.0.is_all_quiet();
-        let Some(mut handler) = self.handler() else {
+    fn advance_waves(&mut self, now: Timestamp) -> bool {
+        let is_quiet = self.is_all_quiet();
+        let Some(mut handler) = self.crash_handler() else {
             return false;
         };
         if let Some(index) = handler.take_culprit() {
             let mark_blamed = handler.guard.mark_blamed;
-            self.give_up(index, mark_blamed, now);
+            self.give_up_blamed(index, mark_blamed, now);
             return true;
         }
         handler.advance(is_quiet, now);
         let admitted = handler.take_admitted();
         for index in &admitted {
-            self.0.queue_lane(*index, now);
+            self.queue_lane(*index, now);
         }
         !admitted.is_empty()
     }
 
     /// Treats a lane's first record as if its last attempt had failed.
-    fn give_up(&mut self, index: LaneIndex, mark_blamed: fn(P, i64) -> P, now: Timestamp) {
-        let core = &mut *self.0;
-        let lane = core.lanes.get_mut(index);
+    fn give_up_blamed(&mut self, index: LaneIndex, mark_blamed: fn(P, i64) -> P, now: Timestamp) {
+        let lane = self.lanes.get_mut(index);
         lane.state = LaneState::Unqueued;
         let Some(Task { at, payload }) = lane.waiting.pop_front().map(|first| first.task) else {
             return;
         };
-        let payload = mark_blamed(payload, core.stats.wall().millis(now));
-        let partition = &mut core.partitions[at.slot.index()];
+        let payload = mark_blamed(payload, self.stats.wall().millis(now));
+        let partition = &mut self.partitions[at.slot.index()];
         let route = partition.route;
         partition.map.record_start(at.offset);
-        core.start_limit.count(&at);
-        core.gate.started(at.slot, at.offset);
-        core.failure_handler()
+        self.start_limit.count(&at);
+        self.gate.started(at.slot, at.offset);
+        self.failure_handler()
             .count_failed(&at, &payload, Charge::Attempt, now);
-        let exhausted = core.failure_handler().retry_policy(&at).exhausted;
-        core.give_up(exhausted, at, payload, now);
-        core.advance_lane(route, index, now);
-        core.pass_gate(now);
+        let exhausted = self.failure_handler().retry_policy(&at).exhausted;
+        self.give_up(exhausted, at, payload, now);
+        self.advance_lane(route, index, now);
+        self.pass_gate(now);
     }
 
     /// Gives a lane's first record a lone call, if it is blamed.
-    pub(super) fn pardon(&mut self, index: LaneIndex, now: Timestamp) {
-        let lane = self.0.lanes.get(index);
-        let ledger = &mut self.0.partitions[lane.slot.index()].ledger;
+    pub(super) fn pardon_blamed(&mut self, index: LaneIndex, now: Timestamp) {
+        let lane = self.lanes.get(index);
+        let ledger = &mut self.partitions[lane.slot.index()].ledger;
         if lane.front().is_some_and(|offset| ledger.pardon(offset)) {
-            if let Some(mut handler) = self.handler() {
+            if let Some(mut handler) = self.crash_handler() {
                 handler.set_awaits_success(false);
             }
-            self.update(now);
+            self.apply_ledgers(now);
         }
     }
 
     /// Closes the ledgers at a shutdown. A deploy may have fixed the crash, so each blamed record gets another lone call.
-    pub(super) fn shut_down(&mut self) {
-        let Some(mut handler) = self.handler() else {
+    pub(super) fn close_ledgers(&mut self) {
+        let Some(mut handler) = self.crash_handler() else {
             return;
         };
         handler.set_awaits_success(false);
@@ -238,23 +213,19 @@ impl<P, G: Gate<P>> CrashIsolation<'_, P, G> {
             ledger.close();
         }
     }
-}
 
-/// The queries about records that crash a process.
-#[derive(Debug)]
-pub struct CrashStatus<'c, P, G>(pub(super) &'c Core<P, G>);
-
-impl<'c, P, G> CrashStatus<'c, P, G> {
     /// Returns the ledger for one partition of the plan in flight, unless it is empty.
-    pub fn planned_ledger(&self, part: &PartitionPlan) -> Option<&'c Ledger> {
-        let partition = &self.0.partitions[part.slot.index()];
+    #[doc(hidden)]
+    pub fn planned_ledger(&self, part: &PartitionPlan) -> Option<&Ledger> {
+        let partition = &self.partitions[part.slot.index()];
         let planned = partition.ledger.planned();
         planned.filter(|ledger| partition.epoch == part.epoch && !ledger.is_empty())
     }
 
     /// Returns the partitions because of which records start in waves.
+    #[doc(hidden)]
     pub fn crash_loops(&self) -> Vec<CrashLoop> {
-        let partitions = PartitionSlot::range(self.0.partitions.len()).zip(&self.0.partitions);
+        let partitions = PartitionSlot::range(self.partitions.len()).zip(&self.partitions);
         let affected = partitions
             .filter(|(_, its)| its.phase == Phase::Assigned && its.ledger.is_in_crash_loop());
         let loops = affected.map(|(slot, partition)| {
@@ -272,9 +243,9 @@ impl<'c, P, G> CrashStatus<'c, P, G> {
     }
 
     /// Returns the records that run alone, because outages of their route's dependency began with them.
-    pub fn crash_suspects(&self) -> impl Iterator<Item = (PartitionSlot, Offset)> + use<'c, P, G> {
-        self.0
-            .routes
+    #[doc(hidden)]
+    pub fn crash_suspects(&self) -> impl Iterator<Item = (PartitionSlot, Offset)> {
+        self.routes
             .iter()
             .flat_map(|route| route.resilience.crash_suspects())
     }

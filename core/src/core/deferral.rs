@@ -1,53 +1,70 @@
-//! The entry points of [key isolation](crate::steps::deferral).
+//! The entry points of [key isolation](crate::steps::deferral). It must not be combined with a gate that holds records.
 
 use keyway_offsets::{KeySelector, Offset};
 
 use super::Core;
-use crate::base::{Gate, LaneId, PartitionSlot, RouteId, Timestamp};
+use crate::base::{Gate, LaneId, PartitionSlot, RouteId, TenantFn, Timestamp};
 use crate::parts::catch_up::CatchUp;
 use crate::parts::deferred_keys::DeferralRule;
 use crate::parts::ordering::LaneNames;
+use crate::state::route::tenants::TenantNames;
 use crate::steps::deferral::KeyHashFn;
 use crate::steps::deferral::reads::DeletedRecords;
 
-/// The operations of a core on deferred keys. They must not be combined with a gate that holds records.
-#[derive(Debug)]
-pub struct KeyIsolation<'c, P, G>(pub(super) &'c mut Core<P, G>);
-
-impl<P, G: Gate<P>> KeyIsolation<'_, P, G> {
+impl<P, G: Gate<P>> Core<P, G> {
     /// Sets the lane names that arriving records have, and how to hash a payload's key. Call this before any assignment
     /// with key offsets.
-    pub fn set_hasher(&mut self, names: LaneNames, hash: KeyHashFn<P>) {
-        self.0.deferral.set_hasher(names, hash);
+    #[doc(hidden)]
+    pub fn set_key_hasher(&mut self, names: LaneNames, hash: KeyHashFn<P>) {
+        self.deferral.set_hasher(names, hash);
     }
 
     /// Declares that the route's lanes are [those of](LaneNames::hashed) the ordering keys that `selector` gives, and
     /// whether its keys may be deferred. A route without this must have no ordering to be assigned key offsets. Neither
     /// may have batches with several records of a lane.
+    #[doc(hidden)]
     pub fn order_by(&mut self, route: RouteId, selector: KeySelector, may_defer: bool) {
         let rule = match may_defer {
             true => DeferralRule::IfUseful,
             false => DeferralRule::Never,
         };
-        self.0.deferral.add_route(route, selector, rule);
+        self.deferral.add_route(route, selector, rule);
     }
 
-    /// Like [`KeyIsolation::order_by`], for a route that defers only keys which fail and block their partition. Each
-    /// assignment needs a [permit](KeyIsolation::permit).
+    /// Like [`Core::order_by`], for a route that defers only keys which fail and block their partition. Each
+    /// assignment needs a [permit](Core::permit_deferral).
     #[doc(hidden)]
     pub fn defer_if_blocked(&mut self, route: RouteId, selector: KeySelector) {
         let rule = DeferralRule::AwaitsPermit;
-        self.0.deferral.add_route(route, selector, rule);
+        self.deferral.add_route(route, selector, rule);
+    }
+
+    /// Declares that a route's lanes are those of a [selector with tenants](KeySelector::TenantLanes), and lets it defer
+    /// them. Call it before any record arrives. It must not be combined with sequential dispatch or latest-wins.
+    #[doc(hidden)]
+    pub fn order_by_tenants(
+        &mut self,
+        route: RouteId,
+        selector: KeySelector,
+        tenant_of: TenantFn<P>,
+    ) {
+        self.order_by(route, selector.clone(), true);
+        let state = &mut self.routes[route.index()];
+        state.tenants = Some(Box::new(TenantNames {
+            selector,
+            tenant_of,
+        }));
+        state.resilience.track_tenants();
     }
 
     /// Grants or withdraws an assignment's permit to defer keys, if its route needs one.
     #[doc(hidden)]
-    pub fn permit(&mut self, slot: PartitionSlot, is_permitted: bool) {
-        let rule = &mut self.0.partitions[slot.index()].deferred.rule;
+    pub fn permit_deferral(&mut self, slot: PartitionSlot, is_permitted: bool) {
+        let rule = &mut self.partitions[slot.index()].deferred.rule;
         match *rule {
             DeferralRule::AwaitsPermit if is_permitted => {
                 *rule = DeferralRule::IfBlocked;
-                self.0.deferral.wake();
+                self.deferral.wake();
             }
             DeferralRule::IfBlocked if !is_permitted => *rule = DeferralRule::AwaitsPermit,
             _ => {}
@@ -55,35 +72,38 @@ impl<P, G: Gate<P>> KeyIsolation<'_, P, G> {
     }
 
     /// Returns the partitions that have deferred keys, or had some a moment ago.
-    pub fn slots(&self) -> impl ExactSizeIterator<Item = PartitionSlot> {
-        self.0.deferral.slots()
+    #[doc(hidden)]
+    pub fn slots_with_deferred_keys(&self) -> impl ExactSizeIterator<Item = PartitionSlot> {
+        self.deferral.slots()
     }
 
-    /// Returns the next read for the catch-up consumer, if one is due. Pass it to [`KeyIsolation::read_finished`]
+    /// Returns the next read for the catch-up consumer, if one is due. Pass it to [`Core::catch_up_finished`]
     /// before the next call.
-    pub fn next_read(&mut self, now: Timestamp) -> Option<CatchUp<P>> {
-        match self.0.draining || self.0.leases.is_halted() {
+    #[doc(hidden)]
+    pub fn next_catch_up(&mut self, now: Timestamp) -> Option<CatchUp<P>> {
+        match self.draining || self.leases.is_halted() {
             true => None,
-            false => self.0.deferral_handler().plan_read(now),
+            false => self.deferral_handler().plan_read(now),
         }
     }
 
     /// Event: a catch-up read has ended, however far it came. One without progress is retried after a backoff.
-    pub fn read_finished(&mut self, read: CatchUp<P>, now: Timestamp) {
+    #[doc(hidden)]
+    pub fn catch_up_finished(&mut self, read: CatchUp<P>, now: Timestamp) {
         let slot = read.slot();
-        self.0.deferral_handler().apply_read(read, now);
+        self.deferral_handler().apply_read(read, now);
         self.commit_if_dirty(slot);
-        self.0
-            .dispatch_ready(self.0.partitions[slot.index()].route, now);
+        self.dispatch_ready(self.partitions[slot.index()].route, now);
     }
 
     /// Event: the partition's log starts at `log_start`. Returns the unread records that are lost.
+    #[doc(hidden)]
     pub fn log_start_reached(
         &mut self,
         slot: PartitionSlot,
         log_start: Offset,
     ) -> Option<DeletedRecords> {
-        let deleted = self.0.deferral_handler().skip_deleted(slot, log_start);
+        let deleted = self.deferral_handler().skip_deleted(slot, log_start);
         self.commit_if_dirty(slot);
         deleted
     }
@@ -92,39 +112,40 @@ impl<P, G: Gate<P>> KeyIsolation<'_, P, G> {
     /// and the rest when it has read its remaining records.
     #[doc(hidden)]
     pub fn take_deleted_records(&mut self) -> u64 {
-        std::mem::take(&mut self.0.deferral.deleted_records)
+        std::mem::take(&mut self.deferral.deleted_records)
     }
 
     /// Defers a lane's key, or lets it rejoin, if that is safe. For the simulator, which bypasses the policy.
-    pub fn toggle(&mut self, slot: PartitionSlot, lane: LaneId, now: Timestamp) {
-        if self.0.partitions[slot.index()].deferred.contains(lane) {
-            self.0.deferral_handler().rejoin(slot, lane);
-        } else if let Some(index) = self.0.lanes.find(lane) {
-            self.0.deferral_handler().defer(slot, &[index]);
+    #[doc(hidden)]
+    pub fn toggle_deferral(&mut self, slot: PartitionSlot, lane: LaneId, now: Timestamp) {
+        if self.partitions[slot.index()].deferred.contains(lane) {
+            self.deferral_handler().rejoin(slot, lane);
+        } else if let Some(index) = self.lanes.find(lane) {
+            self.deferral_handler().defer(slot, &[index]);
         }
-        self.0.deferral_handler().share_buffer(slot);
-        self.after_changes(slot, now);
-        self.0.dispatch_all(now);
+        self.deferral_handler().share_buffer(slot);
+        self.after_deferral_changes(slot, now);
+        self.dispatch_all(now);
     }
 
-    pub(super) fn review_if_due(&mut self, now: Timestamp) {
-        if now >= self.0.deferral.deadline(&self.0.stats.counters) {
-            for slot in self.0.deferral_handler().review(now) {
-                self.after_changes(slot, now);
+    pub(super) fn review_deferral_if_due(&mut self, now: Timestamp) {
+        if now >= self.deferral.deadline(&self.stats.counters) {
+            for slot in self.deferral_handler().review(now) {
+                self.after_deferral_changes(slot, now);
             }
-            self.0.dispatch_all(now);
+            self.dispatch_all(now);
         }
     }
 
-    fn after_changes(&mut self, slot: PartitionSlot, now: Timestamp) {
+    fn after_deferral_changes(&mut self, slot: PartitionSlot, now: Timestamp) {
         self.commit_if_dirty(slot);
-        self.0.measure_map(slot, now);
-        self.0.back_pressure().resume(slot);
+        self.measure_map(slot, now);
+        self.back_pressure().resume(slot);
     }
 
     fn commit_if_dirty(&mut self, slot: PartitionSlot) {
-        if self.0.partitions[slot.index()].is_dirty() {
-            self.0.commits.mark_changed();
+        if self.partitions[slot.index()].is_dirty() {
+            self.commits.mark_changed();
         }
     }
 }

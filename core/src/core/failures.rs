@@ -257,7 +257,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     fn retry_lane(&mut self, index: LaneIndex, now: Timestamp) {
-        self.crash_isolation().pardon(index, now);
+        self.pardon_blamed(index, now);
         self.resume_lane_now(index, now);
     }
 

@@ -44,7 +44,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             route.resilience.on_report(&summary, &mut tenants)
         };
         if is_guarded {
-            self.crash_isolation().record_report(calls, now);
+            self.report_to_crash_guard(calls, now);
         }
         self.apply_effects(report.route, effects, now);
     }

@@ -81,8 +81,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 Some(batch) => self.fill_batches(route, batch, now),
                 None => self.dispatcher().fill_workers(route, now),
             }
-            if !self.routes[route.index()].shedding.is_enabled()
-                || !self.overload_control().complete_shed(route, now)
+            if !self.routes[route.index()].shedding.is_enabled() || !self.complete_shed(route, now)
             {
                 break;
             }

@@ -24,6 +24,17 @@ pub struct Lens<P> {
     pub key: fn(&P) -> Option<Arc<str>>,
 }
 
+impl<P> Lens<P> {
+    /// Returns accessors that find nothing.
+    pub(crate) fn empty() -> Self {
+        Self {
+            timestamp: |_| None,
+            error: |_| None,
+            key: |_| None,
+        }
+    }
+}
+
 /// The error of a record's last attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttemptError {
@@ -94,11 +105,7 @@ impl<P> Default for Stats<P> {
     fn default() -> Self {
         Self {
             counters: Counters::default(),
-            lens: Lens {
-                timestamp: |_| None,
-                error: |_| None,
-                key: |_| None,
-            },
+            lens: Lens::empty(),
             wall: WallClock::default(),
             per_partition: Vec::new(),
         }

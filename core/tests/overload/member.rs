@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use keyway_core::{
     Adaptive, Arrival, BatchConfig, BufferConfig, CircuitPolicy, Command, CommitConfig, Core,
-    CoreConfig, Epoch, Finished, LaneNames, OverloadHooks, OverloadPolicy, PartitionSlot, Pushback,
-    Report, Restored, RetryPolicy, RiderSource, RouteConfig, RouteId, RouteStatus, Shape, Task,
-    Timestamp, Verdict, Work, WorkerIndex,
+    CoreConfig, Epoch, Finished, LaneNames, OpenGate, OverloadHooks, OverloadPolicy, PartitionSlot,
+    Pushback, Report, Restored, RetryPolicy, RiderSource, RouteConfig, RouteId, RouteSetup,
+    RouteStatus, Setup, Shape, Task, Timestamp, Verdict, Work, WorkerIndex,
 };
 use keyway_offsets::{KeySelector, Limits, Offset, ThresholdRatio};
 use keyway_rider::Rider;
@@ -16,9 +16,6 @@ use super::model::{Record, SECOND};
 use super::server::Response;
 
 const ROUTE: RouteId = RouteId(0);
-
-/// The engine's default for `stuck_after`.
-const MAX_CALL_TIME: Duration = Duration::from_secs(300);
 
 /// For this long after a success, the command takes a bare 503 for overload.
 const SERVER_UP_FOR: Duration = Duration::from_secs(5);
@@ -127,25 +124,28 @@ impl Keyway {
         adaptive: Adaptive,
         now: Timestamp,
     ) -> Self {
-        let mut core = Core::new(settings.config(shape), Arc::default());
-        let hooks = OverloadHooks {
-            pushback: |record: &Record| record.pushback,
-            ..OverloadHooks::default()
+        let route = RouteSetup {
+            overload: OverloadPolicy {
+                adaptive,
+                ..OverloadPolicy::default()
+            },
+            ..RouteSetup::default()
         };
-        let policy = OverloadPolicy {
-            adaptive,
-            ..OverloadPolicy::default()
+        let setup = Setup {
+            hooks: OverloadHooks {
+                pushback: |record: &Record| record.pushback,
+                ..OverloadHooks::default()
+            },
+            routes: vec![route],
+            ..Setup::default()
         };
-        core.overload_control().configure(ROUTE, hooks, policy);
-        core.crash_isolation().configure(ROUTE, MAX_CALL_TIME);
-        core.enable_early_probes(ROUTE);
+        let mut core = Core::with_setup(settings.config(shape), setup, Arc::default(), OpenGate);
         if settings.has_tenants {
             let selector = KeySelector::TenantLanes {
                 tenant: KeySelector::Header("tenant".into()).into(),
                 lanes: u16::MAX,
             };
-            core.tenant_isolation()
-                .configure(ROUTE, selector, |_, record| Some(&record.tenant));
+            core.order_by_tenants(ROUTE, selector, |_, record| Some(&record.tenant));
         }
         let restored = Restored {
             committed: Some(Offset::ZERO),

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use keyway_core::{
     Arrival, CircuitState, Command, CommitPlan, Core, CoreConfig, DeadLetter, Epoch, Gate,
-    LaneIndex, LaneNames, Leases, OpenGate, Ordering, PartitionSlot, Restored, RouteId, Sending,
-    Staged, StopCause, Task, Timestamp, Transaction, Work, WorkerIndex,
+    LaneIndex, LaneNames, Leases, OpenGate, Ordering, OverloadHooks, PartitionSlot, Restored,
+    RouteId, Sending, Setup, Staged, StopCause, Task, Timestamp, Transaction, Work, WorkerIndex,
 };
 use keyway_offsets::{HoleMap, Offset, OffsetRange};
 use keyway_rider::{Rider, StateFault};
@@ -83,6 +83,17 @@ pub(crate) struct Fixture<G: Gate<u64> = OpenGate> {
 }
 
 impl Fixture {
+    /// Returns a fixture with one partition, and a core that is set up as the engine's.
+    pub(crate) fn with_hooks(config: CoreConfig, hooks: OverloadHooks<u64>) -> Self {
+        let leases = Arc::new(Leases::default());
+        let setup = Setup {
+            hooks,
+            ..Setup::default()
+        };
+        let core = Core::with_setup(config, setup, Arc::clone(&leases), OpenGate);
+        Self::with_core(core, leases, 1)
+    }
+
     /// Returns a member with one partition, assigned at offset 0.
     pub(crate) fn new(config: CoreConfig) -> Self {
         Self::with_partitions(config, 1)
@@ -100,7 +111,11 @@ impl Fixture {
 impl<G: Gate<u64>> Fixture<G> {
     pub(crate) fn with_gate(config: CoreConfig, gate: G, partitions: u32) -> Self {
         let leases = Arc::new(Leases::default());
-        let mut core = Core::with_gate(config, Arc::clone(&leases), gate);
+        let core = Core::with_gate(config, Arc::clone(&leases), gate);
+        Self::with_core(core, leases, partitions)
+    }
+
+    fn with_core(mut core: Core<u64, G>, leases: Arc<Leases>, partitions: u32) -> Self {
         for _ in 0..partitions {
             core.add_partition(RouteId(0)).expect("a slot");
         }

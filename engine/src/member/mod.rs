@@ -348,7 +348,7 @@ impl<C: Cluster> Member<C> {
             .refresh_topic_ids_if_due(&mut self.cluster, now);
         for (slot, partition) in self.cx.slots.assigned() {
             let is_permitted = self.health.is_uncompacted(&partition.topic);
-            self.core.key_isolation().permit(slot, is_permitted);
+            self.core.permit_deferral(slot, is_permitted);
         }
         let deferred = self.records.deferred_mut();
         for (slot, deleted) in deferred.check(&mut self.core, &self.cluster, &self.cx, now) {

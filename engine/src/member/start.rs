@@ -4,7 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use keyway_causal::{CausalConfig, CausalGate};
-use keyway_core::{Core, CoreConfig, Leases, RouteId};
+use keyway_core::{Core, CoreConfig, Leases, LedgerSetup, RouteId, RouteSetup, Setup};
 use keyway_offsets::Limits;
 
 use super::context::Context;
@@ -105,28 +105,26 @@ fn new_core(settings: &Settings, leases: Arc<Leases>) -> EngineCore {
         .causal
         .as_ref()
         .map(|causal| new_gate(causal, &settings.limits, settings.observer.is_some()));
-    let mut core = Core::with_gate(
-        CoreConfig {
-            routes: settings.routes.iter().map(RoutePlan::config).collect(),
-            limits: settings.limits,
-            buffers: settings.buffers,
-            commit: settings.commit,
-            riders: settings.riders.source(),
-        },
-        leases,
-        gate.unwrap_or_default(),
-    );
-    core.set_map_format(settings.map_format);
-    core.set_lens(Message::lens(settings.log_keys));
-    if settings.stages_done_records {
-        core.chain_lanes();
-    }
-    if settings.remembers_failures {
-        // Not the lanes' seed, which the test kit's members share.
-        let process = RandomState::new().hash_one(()) as u32;
-        core.crash_isolation()
-            .remember_failures(process, Message::with_crashes);
-    }
+    let config = CoreConfig {
+        routes: settings.routes.iter().map(RoutePlan::config).collect(),
+        limits: settings.limits,
+        buffers: settings.buffers,
+        commit: settings.commit,
+        riders: settings.riders.source(),
+    };
+    let setup = Setup {
+        map_format: settings.map_format,
+        lens: Message::lens(settings.log_keys),
+        hooks: Message::overload_hooks(),
+        chains_lanes: settings.stages_done_records,
+        ledger: settings.remembers_failures.then(|| LedgerSetup {
+            // Not the lanes' seed, which the test kit's members share.
+            process: RandomState::new().hash_one(()) as u32,
+            mark_blamed: Message::with_crashes,
+        }),
+        routes: settings.routes.iter().map(route_setup).collect(),
+    };
+    let mut core = Core::with_setup(config, setup, leases, gate.unwrap_or_default());
     if let Some(limit) = settings.record_limit {
         core.limit_starts(limit);
     }
@@ -144,26 +142,18 @@ fn new_core(settings: &Settings, leases: Arc<Leases>) -> EngineCore {
             }
         }
     }
-    for (route, settings) in (0..).zip(&settings.routes) {
-        core.overload_control().configure(
-            RouteId(route),
-            Message::overload_hooks(),
-            settings.overload,
-        );
-        core.crash_isolation()
-            .configure(RouteId(route), settings.stuck_after);
-        let letters = settings.dead_letters.as_ref();
-        if let Some(bound) = letters.and_then(DeadLetters::bound) {
-            core.bound_letters(RouteId(route), bound);
-        }
-        if let Some(max) = letters.and_then(DeadLetters::max_in_a_row) {
-            core.limit_dead_letter_streak(RouteId(route), max);
-        }
-        if settings.circuit.is_some_and(|its| its.has_early_probes()) {
-            core.enable_early_probes(RouteId(route));
-        }
-    }
     core
+}
+
+fn route_setup(route: &RoutePlan) -> RouteSetup {
+    let dead_letters = route.dead_letters.as_ref();
+    RouteSetup {
+        overload: route.overload,
+        max_call_time: route.stuck_after,
+        dead_letter_rate: dead_letters.and_then(DeadLetters::bound),
+        dead_letter_streak: dead_letters.and_then(DeadLetters::max_in_a_row),
+        has_early_probes: route.circuit.is_some_and(|its| its.has_early_probes()),
+    }
 }
 
 /// Creates the causal gate. The causal state that it stores with each commit has to fit in the offset metadata.

@@ -26,9 +26,8 @@ impl Crashes {
         slots: &Slots,
         now: Timestamp,
     ) -> Vec<Trouble> {
-        let status = core.crash_status();
-        let loops = status.crash_loops();
-        let suspects: Vec<_> = status.crash_suspects().take(MAX_LISTED_SUSPECTS).collect();
+        let loops = core.crash_loops();
+        let suspects: Vec<_> = core.crash_suspects().take(MAX_LISTED_SUSPECTS).collect();
         let lasting = |since: &mut Option<Timestamp>, is_ongoing: bool| {
             *since = since.or(Some(now)).filter(|_| is_ongoing);
             now.since(since.unwrap_or(now))
@@ -53,7 +52,7 @@ impl Crashes {
 
 /// Logs the crash guard's steps. Call it before their commit is sent, so that a line precedes the crash that it explains.
 pub(crate) fn log_crash_events(core: &mut EngineCore, cx: &mut Context) {
-    for event in core.crash_isolation().take_events() {
+    for event in core.take_crash_events() {
         match event {
             CrashEvent::LedgerIgnored(slot) => log_ignored(cx, slot),
             CrashEvent::Crashed(slot, crashes) => {

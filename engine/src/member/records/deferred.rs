@@ -82,22 +82,19 @@ impl DeferredKeys {
     /// Declares the routes' orderings to the core. `seed` is that of the lane ids.
     pub(super) fn new(settings: &Settings, core: &mut EngineCore, seed: u64) -> Self {
         let support = settings.key_offset_support();
-        core.key_isolation()
-            .set_hasher(LaneNames::new(seed), Message::ordering_hash);
+        core.set_key_hasher(LaneNames::new(seed), Message::ordering_hash);
         for ((route, support), deferral) in
             (0..).map(RouteId).zip(&support).zip(settings.deferrals())
         {
             let KeyOffsetSupport::Ordered(selector) = support.clone() else {
                 continue;
             };
-            let mut isolation = core.key_isolation();
             match deferral {
                 _ if selector.has_tenants() => {
-                    core.tenant_isolation()
-                        .configure(route, selector, Message::tenant);
+                    core.order_by_tenants(route, selector, Message::tenant);
                 }
-                Deferral::IfBlocked => isolation.defer_if_blocked(route, selector),
-                other => isolation.order_by(route, selector, other == Deferral::IfUseful),
+                Deferral::IfBlocked => core.defer_if_blocked(route, selector),
+                other => core.order_by(route, selector, other == Deferral::IfUseful),
             }
         }
         Self {
@@ -145,7 +142,7 @@ impl DeferredKeys {
         if self.is_reading || now < self.budget.next_read_at {
             return;
         }
-        if let Some(range) = core.key_isolation().next_read(now) {
+        if let Some(range) = core.next_catch_up(now) {
             self.is_reading = true;
             cluster.catch_up(Box::new(Read {
                 partition: cx.slots.partition(range.slot()).clone(),
@@ -176,13 +173,13 @@ impl DeferredKeys {
         self.fetched_bytes += read.fetched_bytes;
         self.budget.spend(read.fetched_bytes, now);
         let (slot, (epoch, _)) = (read.range.slot(), read.range.log_version());
-        core.key_isolation().read_finished(read.range, now);
+        core.catch_up_finished(read.range, now);
         if cx.slots.epoch(slot) != Some(epoch) {
             return None;
         }
         let deleted = read
             .log_start
-            .and_then(|start| core.key_isolation().log_start_reached(slot, start));
+            .and_then(|start| core.log_start_reached(slot, start));
         let previous = self.failures.remove(&slot);
         if let Some(error) = read.error.filter(|_| deleted.is_none()) {
             if previous.is_none() {
@@ -209,21 +206,18 @@ impl DeferredKeys {
         cx: &Context,
         now: Timestamp,
     ) -> Vec<(PartitionSlot, DeletedRecords)> {
-        let deleted = core.key_isolation().take_deleted_records();
+        let deleted = core.take_deleted_records();
         if deleted > 0 {
             metrics::series(metrics::OFFSETS_DELETED, &[]).add(deleted as f64);
         }
         self.budget.observe_group(cluster.fetched_bytes(), now);
-        let mut slots = Vec::from_iter(core.key_isolation().slots());
+        let mut slots = Vec::from_iter(core.slots_with_deferred_keys());
         slots.retain(|slot| cx.slots.epoch(*slot).is_some());
         self.failures.retain(|slot, _| slots.contains(slot));
         let deleted = slots.into_iter().filter_map(|slot| {
             let partition = cx.slots.partition(slot);
             let log_start = Offset::new(cluster.log_start(partition)?)?;
-            Some((
-                slot,
-                core.key_isolation().log_start_reached(slot, log_start)?,
-            ))
+            Some((slot, core.log_start_reached(slot, log_start)?))
         });
         deleted.collect()
     }

@@ -51,7 +51,7 @@ impl Records {
         let timeout = self.sleep_time(core, cx);
         // A report wakes the loop only if the loop may have to react to it.
         let needs_reports =
-            wake_on_report || self.needs_reports(core) || core.key_isolation().slots().len() > 0;
+            wake_on_report || self.needs_reports(core) || core.slots_with_deferred_keys().len() > 0;
         let may_sleep = (!needs_reports || self.reports.may_sleep()) && inbox.may_sleep();
         let timeout = if may_sleep { timeout } else { Duration::ZERO };
         cluster.poll(

@@ -201,8 +201,7 @@ fn map_encoding(core: &EngineCore, plan: &CommitPlan) -> MapEncoding {
     let beside_shards =
         parts.filter_map(|part| Some((part.slot, core.planned_beside_gate(part)?.clone())));
     let parts = plan.partitions.iter();
-    let ledgers = parts
-        .filter_map(|part| Some((part.slot, core.crash_status().planned_ledger(part)?.clone())));
+    let ledgers = parts.filter_map(|part| Some((part.slot, core.planned_ledger(part)?.clone())));
     MapEncoding {
         ledgers: ledgers.collect(),
         with_key_offsets: with_key_offsets.collect(),

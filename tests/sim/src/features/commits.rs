@@ -83,12 +83,7 @@ impl World {
         let commit = Commit {
             progress,
             leader_epoch: part.leader_epoch,
-            ledger: self
-                .member
-                .core
-                .crash_status()
-                .planned_ledger(part)
-                .cloned(),
+            ledger: self.member.core.planned_ledger(part).cloned(),
         };
         self.trace(|_| format!("       {commit:?}"));
         self.check_planned(part.slot, commit.ledger.as_ref())?;

@@ -172,7 +172,7 @@ impl World {
 
     /// Checks that only records with enough crashes of their own are blamed.
     pub(super) fn check_crash_events(&mut self) -> Check {
-        for event in self.member.core.crash_isolation().take_events() {
+        for event in self.member.core.take_crash_events() {
             self.trace(|_| format!("       {event:?}"));
             if let CrashEvent::Alone(slot, offset, _) = event {
                 self.crashes.returned.remove(&(slot, offset));

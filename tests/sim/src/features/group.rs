@@ -47,7 +47,7 @@ impl World {
         self.restore_attempts(slot);
         let core = &mut self.member.core;
         let epoch = core.assigned_with(slot, &restored, &progress, self.now);
-        core.key_isolation().permit(slot, true);
+        core.permit_deferral(slot, true);
         let end = progress.map().highest() + 1;
         self.member.assignments[slot.index()] = Assignment {
             epoch: epoch.0,

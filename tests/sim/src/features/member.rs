@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{
-    AttemptError, CatchUp, Core, DeadLetter, Epoch, ErrorKind, LaneNames, Leases, Lens,
-    PartitionSlot, Sending, Shape, Timestamp,
+    AttemptError, CatchUp, Core, DeadLetter, Epoch, ErrorKind, LaneNames, Leases, LedgerSetup,
+    Lens, PartitionSlot, RouteSetup, Sending, Setup, Shape, Timestamp,
 };
-use keyway_rider::MapFormat;
 
 use super::commits::Request;
 use super::fairness::Fairness;
@@ -62,13 +61,7 @@ pub(super) struct Assignment {
 impl Member {
     pub(super) fn start(scenario: &Scenario, kind: Kind, seed: u64) -> Self {
         let (leases, names) = (Arc::new(Leases::default()), LaneNames::new(seed));
-        let mut core = Core::with_gate(
-            scenario.core.clone(),
-            Arc::clone(&leases),
-            MarkGate::default(),
-        );
-        core.set_map_format(MapFormat::Compact);
-        core.set_lens(Lens {
+        let lens = Lens {
             timestamp: |record: &Record| Some(record.timestamp),
             error: |record| {
                 let (text, kind) = ("failed".into(), ErrorKind::Failed);
@@ -79,28 +72,43 @@ impl Member {
                 })
             },
             key: |_| None,
-        });
-        core.key_isolation()
-            .set_hasher(names.clone(), |selector, record| record.hash(selector));
-        let (mut isolation, selector) = (core.key_isolation(), scenario.selector());
+        };
+        let route = RouteSetup {
+            overload: scenario
+                .overload
+                .map(|(policy, _)| policy)
+                .unwrap_or_default(),
+            max_call_time: Duration::from_secs(60),
+            has_early_probes: scenario.has_early_probes,
+            ..RouteSetup::default()
+        };
+        let setup = Setup {
+            lens,
+            hooks: super::overload::HOOKS,
+            ledger: scenario.remembers_failures.then_some(LedgerSetup {
+                process: seed as u32,
+                mark_blamed: |record, _| record,
+            }),
+            routes: vec![route],
+            ..Setup::default()
+        };
+        let (config, gate) = (scenario.core.clone(), MarkGate::default());
+        let mut core = Core::with_setup(config, setup, Arc::clone(&leases), gate);
+        core.set_key_hasher(names.clone(), |selector, record| record.hash(selector));
+        let selector = scenario.selector();
         match kind {
             _ if !scenario.has_key_offsets() => {}
             Kind::Unordered => {}
             Kind::Defers if scenario.tenants > 0 => {
-                core.tenant_isolation()
-                    .configure(ROUTE, selector, |_, record| record.tenant());
+                core.order_by_tenants(ROUTE, selector, |_, record| record.tenant());
             }
             Kind::Defers if scenario.defers_if_blocked => {
-                isolation.defer_if_blocked(ROUTE, selector);
+                core.defer_if_blocked(ROUTE, selector);
             }
-            _ => isolation.order_by(ROUTE, selector, kind == Kind::Defers),
+            _ => core.order_by(ROUTE, selector, kind == Kind::Defers),
         }
         if matches!(scenario.core.routes[0].shape, Shape::Pool { .. }) {
             core.use_ready_queue(ROUTE);
-        }
-        if let Some((policy, _)) = scenario.overload {
-            core.overload_control()
-                .configure(ROUTE, super::overload::HOOKS, policy);
         }
         if seed % 3 == 0 {
             core.slow_start_transactions(10);
@@ -110,15 +118,6 @@ impl Member {
         }
         if let Some(lease) = scenario.lease {
             core.require_lease(lease, Timestamp::ZERO);
-        }
-        core.crash_isolation()
-            .configure(ROUTE, Duration::from_secs(60));
-        if scenario.remembers_failures {
-            core.crash_isolation()
-                .remember_failures(seed as u32, |record, _| record);
-        }
-        if scenario.has_early_probes {
-            core.enable_early_probes(ROUTE);
         }
         let permits = Permits::default();
         if scenario.rate_limits.is_set() {

@@ -59,7 +59,6 @@ impl World {
         let deleted = self
             .member
             .core
-            .key_isolation()
             .log_start_reached(slot, offset_of(self.partitions[slot.index()].log.start));
         self.coverage
             .hit_many(Event::Deleted, u64::from(deleted.is_some()));
@@ -67,7 +66,7 @@ impl World {
 
     pub(super) fn request_read(&mut self) {
         if self.member.read.is_none() {
-            let read = self.member.core.key_isolation().next_read(self.now);
+            let read = self.member.core.next_catch_up(self.now);
             self.member.read = read.map(|read| (self.member.epoch(read.slot()), read));
         }
     }
@@ -116,10 +115,7 @@ impl World {
             Event::ReadLate
         });
         let is_deleted = read.position().get() < self.partitions[slot.index()].log.start;
-        self.member
-            .core
-            .key_isolation()
-            .read_finished(read, self.now);
+        self.member.core.catch_up_finished(read, self.now);
         if is_deleted {
             self.report_log_start(slot);
         }

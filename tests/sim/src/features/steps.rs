@@ -195,13 +195,7 @@ impl World {
             Event::SuspectWaited,
             status.routes[0].suspects.min(1) as u64,
         );
-        let suspects = self
-            .member
-            .core
-            .crash_status()
-            .crash_suspects()
-            .take(1)
-            .count();
+        let suspects = self.member.core.crash_suspects().take(1).count();
         self.coverage.hit_many(Event::CrashSuspect, suspects as u64);
         if self.scenario.tenants > 0 {
             let tenants = self
@@ -279,10 +273,7 @@ impl World {
                 let header = |_: &str| tenant.as_ref().map(|tenant| &tenant[..]);
                 let hash = selector.hash_of_record(Offset::ZERO, Some(&class), header);
                 let lane = self.member.names.hashed(slot, hash.expect("a key"));
-                self.member
-                    .core
-                    .key_isolation()
-                    .toggle(slot, lane, self.now);
+                self.member.core.toggle_deferral(slot, lane, self.now);
             }
             Fault::ChangeBadKeys if self.scenario.tenants > 0 && self.rng.chance(600) => {
                 let is_down = |class: &u8| self.scenario.tenant_of(Some([*class])) == Some([0]);

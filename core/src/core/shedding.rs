@@ -1,0 +1,39 @@
+//! Completes the records that a dispatch has [shed](crate::state::route::shedding).
+
+use super::Core;
+use crate::base::{Gate, Mutant, RouteId, Task, TaskRef, Timestamp, mutated};
+use crate::state::lanes::{LaneState, Shed};
+
+impl<P, G: Gate<P>> Core<P, G> {
+    /// Completes what the last dispatch has shed. Returns true if there was any, since more records may then start.
+    pub(super) fn complete_shed(&mut self, route: RouteId, now: Timestamp) -> bool {
+        let shedding = &mut self.routes[route.index()].shedding;
+        let (skipped, mut lanes) = (
+            std::mem::take(&mut shedding.skipped),
+            std::mem::take(&mut shedding.unqueued),
+        );
+        for at in shedding.dead_letters.drain(..) {
+            self.stats.count_expired(&at);
+        }
+        let has_shed = !skipped.is_empty() || !lanes.is_empty();
+        for (Task { at, payload }, reason) in skipped {
+            match reason {
+                Shed::Expired { .. } => self.stats.count_expired(&at),
+                Shed::Superseded => self.stats.counters.superseded += 1,
+            }
+            if !mutated(Mutant::ShedNotCompleted) {
+                self.skip_record(TaskRef { attempt: 0, ..at }, payload, now);
+            }
+        }
+        lanes.sort_unstable();
+        lanes.dedup();
+        for index in lanes {
+            // A record from the backlog may have queued the lane again.
+            let lane = self.lanes.get(index);
+            if lane.state == LaneState::Unqueued && lane.in_flight == 0 {
+                self.queue_lane(index, now);
+            }
+        }
+        has_shed
+    }
+}
