@@ -54,8 +54,8 @@ pub use base::{
 };
 #[doc(hidden)]
 pub use base::{
-    CrashEvent, CrashLoop, Mutant, OverloadHooks, OverloadPolicy, Pushback, TenantFn, TenantHealth,
-    TenantStatus, WaitReason, Waits, mutated,
+    CrashEvent, CrashLoop, Mutant, OverloadHooks, OverloadPolicy, Pushback, Symptom, TenantFn,
+    TenantHealth, TenantStatus, WaitReason, Waits, mutated,
 };
 pub use core::Core;
 #[doc(hidden)]

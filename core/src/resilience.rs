@@ -5,7 +5,7 @@
 //!                        .--> `tenants`   is one tenant down, or over its quota?   --.
 //!                        +--> `suspects`  is one key rejected, or slow?              +--> `attempts`: does it use one?
 //!   `report`: each call -+--> `limit`     is the dependency overloaded?              |
-//!   is classified once   +--> `outages`   does one record crash it?                  +--> `starts`, `probes`, `wait_lists`:
+//!   is classified once   +--> `onsets`    does one record crash it?                  +--> `starts`, `probes`, `wait_lists`:
 //!                        '--> `circuit`   is it down?                              --'    what may start?
 //! ```
 //!
@@ -14,7 +14,7 @@
 mod attempts;
 mod circuit;
 mod limit;
-mod outages;
+mod onsets;
 mod probes;
 mod report;
 mod starts;
@@ -32,8 +32,7 @@ use self::circuit::dead_letter_limits::{DeadLetterLimiter, DeadLetterStreak};
 pub(crate) use self::circuit::detector::SuccessCounters;
 pub(crate) use self::circuit::sampler::ProbeCandidates;
 use self::limit::ConcurrencyLimit;
-pub(crate) use self::outages::LoneWait;
-use self::outages::Outages;
+use self::onsets::Onsets;
 pub(crate) use self::report::{BreakerChange, Call, Calls, Effects, LastFailure};
 use self::suspects::Suspects;
 pub(crate) use self::suspects::WaitList;
@@ -54,9 +53,7 @@ pub(crate) struct Resilience {
     circuit: Option<Circuit>,
     limit: ConcurrencyLimit,
     suspects: Suspects,
-    outages: Outages,
-    /// True if failures are passed to `outages`.
-    finds_crashes: bool,
+    onsets: Option<Box<Onsets>>,
     tenants: Option<Box<Tenants>>,
     /// True if the circuit breaker was not closed at some point of the latest report.
     was_tripped_in_report: bool,
@@ -80,8 +77,7 @@ impl Resilience {
             config,
             limit: ConcurrencyLimit::default(),
             suspects: Suspects::default(),
-            outages: Outages::default(),
-            finds_crashes: false,
+            onsets: None,
             tenants: None,
             was_tripped_in_report: false,
         }
@@ -92,13 +88,14 @@ impl Resilience {
         self.limit.update_force(concurrency);
     }
 
-    /// Isolates records that crash the dependency. Other records wait up to `max_call_time` for such a call.
+    /// Isolates records that crash the dependency. They wait up to `max_call_time` for each other's calls.
     pub(crate) fn find_crashes(&mut self, max_call_time: Duration) {
-        (self.finds_crashes, self.outages.max_call_time) = (true, max_call_time);
+        self.onsets = Some(Box::new(Onsets::new(&self.config, max_call_time)));
     }
 
-    pub(crate) fn track_tenants(&mut self) {
-        self.tenants = Some(Box::default());
+    /// Tracks trouble by tenant. With `has_breakers`, each tenant's failures open a circuit breaker of its own.
+    pub(crate) fn track_tenants(&mut self, has_breakers: bool) {
+        self.tenants = Some(Box::new(Tenants::new(has_breakers)));
     }
 
     /// Limits the dead letters to `bound`. Exceeding the limit opens the circuit breaker.
@@ -135,6 +132,11 @@ impl Resilience {
         tenants.is_some_and(|tenants| tenants.is_tripped(tenant))
     }
 
+    /// Returns true if no call has succeeded since the latest failure.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.onsets.as_ref().is_some_and(|its| its.has_streak())
+    }
+
     /// Returns true if every call has been rejected for long.
     pub(crate) fn is_fully_rejected(&self) -> bool {
         self.limit.outage().is_some()
@@ -147,7 +149,7 @@ impl Resilience {
 
     /// Returns the records that may have crashed the dependency.
     pub(crate) fn crash_suspects(&self) -> impl Iterator<Item = (PartitionSlot, Offset)> {
-        self.outages.suspects()
+        self.onsets.iter().flat_map(|onsets| onsets.suspects())
     }
 
     pub(crate) fn status(&self, concurrency: u32) -> PolicyStatus {
@@ -167,18 +169,30 @@ impl Resilience {
     /// Forgets records that are complete.
     #[inline]
     pub(crate) fn forget(&mut self, records: &[TaskRef]) {
-        if self.outages.is_active() {
-            records.iter().for_each(|at| self.outages.forget(at));
+        if let Some(onsets) = self.onsets.as_mut().filter(|its| its.is_active()) {
+            records
+                .iter()
+                .for_each(|at| onsets.forget((at.slot, at.offset)));
         }
     }
 
     /// Forgets the records of a partition whose assignment has ended.
     pub(crate) fn forget_partition(&mut self, slot: PartitionSlot) {
-        self.outages.forget_partition(slot);
+        if let Some(onsets) = &mut self.onsets {
+            onsets.forget_partition(slot);
+        }
     }
 
-    /// Recounts the cached counters.
-    pub(crate) fn check_invariants(&self) {
+    /// Recounts the cached counters. `is_in_flight` returns whether a partition has records at workers.
+    pub(crate) fn check_invariants(&self, is_in_flight: impl Fn(PartitionSlot) -> bool) {
+        if let Some(onsets) = &self.onsets {
+            onsets.check_invariants();
+            let mut calls = onsets.in_flight();
+            assert!(
+                calls.all(|(slot, _)| is_in_flight(slot)),
+                "a record with strikes has returned"
+            );
+        }
         if let Some(tenants) = &self.tenants {
             let tripped = tenants.states().filter(|state| state.is_tripped());
             assert_eq!(tenants.tripped(), tripped.count(), "tenants' open breakers");

@@ -435,6 +435,12 @@ impl Bernoulli {
     }
 }
 
+/// Returns the error of a call that has outlasted `--handler-timeout`.
+fn timeout_error(timeout: Duration, hint: &str) -> keyway::Reason {
+    let text = format!("no response within {timeout:?} (--handler-timeout){hint}");
+    keyway::for_command::timed_out(text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -249,6 +249,73 @@ mutants! {
         /// A tenant whose circuit breaker is open gets no probe.
         TenantNeverProbed,
     }
+    /// The mutants of the failure policy. Each costs throughput or attempts, which a test of the core measures.
+    POLICY {
+        /// Each ambiguous rejection lowers the limit.
+        NoiseLowersLimit,
+        /// A full server's ambiguous rejections are ignored as often as random ones.
+        NoiseNotMeasured,
+        /// The limit that a restart has caused stays after it.
+        LimitOutlastsRestart,
+        /// The retry budget keeps a debt above the limit.
+        DebtNotClamped,
+        /// A request that was never sent uses an attempt.
+        UnsentCharged,
+        /// Any series of failures is taken for an outage.
+        SparesWithoutEvidence,
+        /// An outage without symptoms is no evidence for the next.
+        LastOutageForgotten,
+        /// A record that fails while the dependency stays up is treated like any other.
+        BadRecordNeverKnown,
+        /// A call that is cut off during an outage does not begin a new one.
+        RestartUnnoticed,
+        /// Calls that begin during an outage use attempts.
+        VictimsCharged,
+        /// A last attempt counts in any onset.
+        LastAttemptAtOnset,
+        /// A crash suspect's attempts are refunded like any other's.
+        SuspectNeverCharged,
+        /// During an outage, a record does not wait for those with fewer strikes.
+        SuspectGoesFirst,
+        /// During an outage, the records of its onset are retried together.
+        OnsetRetriesTogether,
+        /// Crash suspects don't run in halves.
+        SuspectsRunTogether,
+        /// Records that succeed only on a retry show that a failing one is at fault.
+        FlakinessIgnored,
+        /// No first failures are tolerated after a probe has closed the circuit breaker.
+        NoTolerance,
+        /// Decreases that cost successes stay.
+        DecreasesNotUndone,
+        /// A decrease frees no place for other members.
+        UnfairDecrease,
+        /// A member whose calls are far apart never tries to keep a place at the server.
+        StaysStarved,
+        /// Bursts of rejections are not taken for a rate limit.
+        BurstsIgnored,
+        /// First retries are not compared with fresh calls.
+        RetriesNotCompared,
+        /// Lanes that were rejected recently are not compared with others.
+        RecoveredNotCompared,
+        /// Rejected batches are not compared with single records.
+        BatchesNotCompared,
+        /// A batch that is rejected again lowers the limit although other calls have succeeded since.
+        RetriedBatchLowersLimit,
+        /// A retry waits behind all ready lanes.
+        RetryQueuesLast,
+        /// Tenants whose breakers an outage of the route has opened wait for their own probes.
+        TenantsOutlastOutage,
+        /// Early probes never choose a lane that has failed.
+        NoEarlyRetry,
+        /// Slow suspects never get more than half of the workers.
+        CapNeverRaised,
+        /// Hanging suspects start at any rate beside a backlog.
+        HangingNotSpaced,
+        /// Rejected suspects have no retry budget.
+        NoRetryBudget,
+        /// A batch that hangs twice is halved again.
+        HangingBatchHalved,
+    }
     /// The mutants of the failure ledger.
     LEDGER {
         /// Records start before the ledger names their owner.

@@ -25,11 +25,25 @@ pub enum Pushback {
     Unavailable,
 }
 
+/// A sign that a call has failed because its dependency is down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Symptom {
+    /// The request was never sent, since there was no connection.
+    NotSent,
+    /// The connection was closed before the response.
+    CutOff,
+    /// A proxy has responded in its place. Beside [`Pushback::Overloaded`], the response is ambiguous: it may also mean
+    /// overload.
+    Gateway,
+}
+
 /// The accessors with which overload control reads and marks payloads.
 #[derive(Debug)]
 pub struct OverloadHooks<P> {
     /// Returns the pushback of a failed attempt, or `None` for an error.
     pub pushback: fn(&P) -> Option<Pushback>,
+    /// Returns the symptom of a failed attempt, if it has one.
+    pub symptom: fn(&P) -> Option<Symptom>,
     /// Returns true if both records have a key, and it is the same.
     pub same_key: fn(&P, &P) -> bool,
     /// Stores in a payload, for its dead letter, that it expired at this Unix time in milliseconds.
@@ -48,6 +62,7 @@ impl<P> Default for OverloadHooks<P> {
     fn default() -> Self {
         Self {
             pushback: |_| None,
+            symptom: |_| None,
             same_key: |_, _| false,
             mark_expired: |payload, _| payload,
         }
@@ -81,22 +96,25 @@ impl ResultKind {
 impl<P> OverloadHooks<P> {
     /// Classifies a result, once for all parts of the failure policy.
     #[inline]
-    pub(crate) fn classify(&self, verdict: &Verdict<P>) -> ResultKind {
-        match verdict {
+    pub(crate) fn classify(&self, verdict: &Verdict<P>) -> (ResultKind, Option<Symptom>) {
+        let kind = match verdict {
             Verdict::Done
             | Verdict::DoneWith(_)
             | Verdict::Outputs { .. }
             | Verdict::Staged { .. } => ResultKind::Succeeded,
             Verdict::Skipped => ResultKind::Skipped,
             Verdict::Returned { .. } => ResultKind::NotStarted,
-            Verdict::Failed { payload, after } => match (self.pushback)(payload) {
-                Some(pushback) => ResultKind::Pushback(pushback, *after),
-                None => ResultKind::Failed,
-            },
+            Verdict::Failed { payload, after } => {
+                let pushback = (self.pushback)(payload);
+                let kind =
+                    pushback.map_or(ResultKind::Failed, |its| ResultKind::Pushback(its, *after));
+                return (kind, (self.symptom)(payload));
+            }
             Verdict::GiveUp { .. } => ResultKind::GivenUp,
             Verdict::DeadLetter { .. } => ResultKind::DeadLetter,
             Verdict::Stop { .. } => ResultKind::Stop,
-        }
+        };
+        (kind, None)
     }
 }
 

@@ -16,7 +16,7 @@ use crate::base::{
     WorkerIndex, mutated,
 };
 use crate::parts::flow_control::rate_limit::ADMITTED;
-use crate::resilience::Charge;
+use crate::resilience::{Call, Charge};
 use crate::state::lanes::{Awaits, Waiting};
 use crate::state::partition::Phase;
 
@@ -105,12 +105,11 @@ impl<P, G: Gate<P>> Core<P, G> {
             true => attempts as u32,
             false => 0,
         };
-        let kinds = calls.iter().map(|call| call.kind);
-        let mut failures = kinds.filter(|kind| kind.is_retried());
+        let mut failures = calls.iter().filter(|call| call.kind.is_retried());
         for result in finished.drain(..) {
             let is_failure = matches!(result.verdict, Verdict::Failed { .. });
-            let kind = is_failure.then(|| failures.next()).flatten();
-            self.apply_result(route, result, kind, failed_batch_size, now);
+            let failure = is_failure.then(|| failures.next()).flatten();
+            self.apply_result(route, result, failure, failed_batch_size, now);
         }
         calls.clear();
         self.call_buffer = calls;
@@ -134,7 +133,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         for Task { at, payload } in tasks.drain(..) {
             let lane = self.lanes.get(at.lane);
-            let call = lane.call(at, ResultKind::NotStarted);
+            let call = lane.call(at, ResultKind::NotStarted, self.is_result_current(&at));
             let resilience = &mut self.routes[route.index()].resilience;
             resilience.on_taken_back(&call, lane.in_flight == 1, now);
             let verdict = Verdict::Returned { payload };
@@ -205,7 +204,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         &mut self,
         route: RouteId,
         result: Finished<P>,
-        failure: Option<ResultKind>,
+        failure: Option<&Call>,
         failed_batch_size: u32,
         now: Timestamp,
     ) {
@@ -218,7 +217,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         if self.is_result_current(&at) {
             self.partitions[at.slot.index()].in_flight -= 1;
-            match failure {
+            match failure.map(|call| call.kind) {
                 Some(ResultKind::Pushback(Pushback::Overloaded, _)) => {
                     self.stats.counters.overloaded += 1;
                 }
@@ -244,7 +243,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         &mut self,
         at: TaskRef,
         verdict: Verdict<P>,
-        failure: Option<ResultKind>,
+        failure: Option<&Call>,
         failed_batch_size: u32,
         now: Timestamp,
     ) {
@@ -285,8 +284,12 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.rerun(at, payload, now);
             }
             Verdict::Failed { payload, after } => {
-                let kind = failure.unwrap_or(ResultKind::OutputsFailed);
-                let call = self.lanes.get(at.lane).call(at, kind);
+                let of_outputs = || {
+                    self.lanes
+                        .get(at.lane)
+                        .call(at, ResultKind::OutputsFailed, true)
+                };
+                let call = failure.copied().unwrap_or_else(of_outputs);
                 self.apply_failure(&call, payload, after, failed_batch_size, now);
             }
             Verdict::GiveUp { payload } => {

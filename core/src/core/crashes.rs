@@ -119,11 +119,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         let Some(mut handler) = self.crash_handler() else {
             return;
         };
-        for &Call { ref at, kind, .. } in calls {
-            if kind != ResultKind::NotStarted
-                && handler.partitions[at.slot.index()].is_current(at.epoch)
-            {
-                handler.record_return(at, kind == ResultKind::Succeeded, now);
+        for call in calls {
+            if call.kind != ResultKind::NotStarted && call.is_current {
+                handler.record_return(&call.at, call.kind == ResultKind::Succeeded, now);
             }
         }
     }
@@ -242,7 +240,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         loops.collect()
     }
 
-    /// Returns the records that run alone, because outages of their route's dependency began with them.
+    /// Returns the records with which several outages of their route's dependency have begun.
     #[doc(hidden)]
     pub fn crash_suspects(&self) -> impl Iterator<Item = (PartitionSlot, Offset)> {
         self.routes

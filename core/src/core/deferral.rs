@@ -41,12 +41,14 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Declares that a route's lanes are those of a [selector with tenants](KeySelector::TenantLanes), and lets it defer
     /// them. Call it before any record arrives. It must not be combined with sequential dispatch or latest-wins.
+    /// Without `has_breakers`, a tenant that is down uses up its attempts.
     #[doc(hidden)]
     pub fn order_by_tenants(
         &mut self,
         route: RouteId,
         selector: KeySelector,
         tenant_of: TenantFn<P>,
+        has_breakers: bool,
     ) {
         self.order_by(route, selector.clone(), true);
         let state = &mut self.routes[route.index()];
@@ -54,7 +56,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             selector,
             tenant_of,
         }));
-        state.resilience.track_tenants();
+        state.resilience.track_tenants(has_breakers);
     }
 
     /// Grants or withdraws an assignment's permit to defer keys, if its route needs one.

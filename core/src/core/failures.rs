@@ -160,8 +160,8 @@ impl<P, G: Gate<P>> Core<P, G> {
             .limit_dead_letter_streak(max);
     }
 
-    /// Enables early probes: between the scheduled probes, the route's open circuit breaker also probes lanes that have
-    /// never failed.
+    /// Enables early probes: between the scheduled probes, the route's open circuit breaker also probes lanes, first
+    /// those that have never failed.
     pub fn enable_early_probes(&mut self, route: RouteId) {
         self.routes[route.index()].resilience.enable_early_probes();
     }

@@ -68,7 +68,9 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
     }
     check_suspects(core);
     for route in &core.routes {
-        route.resilience.check_invariants();
+        route
+            .resilience
+            .check_invariants(|slot| core.partitions[slot.index()].in_flight > 0);
     }
     for (route, at_workers) in core.routes.iter().zip(&by_route) {
         let counted = match route.is_pinned() {

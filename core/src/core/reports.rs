@@ -34,9 +34,13 @@ impl<P, G: Gate<P>> Core<P, G> {
             let records = done.len() + finished.len();
             return route.resilience.on_successes(records, &summary);
         }
-        let done = done.iter().map(|at| (*at, ResultKind::Succeeded));
+        let done = done.iter().map(|at| (*at, (ResultKind::Succeeded, None)));
         let finished = finished.map(|its| (its.at, route.hooks.classify(&its.verdict)));
-        let call = |(at, kind): (TaskRef, _)| self.lanes.get(at.lane).call(at, kind);
+        let call = |(at, (kind, symptom)): (TaskRef, _)| {
+            let is_current = self.partitions[at.slot.index()].is_current(at.epoch);
+            let call = self.lanes.get(at.lane).call(at, kind, is_current);
+            Call { symptom, ..call }
+        };
         calls.extend(done.chain(finished).map(call));
         summary.each = calls;
         let effects = {

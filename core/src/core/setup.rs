@@ -1,4 +1,4 @@
-//! The constructor that the engine, the simulators and the overload model share, so that they test the core as it ships.
+//! The constructor that the engine, the simulation of all features and the overload model share, so that they test the core as it ships.
 
 use std::sync::Arc;
 use std::time::Duration;

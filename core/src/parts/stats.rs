@@ -47,7 +47,7 @@ pub struct AttemptError {
 }
 
 /// How an attempt failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
     /// The handler returned an error, or its outputs failed.
     Failed,

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::circuit::detector::{FailureKind, SuccessCounters};
-use super::outages::Attribution;
+use super::onsets::Attribution;
 use super::tenants::TenantId;
 use super::{Call, Resilience};
-use crate::base::{Mutant, Pushback, ResultKind, Timestamp, mutated};
+use crate::base::{Mutant, Pushback, ResultKind, Symptom, Timestamp, mutated};
 
 /// What a call that did not succeed costs its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,34 +23,39 @@ pub(crate) enum Charge {
 impl Resilience {
     /// Decides about a call of the latest report, or about outputs that have failed.
     pub(crate) fn uses_attempt(&self, call: &Call, now: Timestamp) -> Charge {
+        let is_last = self.config.retry.is_last(call.at.attempt);
+        let attribution = match &self.onsets {
+            Some(onsets) if call.kind == ResultKind::Failed || call.is_ambiguous() => {
+                onsets.attribution(call, is_last, now)
+            }
+            _ => Attribution::Unknown,
+        };
         if let ResultKind::Pushback(pushback, _) = call.kind {
-            let is_keys_fault = pushback == Pushback::Overloaded
-                && self.suspects.history(call.lane).uses_attempt(now);
-            if !is_keys_fault {
+            let is_keys_fault =
+                call.is_rejection() && self.suspects.history(call.lane).uses_attempt(now);
+            if !is_keys_fault && !matches!(attribution, Attribution::Own | Attribution::Sole) {
                 return Charge::Pushback(pushback);
             }
         }
         let has_breaker = self.config.circuit.is_some();
+        let is_unsent = call.symptom == Some(Symptom::NotSent) && !mutated(Mutant::UnsentCharged);
         let is_tenants_outage = self.tenants.as_ref().is_some_and(|tenants| {
             tenants.is_tripped(call.tenant) || (has_breaker && tenants.may_be_route_outage())
         });
         let is_breaker_open = call.kind != ResultKind::OutputsFailed
             && (self.was_tripped_in_report || self.is_breaker_tripped())
             && !mutated(Mutant::NothingForgiven);
-        // Outages in a row take no record's last attempt.
-        let is_unstable = has_breaker
-            && self.config.retry.is_last(call.at.attempt)
-            && self.outages.is_unstable(now);
         // Other tenants' successes don't show that the record is at fault.
         let is_isolated =
             call.tenant.is_none() && call.failure_kind(self.successes()) == FailureKind::Isolated;
-        match self.outages.attribution(&call.at, now) {
-            _ if is_tenants_outage => Charge::Spared,
-            Attribution::Own => Charge::Attempt,
-            Attribution::Other => Charge::Spared,
-            Attribution::Unknown if is_breaker_open || is_unstable => Charge::Spared,
-            Attribution::Unknown if is_isolated => Charge::Attempt,
-            Attribution::Unknown => Charge::Refundable,
+        match attribution {
+            _ if is_unsent && has_breaker => Charge::Spared,
+            Attribution::Own if !self.is_tenant_tripped(call.tenant) => Charge::Attempt,
+            _ if is_tenants_outage || is_breaker_open => Charge::Spared,
+            // Without a limit there is nothing to spare, and the backoff should grow.
+            Attribution::Other if self.config.retry.attempts.is_some() => Charge::Spared,
+            _ if is_isolated => Charge::Attempt,
+            _ => Charge::Refundable,
         }
     }
 

@@ -11,8 +11,8 @@
 //!
 //! While the breaker is open, the route's records stay in the ready queue and occupy no worker. A probe is a handler
 //! call with one record, which the picker chooses. *Scheduled* probes follow the policy's backoff. *Early*
-//! probes ([`Core::enable_early_probes`]) run between them, one at a time, and search the lanes that have never failed
-//! for one that succeeds.
+//! probes ([`Core::enable_early_probes`]) run between them, one at a time, and search for a lane that succeeds, first
+//! among those that have never failed.
 //!
 //! **Failures that do not count** toward the retry limit, so that the next attempt reuses the failed one's number:
 //! 1. failures reported while the breaker is not closed: those of probes, and of calls in flight when it opened;
@@ -116,6 +116,8 @@ pub(crate) struct Circuit {
     /// How long the breaker stays open the next time it opens.
     open_for: Duration,
     early_probes: Option<EarlyProbes>,
+    /// True from the opening until the first scheduled probe.
+    has_just_opened: bool,
     pub(crate) sampler: ProbeSampler,
     /// The records of probes in flight.
     probes_in_flight: Vec<(PartitionSlot, Offset, Epoch)>,
@@ -137,6 +139,7 @@ impl Circuit {
             outage_evidence: FailureKind::Isolated,
             open_for: policy.open_for,
             early_probes: None,
+            has_just_opened: false,
             sampler: ProbeSampler::default(),
             probes_in_flight: Vec::new(),
             probe_results: (0, 0),
@@ -203,6 +206,10 @@ impl Circuit {
         matches!(self.state, State::Closed)
     }
 
+    pub(crate) fn has_just_opened(&self) -> bool {
+        self.has_just_opened
+    }
+
     /// Returns how many calls may begin now.
     pub(crate) fn allowed_calls(&self) -> u32 {
         match self.state {
@@ -238,6 +245,7 @@ impl Circuit {
 
     /// Half-opens the breaker for its scheduled probes.
     pub(crate) fn begin_scheduled_probes(&mut self, now: Timestamp) {
+        self.has_just_opened = false;
         self.state = State::HalfOpen {
             remaining_probes: self.policy.probes.max(1),
             next_probe_at: now.after(self.open_for.max(MIN_OPEN_TIME)),
@@ -430,6 +438,7 @@ impl Circuit {
 
     /// Opens a closed breaker.
     fn trip(&mut self, now: Timestamp) {
+        self.has_just_opened = true;
         if let Some(early_probes) = &mut self.early_probes {
             early_probes.remaining_probes = EARLY_PROBES_AFTER_OPENING;
         }

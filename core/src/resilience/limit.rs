@@ -1,13 +1,15 @@
 //! The concurrency limit in force on a route: the lowest of the configured one, and those by rejections and by latency.
 
 pub(crate) mod latency;
+mod noise;
 pub(crate) mod rejections;
 
 use std::time::Duration;
 
 use self::latency::LatencyLimit;
+use self::noise::{Noise, Phase};
 use self::rejections::{RecentSuccesses, RejectionLimit};
-use crate::base::{Adaptive, CircuitState, LimitReason, Timestamp};
+use crate::base::{Adaptive, CircuitState, LimitReason, Mutant, Timestamp, mutated};
 
 /// The route is reported like an open circuit breaker after this many rejections over this long, without a success.
 const OUTAGE: (u32, Duration) = (20, Duration::from_secs(30));
@@ -15,6 +17,10 @@ const OUTAGE: (u32, Duration) = (20, Duration::from_secs(30));
 /// A failure shows that the dependency is down if it has only rejected calls for this long. That is more than the usual window
 /// of a rate limit.
 const DOWN_AFTER: Duration = Duration::from_secs(2);
+
+/// If every new call was rejected for this long and this many round trips, without a retry delay, the dependency was
+/// restarting rather than full.
+const MIN_RESTART: (Duration, f64) = (Duration::from_secs(1), 1.2);
 
 /// Rejections are forgotten this long after the last one, plus its retry delay.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
@@ -32,7 +38,10 @@ pub(crate) struct ConcurrencyLimit {
     recent: RecentSuccesses,
     by_rejections: Option<RejectionLimit>,
     by_latency: Option<LatencyLimit>,
+    noise: Noise,
     outage: Option<Outage>,
+    /// The first and the last rejection without a retry delay since a call was accepted.
+    gap: Option<(Timestamp, Timestamp)>,
     forget_at: Option<Timestamp>,
     /// Cached, since the path of every record reads it.
     is_in_force: bool,
@@ -98,12 +107,42 @@ impl ConcurrencyLimit {
     ) {
         self.outage = None;
         self.recent.add(calls, now);
+        if self.forget_at.is_some() {
+            self.noise.record_successes(calls, self.phase());
+            let latency = latency.unwrap_or_default();
+            self.lift_after_restart(now.before(latency), latency);
+        }
         if let Some(limit) = &mut self.by_rejections {
             limit.record_successes(calls, latency);
         }
         if let (Some(limit), Some(latency)) = (&mut self.by_latency, latency) {
             limit.record_successes(calls, latency, ceiling, wall_millis, now);
         }
+    }
+
+    /// Lifts the limit by rejections if the call that began at this time is the first after a restart.
+    fn lift_after_restart(&mut self, began: Timestamp, latency: Duration) {
+        let gap = self.gap.take_if(|(first, _)| began > *first);
+        // A full server rejects all new calls until its first ones end.
+        let min_length = MIN_RESTART.0.max(latency.mul_f64(MIN_RESTART.1));
+        if gap.is_some_and(|(first, last)| last.since(first) >= min_length)
+            && !mutated(Mutant::LimitOutlastsRestart)
+        {
+            (self.by_rejections, self.noise) = (None, Noise::default());
+        }
+    }
+
+    fn phase(&self) -> Phase {
+        match &self.by_rejections {
+            None => Phase::Unlimited,
+            Some(limit) if limit.follows_decrease() => Phase::AfterDecrease,
+            Some(_) => Phase::Limited,
+        }
+    }
+
+    /// Returns true if an ambiguous rejection is taken for [noise], and so does not count against the limit.
+    pub(crate) fn absorbs_as_noise(&mut self) -> bool {
+        self.noise.absorbs_rejection(self.phase())
     }
 
     /// Records a rejected call. It affects the limit only if it `is_routes`, and not a key's own.
@@ -125,6 +164,9 @@ impl ConcurrencyLimit {
         });
         outage.rejections = outage.rejections.saturating_add(1);
         outage.is_confirmed = outage.rejections >= OUTAGE.0 && now.since(outage.since) >= OUTAGE.1;
+        if retry_after.is_none() {
+            self.gap.get_or_insert((now, now)).1 = now;
+        }
         if is_routes {
             let limit = self
                 .by_rejections
@@ -152,7 +194,8 @@ impl ConcurrencyLimit {
     /// Updates the limit before a dispatch.
     pub(crate) fn advance(&mut self, calls: u32, ceiling: u32, now: Timestamp) {
         if self.forget_at.take_if(|at| *at <= now).is_some() {
-            (self.by_rejections, self.outage) = (None, None);
+            (self.by_rejections, self.outage, self.gap) = (None, None, None);
+            self.noise = Noise::default();
         }
         self.recent.add(0, now);
         self.by_rejections

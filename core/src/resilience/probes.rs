@@ -2,9 +2,9 @@
 
 use keyway_offsets::Offset;
 
-use super::circuit::EARLY_PROBE_INTERVAL;
+use super::circuit::{Circuit, EARLY_PROBE_INTERVAL};
 use super::{ProbeCandidates, Resilience};
-use crate::base::{CircuitState, PartitionSlot, Timestamp};
+use crate::base::{CircuitState, Mutant, PartitionSlot, Timestamp, mutated};
 
 impl Resilience {
     /// Half-opens the breaker if a scheduled probe is due. Returns true if an early probe is due instead.
@@ -18,6 +18,13 @@ impl Resilience {
             circuit.begin_scheduled_probes(now);
         }
         !is_scheduled
+    }
+
+    /// Returns true if an early probe may be a retry. With few keys, all have failed when the breaker opens, and a short
+    /// restart would stop the route until the scheduled probe. In a long outage, retries would only add calls.
+    pub(crate) fn probes_failed_lanes_early(&self) -> bool {
+        self.circuit.as_ref().is_some_and(Circuit::has_just_opened)
+            && !mutated(Mutant::NoEarlyRetry)
     }
 
     /// Half-opens the breaker for an early probe, and returns its new state. Without a record the probe is postponed.
@@ -53,9 +60,10 @@ impl Resilience {
         }
     }
 
-    /// Returns true if the record may have caused an outage, which makes it a bad probe.
-    pub(crate) fn may_crash(&self, slot: PartitionSlot, offset: Offset) -> bool {
-        self.outages.was_in_onset(slot, offset)
+    /// Returns in the onsets of how many outages a record was. Each makes it a worse probe.
+    pub(crate) fn strikes(&self, slot: PartitionSlot, offset: Offset) -> u8 {
+        let onsets = self.onsets.as_ref();
+        onsets.map_or(0, |its| its.strikes((slot, offset)))
     }
 
     /// Allows an early probe for each key that was deferred, since each uncovers records that may be healthy.

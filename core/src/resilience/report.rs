@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
+use keyway_offsets::Offset;
+
 use super::Resilience;
 use super::circuit::detector::{Attempt, FailureKind, SuccessCounters};
 use super::circuit::{Circuit, FailureEffect};
-use super::outages::FailedCall;
 use super::suspects::{CallResult, LaneResult, RejectionScope};
 use super::tenants::TenantId;
 use super::tenants::state::TenantResult;
 use crate::base::{
-    CircuitState, Exhausted, LaneId, Pushback, ResultKind, RouteConfig, TaskRef, Timestamp,
+    CircuitState, Exhausted, LaneId, PartitionSlot, Pushback, ResultKind, RouteConfig, Symptom,
+    TaskRef, Timestamp,
 };
 
 /// One record's part in a call that has ended.
@@ -18,6 +20,9 @@ use crate::base::{
 pub(crate) struct Call {
     pub(crate) at: TaskRef,
     pub(crate) kind: ResultKind,
+    pub(crate) symptom: Option<Symptom>,
+    /// False if the record's assignment has ended.
+    pub(crate) is_current: bool,
     pub(crate) lane: LaneId,
     pub(crate) tenant: Option<TenantId>,
     /// A lower bound on the start of the call: the record may have waited at its worker.
@@ -72,6 +77,15 @@ impl BreakerChange {
 }
 
 impl Call {
+    pub(super) fn record(&self) -> (PartitionSlot, Offset) {
+        (self.at.slot, self.at.offset)
+    }
+
+    /// Returns true for a rejection that may also mean that the dependency, or a replica, is down.
+    pub(super) fn is_ambiguous(&self) -> bool {
+        self.is_rejection() && self.symptom.is_some()
+    }
+
     pub(super) fn is_rejection(&self) -> bool {
         matches!(self.kind, ResultKind::Pushback(Pushback::Overloaded, _))
     }
@@ -121,7 +135,7 @@ impl Resilience {
         self.circuit.is_none()
             && self.tenants.is_none()
             && !self.suspects.is_active()
-            && !self.outages.is_active()
+            && !self.onsets.as_ref().is_some_and(|its| its.is_active())
     }
 
     /// Returns true if the circuit breaker must see each result individually.
@@ -144,9 +158,7 @@ impl Resilience {
         if others > 0 || self.suspects.is_active() {
             self.report_to_suspects(calls, (successes + others) as u32);
         }
-        if (others > 0 && self.finds_crashes) || self.outages.is_active() {
-            self.report_to_outages(calls);
-        }
+        self.report_to_onsets(calls, !opened_tenants.is_empty());
         // A report has only the total time of its calls, and those that fail or skip are often much quicker.
         let busy = if others == 0 {
             calls.busy
@@ -186,6 +198,9 @@ impl Resilience {
         }
         if let Some((tenants, tenant)) = self.tenants.as_mut().zip(call.tenant) {
             tenants.update(tenant, |state| state.record_not_started(&call.at));
+        }
+        if let Some(onsets) = self.onsets.as_mut().filter(|_| call.is_current) {
+            onsets.record_return(call.record());
         }
         if is_lane_idle {
             let result = LaneResult::single(call.lane, CallResult::NoCall);
@@ -310,8 +325,14 @@ impl Resilience {
             let is_routes = self.suspects.record_result(result, now);
             match call.kind {
                 ResultKind::Pushback(Pushback::Overloaded, after) if is_calls => {
+                    let is_noise =
+                        is_routes && call.is_ambiguous() && self.limit.absorbs_as_noise();
+                    if is_noise {
+                        self.suspects.refund_rejection();
+                    }
+                    let counts = is_routes && !is_noise;
                     self.limit
-                        .record_rejection(is_routes, after, calls.concurrency, now);
+                        .record_rejection(counts, after, calls.concurrency, now);
                 }
                 ResultKind::Failed => self.limit.record_failure(now),
                 _ => {}
@@ -322,26 +343,24 @@ impl Resilience {
         }
     }
 
-    fn report_to_outages(&mut self, calls: &Calls<'_>) {
-        self.outages.begin_report();
-        let successes = calls.of_kind(ResultKind::Succeeded);
-        let has_recovered = successes.clone().any(|call| call.last_failure.is_some());
-        if let Some(latest) = successes.map(|call| call.dispatched_at).max() {
-            self.outages
-                .record_success(latest, has_recovered, calls.now);
+    fn report_to_onsets(&mut self, calls: &Calls<'_>, has_tenant_tripped: bool) {
+        let Some(onsets) = &mut self.onsets else {
+            return;
+        };
+        if has_tenant_tripped && !self.tenants.as_ref().is_some_and(|its| its.is_route_down()) {
+            onsets.discard_streak();
         }
-        for call in calls.of_kind(ResultKind::Failed) {
+        for call in calls.of_kind(ResultKind::Succeeded) {
+            onsets.record_success(call, calls.now);
+        }
+        for call in calls.each.iter().filter(|call| call.is_current) {
+            onsets.record_return(call.record());
             // A tenant's outage is none of the route.
-            if self.is_tenant_tripped(call.tenant) {
-                continue;
+            let tenants = self.tenants.as_ref();
+            let is_routes = || tenants.is_none_or(|its| !its.is_tripped(call.tenant));
+            if (call.kind == ResultKind::Failed || call.is_ambiguous()) && is_routes() {
+                onsets.record_failure(call, calls.max_running, calls.now);
             }
-            let call = FailedCall {
-                at: call.at,
-                dispatched_at: call.dispatched_at,
-                is_unexpected: call.last_failure.is_none() || self.is_breaker_tripped(),
-            };
-            self.outages
-                .record_failure(&call, calls.max_running, calls.now);
         }
     }
 

@@ -1,7 +1,6 @@
 //! Which calls may start, and when that changes.
 
 use super::circuit::Circuit;
-use super::outages::LoneWait;
 use super::tenants::TenantId;
 use super::{Resilience, WaitList};
 use crate::base::{CircuitState, LaneId, TaskRef, Timestamp};
@@ -12,7 +11,6 @@ impl Resilience {
     pub(crate) fn allowed_calls(&self, calls: impl FnOnce() -> u32, concurrency: u32) -> u32 {
         let by_breaker = self.allowed_by_breaker();
         match self.limit.is_in_force() {
-            _ if self.outages.stops_route() => 0,
             true => by_breaker.min(self.limit.allows(calls(), concurrency).into()),
             false => by_breaker,
         }
@@ -45,30 +43,12 @@ impl Resilience {
             || self.tenants.as_ref().is_some_and(|its| its.tripped() > 0)
     }
 
-    /// Returns true while no call may start, because of a crash suspect's lone call.
+    /// Returns until when a record must wait because it may crash the dependency. Probes start one at a time anyway.
     #[inline]
-    pub(crate) fn stops_route(&self) -> bool {
-        self.outages.stops_route()
-    }
-
-    /// Returns true if starts must be checked with [`Self::crash_wait`]. Probes have one record anyway.
-    #[inline]
-    pub(crate) fn isolates_crashes(&self) -> bool {
-        self.outages.affects_starts() && !self.is_breaker_tripped()
-    }
-
-    pub(crate) fn crash_wait(
-        &self,
-        at: &TaskRef,
-        calls: impl FnOnce() -> u32,
-        now: Timestamp,
-    ) -> Option<LoneWait> {
-        self.outages.wait_of(at, calls, now)
-    }
-
-    /// Stops the route until its calls have ended.
-    pub(crate) fn begin_drain(&mut self, now: Timestamp) {
-        self.outages.begin_drain(now);
+    pub(crate) fn crash_wait(&self, at: &TaskRef, now: Timestamp) -> Option<Timestamp> {
+        let onsets = self.onsets.as_ref();
+        let onsets = onsets.filter(|its| its.has_strikes() && !self.is_breaker_tripped())?;
+        onsets.blocked_until((at.slot, at.offset), now)
     }
 
     /// Returns until when a lane must wait for its tenant's breaker.
@@ -93,8 +73,8 @@ impl Resilience {
         if let Some((tenant, tenants)) = tenant.zip(self.tenants.as_mut()) {
             tenants.update(tenant, |state| state.record_start(at, lane, now));
         }
-        if self.isolates_crashes() {
-            self.outages.record_start(at, now);
+        if let Some(onsets) = self.onsets.as_mut().filter(|its| its.has_strikes()) {
+            onsets.record_start((at.slot, at.offset), now);
         }
     }
 
@@ -116,7 +96,7 @@ impl Resilience {
     /// Returns true if dispatches need [`Self::before_dispatch`] and [`Self::after_dispatch`].
     #[inline]
     pub(crate) fn has_timers(&self) -> bool {
-        self.outages.stops_route() || !self.limit.is_unused() || self.suspects.is_active()
+        !self.limit.is_unused() || self.suspects.is_active()
     }
 
     /// Ends the waits that are over. Returns true if a concurrency limit has come into force, and the state to report if
@@ -127,7 +107,6 @@ impl Resilience {
         concurrency: u32,
         now: Timestamp,
     ) -> (bool, Option<CircuitState>) {
-        self.outages.advance(calls, now);
         let mut changes = (false, None);
         if !self.limit.is_unused() {
             self.limit.advance(calls, concurrency, now);
@@ -156,6 +135,5 @@ impl Resilience {
             .map_or(Timestamp::NEVER, Circuit::next)
             .min(self.limit.deadline())
             .min(self.suspects.deadline())
-            .min(self.outages.deadline())
     }
 }

@@ -137,6 +137,11 @@ impl Suspects {
         self.histories.remove(lane);
     }
 
+    /// Returns a rejection that was only noise to the retry budget.
+    pub(crate) fn refund_rejection(&mut self) {
+        self.bulkhead.refill(1.0);
+    }
+
     pub(crate) fn list(&self, list: WaitList) -> &VecDeque<LaneIndex> {
         &self.lists[list as usize]
     }
@@ -246,7 +251,9 @@ impl Suspects {
         let is_outage = wasted.is_some_and(|took| now.since(self.succeeded_at) >= took);
         self.bulkhead.record_result(lane, result, is_outage);
         let before = self.history(lane);
-        let cause = self.attribution.record_result(of, before, now);
+        let cause =
+            self.attribution
+                .record_result(of, before, self.bulkhead.others_are_ready(), now);
         let totals = self.attribution.totals();
         self.histories
             .set(lane, before.after(of, cause, totals, is_outage, now));

@@ -22,7 +22,7 @@ use self::state::{TenantResult, TenantState};
 use super::circuit::Circuit;
 use super::circuit::detector::Attempt;
 use super::suspects::RejectionScope;
-use crate::base::{LaneId, Timestamp};
+use crate::base::{LaneId, Mutant, Timestamp, mutated};
 
 /// The max number of a route's tenants that have state: about 10 MB. Further ones count for the route.
 pub const MAX_TENANTS_IN_TROUBLE: usize = 16_384;
@@ -48,6 +48,8 @@ impl TenantId {
 /// The tenants of one route.
 #[derive(Debug, Default)]
 pub(crate) struct Tenants {
+    /// False if failures open no tenant's breaker.
+    has_breakers: bool,
     in_trouble: BTreeMap<TenantId, TenantState>,
     /// How many of those have a breaker that is not closed.
     tripped: usize,
@@ -57,6 +59,13 @@ pub(crate) struct Tenants {
 }
 
 impl Tenants {
+    pub(crate) fn new(has_breakers: bool) -> Self {
+        Self {
+            has_breakers,
+            ..Self::default()
+        }
+    }
+
     /// Returns a tenant's state, if it is in trouble.
     pub(crate) fn state(&self, tenant: Option<TenantId>) -> Option<&TenantState> {
         self.in_trouble.get(&tenant?)
@@ -104,7 +113,8 @@ impl Tenants {
         lane: LaneId,
         now: Timestamp,
     ) -> Option<Timestamp> {
-        self.state(tenant)?.blocked_until(lane, now)
+        let is_route_down = self.is_route_down() && !mutated(Mutant::TenantsOutlastOutage);
+        self.state(tenant)?.blocked_until(lane, is_route_down, now)
     }
 
     /// Returns true if lanes of these tenants may share a batch. A tenant in trouble would fail the others' records.
@@ -121,6 +131,10 @@ impl Tenants {
     }
 
     pub(crate) fn record_success(&mut self, result: &TenantResult, now: Timestamp) {
+        // An outage of the route has ended, so the tenants whose breakers it has opened are probably up too.
+        if self.is_route_down() && !mutated(Mutant::TenantsOutlastOutage) {
+            self.expedite_probes(now);
+        }
         self.failures.record_success(result.started_at);
         let state = self.state(result.tenant);
         let was_rejected = state.is_some_and(|its| its.is_rejected(now));
@@ -176,13 +190,17 @@ impl Tenants {
         }
         // Under true overload, smaller batches would add calls.
         let is_overload = first.is_rejection && self.rejections.is_route_wide();
+        let has_breakers = self.has_breakers;
         tenants.retain(|tenant| {
             let own = results.iter().filter(|its| its.tenant == Some(*tenant));
             let opens = self.update(*tenant, |state| {
                 match is_shared && is_trouble {
                     true if is_overload => {}
                     true => state.record_shared_batch(own, now),
-                    false => return state.record_call(own, results.len() > 1, now),
+                    false => {
+                        let is_down = state.record_call(own, results.len() > 1, now);
+                        return is_down && has_breakers && state.trip(now);
+                    }
                 }
                 false
             });

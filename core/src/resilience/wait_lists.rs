@@ -91,15 +91,15 @@ impl Resilience {
         self.suspects.history(lane).runs_alone(now)
     }
 
-    /// Returns true if a record of the second tenant may join a batch of the first. A crash suspect joins none.
-    pub(crate) fn may_join_batch(
+    /// Returns true if two records may share a batch, by their tenants. A crash suspect shares none.
+    pub(crate) fn may_share_batch(
         &self,
         tenants: (Option<TenantId>, Option<TenantId>),
-        (slot, offset): (PartitionSlot, Offset),
+        records: [(PartitionSlot, Offset); 2],
         now: Timestamp,
     ) -> bool {
-        let by_tenant = self.tenants.as_ref();
+        let (by_tenant, onsets) = (self.tenants.as_ref(), self.onsets.as_ref());
         by_tenant.is_none_or(|its| its.may_share_batch(tenants, now))
-            && !self.outages.is_suspect(slot, offset)
+            && onsets.is_none_or(|its| !records.iter().any(|record| its.is_suspect(*record)))
     }
 }

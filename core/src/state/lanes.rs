@@ -123,10 +123,8 @@ pub(crate) enum Blocker {
     Paused,
     /// It has never started, and the start limit is used up.
     StartLimit,
-    /// It is a crash suspect, and is checked again at this time.
+    /// It may crash the dependency, and is checked again at this time.
     CrashSuspect(Timestamp),
-    /// It is a crash suspect and other calls are in flight, or the reverse.
-    LoneCall,
     /// It is in no lane yet, and its route checks each start.
     Metered,
     /// It is younger than the route's delay.

@@ -7,7 +7,6 @@ use crate::base::{Mutant, TaskRef, Timestamp, WaitReason, mutated};
 use crate::parts::flow_control::rate_limit::{RateLimiter, Turn};
 use crate::parts::flow_control::start_limit::StartLimit;
 use crate::parts::stats::Stats;
-use crate::resilience::LoneWait;
 use crate::state::lanes::{Awaits, Blocker, Lane, LaneState, Waiting};
 use crate::state::partition::Partition;
 use crate::state::route::Route;
@@ -84,18 +83,9 @@ pub(crate) fn blocker<P>(
     if !limits.start_limit.allows(&at) {
         return Some(Blocker::StartLimit);
     }
-    if route.resilience.isolates_crashes() {
-        let wait = match &candidate {
-            Candidate::New(_) => route.resilience.stops_route().then_some(LoneWait::Route),
-            Candidate::Front(lane, now) => {
-                let calls = || route.calls().max(lane.in_flight);
-                route.resilience.crash_wait(&at, calls, *now)
-            }
-        };
-        match wait {
-            Some(LoneWait::Until(until)) => return Some(Blocker::CrashSuspect(until)),
-            Some(LoneWait::Route) => return Some(Blocker::LoneCall),
-            None => {}
+    if let Candidate::Front(_, now) = &candidate {
+        if let Some(until) = route.resilience.crash_wait(&at, *now) {
+            return Some(Blocker::CrashSuspect(until));
         }
     }
     // No path checks what follows unless the route is metered, so a limit that is missing there has no effect at all.
@@ -144,11 +134,10 @@ pub(crate) fn route_blocker<P>(
     if route.allowed_calls() > 0 {
         return are_outputs_full().then_some(WaitReason::Writes);
     }
-    Some(match &route.resilience {
-        policy if policy.is_breaker_tripped() => WaitReason::CircuitBreaker,
-        policy if policy.stops_route() => WaitReason::CrashIsolation,
-        _ if route.calls() < route.concurrency() => WaitReason::Overload,
-        _ => WaitReason::Workers,
+    Some(match route.calls() < route.concurrency() {
+        _ if route.resilience.is_breaker_tripped() => WaitReason::CircuitBreaker,
+        true => WaitReason::Overload,
+        false => WaitReason::Workers,
     })
 }
 

@@ -5,7 +5,7 @@
 //! | round-robin | partitions in turn, and the ready lanes of each in FIFO order; see [`LaneQueue`] |
 //! | backlog | a partition's oldest record that is in no lane, once it has no ready lane |
 //! | tenants | lanes in turn, without a backlog. A new lane takes every second turn from those that have had one |
-//! | retries | a failed lane like any ready one, but for each, eight more lanes leave the backlog |
+//! | retries | a failed lane ahead of a long queue, but for each, eight other lanes get a turn |
 //! | hot lanes | a lane behind its own in-flight records, once per turn of the ready queue |
 //! | [`suspects`] | a lane that was rejected or has failed slowly, ahead of the queue but within a bulkhead |
 //! | [`probes`] | a sample of the ready lanes, while the circuit breaker is half-open |
@@ -89,7 +89,8 @@ impl<P> Picker<'_, P> {
     #[inline]
     fn peek(&mut self, route: RouteId, may_release: bool, now: Timestamp) -> Option<LaneIndex> {
         loop {
-            if self.is_stopped(route) {
+            // All lanes keep their places.
+            if self.limits.rate_limiter.delays_all() {
                 return None;
             }
             if may_release {
@@ -100,12 +101,6 @@ impl<P> Picker<'_, P> {
                 return Some(index);
             }
         }
-    }
-
-    /// Returns true while a limit blocks all lanes of the route, which then keep their places.
-    #[inline]
-    fn is_stopped(&self, route: RouteId) -> bool {
-        self.limits.rate_limiter.delays_all() || self.routes[route.index()].resilience.stops_route()
     }
 
     /// Returns true if no limit blocks a partition's first ready lane. Otherwise applies that limit.
@@ -123,7 +118,6 @@ impl<P> Picker<'_, P> {
         match blocker {
             Blocker::Shed(reason) => self.shed_front(route, index, reason, now),
             Blocker::Paused => self.queue().remove_partition(slot),
-            Blocker::LoneCall => self.routes[route.index()].resilience.begin_drain(now),
             Blocker::Unrestored => {
                 self.queue().unqueue_front(slot);
                 self.queue().enqueue(index, now);

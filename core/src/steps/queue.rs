@@ -27,11 +27,8 @@ use crate::resilience::WaitList;
 use crate::shared::leases::Leases;
 use crate::state::lanes::{Awaits, Blocker, LaneState, LaneTable, Waiting};
 use crate::state::partition::Partition;
+use crate::state::partition::queue::LANES_PER_RETRY;
 use crate::state::route::Route;
-
-/// The number of lanes that leave the backlog for each retry that starts. Failing lanes may be ready again and again,
-/// and this limits them to a ninth of the calls while other records wait.
-const NEW_LANES_PER_RETRY: usize = 8;
 
 /// Handler that moves lanes between the ready queue, the wait lists and the timers.
 pub(crate) struct LaneQueue<'a, P> {
@@ -74,9 +71,15 @@ impl<P> LaneQueue<'_, P> {
             self.queue_partition(slot);
         } else {
             lane.state = LaneState::Ready;
+            // While calls fail, new records tell more about the dependency than retries.
+            let is_retry = !lane.failures.is_empty()
+                && !route.resilience.is_failing()
+                && lane.has_failed_front()
+                && !mutated(Mutant::RetryQueuesLast);
             match route.is_sequential() && !mutated(Mutant::ReadyLanesUnsorted) {
                 true => insert_by_offset(&mut partition.queue.ready, index, self.lanes),
                 false if is_tenants_new_lane => partition.queue.push_new(index),
+                false if is_retry => partition.queue.push_retry(index),
                 false => partition.queue.ready.push_back(index),
             }
             self.queue_partition(slot);
@@ -166,7 +169,7 @@ impl<P> LaneQueue<'_, P> {
         let lane = self.lanes.get_mut(index);
         lane.state = LaneState::Unqueued;
         if !lane.failures.is_empty() {
-            self.assign_lanes(slot, ready + NEW_LANES_PER_RETRY);
+            self.assign_lanes(slot, ready + LANES_PER_RETRY);
         } else if partition.deferred.contains(lane.id) {
             // Deferred keys bypass the backlog, and could keep it waiting for as long as they have records.
             self.assign_lanes(slot, ready + 1);

@@ -192,9 +192,7 @@ impl<P> WaitScanner<'_, P> {
             Blocker::Postponed(_) | Blocker::Delay(_) => WaitReason::Delay,
             Blocker::DeadLetter => WaitReason::Writes,
             Blocker::HoleMap => WaitReason::HoleMap,
-            Blocker::Wave | Blocker::CrashSuspect(_) | Blocker::LoneCall => {
-                WaitReason::CrashIsolation
-            }
+            Blocker::Wave | Blocker::CrashSuspect(_) => WaitReason::CrashIsolation,
             Blocker::Suspect(WaitList::Retry | WaitList::Rejected) => WaitReason::Overload,
             Blocker::Suspect(WaitList::Slow | WaitList::Hanging) => WaitReason::Bulkhead,
             Blocker::Paused | Blocker::StartLimit => WaitReason::Paused,

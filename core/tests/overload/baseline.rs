@@ -14,7 +14,7 @@ use super::server::Response;
 const DEFAULT_SEEDS: Range<u64> = 0..300;
 
 /// The share of the scenarios that may be lost.
-const MAX_LOST: f64 = 0.1;
+const MAX_LOST: f64 = 0.01;
 
 /// A scenario whose first run comes close to a loss is decided by the sums of this many.
 const RUNS: u64 = 8;
@@ -23,15 +23,21 @@ const RUNS: u64 = 8;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Results {
     runs: f64,
-    completed: f64,
+    pub(super) completed: f64,
     /// A record that is not done counts with its age at the end.
-    p99_seconds: f64,
-    healthy_given_up: f64,
-    /// The mean time from a bad record's arrival until it is given up, or until the end.
-    bad_seconds: f64,
+    pub(super) p99_seconds: f64,
+    pub(super) healthy_given_up: f64,
+    /// The mean time from a bad record's first call until it is given up, or until the end.
+    pub(super) bad_seconds: f64,
 }
 
 impl Results {
+    pub(super) fn of(model: &Model, end: u32) -> Self {
+        let mut results = Self::default();
+        results.add(model, end);
+        results
+    }
+
     fn add(&mut self, model: &Model, end: u32) {
         let mut ended_at = vec![super::model::at_second(end); model.arrived.len()];
         for call in model.calls(0..end) {
@@ -46,12 +52,16 @@ impl Results {
                 false => self.healthy_given_up += 1.0,
             }
         }
-        let waits = |is_bad: bool| {
-            let records = model.arrived.iter().filter(|its| its.is_bad == is_bad);
-            let wait = |(id, since): (u32, Timestamp)| ended_at[id as usize].since(since);
-            Vec::from_iter(records.map(|its| wait((its.id, its.arrived_at)).as_secs_f64()))
-        };
-        let (mut healthy, bad) = (waits(false), waits(true));
+        let until_end =
+            |id: u32, since: Timestamp| ended_at[id as usize].since(since).as_secs_f64();
+        let healthy = model.arrived.iter().filter(|its| !its.is_bad);
+        let mut healthy = Vec::from_iter(healthy.map(|its| until_end(its.id, its.arrived_at)));
+        let bad = model
+            .calls(0..end)
+            .filter(|call| call.record.is_bad && call.record.calls == 1);
+        let bad = Vec::from_iter(
+            bad.map(|call| until_end(call.record.id, call.ends_at.before(call.took))),
+        );
         if !healthy.is_empty() {
             let rank = (healthy.len() - 1) * 99 / 100;
             self.p99_seconds += *healthy.select_nth_unstable_by(rank, f64::total_cmp).1;
@@ -132,5 +142,26 @@ fn never_worse_than_plain_retries() {
     }
     let count = seeds().count() as f64;
     println!("lost {lost} of {count} scenarios: {by_kind:?}");
-    assert!(lost <= MAX_LOST * count);
+    assert!(!by_kind.contains_key("healthy records given up"));
+    // A small sample may exceed the share by two standard deviations.
+    let expected = MAX_LOST * count;
+    assert!(lost <= expected + 2.0 * expected.sqrt());
+}
+
+/// Three quick restarts open the breakers of all tenants, on a route without one.
+#[test]
+pub(super) fn tenants_recover_with_their_service() {
+    assert_eq!(losses(&Scenario::draw(687)), [""; 0]);
+}
+
+/// Each of twenty keys has failed when the breaker opens.
+#[test]
+pub(super) fn few_keys_recover_before_the_scheduled_probe() {
+    assert_eq!(losses(&Scenario::draw(1_211)), [""; 0]);
+}
+
+/// A thousand keys are ready whenever a bad record's backoff ends.
+#[test]
+pub(super) fn retries_pass_a_backlog() {
+    assert_eq!(losses(&Scenario::draw(1_177)), [""; 0]);
 }

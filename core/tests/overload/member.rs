@@ -7,7 +7,7 @@ use keyway_core::{
     Adaptive, Arrival, BatchConfig, BufferConfig, CircuitPolicy, Command, CommitConfig, Core,
     CoreConfig, Epoch, Finished, LaneNames, OpenGate, OverloadHooks, OverloadPolicy, PartitionSlot,
     Pushback, Report, Restored, RetryPolicy, RiderSource, RouteConfig, RouteId, RouteSetup,
-    RouteStatus, Setup, Shape, Task, Timestamp, Verdict, Work, WorkerIndex,
+    RouteStatus, Setup, Shape, Symptom, Task, Timestamp, Verdict, Work, WorkerIndex,
 };
 use keyway_offsets::{KeySelector, Limits, Offset, ThresholdRatio};
 use keyway_rider::Rider;
@@ -134,6 +134,7 @@ impl Keyway {
         let setup = Setup {
             hooks: OverloadHooks {
                 pushback: |record: &Record| record.pushback,
+                symptom: |record| record.symptom,
                 ..OverloadHooks::default()
             },
             routes: vec![route],
@@ -145,7 +146,7 @@ impl Keyway {
                 tenant: KeySelector::Header("tenant".into()).into(),
                 lanes: u16::MAX,
             };
-            core.order_by_tenants(ROUTE, selector, |_, record| Some(&record.tenant));
+            core.order_by_tenants(ROUTE, selector, |_, record| Some(&record.tenant), true);
         }
         let restored = Restored {
             committed: Some(Offset::ZERO),
@@ -164,6 +165,16 @@ impl Keyway {
             settings,
             partitions,
             succeeded_at: None,
+        }
+    }
+
+    fn symptom(&self, response: Response) -> Option<Symptom> {
+        match response {
+            _ if self.settings.handler == Handler::Library => None,
+            Response::Refused => Some(Symptom::NotSent),
+            Response::Reset => Some(Symptom::CutOff),
+            Response::Bare503 | Response::BadGateway => Some(Symptom::Gateway),
+            Response::Done | Response::Rejected | Response::TimedOut | Response::Error => None,
         }
     }
 
@@ -214,6 +225,7 @@ impl Consumer for Keyway {
                 _ => Verdict::Failed {
                     payload: Record {
                         pushback,
+                        symptom: self.symptom(response),
                         ..payload
                     },
                     after: call.retry_after,

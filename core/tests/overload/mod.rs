@@ -1,12 +1,17 @@
 //! The concurrency limit in a closed loop with a server.
 
 mod baseline;
+mod crashes;
 mod faults;
 mod member;
 mod model;
+#[cfg(feature = "mutants")]
+mod mutants;
+mod noise;
 mod partial_failure;
 mod plain;
 mod scenario;
+mod scenes;
 mod server;
 
 use std::ops::Range;

@@ -5,7 +5,7 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use keyway_core::{Adaptive, Pushback, RouteStatus, Shape, Task, Timestamp, WorkerIndex};
+use keyway_core::{Adaptive, Pushback, RouteStatus, Shape, Symptom, Task, Timestamp, WorkerIndex};
 
 use super::faults::{Downtime, Faults};
 use super::member::{Action, Consumer, EndedCall, Keyway, Settings};
@@ -59,6 +59,7 @@ pub(super) struct Record {
     /// The response to its latest call, and how the handler has reported that.
     pub(super) response: Response,
     pub(super) pushback: Option<Pushback>,
+    pub(super) symptom: Option<Symptom>,
 }
 
 /// One record's part in a finished call.
@@ -304,6 +305,7 @@ impl Model {
                 calls: 0,
                 response: Response::Done,
                 pushback: None,
+                symptom: None,
             });
         }
         member.consumer.arrive(&self.arrived[first..], self.now);

@@ -1,4 +1,4 @@
-//! A share of the keys is rejected or hangs. Each figure is the mean of ten seeds, and is printed with its range.
+//! A share of the keys is rejected or hangs.
 
 use std::collections::HashSet;
 use std::num::NonZeroU32;
@@ -10,51 +10,8 @@ use keyway_core::{Exhausted, RetryPolicy, Shape, Timestamp};
 
 use super::model::{Model, SECOND, Spread, Traffic, UNIQUE, at_second};
 use super::scenario::BACKOFF;
+use super::scenes::{Scenes, Target, at_least, below};
 use super::server::{Response, Server, Trouble, UNLIMITED};
-
-const SEEDS: u64 = 10;
-
-/// A figure's name, and the range that its mean must be in.
-type Target = (&'static str, Range<f64>);
-
-const fn at_least(name: &'static str, min: f64) -> Target {
-    (name, min..f64::MAX)
-}
-
-const fn below(name: &'static str, max: f64) -> Target {
-    (name, 0.0..max)
-}
-
-/// Collects the scenes that miss a target, so that one run shows all figures.
-#[derive(Default)]
-struct Scenes(Vec<String>);
-
-impl Scenes {
-    fn play<const N: usize>(
-        &mut self,
-        scene: &str,
-        targets: [Target; N],
-        figures: impl Fn(u64) -> [f64; N],
-    ) {
-        let rows = Vec::from_iter((1..=SEEDS).map(figures));
-        let (mut line, mut is_met) = (scene.replace(&UNIQUE.to_string(), "unique"), true);
-        for (column, (name, range)) in targets.iter().enumerate() {
-            let mut values = Vec::from_iter(rows.iter().map(|row| row[column]));
-            values.sort_by(f64::total_cmp);
-            let mean = values.iter().sum::<f64>() / values.len() as f64;
-            let (min, max) = (values[0], values[values.len() - 1]);
-            line = format!("{line} | {name} {mean:.2} ({min:.2} to {max:.2})");
-            is_met &= range.contains(&mean);
-        }
-        println!("{line}");
-        self.0.extend((!is_met).then_some(line));
-    }
-
-    #[track_caller]
-    fn assert_met(self) {
-        assert!(self.0.is_empty(), "missed:\n{}", self.0.join("\n"));
-    }
-}
 
 /// Returns a server without a limit that takes 50 ms, and a share of bad keys.
 fn with_bad_keys(seed: u64, keys: u32, share: f64, trouble: Trouble) -> Model {
@@ -88,7 +45,7 @@ fn attempts_used(model: &Model) -> f64 {
 const NO_ATTEMPT: Target = below("attempts used", 0.01);
 
 #[test]
-fn rejected_keys_cost_the_others_nothing() {
+pub(super) fn rejected_keys_cost_the_others_nothing() {
     let mut scenes = Scenes::default();
     for keys in [2_000, UNIQUE] {
         for retry_after in [None, Some(SECOND)] {
@@ -133,7 +90,7 @@ fn rejected_keys_with_every_handler_kind() {
 }
 
 #[test]
-fn tenant_over_its_quota_keeps_that_quota() {
+pub(super) fn tenant_over_its_quota_keeps_that_quota() {
     let mut scenes = Scenes::default();
     for (quota, members) in [
         (Server::FixedWindow(10), 1),
@@ -163,7 +120,7 @@ fn tenant_over_its_quota_keeps_that_quota() {
 }
 
 #[test]
-fn tenant_over_its_quota_in_batches() {
+pub(super) fn tenant_over_its_quota_in_batches() {
     let mut scenes = Scenes::default();
     for (batch, retry_after, linger_millis, spread) in [
         (10, Some(SECOND), 1, Spread::Uniform(0.2)),
@@ -212,7 +169,7 @@ fn overloaded(server: Server, has_retry_after: bool, keys: u32, seed: u64) -> Mo
 }
 
 /// Returns the healthy keys' fraction of the capacity, their rejections per 100 successes, and their used attempts.
-fn of_capacity(model: &Model, seconds: Range<u32>) -> [f64; 3] {
+pub(super) fn of_capacity(model: &Model, seconds: Range<u32>) -> [f64; 3] {
     let calls = match model.server {
         Server::FixedWindow(rate) | Server::TokenBucket(rate) => rate as f64,
         Server::Rejects(places) | Server::Queues(places) => {
@@ -255,7 +212,7 @@ fn true_overload_is_not_taken_for_bad_keys() {
 }
 
 #[test]
-fn rejected_keys_at_a_full_server() {
+pub(super) fn rejected_keys_at_a_full_server() {
     let mut scenes = Scenes::default();
     for (server, has_retry_after) in [
         (Server::Rejects(50), false),
@@ -290,7 +247,7 @@ fn until_each_has_failed(model: &mut Model) -> u32 {
 }
 
 #[test]
-fn hanging_keys_leave_workers_for_the_others() {
+pub(super) fn hanging_keys_leave_workers_for_the_others() {
     let mut scenes = Scenes::default();
     for (keys, shape, batch) in [
         (400, Shape::Pool { concurrency: 16 }, None),
@@ -314,7 +271,7 @@ fn hanging_keys_leave_workers_for_the_others() {
 }
 
 #[test]
-fn hanging_keys_barely_slow_a_backlog() {
+pub(super) fn hanging_keys_barely_slow_a_backlog() {
     let mut scenes = Scenes::default();
     let targets = [at_least("healthy", 0.9), at_least("hanging calls", 5.0)];
     scenes.play("E: 10 of 400 keys, a backlog", targets, |seed| {
@@ -404,7 +361,7 @@ fn late_members_gain_a_share() {
 }
 
 #[test]
-fn members_share_a_small_server() {
+pub(super) fn members_share_a_small_server() {
     let mut scenes = Scenes::default();
     for (places, workers, millis) in [(10, 16, 50), (10, 16, 200), (10, 100, 200), (50, 100, 200)] {
         let scene = format!("F: {places} places, {workers} workers, {millis} ms");
@@ -415,6 +372,54 @@ fn members_share_a_small_server() {
             let share = model.run_until(120).smallest_share(20..120);
             [share, of_capacity(&model, 20..120)[0]]
         });
+    }
+    scenes.assert_met();
+}
+
+#[test]
+pub(super) fn members_share_a_server_with_retry_after() {
+    let mut scenes = Scenes::default();
+    for (places, workers, millis) in [(20, 16, 50), (20, 16, 200), (20, 64, 200), (50, 100, 200)] {
+        let scene = format!("F: {places} places, {workers} workers, {millis} ms, Retry-After");
+        let targets = [at_least("smallest share", 0.03), at_least("capacity", 0.9)];
+        scenes.play(&scene, targets, |seed| {
+            let mut model = Model::seeded(Server::Rejects(places), millis, seed);
+            model.retry_after = Some(SECOND);
+            (1..=3).for_each(|member| _ = model.join(workers, Off).run_until(5 * member));
+            let share = model.run_until(150).smallest_share(60..150);
+            [share, of_capacity(&model, 60..150)[0]]
+        });
+    }
+    scenes.assert_met();
+}
+
+#[test]
+pub(super) fn few_rejected_records_release_their_batches() {
+    let mut scenes = Scenes::default();
+    for (records, bad, batch) in [(4_000, 10, 200), (4_000, 3, 500), (1_000, 8, 50)] {
+        for retry_after in [None, Some(SECOND)] {
+            let scene =
+                format!("A: {bad} of {records} stored, batch {batch}, Retry-After {retry_after:?}");
+            scenes.play(
+                &scene,
+                [below("left after 30 s", 1.0), NO_ATTEMPT],
+                |seed| {
+                    let mut model = with_bad_keys(seed, UNIQUE, 0.0, Trouble::Rejected);
+                    (model.settings.batch, model.retry_after) = (Some(batch), retry_after);
+                    let is_bad = |key| {
+                        key < bad * (records / bad) && (key + seed as u32) % (records / bad) == 0
+                    };
+                    model.script(Vec::from_iter(
+                        (0..records).map(|key| (Timestamp::ZERO, key, is_bad(key))),
+                    ));
+                    let done = 30.0 * model.join(16, Off).run_until(30).rates(0..30).0;
+                    [
+                        f64::from(records - bad) - done.round(),
+                        attempts_used(&model),
+                    ]
+                },
+            );
+        }
     }
     scenes.assert_met();
 }

@@ -31,7 +31,6 @@ pub(super) enum Trouble {
     Hangs,
     Fails,
     /// The server goes down with all its calls, for this long.
-    #[expect(dead_code)]
     Crashes(Duration),
     /// All bad keys share this limit on their records.
     Quota(Server),

@@ -91,7 +91,9 @@ impl Fixture {
             ..Setup::default()
         };
         let core = Core::with_setup(config, setup, Arc::clone(&leases), OpenGate);
-        Self::with_core(core, leases, 1)
+        let mut fixture = Self::with_core(core, leases, 1);
+        fixture.assign(0, Some(0), None);
+        fixture
     }
 
     /// Returns a member with one partition, assigned at offset 0.

@@ -1,14 +1,17 @@
 //! The outcome that a handler returns for a record or a batch, and what converts into one.
 
+use std::any::Any;
 use std::cell::Cell;
 use std::fmt;
 use std::time::Duration;
 
+use keyway_core::{ErrorKind, Symptom};
 use keyway_rider::Update;
 
 use crate::api::decode::Undecodable;
 use crate::api::failure::Failure;
 use crate::api::output::Output;
+use crate::base::panics::panic_text;
 
 /// An error message for the log, the [`Observer`](crate::Observer) and the dead letter. Converts from a `&str` or a
 /// `String`.
@@ -16,6 +19,9 @@ use crate::api::output::Output;
 pub struct Reason {
     text: Box<str>,
     is_unavailable: bool,
+    /// How the call has ended. Only the engine and the command set these.
+    pub(crate) kind: ErrorKind,
+    pub(crate) symptom: Option<Symptom>,
 }
 
 thread_local! {
@@ -39,11 +45,25 @@ impl Reason {
     /// formatting it also formats the reason that it wraps.
     pub(crate) fn from_formatting(format: impl FnOnce() -> String) -> Self {
         let outer = HAS_FORMATTED_UNAVAILABLE.replace(false);
-        let text = format().into();
+        let text = format();
         let is_unavailable = HAS_FORMATTED_UNAVAILABLE.replace(outer);
         Self {
-            text,
             is_unavailable,
+            ..text.into()
+        }
+    }
+
+    pub(crate) fn panicked(panic: Box<dyn Any + Send>) -> Self {
+        Self {
+            kind: ErrorKind::Panicked,
+            ..panic_text(panic).into()
+        }
+    }
+
+    pub(crate) fn timed_out(text: String) -> Self {
+        Self {
+            kind: ErrorKind::TimedOut,
+            ..text.into()
         }
     }
 
@@ -60,6 +80,10 @@ impl Reason {
     /// Returns true if this was created by [`Reason::unavailable`].
     pub fn is_unavailable(&self) -> bool {
         self.is_unavailable
+    }
+
+    pub(crate) fn append(&mut self, more: impl fmt::Display) {
+        self.text = format!("{}{more}", self.text).into();
     }
 
     /// Puts `context` and a colon before the text, and keeps [`Reason::is_unavailable`].
@@ -83,6 +107,8 @@ impl From<String> for Reason {
         Self {
             text: message.into(),
             is_unavailable: false,
+            kind: ErrorKind::Failed,
+            symptom: None,
         }
     }
 }

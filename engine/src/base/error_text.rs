@@ -4,9 +4,6 @@
 //! escape sequences to a terminal. So everything that the engine shows to people passes through here. Programs
 //! (observers, dead-letter consumers) get it unescaped.
 
-/// Marks the error of a call that the `keyway` command has timed out itself.
-pub(crate) const HANDLER_TIMEOUT: &str = "(--handler-timeout)";
-
 /// Maximum bytes in a log line, a stop reason or a dead letter: enough for a source chain, and small enough for a
 /// million waiting records.
 const MAX_ERROR_BYTES: usize = 4_096;

@@ -13,7 +13,7 @@ use crate::api::errors::build::{BuildError, MAX_DURATION, in_range};
 /// nothing succeeds. While it is open only probes start: calls with one record. One successful probe closes it.
 ///
 /// Bad records can open the breaker too, so by default it looks for a good record at once: it runs 64 early probes, 100
-/// ms apart, on keys that have not failed, both the newest ones and others from all over the backlog. After that it
+/// ms apart, first on keys that have not failed, both the newest ones and others from all over the backlog. After that it
 /// probes every 5 s. Setting [`open_for`](Self::open_for) or [`probes`](Self::probes) turns the early probes off.
 ///
 /// An outage uses up no attempts ([`Retry::attempts`](crate::Retry::attempts)). These failures are not counted: failed

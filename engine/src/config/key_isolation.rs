@@ -18,6 +18,8 @@ pub(crate) struct KeyIsolation {
     pub(crate) ignores_observers: bool,
     /// True if the state hooks are a stage's, which ask about records with their keys.
     pub(crate) has_stage_hooks: bool,
+    /// True if a tenant that is down must use up its attempts, so that the run ends.
+    pub(crate) has_no_tenant_breakers: bool,
     /// The limit of catch-up reads in bytes per second, if the user has set one.
     pub(crate) catch_up_rate: Option<u64>,
 }

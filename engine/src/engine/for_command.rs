@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+pub use keyway_core::Symptom;
+
 use crate::admin::Group;
 use crate::api::errors::build::BuildError;
 use crate::api::errors::group::GroupError;
+use crate::api::outcome::Reason;
 use crate::cluster::start_error::StartError;
 use crate::config::limits::Rate;
 pub use crate::config::units::durations::{duration, span, timeout};
@@ -14,11 +17,30 @@ pub use crate::config::units::{adaptive, key_selector};
 use crate::engine::builder::{Builder, Keyway};
 use crate::status::http::Answer;
 pub use crate::status::lag_trend::{Lag, LagTrends, Trend};
-use crate::status::snapshot::{Trouble, TroubleKind};
+use crate::status::snapshot::{Status, Trouble, TroubleKind};
 pub use crate::status::verdict::{Level, Observation, Subject, Verdict, number as with_separators};
 
-/// An error that contains this counts as a timeout.
-pub const HANDLER_TIMEOUT: &str = crate::base::error_text::HANDLER_TIMEOUT;
+/// Returns the error of a call that the command has timed out itself.
+pub fn timed_out(text: String) -> Reason {
+    Reason::timed_out(text)
+}
+
+/// Marks an error as a sign that the handler's dependency is down.
+pub fn with_symptom(mut reason: Reason, symptom: Symptom) -> Reason {
+    reason.symptom = Some(symptom);
+    reason
+}
+
+/// Returns true if every call of some route has been rejected as overloaded for long.
+pub fn is_fully_rejected(status: &Status) -> bool {
+    status.routes.iter().any(|route| route.is_fully_rejected)
+}
+
+/// Lets a tenant that is down use up its attempts, instead of opening a circuit breaker of its own.
+pub fn without_tenant_breakers(mut builder: Builder) -> Builder {
+    builder.key_isolation.has_no_tenant_breakers = true;
+    builder
+}
 
 /// Suggests the intended name for a misspelt one.
 pub fn nearest<'n>(wanted: &str, names: impl Iterator<Item = &'n str>) -> Option<&'n str> {

@@ -14,8 +14,8 @@ use super::attempt_result::{AttemptResult, done_verdict};
 use crate::api::context::Shared;
 use crate::api::handler::EachFn;
 use crate::api::observer::Observer;
+use crate::api::outcome::Reason;
 use crate::api::record::{Message, Record, SharedRecord};
-use crate::base::panics::panic_text;
 
 /// Notifies the observer that these records are starting.
 ///
@@ -50,7 +50,7 @@ pub(super) fn run_each(
         handler(&record)
     }));
     let result = outcome.map_or_else(
-        |panic| AttemptResult::failed(panic_text(panic)),
+        |panic| AttemptResult::failed(Reason::panicked(panic)),
         AttemptResult::from,
     );
     result.finish(at, record, observer)

@@ -11,9 +11,9 @@ use super::attempt_result::AttemptResult;
 use crate::api::context::Shared;
 use crate::api::handler::BatchFn;
 use crate::api::observer::Observer;
+use crate::api::outcome::Reason;
 use crate::api::outcome::{BatchOutcome, Outcome};
 use crate::api::record::{Message, Record};
-use crate::base::panics::panic_text;
 
 /// Returns the records that may start, and passes the others to `reject`. `admit` returns the fencing token of a record
 /// that may start.
@@ -45,18 +45,18 @@ pub(super) struct BatchResult {
 
 /// Converts a batch's outcome, or its panic message, into one result per record.
 pub(super) fn batch_results(
-    outcome: Result<BatchOutcome, String>,
+    outcome: Result<BatchOutcome, Reason>,
     retained: Vec<RetainedRecord>,
     observer: Option<&dyn Observer>,
     shared: &Arc<Shared>,
 ) -> BatchResult {
     let count = retained.len();
     let mut failed = false;
-    let mut fail_batch = |error: String, after: Option<Duration>| -> Vec<AttemptResult> {
+    let mut fail_batch = |error: Reason, after: Option<Duration>| -> Vec<AttemptResult> {
         failed = true;
         let outcome = match after {
             Some(delay) => Outcome::retry_after(delay, error),
-            None => Outcome::Failed(error.into()),
+            None => Outcome::Failed(error),
         };
         (0..count).map(|_| outcome.clone().into()).collect()
     };
@@ -68,12 +68,12 @@ pub(super) fn batch_results(
             let outcomes = outcomes.len();
             let error =
                 format!("the handler returned {outcomes} outcomes for a batch of {count} records");
-            fail_batch(error, None)
+            fail_batch(error.into(), None)
         }
         Ok(BatchOutcome::All(outcome)) => (0..count)
             .map(|_| AttemptResult::from(outcome.clone()))
             .collect(),
-        Ok(BatchOutcome::Failed(reason)) => fail_batch(reason.into(), None),
+        Ok(BatchOutcome::Failed(reason)) => fail_batch(reason, None),
         Ok(BatchOutcome::OneFailed(failure)) if count == 1 => {
             // Report this as a failure of the whole batch, so that the record is retried in a batch of its own.
             failed = true;
@@ -81,14 +81,9 @@ pub(super) fn batch_results(
         }
         Ok(BatchOutcome::OneFailed(failure)) => {
             let (delay, reason) = failure.into_batch_retry();
-            fail_batch(reason.into(), delay)
+            fail_batch(reason, delay)
         }
-        Err(error) => {
-            failed = true;
-            (0..count)
-                .map(|_| AttemptResult::failed(error.clone()))
-                .collect()
-        }
+        Err(error) => fail_batch(error, None),
     };
     let mut shared = Arc::clone(shared);
     let mut finished = Vec::with_capacity(count);
@@ -115,7 +110,12 @@ pub(super) fn run_batch(
         notify_started(observer, &records);
         handler(records)
     }));
-    batch_results(outcome.map_err(panic_text), retained, observer, shared)
+    batch_results(
+        outcome.map_err(Reason::panicked),
+        retained,
+        observer,
+        shared,
+    )
 }
 
 #[cfg(test)]
@@ -125,7 +125,7 @@ mod tests {
 
     fn results_for_outcome(
         fixture: &Fixture,
-        outcome: Result<BatchOutcome, String>,
+        outcome: Result<BatchOutcome, Reason>,
     ) -> (Vec<String>, bool) {
         let retained = fixture
             .tasks(&[(1, 0), (2, 0), (3, 1)])
@@ -191,7 +191,7 @@ mod tests {
             failed
         );
         assert_eq!(
-            results_for_outcome(&fixture, Err("panicked: bad".to_owned())),
+            results_for_outcome(&fixture, Err("panicked: bad".into())),
             failed
         );
         assert_eq!(

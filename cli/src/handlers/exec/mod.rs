@@ -24,7 +24,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use keyway::for_command::HANDLER_TIMEOUT;
 use keyway::{BatchOutcome, Outcome, Reason, Record};
 use tokio::sync::watch;
 
@@ -325,15 +324,15 @@ impl ChildPool {
     }
 
     /// Returns the error for an attempt that timed out.
-    fn timeout_error(&self) -> String {
-        let timeout_error = format!("no response within {:?} {HANDLER_TIMEOUT}", self.timeout);
-        match self.has_responded_once() {
-            true => timeout_error,
+    fn timeout_error(&self) -> Reason {
+        let hint = match self.has_responded_once() {
+            true => "",
             // Most programs buffer several kilobytes when stdout is a pipe.
-            false => format!(
-                "{timeout_error}; does the child flush each line at once, as with jq --unbuffered, python3 -u or sed -u?"
-            ),
-        }
+            false => {
+                "; does the child flush each line at once, as with jq --unbuffered, python3 -u or sed -u?"
+            }
+        };
+        super::timeout_error(self.timeout, hint)
     }
 
     fn start(&self) -> Result<ChildProcess, CallFailure> {
@@ -345,7 +344,7 @@ impl ChildPool {
             let message = format!("the child can't be started: {error}");
             match Exhaustion::of(&error) {
                 Some(cause) => CallFailure::Unavailable(self.concurrency.exhausted(cause, message)),
-                None => CallFailure::Failed(message),
+                None => message.into(),
             }
         })
     }
@@ -409,7 +408,7 @@ impl External for ChildPool {
 
 /// Why a call got no valid response.
 enum CallFailure {
-    Failed(String),
+    Failed(Reason),
     /// The cause is not the record or the child, so no attempt is used.
     Unavailable(Reason),
     Stop(String),
@@ -417,14 +416,14 @@ enum CallFailure {
 
 impl From<String> for CallFailure {
     fn from(reason: String) -> Self {
-        Self::Failed(reason)
+        Self::Failed(reason.into())
     }
 }
 
 impl From<CallFailure> for Outcome {
     fn from(failure: CallFailure) -> Self {
         match failure {
-            CallFailure::Failed(reason) => Outcome::Failed(format!("exec: {reason}").into()),
+            CallFailure::Failed(reason) => Outcome::Failed(reason.context("exec")),
             CallFailure::Unavailable(reason) => Outcome::Unavailable(reason.context("exec")),
             CallFailure::Stop(reason) => Outcome::Stop(format!("exec: {reason}").into()),
         }
@@ -461,7 +460,7 @@ impl WorkerSlot {
                     if let Some(child) = self.child.take_if(|_| outcome.is_err()) {
                         children.retire_child(child).await;
                     }
-                    outcome
+                    outcome.map_err(Reason::from)
                 }
                 // The child had exited before it read the request. Only a reused child can have done that.
                 Ok(Err(NoResponse { unread: true, .. })) if !is_new => {
@@ -483,7 +482,7 @@ impl WorkerSlot {
                     Ok(outcome)
                 }
                 // After an invalid line the child may write another one, which could not be trusted, so it is replaced.
-                Err(reason) => Err(self.fail(reason).into()),
+                Err(reason) => Err(self.discard_child(CallFailure::Failed(reason))),
             };
         }
     }
@@ -513,7 +512,7 @@ impl WorkerSlot {
                  mistaken for the response to the next record"
             );
             children.retire_child(child).await;
-            self.fail(String::new());
+            self.fail();
         }
     }
 
@@ -521,18 +520,17 @@ impl WorkerSlot {
     fn discard_child(&mut self, failure: CallFailure) -> CallFailure {
         match failure {
             CallFailure::Unavailable(_) => self.child = None,
-            CallFailure::Failed(_) | CallFailure::Stop(_) => _ = self.fail(String::new()),
+            CallFailure::Failed(_) | CallFailure::Stop(_) => self.fail(),
         }
         failure
     }
 
     /// Kills the child and starts the restart backoff.
-    fn fail(&mut self, reason: String) -> String {
+    fn fail(&mut self) {
         self.child = None;
         let backoff = INITIAL_BACKOFF.saturating_mul(1 << self.failures.min(16));
         self.failures = self.failures.saturating_add(1);
         self.not_before = Some(Instant::now() + backoff.min(MAX_BACKOFF));
-        reason
     }
 }
 

@@ -11,9 +11,9 @@ mod headers;
 mod pool;
 mod retry_after;
 mod statuses;
-mod suspects;
 mod template;
 mod tls;
+mod unanswered;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -23,16 +23,17 @@ use hyper::body::Incoming;
 use hyper::header::LOCATION;
 use hyper::http::response::Parts;
 use hyper::{HeaderMap, Response, StatusCode, Uri};
+use keyway::for_command::{Symptom, with_symptom};
 use keyway::{BatchOutcome, Failure, Outcome, Record};
 use tokio::time::{Instant, timeout_at};
 
 use self::pool::{Pool, PostError};
 use self::statuses::StatusClass;
 pub(crate) use self::statuses::Statuses;
-use self::suspects::Suspects;
 use self::template::ExtraHeaders;
 pub(super) use self::template::HeaderTemplate;
 pub(crate) use self::tls::TlsOptions;
+use self::unanswered::Unanswered;
 use super::batch::Batch;
 use super::request::Requests;
 use super::{Concurrency, External, OnSuccess, Settings};
@@ -52,7 +53,7 @@ const SERVER_UP_FOR: Duration = Duration::from_secs(5);
 pub(super) struct HttpHandler {
     pool: Pool,
     concurrency: Arc<Concurrency>,
-    suspects: Suspects,
+    unanswered: Unanswered,
     timeout: Duration,
     on_success: OnSuccess,
     requests: Requests,
@@ -69,7 +70,7 @@ impl HttpHandler {
         Ok(Self {
             pool: Pool::new(url, connector, settings.handler_timeout)?,
             concurrency: Arc::clone(settings.concurrency),
-            suspects: Suspects::default(),
+            unanswered: Unanswered::default(),
             timeout: settings.handler_timeout,
             on_success: OnSuccess::new(settings),
             requests: Requests::new(settings.requests, settings.registry.clone()),
@@ -94,8 +95,8 @@ impl HttpHandler {
         self.extra_headers.add_to(&mut headers);
         let deadline = Instant::now() + self.timeout;
         let _call = self.concurrency.enter();
-        let is_suspect = self.suspects.take(records);
-        let posted = match is_suspect {
+        let was_unanswered = self.unanswered.take(records);
+        let posted = match was_unanswered {
             true => self.pool.post_once(headers, body.into(), deadline).await,
             false => self.pool.post(headers, body.into(), deadline).await,
         };
@@ -106,7 +107,7 @@ impl HttpHandler {
                     response.status(),
                     StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT
                 ) {
-                    self.suspects.add(records);
+                    self.unanswered.add(records);
                 }
                 let result = self.classify(response, deadline).await;
                 self.pool.release(connection).await;
@@ -116,20 +117,21 @@ impl HttpHandler {
                 }
                 return result;
             }
-            Err(PostError::Exhausted(cause, error)) => {
-                (Some(self.concurrency.exhausted(cause, &error)), error)
-            }
+            Err(PostError::Exhausted(cause, error)) => (
+                Some(self.concurrency.exhausted(cause, &error)),
+                error.into(),
+            ),
             Err(PostError::NotConnected(error)) => {
                 (self.concurrency.exhausted_if_evident(&error), error)
             }
             Err(PostError::Failed(error)) => (None, error),
         };
-        if is_suspect || unavailable.is_none() {
-            self.suspects.add(records);
+        if was_unanswered || unavailable.is_none() {
+            self.unanswered.add(records);
         }
         Err(match unavailable {
             Some(reason) => Outcome::Unavailable(reason.context("http")),
-            None => Outcome::Failed(format!("http: {error}").into()),
+            None => Outcome::Failed(error.context("http")),
         })
     }
 
@@ -141,8 +143,14 @@ impl HttpHandler {
         let (head, body) = response.into_parts();
         // The status determines the outcome, so an error while reading the body is ignored.
         let quoted = drain_body(body, deadline, self.max_quoted_bytes).await;
-        let reason = || format!("http: {}{}{quoted}", head.status, advice(&head)).into();
         let delay = retry_after::delay(&head.headers, SystemTime::now());
+        let reason = || {
+            let reason = format!("http: {}{}{quoted}", head.status, advice(&head)).into();
+            match delay.is_none() && self.statuses.may_mean_down(head.status) {
+                true => with_symptom(reason, Symptom::Gateway),
+                false => reason,
+            }
+        };
         let mut succeeded_at = self
             .succeeded_at
             .lock()

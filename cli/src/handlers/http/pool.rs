@@ -13,12 +13,14 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
-use keyway::for_command::HANDLER_TIMEOUT;
+use keyway::Reason;
+use keyway::for_command::{Symptom, with_symptom};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::io::InspectReader;
 use tower::ServiceExt;
 
 use crate::handlers::exhaustion::{Exhaustion, errno};
+use crate::handlers::timeout_error;
 use crate::http::client::{Connector, format_error_chain, is_https};
 
 /// A connection takes requests for a random time in this range. A TCP load balancer picks a replica for each connection,
@@ -54,8 +56,8 @@ pub(super) enum PostError {
     Exhausted(Exhaustion, String),
     /// Connecting failed without an error code. The resolver reports none when it lacks a descriptor, and it hangs when
     /// it lacks a thread.
-    NotConnected(String),
-    Failed(String),
+    NotConnected(Reason),
+    Failed(Reason),
 }
 
 impl PostError {
@@ -63,14 +65,22 @@ impl PostError {
         let message = format_error_chain(error);
         match Exhaustion::of(error) {
             Some(cause) => Self::Exhausted(cause, message),
-            None => Self::Failed(message),
+            None => Self::Failed(message.into()),
         }
     }
 
     fn of_connect(error: &(dyn Error + 'static)) -> Self {
         match errno(error) {
             Some(_) => Self::of(error),
-            None => Self::NotConnected(format_error_chain(error)),
+            None => Self::NotConnected(format_error_chain(error).into()),
+        }
+    }
+
+    fn with_symptom(self, symptom: Symptom) -> Self {
+        match self {
+            Self::Exhausted(..) => self,
+            Self::NotConnected(reason) => Self::NotConnected(with_symptom(reason, symptom)),
+            Self::Failed(reason) => Self::Failed(with_symptom(reason, symptom)),
         }
     }
 }
@@ -107,7 +117,10 @@ impl Pool {
         body: Bytes,
         deadline: Instant,
     ) -> Result<(Response<Incoming>, Connection), PostError> {
+        let mut if_unconnected = Symptom::NotSent;
         if let Some(mut connection) = self.take_idle() {
+            // The first request may have crashed the server.
+            if_unconnected = Symptom::CutOff;
             let request = self.request(headers.clone(), body.clone());
             let sent = timeout_at(deadline, connection.send(request)).await;
             match sent.map_err(|_| PostError::Failed(self.timeout_error()))? {
@@ -116,7 +129,8 @@ impl Pool {
                 Err(_) => self.idle().clear(),
             }
         }
-        self.post_once(headers, body, deadline).await
+        self.post_on_new(headers, body, deadline, if_unconnected)
+            .await
     }
 
     /// Posts on a new connection, and never resends.
@@ -126,21 +140,30 @@ impl Pool {
         body: Bytes,
         deadline: Instant,
     ) -> Result<(Response<Incoming>, Connection), PostError> {
+        self.post_on_new(headers, body, deadline, Symptom::NotSent)
+            .await
+    }
+
+    async fn post_on_new(
+        &self,
+        headers: HeaderMap,
+        body: Bytes,
+        deadline: Instant,
+        if_unconnected: Symptom,
+    ) -> Result<(Response<Incoming>, Connection), PostError> {
         // The new one replaces an idle one, so that there are never more connections than concurrent calls.
         drop(self.take_idle());
         let connected = timeout_at(deadline, self.connect()).await;
-        let mut connection =
-            connected.map_err(|_| PostError::NotConnected(self.timeout_error()))??;
+        let mut connection = connected
+            .unwrap_or_else(|_| Err(PostError::NotConnected(self.timeout_error())))
+            .map_err(|error| error.with_symptom(if_unconnected))?;
         let sent = timeout_at(deadline, connection.send(self.request(headers, body))).await;
         let response = sent.map_err(|_| PostError::Failed(self.timeout_error()))??;
         Ok((response, connection))
     }
 
-    fn timeout_error(&self) -> String {
-        format!(
-            "no response within {:?} {HANDLER_TIMEOUT}",
-            self.request_timeout
-        )
+    fn timeout_error(&self) -> Reason {
+        timeout_error(self.request_timeout, "")
     }
 
     /// Returns a connection to the pool, after its response has been read.
@@ -212,7 +235,10 @@ impl Connection {
         // Relaxed is enough: hyper's channels order this with the connection's task.
         self.has_response.store(false, Ordering::Relaxed);
         let response = self.sender.send_request(request).await;
-        response.map_err(|error| PostError::of(&error))
+        response.map_err(|error| match self.has_response.load(Ordering::Relaxed) {
+            true => PostError::of(&error),
+            false => PostError::of(&error).with_symptom(Symptom::CutOff),
+        })
     }
 }
 

@@ -71,6 +71,11 @@ impl Statuses {
         Ok(())
     }
 
+    /// Returns true for the statuses of a proxy whose upstream is down, unless an option gives them another meaning.
+    pub(super) fn may_mean_down(&self, status: StatusCode) -> bool {
+        matches!(status.as_u16(), 502..=504) && self.classify(status, false) == StatusClass::Retry
+    }
+
     /// `is_server_up` is true if the response has `Retry-After`, or other requests succeed. A 503 then sheds load.
     pub(super) fn classify(&self, status: StatusCode, is_server_up: bool) -> StatusClass {
         let code = status.as_u16();

@@ -4,6 +4,8 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProbeCandidates {
     NeverFailed,
+    /// All but those that were in flight at the start of an outage.
+    WithoutStrikes,
     All,
 }
 
@@ -18,14 +20,14 @@ impl ProbeSampler {
     pub(crate) fn count(&self, candidates: ProbeCandidates) -> u32 {
         match candidates {
             ProbeCandidates::NeverFailed => self.never_failed,
-            ProbeCandidates::All => self.all,
+            ProbeCandidates::WithoutStrikes | ProbeCandidates::All => self.all,
         }
     }
 
     pub(crate) fn record(&mut self, candidates: ProbeCandidates) {
         let count = match candidates {
             ProbeCandidates::NeverFailed => &mut self.never_failed,
-            ProbeCandidates::All => &mut self.all,
+            ProbeCandidates::WithoutStrikes | ProbeCandidates::All => &mut self.all,
         };
         *count = count.wrapping_add(1);
     }

@@ -14,7 +14,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::base::Timestamp;
+use crate::base::{Mutant, Timestamp, mutated};
 
 /// The min length of a round.
 const MIN_ROUND: Duration = Duration::from_millis(200);
@@ -39,8 +39,10 @@ const HEADROOM: f64 = 0.95;
 /// many calls, and every second time to this fraction. Each time, it would cost a single member 5 % of the capacity.
 const FAIR_DECREASE: (f64, f64, f64) = (3.0, 0.6, 0.88);
 
-/// With pauses this long and no sign of a rate limit, one success leads to a whole call, which can keep its place.
+/// With pauses this long, one success leads to a whole call, which can keep its place at a full server. After a sign of a
+/// rate limit, that is tried only once per interval.
 const STARVED_PAUSE: Duration = Duration::from_millis(500);
+const TRIAL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Decreases are undone if the limit and the successes per second have both fallen below this fraction.
 const MIN_KEPT_GOODPUT: f64 = 0.8;
@@ -129,12 +131,18 @@ impl Round {
 pub(super) struct RejectionLimit {
     limit: f64,
     is_lowered: bool,
+    /// True if the previous round had too many rejections.
+    follows_decrease: bool,
     /// The mean latency of successful calls.
     latency: Option<Duration>,
     /// The latest retry delay that the server has sent.
     retry_after: Duration,
     /// True if all calls were rejected shortly after others had succeeded, as at the end of a rate limit's window.
     has_bursts: bool,
+    /// True while a member that was starved keeps a place at the server. Its limit is then one of concurrency, whatever
+    /// retry delays it sends.
+    keeps_place: bool,
+    next_trial_at: Timestamp,
     round: Round,
     previous: Round,
     /// The number of consecutive rounds in which the limit grew.
@@ -165,9 +173,12 @@ impl RejectionLimit {
         Self {
             limit: ceiling.into(),
             is_lowered: false,
+            follows_decrease: false,
             latency: None,
             retry_after: Duration::ZERO,
             has_bursts: false,
+            keeps_place: false,
+            next_trial_at: now,
             round: Round::new(now),
             previous: Round::new(now),
             growth_rounds: 0,
@@ -183,6 +194,10 @@ impl RejectionLimit {
 
     pub(super) fn limit(&self) -> f64 {
         self.limit
+    }
+
+    pub(super) fn follows_decrease(&self) -> bool {
+        self.follows_decrease
     }
 
     pub(super) fn next_start(&self) -> Timestamp {
@@ -257,7 +272,9 @@ impl RejectionLimit {
 
     pub(super) fn record_rejection(&mut self, retry_after: Option<Duration>, now: Timestamp) {
         self.round.rejections += 1;
-        self.retry_after = retry_after.unwrap_or_default();
+        self.retry_after = retry_after
+            .filter(|_| !self.keeps_place)
+            .unwrap_or_default();
         let recent_successes = self.round.successes.saturating_add(self.previous.successes);
         match self.is_overloaded() && self.round.rejections > recent_successes {
             true => self.held += 1,
@@ -330,13 +347,19 @@ impl RejectionLimit {
         if now < self.round_end() {
             return true;
         }
+        self.follows_decrease = self.is_overloaded();
+        if self.held > 0 {
+            self.keeps_place = false;
+        }
         let is_starved = self.is_paced()
-            && self.window().is_zero()
-            && self.latency().div_f64(self.limit) >= STARVED_PAUSE;
-        if is_starved && self.round.successes > 0 {
+            && self.latency().div_f64(self.limit) >= STARVED_PAUSE
+            && (self.window().is_zero() || now >= self.next_trial_at);
+        if is_starved && self.round.successes > 0 && !mutated(Mutant::StaysStarved) {
             (self.limit, self.growth_rounds) = (1.0, 0);
+            (self.keeps_place, self.next_trial_at) = (true, now.after(TRIAL_INTERVAL));
+            self.retry_after = Duration::ZERO;
         } else if self.is_overloaded() {
-            if !self.undo_if_costly() {
+            if mutated(Mutant::DecreasesNotUndone) || !self.undo_if_costly() {
                 self.decrease(calls, recent);
             }
         } else if self.round.was_binding {
@@ -400,7 +423,10 @@ impl RejectionLimit {
         // After an outage, nothing is known about the capacity, and the search starts at full speed.
         (self.limit, self.growth_rounds) = match accepted > 0.0 {
             true if self.held > 0 && calls == 0 => (accepted, ROUGH_ESTIMATE_ROUNDS),
-            true if accepted >= FAIR_DECREASE.0 && self.window().is_zero() => {
+            true if accepted >= FAIR_DECREASE.0
+                && (self.window().is_zero() || (!self.has_bursts && self.held == 0))
+                && !mutated(Mutant::UnfairDecrease) =>
+            {
                 let (_, calls, fraction) = FAIR_DECREASE;
                 self.has_given_way = !self.has_given_way;
                 let fraction = if self.has_given_way {
@@ -414,6 +440,7 @@ impl RejectionLimit {
             false => (OUTAGE_FACTOR * used, DOUBLING_AFTER),
         };
         self.has_bursts = accepted > 0.0
+            && !mutated(Mutant::BurstsIgnored)
             && (self.has_bursts
                 || (calls == 0 && self.round.rejections >= MIN_REJECTIONS && self.held > 0));
         self.limit = self

@@ -15,7 +15,7 @@ use super::batch_test::BatchTest;
 use super::history::{Cause, History, RouteTotals};
 use super::sign_test::{Side, SignTest};
 use super::{CallResult, LaneResult, WaitList};
-use crate::base::{LaneId, Timestamp};
+use crate::base::{LaneId, Mutant, Timestamp, mutated};
 
 /// "Nearly all": more than this many successes for each rejection that counted against the route.
 const SUCCESSES_PER_REJECTION: u64 = 10;
@@ -82,7 +82,9 @@ impl Attribution {
         now: Timestamp,
     ) {
         match history.wait_list() {
-            Some(WaitList::Retry) if !history.is_split() => {
+            Some(WaitList::Retry)
+                if !history.is_split() && !mutated(Mutant::RetriesNotCompared) =>
+            {
                 self.retries.record_start(lane, Side::Tested, now);
             }
             Some(_) => {}
@@ -91,7 +93,7 @@ impl Attribution {
                 if self.wants_control(has_retry, now) {
                     self.retries.record_start(lane, Side::Control, now);
                 }
-                if history.has_recovered(now) {
+                if history.has_recovered(now) && !mutated(Mutant::RecoveredNotCompared) {
                     self.recovered.record_start(lane, Side::Tested, now);
                 } else if self.recovered.open_side(now) == Some(Side::Tested) {
                     self.recovered.record_start(lane, Side::Control, now);
@@ -105,6 +107,7 @@ impl Attribution {
         &mut self,
         of: LaneResult,
         history: History,
+        others_are_ready: bool,
         now: Timestamp,
     ) -> Cause {
         for test in [&mut self.retries, &mut self.recovered] {
@@ -118,7 +121,7 @@ impl Attribution {
         let is_beyond_limit = self.batches.has_call(of.lane);
         self.has_new_evidence |= self.batches.record_result(of.lane, of.result, now);
         let is_rejected_batch = is_rejection && of.batch_size.is_some();
-        if is_rejected_batch && of.is_calls {
+        if is_rejected_batch && of.is_calls && !mutated(Mutant::BatchesNotCompared) {
             self.batches.record_rejected_batch(now);
         }
         if !is_rejection && of.result != CallResult::Success {
@@ -128,7 +131,7 @@ impl Attribution {
             _ if is_beyond_limit => Cause::Unknown,
             _ if is_rejected_batch && self.batches.is_significant() => Cause::Unknown,
             0 if of.is_calls => self.cause_of_fresh(is_rejection, history, now),
-            1.. if is_rejection => self.cause_of_repeated(of, history),
+            1.. if is_rejection => self.cause_of_repeated(of, history, others_are_ready),
             _ => Cause::Unknown,
         };
         let is_routes = cause == Cause::Route && of.scope.route_limit;
@@ -143,18 +146,23 @@ impl Attribution {
         }
     }
 
-    fn cause_of_repeated(&self, of: LaneResult, history: History) -> Cause {
+    fn cause_of_repeated(&self, of: LaneResult, history: History, others_are_ready: bool) -> Cause {
         let successes = self.totals.successes - history.totals.successes;
         let rejections = self.totals.rejections - history.totals.rejections;
         let depends_on_keys = self.retries.is_significant()
             || self.recovered.is_significant()
             || self.batches.is_significant();
         let is_batch = of.batch_size.is_some();
+        let is_load = match is_batch {
+            // A few bad records keep their batches coming back, halved, after all others are done.
+            true => successes == 0 || others_are_ready || mutated(Mutant::RetriedBatchLowersLimit),
+            // A single key without other traffic must not lower the limit.
+            false => rejections > 0,
+        };
         match successes > SUCCESSES_PER_REJECTION * rejections {
             true if is_batch => Cause::Unknown,
             true => Cause::Key,
-            // A single key without other traffic must not lower the limit.
-            false if (rejections > 0 || is_batch) && !depends_on_keys => Cause::Route,
+            false if !depends_on_keys && is_load => Cause::Route,
             false => Cause::Unknown,
         }
     }

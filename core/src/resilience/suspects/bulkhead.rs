@@ -62,9 +62,13 @@ impl Bulkhead {
     pub(super) fn advance(&mut self, workers: u32, now: Timestamp) {
         self.refill(RETRY_BUDGET.1 * now.since(self.refilled_at).as_secs_f64());
         (self.workers, self.refilled_at) = (workers, now);
+        // After the limit has fallen, the debt of more workers would stop a route with few keys for up to a minute.
+        if !mutated(Mutant::DebtNotClamped) {
+            self.spent = self.spent.min(workers.into());
+        }
     }
 
-    fn refill(&mut self, rejections: f64) {
+    pub(super) fn refill(&mut self, rejections: f64) {
         self.spent = (self.spent - rejections).max(0.0);
     }
 
@@ -87,19 +91,29 @@ impl Bulkhead {
         self.demand_since = others_are_ready.then(|| self.demand_since.unwrap_or(now));
     }
 
+    /// Returns true if lanes without a history were ready at the latest dispatch.
+    pub(super) fn others_are_ready(&self) -> bool {
+        self.demand_since.is_some()
+    }
+
     /// Returns true if a suspect from this list may start. One that has only failed in a batch is probably healthy.
     pub(super) fn admits(&self, list: WaitList, is_from_batch: bool, now: Timestamp) -> bool {
-        let others_are_ready = self.demand_since.is_some();
+        let others_are_ready = self.others_are_ready();
         let has_backlog = self
             .demand_since
             .is_some_and(|since| now.since(since) >= BACKLOG_TIME);
-        let raised_cap = if others_are_ready { 0 } else { self.raised_cap };
+        let raised_cap = if others_are_ready || mutated(Mutant::CapNeverRaised) {
+            0
+        } else {
+            self.raised_cap
+        };
         match list {
             _ if others_are_ready && self.has_had_turn && !mutated(Mutant::SuspectsGoFirst) => {
                 false
             }
-            WaitList::Rejected => self.overdraft() <= 0.0,
+            WaitList::Rejected => self.overdraft() <= 0.0 || mutated(Mutant::NoRetryBudget),
             _ if has_backlog
+                && !mutated(Mutant::HangingNotSpaced)
                 && !is_from_batch
                 && now < self.start_rates[list as usize].next_start =>
             {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{CallResult, LaneResult, WaitList};
-use crate::base::{Exhausted, LaneId, RetryPolicy, TaskRef, Timestamp};
+use crate::base::{Exhausted, LaneId, Mutant, RetryPolicy, TaskRef, Timestamp, mutated};
 
 /// How long a rejection, a slow failure or a success between rejections is remembered.
 pub(crate) const MEMORY: Duration = Duration::from_secs(60);
@@ -179,7 +179,13 @@ impl History {
             CallResult::Failure(_) => Self {
                 slow_failures: count(self.slow_failures),
                 batching: match batch_size {
-                    Some(_) if self.slow_failures > 0 && !is_outage => Batching::Alone,
+                    Some(_)
+                        if self.slow_failures > 0
+                            && !is_outage
+                            && !mutated(Mutant::HangingBatchHalved) =>
+                    {
+                        Batching::Alone
+                    }
                     Some(_) => Batching::Halved,
                     None => Batching::Any,
                 },

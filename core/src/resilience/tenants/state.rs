@@ -154,11 +154,20 @@ impl TenantState {
     }
 
     /// Returns until when a lane must wait; `None` if the breaker is closed, or the lane may be the probe.
-    pub(super) fn blocked_until(&self, lane: LaneId, now: Timestamp) -> Option<Timestamp> {
+    pub(super) fn blocked_until(
+        &self,
+        lane: LaneId,
+        is_route_down: bool,
+        now: Timestamp,
+    ) -> Option<Timestamp> {
         if !self.is_tripped() {
             return None;
         }
-        let scheduled = self.circuit.next_scheduled_probe();
+        let mut scheduled = self.circuit.next_scheduled_probe();
+        // After a restart of the whole service, no other tenant's success would show that it is back.
+        if is_route_down {
+            scheduled = scheduled.min(self.troubled_at.max(self.probed_at).after(RECHECK_INTERVAL));
+        }
         let scheduled = scheduled.max(self.probed_at.after(self.hang_time));
         let due = match self.probed.contains(&lane) {
             // Every other lane is checked meanwhile.
@@ -234,7 +243,7 @@ impl TenantState {
         }
     }
 
-    /// Records a call of this tenant alone that has not succeeded. Returns true if that opens the breaker.
+    /// Records a call of this tenant alone that has not succeeded. Returns true if the tenant is down.
     pub(super) fn record_call<'r>(
         &mut self,
         results: impl Iterator<Item = &'r TenantResult> + Clone,
@@ -264,7 +273,12 @@ impl TenantState {
         }
         self.failures = self.failures.saturating_add(has_failed.into());
         let has_enough = is_urgent || self.failures >= self.circuit.policy().at_least;
-        has_failed && has_enough && self.has_failed_lanes() && self.circuit.trip_if_closed(now)
+        has_failed && has_enough && self.has_failed_lanes()
+    }
+
+    /// Opens the breaker. Returns false if it was not closed.
+    pub(super) fn trip(&mut self, now: Timestamp) -> bool {
+        self.circuit.trip_if_closed(now)
     }
 
     /// Like [`Circuit::dead_letter_delay`].

@@ -75,11 +75,13 @@ impl<P> Lane<P> {
 
     /// Describes the call of one of the lane's records for the failure policy.
     #[inline]
-    pub(crate) fn call(&self, at: TaskRef, kind: ResultKind) -> Call {
+    pub(crate) fn call(&self, at: TaskRef, kind: ResultKind, is_current: bool) -> Call {
         let failure = self.failure_index(at.offset).ok();
         Call {
             at,
             kind,
+            symptom: None,
+            is_current,
             lane: self.id,
             tenant: self.tenant,
             dispatched_at: self.dispatched_at,

@@ -7,6 +7,13 @@ use keyway_offsets::Offset;
 use super::Partition;
 use crate::base::{LaneIndex, Timestamp};
 
+/// The number of lanes that get a turn for each retry. Failing lanes may be ready again and again, and this limits them to a
+/// ninth of the calls while other records wait.
+pub(crate) const LANES_PER_RETRY: usize = 8;
+
+/// The number of ready lanes that a retry never passes.
+const MIN_RETRY_POSITION: usize = 2 * LANES_PER_RETRY;
+
 /// The ready and blocked lanes of one partition.
 #[derive(Debug, Default)]
 pub(crate) struct PartitionQueue {
@@ -14,6 +21,8 @@ pub(crate) struct PartitionQueue {
     pub(crate) ready: VecDeque<LaneIndex>,
     /// The first position in `ready` at which a tenant's new lane may be inserted.
     new_lane_position: usize,
+    /// The same for a retry.
+    retry_position: usize,
     /// True if the partition is in its route's queue.
     pub(crate) in_route_queue: bool,
     /// Lanes blocked by the hole map, by the offset of their first record.
@@ -43,10 +52,21 @@ impl PartitionQueue {
         self.new_lane_position = position + 2;
     }
 
+    /// Queues a lane whose backoff has ended. Behind thousands of others, each of its attempts would take minutes.
+    pub(crate) fn push_retry(&mut self, index: LaneIndex) {
+        let position = self
+            .retry_position
+            .max(MIN_RETRY_POSITION)
+            .min(self.ready.len());
+        self.ready.insert(position, index);
+        self.retry_position = position + 1 + LANES_PER_RETRY;
+    }
+
     /// Dequeues the first ready lane for its turn.
     #[inline]
     pub(crate) fn pop(&mut self) -> Option<LaneIndex> {
         self.new_lane_position = self.new_lane_position.saturating_sub(1);
+        self.retry_position = self.retry_position.saturating_sub(1);
         self.ready.pop_front()
     }
 

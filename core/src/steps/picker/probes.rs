@@ -25,7 +25,11 @@ impl<P> Picker<'_, P> {
         if !self.routes[route.index()].resilience.begin_due_probes(now) {
             return None;
         }
-        let has_record = self.promote_probe(route, ProbeCandidates::NeverFailed);
+        let has_record = self.promote_probe(route, ProbeCandidates::NeverFailed)
+            || (self.routes[route.index()]
+                .resilience
+                .probes_failed_lanes_early()
+                && self.promote_probe(route, ProbeCandidates::WithoutStrikes));
         let resilience = &mut self.routes[route.index()].resilience;
         resilience.begin_early_probe(has_record, now)
     }
@@ -73,19 +77,23 @@ impl<P> Picker<'_, P> {
         let queue = &self.routes[route.index()].queue;
         let ready = queue.ready_lanes(self.partitions, |partition| !partition.paused_by_user);
         let ready = ready.map(|(position, index)| ((position, index), self.lanes.get(index)));
-        let ready = ready
-            .filter(|(_, lane)| candidates == ProbeCandidates::All || lane.failures.is_empty());
+        let ready = ready.filter(|(_, lane)| {
+            candidates != ProbeCandidates::NeverFailed || lane.failures.is_empty()
+        });
         let resilience = &self.routes[route.index()].resilience;
-        let may_crash = |lane: &Lane<P>| {
-            lane.front()
-                .is_some_and(|at| resilience.may_crash(lane.slot, at))
-        };
-        let has_others = ready.clone().any(|(_, lane)| !may_crash(lane));
-        let mut ready = ready.filter(|(_, lane)| !(has_others && may_crash(lane)));
-        let chosen = if count % 2 == 0 {
+        let strikes = |lane: &Lane<P>| lane.front().map(|at| resilience.strikes(lane.slot, at));
+        let fewest = ready.clone().map(|(_, lane)| strikes(lane)).min()?;
+        if candidates == ProbeCandidates::WithoutStrikes && fewest > Some(0) {
+            return None;
+        }
+        let mut ready = ready.filter(|(_, lane)| strikes(lane) == fewest);
+        // The newest is the same each time, and may be the one that crashes the dependency.
+        let prefers_newest = fewest <= Some(0);
+        let chosen = if prefers_newest && count % 2 == 0 {
             ready.max_by_key(|(_, lane)| lane.last_arrival)
         } else {
-            let fraction = u64::from((count / 2 + 1).wrapping_mul(GOLDEN_RATIO_STEP));
+            let round = if prefers_newest { count / 2 } else { count };
+            let fraction = u64::from(round.wrapping_add(1).wrapping_mul(GOLDEN_RATIO_STEP));
             let position = (ready.clone().count() as u64 * fraction) >> 32;
             ready.nth(position as usize)
         };

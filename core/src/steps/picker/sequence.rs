@@ -126,7 +126,7 @@ impl<P> Picker<'_, P> {
         turn: PartitionSlot,
         now: Timestamp,
     ) -> Option<(PartitionSlot, Next)> {
-        while !self.is_stopped(route) {
+        while !self.limits.rate_limiter.delays_all() {
             let (slot, next) = match self.partitions[turn.index()].sequence.merge_input {
                 Some(_) => self.next_of_merge(route, turn, now)?,
                 None => (turn, self.next_record(turn)?),

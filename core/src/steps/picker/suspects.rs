@@ -3,7 +3,7 @@
 
 use super::Picker;
 use crate::base::{LaneIndex, RouteId, Timestamp};
-use crate::resilience::{BatchPartner, SLOW_FAILURE, TenantId, WaitList};
+use crate::resilience::{BatchPartner, SLOW_FAILURE, WaitList};
 use crate::state::lanes::LaneState;
 
 impl<P> Picker<'_, P> {
@@ -69,10 +69,9 @@ impl<P> Picker<'_, P> {
         now: Timestamp,
     ) -> Option<LaneIndex> {
         let state = &self.routes[route.index()];
-        let tenant = self.lanes.get(first).tenant;
         if !state.resilience.separates_suspects() {
             let found = self.peek_lane(route, now)?;
-            return self.pop_for_tenant(route, tenant, found, now);
+            return self.pop_for_batch(route, first, found, now);
         }
         let policy = &state.resilience;
         let wanted = match policy.batch_partner(self.lanes.get(first).id, now)? {
@@ -90,20 +89,25 @@ impl<P> Picker<'_, P> {
         let policy = &self.routes[route.index()].resilience;
         let is_wanted = wanted.is_none_or(|wanted| wanted == found)
             && !policy.runs_alone(self.lanes.get(found).id, now);
-        is_wanted.then(|| self.pop_for_tenant(route, tenant, found, now))?
+        is_wanted.then(|| self.pop_for_batch(route, first, found, now))?
     }
 
-    /// Dequeues the first ready lane, `found`, if it may share a batch with `tenant`. A crash suspect shares none.
-    fn pop_for_tenant(
+    /// Dequeues the first ready lane, `found`, if it may share a batch with the lane `first`.
+    fn pop_for_batch(
         &mut self,
         route: RouteId,
-        tenant: Option<TenantId>,
+        first: LaneIndex,
         found: LaneIndex,
         now: Timestamp,
     ) -> Option<LaneIndex> {
         let (lane, state) = (self.lanes.get(found), &self.routes[route.index()]);
-        let (tenants, record) = ((tenant, lane.tenant), (lane.slot, lane.front()?));
-        let may_share = state.resilience.may_join_batch(tenants, record, now);
+        let first = self.lanes.get(first);
+        let records = [
+            (first.slot, first.first_in_flight),
+            (lane.slot, lane.front()?),
+        ];
+        let tenants = (first.tenant, lane.tenant);
+        let may_share = state.resilience.may_share_batch(tenants, records, now);
         may_share.then(|| self.queue().pop_front(route))?
     }
 }

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use keyway_core::{AttemptError, ErrorKind, Lens, OverloadHooks, Prefetch, Pushback};
+use keyway_core::{AttemptError, ErrorKind, Lens, OverloadHooks, Prefetch, Pushback, Symptom};
 use keyway_offsets::KeySelector;
 
 use crate::api::context::Shared;
+use crate::api::outcome::Reason;
 use crate::api::output::Output;
 use crate::api::trace::{OpenSpan, Traced};
 pub(crate) use crate::base::error_text::shown_error;
@@ -33,6 +34,8 @@ struct Attachments {
     failures: Option<Box<FailureSummary>>,
     /// Set if the last call was rejected as overloaded, or postponed the record.
     pushback: Option<Pushback>,
+    /// Set if the last call has failed as it does when the dependency is down.
+    symptom: Option<Symptom>,
     /// The handler's outputs, on their way to the writer.
     outputs: Vec<Output>,
     spans: Option<Box<Traced>>,
@@ -89,6 +92,10 @@ impl Message {
             pushback: |message| match message {
                 Message::Owned(_) => None,
                 Message::Shared(shared) => lock(&shared.attachments).pushback,
+            },
+            symptom: |message| match message {
+                Message::Owned(_) => None,
+                Message::Shared(shared) => lock(&shared.attachments).symptom,
             },
             same_key: |one, other| one.key().is_some() && one.key() == other.key(),
             mark_expired: |message, at| {
@@ -195,13 +202,24 @@ impl Message {
         self.with_failure_at(error, kind, at)
     }
 
+    /// Records a call that has failed for this reason.
+    pub(crate) fn with_reason(self, reason: &Reason, member: &Shared) -> Self {
+        let message = self.with_failure(reason.as_str(), reason.kind, member);
+        let shared = message.into_shared();
+        lock(&shared.attachments).symptom = reason.symptom;
+        Message::Shared(shared)
+    }
+
     fn with_failure_at(self, error: Arc<str>, kind: ErrorKind, at: i64) -> Self {
         let shared = self.into_shared();
         {
             let Attachments {
-                failures, pushback, ..
+                failures,
+                pushback,
+                symptom,
+                ..
             } = &mut *lock(&shared.attachments);
-            *pushback = None;
+            (*pushback, *symptom) = (None, None);
             let first_at = failures.as_ref().map_or(at, |failures| failures.first_at);
             *failures = Some(Box::new(FailureSummary {
                 first_at,

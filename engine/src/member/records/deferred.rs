@@ -91,7 +91,8 @@ impl DeferredKeys {
             };
             match deferral {
                 _ if selector.has_tenants() => {
-                    core.order_by_tenants(route, selector, Message::tenant);
+                    let has_breakers = !settings.key_isolation.has_no_tenant_breakers;
+                    core.order_by_tenants(route, selector, Message::tenant, has_breakers);
                 }
                 Deferral::IfBlocked => core.defer_if_blocked(route, selector),
                 other => core.order_by(route, selector, other == Deferral::IfUseful),

@@ -88,7 +88,7 @@ pub enum TroubleKind {
     MapFull,
     /// The records of deferred keys can't be read.
     CatchUpFails,
-    /// Two outages of a dependency began while this record was in flight, so it runs alone. Up to ten are listed.
+    /// Two outages of a dependency began while this record was in flight, so it runs apart from other such records. Up to ten are listed.
     CrashSuspect,
     /// The circuit breaker of one [tenant](crate::Tenants) is open, so it runs only probes.
     TenantOutage,

@@ -15,12 +15,12 @@ use tokio::time::{Instant, Sleep};
 
 use super::worker::Worker;
 use crate::api::handler::{AsyncHandler, BoxFuture};
-use crate::api::outcome::{BatchOutcome, Outcome};
+use crate::api::outcome::{BatchOutcome, Outcome, Reason};
 use crate::api::record::{Message, Record};
-use crate::base::panics::{caught, guarded, panic_text};
+use crate::base::panics::{caught, guarded};
 use crate::base::runtime;
 use crate::workers::attempt::{RetainedRecord, notify_started};
-use crate::workers::attempt_result::{AttemptResult, TIMED_OUT};
+use crate::workers::attempt_result::AttemptResult;
 use crate::workers::batch::batch_results;
 use crate::workers::report::ReportBuffer;
 
@@ -44,8 +44,8 @@ pub(super) struct AsyncWorker {
     worker: Worker,
 }
 
-/// A handler's future, or the message of a panic before there was one.
-type Started<T> = Result<BoxFuture<T>, Box<str>>;
+/// A handler's future, or the panic before there was one. Neither is left once the call has ended.
+type Started<T> = Result<BoxFuture<T>, Option<Box<Reason>>>;
 
 enum Call {
     Record(RetainedRecord, Started<Outcome>),
@@ -246,9 +246,9 @@ fn interrupted() -> Outcome {
 /// has cancelled the tasks that the handler depends on, such as those of its connections.
 #[inline]
 fn unless_interrupted<T: From<Outcome>>(
-    outcome: Result<T, String>,
+    outcome: Result<T, Reason>,
     is_failure: fn(&T) -> bool,
-) -> Result<T, String> {
+) -> Result<T, Reason> {
     match outcome.as_ref().map_or(true, is_failure) && runtime::is_shutting_down() {
         true => Ok(interrupted().into()),
         false => outcome,
@@ -262,7 +262,8 @@ fn start<T: From<Outcome> + Send + 'static>(
     timeout: Option<Duration>,
     call: impl FnOnce() -> BoxFuture<T>,
 ) -> Started<T> {
-    let future = catch_unwind(AssertUnwindSafe(call)).map_err(panic_text)?;
+    let future =
+        catch_unwind(AssertUnwindSafe(call)).map_err(|panic| Box::new(Reason::panicked(panic)))?;
     match (timer.as_mut(), timeout) {
         (_, None) => {}
         (Some(timer), Some(timeout)) => timer.as_mut().reset(Instant::now() + timeout),
@@ -289,23 +290,25 @@ fn poll_handler<T>(
     timer: &mut Option<Pin<Box<Sleep>>>,
     timeout: Option<Duration>,
     cx: &mut Context<'_>,
-) -> Poll<Result<T, String>> {
+) -> Poll<Result<T, Reason>> {
     let future = match started {
         Ok(future) => future,
-        Err(panic) => return Poll::Ready(Err(std::mem::take(panic).into())),
+        Err(panic) => {
+            return Poll::Ready(Err(panic.take().map_or_else(|| "".into(), |panic| *panic)));
+        }
     };
     let outcome = match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
         Ok(Poll::Ready(outcome)) => Ok(outcome),
-        Err(panic) => Err(panic_text(panic)),
+        Err(panic) => Err(Reason::panicked(panic)),
         Ok(Poll::Pending) => {
             let Some((timer, timeout)) = timer.as_mut().zip(timeout) else {
                 return Poll::Pending;
             };
             ready!(timer.as_mut().poll(cx));
-            Err(format!("{TIMED_OUT} {timeout:?}"))
+            Err(Reason::timed_out(format!("took longer than {timeout:?}")))
         }
     };
-    let finished = std::mem::replace(started, Err(Box::default()));
+    let finished = std::mem::replace(started, Err(None));
     guarded(|| drop(finished));
     Poll::Ready(outcome)
 }

@@ -100,7 +100,7 @@ impl Member {
             _ if !scenario.has_key_offsets() => {}
             Kind::Unordered => {}
             Kind::Defers if scenario.tenants > 0 => {
-                core.order_by_tenants(ROUTE, selector, |_, record| record.tenant());
+                core.order_by_tenants(ROUTE, selector, |_, record| record.tenant(), true);
             }
             Kind::Defers if scenario.defers_if_blocked => {
                 core.defer_if_blocked(ROUTE, selector);

@@ -30,6 +30,7 @@ pub(super) fn draw_overload(rng: &mut Rng, is_transactional: bool) -> (OverloadP
 
 pub(super) const HOOKS: OverloadHooks<Record> = OverloadHooks {
     pushback: |record| record.pushback,
+    symptom: |record| record.symptom,
     same_key: |one, other| one.key.is_some() && one.key == other.key,
     mark_expired: |record, _| record,
 };

@@ -345,6 +345,7 @@ impl World {
             first_run_at: None,
             timestamp,
             pushback: None,
+            symptom: None,
         });
         log.end += after_marker + 1;
     }

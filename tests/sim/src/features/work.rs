@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use keyway_core::{
-    CircuitState, Command, Finished, Report, Sent, Shape, Task, TaskRef, Transaction, Verdict,
-    Work, WorkerIndex,
+    CircuitState, Command, Finished, Report, Sent, Shape, Symptom, Task, TaskRef, Transaction,
+    Verdict, Work, WorkerIndex,
 };
 
 use super::log::Record;
@@ -191,6 +191,9 @@ impl World {
 
     fn verdict(&mut self, mut payload: Record, is_rejected: bool) -> Verdict<Record> {
         payload.pushback = None;
+        let symptoms = [Symptom::NotSent, Symptom::CutOff, Symptom::Gateway];
+        let has_symptom = self.has_faults && self.rng.chance(300);
+        payload.symptom = has_symptom.then(|| self.rng.pick(&symptoms));
         if let Some(verdict) = self.push_back(payload, is_rejected) {
             return verdict;
         }

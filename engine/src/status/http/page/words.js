@@ -172,7 +172,7 @@ const TROUBLES = {
   }),
   crash_suspect: () => ({
     title: "A record may crash the dependency",
-    next: "It runs alone. If another outage begins with its call, that uses an attempt.",
+    next: "It runs apart from other suspects. If another outage begins with its call, that uses an attempt.",
     advice: "Check the dependency's log for this record, or give the record up.",
     note: "crash suspect",
   }),

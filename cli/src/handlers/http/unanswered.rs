@@ -11,14 +11,14 @@ use keyway::Record;
 const GENERATION_SIZE: usize = 50_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Suspects {
+pub(super) struct Unanswered {
     hasher: RandomState,
     /// The current generation and the one before. Records that are given up or revoked age out with theirs.
     generations: Mutex<[HashSet<u64>; 2]>,
 }
 
-impl Suspects {
-    /// Removes these records. Returns true if one of them was a suspect.
+impl Unanswered {
+    /// Removes these records. Returns true if one of them was there.
     pub(super) fn take(&self, records: &[Record]) -> bool {
         let [current, previous] = &mut *self.generations();
         let found = records

@@ -1,0 +1,241 @@
+//! Records that crash the server, bad records that don't, and restarts that are no record's fault.
+
+use std::time::Duration;
+
+use keyway_core::Adaptive::Off;
+use keyway_core::{CircuitPolicy, Timestamp};
+
+use super::baseline::Results;
+use super::faults::Proxy;
+use super::member::Settings;
+use super::model::{Model, SECOND, Spread, uniform};
+use super::scenario::{command_defaults, downtimes, with_attempts};
+use super::scenes::{Scenes, Target, at_least, below};
+use super::server::{Response, Trouble, UNLIMITED};
+
+const NO_VICTIM: Target = below("healthy given up", 0.01);
+
+#[derive(Clone, Copy, Debug)]
+enum Topic {
+    /// This many records are stored, and no more follow.
+    Silent(u32),
+    /// This many arrive per second.
+    Live(f64),
+}
+
+fn command(attempts: u32) -> Settings {
+    Settings {
+        retry: with_attempts(attempts),
+        ..command_defaults(16)
+    }
+}
+
+fn library(circuit: Option<CircuitPolicy>) -> Settings {
+    Settings {
+        retry: with_attempts(5),
+        circuit,
+        ..Settings::default()
+    }
+}
+
+/// Returns a model in which `bad` consecutive records near the start of the topic are bad.
+fn with_records(settings: Settings, topic: Topic, bad: u32, seed: u64) -> Model {
+    let mut model = Model::seeded(UNLIMITED, 50, seed);
+    (model.settings, model.spread) = (settings, Spread::Uniform(0.5));
+    model.trouble = Some(Trouble::Fails);
+    let (count, gap, first_bad) = match topic {
+        Topic::Silent(count) => (count, 0.0, seed as u32 % (count + 1 - bad)),
+        Topic::Live(rate) => ((200.0 * rate) as u32, 1.0 / rate, (3.0 * rate) as u32 + 1),
+    };
+    let record = |index: u32| {
+        let second = gap * (f64::from(index) + uniform(seed << 32 | u64::from(index)));
+        let is_bad = (first_bad..first_bad + bad).contains(&index);
+        (Timestamp::ZERO.after(SECOND.mul_f64(second)), index, is_bad)
+    };
+    model.script((0..count).map(record).collect());
+    model
+}
+
+fn given_up(model: &Model, is_bad: bool) -> f64 {
+    let records = model.given_up.iter();
+    records
+        .filter(|(record, _)| record.is_bad == is_bad)
+        .count() as f64
+}
+
+/// Plays one crashing record with each downtime. Crashes beyond the attempts plus three are extra.
+fn find_poison(scenes: &mut Scenes, settings: Settings, topic: Topic, proxy: Proxy) {
+    let attempts = settings.retry.attempts.expect("a limit").get();
+    // Behind a proxy nothing shows a restart, so by chance the first call after it is the one that crashes again.
+    let max_extra = match (topic, proxy) {
+        (Topic::Silent(2..), Proxy::RespondsWith502 | Proxy::RespondsWith503) => 0.11,
+        _ => 0.01,
+    };
+    let breaker = settings.circuit.map_or("", |_| ", breaker");
+    for (downtime, millis) in [(1, 50), (3, 50), (3, 1_000), (10, 200)] {
+        let scene = format!(
+            "{:?}{breaker}, {attempts} attempts, {topic:?}, proxy {proxy:?}, down for {downtime} s, {millis} ms",
+            settings.handler
+        );
+        let targets = [
+            at_least("found", 1.0),
+            NO_VICTIM,
+            below("extra crashes", max_extra),
+            at_least("crashes", 1.0),
+        ];
+        scenes.play(&scene, targets, |seed| {
+            let mut model = with_records(settings, topic, 1, seed);
+            (model.trouble, model.faults.proxy) =
+                (Some(Trouble::Crashes(downtime * SECOND)), proxy);
+            model.latency = Duration::from_millis(millis);
+            model.join(16, Off).run_until(260);
+            let extra = model.crashes.saturating_sub(attempts + 3);
+            [
+                given_up(&model, true),
+                given_up(&model, false),
+                extra.into(),
+                model.crashes.into(),
+            ]
+        });
+    }
+}
+
+fn find_poison_behind_each_proxy(topics: &[Topic]) {
+    let mut scenes = Scenes::default();
+    for &topic in topics {
+        for proxy in Proxy::ALL {
+            for attempts in [2, 5] {
+                find_poison(&mut scenes, command(attempts), topic, proxy);
+            }
+        }
+    }
+    scenes.assert_met();
+}
+
+#[test]
+pub(super) fn poison_is_found_on_a_live_topic() {
+    find_poison_behind_each_proxy(&[Topic::Live(0.2), Topic::Live(10.0)]);
+}
+
+#[test]
+pub(super) fn poison_is_found_on_a_silent_topic() {
+    find_poison_behind_each_proxy(&[Topic::Silent(1), Topic::Silent(12), Topic::Silent(100)]);
+}
+
+#[test]
+pub(super) fn poison_is_found_without_a_breaker() {
+    let mut scenes = Scenes::default();
+    let settings = Settings {
+        circuit: None,
+        ..command(5)
+    };
+    for topic in [Topic::Silent(12), Topic::Live(1.0)] {
+        find_poison(&mut scenes, settings, topic, Proxy::None);
+    }
+    scenes.assert_met();
+}
+
+#[test]
+pub(super) fn poison_is_found_without_symptoms() {
+    let mut scenes = Scenes::default();
+    for circuit in [None, Some(CircuitPolicy::default())] {
+        for topic in [Topic::Live(1.0), Topic::Live(10.0)] {
+            find_poison(&mut scenes, library(circuit), topic, Proxy::None);
+        }
+    }
+    scenes.assert_met();
+}
+
+#[test]
+pub(super) fn bad_records_get_exactly_their_attempts() {
+    let mut scenes = Scenes::default();
+    for settings in [
+        command(5),
+        command(1),
+        library(None),
+        library(Some(CircuitPolicy::default())),
+    ] {
+        for topic in [
+            Topic::Silent(3),
+            Topic::Silent(30),
+            Topic::Live(0.2),
+            Topic::Live(10.0),
+        ] {
+            let attempts = f64::from(settings.retry.attempts.expect("a limit").get());
+            let targets = [
+                at_least("given up", 3.0),
+                ("calls", 3.0 * attempts..3.0 * attempts + 0.01),
+                below("seconds", 20.0),
+            ];
+            scenes.play(
+                &format!("{:?}, {attempts} attempts, {topic:?}", settings.handler),
+                targets,
+                |seed| {
+                    let mut model = with_records(settings, topic, 3, seed);
+                    let calls = model.join(16, Off).run_until(60).calls(0..60);
+                    let calls = calls.filter(|call| call.record.is_bad).count();
+                    [
+                        given_up(&model, true),
+                        calls as f64,
+                        Results::of(&model, 60).bad_seconds,
+                    ]
+                },
+            );
+        }
+    }
+    scenes.assert_met();
+}
+
+#[test]
+pub(super) fn restarts_neither_hold_nor_spare_records() {
+    let mut scenes = Scenes::default();
+    for settings in [command(5), library(Some(CircuitPolicy::default()))] {
+        for (restarts, seconds) in [((2.0, 5.0, 3), 2.0), ((2.0, 60.0, 4), 3.0)] {
+            let scene = format!(
+                "{:?}, restarts (first, every, count) {restarts:?}",
+                settings.handler
+            );
+            let targets = [
+                NO_VICTIM,
+                below("p99", 15.0),
+                below("bad seconds", 30.0),
+                at_least("bad given up", 3.0),
+            ];
+            scenes.play(&scene, targets, |seed| {
+                let mut model = with_records(settings, Topic::Live(20.0), 3, seed);
+                (model.latency, model.faults.proxy) = (SECOND, Proxy::RespondsWith502);
+                model.faults.downtimes = downtimes(restarts, seconds, 1.0);
+                let results = Results::of(model.join(64, Off).run_until(220), 220);
+                [
+                    results.healthy_given_up,
+                    results.p99_seconds,
+                    results.bad_seconds,
+                    given_up(&model, true),
+                ]
+            });
+        }
+    }
+    scenes.assert_met();
+}
+
+#[test]
+pub(super) fn unsent_requests_use_no_attempt() {
+    for (topic, has_breaker) in [
+        (Topic::Silent(1), true),
+        (Topic::Live(0.1), true),
+        (Topic::Silent(3), false),
+    ] {
+        let mut model = with_records(command(3), topic, 0, 1);
+        model.settings.circuit.take_if(|_| !has_breaker);
+        model.faults.downtimes = downtimes((0.0, 0.0, 1), 150.0, 1.0);
+        model.join(16, Off).run_until(220);
+        let calls = model.calls(0..220);
+        let done = calls.filter(|call| call.record.response == Response::Done && call.attempt == 1);
+        match has_breaker {
+            true => assert_eq!(done.count(), model.arrived.len(), "{topic:?}"),
+            false => assert!(
+                Vec::from_iter(model.given_up.iter().map(|(record, _)| record.calls)) == [3; 3]
+            ),
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Each mutant of the failure policy turns off one rule, and the test that is named here must then fail.
+
+use std::panic::catch_unwind;
+
+use keyway_core::{Mutant, mutate, mutated};
+
+use super::{baseline, crashes, noise, partial_failure};
+use crate::circuit;
+
+pub(super) fn is_active() -> bool {
+    Mutant::POLICY.iter().copied().any(mutated)
+}
+
+fn test_of(mutant: Mutant) -> fn() {
+    match mutant {
+        Mutant::NoiseLowersLimit => noise::random_503s_cost_no_throughput,
+        Mutant::NoiseNotMeasured => noise::full_server_keeps_its_capacity,
+        Mutant::LimitOutlastsRestart | Mutant::DebtNotClamped => noise::deploys_cost_no_throughput,
+        Mutant::UnsentCharged => crashes::unsent_requests_use_no_attempt,
+        Mutant::SparesWithoutEvidence => crashes::bad_records_get_exactly_their_attempts,
+        Mutant::LastOutageForgotten => crashes::poison_is_found_without_symptoms,
+        Mutant::BadRecordNeverKnown => crashes::restarts_neither_hold_nor_spare_records,
+        Mutant::RestartUnnoticed => crashes::poison_is_found_without_a_breaker,
+        Mutant::VictimsCharged | Mutant::SuspectNeverCharged => {
+            crashes::poison_is_found_on_a_live_topic
+        }
+        Mutant::LastAttemptAtOnset
+        | Mutant::SuspectGoesFirst
+        | Mutant::OnsetRetriesTogether
+        | Mutant::SuspectsRunTogether => crashes::poison_is_found_on_a_silent_topic,
+        Mutant::FlakinessIgnored => circuit::overloaded_dependency_exhausts_no_record,
+        Mutant::NoTolerance => circuit::tolerates_1000_failures_after_closing,
+        Mutant::DecreasesNotUndone | Mutant::NoRetryBudget => {
+            partial_failure::rejected_keys_at_a_full_server
+        }
+        Mutant::UnfairDecrease => partial_failure::members_share_a_small_server,
+        Mutant::StaysStarved => partial_failure::members_share_a_server_with_retry_after,
+        Mutant::BurstsIgnored => super::finds_a_rate_limit_without_a_retry_delay,
+        Mutant::RetriesNotCompared => partial_failure::rejected_keys_cost_the_others_nothing,
+        Mutant::RecoveredNotCompared => partial_failure::tenant_over_its_quota_keeps_that_quota,
+        Mutant::BatchesNotCompared => partial_failure::tenant_over_its_quota_in_batches,
+        Mutant::RetriedBatchLowersLimit => {
+            partial_failure::few_rejected_records_release_their_batches
+        }
+        Mutant::RetryQueuesLast => baseline::retries_pass_a_backlog,
+        Mutant::TenantsOutlastOutage => baseline::tenants_recover_with_their_service,
+        Mutant::NoEarlyRetry => baseline::few_keys_recover_before_the_scheduled_probe,
+        Mutant::CapNeverRaised | Mutant::HangingBatchHalved => {
+            partial_failure::hanging_keys_leave_workers_for_the_others
+        }
+        Mutant::HangingNotSpaced => partial_failure::hanging_keys_barely_slow_a_backlog,
+        other => panic!("{other:?} has no test"),
+    }
+}
+
+#[test]
+#[ignore = "takes a minute, so only `./check release` runs it"]
+fn every_policy_mutant_is_caught() {
+    let mut survivors = Mutant::POLICY.to_vec();
+    survivors.retain(|mutant| {
+        let test = test_of(*mutant);
+        mutate(Some(*mutant));
+        catch_unwind(test).is_ok()
+    });
+    mutate(None);
+    assert_eq!(survivors, []);
+}
