@@ -110,6 +110,11 @@ impl Guard {
         }
     }
 
+    /// Returns true if the run must end although a service is down, so that no circuit breaker may hold its records.
+    pub(crate) fn forbids_breakers(&self, args: &args::Args) -> bool {
+        is_finite(args) && self.circuit_threshold(args).is_none()
+    }
+
     /// Returns the `--circuit` that is in effect.
     pub(crate) fn circuit_text(&self, args: &args::Args) -> String {
         let text =

@@ -142,6 +142,9 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
     if args.causal {
         builder = builder.causal(causal(args)?);
     }
+    if options.guard.forbids_breakers(args) {
+        builder = keyway::for_command::without_tenant_breakers(builder);
+    }
     let builder = options
         .overload
         .apply(options.tenants.apply(builder), args.dead_letter.is_some())?;
