@@ -6,7 +6,8 @@
 
 use std::time::{Duration, Instant};
 
-use keyway::{CircuitStatus, NotReady, RouteStatus, Status};
+use keyway::for_command::is_fully_rejected;
+use keyway::{NotReady, Status};
 
 /// The timeout for problems that an operator has to fix: a missing topic or ACL, or brokers that were never reached.
 /// The client has retried many times by then. If the brokers are still starting, use a longer `--until-idle`.
@@ -38,7 +39,6 @@ pub(crate) struct AvailabilityMonitor {
     /// Since when the status has shown a client error without interruption.
     errors_since: Option<Instant>,
     completed: u64,
-    overloaded: u64,
     /// The names of the `NotReady` reasons that have already been logged.
     logged: Vec<&'static str>,
 }
@@ -63,18 +63,13 @@ impl AvailabilityMonitor {
             unavailable_since: None,
             errors_since: None,
             completed: 0,
-            overloaded: 0,
             logged: Vec::new(),
         }
     }
 
     pub(super) fn check(&mut self, status: &Status, now: Instant) -> Availability {
         // Rejections use no attempts, so nothing else would end the run.
-        let was_rejected =
-            std::mem::replace(&mut self.overloaded, status.overloaded) < status.overloaded;
-        let is_open =
-            |route: &RouteStatus| matches!(route.circuit, Some(CircuitStatus::Open { .. }));
-        if self.idle.is_some() && was_rejected && status.routes.iter().any(is_open) {
+        if self.idle.is_some() && is_fully_rejected(status) {
             let error = "gave up: every call has been rejected as overloaded for over 30 s. Run again when the server has capacity";
             return Availability::TimedOut(error.to_owned());
         }
