@@ -32,6 +32,8 @@ mod running {}
 mod start {}
 #[doc = include_str!("../../docs/state.md")]
 mod state {}
+#[doc = include_str!("../../docs/failure-policy.md")]
+mod failure_policy {}
 #[doc = include_str!("../../docs/poison-records.md")]
 mod poison_records {}
 #[doc = include_str!("../../docs/tenants.md")]
