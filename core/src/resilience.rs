@@ -118,6 +118,12 @@ impl Resilience {
         }
     }
 
+    /// Returns true if there is a circuit breaker, even one only for dead letters. It counts the successes of retries apart.
+    #[inline]
+    pub(crate) fn has_breaker(&self) -> bool {
+        self.circuit.is_some()
+    }
+
     /// Returns true if the circuit breaker is open or half-open.
     #[inline]
     pub(crate) fn is_breaker_tripped(&self) -> bool {

@@ -30,6 +30,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         if route.resilience.is_quiet()
             && !is_guarded
             && finished.clone().all(|its| its.verdict.is_success())
+            && (!route.resilience.has_breaker()
+                || (done.iter().chain(finished.clone().map(|its| &its.at)))
+                    .all(|at| self.lanes.get(at.lane).failures.is_empty()))
         {
             let records = done.len() + finished.len();
             return route.resilience.on_successes(records, &summary);

@@ -436,6 +436,18 @@ impl Circuit {
         }
     }
 
+    /// Records a report to a closed breaker in which this many records, which had never failed, have succeeded.
+    pub(crate) fn record_first_successes(&mut self, records: usize, now: Timestamp) {
+        self.successes.add(records, false);
+        self.outage_evidence = FailureKind::Isolated;
+        if self.opens_on_failures {
+            for _ in 0..records {
+                self.detector
+                    .should_open(Attempt::Succeeded, &self.policy, now);
+            }
+        }
+    }
+
     /// Opens a closed breaker.
     fn trip(&mut self, now: Timestamp) {
         self.has_just_opened = true;

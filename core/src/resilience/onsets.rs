@@ -242,13 +242,11 @@ impl Onsets {
                 let others = others.filter(|strikes| *strikes >= SUSPECT_STRIKES);
                 let (count, max) =
                     others.fold((0, own), |(count, max), its| (count + 1, max.max(its)));
-                let is_deciding = max + 1 >= self.last_strike;
-                count
-                    >= if is_deciding {
-                        1
-                    } else {
-                        (self.suspects / 2).max(1)
-                    }
+                let allowed = match max + 1 >= self.last_strike {
+                    true => 1,
+                    false => (self.suspects / 2).max(1),
+                };
+                count >= allowed
             }
         };
         is_blocked.then(|| now.after(CHECK_INTERVAL))

@@ -129,10 +129,10 @@ impl Calls<'_> {
 }
 
 impl Resilience {
-    /// Returns true if a report of nothing but successes needs only [`Self::on_successes`].
+    /// Returns true if a report of nothing but successes at their first call needs only [`Self::on_successes`].
     #[inline]
     pub(crate) fn is_quiet(&self) -> bool {
-        self.circuit.is_none()
+        !self.is_breaker_tripped()
             && self.tenants.is_none()
             && !self.suspects.is_active()
             && !self.onsets.as_ref().is_some_and(|its| its.is_active())
@@ -165,16 +165,25 @@ impl Resilience {
         } else {
             Duration::ZERO
         };
-        self.on_successes(successes, &Calls { busy, ..*calls });
+        self.count_successes(successes, &Calls { busy, ..*calls });
         Effects {
             opened_tenants,
             breaker: self.report_to_breaker(calls),
         }
     }
 
-    /// Counts successful records, whose calls took all of `calls.busy`.
+    /// Applies the report of a [quiet](Self::is_quiet) route, without a [`Call`] for each record.
     #[inline]
     pub(crate) fn on_successes(&mut self, records: usize, calls: &Calls<'_>) {
+        self.count_successes(records, calls);
+        if let Some(circuit) = &mut self.circuit {
+            circuit.record_first_successes(records, calls.now);
+        }
+    }
+
+    /// Counts successful records, whose calls took all of `calls.busy`.
+    #[inline]
+    fn count_successes(&mut self, records: usize, calls: &Calls<'_>) {
         if records == 0 {
             return;
         }
