@@ -33,6 +33,15 @@ struct Outage {
     is_confirmed: bool,
 }
 
+/// The rejections without a retry delay since a call was accepted.
+#[derive(Clone, Copy, Debug)]
+struct Gap {
+    first: Timestamp,
+    last: Timestamp,
+    /// True if each may also mean that the dependency is down.
+    is_ambiguous: bool,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct ConcurrencyLimit {
     recent: RecentSuccesses,
@@ -40,8 +49,10 @@ pub(crate) struct ConcurrencyLimit {
     by_latency: Option<LatencyLimit>,
     noise: Noise,
     outage: Option<Outage>,
-    /// The first and the last rejection without a retry delay since a call was accepted.
-    gap: Option<(Timestamp, Timestamp)>,
+    gap: Option<Gap>,
+    /// When the latest gap was taken for a restart, and until when that is known to be wrong.
+    lifted_at: Option<Timestamp>,
+    rate_limited_until: Timestamp,
     forget_at: Option<Timestamp>,
     /// Cached, since the path of every record reads it.
     is_in_force: bool,
@@ -122,13 +133,26 @@ impl ConcurrencyLimit {
 
     /// Lifts the limit by rejections if the call that began at this time is the first after a restart.
     fn lift_after_restart(&mut self, began: Timestamp, latency: Duration) {
-        let gap = self.gap.take_if(|(first, _)| began > *first);
+        let Some(gap) = self.gap.take_if(|gap| began > gap.first) else {
+            return;
+        };
         // A full server rejects all new calls until its first ones end.
-        let min_length = MIN_RESTART.0.max(latency.mul_f64(MIN_RESTART.1));
-        if gap.is_some_and(|(first, last)| last.since(first) >= min_length)
-            && !mutated(Mutant::LimitOutlastsRestart)
+        let is_long =
+            gap.last.since(gap.first) >= MIN_RESTART.0.max(latency.mul_f64(MIN_RESTART.1));
+        // The falling limit may have allowed no call near the end of a restart. But the window of a rate limit looks the
+        // same, and shows in rejections right after the limit was lifted.
+        let may_be_restart = gap.is_ambiguous && began.since(gap.first) >= MIN_RESTART.0;
+        if self
+            .lifted_at
+            .take()
+            .is_some_and(|at| gap.first.since(at) < MIN_RESTART.0)
         {
+            self.rate_limited_until = began.after(FORGET_AFTER);
+        }
+        let is_restart = is_long || (may_be_restart && began >= self.rate_limited_until);
+        if is_restart && !mutated(Mutant::LimitOutlastsRestart) {
             (self.by_rejections, self.noise) = (None, Noise::default());
+            self.lifted_at = Some(began.after(latency));
         }
     }
 
@@ -149,6 +173,7 @@ impl ConcurrencyLimit {
     pub(crate) fn record_rejection(
         &mut self,
         is_routes: bool,
+        is_ambiguous: bool,
         retry_after: Option<Duration>,
         ceiling: u32,
         now: Timestamp,
@@ -165,7 +190,11 @@ impl ConcurrencyLimit {
         outage.rejections = outage.rejections.saturating_add(1);
         outage.is_confirmed = outage.rejections >= OUTAGE.0 && now.since(outage.since) >= OUTAGE.1;
         if retry_after.is_none() {
-            self.gap.get_or_insert((now, now)).1 = now;
+            self.gap = Some(Gap {
+                first: self.gap.map_or(now, |gap| gap.first),
+                last: now,
+                is_ambiguous: is_ambiguous && self.gap.is_none_or(|gap| gap.is_ambiguous),
+            });
         }
         if is_routes {
             let limit = self

@@ -340,8 +340,13 @@ impl Resilience {
                         self.suspects.refund_rejection();
                     }
                     let counts = is_routes && !is_noise;
-                    self.limit
-                        .record_rejection(counts, after, calls.concurrency, now);
+                    self.limit.record_rejection(
+                        counts,
+                        call.is_ambiguous(),
+                        after,
+                        calls.concurrency,
+                        now,
+                    );
                 }
                 ResultKind::Failed => self.limit.record_failure(now),
                 _ => {}

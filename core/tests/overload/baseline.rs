@@ -14,7 +14,7 @@ use super::server::Response;
 const DEFAULT_SEEDS: Range<u64> = 0..300;
 
 /// The share of the scenarios that may be lost: a little above that in the manual.
-const MAX_LOST: f64 = 0.015;
+const MAX_LOST: f64 = 0.012;
 
 /// A scenario whose first run comes close to a loss is decided by the sums of this many.
 const RUNS: u64 = 8;

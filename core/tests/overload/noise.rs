@@ -40,6 +40,7 @@ fn assert_keeps_up(faults: &[(&str, Faults)]) {
             (1_000, 1.3, 400),
             (100, 1.3, 100),
             (20, 1.3, 400),
+            (1_000, 0.6, 2_000),
             (3, 0.05, 400),
         ] {
             let scene = format!("{name}, (keys, load, ms) {traffic:?}");
@@ -86,30 +87,43 @@ pub(super) fn full_server_keeps_its_capacity() {
         Server::FixedWindow(50),
         Server::TokenBucket(50),
     ] {
-        for keys in [100, 2_000] {
+        for (keys, slowness) in [(100, 1), (2_000, 1), (2_000, 10)] {
+            if slowness > 1 && !matches!(server, Server::Rejects(_)) {
+                continue;
+            }
+            // The end of a rate limit's window can look like a crash, for a record that meets it three times.
+            let max_attempts = if matches!(server, Server::FixedWindow(_)) {
+                0.5
+            } else {
+                0.01
+            };
             let targets = [
                 at_least("capacity", 0.9),
                 below("rejected of 100", 60.0),
-                below("attempts used", 0.01),
+                below("attempts used", max_attempts),
             ];
-            scenes.play(&format!("{server:?}, {keys} keys"), targets, |seed| {
-                let millis = if matches!(server, Server::Rejects(_)) {
-                    200
-                } else {
-                    20
-                };
-                let mut model = Model::seeded(server, millis, seed);
-                (model.keys, model.when_full) = (keys, Response::Bare503);
-                model.settings = command_defaults(100);
-                let [capacity, _, attempts] =
-                    of_capacity(model.join(100, Off).run_until(60), 10..60);
-                let rate = |response| model.rate(10..60, false, response);
-                [
-                    capacity,
-                    100.0 * rate(Response::Bare503) / rate(Response::Done),
-                    attempts,
-                ]
-            });
+            scenes.play(
+                &format!("{server:?}, {keys} keys, {slowness} times as slow"),
+                targets,
+                |seed| {
+                    let millis = if matches!(server, Server::Rejects(_)) {
+                        200
+                    } else {
+                        20
+                    };
+                    let mut model = Model::seeded(server, millis * slowness, seed);
+                    (model.keys, model.when_full) = (keys, Response::Bare503);
+                    model.settings = command_defaults(100);
+                    let [capacity, _, attempts] =
+                        of_capacity(model.join(100, Off).run_until(60), 10..60);
+                    let rate = |response| model.rate(10..60, false, response);
+                    [
+                        capacity,
+                        100.0 * rate(Response::Bare503) / rate(Response::Done),
+                        attempts,
+                    ]
+                },
+            );
         }
     }
     scenes.assert_met();
