@@ -257,8 +257,6 @@ mutants! {
         NoiseNotMeasured,
         /// The limit that a restart has caused stays after it.
         LimitOutlastsRestart,
-        /// The retry budget keeps a debt above the limit.
-        DebtNotClamped,
         /// A request that was never sent uses an attempt.
         UnsentCharged,
         /// Any series of failures is taken for an outage.

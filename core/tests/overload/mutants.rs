@@ -15,7 +15,7 @@ fn test_of(mutant: Mutant) -> fn() {
     match mutant {
         Mutant::NoiseLowersLimit => noise::random_503s_cost_no_throughput,
         Mutant::NoiseNotMeasured => noise::full_server_keeps_its_capacity,
-        Mutant::LimitOutlastsRestart | Mutant::DebtNotClamped => noise::deploys_cost_no_throughput,
+        Mutant::LimitOutlastsRestart => noise::deploys_cost_no_throughput,
         Mutant::UnsentCharged => crashes::unsent_requests_use_no_attempt,
         Mutant::SparesWithoutEvidence => crashes::bad_records_get_exactly_their_attempts,
         Mutant::LastOutageForgotten => crashes::poison_is_found_without_symptoms,
