@@ -20,6 +20,12 @@ pub enum Section {
     Sustained,
     /// Causal delivery compared with plain delivery.
     Causal,
+    /// Batches of 50,000 records.
+    BulkSink,
+    /// Large records behind busy handlers, with the bytes that are downloaded.
+    LargeRecords,
+    /// Outputs without transactions.
+    AtLeastOnce,
     /// Outputs in transactions.
     ExactlyOnce,
     /// Folds of `keyway-stages`, and the restore of their state.
@@ -113,6 +119,16 @@ pub fn all(records: u64) -> Vec<Case> {
             records / 2,
         ),
         two_members_case(records / 5),
+        sink_case(records / 2),
+        large_records_case(10, records / 30),
+        large_records_case(100, records / 300),
+    ]);
+    cases.extend(
+        [0, 10]
+            .into_iter()
+            .flat_map(|millis| output_cases(millis, records)),
+    );
+    cases.extend([
         exactly_once_case(records * 2),
         backlog_case(records / 5),
         fold_case("stages-new-keys", records / 5, records / 5),
@@ -133,7 +149,7 @@ pub fn all(records: u64) -> Vec<Case> {
             Contender::JavaTransactional,
             Contender::Transactional,
         ),
-        latency_case(records / 500),
+        latency_case(records * 6 / 100),
         quiet_partition_case(records / 10),
         slow_keys_case(records / 250),
     ]);
@@ -275,6 +291,60 @@ fn two_members_case(records: u64) -> Case {
             records,
         )
     }
+}
+
+fn sink_case(records: u64) -> Case {
+    Case {
+        title: "records of 1 kB, 50,000 or 30 s in a batch".to_owned(),
+        section: Section::BulkSink,
+        load: Load::Sized {
+            bytes: 1_000,
+            records,
+        },
+        contenders: vec![Contender::GatherLoop, Contender::Sink],
+        ..noop_case("sink", 8, FEW_KEYS, records)
+    }
+}
+
+/// Creates a case whose handlers take 1 ms for every 10 kB, so that the buffers are full.
+fn large_records_case(kilobytes: u64, records: u64) -> Case {
+    Case {
+        name: format!("large-{kilobytes}kb"),
+        title: format!("{kilobytes} kB, {} ms, 16 at once", kilobytes / 10),
+        section: Section::LargeRecords,
+        load: Load::Sized {
+            bytes: kilobytes as usize * 1_000,
+            records,
+        },
+        contenders: vec![Contender::Stream, Contender::Key],
+        ..waiting_case(kilobytes / 10, 16, 8, records.max(1_000))
+    }
+}
+
+/// Creates a case for each shape of the keys, with this round trip.
+fn output_cases(millis: u64, records: u64) -> [Case; 3] {
+    let (suffix, distance) = match millis {
+        0 => (String::new(), String::new()),
+        _ => (
+            format!("-{millis}ms-away"),
+            format!(", {millis} ms round trip"),
+        ),
+    };
+    let shapes = [
+        ("even", "10,000 keys", keyed_load(8, FEW_KEYS, records)),
+        ("zipf", "10,000 Zipf keys", Load::Zipf { records }),
+        ("16-keys", "16 keys", keyed_load(8, 16, records)),
+    ];
+    shapes.map(|(name, title, load)| Case {
+        name: format!("outputs-{name}{suffix}"),
+        title: format!("{title}{distance}"),
+        section: Section::AtLeastOnce,
+        load,
+        work: Work::NoOp,
+        at_once: None,
+        round_trip: Duration::from_millis(millis),
+        contenders: vec![Contender::OutputLoop, Contender::AtLeastOnce],
+    })
 }
 
 fn exactly_once_case(records: u64) -> Case {

@@ -24,6 +24,9 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(600);
 /// The seconds that are measured of a sustained case.
 const SUSTAINED_SECONDS: u64 = 10;
 
+/// The max seconds of a run with at-least-once outputs. With few keys, all records would take many minutes.
+const AT_LEAST_ONCE_SECONDS: u64 = 4;
+
 /// JVM options. The heap must hold what Java's client prefetches, and 10,000 threads need small stacks.
 const JVM_OPTIONS: [&str; 3] = [
     "-Xmx2g",
@@ -64,8 +67,9 @@ impl Entrant {
     /// Consumes the topic once in a child process. Returns the measurement, or why there is none.
     pub fn run(&self, cluster: &Cluster, case: &Case, topic: &str) -> Result<Measurement, String> {
         let (mut task, awaited) = self.prepare(cluster, case, topic);
-        let proxy =
-            (!case.round_trip.is_zero()).then(|| Proxy::with_round_trip(cluster, case.round_trip));
+        let counts_bytes = case.section == Section::LargeRecords;
+        let proxy = (counts_bytes || !case.round_trip.is_zero())
+            .then(|| Proxy::with_round_trip(cluster, case.round_trip));
         if let Some(proxy) = &proxy {
             task.brokers = proxy.address();
         }
@@ -97,10 +101,15 @@ impl Entrant {
         let line = line
             .map_err(|_| format!("the contender printed no measurement within {RUN_TIMEOUT:?}"))?;
         let line = line.map_err(|error| error.to_string())?;
-        let measured = serde_json::from_str(&line).map_err(|error| {
+        let mut measured: Measurement = serde_json::from_str(&line).map_err(|error| {
             format!("failed to parse the contender's measurement: {error}: {line:?}")
         })?;
-        if let Some(output) = awaited.filter(|_| !self.contender.is_java()) {
+        measured.downloaded_bytes = proxy
+            .as_ref()
+            .filter(|_| counts_bytes)
+            .map(Proxy::fetched_bytes);
+        let has_finished = task.seconds.is_none() || measured.records >= task.records;
+        if let Some(output) = awaited.filter(|_| has_finished && !self.contender.is_java()) {
             // Verified after the measurement, so that the reader takes no CPU from the contender.
             read_outputs(cluster, &output, task.records, || false)?;
         }
@@ -123,7 +132,11 @@ impl Entrant {
             output: None,
             changelog: None,
             trickle: None,
-            seconds: (case.section == Section::Sustained).then_some(SUSTAINED_SECONDS),
+            seconds: match case.section {
+                Section::Sustained => Some(SUSTAINED_SECONDS),
+                Section::AtLeastOnce => Some(AT_LEAST_ONCE_SECONDS),
+                _ => None,
+            },
         };
         if case.section == Section::Latency {
             let trickle = topics::create_empty(cluster, "trickle", &[]);
@@ -138,6 +151,8 @@ impl Entrant {
         match self.contender {
             Contender::Transactional
             | Contender::TransactionLoop
+            | Contender::OutputLoop
+            | Contender::AtLeastOnce
             | Contender::JavaTransactional => task.output = output(),
             Contender::Fold => (task.output, task.changelog) = (output(), changelog()),
             Contender::StateOnly => task.changelog = changelog(),

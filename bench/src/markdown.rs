@@ -18,6 +18,9 @@ impl Section {
             Section::Java => "Java's Parallel Consumer",
             Section::Latency => "Latency",
             Section::Causal => "Causal delivery",
+            Section::BulkSink => "Bulk sinks",
+            Section::LargeRecords => "Large records",
+            Section::AtLeastOnce => "Outputs, at least once",
             Section::ExactlyOnce => "Exactly once",
             Section::Stages => "Stages",
             Section::SlowKeys => "Fast keys beside slow ones",
@@ -58,6 +61,18 @@ impl Section {
             Section::Causal => {
                 "Two topics, key ordering, no-op handlers. Records that arrive before their causes wait for them."
             }
+            Section::BulkSink => {
+                "A flush copies the values into one buffer and waits 100 ms. Keyway is configured as in \
+                 `docs/batches.md`. The last batch does not count, since it may wait for its deadline."
+            }
+            Section::LargeRecords => {
+                "A backlog behind busy handlers. A proxy on the same cores counts the bytes of the Fetch responses."
+            }
+            Section::AtLeastOnce => {
+                "One output for each record. The loop waits for all acknowledgements and commits every second. Timed \
+                 until the last record is committed, when a consumer verifies that each output exists once. Keyway is \
+                 timed for four seconds at most."
+            }
             Section::ExactlyOnce => {
                 "Timed from the first handled record until the last transaction has committed. A `read_committed` \
                  consumer then verifies that each output exists once."
@@ -85,6 +100,9 @@ pub fn tables(compared: &[CaseResults]) -> String {
         Section::Http,
         Section::Sustained,
         Section::Causal,
+        Section::BulkSink,
+        Section::LargeRecords,
+        Section::AtLeastOnce,
         Section::ExactlyOnce,
         Section::Stages,
         Section::Java,
@@ -148,6 +166,14 @@ fn write_throughput_table(text: &mut String, compared: &[&CaseResults]) {
                     full * 100.0
                 )
             });
+            let downloaded = rounds
+                .iter()
+                .flatten()
+                .filter_map(|measured| measured.downloaded_bytes);
+            let downloaded = Quartiles::of(downloaded.map(|bytes| bytes as f64 / 1e6));
+            let downloaded = downloaded.map_or(String::new(), |megabytes| {
+                format!(" (downloads {:.0} MB)", megabytes.median)
+            });
             let peak = results.quartiles(index, |measured| measured.peak_bytes as f64 / 1e6);
             let peak = peak.filter(|peak| peak.median > 0.0);
             let peak = peak.map_or(String::new(), |peak| format!("{:.0}", peak.median));
@@ -155,7 +181,7 @@ fn write_throughput_table(text: &mut String, compared: &[&CaseResults]) {
             write_line(
                 text,
                 format_args!(
-                    "| {}{held}{full} | {rate} | {cpu} | {peak} |",
+                    "| {}{held}{full}{downloaded} | {rate} | {cpu} | {peak} |",
                     entrant.title()
                 ),
             );

@@ -51,6 +51,18 @@ pub enum Load {
         /// The number of records.
         records: u64,
     },
+    /// One topic whose 10,000 keys have a Zipf distribution.
+    Zipf {
+        /// The number of records.
+        records: u64,
+    },
+    /// One topic with 10,000 keys and larger values, which are not compressed.
+    Sized {
+        /// The size of a value.
+        bytes: usize,
+        /// The number of records.
+        records: u64,
+    },
     /// Two topics with eight partitions each, filled alternately.
     TwoTopics {
         /// Which causes the records list in their headers.
@@ -92,6 +104,8 @@ impl Load {
         | Load::OneBusyPartition { records }
         | Load::RandomKeys { records }
         | Load::Orders { records }
+        | Load::Zipf { records }
+        | Load::Sized { records, .. }
         | Load::TwoTopics { records, .. }
         | Load::Changelog { records }
         | Load::Live { records }) = self;
@@ -126,6 +140,8 @@ impl<'a> Topics<'a> {
             Load::OneBusyPartition { records } => fill_one_partition(self.cluster, records),
             Load::RandomKeys { records } => fill_random_keys(self.cluster, records),
             Load::Orders { records } => fill_orders(self.cluster, records),
+            Load::Zipf { records } => fill_zipf(self.cluster, records),
+            Load::Sized { bytes, records } => fill_sized(self.cluster, bytes, records),
             Load::Changelog { records } => fill_changelog(self.cluster, records),
             Load::Live { .. } => String::new(),
         };
@@ -185,23 +201,49 @@ fn fill_random_keys(cluster: &Cluster, records: u64) -> String {
     topic
 }
 
+/// Returns a function that draws one of 10,000 keys. The key of rank r has the weight 1 / r, so the hottest has a tenth
+/// of the records.
+fn zipf_keys() -> impl Fn(&mut fastrand::Rng) -> String {
+    let cumulative = (1..=10_000).scan(0.0, |sum, rank| {
+        *sum += 1.0 / f64::from(rank);
+        Some(*sum)
+    });
+    let cumulative: Vec<f64> = cumulative.collect();
+    move |random| {
+        let point = random.f64() * cumulative[cumulative.len() - 1];
+        format!("key-{:07}", cumulative.partition_point(|sum| *sum < point))
+    }
+}
+
+fn fill_zipf(cluster: &Cluster, records: u64) -> String {
+    let (topic, producer) = (
+        create_empty(cluster, "zipf", &[]),
+        benchmarks::producer(cluster),
+    );
+    let (draw_key, mut random) = (zipf_keys(), fastrand::Rng::with_seed(1));
+    for number in 0..records {
+        let (key, value) = (draw_key(&mut random), value_of(number));
+        send_blocking(&producer, BaseRecord::to(&topic).key(&key).payload(&value));
+    }
+    flush(&producer);
+    topic
+}
+
+fn fill_sized(cluster: &Cluster, bytes: usize, records: u64) -> String {
+    let (topic, value) = (create_empty(cluster, "sized", &[]), vec![b'v'; bytes]);
+    produce_values(cluster, &topic, 10_000, (0..records).map(|_| &value));
+    topic
+}
+
 fn fill_orders(cluster: &Cluster, records: u64) -> String {
-    const KEYS: u32 = 10_000;
     let topic = create_empty(cluster, "orders", &[]);
     let producer = benchmarks::producer_config(cluster)
         .set("compression.type", "lz4")
         .create();
     let producer: BaseProducer = producer.expect("a producer");
-    // The key of rank r has the weight 1 / r, so the hottest has a tenth of the records.
-    let cumulative = (1..=KEYS).scan(0.0, |sum, rank| {
-        *sum += 1.0 / f64::from(rank);
-        Some(*sum)
-    });
-    let cumulative: Vec<f64> = cumulative.collect();
-    let mut random = fastrand::Rng::with_seed(1);
+    let (draw_key, mut random) = (zipf_keys(), fastrand::Rng::with_seed(1));
     for id in 0..records {
-        let point = random.f64() * cumulative[cumulative.len() - 1];
-        let key = format!("key-{:07}", cumulative.partition_point(|sum| *sum < point));
+        let key = draw_key(&mut random);
         let value = http::order_json(id, &key, &mut random);
         send_blocking(&producer, BaseRecord::to(&topic).key(&key).payload(&value));
     }

@@ -56,6 +56,8 @@ struct Traffic {
     has_held: bool,
     /// The number of responses by API key and node.
     responses: HashMap<(i16, usize), usize>,
+    /// The bytes of all Fetch responses.
+    fetched_bytes: u64,
     /// The bodies of all Metadata responses.
     metadata: Vec<u8>,
 }
@@ -137,6 +139,11 @@ impl Proxy {
         Vec::from_iter((0..self.0.ports.len()).map(|node| count(node).unwrap_or(0)))
     }
 
+    /// Returns the bytes of all Fetch responses.
+    pub fn fetched_bytes(&self) -> u64 {
+        self.0.traffic().fetched_bytes
+    }
+
     /// Returns true if a Metadata response has named this topic.
     pub fn has_listed(&self, topic: &str) -> bool {
         let traffic = self.0.traffic();
@@ -204,6 +211,9 @@ impl ProxyState {
                 link.advertise_proxy(response);
             }
             *link.traffic().responses.entry((api_key, node)).or_default() += 1;
+            if api_key == FETCH {
+                link.traffic().fetched_bytes += response.len() as u64;
+            }
             if api_key == METADATA {
                 link.traffic().metadata.extend(&*response);
             }

@@ -6,12 +6,17 @@ use std::time::Duration;
 
 use keyway::{Builder, Causal, CommitMode, Engine, Keyway, Ordering, Output, Record, StartAt};
 use keyway_tests::wait;
+use rdkafka::TopicPartitionList;
+use rdkafka::consumer::{BaseConsumer, Consumer as _};
 
-use super::{Contender, Measurement, Task, Work, meter};
+use super::{Contender, Measurement, Task, Work, loops, meter, sink};
 use crate::topics::PARTITIONS;
 
 /// The transaction interval of all contenders.
 pub(super) const TRANSACTION_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The commit interval without transactions, which is Keyway's default.
+pub(super) const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The timeout for a commit, which only a broken run reaches.
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -27,6 +32,7 @@ pub(super) fn run(task: &Task) -> Measurement {
         .start_at(StartAt::Earliest);
     let builder = match &task.output {
         Some(topic) => with_outputs(builder, topic, task.work),
+        None if task.contender == Contender::Sink => sink::with_batch_handler(builder),
         None if task.contender == Contender::Async => with_async_handler(builder, task.work),
         None => with_workload(builder, task.work),
     };
@@ -37,6 +43,9 @@ pub(super) fn run(task: &Task) -> Measurement {
     let builder = match task.contender {
         Contender::Partition => builder.ordering(Ordering::Partition),
         Contender::Unordered => builder.ordering(Ordering::Unordered),
+        Contender::Transactional => {
+            builder.commit_mode(CommitMode::Transactional(TRANSACTION_INTERVAL))
+        }
         Contender::Ledger => builder.remember_failures(),
         Contender::SingleTask => builder.single_task(),
         Contender::Causal | Contender::CausalPair => builder.causal(Causal::default()),
@@ -56,11 +65,13 @@ pub(super) fn run(task: &Task) -> Measurement {
         ),
     };
     let mut measured = match task.output {
+        Some(_) if task.contender != Contender::Transactional => wait_for_acks(&engine, task),
         Some(_) if task.work == Work::NoOp => wait_for_commit(&engine, task.records),
         Some(_) => Measurement {
             full_map: Some(sample_full_map(&engine, task.records)),
             ..wait_for_commit(&engine, task.records)
         },
+        None if task.contender == Contender::Sink => sink::measure(task),
         None => meter::measure(task),
     };
     let held = |engine: &Engine| {
@@ -107,6 +118,39 @@ pub(super) fn wait_for_commit(engine: &Engine, records: u64) -> Measurement {
     meter::measure_now()
 }
 
+/// Waits until all records are complete and committed. A contender that is too slow for that is measured over the task's
+/// seconds.
+fn wait_for_acks(engine: &Engine, task: &Task) -> Measurement {
+    let reader: BaseConsumer = loops::client(task)
+        .create()
+        .expect("failed to create the consumer");
+    let mut partitions = TopicPartitionList::new();
+    partitions.add_partition_range(&task.topic, 0, PARTITIONS as i32 - 1);
+    meter::wait_until(
+        task.records,
+        task.seconds.map_or(Duration::MAX, Duration::from_secs),
+    );
+    if meter::handled_total() >= task.records {
+        let is_committed = || {
+            engine
+                .commit(COMMIT_TIMEOUT)
+                .expect("the offsets are committed");
+            let committed = reader.committed_offsets(partitions.clone(), COMMIT_TIMEOUT);
+            let committed = committed
+                .expect("the group's offsets")
+                .to_topic_map()
+                .into_values();
+            let records: i64 = committed
+                .filter_map(|offset| offset.to_raw())
+                .filter(|offset| *offset > 0)
+                .sum();
+            (records >= task.records as i64).then_some(())
+        };
+        wait::until("all acknowledgements", COMMIT_TIMEOUT, is_committed);
+    }
+    meter::measure_now()
+}
+
 /// Samples the status while records are handled. Returns the fraction of samples with a full hole map.
 fn sample_full_map(engine: &Engine, records: u64) -> f64 {
     let (mut samples, mut full) = (0, 0);
@@ -140,7 +184,7 @@ fn with_async_handler(builder: Builder, work: Work) -> Builder {
     })
 }
 
-/// Writes an output with the same key and value for each record, in transactions.
+/// Writes an output with the same key and value for each record.
 fn with_outputs(builder: Builder, topic: &str, work: Work) -> Builder {
     let topic: Arc<str> = topic.into();
     let handler = move |record: &Record| {
@@ -148,7 +192,5 @@ fn with_outputs(builder: Builder, topic: &str, work: Work) -> Builder {
         work.handle(value);
         Output::to(Arc::clone(&topic)).key_of(record).value(value)
     };
-    builder
-        .commit_mode(CommitMode::Transactional(TRANSACTION_INTERVAL))
-        .handler(handler)
+    builder.handler(handler)
 }

@@ -1,5 +1,5 @@
 //! The consumer loops that services write by hand, and that Keyway replaces. All join a group and rely on the client's
-//! auto-commit, every five seconds. Only the poll loop and the sharded tasks keep a key's order, and the concurrent
+//! auto-commit, as often as Keyway commits. Only the poll loop and the sharded tasks keep a key's order, and the concurrent
 //! ones may commit records that they have not finished.
 
 use std::hash::{BuildHasher as _, RandomState};
@@ -14,6 +14,7 @@ use rdkafka::message::BorrowedMessage;
 use rdkafka::{ClientConfig, Message as _};
 use tokio::sync::{Semaphore, mpsc};
 
+use super::engine::COMMIT_INTERVAL;
 use super::{Contender, Measurement, Task, Work, meter};
 
 /// The concurrency if the task has none. It is Keyway's default too.
@@ -42,6 +43,10 @@ pub(super) fn client(task: &Task) -> ClientConfig {
         _ => tune_fetching(&mut client),
     }
     .set("group.id", &task.group)
+    .set(
+        "auto.commit.interval.ms",
+        COMMIT_INTERVAL.as_millis().to_string(),
+    )
     .set("auto.offset.reset", "earliest");
     client
 }

@@ -112,7 +112,7 @@ pub(super) fn wait_for_records(records: u64) -> Measurement {
 }
 
 /// Waits until this many records are handled, or for `time` after the first.
-fn wait_until(records: u64, time: Duration) {
+pub(super) fn wait_until(records: u64, time: Duration) {
     while handled_total() < records && start_time().is_none_or(|start| start.elapsed() < time) {
         thread::sleep(poll_delay(records).min(MAX_POLL_INTERVAL));
     }

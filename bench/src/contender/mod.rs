@@ -14,9 +14,10 @@
 mod engine;
 mod loops;
 mod meter;
+mod output_loop;
+mod sink;
 mod slow_keys;
 mod stages;
-mod transaction_loop;
 mod trickle;
 mod work;
 
@@ -49,6 +50,10 @@ pub enum Contender {
     Sharded,
     /// A poll loop that writes an output for each record, in transactions.
     TransactionLoop,
+    /// The same without transactions: it commits every second, once the outputs are acknowledged.
+    OutputLoop,
+    /// A poll loop that gathers a batch, flushes it and commits.
+    GatherLoop,
     /// Java's Parallel Consumer with key ordering.
     Java,
     /// Java's Parallel Consumer with an output for each record, in transactions.
@@ -75,6 +80,10 @@ pub enum Contender {
     CopartitionedPair,
     /// Keyway with an output for each record, in transactions.
     Transactional,
+    /// Keyway with an output for each record, at least once.
+    AtLeastOnce,
+    /// Keyway with a batch handler that flushes 50,000 records.
+    Sink,
     /// A stage that changes its key's state and has an output for each record.
     Fold,
     /// A stage that changes its key's state for each record.
@@ -101,6 +110,10 @@ impl Contender {
             Contender::Spawn => "`tokio::spawn` with a semaphore",
             Contender::Sharded => "tasks sharded by key",
             Contender::TransactionLoop => "a hand-written transaction loop",
+            Contender::OutputLoop => "a hand-written produce loop",
+            Contender::GatherLoop => "a hand-written gathering loop",
+            Contender::AtLeastOnce => "Keyway, at least once",
+            Contender::Sink => "Keyway, batch handler",
             Contender::Async => "Keyway, async handler",
             Contender::SingleTask => "Keyway, key order, `single_task`",
             Contender::Java => "Java's Parallel Consumer",
@@ -139,6 +152,8 @@ impl Contender {
                     | Self::Spawn
                     | Self::Sharded
                     | Self::TransactionLoop
+                    | Self::OutputLoop
+                    | Self::GatherLoop
             )
     }
 
@@ -232,6 +247,8 @@ pub struct Measurement {
     pub peak_bytes: u64,
     /// The fraction of status samples in which a full hole map blocked a partition, if the status was sampled.
     pub full_map: Option<f64>,
+    /// The bytes of all Fetch responses, if a proxy has counted them.
+    pub downloaded_bytes: Option<u64>,
     /// Records that waited for their causes.
     pub held: u64,
     /// Microseconds from a record's receipt to the start of its handler, at the 50th, 99th and 99.9th percentile.
@@ -264,7 +281,8 @@ pub fn contend(task: &Task) {
             loops::poll(task)
         }
         Contender::Stream | Contender::Spawn | Contender::Sharded => loops::run_async(task),
-        Contender::TransactionLoop => transaction_loop::run(task),
+        Contender::TransactionLoop | Contender::OutputLoop => output_loop::run(task),
+        Contender::GatherLoop => sink::gather_loop(task),
         Contender::Fold | Contender::StateOnly => stages::fold(task),
         Contender::Restore => stages::restore(task),
         Contender::Restart => stages::restart(task),

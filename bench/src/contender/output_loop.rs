@@ -1,0 +1,109 @@
+//! A pipeline by hand: a poll loop that produces an output for each record. It commits the offsets once the outputs are
+//! acknowledged or, for exactly-once, in a transaction with them.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rdkafka::Message as _;
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
+use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
+
+use super::engine::{COMMIT_INTERVAL, COMMIT_TIMEOUT, TRANSACTION_INTERVAL};
+use super::{Contender, Measurement, Task, loops, meter};
+
+type Producer = ThreadedProducer<DefaultProducerContext>;
+
+/// How long to wait for the producer's queue to drain before checking it again.
+const DRAIN_INTERVAL: Duration = Duration::from_micros(500);
+
+/// Runs until the last record is committed.
+pub(super) fn run(task: &Task) -> Measurement {
+    let consumer = loops::client(task)
+        .set("enable.auto.commit", "false")
+        .create();
+    let consumer: BaseConsumer = consumer.expect("failed to create the consumer");
+    let is_transactional = task.contender == Contender::TransactionLoop;
+    let producer = producer(task, is_transactional);
+    let interval = match is_transactional {
+        true => TRANSACTION_INTERVAL,
+        false => COMMIT_INTERVAL,
+    };
+    loops::subscribe(&consumer, task);
+    let topic = task.output.as_deref().expect("--output");
+    let (mut began, mut remaining) = (None, task.records);
+    while remaining > 0 {
+        if let Some(message) = consumer.poll(Duration::from_millis(10)) {
+            let message = message.expect("failed to consume a record");
+            began.get_or_insert_with(|| {
+                if is_transactional {
+                    producer
+                        .begin_transaction()
+                        .expect("no transaction is open");
+                }
+                Instant::now()
+            });
+            let value = message.payload().unwrap_or_default();
+            task.work.handle(value);
+            let key = message.key().unwrap_or_default();
+            let mut output = BaseRecord::to(topic).key(key).payload(value);
+            while let Err((_, rejected)) = producer.send(output) {
+                output = rejected;
+                thread::sleep(DRAIN_INTERVAL);
+            }
+            remaining -= 1;
+        }
+        let is_due = |began: &mut Instant| remaining == 0 || began.elapsed() >= interval;
+        if began.take_if(is_due).is_some() {
+            match is_transactional {
+                true => commit_transaction(&consumer, &producer),
+                false => commit(&consumer, &producer),
+            }
+        }
+    }
+    meter::measure_now()
+}
+
+fn producer(task: &Task, is_transactional: bool) -> Producer {
+    let mut config = keyway_tests::cluster::client(&task.brokers);
+    // Keyway's defaults, so that both write the same bytes.
+    config
+        .set("compression.type", "lz4")
+        .set("enable.idempotence", "true");
+    if is_transactional {
+        config.set("transactional.id", &task.group);
+    }
+    let producer: Producer = config.create().expect("failed to create the producer");
+    if is_transactional {
+        producer
+            .init_transactions(COMMIT_TIMEOUT)
+            .expect("a producer id");
+    }
+    producer
+}
+
+/// Waits for all acknowledgements. The producer's own flush would wait in steps of 100 ms.
+fn flush(producer: &Producer) {
+    while producer.in_flight_count() > 0 {
+        thread::sleep(DRAIN_INTERVAL);
+    }
+}
+
+fn commit(consumer: &BaseConsumer, producer: &Producer) {
+    flush(producer);
+    consumer
+        .commit_consumer_state(CommitMode::Sync)
+        .expect("the offsets are committed");
+}
+
+fn commit_transaction(consumer: &BaseConsumer, producer: &Producer) {
+    let offsets = consumer.position().expect("the consumer has positions");
+    let group = consumer
+        .group_metadata()
+        .expect("the consumer is in a group");
+    let added = producer.send_offsets_to_transaction(&offsets, &group, COMMIT_TIMEOUT);
+    added.expect("the offsets are accepted");
+    flush(producer);
+    producer
+        .commit_transaction(COMMIT_TIMEOUT)
+        .expect("the transaction commits");
+}
