@@ -1,5 +1,6 @@
 //! The vocabulary of the core: ids, settings, commands, results and status types.
 
+mod batches;
 mod circuit;
 mod command;
 mod config;
@@ -16,6 +17,7 @@ mod waits;
 mod work;
 mod writes;
 
+pub use self::batches::*;
 pub use self::circuit::*;
 pub use self::command::*;
 pub use self::config::*;

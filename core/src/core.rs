@@ -15,12 +15,14 @@
 
 mod arrival;
 mod assignments;
+mod batches;
 mod commits;
 mod completion;
 mod crashes;
 mod deferral;
 mod failures;
 mod invariants;
+mod pipelining;
 mod reports;
 mod scheduling;
 mod setup;
@@ -35,7 +37,7 @@ use std::sync::Arc;
 use keyway_offsets::Offset;
 
 pub use self::invariants::check_invariants;
-pub use self::setup::{LedgerSetup, RouteSetup, Setup};
+pub use self::setup::{LedgerSetup, Pipelining, RouteSetup, Setup};
 use crate::base::{
     Command, CoreConfig, Gate, LaneIndex, OpenGate, PartitionSlot, Task, TaskRef, Timestamp,
 };
@@ -104,6 +106,8 @@ pub struct Core<P, G = OpenGate> {
     draining: bool,
     /// True after [`Core::chain_lanes`].
     chains_lanes: bool,
+    /// Set if outputs are pipelined.
+    pipelining: Option<Pipelining<P>>,
     rider_refresh: RiderRefresh,
     /// Scratch buffer for the consecutive successes in a worker's report, reused to avoid allocations.
     success_buffer: Vec<TaskRef>,
@@ -150,7 +154,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             start_limit: StartLimit::default(),
             draining: false,
             chains_lanes: false,
-
+            pipelining: None,
             success_buffer: Vec::new(),
             call_buffer: Vec::new(),
             last_epoch: 0,
@@ -265,7 +269,6 @@ impl<P, G> Core<P, G> {
             gate: &mut self.gate,
             spare_vectors: &mut self.spare_vectors,
             commands: &mut self.commands,
-            is_transactional: self.config.commit.transactional,
         }
     }
 

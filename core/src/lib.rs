@@ -27,6 +27,7 @@
 //! | rider | application bytes stored with the hole map |
 //! | plan | the offsets, hole maps and riders of one commit |
 //! | staged | finished, and waiting for its transaction |
+//! | pipeline | the finished records of a lane that wait for acknowledgements while the lane continues |
 //! | deferred key | a key whose backlog stays in the log, with its own committed offset |
 //! | tenant | a failure domain whose keys share a fixed number of lanes |
 //! | ledger | the crashes and failed attempts of a partition; a section of its rider |
@@ -43,6 +44,11 @@ mod steps;
 
 #[cfg(feature = "mutants")]
 pub use base::mutate;
+#[doc(hidden)]
+pub use base::{
+    Acknowledged, BatchLimit, CrashEvent, CrashLoop, Mutant, OverloadHooks, OverloadPolicy,
+    Pushback, Symptom, TenantFn, TenantHealth, TenantStatus, WaitReason, Waits, mutated,
+};
 pub use base::{
     Adaptive, Admission, Arrival, BatchConfig, BufferConfig, Carried, CircuitPolicy, CircuitState,
     Command, CommitAnswer, CommitConfig, CommitFinished, CommitPlan, CommitReason, CoreConfig,
@@ -52,14 +58,9 @@ pub use base::{
     RouteId, RouteStatus, SLOW_ATTEMPT, Sending, Sent, Shape, Staged, Status, StopCause, Task,
     TaskRef, Timestamp, Transaction, Verdict, Work, WorkerIndex,
 };
-#[doc(hidden)]
-pub use base::{
-    CrashEvent, CrashLoop, Mutant, OverloadHooks, OverloadPolicy, Pushback, Symptom, TenantFn,
-    TenantHealth, TenantStatus, WaitReason, Waits, mutated,
-};
 pub use core::Core;
 #[doc(hidden)]
-pub use core::{LedgerSetup, RouteSetup, Setup, check_invariants};
+pub use core::{LedgerSetup, Pipelining, RouteSetup, Setup, check_invariants};
 #[doc(hidden)]
 pub use parts::catch_up::CatchUp;
 pub use parts::commits::keep_alive::KeepAlive;

@@ -8,6 +8,7 @@ pub(crate) mod deferred_keys;
 pub(crate) mod flow_control;
 pub(crate) mod in_flight;
 pub(crate) mod ordering;
+pub(crate) mod run_length;
 pub(crate) mod service_time;
 pub(crate) mod staged_records;
 pub(crate) mod stats;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::{Fixture, RETRY_DELAY, batches};
-use keyway_core::{BatchConfig, Shape};
+use keyway_core::{BatchConfig, BatchLimit, CoreConfig, RouteId, Shape};
 
 const POOL: Shape = Shape::Pool { concurrency: 2 };
 const ONE_WORKER: Shape = Shape::Pinned { workers: 1 };
@@ -174,4 +174,83 @@ fn early_return_does_not_end_the_batch() {
         [2, 3, 4, 5],
         "record 1 is at the end of the queue"
     );
+}
+
+fn sink(max_records: usize, same_lane: bool) -> CoreConfig {
+    let wait = Duration::from_secs(30);
+    batches(
+        ONE_WORKER,
+        BatchConfig {
+            wait,
+            same_lane,
+            ..batch_of(max_records)
+        },
+    )
+}
+
+/// Feeds a backlog whenever back-pressure allows, and completes each batch. The clock stands still, so a batch that
+/// lingers would never go. Returns the limit that the status names.
+fn limit_under_backlog(config: CoreConfig, keys: i64) -> Option<BatchLimit> {
+    let mut fixture = Fixture::new(config);
+    for _ in 0..10 {
+        while fixture.running().is_empty() {
+            assert!(
+                !fixture.is_paused(0) && !fixture.core.is_full(),
+                "a batch waits in vain"
+            );
+            let next = fixture.core.position(keyway_core::PartitionSlot(0)).get();
+            fixture.arrive_range(0, next..next + 10, |offset| offset % keys);
+        }
+        fixture.done(&fixture.running());
+    }
+    fixture
+        .core
+        .batch_limit(RouteId(0), fixture.now)
+        .map(|(limit, _)| limit)
+}
+
+#[test]
+fn backlog_never_lingers_and_names_its_limit() {
+    type Change = fn(&mut CoreConfig);
+    let cases: [(Change, _, _); 6] = [
+        (|_| {}, 1_000, None),
+        (|config| *config = sink(200, true), 3, None),
+        (|_| {}, 3, Some(BatchLimit::OnePerLane)),
+        (
+            |config| config.routes[0].batch.as_mut().expect("a batch").max_bytes = 255,
+            1_000,
+            Some(BatchLimit::Bytes),
+        ),
+        (
+            |config| config.buffers.partition_records = 50,
+            1_000,
+            Some(BatchLimit::PartitionRecords),
+        ),
+        (
+            |config| config.buffers.total_bytes = 1_000,
+            1_000,
+            Some(BatchLimit::Memory),
+        ),
+    ];
+    for (change, keys, limit) in cases {
+        let mut config = sink(200, false);
+        change(&mut config);
+        assert_eq!(limit_under_backlog(config, keys), limit);
+    }
+}
+
+#[test]
+fn stuck_backlog_does_not_end_the_linger() {
+    let mut config = sink(20, false);
+    config.buffers.partition_records = 50;
+    config.routes[0].retry = keyway_core::RetryPolicy::fixed(Duration::from_secs(3_600));
+    let mut fixture = Fixture::with_partitions(config, 2);
+    fixture.arrive_range(0, 0..20, |_| 0);
+    fixture.fail(&[0]);
+    fixture.arrive_range(0, 20..50, |_| 0);
+    assert!(fixture.is_paused(0));
+    fixture.arrive_range(1, 0..19, |offset| offset);
+    assert!(fixture.running_of(1).is_empty());
+    fixture.arrive_range(1, 19..20, |offset| offset);
+    assert_eq!(fixture.running_of(1).len(), 20);
 }

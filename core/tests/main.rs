@@ -21,6 +21,7 @@ mod order;
 mod outputs;
 mod overload;
 mod pauses;
+mod pipelining;
 mod rate_limit;
 mod rebalance;
 mod restore;

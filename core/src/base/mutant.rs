@@ -248,9 +248,28 @@ mutants! {
         SuspectsGoFirst,
         /// A tenant whose circuit breaker is open gets no probe.
         TenantNeverProbed,
+        /// The parts of a split batch wait for as long as new records are ready.
+        SplitBatchStarves,
+    }
+    /// The mutants of pipelined outputs.
+    PIPELINING {
+        /// A record completes when its handler returns, as it does in a transaction.
+        PipelinedCompletesEarly,
+        /// The acknowledged records behind a rejected one complete, and don't run again.
+        SuccessorsNotRewound,
+        /// The records behind one whose outputs were sent again don't run again.
+        OvertakingIgnored,
+        /// A record is skipped or dead-lettered while an earlier one of its lane waits for an acknowledgement.
+        GiveUpPassesPipeline,
     }
     /// The mutants of the failure policy. Each costs throughput or attempts, which a test of the core measures.
     POLICY {
+        /// The batches that an outage has split stay split.
+        SplitsNotMerged,
+        /// A batch is halved at its first failure.
+        SplitsAtOnce,
+        /// A batch ends at the first lane whose tenant may not join it.
+        TenantCutsBatches,
         /// Each ambiguous rejection lowers the limit.
         NoiseLowersLimit,
         /// A full server's ambiguous rejections are ignored as often as random ones.

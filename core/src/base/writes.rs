@@ -37,6 +37,15 @@ pub struct Sent {
     pub bytes: u32,
 }
 
+/// Like [`Sent`], with the payload, which a pipeline may need to run the record again.
+#[derive(Debug)]
+pub struct Acknowledged<P> {
+    /// The record, as it was in [`Command::Send`](crate::Command::Send).
+    pub sending: Sending<P>,
+    /// True if an output of a later record of the lane was sent before one of this record.
+    pub is_overtaken: bool,
+}
+
 /// A record that is to be written to its route's dead-letter topic.
 #[derive(Debug, PartialEq, Eq)]
 #[doc(alias = "DLQ")]

@@ -92,6 +92,11 @@ impl<P, G: Gate<P>> Core<P, G> {
         if let Some(until) = fetch_pause {
             self.back_pressure().pause_until(slot, until);
         }
+        if self.partitions[slot.index()].paused
+            && self.routes[route.index()].batching.is_lingering()
+        {
+            self.dispatch_ready(route, now);
+        }
     }
 
     /// Accepts one record. Returns true if it waits in the core, false if it was dispatched or was already complete.
@@ -142,6 +147,8 @@ impl<P, G: Gate<P>> Core<P, G> {
         };
         if self.lanes.get_mut(index).append(Waiting::new(task, awaits)) {
             self.queue_lane(index, now);
+        } else {
+            self.lane_queue().record_appended(index);
         }
         true
     }
@@ -341,7 +348,10 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Opens or closes the buffer reserve, and resumes partitions that have capacity because others made progress.
     pub(super) fn review_buffers(&mut self, now: Timestamp) {
-        let is_saturated = self.routes.iter().all(|route| !route.queue.is_empty());
+        let is_saturated = self
+            .routes
+            .iter()
+            .all(|route| !route.queue.is_empty() && !route.batching.is_lingering());
         self.buffers.review_reserve(is_saturated, now);
         self.update_share_mode();
         self.back_pressure().resume_all_if_due(now);

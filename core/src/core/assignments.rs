@@ -149,6 +149,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.leases.end(slot);
         self.drop_waiting(slot);
         self.staging_handler().drop_staged(slot);
+        self.discard_pipelines(slot);
         self.forget_crashes(slot);
         self.partitions[slot.index()].vacate();
         if let Some(merge) = self.routes[self.partitions[slot.index()].route.index()].merge_mut() {

@@ -11,8 +11,8 @@ use keyway_rider::Update;
 
 use super::Core;
 use crate::base::{
-    Carried, Command, Exhausted, Finished, Gate, LaneIndex, Mutant, PartitionSlot, Pushback,
-    Report, ResultKind, RouteId, Sending, StopCause, Task, TaskRef, Timestamp, Verdict,
+    Carried, Command, EndedBatch, Exhausted, Finished, Gate, LaneIndex, Mutant, PartitionSlot,
+    Pushback, Report, ResultKind, RouteId, Sending, StopCause, Task, TaskRef, Timestamp, Verdict,
     WorkerIndex, mutated,
 };
 use crate::parts::flow_control::rate_limit::ADMITTED;
@@ -59,7 +59,6 @@ impl<P, G: Gate<P>> Core<P, G> {
             worker,
             busy,
             slow,
-            batch_failed,
             ..
         } = report;
         let mut run = std::mem::take(&mut self.success_buffer);
@@ -69,7 +68,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             in_flight.remove(report.finished.iter().map(|result| result.at));
         }
         let mut calls = std::mem::take(&mut self.call_buffer);
-        self.report_to_policy(&report, &run, &mut calls, now);
+        let batch = self.end_batch(&report, &run, now);
+        let is_retried_whole = batch.is_some_and(|batch| batch.whole_retries > 0);
+        self.report_to_policy(&report, &run, is_retried_whole, &mut calls, now);
         let mut finished = report.finished;
         if self.is_transactional() || self.routes[route.index()].resilience.needs_each_result() {
             let verdict = |at| Finished {
@@ -85,13 +86,21 @@ impl<P, G: Gate<P>> Core<P, G> {
             .count();
         let all = run.len() + attempts;
         state.service.observe(all as u32, busy, slow);
+        let closes_lane = |result: &&Finished<P>| matches!(result.verdict, Verdict::Outputs { .. });
+        state
+            .run_length
+            .observe(all, finished.iter().filter(closes_lane).count());
         self.outputs.record_output_bytes(&finished, all);
         let state = &mut self.routes[route.index()];
         if let Some(worker) = worker.filter(|_| !run.is_empty() || !finished.is_empty()) {
             state.record_returned(worker);
             self.retire_if_empty(route, worker);
         }
-        if self.routes[route.index()].has_runs() && !self.is_transactional() {
+        let is_plain_batch = batch.is_some()
+            && finished
+                .iter()
+                .all(|its| matches!(its.verdict, Verdict::Done));
+        if (self.routes[route.index()].has_runs() || is_plain_batch) && !self.is_transactional() {
             group_successes(&mut finished, &mut run);
         }
         for same_assignment in
@@ -101,15 +110,11 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         run.clear();
         self.success_buffer = run;
-        let failed_batch_size = match batch_failed {
-            true => attempts as u32,
-            false => 0,
-        };
         let mut failures = calls.iter().filter(|call| call.kind.is_retried());
         for result in finished.drain(..) {
             let is_failure = matches!(result.verdict, Verdict::Failed { .. });
             let failure = is_failure.then(|| failures.next()).flatten();
-            self.apply_result(route, result, failure, failed_batch_size, now);
+            self.apply_result(route, result, failure, batch, now);
         }
         calls.clear();
         self.call_buffer = calls;
@@ -137,7 +142,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             let resilience = &mut self.routes[route.index()].resilience;
             resilience.on_taken_back(&call, lane.in_flight == 1, now);
             let verdict = Verdict::Returned { payload };
-            self.apply_result(route, Finished { at, verdict }, None, 0, now);
+            self.apply_result(route, Finished { at, verdict }, None, None, now);
         }
         self.after_results(route, now);
     }
@@ -193,7 +198,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns true if the record's assignment is still current, so that its result counts.
-    fn is_result_current(&self, at: &TaskRef) -> bool {
+    pub(super) fn is_result_current(&self, at: &TaskRef) -> bool {
         let partition = &self.partitions[at.slot.index()];
         let dropped = mutated(Mutant::RevokeDropsCompletions) && partition.phase == Phase::Revoking;
         partition.is_current(at.epoch) && !dropped
@@ -205,7 +210,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         route: RouteId,
         result: Finished<P>,
         failure: Option<&Call>,
-        failed_batch_size: u32,
+        batch: Option<EndedBatch>,
         now: Timestamp,
     ) {
         let Finished { at, verdict } = result;
@@ -224,7 +229,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 Some(ResultKind::Pushback(..)) => self.stats.counters.postponed += 1,
                 _ => {}
             }
-            self.apply_handler_result(at, verdict, failure, failed_batch_size, now);
+            self.apply_handler_result(at, verdict, failure, batch, now);
         } else {
             self.discard_late_result(&at);
             // The worker stopped running this lane after the failure, so the lane must be reopened even though the
@@ -236,15 +241,14 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.after_result(route, at.lane, now);
     }
 
-    /// Applies a handler's result under the current assignment. `failed_batch_size` is the size of the batch that
-    /// failed as a whole, or 0 for an individual result. `failure` classifies a failed call, and is `None` if its outputs have
-    /// failed instead.
+    /// Applies a handler's result under the current assignment. `batch` is the call that it is from, on a route with
+    /// batches. `failure` classifies a failed call, and is `None` if its outputs have failed instead.
     pub(super) fn apply_handler_result(
         &mut self,
         at: TaskRef,
         verdict: Verdict<P>,
         failure: Option<&Call>,
-        failed_batch_size: u32,
+        batch: Option<EndedBatch>,
         now: Timestamp,
     ) {
         let was_refunded = at.attempt == 1 && matches!(verdict, Verdict::Returned { .. });
@@ -270,10 +274,15 @@ impl<P, G: Gate<P>> Core<P, G> {
                 payload,
                 update,
                 bytes,
-            } => self.stage_or_hold_back(with_outputs(payload, update, bytes), now),
+            } => match self.pipelining {
+                Some(pipelining) => {
+                    let is_skipped = bytes == 0 && (pipelining.take_skipped)(&payload);
+                    self.add_to_pipeline(with_outputs(payload, update, bytes), is_skipped, now);
+                }
+                None => self.stage_or_hold_back(with_outputs(payload, update, bytes), now),
+            },
             Verdict::Skipped => {
-                self.stats.counters.skipped += 1;
-                self.stats.partition_stats(&at).skipped += 1;
+                self.stats.count_skipped(&at);
                 self.complete_or_stage(at, None, now);
             }
             Verdict::Failed { payload, .. }
@@ -290,7 +299,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                         .call(at, ResultKind::OutputsFailed, true)
                 };
                 let call = failure.copied().unwrap_or_else(of_outputs);
-                self.apply_failure(&call, payload, after, failed_batch_size, now);
+                self.apply_failure(&call, payload, after, batch, now);
             }
             Verdict::GiveUp { payload } => {
                 self.failure_handler()
@@ -313,7 +322,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                     at,
                     payload,
                     Duration::MAX,
-                    failed_batch_size,
+                    batch.and_then(EndedBatch::retry_size),
                     now,
                 );
             }
@@ -391,7 +400,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.gate.completed(slot, at.offset);
         }
         self.report_base_to_gate(slot);
-        self.update_map_pressure(slot, records.len() as u64, now);
+        self.update_map_pressure(slot, records, now);
         self.commits.mark_changed();
     }
 
@@ -422,7 +431,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 }
 
-/// Moves a pool's plain successes to `successes`, grouped by partition, so that each partition is updated once. Within a
+/// Moves the plain successes of a pool or a batch to `successes`, grouped by partition, so that each partition is updated once. Within a
 /// lane they precede any result that closes it.
 fn group_successes<P>(finished: &mut Vec<Finished<P>>, successes: &mut Vec<TaskRef>) {
     finished.retain(|result| {

@@ -6,8 +6,8 @@ use keyway_offsets::Offset;
 
 use super::Core;
 use crate::base::{
-    Command, DeadLetter, Exhausted, Gate, LaneIndex, LetterBound, Mutant, PartitionSlot, Pushback,
-    RouteId, StopCause, TaskRef, Timestamp, mutated,
+    Command, DeadLetter, EndedBatch, Exhausted, Gate, LaneIndex, LetterBound, Mutant,
+    PartitionSlot, Pushback, RouteId, StopCause, TaskRef, Timestamp, mutated,
 };
 use crate::resilience::{Call, Charge};
 use crate::steps::failures::intervention::GivenUp;
@@ -19,7 +19,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         call: &Call,
         payload: P,
         after: Option<Duration>,
-        failed_batch_size: u32,
+        batch: Option<EndedBatch>,
         now: Timestamp,
     ) {
         let at = call.at;
@@ -31,16 +31,43 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         self.failure_handler()
             .count_failed(&at, &payload, charge, now);
-        let delay = after.unwrap_or_else(|| policy.delay(&at));
-        if charge == Charge::Spared {
-            self.retry_uncounted(at, payload, delay, failed_batch_size, now);
-        } else if policy.is_last(at.attempt) && failed_batch_size <= 1 {
-            // When a whole batch fails, the failing record is unknown. So the batch is split until that record runs alone.
+        let failed_batch_size = batch.and_then(|batch| batch.failed_size);
+        if let Some(batch) = batch.filter(|_| failed_batch_size.is_some()) {
+            self.record_split(&at, batch, after);
+        }
+        let delay = after.unwrap_or_else(|| self.backoff(&at, batch));
+        let retry_size = batch.and_then(EndedBatch::retry_size);
+        // The failures of its batches leave a record two attempts of its own, so that one random failure does not give it up.
+        let keeps_attempt =
+            failed_batch_size > Some(1) && policy.is_last(at.attempt.saturating_add(1));
+        if charge == Charge::Spared || keeps_attempt {
+            self.retry_uncounted(at, payload, delay, retry_size, now);
+        } else if policy.is_last(at.attempt) {
             self.give_up(policy.exhausted, at, payload, now);
         } else {
             self.failure_handler()
-                .schedule_retry(at, payload, delay, failed_batch_size, now);
+                .schedule_retry(at, payload, delay, retry_size, now);
         }
+    }
+
+    /// Returns the backoff after a failed attempt.
+    fn backoff(&self, at: &TaskRef, batch: Option<EndedBatch>) -> Duration {
+        let route = &self.routes[self.partitions[at.slot.index()].route.index()];
+        let Some(EndedBatch {
+            first, failed_size, ..
+        }) = batch
+        else {
+            return route.config.retry.delay(at);
+        };
+        // A part that fails again although calls have succeeded in between has a bad record. Longer backoffs would only
+        // delay the others in it, so only the failures since the last success count.
+        let split = self
+            .lanes
+            .get(at.lane)
+            .split
+            .filter(|_| failed_size > Some(1));
+        let attempt = split.map_or(at.attempt, |split| split.failures.min(at.attempt));
+        route.config.retry.delay(&TaskRef { attempt, ..first })
     }
 
     /// Schedules a retry after a failure that does not count: the next attempt has the same number.
@@ -49,23 +76,23 @@ impl<P, G: Gate<P>> Core<P, G> {
         at: TaskRef,
         payload: P,
         delay: Duration,
-        failed_batch_size: u32,
+        retry_size: Option<u32>,
         now: Timestamp,
     ) {
         self.refund_starts(u64::from(at.attempt == 1), now);
         let lane = self.lanes.get_mut(at.lane);
         lane.update_failure(at.offset, |failure| failure.is_refundable = false);
         self.failure_handler()
-            .repeat_attempt(at, payload, delay, failed_batch_size, now);
+            .repeat_attempt(at, payload, delay, retry_size, now);
     }
 
-    /// Reruns a rejected or postponed record after `delay`. A batch of `batch_size` records is halved.
+    /// Reruns a rejected or postponed record after `delay`. It then joins a batch of at most `batch_size` records.
     fn apply_pushback(
         &mut self,
         at: TaskRef,
         payload: P,
         pushback: Pushback,
-        (delay, batch_size): (Duration, u32),
+        (delay, batch_size): (Duration, Option<u32>),
         now: Timestamp,
     ) {
         if mutated(Mutant::PushbackCompletes) {
@@ -85,11 +112,29 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub(super) fn rerun(&mut self, at: TaskRef, payload: P, now: Timestamp) {
         self.refund_starts(u64::from(at.attempt == 1), now);
         self.failure_handler()
-            .repeat_attempt(at, payload, Duration::ZERO, 0, now);
+            .repeat_attempt(at, payload, Duration::ZERO, None, now);
     }
 
     /// Applies the route's policy to a record whose last attempt has failed.
     pub(super) fn give_up(
+        &mut self,
+        exhausted: Exhausted,
+        at: TaskRef,
+        payload: P,
+        now: Timestamp,
+    ) {
+        // A worker goes on with a lane that is being rewound.
+        if self.pipelining.is_some() && self.lanes.get(at.lane).is_behind_a_failure(at.offset) {
+            return self.rerun(at, payload, now);
+        }
+        match self.lanes.get(at.lane).pipelined() > 0 && !mutated(Mutant::GiveUpPassesPipeline) {
+            true => self.give_up_in_order(exhausted, at, payload),
+            false => self.give_up_now(exhausted, at, payload, now),
+        }
+    }
+
+    /// Like [`Self::give_up`], once no earlier record is in the lane's pipeline.
+    pub(super) fn give_up_now(
         &mut self,
         exhausted: Exhausted,
         at: TaskRef,
@@ -101,7 +146,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             // An operator's give-up request overrides the policy. It is applied when the lane has no records in flight.
             return self
                 .failure_handler()
-                .schedule_retry(at, payload, Duration::ZERO, 0, now);
+                .schedule_retry(at, payload, Duration::ZERO, None, now);
         }
         let route = self.partitions[at.slot.index()].route;
         match exhausted {
@@ -132,7 +177,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                     attempts: at.attempt,
                 }));
                 self.failure_handler()
-                    .schedule_retry(at, payload, Duration::MAX, 0, now);
+                    .schedule_retry(at, payload, Duration::MAX, None, now);
             }
         }
     }

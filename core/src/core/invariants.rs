@@ -47,8 +47,9 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
         check_lane(lane);
         recounts[lane.slot.index()].add(lane, partition);
         by_route[partition.route.index()] += (lane.in_flight - lane.writes) as usize;
-        writes += lane.writes as usize;
-        records += lane.in_flight as usize + lane.returned.len() + lane.waiting.len();
+        writes += lane.writes as usize + lane.pipelined();
+        records +=
+            lane.pipelined() + lane.in_flight as usize + lane.returned.len() + lane.waiting.len();
         let waiting = lane.waiting.iter();
         awaiting_causes += waiting
             .filter(|waiting| waiting.awaits == Awaits::Causes)
@@ -57,6 +58,7 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
     for (slot, recount) in PartitionSlot::range(recounts.len()).zip(&recounts) {
         let partition = &core.partitions[slot.index()];
         recount.check(partition);
+        check_ready_load(core, partition);
         records += partition.backlog.len();
         let queue = &core.routes[partition.route.index()].queue;
         let entries = queue.slots().filter(|queued| *queued == slot).count();
@@ -67,6 +69,7 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
         );
     }
     check_suspects(core);
+    check_split_lanes(core);
     for route in &core.routes {
         route
             .resilience
@@ -125,6 +128,38 @@ fn check_suspects<P, G>(core: &Core<P, G>) {
     assert_eq!(listed, waiting, "lanes in wait lists");
 }
 
+/// Checks that the lists of split lanes hold exactly the lanes that wait there.
+fn check_split_lanes<P, G>(core: &Core<P, G>) {
+    let is_split = |lane: &Lane<P>| lane.state == LaneState::Blocked(Blocker::Split);
+    let listed = core
+        .routes
+        .iter()
+        .flat_map(|route| &route.batching.split_lanes);
+    assert!(
+        listed.clone().all(|index| is_split(core.lanes.get(*index))),
+        "a split lane is elsewhere"
+    );
+    assert_eq!(
+        listed.count(),
+        core.lanes.iter().filter(|lane| is_split(lane)).count(),
+        "split lanes"
+    );
+}
+
+/// Checks the bound from which a lingering batch learns that it is full.
+fn check_ready_load<P, G>(core: &Core<P, G>, partition: &Partition<P>) {
+    let batch = core.routes[partition.route.index()].config.batch;
+    if let Some(batch) = batch.filter(|batch| !batch.wait.is_zero()) {
+        let lanes = partition.queue.ready_lanes();
+        let records: usize = lanes.map(|index| core.lanes.get(index).waiting.len()).sum();
+        let bound = partition.queue.ready_load;
+        assert!(
+            bound.fills(&batch) || bound.records >= records,
+            "ready records are not counted"
+        );
+    }
+}
+
 /// Checks that a lane is in order, and that something will move it on.
 fn check_lane<P>(lane: &Lane<P>) {
     let offsets = lane.waiting.iter().map(|waiting| waiting.task.at.offset);
@@ -133,7 +168,19 @@ fn check_lane<P>(lane: &Lane<P>) {
         lane.writes <= lane.in_flight,
         "a lane's writes are not in flight"
     );
-    assert!(!lane.is_unused(), "an unused lane is not removed");
+    assert!(
+        !lane.is_unused() || lane.pipelined() > 0,
+        "an unused lane is not removed"
+    );
+    assert_eq!(
+        lane.pipeline().is_some_and(|its| its.has_sends()),
+        lane.pipelined() > 0,
+        "a pipeline awaits a response"
+    );
+    assert!(
+        lane.state != LaneState::Blocked(Blocker::Acks) || lane.pipelined() > 0,
+        "a lane waits for an empty pipeline"
+    );
     assert!(
         lane.in_flight > 0 || lane.returned.is_empty(),
         "returned records are not merged"
@@ -141,7 +188,7 @@ fn check_lane<P>(lane: &Lane<P>) {
     let is_queued = lane.state != LaneState::Unqueued;
     assert_eq!(
         is_queued,
-        lane.in_flight == 0,
+        lane.in_flight == 0 && !lane.is_empty(),
         "a lane is either queued or in flight"
     );
 }
@@ -151,6 +198,13 @@ impl Recount {
         if partition.phase != Phase::Vacant && lane.in_flight_epoch == partition.epoch {
             self.at_workers += (lane.in_flight - lane.writes) as usize;
             self.writes += lane.writes as usize;
+        }
+        if lane
+            .pipeline()
+            .and_then(|its| its.first())
+            .is_some_and(|at| partition.phase != Phase::Vacant && at.epoch == partition.epoch)
+        {
+            self.writes += lane.pipelined();
         }
         let waiting = lane.waiting.iter().chain(&lane.returned);
         self.dead_letters += waiting.filter(|waiting| waiting.is_dead_letter()).count();

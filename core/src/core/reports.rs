@@ -1,7 +1,7 @@
 //! Passes a worker's report to its route's [failure policy](crate::resilience), and executes the effects.
 
 use super::Core;
-use crate::base::{Command, Gate, Report, ResultKind, RouteId, TaskRef, Timestamp};
+use crate::base::{CircuitState, Command, Gate, Report, ResultKind, RouteId, TaskRef, Timestamp};
 use crate::resilience::{BreakerChange, Call, Calls, Effects};
 
 impl<P, G: Gate<P>> Core<P, G> {
@@ -12,6 +12,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         &mut self,
         report: &Report<P>,
         done: &[TaskRef],
+        is_retried_whole: bool,
         calls: &mut Vec<Call>,
         now: Timestamp,
     ) {
@@ -20,6 +21,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             each: &[],
             busy: report.busy,
             batch_failed: report.batch_failed,
+            may_be_noise: is_retried_whole && route.batching.may_be_noise(),
             concurrency: route.concurrency(),
             max_running: route.max_running_records(),
             wall_millis: self.stats.wall().millis(now),
@@ -83,6 +85,9 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.refund_starts(unstarted, now);
             }
             Some(BreakerChange::Other(state)) => {
+                if state == CircuitState::Closed {
+                    self.lane_queue().set_split_lanes_apart(route);
+                }
                 self.commands.push_back(Command::Circuit { route, state });
             }
             None => {}

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::Core;
 use crate::base::{
-    BatchConfig, Command, Gate, LaneIndex, Mutant, PartitionSlot, RouteId, Timestamp, mutated,
+    BatchConfig, Command, Gate, LaneIndex, Mutant, PartitionSlot, RouteId, TaskRef, Timestamp,
+    mutated,
 };
 use crate::parts::crashes::guard::Wave;
 use crate::parts::flow_control::rate_limit::{ADMITTED, Pace};
@@ -112,9 +113,6 @@ impl<P, G: Gate<P>> Core<P, G> {
             .dispatcher()
             .next_batch(route, config, is_draining, now)
         {
-            if let Some(index) = batch.unused_lane {
-                self.queue_lane(index, now);
-            }
             self.dispatcher().dispatch_batch(route, batch, now);
         }
     }
@@ -315,10 +313,11 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub(super) fn update_map_pressure(
         &mut self,
         slot: PartitionSlot,
-        completions: u64,
+        completed: &[TaskRef],
         now: Timestamp,
     ) {
-        if self.partitions[slot.index()].is_measurement_due(completions) {
+        let next_of_lane = || self.lanes.get(completed.last()?.lane).front();
+        if self.partitions[slot.index()].is_measurement_due(completed.len() as u64, next_of_lane) {
             self.measure_map(slot, now);
         } else {
             self.requeue_unblocked_by_map(slot, now);

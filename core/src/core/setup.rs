@@ -23,6 +23,8 @@ pub struct Setup<P> {
     pub hooks: OverloadHooks<P>,
     /// See [`Core::chain_lanes`].
     pub chains_lanes: bool,
+    /// Set to pipeline outputs. It has no effect with transactions, in which a lane never waits for its outputs.
+    pub pipelining: Option<Pipelining<P>>,
     /// Set to keep a failure ledger for each partition. It must not be combined with a merge.
     pub ledger: Option<LedgerSetup<P>>,
     /// By route. Routes beyond these get the default.
@@ -36,11 +38,28 @@ impl<P> Default for Setup<P> {
             lens: Lens::empty(),
             hooks: OverloadHooks::default(),
             chains_lanes: false,
+            pipelining: None,
             ledger: None,
             routes: Vec::new(),
         }
     }
 }
+
+/// The settings of pipelined outputs. Workers must report every success and every skip as
+/// [`Verdict::Staged`](crate::Verdict::Staged), with 0 bytes if it has no outputs, so that it can be rewound.
+#[derive(Debug)]
+pub struct Pipelining<P> {
+    /// Returns true if the handler has skipped the record, and removes that mark.
+    pub take_skipped: fn(&P) -> bool,
+}
+
+impl<P> Clone for Pipelining<P> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<P> Copy for Pipelining<P> {}
 
 /// The settings of the failure ledgers.
 #[derive(Debug)]
@@ -90,6 +109,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         if setup.chains_lanes {
             core.chain_lanes();
         }
+        core.pipelining = setup.pipelining.filter(|_| !core.is_transactional());
         let guard = |its: LedgerSetup<P>| Box::new(CrashGuard::new(its.process, its.mark_blamed));
         core.crash_guard = setup.ledger.map(guard);
         for (index, route) in core.routes.iter_mut().enumerate() {

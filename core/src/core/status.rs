@@ -77,6 +77,15 @@ impl<P, G: Gate<P>> Core<P, G> {
         ready.filter_map(|index| self.lanes.get(index).front())
     }
 
+    /// Returns the first records of the route's lanes that wait for the turn of their split batch, in order.
+    #[doc(hidden)]
+    pub fn split_records(&self, route: RouteId) -> impl Iterator<Item = (PartitionSlot, Offset)> {
+        let lanes = self.routes[route.index()].batching.split_lanes.iter();
+        lanes
+            .map(|index| self.lanes.get(*index))
+            .filter_map(|lane| Some((lane.slot, lane.front()?)))
+    }
+
     /// Returns true if the core has no records.
     pub fn is_empty(&self) -> bool {
         self.buffers.totals().records() == 0

@@ -298,7 +298,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.stats.counters.sends_failed += 1;
                 let after = None;
                 let verdict = Verdict::Failed { payload, after };
-                self.apply_handler_result(at, verdict, None, 0, now);
+                self.apply_handler_result(at, verdict, None, None, now);
             }
             Carried::Outputs(payload) => self.await_outputs(Sending {
                 at,

@@ -2,10 +2,23 @@
 
 use super::Core;
 use crate::base::{
-    Command, DeadLetter, Gate, Mutant, Sending, Sent, Task, TaskRef, Timestamp, Verdict, WriteKind,
-    mutated,
+    Acknowledged, Command, DeadLetter, Gate, LaneIndex, Mutant, RouteId, Sending, Sent, Task,
+    TaskRef, Timestamp, Verdict, WriteKind, mutated,
 };
+use crate::state::lanes::pipeline::Stage;
 use crate::state::lanes::{Awaits, Waiting};
+
+/// What remains to be done after the broker's responses of one event. Thousands arrive together, so each partition is
+/// updated once, and each route dispatched once.
+#[derive(Default)]
+pub(super) struct Responses {
+    pub(super) completed: Vec<TaskRef>,
+    /// The lanes that no longer wait for a response.
+    unblocked: Vec<LaneIndex>,
+    /// The lanes whose pipelines have got a response.
+    pub(super) pipelines: Vec<LaneIndex>,
+    routes: Vec<RouteId>,
+}
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Sends a record's outputs. Its lane waits until they are acknowledged.
@@ -28,7 +41,60 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Event: the broker has acknowledged all outputs of this record, which makes it complete.
     pub fn outputs_acknowledged(&mut self, sent: Sent, now: Timestamp) {
-        let Sent { at, update, bytes } = sent;
+        let mut responses = Responses::default();
+        self.acknowledge(sent, &mut responses);
+        self.after_responses(responses, now);
+    }
+
+    /// Like [`Core::outputs_acknowledged`] for many records. Pipelined outputs must be acknowledged this way.
+    #[doc(hidden)]
+    pub fn all_outputs_acknowledged(
+        &mut self,
+        acks: impl IntoIterator<Item = Acknowledged<P>>,
+        now: Timestamp,
+    ) {
+        let mut responses = Responses::default();
+        for Acknowledged {
+            sending,
+            is_overtaken,
+        } in acks
+        {
+            let Sending {
+                at,
+                payload,
+                update,
+                bytes,
+                ..
+            } = sending;
+            let Some(position) = self.position_in_pipeline(&at) else {
+                self.acknowledge(Sent { at, update, bytes }, &mut responses);
+                continue;
+            };
+            self.outputs.remove(bytes);
+            self.add_route_of(&at, &mut responses);
+            if self.is_result_current(&at) {
+                self.stats.count_sent(&at);
+            }
+            if is_overtaken && !mutated(Mutant::OvertakingIgnored) {
+                self.lanes
+                    .get_mut(at.lane)
+                    .pipeline_mut()
+                    .rewind_from(at.offset.next());
+            }
+            self.respond_in_pipeline(
+                (at, position),
+                Stage::Done {
+                    payload,
+                    update,
+                    is_skipped: false,
+                },
+                &mut responses,
+            );
+        }
+        self.after_responses(responses, now);
+    }
+
+    fn acknowledge(&mut self, Sent { at, update, bytes }: Sent, responses: &mut Responses) {
         if mutated(Mutant::OutputsNotAwaited) {
             return;
         }
@@ -37,9 +103,39 @@ impl<P, G: Gate<P>> Core<P, G> {
             if let Some(update) = &update {
                 self.apply_state_update(at, update);
             }
-            self.complete(&[at], now);
+            responses.completed.push(at);
         }
-        self.after_write(&at, now);
+        if self.lanes.get(at.lane).in_flight == 0 {
+            responses.unblocked.push(at.lane);
+        }
+        self.add_route_of(&at, responses);
+    }
+
+    fn add_route_of(&self, at: &TaskRef, responses: &mut Responses) {
+        let route = self.partitions[at.slot.index()].route;
+        if !responses.routes.contains(&route) {
+            responses.routes.push(route);
+        }
+    }
+
+    fn after_responses(&mut self, mut responses: Responses, now: Timestamp) {
+        responses.completed.sort_by_key(|at| at.slot);
+        for records in responses
+            .completed
+            .chunk_by(|one, next| one.slot == next.slot)
+        {
+            self.complete(records, now);
+        }
+        for index in responses.unblocked {
+            let route = self.partitions[self.lanes.get(index).slot.index()].route;
+            self.advance_lane(route, index, now);
+        }
+        for index in responses.pipelines {
+            self.advance_pipeline(index, now);
+        }
+        for route in responses.routes {
+            self.after_results(route, now);
+        }
     }
 
     /// Event: outputs of this record could not be sent. That counts as a failed attempt.
@@ -50,6 +146,10 @@ impl<P, G: Gate<P>> Core<P, G> {
         if mutated(Mutant::OutputsNotAwaited) {
             return;
         }
+        if let Some(position) = self.position_in_pipeline(&at) {
+            self.stats.counters.sends_failed += u64::from(self.is_result_current(&at));
+            return self.fail_in_pipeline((at, position), bytes, Stage::Rejected(payload), now);
+        }
         if self.write_handler().end_send(&at, bytes) {
             self.stats.counters.sends_failed += 1;
             if mutated(Mutant::FailedSendForgotten) {
@@ -59,7 +159,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                     payload,
                     after: None,
                 };
-                self.apply_handler_result(at, verdict, None, 0, now);
+                self.apply_handler_result(at, verdict, None, None, now);
             }
         }
         self.after_write(&at, now);
@@ -71,10 +171,27 @@ impl<P, G: Gate<P>> Core<P, G> {
         let Sending {
             at, payload, bytes, ..
         } = sending;
+        if let Some(position) = self.position_in_pipeline(&at) {
+            return self.fail_in_pipeline((at, position), bytes, Stage::NotSent(payload), now);
+        }
         if self.write_handler().end_send(&at, bytes) && !self.drop_if_discarded(&at, false, now) {
             self.rerun(at, payload, now);
         }
         self.after_write(&at, now);
+    }
+
+    fn fail_in_pipeline(
+        &mut self,
+        record: (TaskRef, usize),
+        bytes: u32,
+        response: Stage<P>,
+        now: Timestamp,
+    ) {
+        let mut responses = Responses::default();
+        self.outputs.remove(bytes);
+        self.add_route_of(&record.0, &mut responses);
+        self.respond_in_pipeline(record, response, &mut responses);
+        self.after_responses(responses, now);
     }
 
     /// Writes a dead letter and blocks the record's lane meanwhile. If that would exceed the rate limit
@@ -88,7 +205,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                     .retry_policy(&letter.at)
                     .delay(&letter.at),
             );
-            return self.retry_uncounted(letter.at, letter.payload, delay, 0, now);
+            return self.retry_uncounted(letter.at, letter.payload, delay, None, now);
         }
         if self.is_transactional() {
             let waiting = self.partitions[letter.at.slot.index()].dead_letters_waiting;

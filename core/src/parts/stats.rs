@@ -167,6 +167,11 @@ impl<P> Stats<P> {
         });
     }
 
+    pub(crate) fn count_skipped(&mut self, at: &TaskRef) {
+        self.counters.skipped += 1;
+        self.partition_stats(at).skipped += 1;
+    }
+
     /// Counts a record completed by the acknowledgement of its outputs.
     pub(crate) fn count_sent(&mut self, at: &TaskRef) {
         self.counters.sent += 1;

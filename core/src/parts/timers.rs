@@ -17,7 +17,12 @@ impl Retries {
 
     /// Removes the timers of a lane.
     pub(crate) fn remove(&mut self, lane: LaneIndex) {
-        self.heap.retain(|Reverse((_, other))| *other != lane);
+        self.retain(|other| other != lane);
+    }
+
+    /// Keeps only the timers of the lanes for which `is_kept` returns true.
+    pub(crate) fn retain(&mut self, is_kept: impl Fn(LaneIndex) -> bool) {
+        self.heap.retain(|Reverse((_, lane))| is_kept(*lane));
     }
 
     /// Removes and returns the next timer that is due at `now`. Timers may be stale, so the caller checks that the lane

@@ -64,13 +64,16 @@ impl Resilience {
         self.is_breaker_tripped() || self.is_tenant_tripped(tenant)
     }
 
-    /// Returns the delay after a [`Charge::Pushback`], and the size of the batch that is to be halved, or 0.
-    pub(crate) fn backoff(&self, call: &Call, after: Option<Duration>) -> (Duration, u32) {
+    /// Returns the delay after a [`Charge::Pushback`], and the size of the halves if its batch is split.
+    pub(crate) fn backoff(&self, call: &Call, after: Option<Duration>) -> (Duration, Option<u32>) {
         if !call.is_rejection() {
-            return (after.unwrap_or_default(), 0);
+            return (after.unwrap_or_default(), None);
         }
         let history = self.suspects.history(call.lane);
-        (history.backoff(&call.at, after), history.split_batch_size())
+        (
+            history.backoff(&call.at, after),
+            history.split_batch_size().map(|size| size.div_ceil(2)),
+        )
     }
 
     /// Returns the counters that a failure keeps for [`Call::last_failure`].

@@ -169,6 +169,11 @@ impl ConcurrencyLimit {
         self.noise.absorbs_rejection(self.phase())
     }
 
+    /// Returns true if the next ambiguous rejection may be ignored.
+    pub(crate) fn has_noise_budget(&self) -> bool {
+        self.noise.has_budget()
+    }
+
     /// Records a rejected call. It affects the limit only if it `is_routes`, and not a key's own.
     pub(crate) fn record_rejection(
         &mut self,

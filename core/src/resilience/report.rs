@@ -44,6 +44,8 @@ pub(crate) struct Calls<'a> {
     /// The time of all calls together.
     pub(crate) busy: Duration,
     pub(crate) batch_failed: bool,
+    /// True if that batch is retried as it is, since its failure may have been random.
+    pub(crate) may_be_noise: bool,
     /// The route's concurrency, and how many records can be in calls at once.
     pub(crate) concurrency: u32,
     pub(crate) max_running: usize,
@@ -196,7 +198,7 @@ impl Resilience {
             calls.wall_millis,
             calls.now,
         );
-        self.suspects.record_any_success(calls.now);
+        self.suspects.record_any_success(latency, calls.now);
     }
 
     /// Records that a record was taken back. If it was a probe, another may start. `is_lane_idle` is false while the lane's
@@ -274,6 +276,7 @@ impl Resilience {
                 tenant: call.tenant,
                 attempt: call.attempt(&self.config, kind),
                 is_rejection: call.is_rejection(),
+                is_ambiguous: call.is_ambiguous(),
                 started_at: call.dispatched_at,
                 took: calls.duration(call),
             }
@@ -285,11 +288,25 @@ impl Resilience {
             each.sort_by_key(|its| its.attempt == Attempt::NotStarted && !its.is_rejection);
             lanes_per_call = each.len();
         }
+        let is_noisy = |call: &Call| {
+            call.is_ambiguous()
+                && self.limit.has_noise_budget()
+                && !self.suspects.history(call.lane).is_split()
+        };
+        let may_be_noise = calls.may_be_noise || calls.each.iter().all(is_noisy);
         let mut opened = Vec::new();
         for call in each.chunks(lanes_per_call) {
             if call[0].attempt != Attempt::Succeeded {
-                opened.extend(tenants.record_call(call, self.circuit.as_ref(), calls.now));
+                opened.extend(tenants.record_call(
+                    call,
+                    may_be_noise,
+                    self.circuit.as_ref(),
+                    calls.now,
+                ));
                 continue;
+            }
+            if self.config.batch.is_some() {
+                tenants.record_successful_batch(call[0].tenant, calls.now);
             }
             for result in call.iter().filter(|its| its.attempt == Attempt::Succeeded) {
                 tenants.record_success(result, calls.now);
@@ -321,7 +338,10 @@ impl Resilience {
             let is_calls = !is_batch || next.is_none();
             let result = LaneResult {
                 batch_size,
+                may_be_noise: calls.may_be_noise,
+                is_worth_singles: self.suspects.is_worth_singles(started, calls.busy),
                 has_retry_after: matches!(call.kind, ResultKind::Pushback(_, Some(_))),
+                is_ambiguous: call.is_ambiguous(),
                 is_calls,
                 scope: match &self.tenants {
                     Some(tenants) if call.is_rejection() => {

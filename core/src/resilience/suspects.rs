@@ -70,8 +70,14 @@ pub(crate) struct LaneResult {
     pub(crate) result: CallResult,
     /// The size of the batch, if it had several lanes and failed or was rejected as a whole.
     pub(crate) batch_size: Option<u32>,
+    /// True if that batch's failure may have been random.
+    pub(crate) may_be_noise: bool,
+    /// True if a call for each of that batch's records would take less time than its failing halves.
+    pub(crate) is_worth_singles: bool,
     /// True for a rejection that has named a retry delay.
     pub(crate) has_retry_after: bool,
+    /// True for a rejection that may also mean that the dependency is down.
+    pub(crate) is_ambiguous: bool,
     /// True if this result stands for the call. In a batch that is the last one.
     pub(crate) is_calls: bool,
     pub(crate) scope: RejectionScope,
@@ -84,7 +90,10 @@ impl LaneResult {
             lane,
             result,
             batch_size: None,
+            may_be_noise: false,
+            is_worth_singles: true,
             has_retry_after: false,
+            is_ambiguous: false,
             is_calls: true,
             scope: RejectionScope::ANY,
         }
@@ -119,6 +128,8 @@ pub(crate) struct Suspects {
     /// The time of the latest rejection or slow failure, until it is forgotten.
     troubled_at: Option<Timestamp>,
     succeeded_at: Timestamp,
+    /// The duration of the latest successful call that was timed.
+    success_time: Duration,
 }
 
 impl Suspects {
@@ -235,8 +246,14 @@ impl Suspects {
 
     /// Records that some call has succeeded. This is all that a route without trouble does.
     #[inline]
-    pub(crate) fn record_any_success(&mut self, now: Timestamp) {
-        self.succeeded_at = now;
+    pub(crate) fn record_any_success(&mut self, took: Option<Duration>, now: Timestamp) {
+        (self.succeeded_at, self.success_time) = (now, took.unwrap_or(self.success_time));
+    }
+
+    /// See [`LaneResult::is_worth_singles`]. `took` is the duration of the failure.
+    pub(crate) fn is_worth_singles(&self, batch_size: u32, took: Duration) -> bool {
+        self.success_time.saturating_mul(batch_size)
+            <= took.saturating_mul(batch_size.max(2).ilog2())
     }
 
     /// Records a result. Returns true for a rejection that counts against the route's limit.

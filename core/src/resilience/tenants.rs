@@ -130,6 +130,20 @@ impl Tenants {
         one == other || !(is_apart(one) || is_apart(other))
     }
 
+    /// Call it before the results of a batch that has succeeded. If its tenant has just failed like several others, then the
+    /// route was down. Each tenant would otherwise need a batch of its own to show that it is back.
+    pub(crate) fn record_successful_batch(&mut self, tenant: Option<TenantId>, now: Timestamp) {
+        if self.failures.has_several()
+            && self
+                .state(tenant)
+                .is_some_and(TenantState::has_failed_alone)
+        {
+            self.in_trouble
+                .values_mut()
+                .for_each(|state| state.forget_route_outage(now));
+        }
+    }
+
     pub(crate) fn record_success(&mut self, result: &TenantResult, now: Timestamp) {
         // An outage of the route has ended, so the tenants whose breakers it has opened are probably up too.
         if self.is_route_down() && !mutated(Mutant::TenantsOutlastOutage) {
@@ -153,10 +167,11 @@ impl Tenants {
     }
 
     /// Records a call that has not succeeded, with one result for each of its lanes. Returns the tenants whose breakers
-    /// it has opened.
+    /// it has opened. A batch of several tenants is no evidence against them while it `may_be_noise`.
     pub(crate) fn record_call(
         &mut self,
         results: &[TenantResult],
+        may_be_noise: bool,
         route: Option<&Circuit>,
         now: Timestamp,
     ) -> Vec<TenantId> {
@@ -196,6 +211,7 @@ impl Tenants {
             let opens = self.update(*tenant, |state| {
                 match is_shared && is_trouble {
                     true if is_overload => {}
+                    true if may_be_noise => state.record_noise(is_failure, now),
                     true => state.record_shared_batch(own, now),
                     false => {
                         let is_down = state.record_call(own, results.len() > 1, now);

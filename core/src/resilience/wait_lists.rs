@@ -91,15 +91,21 @@ impl Resilience {
         self.suspects.history(lane).runs_alone(now)
     }
 
-    /// Returns true if two records may share a batch, by their tenants. A crash suspect shares none.
+    /// Returns true if lanes of these tenants may share a batch.
     pub(crate) fn may_share_batch(
         &self,
         tenants: (Option<TenantId>, Option<TenantId>),
-        records: [(PartitionSlot, Offset); 2],
         now: Timestamp,
     ) -> bool {
-        let (by_tenant, onsets) = (self.tenants.as_ref(), self.onsets.as_ref());
-        by_tenant.is_none_or(|its| its.may_share_batch(tenants, now))
-            && onsets.is_none_or(|its| !records.iter().any(|record| its.is_suspect(*record)))
+        self.tenants
+            .as_ref()
+            .is_none_or(|its| its.may_share_batch(tenants, now))
+    }
+
+    /// Returns true if a record may have crashed the dependency, and so shares a batch only with others like it.
+    pub(crate) fn is_crash_suspect(&self, record: (PartitionSlot, Offset)) -> bool {
+        self.onsets
+            .as_ref()
+            .is_some_and(|its| its.is_suspect(record))
     }
 }

@@ -134,9 +134,10 @@ impl<P> WorkQueue<P> {
         })
     }
 
-    /// Lets the worker run a failed lane again, after the work that is already queued.
+    /// Lets the worker run a failed lane again, after the work that is already queued. An idle worker is not woken,
+    /// since it needs to know only before its next record.
     pub fn reopen(&self, lane: LaneIndex) {
-        self.push_with(|queue| queue.items.push_back(Queued::Reopen(lane)));
+        self.lock().items.push_back(Queued::Reopen(lane));
     }
 
     /// Returns the next item if there is one. `None` does not mean that the queue is closed.

@@ -1,6 +1,6 @@
 //! Lanes: queues of records that run sequentially, usually one per key.
 //!
-//! A lane exists while it has a record queued or in flight. After that its table entry is reused. So memory grows with
+//! A lane exists while it has a record queued, in flight or in its [pipeline]. After that its table entry is reused. So memory grows with
 //! the keys that are active at once, not with the number of distinct keys.
 //!
 //! ```text
@@ -10,6 +10,7 @@
 //! ```
 
 pub(crate) mod failures;
+pub(crate) mod pipeline;
 
 use std::collections::VecDeque;
 
@@ -17,11 +18,18 @@ use hashbrown::HashTable;
 use keyway_offsets::Offset;
 
 use self::failures::{Failure, Pushbacks};
+use self::pipeline::Pipeline;
 use crate::base::{
-    Epoch, LaneId, LaneIndex, Mutant, PartitionSlot, Task, Timestamp, WorkerIndex, mutated,
+    Epoch, LaneId, LaneIndex, Mutant, PartitionSlot, Split, Task, Timestamp, WorkerIndex, mutated,
 };
 use crate::parts::flow_control::rate_limit::Whose;
 use crate::resilience::{TenantId, WaitList};
+
+/// The batch limit of a record whose batch has not been split.
+pub(crate) const UNSPLIT: u32 = u32::MAX;
+
+/// That of a record whose part has been merged with others. It still takes turns with new records.
+const MERGED: u32 = UNSPLIT - 1;
 
 /// A record that waits in the core.
 #[derive(Debug)]
@@ -53,7 +61,7 @@ impl<P> Waiting<P> {
     pub(crate) fn new(task: Task<P>, awaits: Awaits) -> Self {
         Self {
             task,
-            batch_limit: u32::MAX,
+            batch_limit: UNSPLIT,
             awaits,
         }
     }
@@ -109,6 +117,8 @@ pub(crate) enum Blocker {
     OnHold,
     /// The handler has postponed it.
     Postponed(Timestamp),
+    /// It waits for responses to the pipelined outputs of its lane.
+    Acks,
     /// It waits for its dead letter to be written, not for a call.
     DeadLetter,
     /// The hole map is too long, or would be with this record.
@@ -119,6 +129,8 @@ pub(crate) enum Blocker {
     Wave,
     /// Its lane was rejected or has failed slowly, and waits for its turn in this list.
     Suspect(WaitList),
+    /// Its batch was split, and it waits for the turn of its part.
+    Split,
     /// The user has paused its partition, or the partition's ledger is not stored yet.
     Paused,
     /// It has never started, and the start limit is used up.
@@ -182,6 +194,10 @@ pub(crate) struct Lane<P> {
     pub(crate) failures: Vec<Failure>,
     /// Set if the first record, or an earlier one, was rejected or found its dependency unavailable.
     pub(crate) pushbacks: Option<Box<Pushbacks>>,
+    /// Set from the failure that has split the lane's batch until the lane joins a batch of new records.
+    pub(crate) split: Option<Split>,
+    /// Set once this entry of the table has had pipelined outputs.
+    pipeline: Option<Box<Pipeline<P>>>,
     /// The arrival sequence number of the lane's newest record, counted over all records that the member has received.
     pub(crate) last_arrival: u64,
 }
@@ -192,7 +208,38 @@ impl<P> Lane<P> {
         self.waiting.is_empty() && self.returned.is_empty()
     }
 
-    /// Returns true if the lane has no record at all.
+    #[inline]
+    pub(crate) fn pipeline(&self) -> Option<&Pipeline<P>> {
+        self.pipeline.as_deref()
+    }
+
+    #[inline]
+    pub(crate) fn pipeline_mut(&mut self) -> &mut Pipeline<P> {
+        self.pipeline.get_or_insert_default()
+    }
+
+    /// Returns the number of records in the pipeline.
+    #[inline]
+    pub(crate) fn pipelined(&self) -> usize {
+        self.pipeline().map_or(0, Pipeline::len)
+    }
+
+    /// Returns true if no record may start before the pipeline gets responses.
+    #[inline]
+    pub(crate) fn is_pipeline_full(&self) -> bool {
+        self.pipeline()
+            .is_some_and(|its| its.is_full(self.in_flight))
+    }
+
+    /// Lets the lane's split records join a batch of any size.
+    pub(crate) fn merge_split(&mut self) {
+        self.split = None;
+        for waiting in self.waiting.iter_mut().chain(&mut self.returned) {
+            waiting.batch_limit = waiting.batch_limit.max(MERGED);
+        }
+    }
+
+    /// Returns true if the lane has no record, except in its pipeline.
     pub(crate) fn is_unused(&self) -> bool {
         self.in_flight == 0 && self.is_empty()
     }
@@ -207,7 +254,9 @@ impl<P> Lane<P> {
 
     /// Returns true if a new record may be dispatched at once: none waits, and it may follow any that are in flight.
     pub(crate) fn accepts_new(&self, epoch: Epoch) -> bool {
-        self.waiting.is_empty() && (self.in_flight == 0 || self.may_continue(epoch))
+        self.waiting.is_empty()
+            && (self.in_flight == 0 || self.may_continue(epoch))
+            && !self.is_pipeline_full()
     }
 
     /// Returns true if the lane's waiting records may be dispatched behind its in-flight records.
@@ -336,7 +385,7 @@ impl<P> Lane<P> {
         self.state = LaneState::Unqueued;
         self.end_backoff();
         self.failures.clear();
-        self.pushbacks = None;
+        (self.pushbacks, self.split) = (None, None);
         self.waiting
             .drain(..)
             .chain(self.returned.drain(..))
@@ -356,6 +405,9 @@ pub(crate) struct LaneTable<P> {
 
 /// The queue capacity that an unused lane keeps. Anything that a burst allocated beyond it is freed.
 const KEPT_CAPACITY: usize = 64;
+
+/// The same for its pipeline. Many more lanes have several records in one than wait.
+const KEPT_PIPELINE_CAPACITY: usize = 8;
 
 impl<P> LaneTable<P> {
     pub(crate) fn new() -> Self {
@@ -406,6 +458,8 @@ impl<P> LaneTable<P> {
                     retry: Retry::Now,
                     failures: Vec::new(),
                     pushbacks: None,
+                    split: None,
+                    pipeline: None,
                     last_arrival: self.arrivals,
                 });
                 index
@@ -420,17 +474,22 @@ impl<P> LaneTable<P> {
         found.map(|(_, index)| *index)
     }
 
+    /// Removes a lane that is unused, or leaves that until its pipeline is empty.
     pub(crate) fn remove(&mut self, index: LaneIndex) {
-        let id = self.lanes[index.index()].id;
+        let lane = &mut self.lanes[index.index()];
+        debug_assert!(lane.is_unused());
+        lane.state = LaneState::Unqueued;
+        (lane.flow, lane.retry) = (Flow::Open, Retry::Now);
+        match &mut lane.pipeline {
+            Some(pipeline) if pipeline.len() > 0 => return,
+            Some(pipeline) => pipeline.reset(KEPT_PIPELINE_CAPACITY),
+            None => {}
+        }
+        let id = lane.id;
         if let Ok(entry) = self.by_id.find_entry(id.0, |(other, _)| *other == id) {
             entry.remove();
         }
-        let lane = &mut self.lanes[index.index()];
-        debug_assert!(lane.in_flight == 0 && lane.waiting.is_empty() && lane.returned.is_empty());
-        lane.state = LaneState::Unqueued;
-        (lane.flow, lane.retry) = (Flow::Open, Retry::Now);
-        lane.tenant = None;
-        lane.pushbacks = None;
+        (lane.tenant, lane.pushbacks, lane.split) = (None, None, None);
         if !lane.failures.is_empty() {
             lane.failures = Vec::new();
         }
@@ -473,7 +532,7 @@ impl<P> LaneTable<P> {
         let by_name = self.by_id.iter().take(by_name).map(|(_, index)| *index);
         let indices = (0..in_order).map(LaneIndex).chain(by_name);
         let lanes = indices.map(|index| (index, self.get(index)));
-        lanes.filter(|(_, lane)| lane.in_flight > 0 || !lane.is_empty())
+        lanes.filter(|(_, lane)| !lane.is_unused() || lane.pipelined() > 0)
     }
 
     /// Calls `change` with each lane in use.

@@ -1,5 +1,6 @@
 //! A route: a handler with its workers, its queue of ready lanes and its failure policy.
 
+pub(crate) mod batching;
 pub(crate) mod merge;
 pub(crate) mod pool;
 pub(crate) mod queue;
@@ -9,6 +10,7 @@ mod workers;
 
 use std::time::Duration;
 
+use self::batching::Batching;
 use self::merge::{Merge, Sequencing};
 use self::pool::PoolLoad;
 use self::queue::RouteQueue;
@@ -20,6 +22,7 @@ use crate::base::{
     BatchConfig, OverloadHooks, OverloadPolicy, RouteConfig, RouteId, RouteStatus, Shape,
     Timestamp, WorkerIndex,
 };
+use crate::parts::run_length::RunLength;
 use crate::parts::service_time::ServiceTime;
 use crate::resilience::{Resilience, WaitList};
 
@@ -27,6 +30,7 @@ use crate::resilience::{Resilience, WaitList};
 pub(crate) struct Route<P> {
     pub(crate) config: RouteConfig,
     pub(crate) service: ServiceTime,
+    pub(crate) run_length: RunLength,
     pub(crate) resilience: Resilience,
     /// Set if attempts are kept beyond an assignment: how long other records wait for a call that must run apart from them.
     pub(crate) max_call_time: Option<Duration>,
@@ -48,10 +52,7 @@ pub(crate) struct Route<P> {
     pub(crate) queue: RouteQueue,
     /// Set if the records of a partition start one after the other.
     pub(crate) sequencing: Option<Sequencing>,
-    /// The deadline of the batch that is filling up.
-    pub(crate) batch_due: Option<Timestamp>,
-    /// True if a batch is ready but no worker has capacity. It then waits for a report instead of a deadline.
-    pub(crate) batch_waits_for_capacity: bool,
+    pub(crate) batching: Batching,
 }
 
 impl<P> Route<P> {
@@ -64,6 +65,7 @@ impl<P> Route<P> {
             resilience: Resilience::new(config.clone()),
             config,
             service: ServiceTime::unknown(),
+            run_length: RunLength::default(),
             max_call_time: None,
             tenants: None,
             shedding: Shedding::new(OverloadPolicy::default()),
@@ -77,8 +79,7 @@ impl<P> Route<P> {
             extra_concurrency: 0,
             queue: RouteQueue::default(),
             sequencing: None,
-            batch_due: None,
-            batch_waits_for_capacity: false,
+            batching: Batching::default(),
         }
     }
 
@@ -110,9 +111,11 @@ impl<P> Route<P> {
         per_call.saturating_mul(self.concurrency() as usize)
     }
 
-    /// Returns true if lanes wait for their turn, in the ready queue or as suspects.
+    /// Returns true if lanes wait for their turn, in the ready queue or in a wait list.
     pub(crate) fn has_waiting_lanes(&self) -> bool {
-        !self.queue.is_empty() || self.resilience.waiting_lanes() > 0
+        !self.queue.is_empty()
+            || self.resilience.waiting_lanes() > 0
+            || !self.batching.split_lanes.is_empty()
     }
 
     /// Returns true if a batch of ready lanes should start now, even beyond the limit by rejections.
@@ -229,9 +232,8 @@ impl<P> Route<P> {
 
     /// Returns when a batch, a probe, a change of the limit or the end of a wait is next due.
     pub(crate) fn deadline(&self) -> Timestamp {
-        let batch = self.batch_due.filter(|_| !self.batch_waits_for_capacity);
-        batch
-            .unwrap_or(Timestamp::NEVER)
+        self.batching
+            .deadline()
             .min(self.resilience.deadline(|| self.has_waiting_lanes()))
             .min(self.merge().map_or(Timestamp::NEVER, Merge::deadline))
     }

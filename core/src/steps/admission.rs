@@ -7,7 +7,7 @@ use crate::base::{Mutant, TaskRef, Timestamp, WaitReason, mutated};
 use crate::parts::flow_control::rate_limit::{RateLimiter, Turn};
 use crate::parts::flow_control::start_limit::StartLimit;
 use crate::parts::stats::Stats;
-use crate::state::lanes::{Awaits, Blocker, Lane, LaneState, Waiting};
+use crate::state::lanes::{Awaits, Blocker, Lane, LaneState, UNSPLIT, Waiting};
 use crate::state::partition::Partition;
 use crate::state::route::Route;
 
@@ -36,8 +36,8 @@ pub(crate) fn blocker<P>(
     route: &Route<P>,
     turn: Option<&mut TurnLimits<'_, P>>,
 ) -> Option<Blocker> {
-    let at = match &candidate {
-        Candidate::New(at) => *at,
+    let (at, is_split) = match &candidate {
+        Candidate::New(at) => (*at, false),
         Candidate::Front(lane, now) => {
             let front = lane.waiting.front()?;
             if front.awaits == Awaits::Causes {
@@ -49,10 +49,14 @@ pub(crate) fn blocker<P>(
             {
                 return Some(blocker);
             }
+            // A retry may end in a give-up, which must not pass the pipeline.
+            if lane.is_pipeline_full() || (lane.pipelined() > 0 && lane.has_failed_front()) {
+                return Some(Blocker::Acks);
+            }
             if front.is_dead_letter() {
                 return Some(Blocker::DeadLetter);
             }
-            front.task.at
+            (front.task.at, front.batch_limit != UNSPLIT)
         }
     };
     if !partition.hole_map_allows(at.offset) {
@@ -64,16 +68,25 @@ pub(crate) fn blocker<P>(
     if !partition.ledger.admits(at.offset) {
         return Some(Blocker::Wave);
     }
-    if route.resilience.separates_suspects() {
+    if route.resilience.separates_suspects() || is_split {
         let Candidate::Front(lane, _) = &candidate else {
             return Some(Blocker::Metered);
         };
-        // A lane that has left the queue to start has had its turn.
+        // A lane that has left the queue to start has had its turn. Probes are chosen among all lanes.
         let has_turn =
             turn.is_some() && (lane.state != LaneState::Ready || route.queue.is_released(at.lane));
-        let list = (!has_turn).then(|| route.wait_list(lane));
-        if let Some(list) = list.flatten() {
-            return Some(Blocker::Suspect(list));
+        if !has_turn && !route.resilience.is_breaker_tripped() {
+            let list = route
+                .resilience
+                .separates_suspects()
+                .then(|| route.wait_list(lane));
+            if let Some(blocker) = list
+                .flatten()
+                .map(Blocker::Suspect)
+                .or(is_split.then_some(Blocker::Split))
+            {
+                return Some(blocker);
+            }
         }
     }
     let limits = turn?;
@@ -83,8 +96,13 @@ pub(crate) fn blocker<P>(
     if !limits.start_limit.allows(&at) {
         return Some(Blocker::StartLimit);
     }
-    if let Candidate::Front(_, now) = &candidate {
-        if let Some(until) = route.resilience.crash_wait(&at, *now) {
+    if let Candidate::Front(lane, now) = &candidate {
+        // One connection reset is too little evidence to run the records of a batch one at a time.
+        let is_retried_whole = lane.split.is_some_and(|split| split.whole_retries > 0);
+        let waits = |_: &Timestamp| {
+            !is_retried_whole || route.resilience.is_crash_suspect((at.slot, at.offset))
+        };
+        if let Some(until) = route.resilience.crash_wait(&at, *now).filter(waits) {
             return Some(Blocker::CrashSuspect(until));
         }
     }
@@ -101,7 +119,12 @@ pub(crate) fn blocker<P>(
             .shedding
             .blocker(lane, &route.hooks, limits.stats, now)
         {
-            return Some(blocker);
+            let passes_pipeline = matches!(blocker, Blocker::Shed(_)) && lane.pipelined() > 0;
+            return Some(if passes_pipeline {
+                Blocker::Acks
+            } else {
+                blocker
+            });
         }
     }
     if let Some(until) = route.resilience.tenant_wait(lane.id, lane.tenant, now) {

@@ -5,6 +5,7 @@
 //! ```
 
 pub(crate) mod batches;
+pub(crate) mod linger;
 pub(crate) mod pool;
 pub(crate) mod sequence;
 
@@ -30,7 +31,6 @@ pub(crate) struct Dispatcher<'a, P, G> {
     pub(crate) gate: &'a mut G,
     pub(crate) spare_vectors: &'a mut TaskVectors<P>,
     pub(crate) commands: &'a mut VecDeque<Command<P>>,
-    pub(crate) is_transactional: bool,
 }
 
 impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
@@ -60,7 +60,8 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         match lane.in_flight {
             _ if !lane.accepts_new(at.epoch) => None,
             0 => state.choose_worker(),
-            _ => (state.capacity(lane.worker) > 0).then_some(lane.worker),
+            in_flight => (in_flight < state.run_length.max() && state.capacity(lane.worker) > 0)
+                .then_some(lane.worker),
         }
     }
 
@@ -255,7 +256,14 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         now: Timestamp,
     ) {
         let state = &self.picker.routes[route.index()];
-        let capacity = state.capacity(worker).min(state.allowed_calls());
+        let of_lane = state
+            .run_length
+            .max()
+            .saturating_sub(self.picker.lanes.get(index).in_flight);
+        let capacity = state
+            .capacity(worker)
+            .min(state.allowed_calls())
+            .min(of_lane);
         for _ in 0..capacity {
             let is_idle = self.route(route).worker(worker).record_count() == 0;
             if !is_idle && !self.may_queue_outputs() {

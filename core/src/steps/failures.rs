@@ -12,7 +12,7 @@ use crate::base::{LaneIndex, Mutant, RetryPolicy, Task, TaskRef, Timestamp, muta
 use crate::parts::flow_control::buffers::Buffers;
 use crate::parts::stats::Stats;
 use crate::parts::timers::Retries;
-use crate::state::lanes::{Awaits, LaneTable, Waiting};
+use crate::state::lanes::{Awaits, LaneTable, UNSPLIT, Waiting};
 use crate::state::partition::{Partition, Phase};
 use crate::state::route::Route;
 
@@ -33,22 +33,17 @@ impl<P> FailureHandler<'_, P> {
         self.routes[route.index()].config.retry
     }
 
-    /// Schedules the record's next attempt after `delay`. `failed_batch_size` is the size of the batch that failed, or
-    /// 0.
+    /// Schedules the record's next attempt after `delay`. `retry_size` limits the size of that attempt's batch.
     pub(crate) fn schedule_retry(
         &mut self,
         at: TaskRef,
         payload: P,
         delay: Duration,
-        failed_batch_size: u32,
+        retry_size: Option<u32>,
         now: Timestamp,
     ) {
-        // Halve the failed batch, so that the bad record eventually runs alone.
-        let batch_limit = match failed_batch_size {
-            0 => u32::MAX,
-            _ if mutated(Mutant::BatchNotSplit) => u32::MAX,
-            failed_batch_size => (failed_batch_size / 2).max(1),
-        };
+        let retry_size = retry_size.filter(|_| !mutated(Mutant::BatchNotSplit));
+        let batch_limit = retry_size.unwrap_or(UNSPLIT);
         let lane = self.lanes.get_mut(at.lane);
         lane.mark_failed(at.offset);
         lane.back_off(now.after(delay));
@@ -77,11 +72,11 @@ impl<P> FailureHandler<'_, P> {
         mut at: TaskRef,
         payload: P,
         delay: Duration,
-        failed_batch_size: u32,
+        retry_size: Option<u32>,
         now: Timestamp,
     ) {
         at.attempt = at.attempt.saturating_sub(1);
-        self.schedule_retry(at, payload, delay, failed_batch_size, now);
+        self.schedule_retry(at, payload, delay, retry_size, now);
     }
 
     /// Puts a record on hold: it blocks its lane and is not retried.
@@ -89,7 +84,7 @@ impl<P> FailureHandler<'_, P> {
         self.partitions[at.slot.index()].on_hold += 1;
         let lane = self.lanes.get_mut(at.lane);
         lane.update_failure(at.offset, |failure| failure.is_on_hold = true);
-        self.schedule_retry(at, payload, Duration::MAX, 0, now);
+        self.schedule_retry(at, payload, Duration::MAX, None, now);
     }
 
     /// Puts an unfinished record back into its lane, or drops it if its partition is being revoked.
@@ -117,6 +112,13 @@ impl<P> FailureHandler<'_, P> {
         }
         // Otherwise a drain would wait for the timer.
         self.retries.remove(index);
+    }
+
+    /// Cancels whatever delays the waiting records of a lane, since earlier ones return to it.
+    pub(crate) fn reset_before_rewind(&mut self, index: LaneIndex) {
+        if self.lanes.get(index).retry_at() > Timestamp::ZERO {
+            self.end_delay(index);
+        }
     }
 
     /// Cancels the retry delay, hold or pending dead letter of a lane's waiting records.

@@ -309,12 +309,20 @@ impl<P> LaneScanner<'_, P> {
         let unread = self.partitions[lane.slot.index()]
             .deferred
             .unread_records(lane.id);
-        let in_memory = lane.in_flight as usize + lane.returned.len() + lane.waiting.len();
+        let in_memory =
+            lane.pipelined() + lane.in_flight as usize + lane.returned.len() + lane.waiting.len();
         in_memory.saturating_sub(1).saturating_add(unread as usize)
     }
 
     /// Returns the lane's lowest offset, ignoring records at a pinned worker, which `scan_workers` covers.
     fn lowest_offset(&self, lane: &Lane<P>, partition: &Partition<P>) -> Option<Offset> {
+        if let Some(first) = lane
+            .pipeline()
+            .and_then(|its| its.first())
+            .filter(|at| at.epoch == partition.epoch)
+        {
+            return Some(first.offset);
+        }
         let shape = self.routes[partition.route.index()].config.shape;
         let is_in_pool = lane.in_flight > 0 && matches!(shape, Shape::Pool { .. });
         match lane.in_flight_epoch == partition.epoch && (is_in_pool || lane.writes > 0) {

@@ -8,6 +8,7 @@
 //! | retries | a failed lane ahead of a long queue, but for each, eight other lanes get a turn |
 //! | hot lanes | a lane behind its own in-flight records, once per turn of the ready queue |
 //! | [`suspects`] | a lane that was rejected or has failed slowly, ahead of the queue but within a bulkhead |
+//! | split batches | the lanes of one part, ahead of the queue, but in turn with batches of new records |
 //! | [`probes`] | a sample of the ready lanes, while the circuit breaker is half-open |
 //! | [`sequence`], [`merge`] | the lowest offset or timestamp, on a route with sequential dispatch |
 //!
@@ -194,6 +195,7 @@ impl<P> Picker<'_, P> {
         state.pipelines_lanes()
             && lane.may_continue(self.partitions[lane.slot.index()].epoch)
             && !lane.waiting.is_empty()
+            && lane.in_flight < state.run_length.max()
             && !self.leases.is_stopping()
             && state.may_continue_at(lane.worker)
     }

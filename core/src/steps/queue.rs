@@ -11,6 +11,8 @@
 //! | `HoleMap` | its partition's wait list, by offset | a completion or commit that shortens the hole map |
 //! | `Wave` | its partition's wait list, by offset | the [crash guard](super::crash_guard) |
 //! | `Suspect` | one of its route's wait lists | the [picker](super::picker::suspects) |
+//! | `Split` | its route's list of split lanes | the [batch](super::dispatch::batches) whose turn it is |
+//! | `Acks` | no list | a response to the lane's pipelined outputs |
 //! | `StartLimit` | its partition's wait list | a raised or refunded start limit |
 //! | `Causes`, `OnHold` | no list | the causal gate; an operator |
 
@@ -25,7 +27,7 @@ use crate::base::{
 use crate::parts::timers::Retries;
 use crate::resilience::WaitList;
 use crate::shared::leases::Leases;
-use crate::state::lanes::{Awaits, Blocker, LaneState, LaneTable, Waiting};
+use crate::state::lanes::{Awaits, Blocker, LaneState, LaneTable, UNSPLIT, Waiting};
 use crate::state::partition::Partition;
 use crate::state::partition::queue::LANES_PER_RETRY;
 use crate::state::route::Route;
@@ -82,6 +84,7 @@ impl<P> LaneQueue<'_, P> {
                 false if is_retry => partition.queue.push_retry(index),
                 false => partition.queue.ready.push_back(index),
             }
+            self.count_ready(index, 0);
             self.queue_partition(slot);
         }
         None
@@ -107,6 +110,12 @@ impl<P> LaneQueue<'_, P> {
             LaneState::Blocked(Blocker::Suspect(list)) => {
                 let list = self.routes[route.index()].resilience.waiting_mut(list);
                 list.retain(|waits| *waits != index);
+            }
+            LaneState::Blocked(Blocker::Split) => {
+                self.routes[route.index()]
+                    .batching
+                    .split_lanes
+                    .retain(|waits| *waits != index);
             }
             LaneState::Unqueued | LaneState::Blocked(_) => {}
         }
@@ -177,6 +186,58 @@ impl<P> LaneQueue<'_, P> {
         Some(index)
     }
 
+    /// Moves a route's ready lanes whose batches were split to their list. They were ready to be the circuit breaker's probes,
+    /// and may be behind a whole backlog.
+    pub(crate) fn set_split_lanes_apart(&mut self, route: RouteId) {
+        let state = &mut self.routes[route.index()];
+        for slot in state.queue.slots().filter(|_| state.config.batch.is_some()) {
+            self.partitions[slot.index()].queue.ready.retain(|index| {
+                let lane = self.lanes.get_mut(*index);
+                let is_split = lane
+                    .waiting
+                    .front()
+                    .is_some_and(|first| first.batch_limit != UNSPLIT);
+                if is_split {
+                    lane.state = LaneState::Blocked(Blocker::Split);
+                    state.batching.split_lanes.push_back(*index);
+                }
+                !is_split
+            });
+        }
+    }
+
+    /// Takes the first lane of the ready queue or of a wait list out of it, until [`Self::put_back`].
+    pub(super) fn set_aside(&mut self, route: RouteId, index: LaneIndex) {
+        let (lane, state) = (self.lanes.get(index), &mut self.routes[route.index()]);
+        let first = match lane.state {
+            LaneState::Blocked(Blocker::Suspect(list)) => {
+                state.resilience.waiting_mut(list).pop_front()
+            }
+            LaneState::Blocked(_) => state.batching.split_lanes.pop_front(),
+            _ => self.partitions[lane.slot.index()].queue.ready.pop_front(),
+        };
+        debug_assert_eq!(first, Some(index));
+    }
+
+    /// Puts a lane that was set aside at the head of its queue again.
+    pub(super) fn put_back(&mut self, route: RouteId, index: LaneIndex) {
+        let (lane, state) = (self.lanes.get(index), &mut self.routes[route.index()]);
+        match lane.state {
+            LaneState::Blocked(Blocker::Suspect(list)) => {
+                state.resilience.waiting_mut(list).push_front(index);
+            }
+            LaneState::Blocked(_) => state.batching.split_lanes.push_front(index),
+            _ => {
+                let slot = lane.slot;
+                self.partitions[slot.index()].queue.ready.push_front(index);
+                self.queue_partition(slot);
+                if self.partitions[slot.index()].queue.in_route_queue {
+                    self.routes[route.index()].queue.move_to_head(slot);
+                }
+            }
+        }
+    }
+
     /// Moves a partition's first ready lane to the wait list or timer for `blocker`. The partition keeps its position
     /// in the route's queue.
     pub(super) fn block_front(&mut self, slot: PartitionSlot, blocker: Blocker) {
@@ -198,6 +259,10 @@ impl<P> LaneQueue<'_, P> {
                 let resilience = &mut self.routes[route.index()].resilience;
                 resilience.waiting_mut(list).push_back(index);
             }
+            (Blocker::Split, _) => self.routes[route.index()]
+                .batching
+                .split_lanes
+                .push_back(index),
             _ => {}
         }
     }
@@ -205,8 +270,17 @@ impl<P> LaneQueue<'_, P> {
     /// Moves the first lane of a route's wait list to the head of the ready queue, or to its place in a sequence, and
     /// returns it.
     pub(super) fn release(&mut self, route: RouteId, list: WaitList) -> Option<LaneIndex> {
+        let index = self.routes[route.index()]
+            .resilience
+            .waiting_mut(list)
+            .pop_front()?;
+        self.release_lane(route, index);
+        Some(index)
+    }
+
+    /// Like [`Self::release`], for a lane that was taken from its list.
+    pub(super) fn release_lane(&mut self, route: RouteId, index: LaneIndex) {
         let state = &mut self.routes[route.index()];
-        let index = state.resilience.waiting_mut(list).pop_front()?;
         let lane = self.lanes.get_mut(index);
         let partition = &mut self.partitions[lane.slot.index()];
         let slot = lane.slot;
@@ -219,7 +293,35 @@ impl<P> LaneQueue<'_, P> {
             partition.queue.in_route_queue = true;
             state.queue.release(slot, index);
         }
-        Some(index)
+        self.count_ready(index, 0);
+    }
+
+    /// Adds the records of a ready lane, from position `from` on, to the bound that a [lingering](super::dispatch::linger)
+    /// batch needs. Beyond a full batch they make no difference.
+    #[inline]
+    fn count_ready(&mut self, index: LaneIndex, from: usize) {
+        let lane = self.lanes.get(index);
+        let partition = &mut self.partitions[lane.slot.index()];
+        let batch = self.routes[partition.route.index()].config.batch.as_ref();
+        let Some(batch) = batch.filter(|batch| !batch.wait.is_zero()) else {
+            return;
+        };
+        let load = &mut partition.queue.ready_load;
+        for waiting in lane.waiting.range(from..) {
+            if load.fills(batch) {
+                return;
+            }
+            load.add(waiting.task.at.bytes);
+        }
+    }
+
+    /// Records that a record was appended to a lane that has others.
+    #[inline]
+    pub(crate) fn record_appended(&mut self, index: LaneIndex) {
+        let lane = self.lanes.get(index);
+        if lane.state == LaneState::Ready {
+            self.count_ready(index, lane.waiting.len() - 1);
+        }
     }
 
     /// Removes all lanes of a partition from the queues and wait lists.
@@ -227,6 +329,8 @@ impl<P> LaneQueue<'_, P> {
         self.remove_partition(slot);
         let partition = &mut self.partitions[slot.index()];
         partition.queue.clear_lanes();
+        let split_lanes = &mut self.routes[partition.route.index()].batching.split_lanes;
+        split_lanes.retain(|index| self.lanes.get(*index).slot != slot);
         for list in WaitList::ALL {
             let list = self.routes[partition.route.index()]
                 .resilience
@@ -374,6 +478,8 @@ impl<P> LaneQueue<'_, P> {
             self.enqueue(index, Timestamp::ZERO);
         } else if self.lanes.get(index).waiting.len() == 1 {
             self.record_waiting(at.slot, at.offset, index);
+        } else {
+            self.record_appended(index);
         }
     }
 

@@ -28,7 +28,7 @@ impl LaneCounts {
                     Blocker::Backoff(_) | Blocker::OnHold | Blocker::CrashSuspect(_),
                 ) => retries += 1,
                 LaneState::Blocked(Blocker::Postponed(_) | Blocker::Delay(_)) => delayed += 1,
-                LaneState::Ready | LaneState::Blocked(Blocker::Suspect(_)) => {
+                LaneState::Ready | LaneState::Blocked(Blocker::Suspect(_) | Blocker::Split) => {
                     retries_due += usize::from(lane.waiting.front().is_some_and(is_retry));
                 }
                 _ => {}

@@ -129,10 +129,7 @@ impl<P> WaitScanner<'_, P> {
                     .merge()
                     .is_some_and(|merge| merge.deadline() != Timestamp::NEVER),
             ),
-            (
-                WaitReason::Batch,
-                route.batch_due.is_some() && !route.batch_waits_for_capacity,
-            ),
+            (WaitReason::Batch, route.batching.is_lingering()),
         ];
         let first = |(reason, applies): (WaitReason, bool)| applies.then_some(reason);
         let stop = stops.into_iter().find_map(first);
@@ -190,11 +187,14 @@ impl<P> WaitScanner<'_, P> {
                 .unwrap_or(WaitReason::Retry),
             Blocker::OnHold => WaitReason::OnHold,
             Blocker::Postponed(_) | Blocker::Delay(_) => WaitReason::Delay,
-            Blocker::DeadLetter => WaitReason::Writes,
+            Blocker::DeadLetter | Blocker::Acks => WaitReason::Writes,
             Blocker::HoleMap => WaitReason::HoleMap,
             Blocker::Wave | Blocker::CrashSuspect(_) => WaitReason::CrashIsolation,
             Blocker::Suspect(WaitList::Retry | WaitList::Rejected) => WaitReason::Overload,
             Blocker::Suspect(WaitList::Slow | WaitList::Hanging) => WaitReason::Bulkhead,
+            Blocker::Split => self
+                .reason_of_last_call(lane, partition)
+                .unwrap_or(WaitReason::Retry),
             Blocker::Paused | Blocker::StartLimit => WaitReason::Paused,
             Blocker::TenantOutage(_) => WaitReason::TenantOutage,
             Blocker::RateLimit(..) => WaitReason::RateLimit,

@@ -1,13 +1,14 @@
 //! The second step of a completion: the handler has returned, and the record waits for the broker to acknowledge its
 //! outputs or dead letter.
 //!
-//! While the record waits, its lane is blocked, no worker is occupied, and the record counts against the buffer limits
-//! like any other.
+//! While the record waits, no worker is occupied, and the record counts against the buffer limits like any other. Its lane
+//! is blocked, unless outputs are pipelined.
 
 use crate::base::{Counters, TaskRef, WriteKind};
 use crate::parts::flow_control::buffers::Buffers;
 use crate::parts::flow_control::outputs::Outputs;
 use crate::state::lanes::LaneTable;
+use crate::state::lanes::pipeline::Stage;
 use crate::state::partition::Partition;
 
 /// Handler that tracks the outputs and dead letters in flight.
@@ -30,6 +31,17 @@ impl<P> WriteHandler<'_, P> {
         lane.in_flight += 1;
         lane.writes += 1;
         lane.in_flight_epoch = at.epoch;
+        self.count_begun(at, kind);
+    }
+
+    /// Appends a record to its lane's pipeline, where it counts as a write in flight.
+    #[inline]
+    pub(crate) fn begin_pipelined(&mut self, at: TaskRef, stage: Stage<P>) {
+        self.lanes.get_mut(at.lane).pipeline_mut().push(at, stage);
+        self.count_begun(&at, WriteKind::Outputs);
+    }
+
+    fn count_begun(&mut self, at: &TaskRef, kind: WriteKind) {
         *self.partitions[at.slot.index()].writes_in_flight_mut(kind) += 1;
         self.outputs.begin_write();
     }
@@ -39,6 +51,16 @@ impl<P> WriteHandler<'_, P> {
         let lane = self.lanes.get_mut(at.lane);
         lane.in_flight -= 1;
         lane.writes -= 1;
+        self.count_ended(at, kind)
+    }
+
+    /// Like [`Self::end_write`], for a record that has left its pipeline.
+    #[inline]
+    pub(crate) fn end_pipelined(&mut self, at: &TaskRef) -> bool {
+        self.count_ended(at, WriteKind::Outputs)
+    }
+
+    fn count_ended(&mut self, at: &TaskRef, kind: WriteKind) -> bool {
         self.outputs.end_write();
         let partition = &mut self.partitions[at.slot.index()];
         let counts = partition.is_current(at.epoch);

@@ -13,8 +13,9 @@ use super::server::Response;
 
 const DEFAULT_SEEDS: Range<u64> = 0..300;
 
-/// The share of the scenarios that may be lost: a little above that in the manual.
+/// The share of the scenarios that may be lost, without and with batches: a little above those in the manual.
 const MAX_LOST: f64 = 0.012;
+const MAX_LOST_WITH_BATCHES: f64 = 0.05;
 
 /// A scenario whose first run comes close to a loss is decided by the sums of this many.
 const RUNS: u64 = 8;
@@ -140,9 +141,18 @@ fn seeds() -> Range<u64> {
 
 #[test]
 fn never_worse_than_plain_retries() {
+    search(Scenario::draw, MAX_LOST);
+}
+
+#[test]
+fn batches_are_never_worse_than_plain_retries() {
+    search(Scenario::draw_with_batches, MAX_LOST_WITH_BATCHES);
+}
+
+fn search(draw: fn(u64) -> Scenario, max_lost: f64) {
     let (mut lost, mut by_kind) = (0.0, BTreeMap::<_, u32>::new());
     for seed in seeds() {
-        let losses = losses(&Scenario::draw(seed));
+        let losses = losses(&draw(seed));
         lost += f64::from(!losses.is_empty());
         for kind in losses {
             *by_kind.entry(kind).or_default() += 1;
@@ -152,7 +162,7 @@ fn never_worse_than_plain_retries() {
     println!("lost {lost} of {count} scenarios: {by_kind:?}");
     assert!(!by_kind.contains_key(GIVEN_UP));
     // A small sample may exceed the share by two standard deviations.
-    let expected = MAX_LOST * count;
+    let expected = max_lost * count;
     assert!(lost <= expected + 2.0 * expected.sqrt());
 }
 

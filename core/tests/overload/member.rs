@@ -20,6 +20,9 @@ const ROUTE: RouteId = RouteId(0);
 /// For this long after a success, the command takes a bare 503 for overload.
 const SERVER_UP_FOR: Duration = Duration::from_secs(5);
 
+/// How long a batch waits for more records.
+pub(super) const LINGER: Duration = Duration::from_millis(200);
+
 /// What a consumer wants next.
 pub(super) enum Action {
     Call(Option<WorkerIndex>, Vec<Task<Record>>),
@@ -84,7 +87,7 @@ impl Settings {
             batch: self.batch.map(|max_records| BatchConfig {
                 max_records,
                 max_bytes: usize::MAX,
-                wait: SECOND / 5,
+                wait: LINGER,
                 same_lane: false,
             }),
             retry: self.retry,

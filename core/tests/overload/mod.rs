@@ -1,6 +1,7 @@
 //! The concurrency limit in a closed loop with a server.
 
 mod baseline;
+mod batches;
 mod crashes;
 mod faults;
 mod member;

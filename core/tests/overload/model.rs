@@ -69,6 +69,8 @@ pub(super) struct Call {
     pub(super) took: Duration,
     pub(super) member: usize,
     pub(super) attempt: u32,
+    /// The number of records in the call.
+    pub(super) size: usize,
     pub(super) record: Record,
 }
 
@@ -186,7 +188,7 @@ impl Model {
     }
 
     pub(super) fn join_plain(&mut self, concurrency: u32) -> &mut Self {
-        self.add_member(PlainRetries::new(self.settings.retry, concurrency))
+        self.add_member(PlainRetries::new(self.settings, concurrency))
     }
 
     fn add_member(&mut self, consumer: impl Consumer + 'static) -> &mut Self {
@@ -325,6 +327,7 @@ impl Model {
                 took,
                 member: call.member,
                 attempt: at.attempt,
+                size: call.tasks.len(),
                 record: payload,
             });
             member.healthy -= usize::from(response == Response::Done && !payload.is_bad);

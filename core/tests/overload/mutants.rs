@@ -4,7 +4,7 @@ use std::panic::catch_unwind;
 
 use keyway_core::{Mutant, mutate, mutated};
 
-use super::{baseline, crashes, noise, partial_failure};
+use super::{baseline, batches, crashes, noise, partial_failure};
 use crate::circuit;
 
 pub(super) fn is_active() -> bool {
@@ -13,6 +13,10 @@ pub(super) fn is_active() -> bool {
 
 fn test_of(mutant: Mutant) -> fn() {
     match mutant {
+        Mutant::SplitsNotMerged => batches::outage_leaves_few_calls,
+        Mutant::SplitsAtOnce | Mutant::TenantCutsBatches => {
+            batches::noise_and_tenants_cost_few_calls
+        }
         Mutant::NoiseLowersLimit => noise::random_503s_cost_no_throughput,
         Mutant::NoiseNotMeasured => noise::full_server_keeps_its_capacity,
         Mutant::LimitOutlastsRestart => noise::deploys_cost_no_throughput,

@@ -24,8 +24,8 @@ pub(super) const BACKOFF: RetryPolicy = RetryPolicy {
     exhausted: Exhausted::Hold,
 };
 
-/// A scenario lasts for as long as its workers need for this many calls, within [`SECONDS`].
-const CALLS: f64 = 20_000.0;
+/// A scenario lasts for as long as its workers need for this many records, within [`SECONDS`].
+const RECORDS: f64 = 20_000.0;
 const SECONDS: (f64, f64) = (40.0, 240.0);
 
 /// Returns the settings of `keyway run --handler http:..` with this concurrency.
@@ -61,6 +61,10 @@ pub(super) fn downtimes(
         during: at(start)..at(start + seconds),
         share,
     }))
+}
+
+fn records_per_second(workers: u32, batch: Option<usize>, latency_millis: u64) -> f64 {
+    f64::from(workers) * batch.unwrap_or(1) as f64 * 1e3 / latency_millis as f64
 }
 
 struct Dice(u64);
@@ -120,9 +124,20 @@ pub(super) struct Scenario {
 
 impl Scenario {
     pub(super) fn draw(seed: u64) -> Self {
+        Self::draw_with(seed, None)
+    }
+
+    /// Like [`Scenario::draw`], for a sink: a few slow calls at a time, each with a batch.
+    pub(super) fn draw_with_batches(seed: u64) -> Self {
+        Self::draw_with(seed, Some(Dice(!seed >> 1).pick(&[10, 10, 100])))
+    }
+
+    fn draw_with(seed: u64, batch: Option<usize>) -> Self {
         let dice = &mut Dice(seed << 20);
         let latency_millis = dice.pick(&[10, 50, 50, 200, 200, 400, 2_000]);
+        let latency_millis = latency_millis.max(5 * batch.unwrap_or(0) as u64);
         let concurrency = match latency_millis {
+            _ if batch.is_some() => dice.pick(&[1, 4]),
             ..200 => dice.pick(&[4, 16, 16]),
             _ => dice.pick(&[4, 16, 16, 64]),
         };
@@ -138,6 +153,7 @@ impl Scenario {
             retry: with_attempts(dice.pick(&[0, 0, 3, 5, 5])),
             has_tenants: dice.fraction() < 0.15,
             partitions: dice.pick(&[1, 2, 4, 12 / members as usize]),
+            batch,
             ..defaults
         };
         let errors = [
@@ -166,11 +182,11 @@ impl Scenario {
             Load::Steady,
             Load::Backlog,
         ];
-        let calls_per_second = f64::from(members * concurrency) * 1e3 / latency_millis as f64;
+        let capacity = records_per_second(members * concurrency, batch, latency_millis);
         let load = dice.pick(&loads);
         let seconds = match load {
             Load::Stored(_) | Load::Trickle(_) => SECONDS.1,
-            Load::Steady | Load::Backlog => (CALLS / calls_per_second).clamp(SECONDS.0, SECONDS.1),
+            Load::Steady | Load::Backlog => (RECORDS / capacity).clamp(SECONDS.0, SECONDS.1),
         };
         Self {
             seed,
@@ -233,13 +249,16 @@ impl Scenario {
     /// Returns the arrival time and the key of each record, and whether it is bad.
     fn records(&self, dice: &mut Dice) -> Vec<(Timestamp, u32, bool)> {
         let seconds = f64::from(self.seconds);
-        let calls_per_second =
-            f64::from(self.members * self.concurrency) * 1e3 / self.latency_millis as f64;
+        let capacity = records_per_second(
+            self.members * self.concurrency,
+            self.settings.batch,
+            self.latency_millis,
+        );
         let (count, gap) = match self.load {
             Load::Stored(count) => (count as f64, 0.0),
             Load::Trickle(rate) => (rate * seconds, 1.0 / rate),
-            Load::Steady => (0.4 * calls_per_second * seconds, 2.5 / calls_per_second),
-            Load::Backlog => (1.05 * calls_per_second * seconds, 0.0),
+            Load::Steady => (0.4 * capacity * seconds, 2.5 / capacity),
+            Load::Backlog => (1.05 * capacity * seconds, 0.0),
         };
         let (mut second, keys) = (0.0, f64::from(self.keys));
         let mut records = Vec::from_iter((0..count as usize).map(|_| {
@@ -274,7 +293,7 @@ impl fmt::Display for Scenario {
         };
         write!(
             f,
-            "seed {}: {:?} for {} s, {}{zipf} keys, {} bad | {} ms {:?}, {:?}, {:?}, proxy {:?} | {:?}{breaker}{tenants}, {} x {}, \
+            "seed {}: {:?} for {} s, {}{zipf} keys, {} bad | {} ms {:?}, {:?}, {:?}, proxy {:?} | {:?}{breaker}{tenants}, {} x {} x {}, \
              {:?} attempts",
             self.seed,
             self.load,
@@ -289,6 +308,7 @@ impl fmt::Display for Scenario {
             settings.handler,
             self.members,
             self.concurrency,
+            settings.batch.unwrap_or(1),
             settings.retry.attempts,
         )
     }

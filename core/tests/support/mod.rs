@@ -85,11 +85,17 @@ pub(crate) struct Fixture<G: Gate<u64> = OpenGate> {
 impl Fixture {
     /// Returns a fixture with one partition, and a core that is set up as the engine's.
     pub(crate) fn with_hooks(config: CoreConfig, hooks: OverloadHooks<u64>) -> Self {
+        Self::with_setup(
+            config,
+            Setup {
+                hooks,
+                ..Setup::default()
+            },
+        )
+    }
+
+    pub(crate) fn with_setup(config: CoreConfig, setup: Setup<u64>) -> Self {
         let leases = Arc::new(Leases::default());
-        let setup = Setup {
-            hooks,
-            ..Setup::default()
-        };
         let core = Core::with_setup(config, setup, Arc::clone(&leases), OpenGate);
         let mut fixture = Self::with_core(core, leases, 1);
         fixture.assign(0, Some(0), None);

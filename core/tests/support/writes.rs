@@ -1,6 +1,6 @@
 //! Helpers for dead letters and outputs in flight, and for the broker's responses to them.
 
-use keyway_core::{Gate, Sending, Sent, Verdict};
+use keyway_core::{Acknowledged, Gate, Sending, Sent, Verdict};
 
 use super::Fixture;
 
@@ -72,6 +72,18 @@ impl<G: Gate<u64>> Fixture<G> {
         let sent = Sent { at, update, bytes };
         self.core.outputs_acknowledged(sent, self.now);
         self.run_commands();
+    }
+
+    /// Acknowledges pipelined outputs of records of slot 0 together.
+    pub(crate) fn ack_pipelined(&mut self, offsets: &[i64], is_overtaken: bool) {
+        let acks: Vec<_> = offsets
+            .iter()
+            .map(|offset| Acknowledged {
+                sending: self.take_sending(*offset),
+                is_overtaken,
+            })
+            .collect();
+        self.with(|core, now| core.all_outputs_acknowledged(acks, now));
     }
 
     /// Fails to send the outputs of a record of slot 0.

@@ -125,6 +125,7 @@ pub(crate) struct Shared {
     stages_outputs: bool,
     /// True if done records are staged until their transaction even when they have no outputs.
     stages_done_records: bool,
+    pipelines_outputs: bool,
     output_topics: OutputTopics,
     log_limiter: LogLimiter,
 }
@@ -145,6 +146,7 @@ impl Shared {
             tracer: None,
             stages_outputs: false,
             stages_done_records: false,
+            pipelines_outputs: false,
             output_topics: OutputTopics::default(),
             log_limiter: LogLimiter::default(),
         }
@@ -211,6 +213,18 @@ impl Shared {
 
     pub(crate) fn stages_done_records(&self) -> bool {
         self.stages_done_records
+    }
+
+    /// See [`Builder::pipeline_outputs`](crate::Builder::pipeline_outputs).
+    pub(crate) fn pipelining_outputs(self, pipelines_outputs: bool) -> Self {
+        Self {
+            pipelines_outputs,
+            ..self
+        }
+    }
+
+    pub(crate) fn pipelines_outputs(&self) -> bool {
+        self.pipelines_outputs
     }
 
     /// Sets the checks on output topics. By default outputs may go to any topic.

@@ -1,7 +1,7 @@
 //! The error type for handlers that use `?`: an error plus the action to take.
 
 use std::error::Error;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::time::Duration;
 
 use crate::api::decode::Undecodable;
@@ -54,7 +54,7 @@ use crate::api::outcome::{BatchOutcome, Outcome, Reason};
 /// From<BankError> for Failure`, which `?` uses. An `impl From<BankError> for Outcome` is not used for an `Err`.
 ///
 /// `Failure` implements neither `std::error::Error` nor `Display`: if it did, `?` could not convert every error into it. Its
-/// text is [`Failure::reason`].
+/// text is [`Failure::reason`], and [`Failure::into_boxed`] makes it a standard error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     reason: Reason,
@@ -110,6 +110,20 @@ impl Failure {
         error.into().with_action(Action::Stop)
     }
 
+    /// Wraps this in a standard error, for middleware that needs one, such as tower's `timeout`. Converting that error, or one
+    /// that has it as a source, back into a `Failure` restores the action.
+    ///
+    /// ```
+    /// use keyway::Failure;
+    ///
+    /// let boxed = Failure::dead_letter("card declined").into_boxed();
+    /// assert_eq!(Failure::from(boxed), Failure::dead_letter("card declined"));
+    /// ```
+    #[doc(alias = "BoxError")]
+    pub fn into_boxed(self) -> Box<dyn Error + Send + Sync> {
+        Box::new(BoxedFailure(self))
+    }
+
     /// The error's text, with its source chain.
     pub fn reason(&self) -> &Reason {
         &self.reason
@@ -147,10 +161,31 @@ impl Failure {
     }
 }
 
+/// A [`Failure`] on its way through code that expects a standard error.
+#[derive(Debug)]
+struct BoxedFailure(Failure);
+
+impl Display for BoxedFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0.reason.as_str())
+    }
+}
+
+impl Error for BoxedFailure {}
+
 impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for Failure {
     fn from(error: E) -> Self {
         let error: Box<dyn Error + Send + Sync> = error.into();
-        let reason = Reason::from_formatting(|| format_with_sources(&*error));
+        let mut reason = Reason::from_formatting(|| format_with_sources(&*error));
+        if let Some(BoxedFailure(inner)) =
+            source_chain(&*error).find_map(|cause| cause.downcast_ref())
+        {
+            (reason.kind, reason.symptom) = (inner.reason.kind, inner.reason.symptom);
+            return Self {
+                reason,
+                action: inner.action,
+            };
+        }
         Self::classified(
             reason,
             source_chain(&*error).any(Undecodable::is_codec_error),
@@ -232,8 +267,6 @@ fn format_with_sources(error: &(dyn Error + 'static)) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::fmt;
-
     use super::*;
 
     /// An error with its cause.
@@ -313,6 +346,29 @@ mod tests {
         ];
         for (failure, outcome) in cases {
             assert_eq!(Outcome::from(failure), outcome);
+        }
+    }
+
+    /// The error of a middleware.
+    #[derive(Debug, thiserror::Error)]
+    #[error("layer")]
+    struct Layer(#[source] Box<dyn Error + Send + Sync>);
+
+    #[test]
+    fn boxed_failure_keeps_its_action() {
+        let delay = Duration::from_secs(3);
+        let constructors: [&dyn Fn(&'static str) -> Failure; 7] = [
+            &Failure::from,
+            &|text| Failure::retry_after(delay, text),
+            &|text| Failure::overloaded_for(delay, text),
+            &Failure::unavailable,
+            &Failure::dead_letter,
+            &Failure::give_up,
+            &Failure::stop,
+        ];
+        for new in constructors {
+            assert_eq!(Failure::from(new("x").into_boxed()), new("x"));
+            assert_eq!(Failure::from(Layer(new("x").into_boxed())), new("layer: x"));
         }
     }
 

@@ -249,6 +249,16 @@ pub struct NotJson {
     reason: String,
 }
 
+impl Output {
+    /// Prefetches the key and the start of the value.
+    #[inline]
+    pub(crate) fn prefetch(&self) {
+        for bytes in self.key.iter().chain(&self.value) {
+            crate::kafka::prefetch_value(&bytes[..]);
+        }
+    }
+}
+
 /// Returns how many bytes a record's outputs count against the in-flight limit: their payload plus a fixed overhead
 /// each.
 pub(crate) fn accounted_bytes(outputs: &[Output]) -> u32 {

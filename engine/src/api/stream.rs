@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use futures_core::Stream;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use crate::api::outcome::Outcome;
 use crate::api::record::Record;
@@ -38,7 +38,7 @@ use crate::base::runtime;
 ///
 /// A record counts as in flight from when it is enqueued until it is acknowledged. The next record of its key comes
 /// after that, and [`Route::concurrency`](crate::Route::concurrency) bounds the unacknowledged records. A pipeline that
-/// batches records before it acknowledges them needs a batch timeout.
+/// batches records before it acknowledges them needs a batch timeout, and [`RecordStream::flush_requested`].
 ///
 /// | event | effect |
 /// |---|---|
@@ -57,6 +57,43 @@ impl RecordStream {
     pub async fn recv(&mut self) -> Option<(Record, Ack)> {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
+
+    /// Waits until the engine needs the acknowledgements of the records that were yielded: a partition is being revoked, or
+    /// the engine drains. If you gather records, flush them then. Otherwise the rebalance waits for
+    /// [`revoke_wait`](crate::Builder::revoke_wait), and the partition's next owner gets them again.
+    ///
+    /// After it has completed, it does so again only once further records were yielded. The future is cancel safe, and does not
+    /// borrow the stream.
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn flush(_: &mut Vec<(keyway::Record, keyway::Ack)>) {}
+    /// # async fn run(mut records: keyway::RecordStream) {
+    /// let (mut pending, mut timer) = (Vec::new(), tokio::time::interval(Duration::from_secs(30)));
+    /// loop {
+    ///     tokio::select! {
+    ///         () = records.flush_requested() => flush(&mut pending).await,
+    ///         _ = timer.tick() => flush(&mut pending).await,
+    ///         next = records.recv() => match next {
+    ///             Some(next) => pending.push(next),
+    ///             None => break flush(&mut pending).await,
+    ///         },
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    pub fn flush_requested(&self) -> impl Future<Output = ()> + Send + use<> {
+        let queue = Arc::clone(&self.queue);
+        async move {
+            loop {
+                let changed = queue.flush.notified();
+                if queue.lock().take_flush() {
+                    return;
+                }
+                changed.await;
+            }
+        }
+    }
 }
 
 impl Stream for RecordStream {
@@ -64,16 +101,18 @@ impl Stream for RecordStream {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut state = self.queue.lock();
-        while let Some((record, ack)) = state.queued.pop_front() {
-            if record.may_start() {
-                return Poll::Ready(Some((record, ack)));
-            }
+        let next =
+            std::iter::from_fn(|| state.queued.pop_front()).find(|(record, _)| record.may_start());
+        state.has_unflushed |= next.is_some();
+        let is_ready = next.is_some() || state.has_ended;
+        if !is_ready {
+            state.reader = Some(context.waker().clone());
         }
-        if state.has_ended {
-            return Poll::Ready(None);
+        self.queue.unlock_and_signal(state);
+        match is_ready {
+            true => Poll::Ready(next),
+            false => Poll::Pending,
         }
-        state.reader = Some(context.waker().clone());
-        Poll::Pending
     }
 }
 
@@ -148,7 +187,11 @@ impl DroppedBy {
 }
 
 #[derive(Debug, Default)]
-struct Queue(Mutex<State>);
+struct Queue {
+    state: Mutex<State>,
+    /// Notified when a flush becomes due.
+    flush: Notify,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -158,11 +201,34 @@ struct State {
     members: usize,
     has_ended: bool,
     dropped_by: Option<DroppedBy>,
+    /// The number of members that wait for acknowledgements, to revoke partitions or to drain.
+    flush_requests: usize,
+    /// True if a record was yielded since the last signal to flush.
+    has_unflushed: bool,
+}
+
+impl State {
+    /// The signal follows the queued records, so that one flush covers them too.
+    fn is_flush_due(&self) -> bool {
+        self.flush_requests > 0 && self.has_unflushed && self.queued.is_empty()
+    }
+
+    fn take_flush(&mut self) -> bool {
+        self.is_flush_due() && std::mem::take(&mut self.has_unflushed)
+    }
 }
 
 impl Queue {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn unlock_and_signal(&self, state: MutexGuard<'_, State>) {
+        let is_due = state.is_flush_due();
+        drop(state);
+        if is_due {
+            self.flush.notify_waiters();
+        }
     }
 
     /// Changes the state, and wakes the reader.
@@ -217,7 +283,10 @@ impl StreamSender {
         let mut state = self.0.lock();
         state.members += 1;
         state.has_ended = false;
-        OpenStream(Arc::clone(self))
+        OpenStream {
+            sender: Arc::clone(self),
+            requests_flush: false,
+        }
     }
 }
 
@@ -230,25 +299,40 @@ impl Drop for StreamSender {
 
 /// One member's handle to a stream. The stream ends when the last handle is dropped.
 #[derive(Debug)]
-pub(crate) struct OpenStream(Arc<StreamSender>);
+pub(crate) struct OpenStream {
+    sender: Arc<StreamSender>,
+    requests_flush: bool,
+}
 
 impl OpenStream {
     /// Returns `None` while the stream exists.
     pub(crate) fn dropped_by(&self) -> Option<DroppedBy> {
-        self.0.0.lock().dropped_by
+        self.sender.0.lock().dropped_by
     }
 
     /// Removes cancelled records from the queue, so that a revoke does not wait for a stalled pipeline.
     pub(crate) fn withdraw_cancelled(&self) {
-        let mut state = self.0.0.lock();
+        let mut state = self.sender.0.lock();
         state.queued.retain(|(record, _)| !record.cancelled());
+        self.sender.0.unlock_and_signal(state);
+    }
+
+    /// Sets whether this member waits for the acknowledgements of the yielded records.
+    pub(crate) fn request_flush(&mut self, is_requested: bool) {
+        if std::mem::replace(&mut self.requests_flush, is_requested) != is_requested {
+            let mut state = self.sender.0.lock();
+            state.flush_requests =
+                state.flush_requests + usize::from(is_requested) - usize::from(!is_requested);
+            self.sender.0.unlock_and_signal(state);
+        }
     }
 }
 
 impl Drop for OpenStream {
     fn drop(&mut self) {
         self.withdraw_cancelled();
-        self.0.0.update_and_wake(|state| {
+        self.request_flush(false);
+        self.sender.0.update_and_wake(|state| {
             state.members -= 1;
             if state.members == 0 {
                 state.has_ended = true;

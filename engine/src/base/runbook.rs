@@ -104,6 +104,8 @@ anchors! {
     STAGES = "stages";
     /// A setting or an address has no effect, or a pattern does not match what it seems to.
     SETTINGS = "settings";
+    /// A setting keeps batches below their max number of records.
+    SMALL_BATCHES = "small-batches";
     /// A thread can't be started, or the tokio runtime is blocked or gone.
     THREADS = "threads";
     /// An observer or a log subscriber panicked, or Keyway has a bug.

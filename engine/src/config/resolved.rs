@@ -118,6 +118,8 @@ pub(crate) struct Settings {
     pub(crate) commit: CommitConfig,
     /// Set if commits are transactional.
     pub(crate) transactional_id: Option<TransactionalId>,
+    /// True if a lane continues while its outputs wait for their acknowledgement. Never with transactions.
+    pub(crate) pipelines_outputs: bool,
     pub(crate) commit_timeout: Duration,
     pub(crate) revoke_wait: Duration,
     /// The length of the membership lease, if it was set. Zero turns it off.
@@ -188,6 +190,7 @@ impl Settings {
             .handling_wakes(self.handles_wakes)
             .with_tracer(self.tracer.clone())
             .staging_outputs(self.commit.transactional)
+            .pipelining_outputs(self.pipelines_outputs)
             .staging_done_records(self.stages_done_records && self.commit.transactional)
             .with_output_topics(self.output_topics());
         Arc::new(shared)

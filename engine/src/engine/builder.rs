@@ -100,6 +100,7 @@ impl Keyway {
             memory_budget: DEFAULT_MEMORY_BUDGET,
             partition_records: None,
             commit: None,
+            pipelines_outputs: false,
             commit_timeout: Duration::from_secs(10),
             revoke_wait: None,
             lease: None,
@@ -154,6 +155,7 @@ impl Keyway {
 /// | ordering and throughput | [`ordering`](Self::ordering), [`order_by`](Self::order_by), [`tenants`](Self::tenants), [`concurrency`](Self::concurrency), [`rate`](Self::rate), [`memory_budget`](Self::memory_budget) |
 /// | error handling | [`retry`](Self::retry), [`dead_letters`](Self::dead_letters), [`circuit`](Self::circuit), [`defer_keys`](Self::defer_keys), [`remember_failures`](Self::remember_failures) |
 /// | commits, and exactly once | [`commit_mode`](Self::commit_mode) |
+/// | faster at-least-once outputs | [`pipeline_outputs`](Self::pipeline_outputs) |
 /// | state in the offset metadata | [`rider_state`](Self::rider_state), [`rider`](Self::rider) |
 /// | external state | [`prepare`](Self::prepare), [`commit_outputs`](Self::commit_outputs) |
 /// | observability | [`observer`](Self::observer), [`metric_label`](Self::metric_label), [`log_keys`](Self::log_keys), [`tracing`](Self::tracing), [`span`](Self::span) |
@@ -185,6 +187,7 @@ pub struct Builder {
     memory_budget: usize,
     partition_records: Option<usize>,
     commit: Option<CommitMode>,
+    pipelines_outputs: bool,
     commit_timeout: Duration,
     revoke_wait: Option<Duration>,
     lease: Option<Duration>,

@@ -20,8 +20,8 @@ use rdkafka::ClientConfig;
 
 pub(crate) use self::brokers::check_brokers;
 pub(crate) use self::clients::{
-    configured_duration, fetch_bytes, max_poll_interval, reader_config, topic_refresh,
-    transaction_timeout,
+    configured_duration, fetch_bytes, max_poll_interval, pipelined_config, reader_config,
+    topic_refresh, transaction_timeout,
 };
 pub(super) use self::clients::{
     consumer_config, is_session_lowered, partition_fetch_bytes, producer_config,

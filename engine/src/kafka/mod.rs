@@ -72,8 +72,8 @@ pub use config::ConfigError;
 pub(crate) use config::translate_jaas;
 pub(crate) use config::{
     OffsetResetPolicy, Prefetch, Prepared, check_brokers, check_builder_property,
-    checked_properties, configured_duration, fetch_bytes, max_poll_interval, prepare,
-    reader_config, topic_refresh, transaction_timeout,
+    checked_properties, configured_duration, fetch_bytes, max_poll_interval, pipelined_config,
+    prepare, reader_config, topic_refresh, transaction_timeout,
 };
 pub(crate) use config::{VARIABLE, has_variable};
 pub(crate) use errors::CommitCode;
@@ -83,6 +83,7 @@ pub(crate) use group::{
     max_commit_lifetime,
 };
 pub(crate) use keyway_causal::TopicId;
+pub(crate) use native::prefetch::prefetch_value;
 #[cfg(feature = "serde")]
 pub(crate) use native::rotate_credentials;
 pub(crate) use native::{Description, NativeRecord, OffsetSpec, Outgoing, RawHeader};

@@ -253,7 +253,7 @@ impl<C: Cluster> Member<C> {
         );
     }
 
-    /// Stops the member when the application drops a record stream, and closes the streams when the member stops.
+    /// Stops the member when the application drops a record stream, asks it to flush, and closes the streams when the member stops.
     fn poll_streams(&mut self, now: Timestamp) {
         if !self.records.has_streams() {
             return;
@@ -272,6 +272,8 @@ impl<C: Cluster> Member<C> {
         } else if self.partitions.is_rebalancing() {
             self.records.withdraw_cancelled_from_streams();
         }
+        let awaits_acks = self.partitions.is_revoking() || self.shutdown.is_in_progress();
+        self.records.request_flush_of_streams(awaits_acks);
     }
 
     /// A member that is shutting down leaves unread records to the partition's next owner.

@@ -4,7 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use keyway_causal::{CausalConfig, CausalGate};
-use keyway_core::{Core, CoreConfig, Leases, LedgerSetup, RouteId, RouteSetup, Setup};
+use keyway_core::{Core, CoreConfig, Leases, LedgerSetup, Pipelining, RouteId, RouteSetup, Setup};
 use keyway_offsets::Limits;
 
 use super::context::Context;
@@ -117,6 +117,9 @@ fn new_core(settings: &Settings, leases: Arc<Leases>) -> EngineCore {
         lens: Message::lens(settings.log_keys),
         hooks: Message::overload_hooks(),
         chains_lanes: settings.stages_done_records,
+        pipelining: settings.pipelines_outputs.then_some(Pipelining {
+            take_skipped: Message::take_skipped,
+        }),
         ledger: settings.remembers_failures.then(|| LedgerSetup {
             // Not the lanes' seed, which the test kit's members share.
             process: RandomState::new().hash_one(()) as u32,

@@ -11,7 +11,7 @@ mod window;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{LimitReason, PartitionSlot, RouteId, Timestamp};
+use keyway_core::{BatchLimit, LimitReason, PartitionSlot, RouteId, Timestamp};
 
 pub use self::deferred::DeferredStatus;
 pub(crate) use self::history::{Event, History, SAMPLE_INTERVAL, Sample};
@@ -188,10 +188,23 @@ pub struct RouteStatus {
     pub(crate) suspects: usize,
     /// The number of tenants for which state is kept, if the route has tenants.
     pub(crate) tenants_in_trouble: Option<usize>,
+    /// What cuts most batches short, and the number of records in the last one.
+    pub(crate) batch_limit: Option<(BatchLimit, usize)>,
 }
 
 /// The names of [`LimitReason`], in the status and the metrics.
 pub(crate) const LIMIT_REASONS: [&str; 3] = ["configured", "rejections", "latency"];
+
+/// Returns the name of the setting that raises a limit on batches.
+pub(crate) fn batch_setting(limit: BatchLimit) -> &'static str {
+    match limit {
+        BatchLimit::Bytes => "batch_bytes",
+        BatchLimit::OnePerLane => "batch_same_lane",
+        BatchLimit::Memory => "memory_budget",
+        BatchLimit::PartitionRecords => "partition_buffer",
+        BatchLimit::HoleMap => "metadata_limit",
+    }
+}
 
 impl RouteStatus {
     pub(crate) fn limit_reason_name(&self) -> &'static str {

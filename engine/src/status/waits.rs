@@ -17,6 +17,21 @@ pub(crate) struct Waiting {
     pub(crate) unproven_for: Option<Duration>,
     /// The error of a call that was rejected as overloaded within the last minute.
     pub(crate) overload_error: Option<String>,
+    /// True if outputs are acknowledged as usual, and each key waits for that.
+    pub(crate) awaits_round_trips: bool,
+}
+
+impl Waiting {
+    /// Returns what an operator can do about records that wait for this reason.
+    pub(crate) fn remedy(&self, reason: WaitReason) -> &'static str {
+        match reason {
+            WaitReason::Writes if self.awaits_round_trips => {
+                "Each key waits a round trip to the broker for each record. It does not with `pipeline_outputs` \
+                 (--pipeline-outputs), or with transactions (--exactly-once)."
+            }
+            _ => WaitWords::of(reason).remedy,
+        }
+    }
 }
 
 /// The words for a [`WaitReason`].

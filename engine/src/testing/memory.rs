@@ -653,7 +653,7 @@ impl Cluster for MemoryCluster {
         for job in jobs {
             let reply = match job {
                 Job::Outputs(job) => self.send(job, &mut failed),
-                Job::DeadLetter(job) => self.write_dead_letter(job),
+                Job::DeadLetter(job) => self.write_dead_letter(*job),
             };
             self.reply(Response::Written(reply));
         }

@@ -263,6 +263,9 @@ impl AttemptResult {
             Outcome::SendWith(outputs, update) => {
                 outputs_verdict(payload, outputs, Some(update), shared)
             }
+            Outcome::Skip if shared.pipelines_outputs() => {
+                done_verdict(payload.with_skip(), None, shared)
+            }
             Outcome::Skip => Verdict::Skipped,
             Outcome::NotTaken => Verdict::Returned { payload },
             Outcome::Retry { after } => retry(with_error(payload, &RETRY_REQUESTED.into()), after),
@@ -316,7 +319,7 @@ fn outputs_verdict(
     let is_staged =
         shared.stages_outputs() && shared.output_topics().cached_rejection(&outputs).is_none();
     let payload = payload.with_outputs(outputs);
-    match is_staged {
+    match is_staged || shared.pipelines_outputs() {
         true => Verdict::Staged {
             payload,
             update,
@@ -346,6 +349,12 @@ pub(super) fn done_verdict(
             payload: payload.with_outputs(Vec::new()),
             update,
             bytes: STAGED_RECORD_BYTES,
+        },
+        // The record runs again if the outputs of an earlier one fail.
+        false if shared.pipelines_outputs() => Verdict::Staged {
+            payload,
+            update,
+            bytes: 0,
         },
         false => update.map_or(Verdict::Done, Verdict::DoneWith),
     }

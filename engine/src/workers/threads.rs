@@ -5,11 +5,11 @@
 //!
 //! A worker's thread is spawned when it first gets work, and exits when the route no longer needs it.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use foldhash::HashMap;
 use keyway_core::{Epoch, LaneIndex, Timestamp, WorkerIndex};
 use keyway_core::{Finished, RunningCall, Task, TaskRef, Work};
 use keyway_core::{Item, SLOW_ATTEMPT, WorkQueue};
@@ -255,7 +255,7 @@ impl Worker {
             handler,
             queue: Arc::new(WorkQueue::default()),
             outbox: Arc::new(Outbox::new(context.buffer(Some(index)))),
-            closed_lanes: HashMap::new(),
+            closed_lanes: HashMap::default(),
             context,
         }
     }

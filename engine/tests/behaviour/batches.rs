@@ -144,3 +144,35 @@ fn only_failed_records_of_a_batch_are_retried() {
     let report = engine.stop(SECOND).expect("a graceful shutdown");
     assert_eq!((report.records, report.failed), (30, 10));
 }
+
+#[test]
+fn status_names_the_setting_that_cuts_batches() {
+    let sink = || {
+        base_builder()
+            .batch_max(1_000)
+            .batch_wait(30 * SECOND)
+            .concurrency(1)
+    };
+    for (builder, keys, setting) in [
+        (sink(), 5_000, "null"),
+        (sink().batch_same_lane(true), 10, "null"),
+        (sink(), 10, "\"batch_same_lane\""),
+        (sink().batch_bytes(100_000), 5_000, "\"batch_bytes\""),
+        (sink().partition_buffer(300), 5_000, "\"partition_buffer\""),
+    ] {
+        let (mut engine, calls) = HandlerCalls::start(builder, None);
+        engine
+            .feed_all("t", 0, records(5_000, keys))
+            .advance(SECOND);
+        assert!(
+            calls.all().concat().len() >= 4_000,
+            "a backlog waits: {setting}"
+        );
+        let status: serde_json::Value =
+            serde_json::from_str(&engine.answer("GET", "/status").body).expect("JSON");
+        assert_eq!(
+            status["routes"][0]["batches_limited_by"].to_string(),
+            setting
+        );
+    }
+}

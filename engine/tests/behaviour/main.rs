@@ -34,6 +34,7 @@ mod metrics;
 mod ordering;
 mod outputs;
 mod overload;
+mod pipelining;
 mod retention;
 mod rider_sections;
 mod riders;

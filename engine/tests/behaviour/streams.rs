@@ -1,7 +1,8 @@
 //! Records as a stream, each with an acknowledgement.
 
-use std::pin::pin;
-use std::task::{Context, Poll, Waker};
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use keyway::testing::{AttemptOutcome, TestEngine};
@@ -155,4 +156,57 @@ fn handler_timeout_is_rejected() {
     let (mut engine, _records) =
         start_streaming(base_builder().defaults(|all| all.timeout(SECOND)), "a");
     assert_eq!(engine.advance(5 * SECOND).outcomes(), []);
+}
+
+fn is_flush_requested(records: &RecordStream) -> bool {
+    pin!(records.flush_requested())
+        .poll(&mut Context::from_waker(Waker::noop()))
+        .is_ready()
+}
+
+#[test]
+fn revoke_requests_a_flush() {
+    let (mut engine, mut records) =
+        start_streaming(one_attempt_builder().revoke_wait(60 * SECOND), "ab");
+    let pending = [
+        expect_record(&mut records, 0),
+        expect_record(&mut records, 1),
+    ];
+    engine.advance(SECOND);
+    assert!(!is_flush_requested(&records));
+    let requested = records.flush_requested();
+    let mut flush = Box::pin(async {
+        requested.await;
+        pending.into_iter().for_each(|(_, ack)| ack.done());
+    });
+    let flusher = Arc::new(Flusher(Mutex::new(None)));
+    assert!(
+        flush
+            .as_mut()
+            .poll(&mut Context::from_waker(&Arc::clone(&flusher).into()))
+            .is_pending()
+    );
+    *flusher.0.lock().expect("not poisoned") = Some(flush);
+    engine.revoke("t", 0);
+    assert_eq!(
+        (committed_offset(&engine, 0), engine.now()),
+        (Some(2), SECOND)
+    );
+    assert!(!is_flush_requested(&records));
+}
+
+/// Runs a future when it is woken.
+struct Flusher(Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>);
+
+impl Wake for Flusher {
+    fn wake(self: Arc<Self>) {
+        if let Some(mut flush) = self.0.lock().expect("not poisoned").take() {
+            assert!(
+                flush
+                    .as_mut()
+                    .poll(&mut Context::from_waker(Waker::noop()))
+                    .is_ready()
+            );
+        }
+    }
 }

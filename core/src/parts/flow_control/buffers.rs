@@ -21,7 +21,7 @@ pub(crate) mod reserve;
 use std::time::Duration;
 
 use self::reserve::Reserve;
-use crate::base::{Arrival, BufferConfig, Mutant, PartitionSlot, Timestamp, mutated};
+use crate::base::{Arrival, BatchConfig, BufferConfig, Mutant, PartitionSlot, Timestamp, mutated};
 
 /// The denominator of `PAUSE_FIFTHS` and `SHARED_FIFTHS`.
 const FIFTHS: usize = 5;
@@ -79,6 +79,19 @@ impl Capacity {
     #[inline]
     pub(crate) fn accepts(self) -> bool {
         self.records > 0 && self.bytes > 0
+    }
+
+    /// Returns true if this much fills a batch.
+    #[inline]
+    pub(crate) fn fills(self, batch: &BatchConfig) -> bool {
+        self.records >= batch.max_records || self.bytes >= batch.max_bytes
+    }
+
+    /// Adds one record.
+    #[inline]
+    pub(crate) fn add(&mut self, bytes: u32) {
+        self.records += 1;
+        self.bytes += bytes as usize;
     }
 
     /// Subtracts one record.

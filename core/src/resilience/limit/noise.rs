@@ -51,9 +51,13 @@ impl Noise {
         if phase == Phase::AfterDecrease {
             self.count(1, 0);
         }
-        let is_ignored = self.debt + 1.0 <= MAX_SAVED && !mutated(Mutant::NoiseLowersLimit);
+        let is_ignored = self.has_budget();
         self.debt += f64::from(is_ignored);
         is_ignored
+    }
+
+    pub(super) fn has_budget(&self) -> bool {
+        self.debt + 1.0 <= MAX_SAVED && !mutated(Mutant::NoiseLowersLimit)
     }
 
     fn count(&mut self, rejections: u32, successes: u32) {

@@ -57,6 +57,8 @@ pub(crate) struct History {
     pub(super) rejections: u8,
     /// How many of the latest the key has caused.
     own_rejections: u8,
+    /// True if the latest was ambiguous, and nothing shows that the key has caused it.
+    may_be_outage: bool,
     /// The slow failures in a row. Those of whole batches count as one.
     slow_failures: u8,
     batching: Batching,
@@ -101,10 +103,10 @@ impl History {
     pub(crate) fn runs_alone(self, now: Timestamp) -> bool {
         self.batching == Batching::Alone
             || self.is_over_quota(now)
-            || matches!(
-                self.wait_list(),
-                Some(WaitList::Rejected | WaitList::Hanging)
-            )
+            || match self.wait_list() {
+                Some(WaitList::Rejected) => !self.may_be_outage,
+                list => list == Some(WaitList::Hanging),
+            }
     }
 
     /// Returns true if the lane has been a suspect recently, and has succeeded since.
@@ -117,15 +119,15 @@ impl History {
         self.batching != Batching::Any
     }
 
-    pub(super) fn is_split(self) -> bool {
-        self.split_batch_size() > 0
+    pub(crate) fn is_split(self) -> bool {
+        self.split_batch_size().is_some()
     }
 
-    /// Returns the size of the rejected batch that is to be halved, or 0.
-    pub(crate) fn split_batch_size(self) -> u32 {
+    /// Returns the size of the rejected batch that is to be halved.
+    pub(crate) fn split_batch_size(self) -> Option<u32> {
         match self.batching {
-            Batching::Split(size) => size,
-            _ => 0,
+            Batching::Split(size) => Some(size),
+            _ => None,
         }
     }
 
@@ -171,7 +173,7 @@ impl History {
             CallResult::Success => Self {
                 rejected_at: self.rejected_at,
                 succeeded_at: Some(now),
-                was_suspect: self.was_suspect || self.rejections > 1,
+                was_suspect: self.was_suspect || (self.rejections > 1 && !self.may_be_outage),
                 ..Self::default()
             },
             // The retry policy takes over, and splits a batch.
@@ -182,6 +184,8 @@ impl History {
                     Some(_)
                         if self.slow_failures > 0
                             && !is_outage
+                            && !of.may_be_noise
+                            && of.is_worth_singles
                             && !mutated(Mutant::HangingBatchHalved) =>
                     {
                         Batching::Alone
@@ -217,6 +221,7 @@ impl History {
                     (_, Batching::Together(rejections)) => Batching::Together(rejections + 1),
                     _ => Batching::Together(1),
                 },
+                may_be_outage: of.is_ambiguous && cause != Cause::Key && self.own_rejections == 0,
                 totals,
                 rejected_at: batch_size.map_or(Some(now), |_| self.rejected_at),
                 ..self

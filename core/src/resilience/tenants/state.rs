@@ -31,6 +31,8 @@ pub(crate) struct TenantResult {
     pub(crate) attempt: Attempt,
     /// True if the call was rejected as overloaded.
     pub(crate) is_rejection: bool,
+    /// True if that rejection may also mean that the dependency is down.
+    pub(crate) is_ambiguous: bool,
     /// A lower bound on the start of the call.
     pub(crate) started_at: Timestamp,
     /// An upper bound on its duration.
@@ -64,7 +66,10 @@ pub(crate) struct TenantState {
     /// The lanes whose first attempt has failed since the last success began.
     failed_lanes: RecentLanes,
     rejected_lanes: RecentLanes,
-    /// True from a batch that failed or was rejected as a whole, with other tenants in it, until the next success.
+    /// The latest rejection that was not ambiguous.
+    over_quota_at: Option<Timestamp>,
+    /// True from an ambiguous rejection, or a batch with other tenants that failed or was rejected as a whole, until the next
+    /// success.
     was_in_failed_batch: bool,
     succeeded_at: Option<Timestamp>,
     troubled_at: Timestamp,
@@ -82,6 +87,7 @@ impl TenantState {
             failures: 0,
             failed_lanes: RecentLanes::default(),
             rejected_lanes: RecentLanes::default(),
+            over_quota_at: None,
             was_in_failed_batch: false,
             succeeded_at: None,
             troubled_at: Timestamp::ZERO,
@@ -119,8 +125,19 @@ impl TenantState {
     pub(super) fn is_batched_apart(&self, now: Timestamp) -> bool {
         self.was_in_failed_batch
             || self.is_tripped()
-            || self.is_rejected(now)
+            || self.over_quota_at.is_some_and(|at| now.since(at) < MEMORY)
             || self.has_failed_lanes()
+    }
+
+    /// Returns true if a call of this tenant alone has failed since its last success.
+    pub(super) fn has_failed_alone(&self) -> bool {
+        self.failures > 1
+    }
+
+    /// Lets the tenant share batches again, since its failures were probably those of the whole route.
+    pub(super) fn forget_route_outage(&mut self, now: Timestamp) {
+        (self.was_in_failed_batch, self.failed_lanes) = (false, RecentLanes::default());
+        self.expedite_probe(now);
     }
 
     fn has_failed_lanes(&self) -> bool {
@@ -237,6 +254,11 @@ impl TenantState {
         }
     }
 
+    /// Like [`Self::record_shared_batch`], if that may have been random. The tenant still shares batches.
+    pub(super) fn record_noise(&mut self, is_failure: bool, now: Timestamp) {
+        (self.failures, self.troubled_at) = (self.failures.max(is_failure.into()), now);
+    }
+
     fn record_failed_lane(&mut self, result: &TenantResult, now: Timestamp) {
         if result.at.attempt == 1 {
             self.failed_lanes.add(result.lane, now);
@@ -256,6 +278,10 @@ impl TenantState {
         for result in results {
             if result.is_rejection {
                 self.rejected_lanes.add(result.lane, now);
+                match result.is_ambiguous {
+                    true => self.was_in_failed_batch = true,
+                    false => self.over_quota_at = Some(now),
+                }
                 self.troubled_at = now;
             } else if let Attempt::Failed { is_last, .. } = result.attempt {
                 self.record_failed_lane(result, now);

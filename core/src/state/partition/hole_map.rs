@@ -155,17 +155,25 @@ impl<P> Partition<P> {
         offset.get() <= allowed || mutated(Mutant::NoHorizon)
     }
 
-    /// Counts completions. Returns true if the hole map is due to be measured again.
-    pub(crate) fn is_measurement_due(&mut self, completions: u64) -> bool {
+    /// Counts completions. Returns true if the hole map is due to be measured again. `next_of_lane` returns the record
+    /// that waited behind the last of them.
+    pub(crate) fn is_measurement_due(
+        &mut self,
+        completions: u64,
+        next_of_lane: impl FnOnce() -> Option<Offset>,
+    ) -> bool {
         self.map.completions_since_measured += completions;
         let every = if self.is_map_blocking() {
-            // With no record in flight, measure at once: no further completion would arrive to trigger the measurement.
             let wide = self.tracker.span() / OFFSETS_PER_COMPLETION_WHILE_BLOCKING;
             let coding = self.map.coded_runs / RUNS_PER_COMPLETION_WHILE_BLOCKING;
-            if self.in_flight == 0 {
-                1
-            } else {
-                MEASUREMENT_INTERVAL_WHILE_BLOCKING.max(wide).max(coding)
+            // Without a record that is in flight or can start, no further completion would trigger the measurement. If
+            // that record fails, the next commit does.
+            let expects_more = self.in_flight + self.outputs_in_flight > 0
+                || self.queue.has_ready_lanes()
+                || next_of_lane().is_some_and(|next| self.hole_map_allows(next));
+            match expects_more {
+                true => MEASUREMENT_INTERVAL_WHILE_BLOCKING.max(wide).max(coding),
+                false => 1,
             }
         } else {
             let wide = self.tracker.span() / OFFSETS_PER_COMPLETION;

@@ -6,6 +6,7 @@ use keyway_offsets::Offset;
 
 use super::Partition;
 use crate::base::{LaneIndex, Timestamp};
+use crate::parts::flow_control::buffers::Capacity;
 
 /// The number of lanes that get a turn for each retry. Failing lanes may be ready again and again, and this limits them to a
 /// ninth of the calls while other records wait.
@@ -23,6 +24,8 @@ pub(crate) struct PartitionQueue {
     new_lane_position: usize,
     /// The same for a retry.
     retry_position: usize,
+    /// On a route whose batches linger, an upper bound on the records in the ready lanes, up to a full batch.
+    pub(crate) ready_load: Capacity,
     /// True if the partition is in its route's queue.
     pub(crate) in_route_queue: bool,
     /// Lanes blocked by the hole map, by the offset of their first record.
@@ -114,6 +117,11 @@ impl<P> Partition<P> {
     #[inline]
     pub(crate) fn may_start(&self) -> bool {
         !self.paused_by_user && !self.queue.is_rate_limited() && !self.ledger.is_opening
+    }
+
+    /// Returns true if the partition is not fetched because it has reached its buffer limit.
+    pub(crate) fn is_paused_as_full(&self) -> bool {
+        self.paused && self.delayed_until.is_none()
     }
 
     /// Returns true if the partition belongs in its route's queue.

@@ -55,9 +55,11 @@ impl RouteQueue {
         self.move_to_head(slot);
     }
 
-    fn move_to_head(&mut self, slot: PartitionSlot) {
-        self.slots.retain(|queued| *queued != slot);
-        self.slots.push_front(slot);
+    pub(crate) fn move_to_head(&mut self, slot: PartitionSlot) {
+        if self.slots.front() != Some(&slot) {
+            self.slots.retain(|queued| *queued != slot);
+            self.slots.push_front(slot);
+        }
     }
 
     pub(crate) fn released(&self) -> Option<LaneIndex> {

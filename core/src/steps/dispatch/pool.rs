@@ -105,21 +105,15 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
                 run_length: if state.shedding.is_enabled() {
                     1
                 } else {
-                    state.service.depth()
+                    state.service.depth().min(state.run_length.max())
                 },
             };
         }
         let concurrency = state.concurrency();
         let calls_within = |time| state.service.attempts_within(time).min(MAX_LOOKAHEAD);
-        // Outside transactions, outputs end a run: the lane waits for their acknowledgement.
-        let awaits_outputs = self.outputs.are_recently_produced() && !self.is_transactional;
         Allowance {
             records: concurrency.saturating_add(calls_within(LOOKAHEAD_TIME * concurrency)),
-            run_length: if awaits_outputs {
-                1
-            } else {
-                calls_within(MAX_RUN_TIME).max(1)
-            },
+            run_length: calls_within(MAX_RUN_TIME).clamp(1, state.run_length.max()),
         }
     }
 
@@ -161,7 +155,8 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         tasks: &mut Vec<Task<P>>,
         now: Timestamp,
     ) -> bool {
-        if !self.picker.lanes.get(task.at.lane).is_unused() {
+        let lane = self.picker.lanes.get(task.at.lane);
+        if !lane.is_unused() || lane.is_pipeline_full() {
             self.picker.queue().add_to_lane(task);
             return false;
         }

@@ -69,7 +69,8 @@ impl<P> FailureHandler<'_, P> {
     pub(crate) fn apply_give_up(&mut self, index: LaneIndex) -> Option<Task<P>> {
         let lane = self.lanes.get_mut(index);
         let mut attempts = None;
-        if let (false, Some(offset)) = (lane.failures.is_empty(), lane.front()) {
+        if let (false, 0, Some(offset)) = (lane.failures.is_empty(), lane.pipelined(), lane.front())
+        {
             lane.update_failure(offset, |failure| {
                 let is_due = std::mem::take(&mut failure.is_given_up) && !failure.is_dead_letter;
                 attempts = is_due.then_some(failure.attempt);

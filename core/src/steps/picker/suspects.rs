@@ -1,10 +1,13 @@
-//! Chooses between the ready queue and the wait lists of [suspects](crate::resilience), and keeps them apart in
-//! batches.
+//! Chooses between the ready queue and the wait lists of [suspects](crate::resilience) and of
+//! [split batches](crate::state::route::batching), and keeps them apart in batches.
 
 use super::Picker;
-use crate::base::{LaneIndex, RouteId, Timestamp};
-use crate::resilience::{BatchPartner, SLOW_FAILURE, WaitList};
-use crate::state::lanes::LaneState;
+use crate::base::{LaneIndex, Mutant, RouteId, Timestamp, mutated};
+use crate::resilience::{BatchPartner, Resilience, SLOW_FAILURE, WaitList};
+use crate::state::lanes::{Lane, LaneState, UNSPLIT, Waiting};
+
+/// How far a batch looks for lanes that may join it, for each record of its max size.
+const PASSED_LANES_PER_RECORD: usize = 16;
 
 impl<P> Picker<'_, P> {
     /// Makes all lanes of the wait lists ready, so that any may be the circuit breaker's probe.
@@ -12,6 +15,7 @@ impl<P> Picker<'_, P> {
         for list in WaitList::ALL {
             while self.queue().release(route, list).is_some() {}
         }
+        while self.release_split(route) {}
     }
 
     /// Puts a lane from a wait list at the head of the ready queue, if it is that lane's turn.
@@ -54,60 +58,113 @@ impl<P> Picker<'_, P> {
         self.release_next(route, others_are_ready, now)
     }
 
-    /// Returns true if a batch that begins with this lane must not wait for more: it is a retry or a suspect's.
-    pub(crate) fn is_released(&self, route: RouteId, index: LaneIndex) -> bool {
-        let state = &self.routes[route.index()];
-        state.resilience.separates_suspects() && state.queue.is_released(index)
+    /// Puts the next lane of a split batch at the head of the ready queue. Returns false if there is none.
+    pub(crate) fn release_split(&mut self, route: RouteId) -> bool {
+        // While nothing can start, one lane after the other would be released.
+        if self.limits.rate_limiter.delays_all() {
+            return false;
+        }
+        let next = self.routes[route.index()].batching.split_lanes.pop_front();
+        next.map(|index| self.queue().release_lane(route, index))
+            .is_some()
     }
 
-    /// Dequeues the next lane that may join a batch behind `first`: a lane like it from the same wait list, or from the
-    /// ready queue. `limit` is the batch limit of the first record.
+    /// Moves the next lanes to `passed` while their tenants may not share a batch with the lane `first`, so that a tenant in
+    /// trouble does not cut every batch short. `limit` is the batch limit of the first record.
+    pub(crate) fn pass_other_tenants(
+        &mut self,
+        route: RouteId,
+        (first, limit): (LaneIndex, u32),
+        passed: &mut Vec<LaneIndex>,
+        now: Timestamp,
+    ) {
+        let state = &self.routes[route.index()];
+        if state.tenants.is_none() || mutated(Mutant::TenantCutsBatches) {
+            return;
+        }
+        let (id, tenant) = (self.lanes.get(first).id, self.lanes.get(first).tenant);
+        let partner = state
+            .resilience
+            .separates_suspects()
+            .then(|| state.resilience.batch_partner(id, now));
+        let max = state.config.batch.map_or(0, |batch| {
+            batch.max_records.saturating_mul(PASSED_LANES_PER_RECORD)
+        });
+        while passed.len() < max {
+            let state = &self.routes[route.index()];
+            let next = match partner {
+                Some(None) => None,
+                Some(Some(BatchPartner::Waiting(list))) => {
+                    state.resilience.waiting(list).front().copied()
+                }
+                _ if limit != UNSPLIT => state.batching.split_lanes.front().copied(),
+                _ => self.queue().front(route).map(|(_, index)| index),
+            };
+            let policy = &self.routes[route.index()].resilience;
+            let is_apart = |index: &LaneIndex| {
+                !policy.may_share_batch((tenant, self.lanes.get(*index).tenant), now)
+            };
+            let Some(index) = next.filter(is_apart) else {
+                return;
+            };
+            self.queue().set_aside(route, index);
+            passed.push(index);
+        }
+    }
+
+    /// Dequeues the next lane that may join a batch behind `first`, if its record `fits`: a lane like it from the same wait
+    /// list, or from the ready queue. `limit` is the batch limit of the first record.
     pub(crate) fn next_lane_of_batch(
         &mut self,
         route: RouteId,
         (first, limit): (LaneIndex, u32),
+        fits: impl FnOnce(&Waiting<P>) -> bool,
         now: Timestamp,
     ) -> Option<LaneIndex> {
         let state = &self.routes[route.index()];
-        if !state.resilience.separates_suspects() {
-            let found = self.peek_lane(route, now)?;
-            return self.pop_for_batch(route, first, found, now);
-        }
         let policy = &state.resilience;
-        let wanted = match policy.batch_partner(self.lanes.get(first).id, now)? {
-            BatchPartner::Ready => None,
+        let runs_alone = |policy: &Resilience, lane: &Lane<P>| {
+            policy.separates_suspects() && policy.runs_alone(lane.id, now)
+        };
+        let is_alike = |index: &LaneIndex| {
+            let next = self.lanes.get(*index);
+            next.waiting
+                .front()
+                .is_some_and(|its| its.batch_limit == limit)
+                && !runs_alone(policy, next)
+        };
+        let partner = match policy.separates_suspects() {
+            true => policy.batch_partner(self.lanes.get(first).id, now)?,
+            false => BatchPartner::Ready,
+        };
+        let wanted = match partner {
+            BatchPartner::Ready if limit == UNSPLIT => None,
+            BatchPartner::Ready => {
+                let next = state
+                    .batching
+                    .split_lanes
+                    .front()
+                    .copied()
+                    .filter(is_alike)?;
+                Some(self.release_split(route).then_some(next)?)
+            }
             BatchPartner::Waiting(list) => {
-                let next = self.lanes.get(*policy.waiting(list).front()?);
-                let is_alike = next.waiting.front()?.batch_limit == limit;
-                if !is_alike || policy.runs_alone(next.id, now) {
-                    return None;
-                }
+                policy.waiting(list).front().copied().filter(is_alike)?;
                 self.queue().release(route, list)
             }
         };
         let found = self.peek(route, false, now)?;
+        let (lane, first) = (self.lanes.get(found), self.lanes.get(first));
         let policy = &self.routes[route.index()].resilience;
-        let is_wanted = wanted.is_none_or(|wanted| wanted == found)
-            && !policy.runs_alone(self.lanes.get(found).id, now);
-        is_wanted.then(|| self.pop_for_batch(route, first, found, now))?
-    }
-
-    /// Dequeues the first ready lane, `found`, if it may share a batch with the lane `first`.
-    fn pop_for_batch(
-        &mut self,
-        route: RouteId,
-        first: LaneIndex,
-        found: LaneIndex,
-        now: Timestamp,
-    ) -> Option<LaneIndex> {
-        let (lane, state) = (self.lanes.get(found), &self.routes[route.index()]);
-        let first = self.lanes.get(first);
         let records = [
             (first.slot, first.first_in_flight),
             (lane.slot, lane.front()?),
         ];
-        let tenants = (first.tenant, lane.tenant);
-        let may_share = state.resilience.may_share_batch(tenants, records, now);
-        may_share.then(|| self.queue().pop_front(route))?
+        let may_join = wanted.is_none_or(|wanted| wanted == found)
+            && !runs_alone(policy, lane)
+            && policy.may_share_batch((first.tenant, lane.tenant), now)
+            && policy.is_crash_suspect(records[0]) == policy.is_crash_suspect(records[1])
+            && fits(lane.waiting.front()?);
+        may_join.then(|| self.queue().pop_front(route))?
     }
 }

@@ -148,6 +148,10 @@ impl DeadLetters {
         &self.topic
     }
 
+    pub(crate) fn shared_topic(&self) -> &Arc<str> {
+        &self.topic
+    }
+
     pub(crate) fn form(&self) -> DeadLetterFormat {
         self.form
     }

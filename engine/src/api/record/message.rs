@@ -36,6 +36,8 @@ struct Attachments {
     pushback: Option<Pushback>,
     /// Set if the last call has failed as it does when the dependency is down.
     symptom: Option<Symptom>,
+    /// Set if the handler has skipped the record while outputs are pipelined.
+    is_skipped: bool,
     /// The handler's outputs, on their way to the writer.
     outputs: Vec<Output>,
     spans: Option<Box<Traced>>,
@@ -162,6 +164,14 @@ impl Message {
             .1
     }
 
+    /// Prefetches what [`Prefetch::prefetch`] has to read.
+    #[inline]
+    pub(crate) fn prefetch_shared(&self) {
+        if let Message::Shared(shared) = self {
+            crate::kafka::prefetch_value(&**shared);
+        }
+    }
+
     pub(crate) fn into_shared(self) -> Arc<SharedRecord> {
         match self {
             Message::Owned(native) => Arc::new(SharedRecord {
@@ -236,6 +246,21 @@ impl Message {
         let shared = self.into_shared();
         lock(&shared.attachments).pushback = Some(pushback);
         Message::Shared(shared)
+    }
+
+    /// Marks the record as skipped by the handler.
+    pub(crate) fn with_skip(self) -> Self {
+        let shared = self.into_shared();
+        lock(&shared.attachments).is_skipped = true;
+        Message::Shared(shared)
+    }
+
+    /// Removes the mark of [`Message::with_skip`], and returns true if it was set.
+    pub(crate) fn take_skipped(&self) -> bool {
+        match self {
+            Message::Owned(_) => false,
+            Message::Shared(shared) => std::mem::take(&mut lock(&shared.attachments).is_skipped),
+        }
     }
 
     /// The recorded failed attempts; `None` if there were none.

@@ -63,7 +63,7 @@ use crate::kafka::token_refresh::TokenRefresher;
 use crate::kafka::{
     AdminClient, ClientError, FetchState, GroupClient, LeaveOutcome, Membership, NativeRecord,
     Source, SourceEvent, Start, StaticMember, TopicPartition, max_commit_lifetime,
-    transaction_timeout,
+    pipelined_config, transaction_timeout,
 };
 
 /// A Kafka cluster. Its threads run until this is dropped, so every job sent to them is received unless a thread
@@ -277,8 +277,12 @@ impl KafkaThreads<'_> {
     /// Starts the thread that sends outputs and writes dead letters.
     fn start_writer(&self) -> Result<Sender<Vec<Job>>, StartError> {
         let settings = self.settings;
+        let config = match settings.pipelines_outputs {
+            true => pipelined_config(&settings.client.client),
+            false => settings.client.client.clone(),
+        };
         let writer = Writer::new(
-            settings.client.client.clone(),
+            config,
             settings.token_provider.clone(),
             self.runtime.clone(),
             Arc::clone(&self.owned),

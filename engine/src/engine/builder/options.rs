@@ -128,6 +128,21 @@ impl Builder {
         }
     }
 
+    /// Lets a key's next record start when the handler returns, without waiting for the broker to acknowledge the outputs.
+    /// Default: off, so that each key waits a round trip for each record with outputs.
+    ///
+    /// A record is still committed only after its outputs, and those of the earlier records of its key, are acknowledged. But
+    /// if an output is rejected or has to be resent, later outputs of its key may be written before it. Their records then run
+    /// again, so a reader may see `1 3 2 3`, as after a crash. The last output of a key is always its newest.
+    ///
+    /// [`Builder::build`] rejects it together with a [keyed handler](crate::Route::keyed), whose state can't be rewound. It has no
+    /// effect with [`CommitMode::Transactional`], where keys never wait for their outputs.
+    #[doc(alias = "max.in.flight")]
+    pub fn pipeline_outputs(mut self) -> Self {
+        self.pipelines_outputs = true;
+        self
+    }
+
     /// Sets how long to wait for the broker's response to a commit. After that the commit's outcome is unknown.
     /// Default: 10 s; at least 100 ms.
     pub fn commit_timeout(mut self, timeout: Duration) -> Self {

@@ -68,6 +68,21 @@ fn check_ledger(settings: &Settings) -> Result<(), BuildError> {
     }
 }
 
+fn check_pipelining(settings: &Settings) -> Result<(), BuildError> {
+    let why = match settings {
+        _ if !settings.pipelines_outputs => return Ok(()),
+        _ if settings.routes.iter().any(|route| route.needs.is_keyed) => {
+            "a keyed handler's state can't be rewound when an output fails: use `CommitMode::Transactional` instead"
+        }
+        _ if settings.sequencing.is_some() => {
+            "a stage's records can't run again out of sequence when an output fails: use `CommitMode::Transactional` instead"
+        }
+        _ => return Ok(()),
+    };
+    let setting = "pipeline_outputs";
+    Err(BuildError::Conflict { setting, why })
+}
+
 fn transactional_id(client: &ClientConfig) -> TransactionalId {
     match client.get("transactional.id") {
         Some(id) => TransactionalId::chosen(id),
@@ -253,6 +268,7 @@ impl Builder {
                     ..CommitConfig::default()
                 },
                 transactional_id: transactional.then(|| transactional_id(&self.client)),
+                pipelines_outputs: self.pipelines_outputs && !transactional,
                 commit_timeout: self.commit_timeout.min(MAX_DURATION),
                 revoke_wait,
                 lease: self.lease.map(|lease| lease.min(MAX_DURATION)),
@@ -284,6 +300,7 @@ impl Builder {
         };
         keyway.settings.check_tenants()?;
         check_ledger(&keyway.settings)?;
+        check_pipelining(&keyway.settings)?;
         warn_if_no_key_can_be_deferred(&keyway.settings);
         Ok(keyway)
     }

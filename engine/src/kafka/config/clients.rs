@@ -346,20 +346,24 @@ pub(in crate::kafka) fn producer_config(member: &ClientConfig) -> ClientConfig {
 /// look for timed-out transactions every 10 s.
 pub(crate) const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The default `linger.ms` in transactions, which is librdkafka's own. No record waits for its outputs there, and the
-/// writer's 1 ms would take four times as many requests.
-const TRANSACTION_LINGER_MS: f64 = 5.0;
+/// The default `linger.ms` where no record waits for its outputs, which is librdkafka's own. The writer's 1 ms would take four
+/// times as many requests.
+const PIPELINED_LINGER_MS: f64 = 5.0;
+
+/// Returns the member's configuration for a producer whose outputs no record waits for.
+pub(crate) fn pipelined_config(member: &ClientConfig) -> ClientConfig {
+    let mut config = member.clone();
+    let has_time = |millis: f64| millis == 0.0 || millis > PIPELINED_LINGER_MS;
+    if numeric_property(member, MESSAGE_TIMEOUT).is_none_or(has_time) {
+        set_default(&mut config, LINGER[0], &PIPELINED_LINGER_MS.to_string());
+    }
+    config
+}
 
 /// Derives the configuration of a transactional producer with this id.
 pub(in crate::kafka) fn transactional_config(member: &ClientConfig, id: &str) -> ClientConfig {
-    let mut config = producer_config(member);
+    let mut config = producer_config(&pipelined_config(member));
     config.set("transactional.id", id);
-    let has_time = |millis: f64| millis == 0.0 || millis > TRANSACTION_LINGER_MS;
-    if numeric_property(member, LINGER).is_none()
-        && numeric_property(member, MESSAGE_TIMEOUT).is_none_or(has_time)
-    {
-        config.set(LINGER[0], TRANSACTION_LINGER_MS.to_string());
-    }
     let timeout = transaction_timeout(member);
     config.set("transaction.timeout.ms", timeout.as_millis().to_string());
     // librdkafka rejects message and request timeouts that exceed the transaction timeout.

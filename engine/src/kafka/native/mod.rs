@@ -27,7 +27,7 @@ mod list;
 mod message;
 mod mock;
 mod partitioner;
-mod prefetch;
+pub(super) mod prefetch;
 mod producer;
 mod properties;
 mod queries;

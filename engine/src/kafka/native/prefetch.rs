@@ -1,4 +1,4 @@
-//! Cache prefetching for records. The addresses are only hints, so a change in librdkafka's layout costs speed at worst.
+//! Cache prefetching for records and outputs. The addresses are only hints, so a change in librdkafka's layout costs speed at worst.
 
 use super::NativeRecord;
 
@@ -29,6 +29,15 @@ impl NativeRecord {
             prefetch(bytes.as_ptr());
             prefetch(bytes.as_ptr().wrapping_add(CACHE_LINE));
         }
+    }
+}
+
+/// Prefetches the start of a value.
+#[inline]
+pub(crate) fn prefetch_value<T: ?Sized>(value: &T) {
+    const MAX_BYTES: usize = 4 * CACHE_LINE;
+    for offset in (0..size_of_val(value).min(MAX_BYTES)).step_by(CACHE_LINE) {
+        prefetch(std::ptr::from_ref(value).cast::<u8>().wrapping_add(offset));
     }
 }
 

@@ -5,6 +5,7 @@
 //!   the other components (read only) ----------+--> snapshot --> troubles, events --> metrics, shared snapshot
 //! ```
 
+mod batch_limits;
 mod causes;
 mod circuits;
 mod client_errors;
@@ -35,6 +36,7 @@ use keyway_core::{
     Survey, Timestamp,
 };
 
+use self::batch_limits::BatchLimitLog;
 use self::circuits::CircuitLog;
 use self::crashes::Crashes;
 pub(super) use self::crashes::log_crash_events;
@@ -87,6 +89,7 @@ pub(crate) struct HealthMonitor {
     restart: RestartWatch,
     retention: RetentionWatch,
     deferral: DeferralExplainer,
+    batch_limits: BatchLimitLog,
     incidents: Incidents,
     unhandled_shares: UnhandledShares,
     crashes: Crashes,
@@ -138,11 +141,12 @@ impl HealthMonitor {
             restart: RestartWatch::new(&settings.client.client),
             retention: RetentionWatch::default(),
             deferral: DeferralExplainer::new(settings.deferrals()),
+            batch_limits: BatchLimitLog::default(),
             incidents: Incidents::default(),
             unhandled_shares: UnhandledShares::default(),
             crashes: Crashes::default(),
             outages: Outages::default(),
-            waits: WaitWatch::new(settings.commit.interval),
+            waits: WaitWatch::new(settings),
             troubles: TroubleFinder::new(settings.commit.interval),
             ongoing: OngoingIssues::default(),
             started_at: now,
@@ -357,6 +361,7 @@ impl HealthMonitor {
         of_topics.extend(self.crashes.troubles(view.core, &cx.slots, now));
         of_topics.extend(status.tenants.iter().filter_map(tenants::trouble));
         self.deferral.explain(&mut status, &self.retention);
+        self.batch_limits.update(&status.routes);
         of_topics.extend(self.incidents.troubles(cx.take_incidents(), now));
         self.troubles
             .fill_troubles(&mut status, &cx.slots, view.writes, &lanes, of_topics, now);

@@ -59,6 +59,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
             is_fully_rejected: route.is_fully_rejected,
             suspects: route.suspects,
             tenants_in_trouble: route.tenants_in_trouble,
+            batch_limit: self.view.core.batch_limit(route.route, self.now),
             calls: self.view.records.calls().count_on_route(route.route),
         }
     }

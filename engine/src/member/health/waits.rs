@@ -9,6 +9,7 @@ use std::time::Duration;
 use keyway_core::{PartitionSlot, PartitionSurvey, Survey, Timestamp, WaitReason, Waits};
 
 use crate::base::error_text::shown_error;
+use crate::config::resolved::Settings;
 use crate::status::snapshot::{PartitionStatus, SAMPLE_INTERVAL, Status};
 use crate::status::verdict::{EVIDENCE_GRACE, REPORTED_BACKLOG};
 use crate::status::waits::Waiting;
@@ -28,6 +29,8 @@ const OVERLOAD_ERROR_TTL: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(super) struct WaitWatch {
     commit_interval: Duration,
+    /// True if a lane waits for the acknowledgement of each record's outputs.
+    awaits_acks: bool,
     /// The number of completed records, and since when due records have waited without another completion.
     stall: Option<(u64, Timestamp)>,
     unproven_since: Option<Timestamp>,
@@ -37,9 +40,10 @@ pub(super) struct WaitWatch {
 }
 
 impl WaitWatch {
-    pub(super) fn new(commit_interval: Duration) -> Self {
+    pub(super) fn new(settings: &Settings) -> Self {
         Self {
-            commit_interval,
+            commit_interval: settings.commit.interval,
+            awaits_acks: !settings.commit.transactional && !settings.pipelines_outputs,
             ..Self::default()
         }
     }
@@ -92,6 +96,10 @@ impl WaitWatch {
                 .unproven_since
                 .map(|since| now.since(since).max(stalled_for)),
             overload_error: self.overload_error(lanes, now),
+            awaits_round_trips: self.awaits_acks
+                && status.sending > 0
+                && status.send_error.is_none()
+                && stalled_for < EVIDENCE_GRACE,
         };
     }
 

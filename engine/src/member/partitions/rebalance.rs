@@ -85,7 +85,12 @@ impl Rebalances {
 impl Partitions {
     /// Returns true while partitions are being assigned or revoked.
     pub(crate) fn is_rebalancing(&self) -> bool {
-        self.rebalances.is_revoking() || self.is_restoring()
+        self.is_revoking() || self.is_restoring()
+    }
+
+    /// Returns true while a revoke waits for running handlers or its final commit.
+    pub(crate) fn is_revoking(&self) -> bool {
+        self.rebalances.is_revoking()
     }
 
     /// Returns true if the member has its full assignment, which may be empty.

@@ -316,6 +316,12 @@ impl Records {
         self.streams.clear();
     }
 
+    pub(crate) fn request_flush_of_streams(&mut self, is_requested: bool) {
+        for stream in &mut self.streams {
+            stream.request_flush(is_requested);
+        }
+    }
+
     /// Removes the unread records of revoked partitions from the streams.
     pub(crate) fn withdraw_cancelled_from_streams(&self) {
         self.streams.iter().for_each(OpenStream::withdraw_cancelled);

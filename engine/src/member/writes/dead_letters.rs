@@ -130,11 +130,11 @@ impl Writes {
         stamp: Stamp,
     ) {
         let origin = self.origin(cluster);
-        self.batch.push(Job::DeadLetter(DeadLetterJob {
+        self.batch.push(Job::DeadLetter(Box::new(DeadLetterJob {
             letter,
             to,
             origin,
             stamp,
-        }));
+        })));
     }
 }

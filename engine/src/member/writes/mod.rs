@@ -12,7 +12,7 @@ mod outputs;
 
 use std::sync::Arc;
 
-use keyway_core::{RouteId, Timestamp};
+use keyway_core::{Acknowledged, Prefetch as _, RouteId, Timestamp};
 
 use self::commit_hooks::CommitHooks;
 use self::commits::CommitWaiter;
@@ -24,9 +24,10 @@ use super::gate::EngineCore;
 use crate::api::dead_letters::Origin;
 use crate::api::errors::stop::StopReason;
 use crate::api::hooks::SendRequest;
+use crate::api::record::Message;
 use crate::api::trace::OpenSpan;
 use crate::cluster::Cluster;
-use crate::cluster::kafka::writer::{Job, WriterReply};
+use crate::cluster::kafka::writer::{Job, PREFETCH_DISTANCE, WriterReply};
 use crate::config::resolved::Settings;
 use crate::config::sequencing::Sequencing;
 use crate::kafka::{ClientError, TopicPartition};
@@ -92,9 +93,7 @@ impl Writes {
         match reply {
             WriterReply::Acknowledged { sent, recovered } => {
                 self.output_errors.clear_topics(&recovered);
-                for acked in sent {
-                    core.outputs_acknowledged(acked, now);
-                }
+                core.all_outputs_acknowledged(prefetching(sent), now);
             }
             WriterReply::Failed { sending, failure } => {
                 self.on_write_failed(core, cx, sending, failure, now);
@@ -172,4 +171,19 @@ impl Writes {
             member: cluster.member().map(|member| member.id.into()),
         }
     }
+}
+
+/// Yields acknowledged records, and prefetches those that follow. They have left the cache, and are about to be dropped.
+fn prefetching(acks: Vec<Acknowledged<Message>>) -> impl Iterator<Item = Acknowledged<Message>> {
+    let mut acks = acks.into_iter();
+    std::iter::from_fn(move || {
+        let ahead = |distance| {
+            acks.as_slice()
+                .get(distance)
+                .map(|ack: &Acknowledged<Message>| &ack.sending.payload)
+        };
+        ahead(2 * PREFETCH_DISTANCE).inspect(|message| message.prefetch_shared());
+        ahead(PREFETCH_DISTANCE).inspect(|message| message.prefetch());
+        acks.next()
+    })
 }

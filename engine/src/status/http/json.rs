@@ -11,7 +11,7 @@ use crate::kafka::TopicPartition;
 use crate::status::health::{Health, NotReady};
 use crate::status::snapshot::{
     Event, History, LongLane, MemberInfo, PartitionStatus, RouteStatus, SAMPLE_INTERVAL, Sample,
-    Status, TenantStatus, Trouble,
+    Status, TenantStatus, Trouble, batch_setting,
 };
 use crate::status::verdict::{Level, Verdict};
 use crate::status::waits::WaitWords;
@@ -168,6 +168,7 @@ fn route_json((route, letters): (&RouteStatus, &Option<String>)) -> Value {
         "suspects": route.suspects,
         "tenants_in_trouble": route.tenants_in_trouble,
         "tenants_in_trouble_limit": route.tenants_in_trouble.map(|_| MAX_TENANTS_IN_TROUBLE),
+        "batches_limited_by": route.batch_limit.map(|(limit, _)| batch_setting(limit)),
         "circuit": circuit,
         "dead_letter_topic": letters,
     })

@@ -41,7 +41,8 @@ pub(super) fn explain(mut verdict: Verdict, status: &Status) -> Verdict {
             };
             verdict.explanation += &format!(
                 " Waiting for {}: {records}.{overload} {}",
-                words.awaited, words.remedy
+                words.awaited,
+                status.waiting.remedy(reason)
             );
         }
     }

@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use keyway_core::{
-    Carried, CommitFinished, DeadLetter, LaneIndex, Sending, Sent, Staged, Transaction,
-};
+use keyway_core::{Carried, CommitFinished, DeadLetter, LaneIndex, Staged, Transaction};
 
 use super::MemoryCluster;
 use super::interleave::interleave;
@@ -20,7 +18,7 @@ use crate::cluster::kafka::commits::{
 };
 use crate::cluster::kafka::sends::SendJob;
 use crate::cluster::kafka::writer::{
-    DeadLetterJob, HELD_BACK, OutputsJob, Unsent, WriterReply, fail_attempt, notify_observer,
+    DeadLetterJob, HELD_BACK, OutputsJob, Unsent, WriterReply, acknowledge, fail_attempt,
     send_error_text,
 };
 use crate::kafka::{ClientError, NotWritten, TopicPartition};
@@ -45,7 +43,7 @@ impl MemoryCluster {
         let observer = Arc::clone(&self.observer);
         let observer = Some(&*observer);
         let lane = sending.at.lane;
-        if failed.contains(&lane) {
+        if failed.contains(&lane) && !self.shared.pipelines_outputs() {
             let sending = fail_attempt(sending, HELD_BACK, &self.shared, observer);
             return WriterReply::NotSent(sending);
         }
@@ -58,19 +56,8 @@ impl MemoryCluster {
                 failure,
             };
         }
-        let Sending {
-            at,
-            payload,
-            update,
-            bytes,
-            ..
-        } = sending;
-        payload.end_sends(None, &self.shared);
-        notify_observer(observer, &at, payload, &self.shared, |observer, record| {
-            observer.done(record);
-        });
         WriterReply::Acknowledged {
-            sent: vec![Sent { at, update, bytes }],
+            sent: vec![acknowledge(sending, false, &self.shared, observer)],
             recovered: outputs
                 .iter()
                 .map(|output| output.topic().to_string())

@@ -90,6 +90,11 @@ impl World {
         if !self.scenario.is_transactional() {
             let partition = &self.partitions[part.slot.index()];
             partition.judge.check_plan(&commit, &partition.log)?;
+            if self.scenario.pipelines_outputs && self.member.kind != Kind::Unordered {
+                partition
+                    .judge
+                    .check_pipelined_plan(&commit, &partition.log)?;
+            }
         }
         let ids = staged
             .iter()

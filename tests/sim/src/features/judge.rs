@@ -1,6 +1,6 @@
 //! The invariants. They know records by identity, and see only what handlers run and what commits say.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keyway_offsets::Progress;
 use keyway_rider::ledger::Ledger;
@@ -46,6 +46,9 @@ pub(super) struct Judge {
     /// Without transactions, the records whose completion this assignment knows.
     reported: Ids,
     running: Vec<Record>,
+    /// For each record whose last run has written pipelined outputs, their place among all such writes.
+    writes: BTreeMap<u64, usize>,
+    write_count: usize,
 }
 
 impl Judge {
@@ -104,6 +107,7 @@ impl Judge {
                 format!("{record:?} starts before offset {earlier:?}")
             })?;
         }
+        self.forget_write(record);
         self.running.push(*record);
         Ok(())
     }
@@ -122,6 +126,44 @@ impl Judge {
     pub(super) fn handle(&mut self, record: &Record, is_current: bool, is_done: bool) {
         self.handled.extend(is_current.then_some(record.id));
         self.done.extend(is_done.then_some(record.id));
+    }
+
+    pub(super) fn write_pipelined(&mut self, record: &Record) {
+        self.done.insert(record.id);
+        self.write_count += 1;
+        self.writes.insert(record.id, self.write_count);
+    }
+
+    /// Records that a record's earlier outputs no longer count, since it runs again or is given up.
+    pub(super) fn forget_write(&mut self, record: &Record) {
+        self.writes.remove(&record.id);
+    }
+
+    /// Checks that a commit completes a prefix of each key, whose outputs were last written in order.
+    pub(super) fn check_pipelined_plan(&self, commit: &Commit, log: &Log) -> Check {
+        let completed = commit.completed(log);
+        // For each key: its first incomplete offset, and its latest write so far.
+        let mut keys = BTreeMap::<u8, (Option<i64>, usize)>::new();
+        for (key, record) in log
+            .records
+            .iter()
+            .filter_map(|record| Some((record.key?, record)))
+        {
+            let (incomplete, latest) = keys.entry(key).or_default();
+            if !completed.contains(&record.id) {
+                incomplete.get_or_insert(record.offset);
+            } else if !self.restored.contains(&record.id) {
+                ensure(incomplete.is_none(), "order", || {
+                    format!("{record:?} is committed before offset {incomplete:?}")
+                })?;
+                let write = self.writes.get(&record.id).copied().unwrap_or(*latest);
+                ensure(write >= *latest, "last output", || {
+                    format!("an older output of its key follows that of {record:?}")
+                })?;
+                *latest = write;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn report(&mut self, id: u64) {

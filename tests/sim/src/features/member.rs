@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use keyway_core::{
     AttemptError, CatchUp, Core, DeadLetter, Epoch, ErrorKind, LaneNames, Leases, LedgerSetup,
-    Lens, PartitionSlot, RouteSetup, Sending, Setup, Shape, Timestamp,
+    Lens, PartitionSlot, Pipelining, RouteSetup, Setup, Shape, Timestamp,
 };
 
 use super::commits::Request;
@@ -15,6 +15,7 @@ use super::gate::MarkGate;
 use super::log::Record;
 use super::scenario::{Kind, Scenario};
 use super::world::ROUTE;
+use super::writes::Send;
 use crate::pool::Pool;
 use crate::rate_limiter::{FixedRateLimiter, Permits};
 use crate::runner::Runner;
@@ -29,7 +30,7 @@ pub(super) struct Member {
     pub(super) names: LaneNames,
     pub(super) runners: Vec<Runner<Record>>,
     pub(super) pool: Pool<Record>,
-    pub(super) sends: Vec<Sending<Record>>,
+    pub(super) sends: Vec<Send>,
     pub(super) dead_letters: Vec<DeadLetter<Record>>,
     pub(super) request: Option<Request>,
     /// The catch-up read in flight, with the assignment that requested it.
@@ -88,6 +89,9 @@ impl Member {
             ledger: scenario.remembers_failures.then_some(LedgerSetup {
                 process: seed as u32,
                 mark_blamed: |record, _| record,
+            }),
+            pipelining: scenario.pipelines_outputs.then_some(Pipelining {
+                take_skipped: |record| record.id % 5 == 0,
             }),
             routes: vec![route],
             ..Setup::default()

@@ -1,5 +1,5 @@
 //! The simulation of all features together. Each seed draws a combination of key isolation, tenants, circuit breaker, lease, rate
-//! and start limits, overload control, shedding, batches, sequences, transactions, the ledger and the gate. It runs two or three
+//! and start limits, overload control, shedding, batches, sequences, transactions, pipelined outputs, the ledger and the gate. It runs two or three
 //! partitions under crashes, rebalances, lost commits, rejected transactions, retention, compaction, truncation and hash
 //! collisions.
 //!
@@ -24,6 +24,7 @@ mod steps;
 mod waits;
 mod work;
 mod world;
+mod writes;
 
 use std::ops::Range;
 
@@ -53,6 +54,10 @@ crate::events! {
     SuspectWaited: "a suspect waited for the bulkhead",
     TenantOutage: "a tenant's circuit breaker was open",
     BatchRejected: "a batch was rejected as a whole",
+    BatchFailed: "a batch failed as a whole",
+    PartWaited: "a part of a split batch waited for its turn",
+    OutputOvertaken: "a pipelined output was written after a later one of its lane",
+    PipelineRewound: "a pipelined output was rejected before a later one of its lane",
     CrashSuspect: "a record was suspected of crashing the dependency",
     RanAlone: "a record of a crashed wave ran alone",
     Blamed: "a record was blamed for crashes",

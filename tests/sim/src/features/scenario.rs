@@ -36,6 +36,8 @@ pub(super) struct Scenario {
     pub(super) faults: Vec<(Fault, u32)>,
     /// The weight of fetching, against 40 for most other steps.
     pub(super) fetch_weight: u32,
+    /// The same for the broker's responses to outputs. The slower they are, the longer the pipelines.
+    pub(super) send_weight: u32,
     /// The keys below this number are slow.
     pub(super) slow_keys: u8,
     /// The probabilities per mille that an attempt or a write fails, and that a record has outputs.
@@ -62,6 +64,9 @@ pub(super) struct Scenario {
     /// The number of tenants; 0 for a route without.
     pub(super) tenants: u8,
     pub(super) remembers_failures: bool,
+    pub(super) pipelines_outputs: bool,
+    /// True if a record that fails takes its whole batch with it.
+    pub(super) fails_batches: bool,
 }
 
 impl Scenario {
@@ -172,6 +177,7 @@ impl Scenario {
                 .map(|(fault, weight)| (fault, weight * rng.pick(&[1, 2, 2, 5])))
                 .into(),
             fetch_weight: rng.pick(&[5, 40, 150]),
+            send_weight: rng.pick(&[2, 8, 40]),
             slow_keys: if is_only_slow { 4 } else { rng.pick(&[0, 1]) },
             fail_rate: if is_only_slow {
                 0
@@ -192,6 +198,8 @@ impl Scenario {
             gate_rate: if rng.chance(100) { 60 } else { 0 },
             tenants: rng.pick(&[0, 0, 0, 0, 0, 0, 0, 1, 2, 7]),
             remembers_failures: rng.chance(300),
+            pipelines_outputs: rng.chance(500) && !transactional,
+            fails_batches: rng.chance(600),
         }
     }
 
@@ -240,7 +248,7 @@ fn draw_route(rng: &mut Rng) -> RouteConfig {
             max_records: rng.pick(&[3, 3, 8]),
             wait: Duration::from_millis(rng.pick(&[0, 0, 5])),
             same_lane: rng.chance(300),
-            ..BatchConfig::default()
+            max_bytes: rng.pick(&[8, 1 << 20, 1 << 20]),
         }),
         retry: RetryPolicy {
             exhausted: Exhausted::Skip,

@@ -57,7 +57,11 @@ impl World {
         let optional = [
             (Step::Read, 30, member.read.is_some()),
             (Step::Collect, 40, member.pool.is_collection_due()),
-            (Step::Send, 40, !member.sends.is_empty()),
+            (
+                Step::Send,
+                self.scenario.send_weight,
+                !member.sends.is_empty(),
+            ),
             (Step::WriteDeadLetter, 40, !member.dead_letters.is_empty()),
             (Step::Commit, 30, member.request.is_some()),
             (Step::Release, 15, !member.core.gate().held.is_empty()),

@@ -1,15 +1,17 @@
-//! The core's commands, and the workers and writes that execute them.
+//! The core's commands, and the workers that execute them.
 
 use std::time::Duration;
 
 use keyway_core::{
-    CircuitState, Command, Finished, Report, Sent, Shape, Symptom, Task, TaskRef, Transaction,
-    Verdict, Work, WorkerIndex,
+    CircuitState, Command, Finished, Report, Shape, Symptom, Task, TaskRef, Transaction, Verdict,
+    Work, WorkerIndex,
 };
 
+use super::Event;
 use super::log::Record;
 use super::scenario::Kind;
 use super::world::{ROUTE, World};
+use super::writes::Send;
 use crate::driver::{Check, ensure};
 use crate::runner::Runner;
 
@@ -34,8 +36,16 @@ impl World {
                 Command::Transact(Transaction { plan, staged }) => self.plan(plan, staged)?,
                 Command::Pause(slot) => self.member.assignment(slot).is_paused = true,
                 Command::Resume(slot) => self.member.assignment(slot).is_paused = false,
-                Command::Send(sending) => self.member.sends.push(sending),
-                Command::WriteDeadLetter(letter) => self.member.dead_letters.push(letter),
+                Command::Send(sending) => self.member.sends.push(Send {
+                    sending,
+                    is_overtaken: false,
+                }),
+                Command::WriteDeadLetter(letter) => {
+                    self.partitions[letter.at.slot.index()]
+                        .judge
+                        .forget_write(&letter.payload);
+                    self.member.dead_letters.push(letter);
+                }
                 Command::PassedOver { at, payload } => self.skip(&at, &payload)?,
                 Command::Circuit { state, .. } => {
                     self.member.fairness.is_probing = state != CircuitState::Closed;
@@ -86,6 +96,7 @@ impl World {
             .ids
             .insert(at.offset.get(), record.id);
         let judge = &mut self.partitions[at.slot.index()].judge;
+        judge.forget_write(record);
         judge.handle(record, true, !self.scenario.is_transactional());
         judge.report(record.id);
         Ok(())
@@ -167,20 +178,14 @@ impl World {
                 (&task.payload, &ahead),
                 &partition.log,
                 is_ordered,
-                self.scenario.is_transactional(),
+                self.scenario.is_transactional() || self.scenario.pipelines_outputs,
             )?;
             ahead.push(task.payload.id);
         }
         Ok(())
     }
 
-    /// Decides whether a record's write fails. Random failures are this many times rarer than those of attempts.
-    pub(super) fn fails_write(&mut self, record: &Record, rarer: u32) -> bool {
-        record.is_in(&self.bad)
-            || (self.has_faults && self.rng.chance(self.scenario.fail_rate / rarer))
-    }
-
-    fn is_current(&self, at: &TaskRef) -> bool {
+    pub(super) fn is_current(&self, at: &TaskRef) -> bool {
         at.epoch == self.member.epoch(at.slot)
     }
 
@@ -190,7 +195,6 @@ impl World {
     }
 
     fn verdict(&mut self, mut payload: Record, is_rejected: bool) -> Verdict<Record> {
-        payload.pushback = None;
         let symptoms = [Symptom::NotSent, Symptom::CutOff, Symptom::Gateway];
         let has_symptom = self.has_faults && self.rng.chance(300);
         payload.symptom = has_symptom.then(|| self.rng.pick(&symptoms));
@@ -199,6 +203,15 @@ impl World {
         }
         let is_transactional = self.scenario.is_transactional();
         let (update, bytes) = (None, 10);
+        let is_pipelined = self.scenario.pipelines_outputs;
+        let without_outputs = |verdict| match is_pipelined {
+            true => Verdict::Staged {
+                payload,
+                update: None,
+                bytes: 0,
+            },
+            false => verdict,
+        };
         if self.fails_in_handler(&payload) {
             return Verdict::Failed {
                 payload,
@@ -209,7 +222,7 @@ impl World {
             return match self.rng.below(6) {
                 0 => Verdict::GiveUp { payload },
                 1 => Verdict::DeadLetter { payload },
-                2 => Verdict::Skipped,
+                2 => without_outputs(Verdict::Skipped),
                 _ => Verdict::Failed {
                     payload,
                     after: self.rng.chance(500).then_some(Duration::ZERO),
@@ -217,7 +230,7 @@ impl World {
             };
         }
         match payload.has_outputs {
-            true if is_transactional => Verdict::Staged {
+            true if is_transactional || is_pipelined => Verdict::Staged {
                 payload,
                 update,
                 bytes,
@@ -227,8 +240,20 @@ impl World {
                 update,
                 bytes,
             },
-            false => Verdict::Done,
+            false => without_outputs(Verdict::Done),
         }
+    }
+
+    /// Decides whether a batch fails as a whole: because of a bad key, or by chance.
+    fn fails_batch(&mut self, tasks: &[Task<Record>]) -> bool {
+        let has_bad_key = tasks
+            .iter()
+            .any(|task| self.fails_in_handler(&task.payload));
+        let fails = self.scenario.fails_batches
+            && (has_bad_key || (self.has_faults && self.rng.chance(self.scenario.fail_rate)));
+        self.coverage
+            .hit_many(Event::BatchFailed, u64::from(fails && tasks.len() > 1));
+        fails
     }
 
     pub(super) fn finish(&mut self, index: usize) {
@@ -243,8 +268,18 @@ impl World {
         let is_transactional = self.scenario.is_transactional();
         let mut results = Vec::new();
         let is_rejected = self.rejects_call(&call.tasks);
-        for Task { at, payload } in call.tasks {
-            let verdict = self.verdict(payload, is_rejected);
+        let batch_failed = call
+            .batch
+            .then(|| !is_rejected && self.fails_batch(&call.tasks));
+        for Task { at, mut payload } in call.tasks {
+            (payload.pushback, payload.symptom) = (None, None);
+            let verdict = match batch_failed {
+                Some(true) => Verdict::Failed {
+                    payload,
+                    after: None,
+                },
+                _ => self.verdict(payload, is_rejected),
+            };
             let is_current = self.is_current(&at);
             let judge = &mut self.partitions[at.slot.index()].judge;
             judge.end(&payload);
@@ -255,7 +290,8 @@ impl World {
             // An expiry of the lease cancels a give-up, so it counts only once the core skips the record.
             if !awaits_write && !matches!(verdict, Verdict::Failed { .. } | Verdict::GiveUp { .. })
             {
-                judge.handle(&payload, is_current, !is_transactional);
+                let is_pipelined = matches!(verdict, Verdict::Staged { bytes: 1.., .. });
+                judge.handle(&payload, is_current, !is_transactional && !is_pipelined);
             }
             results.push(Finished { at, verdict });
         }
@@ -271,7 +307,7 @@ impl World {
             self.now = self.now.after(took);
         }
         let member = &mut self.member;
-        member.runners[index].finish(&mut member.pool, results, call.batch.then_some(false), took);
+        member.runners[index].finish(&mut member.pool, results, batch_failed, took);
     }
 
     pub(super) fn report(&mut self, index: usize) {
@@ -298,41 +334,5 @@ impl World {
             }
         }
         self.member.core.completed(report, self.now);
-    }
-
-    fn written(&mut self, at: &TaskRef, record: &Record) {
-        let is_current = self.is_current(at);
-        let judge = &mut self.partitions[at.slot.index()].judge;
-        judge.handle(record, is_current, true);
-        if is_current {
-            judge.report(record.id);
-        }
-    }
-
-    pub(super) fn send(&mut self) {
-        let sending = self.member.sends.remove(0);
-        if sending.held_back {
-            self.member.core.outputs_not_sent(sending, self.now);
-        } else if self.fails_write(&sending.payload, 1) {
-            self.member.core.outputs_failed(sending, self.now);
-        } else {
-            self.written(&sending.at, &sending.payload);
-            let sent = Sent {
-                at: sending.at,
-                update: None,
-                bytes: sending.bytes,
-            };
-            self.member.core.outputs_acknowledged(sent, self.now);
-        }
-    }
-
-    pub(super) fn write_dead_letter(&mut self) {
-        let letter = self.member.dead_letters.remove(0);
-        if self.fails_write(&letter.payload, 1) {
-            self.member.core.dead_letter_failed(letter, self.now);
-        } else {
-            self.written(&letter.at, &letter.payload);
-            self.member.core.dead_letter_written(letter.at, self.now);
-        }
     }
 }

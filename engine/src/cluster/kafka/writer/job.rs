@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use keyway_core::{DeadLetter, Sending, TaskRef};
+use smallvec::{SmallVec, smallvec};
 
 use super::Messages;
 use crate::api::context::Shared;
@@ -19,7 +20,7 @@ use crate::kafka::{ClientError, NotWritten, Producer};
 #[derive(Debug)]
 pub(crate) enum Job {
     Outputs(OutputsJob),
-    DeadLetter(DeadLetterJob),
+    DeadLetter(Box<DeadLetterJob>),
 }
 
 /// The outputs of a record.
@@ -54,14 +55,17 @@ pub(crate) enum Unsent {
 #[derive(Debug)]
 pub(super) struct ActiveJob {
     content: Content,
-    messages: Vec<JobMessage>,
+    /// For each message, whether the broker has acknowledged it.
+    is_written: SmallVec<[bool; 16]>,
     /// The index of the next message to produce.
     next: usize,
     /// The number of messages that librdkafka has not reported yet.
     in_flight: usize,
-    blocker: Option<Blocker>,
+    blocker: Option<Box<Blocker>>,
     /// True while the job waits in one of the writer's queues.
     pub(super) is_queued: bool,
+    /// True if one of its messages was sent after one of a later job of its lane.
+    pub(super) is_overtaken: bool,
     /// How often the job was resent for errors that none of its messages caused.
     pub(super) resends: u32,
     /// The job's topics that were failing when it was sent.
@@ -71,22 +75,17 @@ pub(super) struct ActiveJob {
 #[derive(Debug)]
 enum Content {
     Outputs(OutputsJob),
-    DeadLetter {
-        at: TaskRef,
-        record: Record,
-        tries: u32,
-        to: DeadLetters,
-        origin: Origin,
-        stamp: Stamp,
-    },
+    DeadLetter(Box<ActiveDeadLetter>),
 }
 
 #[derive(Debug)]
-struct JobMessage {
-    topic: Arc<str>,
-    bytes: usize,
-    /// True once the broker has acknowledged the message.
-    is_written: bool,
+struct ActiveDeadLetter {
+    at: TaskRef,
+    record: Record,
+    tries: u32,
+    to: DeadLetters,
+    origin: Origin,
+    stamp: Stamp,
 }
 
 /// Why the job currently sends no further message. The most severe reason is kept; on a tie, the earliest.
@@ -132,6 +131,14 @@ impl Job {
             sending,
         })
     }
+
+    /// Returns the outputs; none for a dead letter.
+    pub(super) fn output_list(&self) -> &[Output] {
+        match self {
+            Job::Outputs(job) => &job.outputs,
+            Job::DeadLetter(_) => &[],
+        }
+    }
 }
 
 impl Content {
@@ -141,16 +148,18 @@ impl Content {
                 outputs: &job.outputs,
                 of: &job.sending.payload,
             },
-            Self::DeadLetter {
-                record, to, origin, ..
-            } => Messages::DeadLetter { record, to, origin },
+            Self::DeadLetter(letter) => Messages::DeadLetter {
+                record: &letter.record,
+                to: &letter.to,
+                origin: &letter.origin,
+            },
         }
     }
 
     fn stamp(&self) -> &Stamp {
         match self {
             Self::Outputs(job) => &job.stamp,
-            Self::DeadLetter { stamp, .. } => stamp,
+            Self::DeadLetter(letter) => &letter.stamp,
         }
     }
 }
@@ -159,34 +168,32 @@ impl ActiveJob {
     pub(super) fn of(job: Job, shared: &Arc<Shared>) -> Self {
         let content = match job {
             Job::Outputs(job) => Content::Outputs(job),
-            Job::DeadLetter(DeadLetterJob {
-                letter: DeadLetter { at, payload, tries },
-                to,
-                origin,
-                stamp,
-            }) => Content::DeadLetter {
-                at,
-                record: Record::new(payload, &at, 0, Arc::clone(shared)),
-                tries,
-                to,
-                origin,
-                stamp,
-            },
+            Job::DeadLetter(job) => {
+                let DeadLetterJob {
+                    letter: DeadLetter { at, payload, tries },
+                    to,
+                    origin,
+                    stamp,
+                } = *job;
+                let record = Record::new(payload, &at, 0, Arc::clone(shared));
+                Content::DeadLetter(Box::new(ActiveDeadLetter {
+                    at,
+                    record,
+                    tries,
+                    to,
+                    origin,
+                    stamp,
+                }))
+            }
         };
-        let sizes = content.messages().sizes();
-        let messages = sizes.map(|(topic, bytes)| JobMessage {
-            topic,
-            bytes,
-            is_written: false,
-        });
-        let messages = messages.collect();
         Self {
+            is_written: smallvec![false; content.messages().sizes().count()],
             content,
-            messages,
             next: 0,
             in_flight: 0,
             blocker: None,
             is_queued: false,
+            is_overtaken: false,
             resends: 0,
             failing_topics: Vec::new(),
         }
@@ -195,27 +202,29 @@ impl ActiveJob {
     pub(super) fn at(&self) -> &TaskRef {
         match &self.content {
             Content::Outputs(job) => &job.sending.at,
-            Content::DeadLetter { at, .. } => at,
+            Content::DeadLetter(letter) => &letter.at,
         }
     }
 
     pub(super) fn is_dead_letter(&self) -> bool {
-        matches!(self.content, Content::DeadLetter { .. })
+        matches!(self.content, Content::DeadLetter(_))
     }
 
-    /// Returns the number of messages.
-    pub(super) fn len(&self) -> usize {
-        self.messages.len()
+    /// Returns the outputs; none for a dead letter.
+    pub(super) fn output_list(&self) -> &[Output] {
+        match &self.content {
+            Content::Outputs(job) => &job.outputs,
+            Content::DeadLetter(_) => &[],
+        }
     }
 
     pub(super) fn topics(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.messages.iter().map(|message| &message.topic)
+        self.content.messages().sizes().map(|(topic, _)| topic)
     }
 
     /// Returns the topic and the size in bytes of a message.
     pub(super) fn message(&self, index: usize) -> Option<(&Arc<str>, usize)> {
-        let message = self.messages.get(index)?;
-        Some((&message.topic, message.bytes))
+        self.content.messages().get(index)
     }
 
     /// Returns the index of the next message to produce; `None` after a failure.
@@ -223,7 +232,7 @@ impl ActiveJob {
         if self.blocker.is_some() {
             return None;
         }
-        while self.messages.get(self.next)?.is_written {
+        while *self.is_written.get(self.next)? {
             self.next += 1;
         }
         Some(self.next)
@@ -231,28 +240,27 @@ impl ActiveJob {
 
     /// Passes the [next](Self::next) message to librdkafka, which copies it.
     pub(super) fn produce(
-        &mut self,
+        &self,
         producer: &Producer,
         number: u64,
         shared: &Shared,
     ) -> Result<(), NotWritten> {
         let stamp = self.content.stamp().as_deref();
         let messages = self.content.messages();
-        messages.produce(self.next, number, producer, stamp, shared)?;
+        messages.produce(self.next, number, producer, stamp, shared)
+    }
+
+    /// Records that librdkafka has accepted the next message.
+    pub(super) fn record_produced(&mut self) {
         self.next += 1;
         self.in_flight += 1;
-        Ok(())
     }
 
     /// Handles a message's delivery report.
     pub(super) fn report(&mut self, index: usize, result: Result<(), NotWritten>) {
         self.in_flight = self.in_flight.saturating_sub(1);
         match result {
-            Ok(()) => {
-                if let Some(message) = self.messages.get_mut(index) {
-                    message.is_written = true;
-                }
-            }
+            Ok(()) => self.is_written[index] = true,
             Err(failure) => self.fail(failure),
         }
     }
@@ -275,21 +283,21 @@ impl ActiveJob {
     }
 
     fn block(&mut self, blocker: Blocker) {
-        let before = self.blocker.as_ref().map_or(0, Blocker::severity);
+        let before = self.blocker.as_deref().map_or(0, Blocker::severity);
         if blocker.severity() > before {
-            self.blocker = Some(blocker);
+            self.blocker = Some(Box::new(blocker));
         }
     }
 
-    /// Fails the in-flight messages because their producer was closed. Returns false if there were none.
-    pub(super) fn fail_in_flight(&mut self, reason: &ClientError) -> bool {
-        let had_any = std::mem::take(&mut self.in_flight) > 0;
-        if had_any {
-            let unwritten = self.messages.iter().find(|message| !message.is_written);
-            let topic = unwritten.map_or("", |message| &*message.topic);
-            self.fail(NotWritten::producer_error(reason.clone(), topic));
-        }
-        had_any
+    /// Fails the in-flight messages because their producer was closed.
+    pub(super) fn fail_in_flight(&mut self, reason: &ClientError) {
+        self.in_flight = 0;
+        let unwritten = self
+            .topics()
+            .zip(&self.is_written)
+            .find(|(_, is_written)| !**is_written);
+        let topic = unwritten.map_or("", |(topic, _)| topic);
+        self.fail(NotWritten::producer_error(reason.clone(), topic));
     }
 
     /// Returns the outcome; `None` while messages are in flight or the job is queued.
@@ -299,7 +307,7 @@ impl ActiveJob {
         if self.in_flight > 0 || self.is_queued {
             return None;
         }
-        Some(match self.blocker.take() {
+        Some(match self.blocker.take().map(|blocker| *blocker) {
             None => JobOutcome::Written,
             Some(Blocker::Revoked) => JobOutcome::Revoked,
             Some(Blocker::Rejected(failure)) => JobOutcome::Rejected(failure),
@@ -316,11 +324,11 @@ impl ActiveJob {
 
     fn rewind(&mut self) {
         self.next = 0;
-        let mut again: Vec<Arc<str>> = Vec::new();
-        for message in &mut self.messages {
-            match again.contains(&message.topic) {
-                true => message.is_written = false,
-                false if !message.is_written => again.push(Arc::clone(&message.topic)),
+        let mut again = Vec::new();
+        for ((topic, _), is_written) in self.content.messages().sizes().zip(&mut self.is_written) {
+            match again.contains(&topic) {
+                true => *is_written = false,
+                false if !*is_written => again.push(topic),
                 false => {}
             }
         }
@@ -330,13 +338,14 @@ impl ActiveJob {
     pub(super) fn into_written(self) -> Written {
         match self.content {
             Content::Outputs(job) => Written::Outputs(job.sending),
-            Content::DeadLetter {
-                at,
-                record,
-                tries,
-                to,
-                ..
-            } => {
+            Content::DeadLetter(letter) => {
+                let ActiveDeadLetter {
+                    at,
+                    record,
+                    tries,
+                    to,
+                    ..
+                } = *letter;
                 let (payload, _) = record.into_parts();
                 Written::DeadLetter(DeadLetter { at, payload, tries }, to)
             }
@@ -360,14 +369,8 @@ mod tests {
     use super::*;
 
     fn job_for(topics: &[&str]) -> ActiveJob {
-        let message = |topic: &&str| JobMessage {
-            topic: (*topic).into(),
-            bytes: 1,
-            is_written: false,
-        };
-        let record = crate::api::record::Record::standalone(
-            crate::kafka::NativeRecord::synthetic(crate::kafka::RecordParts::new("t", 0, 0)).into(),
-        );
+        let payload =
+            crate::kafka::NativeRecord::synthetic(crate::kafka::RecordParts::new("t", 0, 0)).into();
         let at = TaskRef {
             offset: keyway_offsets::Offset::ZERO,
             epoch: keyway_core::Epoch(1),
@@ -376,25 +379,23 @@ mod tests {
             bytes: 0,
             attempt: 1,
         };
+        let sending = Sending {
+            at,
+            payload,
+            update: None,
+            bytes: 0,
+            held_back: false,
+        };
+        let outputs = topics.iter().map(|topic| Output::to(*topic)).collect();
+        let job = Job::Outputs(OutputsJob {
+            sending,
+            outputs,
+            stamp: None,
+        });
         ActiveJob {
-            content: Content::DeadLetter {
-                at,
-                record,
-                tries: 1,
-                to: DeadLetters::headers("dead"),
-                origin: Origin {
-                    group: "g".into(),
-                    member: None,
-                },
-                stamp: None,
-            },
-            messages: topics.iter().map(message).collect(),
             next: topics.len(),
             in_flight: topics.len(),
-            blocker: None,
-            is_queued: false,
-            resends: 0,
-            failing_topics: Vec::new(),
+            ..ActiveJob::of(job, &Arc::new(Shared::new(Arc::default())))
         }
     }
 

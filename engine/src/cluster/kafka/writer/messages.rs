@@ -25,18 +25,21 @@ pub(crate) enum Messages<'r> {
 }
 
 impl<'r> Messages<'r> {
-    /// Returns the topic and the size in bytes of each message, in order.
-    pub(crate) fn sizes(self) -> impl Iterator<Item = (Arc<str>, usize)> + use<'r> {
-        let (outputs, letter) = match self {
-            Self::Outputs { outputs, .. } => (outputs, None),
+    /// Returns the topic and the size in bytes of the message at `index`.
+    pub(crate) fn get(self, index: usize) -> Option<(&'r Arc<str>, usize)> {
+        match self {
+            Self::Outputs { outputs, .. } => outputs
+                .get(index)
+                .map(|output| (output.topic(), output.size())),
             Self::DeadLetter { record, to, .. } => {
-                (&[][..], Some((to.topic().into(), record.size())))
+                (index == 0).then(|| (to.shared_topic(), record.size()))
             }
-        };
-        let outputs = outputs.iter();
-        outputs
-            .map(|output| (Arc::clone(output.topic()), output.size()))
-            .chain(letter)
+        }
+    }
+
+    /// Returns the topic and the size in bytes of each message, in order.
+    pub(crate) fn sizes(self) -> impl Iterator<Item = (&'r Arc<str>, usize)> + use<'r> {
+        (0..).map_while(move |index| self.get(index))
     }
 
     /// Passes the message at `index` to librdkafka, which copies it. Its delivery report carries `number`.

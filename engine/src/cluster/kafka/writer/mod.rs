@@ -17,7 +17,7 @@
 //! partition's next owner processes them again.
 //!
 //! - `job`: the messages of one record, until the last delivery report; `outcomes`: what happens when a job ends
-//! - `queues`: waiting jobs, and one record at a time per lane
+//! - `queues`: waiting jobs; `lanes`: the order of each lane's outputs
 //! - `window`: the limit on in-flight bytes, which adapts to a broker's quota
 //!
 //! The rest is shared with transactions (`commits/transactions/`):
@@ -30,6 +30,7 @@
 
 mod batches;
 mod job;
+mod lanes;
 mod messages;
 mod notify;
 mod outcomes;
@@ -38,31 +39,35 @@ mod queues;
 mod topics;
 mod window;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError};
-use keyway_core::{Exhausted, RetryPolicy, Sent};
+use keyway_core::{Acknowledged, Exhausted, RetryPolicy};
 use rdkafka::ClientConfig;
+use slab::Slab;
 use tokio::runtime::Handle;
 
 pub(crate) use self::batches::Batches;
 use self::job::ActiveJob;
 pub(crate) use self::job::{DeadLetterJob, Job, OutputsJob, Unsent};
+use self::lanes::SendLanes;
 pub(crate) use self::messages::Messages;
 pub(crate) use self::notify::{
-    WriterReply, fail_attempt, notify_observer, record_failure, send_error_text,
+    WriterReply, acknowledge, fail_attempt, notify_observer, record_failure, send_error_text,
 };
 pub(crate) use self::producers::{ProducerKind, Producers};
-use self::queues::{Queues, SendLanes};
+use self::queues::{JobId, Queues};
 pub(crate) use self::topics::FailingTopics;
 use self::window::Window;
 use crate::api::context::Shared;
 use crate::api::observer::Observer;
+use crate::api::output::Output;
+use crate::api::record::Message;
 use crate::base::replies::Replies;
 use crate::cluster::owned::OwnedPartitions;
-use crate::kafka::{ClientError, DeliveryReport, NotWritten, TokenProvider};
+use crate::kafka::{ClientError, DeliveryReport, NotWritten, TokenProvider, prefetch_value};
 
 /// The max wait for delivery reports before checking for new jobs.
 pub(crate) const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -96,7 +101,10 @@ const RESEND_BACKOFF: RetryPolicy = RetryPolicy {
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The error for outputs that were not sent because an earlier record failed.
-pub(crate) const HELD_BACK: &str = "an earlier record of its batch is being retried, and outputs are sent in the order of their records";
+pub(crate) const HELD_BACK: &str = "an earlier record of its key is being retried, and outputs are sent in the order of their records";
+
+/// How many records ahead each level of their data is prefetched. Thousands are in flight, so they leave the cache.
+pub(crate) const PREFETCH_DISTANCE: usize = 4;
 
 /// The writer's thread.
 pub(crate) struct Writer {
@@ -105,10 +113,12 @@ pub(crate) struct Writer {
     shared: Arc<Shared>,
     observer: Option<Arc<dyn Observer>>,
     replies: Replies<WriterReply>,
-    /// Jobs by the sequence number of their first message. Their other messages are numbered consecutively.
-    jobs: BTreeMap<u64, ActiveJob>,
-    last_sequence: u64,
-    /// Outputs that wait until the outputs of an earlier record in their lane are acknowledged.
+    /// The jobs that have not begun, oldest first.
+    new_jobs: VecDeque<Job>,
+    jobs: Slab<ActiveJob>,
+    last_job_number: u64,
+    /// The job and the index of each message in flight, by the number in its delivery report.
+    in_flight: Slab<(JobId, usize)>,
     lanes: SendLanes,
     queues: Queues,
     batches: Batches,
@@ -118,7 +128,7 @@ pub(crate) struct Writer {
     /// Recovered topics, not yet reported to the member thread.
     recovered: Vec<String>,
     /// Records whose outputs are acknowledged, not yet reported to the member thread.
-    acknowledged: Vec<Sent>,
+    acknowledged: Vec<Acknowledged<Message>>,
 }
 
 impl Writer {
@@ -135,12 +145,14 @@ impl Writer {
         Self {
             producers: Producers::new(ProducerKind::Plain, config, provider, runtime),
             owned,
+            lanes: SendLanes::new(shared.pipelines_outputs()),
             shared,
             observer,
             replies,
-            jobs: BTreeMap::new(),
-            last_sequence: 0,
-            lanes: SendLanes::default(),
+            new_jobs: VecDeque::new(),
+            jobs: Slab::new(),
+            last_job_number: 0,
+            in_flight: Slab::new(),
             queues: Queues::default(),
             batches: Batches::default(),
             window: Window::new(Instant::now()),
@@ -166,10 +178,10 @@ impl Writer {
             self.queues.promote_due_jobs();
             self.resume_blocked_jobs();
             while self.batches.has_capacity(&self.window) {
-                let Some(number) = self.queues.next() else {
+                let Some(id) = self.queues.next().or_else(|| self.begin_new_job()) else {
                     break;
                 };
-                self.write(number);
+                self.write(id);
             }
             let until = self.producers.throttled_until();
             let is_throttled = until.is_some_and(|until| until.elapsed() < THROTTLE_GRACE);
@@ -179,12 +191,15 @@ impl Writer {
                 true => Duration::ZERO,
                 false => REPORT_POLL_INTERVAL,
             };
-            for DeliveryReport { number, result } in self.producers.poll(timeout) {
+            let mut reports = self.producers.poll(timeout).into_iter();
+            while let Some(DeliveryReport { number, result }) = reports.next() {
+                self.prefetch_for(reports.as_slice());
                 self.handle_report(number, result);
             }
             self.flush_acks();
         }
         // Drop the records first: the consumer can't be destroyed before them, and closing the producer may take long.
+        self.new_jobs.clear();
         self.jobs.clear();
         self.lanes.clear();
         self.producers.close_current();
@@ -192,7 +207,10 @@ impl Writer {
 
     /// Receives new jobs, blocking if there is nothing else to do. Returns false once the engine has stopped.
     fn receive_jobs(&mut self, jobs: &Receiver<Vec<Job>>) -> bool {
-        if let (true, Some(idle)) = (self.batches.is_empty(), self.queues.idle_time()) {
+        if let (true, Some(idle)) = (
+            self.batches.is_empty() && self.new_jobs.is_empty(),
+            self.queues.idle_time(),
+        ) {
             match jobs.recv_timeout(idle.min(IDLE_POLL_INTERVAL)) {
                 Ok(batch) => self.enter(batch),
                 Err(RecvTimeoutError::Timeout) => return true,
@@ -209,32 +227,51 @@ impl Writer {
     }
 
     fn enter(&mut self, batch: Vec<Job>) {
-        for job in batch {
-            if let Some(job) = self.lanes.enter(job) {
-                let number = self.activate(job);
-                self.queues.add(number);
-            }
-        }
+        self.new_jobs
+            .extend(batch.into_iter().filter_map(|job| self.lanes.enter(job)));
     }
 
-    /// Numbers the messages of a job, and returns the first number.
-    fn activate(&mut self, job: Job) -> u64 {
-        let mut active = ActiveJob::of(job, &self.shared);
-        active.is_queued = true;
-        let number = self.last_sequence + 1;
-        self.last_sequence += active.len() as u64;
-        self.jobs.insert(number, active);
-        number
+    fn begin_new_job(&mut self) -> Option<JobId> {
+        let outputs = |levels| {
+            self.new_jobs
+                .get(levels * PREFETCH_DISTANCE)
+                .map_or(&[][..], Job::output_list)
+        };
+        prefetch_value(outputs(2));
+        outputs(1).first().map(Output::prefetch);
+        let key = self
+            .jobs
+            .insert(ActiveJob::of(self.new_jobs.pop_front()?, &self.shared));
+        self.last_job_number += 1;
+        Some(JobId {
+            number: self.last_job_number,
+            key,
+        })
+    }
+
+    /// Prefetches the jobs of the next delivery reports, and the outputs that are dropped with them.
+    fn prefetch_for(&self, reports: &[DeliveryReport]) {
+        let job = |levels| {
+            let (id, _) = self
+                .in_flight
+                .get(reports.get::<usize>(levels * PREFETCH_DISTANCE)?.number as usize)?;
+            self.jobs.get(id.key)
+        };
+        job(3).map(prefetch_value);
+        job(2).map(ActiveJob::output_list).map(prefetch_value);
+        job(1)
+            .and_then(|job| job.output_list().first())
+            .map(Output::prefetch);
     }
 
     /// Resumes the jobs that wait for their topic's in-flight limit.
     fn resume_blocked_jobs(&mut self) {
         for topic in self.queues.blocked_topics() {
             while self.batches.has_capacity(&self.window) {
-                let Some(number) = self.queues.first_blocked(&topic) else {
+                let Some(id) = self.queues.first_blocked(&topic) else {
                     break;
                 };
-                let active = self.jobs.get_mut(&number);
+                let active = self.jobs.get_mut(id.key);
                 let next = active.and_then(|active| {
                     let next = active.next()?;
                     active.message(next)
@@ -243,18 +280,18 @@ impl Writer {
                     break;
                 }
                 self.queues.remove_first_blocked(&topic);
-                self.write(number);
+                self.write(id);
             }
         }
     }
 
     /// Passes a job's messages to librdkafka, until one has to wait or is rejected.
-    fn write(&mut self, number: u64) {
+    fn write(&mut self, id: JobId) {
         if let Some(reason) = self.producers.discard_if_fatal() {
             self.fail_all_in_flight(&reason);
         }
-        self.refresh_missing(number);
-        let Some(active) = self.jobs.get_mut(&number) else {
+        self.refresh_missing(id);
+        let Some(active) = self.jobs.get_mut(id.key) else {
             return;
         };
         active.is_queued = false;
@@ -270,37 +307,46 @@ impl Writer {
             let Some((topic, bytes)) = active.message(index) else {
                 break;
             };
-            let topic = Arc::clone(topic);
-            if self.batches.is_at_limit(&topic, bytes) {
+            let is_behind_older = || {
+                self.queues
+                    .first_blocked(topic)
+                    .is_some_and(|first| first < id)
+            };
+            if self.batches.is_at_limit(topic, bytes) || is_behind_older() {
+                self.queues.add_blocked(Arc::clone(topic), id);
                 active.is_queued = true;
-                self.queues.add_blocked(topic, number);
                 return;
             }
+            let entry = self.in_flight.vacant_entry();
             let produced = match self.producers.current() {
-                Ok(producer) => active.produce(producer, number + index as u64, &self.shared),
-                Err(error) => Err(NotWritten::producer_error(error, &topic)),
+                Ok(producer) => active.produce(producer, entry.key() as u64, &self.shared),
+                Err(error) => Err(NotWritten::producer_error(error, topic)),
             };
             match produced {
-                Ok(()) => self.batches.add(&topic, bytes),
+                Ok(()) => {
+                    self.batches.add(topic, bytes);
+                    entry.insert((id, index));
+                    active.is_overtaken |= self.lanes.record_send(active.at().lane, id.number);
+                    active.record_produced();
+                }
                 Err(failure) => active.fail(failure),
             }
         }
-        self.end(number);
+        self.end(id);
     }
 
     /// Fails all in-flight messages of a discarded producer, since no delivery report will arrive for them.
     fn fail_all_in_flight(&mut self, reason: &ClientError) {
         self.batches.clear_in_flight(false);
-        let jobs = self.jobs.iter_mut();
-        let failed =
-            jobs.filter_map(|(number, active)| active.fail_in_flight(reason).then_some(*number));
-        for number in failed.collect::<Vec<_>>() {
-            self.end(number);
+        let ids = BTreeSet::from_iter(self.in_flight.drain().map(|(id, _)| id));
+        for id in ids {
+            self.jobs[id.key].fail_in_flight(reason);
+            self.end(id);
         }
     }
 
     /// Refreshes the metadata of one of this job's missing topics, in case it was created since.
-    fn refresh_missing(&mut self, number: u64) {
+    fn refresh_missing(&mut self, id: JobId) {
         if !self.topics.any_missing() {
             return;
         }
@@ -309,7 +355,7 @@ impl Writer {
         {
             return;
         }
-        let Some(active) = self.jobs.get(&number) else {
+        let Some(active) = self.jobs.get(id.key) else {
             return;
         };
         let is_wanted = |topic: &str| active.topics().any(|other| **other == *topic);
@@ -319,10 +365,10 @@ impl Writer {
     }
 
     fn handle_report(&mut self, number: u64, result: Result<(), NotWritten>) {
-        let Some((&first, active)) = self.jobs.range_mut(..=number).next_back() else {
+        let Some((id, index)) = self.in_flight.try_remove(number as usize) else {
             return;
         };
-        let index = (number - first) as usize;
+        let active = &mut self.jobs[id.key];
         let Some((topic, bytes)) = active.message(index) else {
             return;
         };
@@ -332,7 +378,7 @@ impl Writer {
         }
         self.batches.reported(topic, bytes, result.is_ok());
         active.report(index, result);
-        self.end(first);
+        self.end(id);
     }
 
     fn flush_acks(&mut self) {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keyway_core::{DeadLetter, ErrorKind, Sending, Sent, TaskRef};
+use keyway_core::{Acknowledged, DeadLetter, ErrorKind, Sending, TaskRef};
 
 use super::Unsent;
 use crate::api::context::Shared;
@@ -16,7 +16,7 @@ use crate::kafka::{ClientError, NotWritten};
 pub(crate) enum WriterReply {
     /// All outputs of these records were acknowledged.
     Acknowledged {
-        sent: Vec<Sent>,
+        sent: Vec<Acknowledged<Message>>,
         /// Topics that had rejected outputs and accept them again.
         recovered: Vec<String>,
     },
@@ -40,6 +40,27 @@ pub(crate) enum WriterReply {
 /// Returns the error of an attempt whose output could not be written.
 pub(crate) fn send_error_text(failure: &NotWritten) -> String {
     format!("an output could not be sent to {failure}")
+}
+
+/// Notifies the observer that a record's outputs were acknowledged.
+pub(crate) fn acknowledge(
+    sending: Sending<Message>,
+    is_overtaken: bool,
+    shared: &Arc<Shared>,
+    observer: Option<&dyn Observer>,
+) -> Acknowledged<Message> {
+    sending.payload.end_sends(None, shared);
+    let payload = notify_observer(
+        observer,
+        &sending.at,
+        sending.payload,
+        shared,
+        |observer, record| observer.done(record),
+    );
+    Acknowledged {
+        sending: Sending { payload, ..sending },
+        is_overtaken,
+    }
 }
 
 /// Notifies the observer of a failed attempt, and attaches the error to the record.

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use keyway_core::{Sending, Sent, TaskRef};
+use keyway_core::{Sending, TaskRef};
 
 use super::job::{ActiveJob, JobOutcome, Written};
+use super::queues::JobId;
 use super::{
-    HELD_BACK, REPORT_INTERVAL, RESEND_BACKOFF, Unsent, Writer, WriterReply, fail_attempt,
-    notify_observer, send_error_text,
+    HELD_BACK, REPORT_INTERVAL, RESEND_BACKOFF, Unsent, Writer, WriterReply, acknowledge,
+    fail_attempt, notify_observer, send_error_text,
 };
 use crate::api::record::Message;
 use crate::kafka::{ClientError, NotWritten};
@@ -17,8 +18,8 @@ const PARTITION_REVOKED: &str =
 
 impl Writer {
     /// Handles a job's outcome, unless it still has messages in flight.
-    pub(super) fn end(&mut self, number: u64) {
-        let Some(active) = self.jobs.get_mut(&number) else {
+    pub(super) fn end(&mut self, id: JobId) {
+        let Some(active) = self.jobs.get_mut(id.key) else {
             return;
         };
         let Some(ended) = active.end() else {
@@ -29,23 +30,23 @@ impl Writer {
                 active.is_queued = true;
                 let next = active.next().and_then(|next| active.message(next));
                 match next.map(|(topic, _)| Arc::clone(topic)) {
-                    Some(topic) => self.queues.add_blocked(topic, number),
-                    None => self.queues.add(number),
+                    Some(topic) => self.queues.add_blocked(topic, id),
+                    None => self.queues.add(id),
                 }
             }
-            JobOutcome::Later(failure) => self.send_later(number, failure),
-            JobOutcome::Written => self.written(number),
-            JobOutcome::Rejected(failure) => self.rejected(number, failure),
-            JobOutcome::Revoked => self.revoked(number),
+            JobOutcome::Later(failure) => self.send_later(id, failure),
+            JobOutcome::Written => self.written(id),
+            JobOutcome::Rejected(failure) => self.rejected(id, failure),
+            JobOutcome::Revoked => self.revoked(id),
         }
     }
 
-    fn remove(&mut self, number: u64) -> Option<Written> {
-        self.jobs.remove(&number).map(ActiveJob::into_written)
+    fn remove(&mut self, id: JobId) -> Option<Written> {
+        self.jobs.try_remove(id.key).map(ActiveJob::into_written)
     }
 
-    fn send_later(&mut self, number: u64, failure: NotWritten) {
-        let Some(active) = self.jobs.get_mut(&number) else {
+    fn send_later(&mut self, id: JobId, failure: NotWritten) {
+        let Some(active) = self.jobs.get_mut(id.key) else {
             return;
         };
         active.is_queued = true;
@@ -55,7 +56,7 @@ impl Writer {
             attempt: active.resends,
             ..at
         });
-        self.queues.add_after(delay, number);
+        self.queues.add_after(delay, id);
         // One report is enough for all messages that wait for the same topic.
         let time_since_failure = self.topics.time_since_failure(&failure.topic);
         if time_since_failure.is_none_or(|since| since >= REPORT_INTERVAL) {
@@ -65,17 +66,17 @@ impl Writer {
         }
     }
 
-    fn written(&mut self, number: u64) {
-        if let Some(active) = self.jobs.get_mut(&number) {
-            let failing_topics = std::mem::take(&mut active.failing_topics);
-            let recovered = failing_topics
-                .into_iter()
-                .filter(|topic| self.topics.accept(topic));
-            self.recovered.extend(recovered);
-        }
-        match self.remove(number) {
-            Some(Written::Outputs(sending)) => self.outputs_written(sending),
-            Some(Written::DeadLetter(letter, _)) => {
+    fn written(&mut self, id: JobId) {
+        let Some(mut active) = self.jobs.try_remove(id.key) else {
+            return;
+        };
+        let failing_topics = std::mem::take(&mut active.failing_topics).into_iter();
+        self.recovered
+            .extend(failing_topics.filter(|topic| self.topics.accept(topic)));
+        let is_overtaken = active.is_overtaken;
+        match active.into_written() {
+            Written::Outputs(sending) => self.outputs_written(sending, is_overtaken),
+            Written::DeadLetter(letter, _) => {
                 let observer = self.observer.as_deref();
                 notify_observer(
                     observer,
@@ -86,33 +87,21 @@ impl Writer {
                 );
                 self.replies.send(WriterReply::DeadLetterWritten(letter.at));
             }
-            None => {}
         }
     }
 
-    fn outputs_written(&mut self, sending: Sending<Message>) {
-        let Sending {
-            at,
-            payload,
-            update,
-            bytes,
-            ..
-        } = sending;
-        payload.end_sends(None, &self.shared);
-        let observer = self.observer.as_deref();
-        notify_observer(observer, &at, payload, &self.shared, |observer, record| {
-            observer.done(record);
-        });
-        self.acknowledged.push(Sent { at, update, bytes });
-        if let Some(next) = self.lanes.sent(at.lane) {
-            let number = self.activate(next);
-            self.queues.add_first(number);
+    fn outputs_written(&mut self, sending: Sending<Message>, is_overtaken: bool) {
+        let (lane, observer) = (sending.at.lane, self.observer.as_deref());
+        self.acknowledged
+            .push(acknowledge(sending, is_overtaken, &self.shared, observer));
+        if let Some(next) = self.lanes.sent(lane) {
+            self.new_jobs.push_front(next);
         }
     }
 
-    fn rejected(&mut self, number: u64, failure: NotWritten) {
+    fn rejected(&mut self, id: JobId, failure: NotWritten) {
         self.topics.record_missing(&failure);
-        match self.remove(number) {
+        match self.remove(id) {
             Some(Written::Outputs(sending)) => {
                 self.topics.record_failure(&failure.topic);
                 let lane = sending.at.lane;
@@ -133,8 +122,8 @@ impl Writer {
     }
 
     /// Returns a job whose partition was revoked or lost. The next owner processes the record again.
-    fn revoked(&mut self, number: u64) {
-        match self.remove(number) {
+    fn revoked(&mut self, id: JobId) {
+        match self.remove(id) {
             Some(Written::Outputs(sending)) => {
                 let queued: Vec<_> = self.lanes.failed(sending.at.lane).collect();
                 self.not_sent(std::iter::once(sending).chain(queued), PARTITION_REVOKED);

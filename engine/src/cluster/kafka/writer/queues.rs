@@ -4,43 +4,41 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keyway_core::{LaneIndex, Sending};
+/// Identifies a job that has begun. An older job is the lesser.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct JobId {
+    pub(super) number: u64,
+    /// Its key in the writer's slab.
+    pub(super) key: usize,
+}
 
-use super::job::{Job, OutputsJob};
-use crate::api::record::Message;
-
-/// The sequence numbers of waiting jobs, by what they wait for.
+/// The jobs that have begun and wait, by what they wait for.
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     /// Jobs that proceed as soon as there is in-flight capacity.
-    ready: VecDeque<u64>,
+    ready: VecDeque<JobId>,
     /// Jobs blocked by a topic's in-flight limit, oldest first. That order resends the messages of a rejected batch
     /// next, in smaller batches, so isolating a bad message takes one step per halving.
-    blocked: HashMap<Arc<str>, BTreeSet<u64>>,
+    blocked: HashMap<Arc<str>, BTreeSet<JobId>>,
     /// Jobs in backoff, with the time of their retry.
-    in_backoff: BTreeSet<(Instant, u64)>,
+    in_backoff: BTreeSet<(Instant, JobId)>,
 }
 
 impl Queues {
-    pub(super) fn add(&mut self, job: u64) {
+    pub(super) fn add(&mut self, job: JobId) {
         self.ready.push_back(job);
     }
 
-    /// Adds a job at the front of the queue.
-    pub(super) fn add_first(&mut self, job: u64) {
-        self.ready.push_front(job);
-    }
-
-    pub(super) fn add_after(&mut self, delay: Duration, job: u64) {
+    pub(super) fn add_after(&mut self, delay: Duration, job: JobId) {
         self.in_backoff.insert((Instant::now() + delay, job));
     }
 
     /// Adds a job whose next message goes to a topic at its in-flight limit.
-    pub(super) fn add_blocked(&mut self, topic: Arc<str>, job: u64) {
+    pub(super) fn add_blocked(&mut self, topic: Arc<str>, job: JobId) {
         self.blocked.entry(topic).or_default().insert(job);
     }
 
-    pub(super) fn next(&mut self) -> Option<u64> {
+    pub(super) fn next(&mut self) -> Option<JobId> {
         self.ready.pop_front()
     }
 
@@ -59,7 +57,7 @@ impl Queues {
     }
 
     /// Returns the first job that waits for this topic.
-    pub(super) fn first_blocked(&self, topic: &str) -> Option<u64> {
+    pub(super) fn first_blocked(&self, topic: &str) -> Option<JobId> {
         self.blocked.get(topic)?.first().copied()
     }
 
@@ -87,58 +85,6 @@ impl Queues {
     }
 }
 
-/// The lanes whose outputs are being sent, each with the jobs that wait behind them.
-///
-/// A lane's outputs are sent one record at a time. Otherwise resent outputs would land after those of a later record.
-/// The core starts a lane's next record only after the previous one's outputs are acknowledged, so several records of a
-/// lane queue up here only if they came from the same handler batch.
-///
-/// The lane indexes used as keys stay valid: a lane keeps its entry in the core's table as long as it has a record.
-#[derive(Default)]
-pub(super) struct SendLanes {
-    queued_by_lane: HashMap<LaneIndex, VecDeque<OutputsJob>>,
-}
-
-impl SendLanes {
-    /// Returns the job if it may be written immediately, which a dead letter always may. Otherwise queues it.
-    pub(super) fn enter(&mut self, job: Job) -> Option<Job> {
-        let Job::Outputs(job) = job else {
-            return Some(job);
-        };
-        match self.queued_by_lane.get_mut(&job.sending.at.lane) {
-            Some(queued) => {
-                queued.push_back(job);
-                None
-            }
-            None => {
-                self.queued_by_lane
-                    .insert(job.sending.at.lane, VecDeque::new());
-                Some(Job::Outputs(job))
-            }
-        }
-    }
-
-    /// Records that a record's outputs were sent. Returns the lane's next job.
-    pub(super) fn sent(&mut self, lane: LaneIndex) -> Option<Job> {
-        let next = self.queued_by_lane.get_mut(&lane)?.pop_front();
-        if next.is_none() {
-            self.queued_by_lane.remove(&lane);
-        }
-        next.map(Job::Outputs)
-    }
-
-    /// Records that a record's outputs could not be sent. Returns the outputs queued behind them in the lane, which
-    /// must not be written either.
-    pub(super) fn failed(&mut self, lane: LaneIndex) -> impl Iterator<Item = Sending<Message>> {
-        let queued = self.queued_by_lane.remove(&lane).unwrap_or_default();
-        queued.into_iter().map(|job| job.sending)
-    }
-
-    pub(super) fn clear(&mut self) {
-        self.queued_by_lane.clear();
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -150,12 +96,18 @@ mod tests {
         let mut queues = Queues::default();
         let topic: Arc<str> = "orders".into();
         for job in [7, 9, 8, 3] {
-            queues.add_blocked(Arc::clone(&topic), job);
+            queues.add_blocked(
+                Arc::clone(&topic),
+                JobId {
+                    number: job,
+                    key: 0,
+                },
+            );
         }
         let mut order = Vec::new();
         while let Some(job) = queues.first_blocked(&topic) {
             queues.remove_first_blocked(&topic);
-            order.push(job);
+            order.push(job.number);
         }
         assert_eq!(order, [3, 7, 8, 9]);
         assert_eq!(queues.idle_time(), Some(Duration::MAX), "no job is queued");

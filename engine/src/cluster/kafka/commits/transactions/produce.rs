@@ -109,7 +109,7 @@ impl Transactor {
     ) {
         let (number, batches) = (self.state.last_sequence, &mut self.state.batches);
         for (index, (topic, bytes)) in messages.sizes().enumerate() {
-            if batches.is_at_limit(&topic, bytes) {
+            if batches.is_at_limit(topic, bytes) {
                 progress.wait_for_reports(&self.producers, batches);
             }
             if progress.abort_error.is_some() {
@@ -125,7 +125,7 @@ impl Transactor {
             match messages.produce(index, number, producer, stamp, &self.shared) {
                 Ok(()) => {
                     progress.in_flight += 1;
-                    batches.add(&topic, bytes);
+                    batches.add(topic, bytes);
                 }
                 Err(failure) => progress.record_failure(number, failure, batches),
             }

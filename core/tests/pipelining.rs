@@ -1,0 +1,98 @@
+//! Pipelined outputs: a lane continues at once, completes in order, and is rewound when an output fails.
+
+use keyway_core::{CoreConfig, PartitionSlot, Pipelining, Setup};
+
+use crate::support::{Fixture, RETRY_DELAY, at, pinned, pool};
+
+const SLOT: PartitionSlot = PartitionSlot(0);
+
+/// Runs the records 0 to 4 of one key, of which 3 has no outputs. None is acknowledged.
+fn five_in_pipeline(config: CoreConfig) -> Fixture {
+    let pipelining = Some(Pipelining {
+        take_skipped: |_| false,
+    });
+    let mut fixture = Fixture::with_setup(
+        config,
+        Setup {
+            pipelining,
+            ..Setup::default()
+        },
+    );
+    fixture.arrive_range(0, 0..5, |_| 0);
+    for offset in 0..5 {
+        fixture.stage(&[offset], if offset == 3 { 0 } else { 100 });
+    }
+    assert_eq!(fixture.offsets_being_sent(), [0, 1, 2, 4]);
+    fixture
+}
+
+/// Runs what the core dispatches, and acknowledges its outputs. Returns each offset with its attempt.
+fn finish_all(fixture: &mut Fixture) -> Vec<(i64, u32)> {
+    let mut runs = Vec::new();
+    while let Some(&offset) = fixture.running().first() {
+        runs.push((offset, fixture.attempt(offset)));
+        fixture.stage(&[offset], 100);
+        fixture.ack_pipelined(&[offset], false);
+    }
+    assert!(fixture.core.is_empty());
+    runs
+}
+
+#[test]
+fn records_complete_in_lane_order() {
+    for config in [pool(4), pinned(2)] {
+        let mut fixture = five_in_pipeline(config);
+        fixture.ack_pipelined(&[1, 4], false);
+        assert_eq!(fixture.core.counters().completed, 0);
+        fixture.ack_pipelined(&[0], false);
+        assert_eq!(
+            (fixture.core.counters().completed, fixture.core.base(SLOT)),
+            (2, at(2))
+        );
+        fixture.ack_pipelined(&[2], false);
+        assert!(fixture.core.is_empty());
+    }
+}
+
+#[test]
+fn rejection_rewinds_after_the_last_response() {
+    for config in [pool(4), pinned(2)] {
+        let mut fixture = five_in_pipeline(config);
+        fixture.fail_outputs(1);
+        fixture.ack_pipelined(&[0, 2], false);
+        fixture.advance_clock(RETRY_DELAY);
+        assert_eq!(
+            (fixture.running(), fixture.core.base(SLOT)),
+            (vec![], at(1))
+        );
+        fixture.fail_outputs(4);
+        fixture.advance_clock(RETRY_DELAY);
+        assert_eq!(finish_all(&mut fixture), [(1, 2), (2, 1), (3, 1), (4, 1)]);
+    }
+}
+
+#[test]
+fn resend_reruns_successors_without_attempts() {
+    for config in [pool(4), pinned(2)] {
+        let mut fixture = five_in_pipeline(config);
+        fixture.ack_pipelined(&[0, 2, 4], false);
+        fixture.ack_pipelined(&[1], true);
+        assert_eq!(fixture.core.base(SLOT), at(2));
+        assert_eq!(finish_all(&mut fixture), [(2, 1), (3, 1), (4, 1)]);
+    }
+}
+
+#[test]
+fn next_assignment_waits_for_old_outputs() {
+    let mut fixture = five_in_pipeline(pool(4));
+    fixture.with(|core, _| core.lost(SLOT));
+    fixture.assign(0, Some(0), None);
+    fixture.arrive_range(0, 0..2, |_| 0);
+    fixture.ack_pipelined(&[0, 1, 2], false);
+    assert_eq!(
+        (fixture.running(), fixture.core.base(SLOT)),
+        (vec![], at(0))
+    );
+    fixture.ack_pipelined(&[4], false);
+    assert_eq!(finish_all(&mut fixture), [(0, 1), (1, 1)]);
+}
