@@ -101,3 +101,19 @@ fn batch_wait_fills_a_batch() {
     assert_eq!(server.requests().len(), 1);
     assert!(summary["seconds"].as_f64().unwrap() >= 3.0, "{summary}");
 }
+
+#[test]
+fn batch_bytes_and_same_lane_set_the_size() {
+    for (options, requests) in [
+        ("--batch-same-lane", 1),
+        ("--batch-same-lane --batch-bytes 1B", 6),
+        ("", 3),
+    ] {
+        let server = Server::start(|_| OK.to_owned());
+        let run = server.run(&format!(
+            "--batch 6 --batch-wait 1s --generate 6,2,1 --records 6 {options}"
+        ));
+        run.success();
+        assert_eq!(server.requests().len(), requests, "{options}");
+    }
+}

@@ -182,6 +182,21 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DURATION", value_parser = parse::duration, requires = "batch")]
     pub(crate) batch_wait: Option<Duration>,
 
+    /// With --batch: max size of a batch's records. A larger record forms a batch of its own [default: 1MiB]
+    #[arg(long, value_name = "SIZE", value_parser = keyway::for_command::size, requires = "batch")]
+    pub(crate) batch_bytes: Option<usize>,
+
+    /// With --batch: allow several records of one key in a batch. The handler must keep their order
+    #[arg(long, requires = "batch")]
+    pub(crate) batch_same_lane: bool,
+
+    /// Start a key's next record without waiting for the broker to acknowledge the outputs of the one before
+    ///
+    /// If an output has to be resent, later outputs of its key may appear early, and then again in order. No effect with
+    /// --exactly-once.
+    #[arg(long)]
+    pub(crate) pipeline_outputs: bool,
+
     /// Interval between commits of finished work. With 0s the next commit follows as soon as the last is acknowledged.
     /// With --causal the default is 100ms
     #[arg(long, value_name = "DURATION", default_value = "1s", default_value_if("causal", "true", "100ms"), value_parser = parse::duration)]

@@ -80,6 +80,12 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
     if let Some(wait) = args.batch_wait {
         route = route.batch_wait(wait);
     }
+    if let Some(bytes) = args.batch_bytes {
+        route = route.batch_bytes(bytes);
+    }
+    if args.batch_same_lane {
+        route = route.batch_same_lane(true);
+    }
     if let Some(selector) = &args.order_by {
         route = route.order_by(selector.clone());
     }
@@ -105,6 +111,9 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
         });
     if let Some(start) = client::start(args, &connection.client) {
         builder = builder.start_at(start);
+    }
+    if args.pipeline_outputs {
+        builder = builder.pipeline_outputs();
     }
     if options.remember_failures {
         builder = builder.remember_failures();

@@ -3,6 +3,8 @@
 /// The engine's settings whose option has the same name, with hyphens.
 const SAME_NAME: &[&str] = &[
     "accept_lost_frontier",
+    "batch_bytes",
+    "batch_same_lane",
     "batch_wait",
     "catch_up_rate",
     "commit_interval",
@@ -18,6 +20,7 @@ const SAME_NAME: &[&str] = &[
     "memory_budget",
     "order_by",
     "ordering",
+    "pipeline_outputs",
     "rate",
     "remember_failures",
     "revoke_wait",

@@ -17,6 +17,8 @@ const OPTIONS: &[(&str, &str, &str)] = &[
     ("handler.quote-answers", "quote-answers", ""),
     ("handler.batch", "batch", ""),
     ("handler.batch-wait", "batch-wait", ""),
+    ("handler.batch-bytes", "batch-bytes", ""),
+    ("handler.batch-same-lane", "batch-same-lane", ""),
     ("handler.ca", "handler-ca", ""),
     ("handler.cert", "handler-cert", ""),
     ("handler.key", "handler-key", ""),
