@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use keyway_tests::checker::{Evidence, Rules, RunStats, held, split_at_pause, verify};
-use keyway_tests::cluster::{Cluster, Produced};
+use keyway_tests::cluster::{Cluster, Committed, Produced};
 use keyway_tests::command::Running;
 use keyway_tests::crash_point::CrashPoint;
 use keyway_tests::event_log::{EventLog, Kind, record_kill};
@@ -347,10 +347,13 @@ impl<'c> Fleet<'c> {
         held().all(|held| held > 0) && held().sum::<usize>() == PARTITIONS as usize
     }
 
+    pub(crate) fn commits(&self) -> Vec<Committed> {
+        self.cluster.committed(&self.group, &self.topic)
+    }
+
     /// Returns the group's committed offsets.
     pub(crate) fn committed(&self) -> Vec<i64> {
-        let committed = self.cluster.committed(&self.group, &self.topic);
-        committed.iter().map(|committed| committed.offset).collect()
+        self.commits().iter().map(|commit| commit.offset).collect()
     }
 
     /// Returns how many keys are deferred in the group's commits.

@@ -13,6 +13,8 @@
 //!
 //! With `poison=DEATH dead=TOPIC [with=FEATURES]`, some records kill the process (`poison.rs`).
 //!
+//! With `pipelined=TOPIC`, records have pipelined outputs (`pipelined.rs`).
+//!
 //! The observer is called before an event has any effect outside the process, so killing the process from the observer
 //! hits the point exactly. SIGTERM starts a drain.
 
@@ -24,6 +26,7 @@ mod events;
 mod fold;
 mod join;
 mod kill_switch;
+mod pipelined;
 mod poison;
 mod recipes;
 mod sum;
@@ -207,6 +210,9 @@ fn main() -> ExitCode {
     if let Some(outage) = arguments.get("outage") {
         let output = arguments.get("output").map(|topic| topic.as_str().into());
         builder = bad_keys::configure(builder, outage.into(), output);
+    }
+    if let Some(topic) = arguments.get("pipelined") {
+        builder = pipelined::configure(builder, topic.as_str().into(), work);
     }
     if arguments.contains_key("poison") {
         builder = poison::configure(builder, &arguments, work);
