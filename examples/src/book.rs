@@ -2,6 +2,8 @@
 
 #[doc = include_str!("../../README.md")]
 mod readme {}
+#[doc = include_str!("../../docs/batches.md")]
+mod batches {}
 #[doc = include_str!("../../docs/causal.md")]
 mod causal {}
 #[doc = include_str!("../../docs/configuration.md")]
