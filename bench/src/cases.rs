@@ -343,7 +343,11 @@ fn output_cases(millis: u64, records: u64) -> [Case; 3] {
         work: Work::NoOp,
         at_once: None,
         round_trip: Duration::from_millis(millis),
-        contenders: vec![Contender::OutputLoop, Contender::AtLeastOnce],
+        contenders: vec![
+            Contender::OutputLoop,
+            Contender::AtLeastOnce,
+            Contender::Pipelined,
+        ],
     })
 }
 

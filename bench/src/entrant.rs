@@ -153,6 +153,7 @@ impl Entrant {
             | Contender::TransactionLoop
             | Contender::OutputLoop
             | Contender::AtLeastOnce
+            | Contender::Pipelined
             | Contender::JavaTransactional => task.output = output(),
             Contender::Fold => (task.output, task.changelog) = (output(), changelog()),
             Contender::StateOnly => task.changelog = changelog(),

@@ -46,6 +46,7 @@ pub(super) fn run(task: &Task) -> Measurement {
         Contender::Transactional => {
             builder.commit_mode(CommitMode::Transactional(TRANSACTION_INTERVAL))
         }
+        Contender::Pipelined => builder.pipeline_outputs(),
         Contender::Ledger => builder.remember_failures(),
         Contender::SingleTask => builder.single_task(),
         Contender::Causal | Contender::CausalPair => builder.causal(Causal::default()),

@@ -82,6 +82,8 @@ pub enum Contender {
     Transactional,
     /// Keyway with an output for each record, at least once.
     AtLeastOnce,
+    /// Like `AtLeastOnce`, with `pipeline_outputs`.
+    Pipelined,
     /// Keyway with a batch handler that flushes 50,000 records.
     Sink,
     /// A stage that changes its key's state and has an output for each record.
@@ -113,6 +115,7 @@ impl Contender {
             Contender::OutputLoop => "a hand-written produce loop",
             Contender::GatherLoop => "a hand-written gathering loop",
             Contender::AtLeastOnce => "Keyway, at least once",
+            Contender::Pipelined => "Keyway, `pipeline_outputs`",
             Contender::Sink => "Keyway, batch handler",
             Contender::Async => "Keyway, async handler",
             Contender::SingleTask => "Keyway, key order, `single_task`",
