@@ -18,7 +18,7 @@ use keyway_tests::world::{CLEAN, Protocol, progress};
 /// The timeout for any single step on a busy machine.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
-const PARTITIONS: i32 = 8;
+pub(crate) const PARTITIONS: i32 = 8;
 const KEYS: usize = 160;
 
 /// The default concurrency.

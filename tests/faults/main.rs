@@ -10,6 +10,7 @@
 //! | `rounds` | all of these at random, from a seed, while records keep arriving |
 //! | `exactly_once` | a `pipeline` of three members with an output for each record, under all of these faults (a short test, and a long one that is ignored by default) |
 //! | `pipelining` | `pipeline_outputs` under rejected outputs, timeouts, a broker's restart and SIGKILLs |
+//! | `stream_time` | the README's rider supplier through SIGKILLs, rebalances and idle restarts |
 //! | `causal` | three members of `keyway run --causal` that process chains of records, and are killed and replaced, in both scopes and commit modes. One member on a backlog: two SIGKILLs |
 //! | `folds` | a fold of `keyway-stages`: killed at each crash point, and rebalanced during a restore (short tests, and a long one that is ignored by default) |
 //! | `recipes` | re-keying, copying, the manual's join and wakes of `keyway-stages`, on a backlog: two SIGKILLs each |
@@ -42,4 +43,5 @@ mod recipes;
 mod riders;
 mod rounds;
 mod sigterm;
+mod stream_time;
 mod stuck_key;

@@ -9,8 +9,10 @@ use std::time::{Duration, Instant};
 
 use keyway::offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset, OffsetRange, encode, text};
 use keyway::rider::read;
+use keyway::testing::TestEngine;
 use keyway::{
-    Assigned, BadMetadata, Builder, Outcome, Record, Rider, RiderReason, StopReason, metrics,
+    Assigned, BadMetadata, Builder, Keyway, Outcome, Record, Rider, RiderReason, StopReason,
+    metrics,
 };
 use keyway_tests::{telemetry, wait};
 
@@ -242,6 +244,25 @@ fn stuck_supplier_does_not_delay_stop() {
         (offset, decode_metadata(offset, &text).1),
         (10, Rider::Dropped)
     );
+}
+
+#[test]
+fn removal_of_a_rider_is_logged_once() {
+    telemetry::keep();
+    let builder = Keyway::connect("unused:9092")
+        .group("g")
+        .topics(["forgetful"]);
+    let builder = builder
+        .handler(|_: &Record| ())
+        .rider(|commit| (commit.offset % 2 == 1).then(|| vec![7]));
+    let mut engine = TestEngine::new(builder).expect("a valid configuration");
+    let warnings = [(); 5].map(|()| {
+        engine
+            .feed("forgetful", 0, "k", "v")
+            .advance(Duration::from_secs(2));
+        telemetry::logged(&["forgetful", "removes the partition's rider"]).len()
+    });
+    assert_eq!(warnings, [0, 1, 1, 1, 1]);
 }
 
 /// Records the riders that are passed to `on_assigned`.

@@ -84,6 +84,17 @@ impl<P, G: Gate<P>> Core<P, G> {
         now: Timestamp,
     ) -> Option<PlanId> {
         let refreshes_riders = slots.is_none() && self.rider_refresh.take_due_refresh(now);
+        if refreshes_riders {
+            // This plan may leave out a partition whose supplier has failed.
+            for partition in self
+                .partitions
+                .iter()
+                .filter(|its| its.phase == Phase::Assigned)
+            {
+                self.rider_refresh
+                    .retry_after(partition.rider.supplier_backoff(), now);
+            }
+        }
         let draft = self
             .commit_handler()
             .draft(reason, slots, refreshes_riders, now)?;
@@ -166,6 +177,20 @@ impl<P, G: Gate<P>> Core<P, G> {
         match self.may_plan_idle_commit() {
             true => self.rider_refresh.deadline(),
             false => Timestamp::NEVER,
+        }
+    }
+
+    /// Event: the rider supplier has succeeded or failed for one partition of the plan in flight. After a failure it is
+    /// called again with backoff, even if the partition stays idle. Call this before the plan's response is applied.
+    #[doc(hidden)]
+    pub fn supplier_finished(&mut self, part: &PartitionAnswer, has_failed: bool, now: Timestamp) {
+        let partition = &mut self.partitions[part.slot.index()];
+        if partition.is_current(part.epoch) {
+            partition
+                .rider
+                .record_supplier_result(has_failed, part.answer);
+            self.rider_refresh
+                .retry_after(partition.rider.supplier_backoff(), now);
         }
     }
 

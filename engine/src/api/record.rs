@@ -25,7 +25,6 @@ use crate::api::context::{Fence, RecordId, Shared};
 use crate::api::output::Output;
 use crate::api::trace::{TraceContext, Traced};
 use crate::base::log_limit::LineKind;
-use crate::kafka::Timestamp;
 
 /// One record of a topic, with the context of the call that handles it.
 ///
@@ -168,7 +167,7 @@ impl Record {
     /// The record's timestamp, in milliseconds since the Unix epoch: `CreateTime` or `LogAppendTime`, depending on the
     /// topic's `message.timestamp.type`. `None` if the record has none.
     pub fn timestamp(&self) -> Option<i64> {
-        self.message.native().timestamp().map(Timestamp::millis)
+        self.message.timestamp()
     }
 
     /// The headers in the order in which they were written. A name may come more than once.
@@ -348,7 +347,7 @@ impl Record {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::{NativeRecord, RecordParts};
+    use crate::kafka::{NativeRecord, RecordParts, Timestamp};
 
     fn record(parts: RecordParts, fence: u64) -> Record {
         let shared = Shared::new(Arc::new(Leases::default()));

@@ -35,6 +35,16 @@ pub struct RiderContext {
     pub guaranteed_bytes: usize,
     /// The reason for the commit.
     pub reason: RiderReason,
+    /// The partition's latest rider: the last one that the supplier has returned, even if a commit has dropped it, or else
+    /// the restored one. An aborted transaction takes back what was supplied for it.
+    pub rider: Rider,
+    /// The timestamp at [`offset`](Self::offset), in milliseconds since the Unix epoch: that of the first incomplete record
+    /// or, if none has been read, of the last record below the offset. As far as timestamps are in order, no record that is
+    /// left to run is older.
+    ///
+    /// `None` if it is unknown: before this assignment has read a record, for a record without a timestamp, and at times
+    /// for a deferred key or after an aborted transaction.
+    pub timestamp: Option<i64>,
 }
 
 /// The reason for a commit that carries a rider.
@@ -134,6 +144,10 @@ impl RiderSettings {
             Riders::Supplier { refresh, .. } => RiderSource::Supplier { refresh: *refresh },
             Riders::State(_) => RiderSource::State,
         }
+    }
+
+    pub(crate) fn has_supplier(&self) -> bool {
+        matches!(self.riders, Riders::Supplier { .. })
     }
 
     /// Logs once that all members and tools of the group must support riders.

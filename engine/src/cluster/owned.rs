@@ -2,16 +2,19 @@
 
 mod overdue;
 mod sent;
+mod supplied;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
+use keyway_causal::sections_of;
 use keyway_core::{Epoch, PartitionPlan, PartitionSlot, TaskRef, Timestamp};
 use keyway_rider::Rider;
 
 use self::overdue::OverdueWarningLogged;
 use self::sent::SentCommits;
+use self::supplied::SuppliedRider;
 use crate::kafka::{ClientError, CommitOffset};
 
 /// One assignment of one partition.
@@ -42,6 +45,7 @@ struct Assignment {
     epoch: Epoch,
     /// The rider stored with the committed offset.
     rider: Rider,
+    supplied: SuppliedRider,
     /// `None` until the group has a commit for this log.
     stored: Option<StoredCommit>,
     sent: SentCommits,
@@ -66,6 +70,7 @@ impl OwnedPartitions {
     ) {
         let assignment = Assignment {
             epoch,
+            supplied: SuppliedRider::restored(sections_of(&rider).application),
             rider,
             sent: SentCommits::restored(stored.as_ref()),
             stored,

@@ -61,8 +61,9 @@ impl<C: Cluster> Member<C> {
                 Command::Retire { route, worker } => self.records.pool_mut(route).retire(worker),
                 Command::Commit(plan) => {
                     self.partitions.on_commit_sent(now);
+                    let timestamps = self.records.timestamps_at(&plan);
                     self.writes
-                        .commit(&self.core, &mut self.cluster, &self.cx, plan);
+                        .commit(&self.core, &mut self.cluster, &self.cx, plan, timestamps);
                 }
                 Command::Transact(transaction) => self.start_transaction(transaction, now),
                 Command::Pause(slot) => batched.pause(self.cx.slots.partition(slot)),
@@ -191,12 +192,14 @@ impl<C: Cluster> Member<C> {
         {
             Ok(true) => {
                 self.partitions.on_commit_sent(now);
+                let timestamps = self.records.timestamps_at(&transaction.plan);
                 self.writes.commit_transaction(
                     &self.core,
                     &mut self.cluster,
                     &self.cx,
                     transaction,
                     stamp,
+                    timestamps,
                 );
             }
             Ok(false) => self.abort_transaction(transaction, now),

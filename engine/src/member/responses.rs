@@ -100,6 +100,8 @@ impl<C: Cluster> Member<C> {
         self.writes.end_commit_span(&self.cx, finished, &[]);
         self.health.on_commit_finished(finished);
         self.notify_stored(finished, &OutputEnds::new(), now);
+        self.partitions
+            .end_supplied_riders(&mut self.core, finished, false, now);
         let mut parts = finished.partitions.iter();
         if parts.all(|part| part.answer != CommitAnswer::Unknown) {
             self.partitions.on_coordinator_response();
@@ -117,6 +119,8 @@ impl<C: Cluster> Member<C> {
             .end_commit_span(&self.cx, &response.finished, &response.staged);
         self.health.on_commit_finished(&response.finished);
         self.notify_stored(&response.finished, &response.ends, now);
+        self.partitions
+            .end_supplied_riders(&mut self.core, &response.finished, true, now);
         self.writes
             .on_transaction_finished(&self.cx, &mut response, now);
         if !response.got_no_response {

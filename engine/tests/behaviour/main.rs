@@ -43,6 +43,7 @@ mod shorthands;
 mod shutdown;
 mod spans;
 mod status_helpers;
+mod stream_time;
 mod streams;
 mod tenants;
 mod transactions;

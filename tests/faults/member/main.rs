@@ -15,6 +15,8 @@
 //!
 //! With `pipelined=TOPIC`, records have pipelined outputs (`pipelined.rs`).
 //!
+//! With `stream-time=FILE`, the rider is each partition's stream time (`stream_time.rs`).
+//!
 //! The observer is called before an event has any effect outside the process, so killing the process from the observer
 //! hits the point exactly. SIGTERM starts a drain.
 
@@ -29,6 +31,7 @@ mod kill_switch;
 mod pipelined;
 mod poison;
 mod recipes;
+mod stream_time;
 mod sum;
 
 use std::collections::HashMap;
@@ -213,6 +216,9 @@ fn main() -> ExitCode {
     }
     if let Some(topic) = arguments.get("pipelined") {
         builder = pipelined::configure(builder, topic.as_str().into(), work);
+    }
+    if let Some(path) = arguments.get("stream-time") {
+        builder = stream_time::configure(builder, path, work);
     }
     if arguments.contains_key("poison") {
         builder = poison::configure(builder, &arguments, work);

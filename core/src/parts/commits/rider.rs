@@ -20,6 +20,10 @@ use crate::base::{
 #[cfg(doc)]
 use crate::core::Core;
 
+/// The backoff before a failed supplier is called again for an idle partition. It doubles with each failure.
+const MIN_SUPPLIER_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_SUPPLIER_BACKOFF: Duration = Duration::from_secs(60);
+
 /// The rider of one assignment.
 #[derive(Debug, Default)]
 pub(crate) struct PartitionRider {
@@ -36,6 +40,8 @@ pub(crate) struct PartitionRider {
     /// True if the loss of the state was reported.
     is_loss_reported: bool,
     pub(crate) final_commit: FinalRider,
+    /// The number of commits in a row that have not stored a rider, beginning with a failure of the supplier.
+    supplier_failures: u32,
 }
 
 /// Progress of the partition's final commit. That commit calls the rider supplier even without new completions, since
@@ -77,6 +83,21 @@ impl PartitionRider {
         }
         self.owes_rewrite &= !matches!(response, CommitAnswer::Stored | CommitAnswer::Unchanged);
         self.beside_gate = None;
+    }
+
+    /// Records whether the supplier has failed for a plan, and the plan's response.
+    pub(crate) fn record_supplier_result(&mut self, has_failed: bool, response: CommitAnswer) {
+        let is_stored = matches!(response, CommitAnswer::Stored | CommitAnswer::Unchanged);
+        self.supplier_failures = match has_failed || (self.supplier_failures > 0 && !is_stored) {
+            true => self.supplier_failures.saturating_add(1),
+            false => 0,
+        };
+    }
+
+    /// Returns the backoff before the next call of the supplier, if it has failed.
+    pub(crate) fn supplier_backoff(&self) -> Option<Duration> {
+        let factor = 2_u32.saturating_pow(self.supplier_failures.checked_sub(1)?);
+        Some(MAX_SUPPLIER_BACKOFF.min(MIN_SUPPLIER_BACKOFF * factor))
     }
 
     /// Returns the rider for a commit plan that is made now.
@@ -173,6 +194,8 @@ pub(crate) struct RiderRefresh {
     /// The refresh interval; `None` if riders are not refreshed.
     interval: Option<Duration>,
     due_at: Timestamp,
+    /// When a failed supplier is next called again.
+    retry_at: Timestamp,
 }
 
 impl RiderRefresh {
@@ -184,6 +207,7 @@ impl RiderRefresh {
         Self {
             interval,
             due_at: Timestamp::ZERO,
+            retry_at: Timestamp::NEVER,
         }
     }
 
@@ -194,15 +218,24 @@ impl RiderRefresh {
         }
     }
 
+    /// Schedules a refresh for a failed supplier, unless one is due earlier.
+    pub(crate) fn retry_after(&mut self, backoff: Option<Duration>, now: Timestamp) {
+        if let Some(backoff) = backoff {
+            self.retry_at = self.retry_at.min(now.after(backoff));
+        }
+    }
+
     pub(crate) fn deadline(&self) -> Timestamp {
-        self.interval.map_or(Timestamp::NEVER, |_| self.due_at)
+        let periodic = self.interval.map_or(Timestamp::NEVER, |_| self.due_at);
+        periodic.min(self.retry_at)
     }
 
     /// Returns true if a rider refresh is due, so that the commit being planned includes idle partitions. Under steady
     /// load a commit is always in flight, so the refresh has to join one instead of waiting for a gap.
     pub(crate) fn take_due_refresh(&mut self, now: Timestamp) -> bool {
-        let is_due = self.interval.is_some() && now >= self.due_at;
+        let is_due = now >= self.deadline();
         if is_due {
+            self.retry_at = Timestamp::NEVER;
             self.restart(now);
         }
         is_due

@@ -6,8 +6,12 @@ use crate::parts::commits::rider::FinalRider;
 
 impl<P> Partition<P> {
     /// Returns true if a rider refresh includes this partition: it is not being revoked and has nothing else to commit.
-    pub(crate) fn wants_rider_refresh(&self) -> bool {
-        self.phase == Phase::Assigned && !self.is_dirty()
+    /// Without a refresh interval, its supplier must also have failed.
+    pub(crate) fn wants_rider_refresh(&self, source: RiderSource) -> bool {
+        let is_periodic = matches!(source, RiderSource::Supplier { refresh: Some(_) });
+        self.phase == Phase::Assigned
+            && !self.is_dirty()
+            && (is_periodic || self.rider.supplier_backoff().is_some())
     }
 
     /// Returns true if the partition needs a commit for its rider alone.

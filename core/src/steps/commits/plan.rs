@@ -165,7 +165,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         let owes_rider = self.owes_rider(slot);
         if rider_only
             && !owes_rider
-            && !(request.refreshes_riders && partition.wants_rider_refresh())
+            && !(request.refreshes_riders && partition.wants_rider_refresh(self.config.riders))
         {
             return Inclusion::Unneeded;
         }

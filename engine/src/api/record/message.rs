@@ -131,6 +131,10 @@ impl Message {
         self.native().topic_name()
     }
 
+    pub(crate) fn timestamp(&self) -> Option<i64> {
+        Some(self.native().timestamp()?.millis())
+    }
+
     pub(crate) fn key(&self) -> Option<&[u8]> {
         self.native().key()
     }

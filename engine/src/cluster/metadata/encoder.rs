@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use keyway_causal::sections_of;
-use keyway_core::{
-    CommitPlan, CommitReason, Epoch, Missing, PartitionPlan, PartitionSlot, PlannedRider,
-};
+use keyway_core::{CommitPlan, CommitReason, Missing, PartitionPlan, PartitionSlot, PlannedRider};
 use keyway_offsets::{Limits, Progress};
 use keyway_rider::ledger::Ledger;
 use keyway_rider::{CommitMap, CommitText, MapFormat, Offer, Rider, RiderBytes, Rung, Sections};
@@ -20,6 +18,7 @@ use crate::api::rider::{RiderContext, RiderReason, RiderSettings, Riders, count_
 use crate::base::error_text::logged_error;
 use crate::base::metrics;
 use crate::base::runbook;
+use crate::cluster::owned::{AssignmentId, OwnedPartitions};
 use crate::kafka::TopicPartition;
 
 /// What encoding a plan's metadata needs beside the plan.
@@ -32,6 +31,8 @@ pub(crate) struct MapEncoding {
     pub(crate) beside_shards: BTreeMap<PartitionSlot, PlannedRider>,
     /// The failure ledgers that are not empty.
     pub(crate) ledgers: BTreeMap<PartitionSlot, Ledger>,
+    /// The timestamps at the committed offsets that are known, for a rider supplier.
+    pub(crate) timestamps: BTreeMap<PartitionSlot, i64>,
     /// True if the request has no space for the application's riders.
     pub(crate) drops_application_riders: bool,
 }
@@ -43,6 +44,7 @@ impl From<MapFormat> for MapEncoding {
             with_key_offsets: BTreeMap::new(),
             beside_shards: BTreeMap::new(),
             ledgers: BTreeMap::new(),
+            timestamps: BTreeMap::new(),
             drops_application_riders: false,
         }
     }
@@ -91,6 +93,18 @@ pub(crate) struct MetadataEncoder {
     runner: RiderRunner,
     /// The time of the last warning.
     warned_at: Option<Instant>,
+    /// True once a supplier's removal of a rider has been logged.
+    has_logged_removal: bool,
+}
+
+/// One partition of a commit plan, whose rider is requested.
+struct RiderRequest<'r> {
+    reason: CommitReason,
+    part: &'r PartitionPlan,
+    name: &'r TopicPartition,
+    timestamp: Option<i64>,
+    capacity: &'r RiderCapacity<'r>,
+    deadline: Instant,
 }
 
 /// The min number of partitions for encoding hole maps in parallel.
@@ -99,22 +113,45 @@ const PARALLEL_THRESHOLD: usize = 32;
 /// The min interval between two warnings about riders.
 const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The reason for dropping a rider that is valid, but does not fit into this commit.
+const NO_ROOM: &str = "no_room";
+
+type CallResult = Result<Option<Vec<u8>>, CallError>;
+
+impl RiderRequest<'_> {
+    fn context(&self, rider: Rider) -> RiderContext {
+        RiderContext {
+            partition: self.name.clone(),
+            offset: self.part.map.base().get(),
+            max_bytes: self.capacity.max_bytes(),
+            guaranteed_bytes: self.capacity.guaranteed_bytes(),
+            reason: match self.reason {
+                CommitReason::Periodic if self.part.rider_only => RiderReason::Refresh,
+                reason => reason.into(),
+            },
+            rider,
+            timestamp: self.timestamp,
+        }
+    }
+}
+
 impl MetadataEncoder {
     pub(crate) fn new(settings: RiderSettings, runner: RiderRunner) -> Self {
         Self {
             settings,
             runner,
             warned_at: None,
+            has_logged_removal: false,
         }
     }
 
-    /// Returns the metadata for each partition of `plan`. `stored` returns a partition's last committed rider.
+    /// Returns the metadata for each partition of `plan`.
     pub(crate) fn encode(
         &mut self,
         plan: &CommitPlan,
         names: &[TopicPartition],
         encoding: &MapEncoding,
-        stored: impl Fn(PartitionSlot, Epoch) -> Option<Rider>,
+        owned: &OwnedPartitions,
     ) -> Vec<EncodedMetadata> {
         let limits = &plan.limits;
         let encode = |part: &PartitionPlan| match encoding.with_key_offsets.get(&part.slot) {
@@ -130,7 +167,9 @@ impl MetadataEncoder {
         let parts = plan.partitions.iter().zip(names).zip(maps);
         parts
             .map(|((part, name), map)| {
-                let stored = stored(part.slot, part.epoch).filter(|_| part.rider_only);
+                let stored = owned
+                    .rider(part.slot, part.epoch)
+                    .filter(|_| part.rider_only);
                 let (shard, planned) = match &part.rider {
                     PlannedRider::Gate(shard) => {
                         (Some(&shard[..]), encoding.beside_shards.get(&part.slot))
@@ -141,9 +180,17 @@ impl MetadataEncoder {
                     RiderCapacity::new(map, shard, encoding.ledgers.get(&part.slot), limits);
                 let result = match planned {
                     None => Ok(Rider::None),
-                    Some(_) if encoding.drops_application_riders => Err("no_room"),
+                    Some(_) if encoding.drops_application_riders => Err(NO_ROOM),
                     Some(planned) => {
-                        self.application_rider((plan, part), planned, name, &capacity, deadline)
+                        let request = RiderRequest {
+                            reason: plan.reason,
+                            part,
+                            name,
+                            timestamp: encoding.timestamps.get(&part.slot).copied(),
+                            capacity: &capacity,
+                            deadline,
+                        };
+                        self.application_rider(planned, &request, owned)
                     }
                 };
                 let has_map = !capacity.map().is_stripped() && !encoding.drops_application_riders;
@@ -155,44 +202,55 @@ impl MetadataEncoder {
     /// Returns the application's rider for one partition, or why there is none.
     fn application_rider(
         &mut self,
-        (plan, part): (&CommitPlan, &PartitionPlan),
         planned: &PlannedRider,
-        name: &TopicPartition,
-        capacity: &RiderCapacity<'_>,
-        deadline: Instant,
+        request: &RiderRequest<'_>,
+        owned: &OwnedPartitions,
     ) -> Result<Rider, &'static str> {
-        let (max_bytes, guaranteed_bytes) = (capacity.max_bytes(), capacity.guaranteed_bytes());
-        let result = match (planned, &self.settings.riders) {
-            (PlannedRider::Nothing | PlannedRider::Gate(_), _) => return Ok(Rider::None),
-            (PlannedRider::Marker(Missing::NoSupplier), _) => return Err("no_supplier"),
+        let (part, capacity) = (request.part, request.capacity);
+        let max_bytes = capacity.max_bytes();
+        match (planned, &self.settings.riders) {
+            (PlannedRider::Nothing | PlannedRider::Gate(_), _) => Ok(Rider::None),
+            (PlannedRider::Marker(Missing::NoSupplier), _) => Err("no_supplier"),
             (PlannedRider::Ask, Riders::Supplier { supplier, .. }) => {
-                let supplier = Arc::clone(supplier);
-                let context = RiderContext {
-                    partition: name.clone(),
-                    offset: part.map.base().get(),
-                    max_bytes,
-                    guaranteed_bytes,
-                    reason: match plan.reason {
-                        CommitReason::Periodic if part.rider_only => RiderReason::Refresh,
-                        reason => reason.into(),
-                    },
-                };
-                self.runner.call(deadline, move || supplier(&context))
+                let (supplier, assignment) = (Arc::clone(supplier), (part.slot, part.epoch));
+                let context = request.context(owned.latest_rider(assignment));
+                let had_rider = context.rider.bytes().is_some();
+                let result = self
+                    .runner
+                    .call(request.deadline, move || supplier(&context));
+                if had_rider && result == Ok(None) {
+                    self.log_removal(request.name);
+                }
+                record_supplied(owned, assignment, &result);
+                let rider = self.check_rider(result, request);
+                if rider.as_ref().is_err_and(|reason| *reason != NO_ROOM) {
+                    owned.record_supplier_failure(assignment);
+                }
+                rider
             }
             // The rider state includes records above the committed offset. Without the hole map those records are
             // processed again and would be counted twice.
-            (PlannedRider::State(_), _) if capacity.map().is_stripped() => {
-                return Err("map_stripped");
-            }
+            (PlannedRider::State(_), _) if capacity.map().is_stripped() => Err("map_stripped"),
             (PlannedRider::State(state), _) => {
                 let state = state.clone();
-                self.runner.call(deadline, move || state.encode(max_bytes))
+                let result = self
+                    .runner
+                    .call(request.deadline, move || state.encode(max_bytes));
+                self.check_rider(result, request)
             }
             // No log line here: the loss of the rider state was logged when it happened.
-            (PlannedRider::Marker(Missing::StateLost) | PlannedRider::Ask, _) => {
-                return Err("state_lost");
-            }
-        };
+            (PlannedRider::Marker(Missing::StateLost) | PlannedRider::Ask, _) => Err("state_lost"),
+        }
+    }
+
+    /// Returns the rider that a callback has returned, or why it can't be committed.
+    fn check_rider(
+        &mut self,
+        result: CallResult,
+        request: &RiderRequest<'_>,
+    ) -> Result<Rider, &'static str> {
+        let (name, capacity) = (request.name, request.capacity);
+        let (max_bytes, guaranteed_bytes) = (capacity.max_bytes(), capacity.guaranteed_bytes());
         let bytes = match result {
             Ok(None) => return Ok(Rider::None),
             Ok(Some(bytes)) => bytes,
@@ -216,7 +274,7 @@ impl MetadataEncoder {
         match RiderBytes::new(bytes) {
             Ok(rider) if len <= max_bytes => Ok(Rider::Present(rider.as_slice().to_vec())),
             // The rider is within the guaranteed size, but the hole map left no space for it.
-            Ok(_) if len <= guaranteed_bytes => Err("no_room"),
+            Ok(_) if len <= guaranteed_bytes => Err(NO_ROOM),
             Ok(_) => {
                 let error = format!("the rider has {len} bytes, but at most {max_bytes} fit");
                 Err(self.record_rider_failure(name, "oversized", &error))
@@ -225,6 +283,19 @@ impl MetadataEncoder {
                 let reason = if len == 0 { "empty" } else { "oversized" };
                 Err(self.record_rider_failure(name, reason, &error.to_string()))
             }
+        }
+    }
+
+    /// Logs the first time that the supplier returns `None` in place of a rider, which is usually a mistake.
+    fn log_removal(&mut self, name: &TopicPartition) {
+        if !std::mem::replace(&mut self.has_logged_removal, true) {
+            tracing::warn!(
+                topic = &*name.topic,
+                partition = %name,
+                runbook = runbook::RIDER_DROPPED,
+                "the rider supplier returned `None`, which removes the partition's rider. To keep it, return the bytes of \
+                 `RiderContext::rider`. Further cases are not logged"
+            );
         }
     }
 
@@ -253,6 +324,17 @@ impl MetadataEncoder {
             );
         }
         reason
+    }
+}
+
+/// Keeps a supplier's result for its next call, whether or not it fits into this commit.
+fn record_supplied(owned: &OwnedPartitions, assignment: AssignmentId, result: &CallResult) {
+    match result {
+        Ok(None) => owned.record_supplied(assignment, Rider::None),
+        Ok(Some(bytes)) if !bytes.is_empty() => {
+            owned.record_supplied(assignment, Rider::Present(bytes.clone()));
+        }
+        _ => {}
     }
 }
 

@@ -16,13 +16,14 @@ impl Builder {
     /// The supplier is called once for each partition of a commit, on a thread of its own, with the offset that the commit
     /// carries. It returns `None` for a commit without a rider.
     ///
-    /// Handlers keep running meanwhile, so the rider may be *ahead* of the committed offset and hole map, and some of
-    /// its records may run again. Use an idempotent state, such as a maximum, or values keyed by offset. Where that is
-    /// not enough, use [`Builder::rider_state`].
+    /// A rider that is computed from the [`RiderContext`] alone, such as a stream time, agrees with its commit. Handlers keep
+    /// running meanwhile, so state that they share with the supplier may be *ahead* of the committed offset and hole map.
+    /// For such state use [`Builder::rider_state`].
     ///
     /// Only the rider is lost after a panic, an empty value, more than [`max_bytes`](crate::RiderContext::max_bytes),
     /// or a result later than [`Builder::supplier_timeout`]. The offset and the hole map are still committed, and the
-    /// next reader gets [`Rider::Dropped`](crate::Rider::Dropped).
+    /// next reader gets [`Rider::Dropped`](crate::Rider::Dropped). The supplier is called again at the next commit, or after
+    /// a backoff of 1 s to 60 s if the partition is idle.
     ///
     /// Every member of the group must understand riders. Java's Parallel Consumer does not. Together with
     /// [`Builder::causal`], every member must run 0.1.3 or later.

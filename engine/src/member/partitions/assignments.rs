@@ -13,7 +13,7 @@
 //! handlers.
 
 use keyway_causal::sections_of;
-use keyway_core::{PartitionSlot, Restored, Timestamp};
+use keyway_core::{CommitFinished, PartitionSlot, Restored, Timestamp};
 
 use super::Partitions;
 use crate::api::context::Fence;
@@ -88,6 +88,23 @@ impl Partitions {
         {
             Some(failed) => self.on_prepared(core, cx, failed, now),
             None => Ok(()),
+        }
+    }
+
+    /// Applies a commit's response to the riders that the supplier has returned for it. Call it before the core has the
+    /// response, and with it plans the next commit.
+    pub(crate) fn end_supplied_riders(
+        &self,
+        core: &mut EngineCore,
+        finished: &CommitFinished,
+        is_transaction: bool,
+        now: Timestamp,
+    ) {
+        if !self.riders.has_supplier() {
+            return;
+        }
+        for part in &finished.partitions {
+            core.supplier_finished(part, self.owned.end_supplied(part, is_transaction), now);
         }
     }
 

@@ -7,14 +7,16 @@
 //! a batch's records complete at about the same time. If some wait behind a failing key, or only the first few fit, they would
 //! keep the whole batch in memory. Such records are copied out (detached). Records that keep flowing are never copied.
 
-use keyway_core::{Arrival, BufferConfig, Epoch, PartitionSlot, Timestamp};
+use keyway_core::{Arrival, Epoch, PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
 
 use super::Records;
+use super::timestamps::RecordTimestamps;
 use crate::api::errors::stop::StopReason;
 use crate::api::record::Message;
 use crate::api::wake::wake_time;
 use crate::cluster::Cluster;
+use crate::config::resolved::Settings;
 use crate::kafka::{NativeRecord, TopicPartition};
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
@@ -29,6 +31,8 @@ pub(super) struct Delivery {
     /// Each time this many bytes have arrived, long-buffered records are copied out of their fetched batches.
     detach_interval_bytes: usize,
     bytes_since_detach: usize,
+    /// `None` without a rider supplier.
+    pub(super) timestamps: Option<RecordTimestamps>,
 }
 
 /// A record for which the user's lane function panicked.
@@ -38,14 +42,15 @@ pub(crate) struct UndeliveredRecord {
 }
 
 impl Delivery {
-    pub(super) fn new(buffers: &BufferConfig) -> Self {
+    pub(super) fn new(settings: &Settings) -> Self {
         Self {
             arrivals: Vec::new(),
             rewound: Vec::new(),
             // Two thirds is slightly more than the fill level at which fetching pauses (three fifths), so records that
             // complete in order are never copied.
-            detach_interval_bytes: buffers.total_bytes / 3 * 2,
+            detach_interval_bytes: settings.buffers.total_bytes / 3 * 2,
             bytes_since_detach: 0,
+            timestamps: RecordTimestamps::new(settings),
         }
     }
 
@@ -60,6 +65,9 @@ impl Delivery {
         now: Timestamp,
     ) -> bool {
         self.detach(core, slot, arrivals);
+        if let Some(timestamps) = &mut self.timestamps {
+            timestamps.add(core, (slot, epoch), arrivals);
+        }
         core.records(slot, epoch, arrivals, now);
         let Some(first) = arrivals.first() else {
             return true;

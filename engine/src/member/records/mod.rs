@@ -21,12 +21,14 @@ mod rate_limiter;
 mod receive;
 mod reports;
 mod stuck_calls;
+mod timestamps;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_causal::TopicId;
-use keyway_core::{RouteId, Task, Timestamp, WorkerIndex};
+use keyway_core::{CommitPlan, PartitionSlot, RouteId, Task, Timestamp, WorkerIndex};
 
 pub(super) use self::deferred::DeferredKeys;
 use self::deliver::Delivery;
@@ -106,7 +108,7 @@ impl Records {
             partitioners: causal
                 .is_some_and(|settings| settings.causal.is_copartitioned)
                 .then(PartitionerCheck::default),
-            delivery: Delivery::new(&settings.buffers),
+            delivery: Delivery::new(settings),
             skips_wakes: settings.skips_wakes,
             early: EarlyRecords::default(),
             deferred: DeferredKeys::new(settings, core, seed),
@@ -170,6 +172,12 @@ impl Records {
 
     pub(crate) fn group_share(&self) -> Option<f64> {
         self.group_share.fraction()
+    }
+
+    /// Returns the known timestamps at the offsets of a commit plan, if a rider supplier needs them.
+    pub(crate) fn timestamps_at(&mut self, plan: &CommitPlan) -> BTreeMap<PartitionSlot, i64> {
+        let timestamps = self.delivery.timestamps.as_mut();
+        timestamps.map_or_else(BTreeMap::new, |timestamps| timestamps.at_offsets(plan))
     }
 
     pub(crate) fn deferred(&self) -> &DeferredKeys {

@@ -1,6 +1,6 @@
 //! Passes commits and transactions to the cluster, handles their responses, and replies to callers that wait for a commit.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use crossbeam_channel::Sender;
 use keyway_core::{
@@ -34,12 +34,13 @@ impl Writes {
         cluster: &mut impl Cluster,
         cx: &Context,
         plan: CommitPlan,
+        timestamps: BTreeMap<PartitionSlot, i64>,
     ) {
         self.begin_commit_span(cx, &plan);
         self.commit_hooks.keep_maps(core, cx, &plan);
         cluster.commit(CommitJob {
             names: plan_partitions(cx, &plan),
-            encoding: map_encoding(core, &plan),
+            encoding: map_encoding(core, &plan, timestamps),
             plan,
         });
     }
@@ -65,13 +66,14 @@ impl Writes {
         cx: &Context,
         transaction: Transaction<Message>,
         stamp: Stamp,
+        timestamps: BTreeMap<PartitionSlot, i64>,
     ) {
         self.commit_hooks.keep_maps(core, cx, &transaction.plan);
         let parts = transaction.plan.partitions.iter();
         let dead_letter_topics = parts.map(|part| cx.slots.dead_letters(part.slot));
         let job = TransactionJob {
             names: plan_partitions(cx, &transaction.plan),
-            encoding: map_encoding(core, &transaction.plan),
+            encoding: map_encoding(core, &transaction.plan, timestamps),
             letters: dead_letter_topics.collect(),
             origin: self.origin(cluster),
             stamp,
@@ -193,7 +195,11 @@ impl Writes {
     }
 }
 
-fn map_encoding(core: &EngineCore, plan: &CommitPlan) -> MapEncoding {
+fn map_encoding(
+    core: &EngineCore,
+    plan: &CommitPlan,
+    timestamps: BTreeMap<PartitionSlot, i64>,
+) -> MapEncoding {
     let parts = plan.partitions.iter();
     let with_key_offsets =
         parts.filter_map(|part| Some((part.slot, core.planned_progress(part)?.clone())));
@@ -204,6 +210,7 @@ fn map_encoding(core: &EngineCore, plan: &CommitPlan) -> MapEncoding {
     let ledgers = parts.filter_map(|part| Some((part.slot, core.planned_ledger(part)?.clone())));
     MapEncoding {
         ledgers: ledgers.collect(),
+        timestamps,
         with_key_offsets: with_key_offsets.collect(),
         beside_shards: beside_shards.collect(),
         ..core.map_format().into()

@@ -208,7 +208,11 @@ impl MemoryCluster {
                 }
                 self.store_commit(&plan, &names, &encoding, None)
             }
-            false => CommitFinished::aborted(&plan),
+            false => {
+                // As with a broker, the rider supplier is called before the transaction fails.
+                self.commit_builder.build_metadata(&plan, &names, &encoding);
+                CommitFinished::aborted(&plan)
+            }
         };
         Transacted {
             finished,

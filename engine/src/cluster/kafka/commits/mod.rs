@@ -60,9 +60,7 @@ impl CommitBuilder {
         encoding: &MapEncoding,
     ) -> Vec<EncodedMetadata> {
         let owned = &self.owned;
-        let encoded = self.encoder.encode(plan, names, encoding, |slot, epoch| {
-            owned.rider(slot, epoch)
-        });
+        let encoded = self.encoder.encode(plan, names, encoding, owned);
         for (part, encoded) in plan.partitions.iter().zip(&encoded) {
             if !encoded.is_unchanged {
                 owned.record_sent(part, &encoded.text.text);
