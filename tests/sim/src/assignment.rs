@@ -67,6 +67,8 @@ pub(crate) struct Assignment {
     pub(crate) held_by_gate: BTreeSet<i64>,
     /// Each record's failed attempts, excluding those that don't count, and the earliest time of its next attempt.
     pub(crate) retries: BTreeMap<i64, (u32, Timestamp)>,
+    /// Records in the backoff of a failed batch, which ends early if the parts of the batch are merged.
+    pub(crate) split: BTreeSet<i64>,
     /// The committed offset in the most recently prepared commit.
     pub(crate) planned_base: Option<Offset>,
     /// The latest acknowledged commit, or the commit restored at assignment. A keep-alive commit resends this entry.
@@ -107,6 +109,7 @@ impl Assignment {
             maybe_staged_dead_letters: BTreeSet::new(),
             held_by_gate: BTreeSet::new(),
             retries: BTreeMap::new(),
+            split: BTreeSet::new(),
             planned_base: None,
             stored: None,
             revoking: false,

@@ -54,6 +54,13 @@ impl Reported {
             Verdict::Stop { .. } => Reported::Stop,
         }
     }
+
+    fn is_success(&self) -> bool {
+        matches!(
+            self,
+            Self::Complete { .. } | Self::Outputs | Self::Staged { .. } | Self::HeldBack
+        )
+    }
 }
 
 /// Delivers a worker's next report.
@@ -114,6 +121,9 @@ pub(super) fn deliver_report(world: &mut World, m: usize, mut report: Report<Pay
         opens,
         was_already_tripped: was_stopped || by_failures,
     };
+    if reported.iter().any(|(_, reported)| reported.is_success()) {
+        world.allow_merges(m, route);
+    }
     world.apply_report_to_model(m, route, &reported, batch_failed, circuit);
     if !held_back.is_empty() {
         world.members[m].sync_highest_complete();
@@ -175,6 +185,18 @@ impl World {
         }
     }
 
+    /// After a success, the route's split batches may be merged and run at once.
+    fn allow_merges(&mut self, m: usize, route: RouteId) {
+        let slots = self.members[m].partitions.iter_mut().enumerate();
+        let of_route = slots.filter(|(partition, _)| self.scenario.route(*partition) == route);
+        for assignment in of_route.filter_map(|(_, slot)| slot.assignment.as_mut()) {
+            for offset in std::mem::take(&mut assignment.split) {
+                let retry = assignment.retries.entry(offset);
+                retry.and_modify(|(_, due)| *due = self.now.min(*due));
+            }
+        }
+    }
+
     fn apply_report_to_model(
         &mut self,
         m: usize,
@@ -191,6 +213,16 @@ impl World {
         // If a batch failed as a whole, the error can't be attributed to one record.
         let transactional = self.scenario.transactional();
         let is_attributable = !batch_failed || reported.iter().filter(started).count() <= 1;
+        let has_batches = self.scenario.core.routes[route.index()].batch.is_some();
+        let first = reported.iter().find(started).filter(|_| has_batches);
+        // A batch's records share the jitter of its first one. The backoff of a split batch starts again after a success.
+        let backoff = |at: &TaskRef| {
+            let first = first.map_or(*at, |(first, _)| *first);
+            let lowest = if is_attributable { at.attempt } else { 1 };
+            let delays =
+                (lowest..=at.attempt).map(|attempt| policy.delay(&TaskRef { attempt, ..first }));
+            delays.min().unwrap_or_default()
+        };
         for (at, reported) in reported {
             let is_failure = matches!(
                 reported,
@@ -207,7 +239,10 @@ impl World {
             let Some(assignment) = member.current(at.slot, at.epoch) else {
                 continue;
             };
+            assignment.split.remove(&offset);
             let is_last = is_attributable && policy.is_last(at.attempt) && !is_stopped;
+            // The failures of a batch never use a record's last two attempts.
+            let keeps_attempt = !is_attributable && policy.is_last(at.attempt + 1);
             let needs_dead_letter = match reported {
                 Reported::DeadLetter => true,
                 Reported::GivenUp => policy.exhausted == Exhausted::DeadLetter,
@@ -262,7 +297,11 @@ impl World {
                         transactional,
                     )
                 }
-                Reported::Failed { after } => now.after(after.unwrap_or_else(|| policy.delay(at))),
+                Reported::Failed { after: Some(after) } => now.after(*after),
+                Reported::Failed { after: None } => {
+                    assignment.split.extend(batch_failed.then_some(offset));
+                    now.after(backoff(at))
+                }
                 Reported::Stop => Timestamp::NEVER,
             };
             let spent = assignment
@@ -271,7 +310,7 @@ impl World {
                 .map_or(0, |(spent, _)| *spent);
             // Attempts that failed before a dead letter opened the circuit breaker may be refunded, like those of all
             // waiting records.
-            let is_not_counted = is_stopped || (is_refunded && !is_last);
+            let is_not_counted = is_stopped || (is_refunded && !is_last) || keeps_attempt;
             if is_deferred || (is_not_counted && matches!(reported, Reported::Failed { .. })) {
                 assignment.retries.insert(offset, (spent, due));
                 if spent == 0 {
