@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::{Fixture, RETRY_DELAY, batches};
-use keyway_core::{BatchConfig, BatchLimit, CoreConfig, RouteId, Shape};
+use keyway_core::{BatchConfig, BatchLimit, CoreConfig, RouteId, Shape, Verdict};
 
 const POOL: Shape = Shape::Pool { concurrency: 2 };
 const ONE_WORKER: Shape = Shape::Pinned { workers: 1 };
@@ -130,6 +130,38 @@ fn failed_batch_is_bisected() {
     }
     assert_eq!(fixture.running(), [5], "the bad record runs alone");
     assert_eq!(sizes.iter().max(), Some(&8));
+}
+
+/// An outage splits a batch into four parts. The first then gets a delay for each record, and the others succeed.
+#[test]
+fn merge_keeps_a_requested_delay() {
+    let mut fixture = Fixture::new(batches(ONE_WORKER, batch_of(8)));
+    fixture.arrive(&Vec::from_iter(
+        (0..).zip(["a", "b", "c", "d", "e", "f", "g", "h"]),
+    ));
+    for size in [8, 8, 4, 4] {
+        let running = fixture.running();
+        assert_eq!(running.len(), size);
+        fixture.fail_batch(&running);
+        fixture.advance_clock(RETRY_DELAY);
+    }
+    let (delayed, delay) = (fixture.running(), Duration::from_secs(60));
+    let after = Some(delay);
+    fixture.report(0, &delayed, false, |payload| Verdict::Failed {
+        payload,
+        after,
+    });
+    for _ in 0..3 {
+        let running = fixture.running();
+        fixture.done(&running);
+        fixture.advance_clock(RETRY_DELAY);
+    }
+    assert_eq!(
+        (fixture.core.counters().completed, fixture.running()),
+        (6, vec![])
+    );
+    fixture.advance_clock(delay);
+    assert_eq!(fixture.running(), delayed);
 }
 
 #[test]

@@ -46,7 +46,7 @@ pub(crate) struct Split {
     pub(crate) streak: Streak,
     /// How often the lane's batches have failed in that streak.
     pub(crate) failures: u32,
-    /// True if the handler has chosen the delay, which a merge must not shorten.
+    /// True if the handler has chosen the delay, or the record has failed by itself since. A merge must not shorten it.
     pub(crate) keeps_delay: bool,
     /// See [`EndedBatch::whole_retries`].
     pub(crate) whole_retries: u8,

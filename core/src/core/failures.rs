@@ -23,6 +23,10 @@ impl<P, G: Gate<P>> Core<P, G> {
         now: Timestamp,
     ) {
         let at = call.at;
+        // A merge ends only the backoff of a failed batch, and `record_split` replaces this for one.
+        if let Some(split) = &mut self.lanes.get_mut(at.lane).split {
+            split.keeps_delay = true;
+        }
         let route = &self.routes[self.partitions[at.slot.index()].route.index()];
         let (charge, policy) = (route.resilience.uses_attempt(call, now), route.config.retry);
         if let Charge::Pushback(pushback) = charge {
