@@ -119,16 +119,20 @@ const NO_ROOM: &str = "no_room";
 type CallResult = Result<Option<Vec<u8>>, CallError>;
 
 impl RiderRequest<'_> {
+    fn reason(&self) -> RiderReason {
+        match self.reason {
+            CommitReason::Periodic if self.part.rider_only => RiderReason::Refresh,
+            reason => reason.into(),
+        }
+    }
+
     fn context(&self, rider: Rider) -> RiderContext {
         RiderContext {
             partition: self.name.clone(),
             offset: self.part.map.base().get(),
             max_bytes: self.capacity.max_bytes(),
             guaranteed_bytes: self.capacity.guaranteed_bytes(),
-            reason: match self.reason {
-                CommitReason::Periodic if self.part.rider_only => RiderReason::Refresh,
-                reason => reason.into(),
-            },
+            reason: self.reason(),
             rider,
             timestamp: self.timestamp,
         }
@@ -249,21 +253,21 @@ impl MetadataEncoder {
         result: CallResult,
         request: &RiderRequest<'_>,
     ) -> Result<Rider, &'static str> {
-        let (name, capacity) = (request.name, request.capacity);
+        let capacity = request.capacity;
         let (max_bytes, guaranteed_bytes) = (capacity.max_bytes(), capacity.guaranteed_bytes());
         let bytes = match result {
             Ok(None) => return Ok(Rider::None),
             Ok(Some(bytes)) => bytes,
             Err(CallError::Panicked(panic)) => {
-                return Err(self.record_rider_failure(name, "panicked", &panic));
+                return Err(self.record_rider_failure(request, "panicked", &panic));
             }
             Err(CallError::TimedOut) => {
                 let error = "the rider callback took longer than `supplier_timeout`";
-                return Err(self.record_rider_failure(name, "timed_out", error));
+                return Err(self.record_rider_failure(request, "timed_out", error));
             }
             Err(CallError::Busy) => {
                 return Err(self.record_rider_failure(
-                    name,
+                    request,
                     "busy",
                     "an earlier call has not returned",
                 ));
@@ -277,11 +281,11 @@ impl MetadataEncoder {
             Ok(_) if len <= guaranteed_bytes => Err(NO_ROOM),
             Ok(_) => {
                 let error = format!("the rider has {len} bytes, but at most {max_bytes} fit");
-                Err(self.record_rider_failure(name, "oversized", &error))
+                Err(self.record_rider_failure(request, "oversized", &error))
             }
             Err(error) => {
                 let reason = if len == 0 { "empty" } else { "oversized" };
-                Err(self.record_rider_failure(name, reason, &error.to_string()))
+                Err(self.record_rider_failure(request, reason, &error.to_string()))
             }
         }
     }
@@ -302,11 +306,16 @@ impl MetadataEncoder {
     /// Counts a failed rider callback, and logs a rate-limited warning.
     fn record_rider_failure(
         &mut self,
-        name: &TopicPartition,
+        request: &RiderRequest<'_>,
         reason: &'static str,
         error: &str,
     ) -> &'static str {
-        count_supplier_failure(name, reason);
+        let name = request.name;
+        match request.reason() {
+            // The stored rider stays, so nothing is lost.
+            RiderReason::Refresh => metrics::count_one(metrics::RIDER_SUPPLIER_FAILURES, reason),
+            _ => count_supplier_failure(name, reason),
+        }
         let now = Instant::now();
         if self
             .warned_at
