@@ -244,12 +244,8 @@ mutants! {
         HotLaneKeepsWorker,
         /// The suspects of a revoked partition stay in their wait lists.
         RevokedSuspectsStay,
-        /// Suspects take no turns with the ready queue.
-        SuspectsGoFirst,
         /// A tenant whose circuit breaker is open gets no probe.
         TenantNeverProbed,
-        /// The parts of a split batch wait for as long as new records are ready.
-        SplitBatchStarves,
     }
     /// The mutants of pipelined outputs.
     PIPELINING {
@@ -264,6 +260,8 @@ mutants! {
     }
     /// The mutants of the failure policy. Each costs throughput or attempts, which a test of the core measures.
     POLICY {
+        /// The parts of a split batch wait for as long as new records are ready.
+        SplitBatchStarves,
         /// The batches that an outage has split stay split.
         SplitsNotMerged,
         /// A batch is halved at its first failure.

@@ -52,7 +52,7 @@ fn successes(model: &Model, seconds: Range<u32>) -> (f64, f64) {
 
 /// Each kind of trouble ends at second 20, under a backlog.
 #[test]
-fn batches_regain_their_size() {
+pub(super) fn batches_regain_their_size() {
     type Cause = fn(&mut Model);
     let troubles: [(&str, Cause); 6] = [
         ("one failure", |model| {

@@ -13,6 +13,7 @@ pub(super) fn is_active() -> bool {
 
 fn test_of(mutant: Mutant) -> fn() {
     match mutant {
+        Mutant::SplitBatchStarves => batches::batches_regain_their_size,
         Mutant::SplitsNotMerged => batches::outage_leaves_few_calls,
         Mutant::SplitsAtOnce | Mutant::TenantCutsBatches => {
             batches::noise_and_tenants_cost_few_calls

@@ -35,8 +35,7 @@ fn every_overload_mutant_is_caught() {
         mutants: Mutant::OVERLOAD,
         min_catches: |_| 1,
         seeds: 250,
-        // About one seed in 3,000 catches `SuspectsGoFirst`.
-        max_seeds: 10_000,
+        max_seeds: 3_000,
     };
     hunt.assert_all_caught::<FeatureSim>();
 }

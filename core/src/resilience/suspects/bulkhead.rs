@@ -106,9 +106,7 @@ impl Bulkhead {
             self.raised_cap
         };
         match list {
-            _ if others_are_ready && self.has_had_turn && !mutated(Mutant::SuspectsGoFirst) => {
-                false
-            }
+            _ if others_are_ready && self.has_had_turn => false,
             WaitList::Rejected => self.overdraft() <= 0.0 || mutated(Mutant::NoRetryBudget),
             _ if has_backlog
                 && !mutated(Mutant::HangingNotSpaced)
@@ -163,5 +161,27 @@ impl Bulkhead {
             }
         }
         self.slow_calls -= u32::from(was_slow);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn suspects_take_turns_with_ready_lanes() {
+        let now = Timestamp::ZERO;
+        for list in [WaitList::Rejected, WaitList::Slow, WaitList::Hanging] {
+            for others_are_ready in [true, false] {
+                let mut bulkhead = Bulkhead::default();
+                bulkhead.advance(16, now);
+                bulkhead.record_demand(others_are_ready, now);
+                assert!(bulkhead.admits(list, false, now));
+                bulkhead.record_start(LaneId(1), Some(list), now);
+                assert_eq!(bulkhead.admits(list, false, now), !others_are_ready);
+                bulkhead.record_start(LaneId(2), None, now);
+                assert!(bulkhead.admits(list, false, now));
+            }
+        }
     }
 }
