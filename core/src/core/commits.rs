@@ -84,20 +84,21 @@ impl<P, G: Gate<P>> Core<P, G> {
         now: Timestamp,
     ) -> Option<PlanId> {
         let refreshes_riders = slots.is_none() && self.rider_refresh.take_due_refresh(now);
-        if refreshes_riders {
-            // This plan may leave out a partition whose supplier has failed.
-            for partition in self
-                .partitions
-                .iter()
-                .filter(|its| its.phase == Phase::Assigned)
-            {
-                self.rider_refresh
-                    .retry_after(partition.rider.supplier_backoff(), now);
-            }
-        }
         let draft = self
             .commit_handler()
-            .draft(reason, slots, refreshes_riders, now)?;
+            .draft(reason, slots, refreshes_riders, now);
+        if refreshes_riders {
+            // A failed supplier that this plan leaves out needs another refresh. For the others, the response decides.
+            for (slot, partition) in (0..).map(PartitionSlot).zip(&self.partitions) {
+                let is_left_out = |_: &_| !draft.as_ref().is_some_and(|draft| draft.includes(slot));
+                if partition.phase == Phase::Assigned {
+                    let backoff = partition.rider.supplier_backoff();
+                    self.rider_refresh
+                        .retry_after(backoff.filter(is_left_out), now);
+                }
+            }
+        }
+        let draft = draft?;
         if draft.is_blocked_by_map {
             self.roll_back_uncommittable(now);
         }

@@ -101,9 +101,20 @@ impl OwnedPartitions {
 
     /// Returns the partition's latest acknowledged commit, or the one that it was restored from.
     pub(crate) fn stored(&self, slot: PartitionSlot, epoch: Epoch) -> Option<StoredCommit> {
-        let assignments = self.lock();
-        let assignment = assignments.get(&slot).filter(|it| it.epoch == epoch)?;
-        assignment.stored.clone()
+        self.with_assignment((slot, epoch), |it| it.stored.clone())?
+    }
+
+    /// Calls `visit` with an assignment, unless it has ended.
+    fn with_assignment<T>(
+        &self,
+        (slot, epoch): AssignmentId,
+        visit: impl FnOnce(&mut Assignment) -> T,
+    ) -> Option<T> {
+        let mut assignments = self.lock();
+        assignments
+            .get_mut(&slot)
+            .filter(|it| it.epoch == epoch)
+            .map(visit)
     }
 
     /// Records that the coordinator itself has accepted offsets which this member sent at `sent_at`.
@@ -120,20 +131,14 @@ impl OwnedPartitions {
 
     /// Returns the partition's last committed rider.
     pub(crate) fn rider(&self, slot: PartitionSlot, epoch: Epoch) -> Option<Rider> {
-        let assignments = self.lock();
-        let assignment = assignments.get(&slot)?;
-        (assignment.epoch == epoch).then(|| assignment.rider.clone())
+        self.with_assignment((slot, epoch), |it| it.rider.clone())
     }
 
     /// Records a commit that is about to be sent.
     pub(crate) fn record_sent(&self, part: &PartitionPlan, metadata: &str) {
-        let mut assignments = self.lock();
-        if let Some(assignment) = assignments
-            .get_mut(&part.slot)
-            .filter(|it| it.epoch == part.epoch)
-        {
-            assignment.sent.on_sent(part.map.base().get(), metadata);
-        }
+        self.with_assignment((part.slot, part.epoch), |it| {
+            it.sent.on_sent(part.map.base().get(), metadata);
+        });
     }
 
     /// From now on, only offsets tell whether a commit is another client's.
@@ -169,20 +174,18 @@ impl OwnedPartitions {
         rider: &Rider,
         commit: &CommitOffset<'_>,
     ) {
-        if let Some(assignment) = self.lock().get_mut(&part.slot) {
-            if assignment.epoch == part.epoch {
-                assignment.commit_error = None;
-                assignment.sent.on_acknowledged();
-                assignment.stored = Some(StoredCommit {
-                    offset: commit.offset,
-                    leader_epoch: commit.leader_epoch,
-                    metadata: commit.metadata.to_owned(),
-                });
-                if assignment.rider != *rider {
-                    assignment.rider = rider.clone();
-                }
+        self.with_assignment((part.slot, part.epoch), |assignment| {
+            assignment.commit_error = None;
+            assignment.sent.on_acknowledged();
+            assignment.stored = Some(StoredCommit {
+                offset: commit.offset,
+                leader_epoch: commit.leader_epoch,
+                metadata: commit.metadata.to_owned(),
+            });
+            if assignment.rider != *rider {
+                assignment.rider = rider.clone();
             }
-        }
+        });
     }
 
     /// Records the error of a commit that was not stored, if known.
@@ -192,13 +195,8 @@ impl OwnedPartitions {
         epoch: Epoch,
         error: Option<ClientError>,
     ) {
-        if error.is_none() {
-            return;
-        }
-        if let Some(assignment) = self.lock().get_mut(&slot) {
-            if assignment.epoch == epoch {
-                assignment.commit_error = error;
-            }
+        if error.is_some() {
+            self.with_assignment((slot, epoch), |it| it.commit_error = error);
         }
     }
 

@@ -231,7 +231,15 @@ fn failed_supplier_is_retried_while_idle() {
 fn broken_supplier_is_retried_once_a_minute() {
     let (builder, calls) = with_recorded_supplier(|_, _| Some(Vec::new()));
     let mut engine = engine(builder);
-    engine.feed("t", 0, "k", "v").advance(200 * SECOND);
+    engine.feed("t", 0, "k", "v");
+    let mut called_at = Vec::new();
+    for second in 0..200 {
+        let before = calls().len();
+        engine.advance(SECOND);
+        called_at.extend((calls().len() > before).then_some(second));
+    }
+    let backoffs = Vec::from_iter(called_at.windows(2).map(|pair| pair[1] - pair[0]));
+    assert!(backoffs.ends_with(&[4, 8, 16, 32, 60, 60]), "{backoffs:?}");
     let before = calls().len();
     engine.advance(600 * SECOND);
     assert_eq!(calls().len() - before, 10);

@@ -47,6 +47,12 @@ pub(crate) struct PlanDraft<P> {
     pub(crate) is_blocked_by_map: bool,
 }
 
+impl<P> PlanDraft<P> {
+    pub(crate) fn includes(&self, slot: PartitionSlot) -> bool {
+        self.partitions.iter().any(|part| part.slot == slot)
+    }
+}
+
 impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
     /// Returns the latest end of a commit backoff among the partitions with something to commit, or `None` if none is
     /// backing off. A consistent cut includes all of them, so it has to wait until then.

@@ -311,11 +311,13 @@ impl MetadataEncoder {
         error: &str,
     ) -> &'static str {
         let name = request.name;
-        match request.reason() {
-            // The stored rider stays, so nothing is lost.
-            RiderReason::Refresh => metrics::count_one(metrics::RIDER_SUPPLIER_FAILURES, reason),
-            _ => count_supplier_failure(name, reason),
-        }
+        let consequence = if request.reason() == RiderReason::Refresh {
+            metrics::count_one(metrics::RIDER_SUPPLIER_FAILURES, reason);
+            "the stored rider stays"
+        } else {
+            count_supplier_failure(name, reason);
+            "its commit marks the rider as dropped"
+        };
         let now = Instant::now();
         if self
             .warned_at
@@ -328,7 +330,7 @@ impl MetadataEncoder {
                 reason,
                 fault = logged_error(error),
                 runbook = runbook::RIDER_DROPPED,
-                "could not get a partition's rider: its commit marks the rider as dropped. Further cases are \
+                "could not get a partition's rider: {consequence}. Further cases are \
                  counted but not logged for 30 s"
             );
         }

@@ -26,28 +26,18 @@ impl SuppliedRider {
 }
 
 impl OwnedPartitions {
-    fn with_supplied<T>(
-        &self,
-        (slot, epoch): AssignmentId,
-        visit: impl FnOnce(&mut SuppliedRider) -> T,
-    ) -> Option<T> {
-        let mut assignments = self.lock();
-        let assignment = assignments.get_mut(&slot).filter(|it| it.epoch == epoch)?;
-        Some(visit(&mut assignment.supplied))
-    }
-
     /// Returns the application's latest rider: the last one supplied, or else the restored one.
     pub(crate) fn latest_rider(&self, assignment: AssignmentId) -> Rider {
-        self.with_supplied(assignment, |supplied| supplied.latest.clone())
+        self.with_assignment(assignment, |it| it.supplied.latest.clone())
             .unwrap_or_default()
     }
 
     pub(crate) fn record_supplied(&self, assignment: AssignmentId, rider: Rider) {
-        self.with_supplied(assignment, |supplied| supplied.latest = rider);
+        self.with_assignment(assignment, |it| it.supplied.latest = rider);
     }
 
     pub(crate) fn record_supplier_failure(&self, assignment: AssignmentId) {
-        self.with_supplied(assignment, |supplied| supplied.has_failed = true);
+        self.with_assignment(assignment, |it| it.supplied.has_failed = true);
     }
 
     /// Applies the response to a commit. Returns true if the supplier has failed for it.
@@ -55,7 +45,8 @@ impl OwnedPartitions {
     /// The records of an aborted transaction may run again, so its rider is taken back. After a failed plain commit they
     /// stay complete, and so does the rider.
     pub(crate) fn end_supplied(&self, part: &PartitionAnswer, is_transaction: bool) -> bool {
-        let has_failed = self.with_supplied((part.slot, part.epoch), |supplied| {
+        let has_failed = self.with_assignment((part.slot, part.epoch), |assignment| {
+            let supplied = &mut assignment.supplied;
             match part.answer {
                 CommitAnswer::Stored | CommitAnswer::Unchanged => {
                     supplied.committed.clone_from(&supplied.latest);
