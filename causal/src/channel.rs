@@ -31,6 +31,12 @@ impl Channel {
         }
     }
 
+    /// Like [`Channel::new`], for a partition number as Kafka clients report it. Returns `None` if it is negative.
+    pub const fn from_kafka(topic: TopicId, partition: i32) -> Option<Self> {
+        // A negative number becomes one above `MAX_PARTITION`.
+        Self::new(topic, partition as u32)
+    }
+
     /// Creates a `Channel` from a partition number that was already validated.
     pub(crate) const fn valid(topic: TopicId, partition: u32) -> Self {
         Self { topic, partition }

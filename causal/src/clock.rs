@@ -6,6 +6,7 @@ use crate::causes::Causes;
 use crate::channel::{Channel, Position};
 use crate::error::CausesError;
 use crate::header::{HEADER, ReservedHeader, check_names, find_causes};
+use crate::lineage::{LINEAGE_HEADER, Lineage};
 
 /// Tracks the records that a program has consumed, like a vector clock, for programs that use a Kafka client directly.
 /// Pass the clock each record that you receive, and add its *stamp* (the causes header) to each record that you send.
@@ -45,6 +46,8 @@ use crate::header::{HEADER, ReservedHeader, check_names, find_causes};
 #[derive(Clone, Default)]
 pub struct CausalClock {
     frontier: Causes,
+    /// The records that sends descend from, if the clock writes lineages.
+    lineage: Option<Lineage>,
 }
 
 impl CausalClock {
@@ -52,7 +55,37 @@ impl CausalClock {
     pub const fn new() -> Self {
         Self {
             frontier: Causes::new(),
+            lineage: None,
         }
+    }
+
+    /// Makes the clock write a [`Lineage`] too, so that consumers which follow lineages wait only for the records that it
+    /// observes or sends from now on, and for their ancestors. Use one such clock per request.
+    ///
+    /// This is a promise that your sends depend on nothing else. For what the clock knows already, or absorbs from a
+    /// clock without a lineage, consumers wait as under the stamp. Beyond 64 records the header is omitted.
+    ///
+    /// ```
+    /// use keyway_causal::{CausalClock, Channel, HEADER, LINEAGE_HEADER, Position};
+    ///
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let orders = Channel::from_kafka("5b6f1c1b0e0f4c6f9d8a7b6c5d4e3f2a".parse()?, 0).ok_or("no such partition")?;
+    /// let mut clock = CausalClock::new().with_lineage();
+    /// clock.record_sent(orders, Position::new(41).ok_or("no such offset")?);
+    ///
+    /// let mut headers: Vec<(&str, Vec<u8>)> = Vec::new();
+    /// clock.stamp_onto(&mut headers)?;
+    /// assert_eq!([headers[0].0, headers[1].0], [HEADER, LINEAGE_HEADER]);
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_lineage(mut self) -> Self {
+        if self.lineage.is_none() {
+            let lineage = self.lineage.insert(Lineage::default());
+            lineage.add_prefixes(&self.frontier);
+        }
+        self
     }
 
     /// Restores a clock from a causes header that [`stamp`](Self::stamp) returned.
@@ -62,7 +95,10 @@ impl CausalClock {
     #[doc(alias = "restore")]
     pub fn resume(stamp: &[u8]) -> Result<Self, CausesError> {
         let frontier = Causes::decode(stamp)?;
-        Ok(Self { frontier })
+        Ok(Self {
+            frontier,
+            lineage: None,
+        })
     }
 
     /// Advances the clock with a received record, given its partition, offset and headers.
@@ -80,7 +116,15 @@ impl CausalClock {
         I: IntoIterator<Item = (N, Option<&'a [u8]>)>,
         N: AsRef<[u8]>,
     {
-        if let Some(causes) = find_causes(headers)? {
+        let causes = match &mut self.lineage {
+            None => find_causes(headers)?,
+            Some(lineage) => {
+                let headers = Vec::from_iter(headers);
+                lineage.add_input(channel, position, &headers)?;
+                find_causes(headers)?
+            }
+        };
+        if let Some(causes) = causes {
             self.frontier.merge_header(&causes);
         }
         self.frontier.merge(channel, position);
@@ -94,6 +138,9 @@ impl CausalClock {
     /// can't be causes of each other.
     pub fn record_sent(&mut self, channel: Channel, position: Position) {
         self.frontier.merge(channel, position);
+        if let Some(lineage) = &mut self.lineage {
+            lineage.add_record(channel, position);
+        }
     }
 
     /// Returns true if this clock has observed everything that `token` has. For read-your-writes, a writer hands out its
@@ -130,6 +177,11 @@ impl CausalClock {
     #[doc(alias = "merge")]
     pub fn absorb(&mut self, other: &Self) {
         self.frontier.merge_all(&other.frontier);
+        match (&mut self.lineage, &other.lineage) {
+            (Some(lineage), Some(other)) => lineage.merge(other),
+            (Some(lineage), None) => lineage.add_prefixes(&other.frontier),
+            (None, _) => {}
+        }
     }
 
     /// Returns the value of the header [`HEADER`] for a record that is sent now. It is never empty: a clock that has
@@ -144,7 +196,8 @@ impl CausalClock {
         self.frontier.encoded_len()
     }
 
-    /// Appends the causes header to the headers of an outgoing record.
+    /// Appends the causes header to the headers of an outgoing record and, [`with_lineage`](Self::with_lineage), the
+    /// lineage header. A lineage that was copied from another record is removed.
     ///
     /// # Errors
     /// If a header has a reserved name, for example an earlier causes header. Nothing is added or replaced in that
@@ -156,7 +209,14 @@ impl CausalClock {
         V: From<Vec<u8>>,
     {
         check_names(headers.iter().map(|(name, _)| name))?;
-        headers.push((N::from(HEADER), V::from(self.stamp())));
+        headers.retain(|(name, _)| name.as_ref() != LINEAGE_HEADER.as_bytes());
+        let stamp = self.stamp();
+        let lineage = self
+            .lineage
+            .as_ref()
+            .and_then(|lineage| lineage.encode(&stamp));
+        headers.push((N::from(HEADER), V::from(stamp)));
+        headers.extend(lineage.map(|value| (N::from(LINEAGE_HEADER), V::from(value))));
         Ok(())
     }
 }

@@ -7,6 +7,7 @@ mod cursor;
 mod error;
 mod gate;
 mod header;
+mod lineage;
 mod sections;
 mod shard;
 mod topic;
@@ -20,12 +21,14 @@ pub use clock::CausalClock;
 pub use error::{CausesError, Part, ShardError};
 pub use gate::{
     Blocker, CAUSES_BUDGET, CarriesCauses, CausalConfig, CausalGate, CausalStatus, CausalStop,
-    Counters, GroupPartition, HeldRecord, Reading, SHARD_BUDGET, StampError, Whose,
+    Counters, GroupPartition, HeldRecord, LineageFallbacks, Reading, SHARD_BUDGET, StampError,
+    Whose,
 };
 pub use header::{
     HEADER, HeaderValue, RESERVED_PREFIX, ReservedHeader, check_names, find_causes, find_value,
     is_reserved,
 };
+pub use lineage::{Ancestor, LINEAGE_HEADER, Lineage, LineageError, LineageValue};
 pub use sections::sections_of;
 pub use shard::Shard;
 pub use topic::{InvalidTopicId, TopicId};

@@ -7,6 +7,7 @@ mod causes;
 mod common;
 mod gate;
 mod header;
+mod lineage;
 mod mutations;
 mod properties;
 mod shard;

@@ -52,11 +52,11 @@ pub use base::{
 pub use base::{
     Adaptive, Admission, Arrival, BatchConfig, BufferConfig, Carried, CircuitPolicy, CircuitState,
     Command, CommitAnswer, CommitConfig, CommitFinished, CommitPlan, CommitReason, CoreConfig,
-    Counters, DeadLetter, DeferredStatus, Epoch, Exhausted, Finished, Gate, LaneId, LaneIndex,
-    LetterBound, LimitReason, Missing, OpenGate, PartitionAnswer, PartitionPlan, PartitionSlot,
-    PartitionStatus, PlanId, PlannedRider, Report, Restored, RetryPolicy, RiderSource, RouteConfig,
-    RouteId, RouteStatus, SLOW_ATTEMPT, Sending, Sent, Shape, Staged, Status, StopCause, Task,
-    TaskRef, Timestamp, Transaction, Verdict, Work, WorkerIndex,
+    Counters, DeadLetter, DeferredStatus, Epoch, Exhausted, Finished, Gate, IsComplete, LaneId,
+    LaneIndex, LetterBound, LimitReason, Missing, OpenGate, PartitionAnswer, PartitionPlan,
+    PartitionSlot, PartitionStatus, PlanId, PlannedRider, Report, Restored, RetryPolicy,
+    RiderSource, RouteConfig, RouteId, RouteStatus, SLOW_ATTEMPT, Sending, Sent, Shape, Staged,
+    Status, StopCause, Task, TaskRef, Timestamp, Transaction, Verdict, Work, WorkerIndex,
 };
 pub use core::Core;
 #[doc(hidden)]

@@ -1,12 +1,13 @@
 //! Admission: decides from a record's header whether it waits for its causes or proceeds to its lane.
 
-use keyway_core::{Admission, Mutant, mutated};
+use keyway_core::{Admission, IsComplete, Mutant, mutated};
 use keyway_offsets::Offset;
 
 use super::channels::HeaderUpdate;
+use super::dependency::Dependency;
 use super::waiting::Record;
 use super::{CausalGate, CausalStop};
-use crate::{Causes, CausesError, CausesView, Channel, HeaderValue, Position};
+use crate::{Causes, CausesError, CausesView, Channel, HeaderValue, LineageValue, Position};
 
 /// A record that may carry a causes header.
 pub trait CarriesCauses {
@@ -15,6 +16,14 @@ pub trait CarriesCauses {
     /// # Errors
     /// If the header has no value, or if there are several.
     fn causes(&self) -> HeaderValue<'_>;
+
+    /// Returns the value of its [lineage header](crate::LINEAGE_HEADER). By default it has none.
+    ///
+    /// # Errors
+    /// If the header has no value, or if there are several.
+    fn lineage(&self) -> LineageValue<'_> {
+        Ok(None)
+    }
 }
 
 /// The error for a record that must not run because its causes are unknown. The gate has recorded the stop reason.
@@ -27,9 +36,10 @@ impl CausalGate {
         &mut self,
         record: Record,
         channel: Channel,
-        value: HeaderValue<'_>,
+        payload: &impl CarriesCauses,
+        is_complete: IsComplete<'_>,
     ) -> Admission {
-        let causes = match self.read_header(channel, record.1, value) {
+        let causes = match self.read_header(channel, record.1, payload.causes()) {
             Ok(Some(causes)) => causes,
             Ok(None) => return Admission::Ready,
             Err(Rejected) => {
@@ -42,7 +52,13 @@ impl CausalGate {
             self.unmerged_headers.insert(record, causes);
         }
         self.apply_mutants(&causes);
-        match self.hold_or_admit(record, channel, &causes) {
+        let at = (channel, record.1);
+        let mut dependencies = self.merge_and_compare(at, &causes);
+        if self.follows_lineage() {
+            dependencies =
+                self.apply_lineage(at, dependencies, &causes, payload.lineage(), is_complete);
+        }
+        match self.channels.hold(record, dependencies) {
             true => Admission::Held,
             false => Admission::Ready,
         }
@@ -101,14 +117,17 @@ impl CausalGate {
         Err(Rejected)
     }
 
-    /// Holds the record unless all its causes are known to be complete, and merges the causes into the frontier.
-    /// Returns true if the record is held.
-    fn hold_or_admit(&mut self, record: Record, own: Channel, causes: &CausesView<'_>) -> bool {
+    /// Merges the causes of the record at `at` into the frontier, and returns those that are not known to be complete.
+    fn merge_and_compare(
+        &mut self,
+        at: (Channel, Offset),
+        causes: &CausesView<'_>,
+    ) -> Vec<Dependency> {
         let frontier = &mut self.frontier;
         let mut frontier_grew = false;
-        let waits = self
+        let dependencies = self
             .channels
-            .admit(record, own, causes, |update| match update {
+            .dependencies(at, causes, |update| match update {
                 _ if mutated(Mutant::NoMergeOnReceipt) => {}
                 HeaderUpdate::Gated(channel, position) => {
                     frontier_grew |= frontier.merge_offset(channel, position, true);
@@ -124,7 +143,7 @@ impl CausalGate {
         if frontier_grew {
             self.check_header_size();
         }
-        waits
+        dependencies
     }
 
     /// Merges the causes of a skipped record into the member's vector clock (the frontier).
@@ -142,9 +161,9 @@ impl CausalGate {
         self.store_out_of_scope(causes.iter());
     }
 
-    /// In the co-partitioned scope, stores the causes in consumed partitions that are not known to be complete.
+    /// Stores the causes in consumed partitions that are not known to be complete, if records may have run before them.
     pub(super) fn store_out_of_scope(&mut self, causes: impl Iterator<Item = (Channel, Position)>) {
-        if !self.channels.is_copartitioned() {
+        if !self.channels.is_copartitioned() && !self.follows_lineage() {
             return;
         }
         for (channel, position) in causes {

@@ -13,25 +13,21 @@
 //!
 //! In the co-partitioned scope, a cause in a partition of another number is *out of scope*: it is stored in a shard, and
 //! not waited for. A shard that names a partition without a commit means that the partition is newly subscribed. So in a
-//! new group, such a cause and its record wait for that partition's first commit.
+//! new group, such a cause and its record wait for that partition's first commit. The same holds for the causes that a
+//! record's lineage leaves out.
+
+mod ancestors;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
-use keyway_core::{Mutant, PartitionSlot, mutated};
+use keyway_core::{IsComplete, Mutant, PartitionSlot, mutated};
 use keyway_offsets::Offset;
 
+use self::ancestors::{Completions, Descendants};
+use super::dependency::{Dependency, Needs};
 use super::waiting::{Record, Waiting};
 use crate::{CausesError, CausesView, Channel, Position, TopicCauses, TopicId};
-
-/// A dependency of a waiting record: all records below offset `end` in the partition `channel` must be complete.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Dependency {
-    pub(super) channel: Channel,
-    pub(super) end: Offset,
-    /// True if the partition's first commit is enough, whatever its offset.
-    is_out_of_scope: bool,
-}
 
 /// A part of a causes header that may advance the member's vector clock (the frontier).
 pub(super) enum HeaderUpdate<'a> {
@@ -52,6 +48,8 @@ pub(super) struct Channels {
     is_copartitioned: bool,
     /// The unmet dependencies of each waiting record. A record is queued on only one of its dependencies at a time, the first.
     waiting: Waiting,
+    /// Records that wait for ancestors, are queued on no partition, and must be checked against the hole maps.
+    due: Vec<Record>,
     /// Released records that the core has not fetched yet.
     freed: VecDeque<Record>,
     held_total: u64,
@@ -83,6 +81,8 @@ struct ChannelState {
     /// True once the group is known to have a commit of this partition.
     has_commit: bool,
     awaiting_first_commit: Vec<Record>,
+    completions: Completions,
+    descendants: Descendants,
 }
 
 impl Default for ChannelState {
@@ -94,6 +94,8 @@ impl Default for ChannelState {
             out_of_scope: None,
             has_commit: false,
             awaiting_first_commit: Vec::new(),
+            completions: Completions::Unknown,
+            descendants: Descendants::new(),
         }
     }
 }
@@ -199,15 +201,14 @@ impl Channels {
         Ok((!is_fast_path).then_some(causes))
     }
 
-    /// Holds the record unless all its causes are known to be complete; returns true if the record is held. Calls
-    /// `on_update` for the parts of the header that may be new. `own` is the record's own partition.
-    pub(super) fn admit(
+    /// Returns the unmet dependencies of the record at `own` and `offset`, sorted by partition. Calls `on_update` for the
+    /// parts of the header that may be new.
+    pub(super) fn dependencies(
         &mut self,
-        record: Record,
-        own: Channel,
+        (own, offset): (Channel, Offset),
         causes: &CausesView<'_>,
         mut on_update: impl FnMut(HeaderUpdate<'_>),
-    ) -> bool {
+    ) -> Vec<Dependency> {
         let mut dependencies = Vec::new();
         let mut from = 0;
         for group in causes.topics() {
@@ -235,7 +236,7 @@ impl Channels {
                 let end = match channel == own {
                     true if mutated(Mutant::OwnChannelIgnored) => Offset::ZERO,
                     // A later record of the same partition can't be a cause.
-                    true => position.next().min(record.1),
+                    true => position.next().min(offset),
                     false => position.next(),
                 };
                 if topic.settled_below(partition) >= end || topic.is_deleted {
@@ -254,17 +255,25 @@ impl Channels {
                         continue;
                     }
                 }
+                let needs = match is_out_of_scope {
+                    true => Needs::FirstCommit,
+                    false => Needs::Prefix,
+                };
                 dependencies.push(Dependency {
                     channel,
                     end,
-                    is_out_of_scope,
+                    needs,
                 });
             }
         }
-        if dependencies.is_empty() {
+        dependencies
+    }
+
+    /// Holds the record until its dependencies are met. Returns false if it has none.
+    pub(super) fn hold(&mut self, record: Record, mut dependencies: Vec<Dependency>) -> bool {
+        if !self.queue_on_dependency(record, &mut dependencies) {
             return false;
         }
-        self.queue_on_dependency(record, &mut dependencies);
         self.waiting.insert(record, dependencies);
         self.held_total += 1;
         true
@@ -290,9 +299,14 @@ impl Channels {
         let dependency = dependencies[0];
         if let Ok(index) = self.find(dependency.channel.topic()) {
             let state = self.topics[index].state(dependency.channel.partition());
-            match dependency.is_out_of_scope {
-                true => state.awaiting_first_commit.push(record),
-                false => state.waiting.push(Reverse((dependency.end, record))),
+            match dependency.needs {
+                Needs::FirstCommit => state.awaiting_first_commit.push(record),
+                Needs::Prefix => state.waiting.push(Reverse((dependency.end, record))),
+                Needs::Record(at) => state
+                    .descendants
+                    .entry(at.offset())
+                    .or_default()
+                    .push(record),
             }
         }
         true
@@ -351,9 +365,15 @@ impl Channels {
     fn release_waiters(&mut self, index: usize, partition: u32) {
         let is_deleted = self.topics[index].is_deleted;
         let state = self.topics[index].state(partition);
+        let complete_below = if is_deleted {
+            Offset::MAX
+        } else {
+            state.settled_below
+        };
+        state.wake_descendants(..complete_below, &mut self.due);
         if state.has_commit || is_deleted {
             for record in std::mem::take(&mut state.awaiting_first_commit) {
-                self.requeue_or_release(record);
+                self.on_dependency_met(record);
             }
         }
         loop {
@@ -366,17 +386,41 @@ impl Channels {
             };
             let record = *record;
             state.waiting.pop();
-            self.requeue_or_release(record);
+            self.on_dependency_met(record);
         }
     }
 
+    /// Moves a record on to its other dependencies. Those on ancestors are checked later, against the core's trackers.
+    fn on_dependency_met(&mut self, record: Record) {
+        let needs_trackers = |dependency: &Dependency| dependency.ancestor().is_some();
+        match self.waiting.dependencies(record).iter().any(needs_trackers) {
+            true => self.due.push(record),
+            false => self.requeue_or_release(record, &|_, _| false),
+        }
+    }
+
+    fn is_met(&self, dependency: &Dependency, is_complete: IsComplete<'_>) -> bool {
+        let is_met = |state: &ChannelState| match dependency.needs {
+            Needs::FirstCommit => state.has_commit,
+            _ if state.settled_below >= dependency.end => true,
+            Needs::Prefix => false,
+            Needs::Record(at) => state.has_completed(at.offset(), is_complete),
+        };
+        topic_of(&self.topics, dependency.channel).is_none_or(|topic| {
+            topic.is_deleted
+                || topic
+                    .get(dependency.channel.partition())
+                    .is_some_and(is_met)
+        })
+    }
+
     /// Queues a record on its next unmet dependency, or releases it if none is left.
-    fn requeue_or_release(&mut self, record: Record) {
+    fn requeue_or_release(&mut self, record: Record, is_complete: IsComplete<'_>) {
         // The record may have been removed since, leaving a stale heap entry.
         let Some(mut dependencies) = self.waiting.remove(record) else {
             return;
         };
-        dependencies.retain(|dependency| !is_met(&self.topics, dependency));
+        dependencies.retain(|dependency| !self.is_met(dependency, is_complete));
         if self.queue_on_dependency(record, &mut dependencies) {
             self.waiting.insert(record, dependencies);
             return;
@@ -389,12 +433,17 @@ impl Channels {
     pub(super) fn remove_partition(&mut self, slot: PartitionSlot) {
         self.waiting.remove_partition(slot);
         self.freed.retain(|(freed, _)| *freed != slot);
+        self.due.retain(|(due, _)| *due != slot);
         for topic in &mut self.topics {
             let states = topic
                 .partitions
                 .iter_mut()
                 .chain(topic.unknown_partitions.values_mut());
             for state in states.filter(|state| state.is_awaited()) {
+                state.descendants.retain(|_, records| {
+                    records.retain(|(waiting, _)| *waiting != slot);
+                    !records.is_empty()
+                });
                 state
                     .awaiting_first_commit
                     .retain(|(waiting, _)| *waiting != slot);
@@ -407,7 +456,14 @@ impl Channels {
 
     /// Returns the partitions in which some waiting record has an incomplete cause.
     pub(super) fn awaited_partitions(&self) -> impl Iterator<Item = Channel> + '_ {
-        self.topics.iter().flat_map(|topic| {
+        self.channels_where(ChannelState::is_awaited)
+    }
+
+    fn channels_where(
+        &self,
+        is_included: fn(&ChannelState) -> bool,
+    ) -> impl Iterator<Item = Channel> + '_ {
+        self.topics.iter().flat_map(move |topic| {
             let known = topic.partitions.iter().enumerate();
             let known = known.map(|(partition, state)| (partition as u32, state));
             let unknown_partitions = topic
@@ -416,7 +472,7 @@ impl Channels {
                 .map(|(number, state)| (*number, state));
             known
                 .chain(unknown_partitions)
-                .filter(|(_, state)| state.is_awaited())
+                .filter(move |(_, state)| is_included(state))
                 .filter_map(|(partition, _)| Channel::new(topic.id, partition))
         })
     }
@@ -428,22 +484,11 @@ fn topic_of(topics: &[GatedTopic], channel: Channel) -> Option<&GatedTopic> {
     Some(&topics[index.ok()?])
 }
 
-fn is_met(topics: &[GatedTopic], dependency: &Dependency) -> bool {
-    let is_met = |state: &ChannelState| match dependency.is_out_of_scope {
-        true => state.has_commit,
-        false => state.settled_below >= dependency.end,
-    };
-    topic_of(topics, dependency.channel).is_none_or(|topic| {
-        topic.is_deleted
-            || topic
-                .get(dependency.channel.partition())
-                .is_some_and(is_met)
-    })
-}
-
 impl ChannelState {
     fn is_awaited(&self) -> bool {
-        !self.waiting.is_empty() || !self.awaiting_first_commit.is_empty()
+        !self.waiting.is_empty()
+            || !self.awaiting_first_commit.is_empty()
+            || !self.descendants.is_empty()
     }
 
     /// Returns true if a shard may name this partition without making it look newly subscribed.

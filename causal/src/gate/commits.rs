@@ -79,9 +79,13 @@ impl CausalGate {
         }
         let owned: BTreeSet<_> = self.frontier.owned().collect();
         let awaited_partitions = self.channels.awaited_partitions();
-        awaited_partitions
-            .filter(|channel| !owned.contains(channel))
-            .collect()
+        let is_foreign = |channel: &Channel| !owned.contains(channel);
+        let mut polled: BTreeSet<_> = awaited_partitions.filter(is_foreign).collect();
+        if !polled.is_empty() && self.channels.waiting().exact_count() > 0 {
+            // A record is queued on one ancestor at a time. Without the maps of the others, each would cost a poll.
+            polled.extend(self.channels.behind_stamps().filter(is_foreign));
+        }
+        polled.into_iter().collect()
     }
 
     /// Records the offset that another member has committed for a partition, or `None` if nothing is committed. Returns

@@ -1,6 +1,6 @@
 //! Implements the core's [`Gate`] trait: record and partition events, and the riders that commits must carry.
 
-use keyway_core::{Admission, Gate, Mutant, PartitionSlot, Restored, mutated};
+use keyway_core::{Admission, Gate, IsComplete, Mutant, PartitionSlot, Restored, mutated};
 use keyway_offsets::Offset;
 
 use super::{CarriesCauses, CausalGate, CausalStop};
@@ -8,6 +8,16 @@ use crate::Shard;
 
 impl<P: CarriesCauses> Gate<P> for CausalGate {
     fn admit(&mut self, slot: PartitionSlot, offset: Offset, payload: &mut P) -> Admission {
+        self.admit_with(slot, offset, payload, &|_, _| false)
+    }
+
+    fn admit_with(
+        &mut self,
+        slot: PartitionSlot,
+        offset: Offset,
+        payload: &mut P,
+        is_complete: IsComplete<'_>,
+    ) -> Admission {
         let Some(channel) = self.channel(slot) else {
             debug_assert!(
                 false,
@@ -15,7 +25,24 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
             );
             return Admission::Held;
         };
-        self.on_arrival((slot, offset), channel, payload.causes())
+        self.on_arrival((slot, offset), channel, payload, is_complete)
+    }
+
+    fn read_below(&mut self, slot: PartitionSlot, next: Offset) {
+        if let Some(channel) = self
+            .tracked_channel(slot)
+            .filter(|_| !mutated(Mutant::CompactedAncestorAwaited))
+        {
+            self.channels.record_read(channel, next);
+        }
+    }
+
+    fn recheck(&mut self, is_complete: IsComplete<'_>) {
+        self.channels.recheck(is_complete);
+    }
+
+    fn exact_waits(&self) -> usize {
+        self.channels.waiting().exact_count()
     }
 
     fn learn(&mut self, slot: PartitionSlot, offset: Offset, payload: &P) {
@@ -47,6 +74,7 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
         if let Some(committed) = restored.committed {
             self.record_commit(channel, committed);
         }
+        self.channels.set_owner(channel, Some(slot));
         self.channels.settle_below(channel, base);
     }
 
@@ -58,6 +86,7 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
         if let Some(channel) = self.channel(slot) {
             // Records that are complete here but not committed run again elsewhere.
             let committed = self.commits.get(channel);
+            self.channels.set_owner(channel, None);
             self.channels
                 .settle_below(channel, committed.unwrap_or(Offset::ZERO));
         }
@@ -86,6 +115,9 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
 
     fn completed(&mut self, slot: PartitionSlot, offset: Offset) {
         self.frontier.completed(slot, offset);
+        if let Some(channel) = self.tracked_channel(slot) {
+            self.channels.record_completed(channel, offset);
+        }
         if let (true, Some(channel)) = (mutated(Mutant::GateByMembership), self.channel(slot)) {
             self.channels.settle_below(channel, offset.next());
         }

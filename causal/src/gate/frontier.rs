@@ -13,7 +13,7 @@
 //! Offsets in partitions that the group consumes need no shard entry: either their records are redelivered, or their
 //! own partition's commit says how far they are complete. Offsets in other topics would be lost when the process exits.
 //! So they are stored in the commit of some owned partition, and that partition's next owner inherits them. The same
-//! holds for the causes that a record of a co-partitioned group did not wait for.
+//! holds for the causes that a record did not wait for, in the co-partitioned scope or under its lineage.
 
 use std::collections::BTreeSet;
 use std::iter;
@@ -24,6 +24,11 @@ use keyway_core::{Mutant, PartitionSlot, mutated};
 use keyway_offsets::Offset;
 
 use crate::{Causes, Channel, Position, Shard, TopicId};
+
+/// Generous estimates of what a topic and each of its partitions take in a shard. They don't depend on the offsets, so a
+/// frontier that fits still does when those have grown.
+const SHARD_BYTES_PER_TOPIC: usize = 32;
+const SHARD_BYTES_PER_PARTITION: usize = 7;
 
 /// A member's vector clock: the highest offset per partition that the member and its group have seen.
 #[derive(Debug, Default)]
@@ -95,6 +100,14 @@ impl Frontier {
     /// Returns the number of partitions in the frontier, and the size of its causes header in bytes.
     pub(super) fn size(&self) -> (usize, usize) {
         (self.known.len(), self.known.encoded_len())
+    }
+
+    /// Returns true if a shard of `budget` bytes could store the whole frontier, with space left for a hole map. Entries
+    /// move between shards with their partitions, so any shard may have to take them all.
+    pub(super) fn fits_one_shard(&self, budget: usize) -> bool {
+        let topics = self.known.topics().len();
+        (topics + 1) * SHARD_BYTES_PER_TOPIC + self.known.len() * SHARD_BYTES_PER_PARTITION
+            <= budget
     }
 
     /// Merges one partition's offset into the frontier. Returns true if the partition is new.

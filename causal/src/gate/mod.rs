@@ -19,16 +19,18 @@
 //!   [`CausalGate::foreign_waited_for`] lists the partitions, and [`CausalGate::foreign_committed`] takes the
 //!   responses.
 //!
-//! Whether a record may start depends only on its header, the partitions that the group consumes, and how far those are
+//! Whether a record may start depends only on its headers, the partitions that the group consumes, and how far those are
 //! complete. There is no timeout: a record never stops waiting because time has passed.
 
 mod arrival;
 mod channels;
 mod commits;
 mod config;
+mod dependency;
 mod events;
 mod frontier;
 mod group;
+mod lineages;
 mod losses;
 mod status;
 mod stop;
@@ -46,6 +48,7 @@ pub use self::commits::Reading;
 pub use self::config::{CAUSES_BUDGET, CausalConfig, SHARD_BUDGET};
 use self::frontier::Frontier;
 pub use self::group::GroupPartition;
+pub use self::lineages::LineageFallbacks;
 use self::losses::Losses;
 pub use self::status::{Blocker, CausalStatus, Counters, HeldRecord, Whose};
 pub use self::stop::{CausalStop, StampError};
@@ -70,6 +73,8 @@ pub struct CausalGate {
     stop: Option<CausalStop>,
     /// The number of causes headers built for outgoing records.
     stamps: u64,
+    /// Present if the gate follows lineages.
+    lineage_fallbacks: Option<LineageFallbacks>,
     /// Mutation testing only: the headers that `Mutant::NoMergeOnReceipt` merges late, when their records start.
     unmerged_headers: BTreeMap<Record, Causes>,
 }

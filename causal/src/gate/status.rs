@@ -4,7 +4,7 @@ use keyway_core::PartitionSlot;
 use keyway_offsets::Offset;
 
 use super::{CausalGate, StampError};
-use crate::Channel;
+use crate::{Channel, Position};
 
 /// A snapshot of the gate's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +53,8 @@ pub struct HeldRecord {
 pub struct Blocker {
     /// The topic partition of the cause.
     pub channel: Channel,
-    /// The record waits until all offsets below this one are complete.
+    /// The record waits until all offsets below this one are complete or, if [`CausalGate::awaited_ancestor`] names the
+    /// last of them, until that one is.
     pub needed_below: Offset,
     /// All offsets below this one are complete so far.
     pub settled_below: Offset,
@@ -124,12 +125,39 @@ impl CausalGate {
         self.channels.waiting().count_in(slot)
     }
 
+    /// Returns true if a record waits for all records up to an offset, in this partition or in any. Those after it are
+    /// then likely to wait too.
+    #[doc(hidden)]
+    pub fn has_prefix_wait(&self, slot: Option<PartitionSlot>) -> bool {
+        let waiting = self.channels.waiting();
+        match slot {
+            Some(slot) => waiting.count_in(slot) > waiting.exact_count_in(slot),
+            None => waiting.count() > waiting.exact_count(),
+        }
+    }
+
+    /// Returns the single record that a record waits for now under its lineage, which is its first blocker.
+    pub fn awaited_ancestor(
+        &self,
+        slot: PartitionSlot,
+        offset: Offset,
+    ) -> Option<(Channel, Position)> {
+        let first = self
+            .channels
+            .waiting()
+            .dependencies((slot, offset))
+            .first()?;
+        Some((first.channel, first.ancestor()?))
+    }
+
     /// Returns the causes that a record still waits for. Of other members' partitions only the first is polled, so the
-    /// others may have completed.
+    /// others may have completed. Of single ancestors, only the one that is awaited now is listed.
     pub fn blockers(&self, slot: PartitionSlot, offset: Offset) -> Vec<Blocker> {
         let dependencies = self.channels.waiting().dependencies((slot, offset)).iter();
         dependencies
-            .map(|dependency| {
+            .enumerate()
+            .filter(|(index, dependency)| *index == 0 || dependency.ancestor().is_none())
+            .map(|(_, dependency)| {
                 let settled_below = self.channels.settled_below(dependency.channel);
                 let whose = match self.commits.get(dependency.channel).is_some() {
                     _ if self.owns(dependency.channel) => Whose::Local,

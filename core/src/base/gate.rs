@@ -23,6 +23,10 @@ pub enum Admission {
     Held,
 }
 
+/// Returns true if the record at an offset of an assigned partition is complete, or finished and staged.
+#[doc(hidden)]
+pub type IsComplete<'a> = &'a dyn Fn(PartitionSlot, Offset) -> bool;
+
 /// Decides which arriving records have to wait for their causes.
 ///
 /// Only [`Gate::admit`] is required. The other methods report events to the gate, in order, and query what commits must
@@ -32,6 +36,42 @@ pub trait Gate<P> {
     /// Admits or blocks a record. Called once per record, in arrival order, before anything else has access to the
     /// payload.
     fn admit(&mut self, slot: PartitionSlot, offset: Offset, payload: &mut P) -> Admission;
+
+    /// Like [`Gate::admit`], with access to the hole maps.
+    #[doc(hidden)]
+    #[inline]
+    fn admit_with(
+        &mut self,
+        slot: PartitionSlot,
+        offset: Offset,
+        payload: &mut P,
+        is_complete: IsComplete<'_>,
+    ) -> Admission {
+        let _ = is_complete;
+        self.admit(slot, offset, payload)
+    }
+
+    /// Event: the partition was read up to `next`, so the offsets without a record below it are complete.
+    #[doc(hidden)]
+    #[inline]
+    fn read_below(&mut self, slot: PartitionSlot, next: Offset) {
+        let _ = (slot, next);
+    }
+
+    /// Gives the gate access to the hole maps, before [`Gate::next_freed`] is called.
+    #[doc(hidden)]
+    #[inline]
+    fn recheck(&mut self, is_complete: IsComplete<'_>) {
+        let _ = is_complete;
+    }
+
+    /// Returns how many records wait for single records only. Unlike other waits, these say nothing about the rest of
+    /// their partitions.
+    #[doc(hidden)]
+    #[inline]
+    fn exact_waits(&self) -> usize {
+        0
+    }
 
     /// Event: a record arrived that the restored hole map marks as complete. It does not run.
     #[inline]

@@ -408,6 +408,31 @@ mutants! {
         OutOfScopeNotMoved,
         /// A shard stores such a cause before its partition has a commit.
         FirstCommitNotAwaited,
+        /// A lineage names its input, but not the input's ancestors.
+        LineageNamesParentOnly,
+        /// An input without a lineage passes on only itself, not its stamp.
+        LineageDropsStamp,
+        /// A lineage with too many records is truncated instead of omitted.
+        LineageTruncated,
+        /// A lineage is trusted beside any stamp.
+        LineageUnbound,
+        /// A prefix entry of a lineage is read as a single record.
+        PrefixIsOneRecord,
+        /// No shard stores the causes that a lineage leaves out.
+        NarrowedNotStored,
+        /// Everything below the highest complete offset in another member's hole map counts as complete.
+        ForeignHolesIgnored,
+        /// Other members' hole maps are not used.
+        ForeignMapIgnored,
+        /// An ancestor still counts as complete after it was rolled back.
+        RolledBackAncestorCounts,
+    }
+    /// The mutants of lineages that scripted cases catch.
+    LINEAGE {
+        /// A lineage is followed although the causes that it leaves out may overflow a shard.
+        NarrowedBeyondShard,
+        /// An ancestor that was compacted away is awaited until everything before it is complete.
+        CompactedAncestorAwaited,
     }
 }
 

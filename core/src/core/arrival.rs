@@ -16,11 +16,23 @@ use crate::base::{
     Timestamp, mutated,
 };
 use crate::parts::backlog::backlog_threshold;
+use crate::parts::commits::staging::Staging;
 use crate::state::lanes::{Awaits, Waiting};
-use crate::state::partition::Phase;
+use crate::state::partition::{Partition, Phase};
 use crate::state::route::Route;
 use crate::state::route::merge::Merge;
 use crate::steps::deferral::arrival::Intercepted;
+
+/// Returns the gate's view of the trackers.
+fn completions<'a, P>(
+    partitions: &'a [Partition<P>],
+    staging: &'a Staging,
+) -> impl Fn(PartitionSlot, Offset) -> bool + 'a {
+    move |slot, offset| {
+        partitions[slot.index()].tracker.is_complete(offset)
+            || mutated(Mutant::RolledBackAncestorCounts) && staging.is_rolled_back((slot, offset))
+    }
+}
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Event: records of one partition arrived, in offset order.
@@ -206,7 +218,10 @@ impl<P, G: Gate<P>> Core<P, G> {
         if mutated(Mutant::StaleLaneIgnored) {
             lane.0 ^= epoch.0 << 32;
         }
-        let admission = self.gate.admit(slot, arrival.offset, &mut arrival.payload);
+        let is_complete = completions(&self.partitions, &self.staging);
+        let admission =
+            self.gate
+                .admit_with(slot, arrival.offset, &mut arrival.payload, &is_complete);
         let awaiting_causes = admission == Admission::Held && !mutated(Mutant::HeldRuns);
         let at = TaskRef {
             offset: arrival.offset,
@@ -255,6 +270,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// unblocked.
     fn handle_gaps(&mut self, slot: PartitionSlot, before: u64, now: Timestamp) -> bool {
         let partition = &mut self.partitions[slot.index()];
+        self.gate.read_below(slot, partition.tracker.next());
         if partition.version() == before {
             return false;
         }
@@ -276,6 +292,8 @@ impl<P, G: Gate<P>> Core<P, G> {
     #[doc(alias = "poll_gate")]
     pub fn pass_gate(&mut self, now: Timestamp) {
         let mut freed = self.measure_maps_beside_grown_riders(now);
+        self.gate
+            .recheck(&completions(&self.partitions, &self.staging));
         while let Some((slot, offset)) = self.gate.next_freed() {
             freed |= self.release_from_gate(slot, offset, now);
         }
@@ -331,7 +349,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.buffers.update_share_mode(if has_merge {
             usize::MAX
         } else {
-            self.awaiting_causes.len()
+            self.awaiting_causes
+                .len()
+                .saturating_sub(self.gate.exact_waits())
         });
     }
 

@@ -39,5 +39,12 @@ keyway_sim::events! {
     Failed: "an attempt failed",
     PoisonFailed: "an attempt at the poison record failed",
     DoneDespitePoison: "a record completed while a poison record kept failing",
+    StartedBeforeStamp: "a record started before a cause in its stamp that is not its ancestor",
+    ForeignMapFreed: "another member's hole map released a record",
+    LineageCopied: "a service copied its input's lineage",
+    LineageOmitted: "a lineage had too many records to be written",
+    SentInTransaction: "an output was written in a transaction",
+    RolledBack: "a staged record was rolled back",
+    CauseShed: "an effect was committed whose cause was in an omitted map",
     StartedLatest: "a group started at the end of a non-empty log",
 }

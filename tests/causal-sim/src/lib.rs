@@ -26,7 +26,7 @@ impl Simulation for CausalSim {
 
     const PACKAGE: &'static str = env!("CARGO_PKG_NAME");
     const DEFAULT_STEPS: usize = 900;
-    const DEFAULT_SEEDS: Range<u64> = 0..2_000;
+    const DEFAULT_SEEDS: Range<u64> = 0..4_000;
 
     fn simulate(seed: u64, steps: usize, trace: bool) -> Result<Summary<Event>, Violation> {
         let mut world = World::new(seed, trace);

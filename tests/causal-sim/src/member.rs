@@ -1,17 +1,18 @@
 //! One member: the real core and causal gate, inside a simulated engine.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use keyway_causal::{CausalConfig, CausalGate};
 use keyway_core::{
-    CommitFinished, CommitPlan, Core, Epoch, Leases, PartitionSlot, RouteId, Sending, Task,
+    CommitFinished, CommitPlan, Core, Epoch, Leases, PartitionSlot, RouteId, Sending, Staged, Task,
 };
 use keyway_offsets::{HoleMap, Offset};
 
 use crate::bits::BitSet;
 use crate::record::Payload;
 use crate::scenario::Scenario;
+use crate::steps::outputs::Outgoing;
 
 /// The oracle's view of one assignment.
 #[derive(Debug)]
@@ -21,6 +22,10 @@ pub(crate) struct Assignment {
     pub(crate) map: HoleMap,
     /// Records that are finished under this assignment, with their outputs acknowledged.
     pub(crate) done: BTreeSet<i64>,
+    /// The step at which each record arrived.
+    pub(crate) arrived_at: BTreeMap<i64, usize>,
+    /// The step at which each record was last rolled back.
+    pub(crate) rolled_back_at: BTreeMap<i64, usize>,
     /// The partition's complete records: those covered by the restored commit, and those completed since.
     pub(crate) complete: BitSet,
 }
@@ -70,6 +75,8 @@ pub(crate) struct Entry {
     pub(crate) slot: usize,
     pub(crate) epoch: Epoch,
     pub(crate) offset: Offset,
+    /// The hole map, which `text` may omit.
+    pub(crate) planned: HoleMap,
     pub(crate) text: keyway_rider::CommitText,
     pub(crate) complete: BitSet,
     pub(crate) is_lost: bool,
@@ -101,6 +108,13 @@ pub(crate) struct Output {
     pub(crate) fails: bool,
 }
 
+/// The records and outputs of the transaction in flight.
+#[derive(Debug)]
+pub(crate) struct Transaction {
+    pub(crate) staged: Vec<Vec<Staged<Payload>>>,
+    pub(crate) outputs: Vec<Outgoing>,
+}
+
 /// One incarnation of a member, from start to crash.
 #[derive(Debug)]
 pub(crate) struct Member {
@@ -114,6 +128,7 @@ pub(crate) struct Member {
     pub(crate) slots: Vec<Slot>,
     pub(crate) runs: Vec<Run>,
     pub(crate) request: Option<Request>,
+    pub(crate) transaction: Option<Transaction>,
     pub(crate) outputs: Vec<Output>,
     /// Every record that a send of this member depends on.
     pub(crate) dependencies: BitSet,
@@ -130,6 +145,11 @@ impl Member {
             true => CausalGate::new(config).copartitioned(),
             false => CausalGate::new(config),
         };
+        let gate = if scenario.has_lineages {
+            gate.follow_lineage()
+        } else {
+            gate
+        };
         let mut core = Core::with_gate(scenario.core.clone(), Arc::clone(&leases), gate);
         for _ in 0..slots {
             core.add_partition(RouteId(0))
@@ -145,6 +165,7 @@ impl Member {
             slots: (0..slots).map(|_| Slot::default()).collect(),
             runs: Vec::new(),
             request: None,
+            transaction: None,
             outputs: Vec::new(),
             dependencies: BitSet::default(),
             must_not_send: false,

@@ -1,11 +1,9 @@
 //! A producer outside the group. It reads arbitrary records, and each record that it writes depends on all of them.
 
-use std::sync::Arc;
-
 use keyway_causal::{Causes, Channel, Position};
 
 use crate::bits::BitSet;
-use crate::record::{Header, Record};
+use crate::record::{Headers, Record};
 
 /// One producer.
 #[derive(Debug, Default)]
@@ -16,20 +14,24 @@ pub(crate) struct Producer {
 
 impl Producer {
     pub(crate) fn observe(&mut self, number: usize, record: &Record, channel: Channel) {
-        if let Some(header) = &record.header {
+        if let Some(header) = &record.headers.stamp {
             self.causes
                 .merge_all(&Causes::decode(header).expect("a valid header"));
         }
         let position = Position::new(record.offset).expect("a valid log offset");
         self.causes.merge(channel, position);
-        self.dependencies.add_all(&record.ancestors);
+        self.dependencies.add_all(&record.causes.seen);
         self.dependencies.insert(number);
     }
 
-    pub(crate) fn header(&self, may_be_missing: bool) -> Header {
+    pub(crate) fn stamp(&self) -> Vec<u8> {
+        self.causes.encode()
+    }
+
+    pub(crate) fn headers(&self, may_be_missing: bool) -> Headers {
         match may_be_missing && self.causes.is_empty() {
-            true => None,
-            false => Some(Arc::from(self.causes.encode())),
+            true => Headers::default(),
+            false => Headers::stamped(self.stamp()),
         }
     }
 }

@@ -2,26 +2,93 @@
 
 use std::sync::Arc;
 
-use keyway_causal::{CarriesCauses, HEADER, HeaderValue, find_value};
+use keyway_causal::{
+    CarriesCauses, CausalClock, HEADER, HeaderValue, LINEAGE_HEADER, Lineage, LineageValue,
+    find_value,
+};
 
 use crate::bits::BitSet;
 
-/// The value of the causes header; `None` for a record without it.
-pub(crate) type Header = Option<Arc<[u8]>>;
+/// The values of a record's causal headers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Headers {
+    pub(crate) stamp: Option<Arc<[u8]>>,
+    pub(crate) lineage: Option<Arc<[u8]>>,
+}
+
+impl Headers {
+    pub(crate) fn stamped(stamp: impl Into<Arc<[u8]>>) -> Self {
+        Self {
+            stamp: Some(stamp.into()),
+            lineage: None,
+        }
+    }
+
+    pub(crate) fn of(clock: &CausalClock) -> Self {
+        let mut headers: Vec<(&str, Arc<[u8]>)> = Vec::new();
+        clock.stamp_onto(&mut headers).expect("no reserved header");
+        let mut values = headers.into_iter().map(|(_, value)| value);
+        Self {
+            stamp: values.next(),
+            lineage: values.next(),
+        }
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static str, Option<&[u8]>)> {
+        let all = [
+            (HEADER, self.stamp.as_deref()),
+            (LINEAGE_HEADER, self.lineage.as_deref()),
+        ];
+        all.into_iter().filter(|(_, value)| value.is_some())
+    }
+}
 
 /// The record that a handler receives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Payload {
     /// The record's index in the run, for the oracle. The core never reads it.
     pub(crate) record: usize,
-    pub(crate) header: Header,
+    pub(crate) headers: Headers,
 }
 
 impl CarriesCauses for Payload {
     fn causes(&self) -> HeaderValue<'_> {
-        let name: &[u8] = HEADER.as_bytes();
-        let headers = self.header.iter();
-        find_value(headers.map(|value| (name, Some(&value[..]))))
+        find_value(self.headers.iter())
+    }
+
+    fn lineage(&self) -> LineageValue<'_> {
+        Lineage::find_value(self.headers.iter())
+    }
+}
+
+/// The records before a record, whatever its headers say.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TrueCauses {
+    /// Those that it really depends on.
+    pub(crate) ancestors: BitSet,
+    /// Those that its sender had seen, which include the ancestors. Later stamps must cover them all.
+    pub(crate) seen: BitSet,
+}
+
+impl TrueCauses {
+    /// Returns the causes of a record that depends on all that its sender had seen.
+    pub(crate) fn all_of(seen: &BitSet) -> Self {
+        let mut causes = Self::default();
+        causes.add_all_of(seen);
+        causes
+    }
+
+    pub(crate) fn add_all_of(&mut self, seen: &BitSet) {
+        self.ancestors.add_all(seen);
+        self.seen.add_all(seen);
+    }
+
+    /// Adds an input record with its causes.
+    pub(crate) fn add(&mut self, input: usize, causes: &Self) {
+        self.ancestors.add_all(&causes.ancestors);
+        self.ancestors.insert(input);
+        self.seen.add_all(&causes.seen);
+        self.seen.insert(input);
     }
 }
 
@@ -32,8 +99,7 @@ pub(crate) struct Record {
     pub(crate) chan: usize,
     pub(crate) offset: i64,
     pub(crate) lane: u64,
-    pub(crate) header: Header,
-    /// The records that this record really depends on, whatever its header says.
-    pub(crate) ancestors: BitSet,
+    pub(crate) headers: Headers,
+    pub(crate) causes: TrueCauses,
     pub(crate) is_malformed: bool,
 }

@@ -46,6 +46,8 @@ pub(crate) struct Scenario {
     pub(crate) unconsumed_partitions: Vec<u32>,
     /// True if a record waits only for causes in partitions with its own number.
     pub(crate) is_copartitioned: bool,
+    /// True if the members, and the services around them, write and follow lineages.
+    pub(crate) has_lineages: bool,
     pub(crate) members: usize,
     pub(crate) lanes: usize,
     /// The maximum number of records that producers write.
@@ -78,6 +80,7 @@ impl Scenario {
             consumed_partitions,
             unconsumed_partitions,
             is_copartitioned,
+            has_lineages: false,
             members: rng.between(2, 3),
             lanes: rng.pick(&[1, 3, 8]),
             records: rng.between(20, 90),
@@ -106,6 +109,28 @@ impl Scenario {
                 finish: rng.pick(&[6, 20, 60]),
                 commit: rng.pick(&[4, 20, 60]),
             },
+        }
+    }
+
+    /// Turns lineages on, in half of the runs with transactions.
+    pub(crate) fn add_lineages(&mut self, rng: &mut Rng) {
+        self.has_lineages = true;
+        // Records overtake each other only in a member that holds several.
+        if rng.chance(600) {
+            self.lanes = 8;
+            self.core.routes[0].shape = Shape::Pool { concurrency: 8 };
+            (
+                self.core.buffers.partition_records,
+                self.core.buffers.total_records,
+            ) = (10_000, 10_000);
+            self.rates.omit_map = rng.pick(&[0, 300]);
+        }
+        if rng.chance(500) {
+            self.core.commit.transactional = true;
+            // A transaction never omits a map, and its outcome is always resolved.
+            (self.rates.omit_map, self.rates.response_lost) = (0, 0);
+            // The engine would stop at its first send.
+            (self.weights.lose_shard, self.weights.malformed) = (0, 0);
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::coverage::{Coverage, Event};
 use crate::invariants::{Check, Violation, cut, liveness};
 use crate::member::{Member, Sent};
 use crate::producer::Producer;
-use crate::record::{Header, Record};
+use crate::record::{Headers, Record, TrueCauses};
 use crate::scenario::Scenario;
 use crate::steps::{self, Step};
 
@@ -36,6 +36,8 @@ pub(crate) struct World {
     pub(crate) late_commits: Vec<(usize, Sent)>,
     /// Records that were committed as complete at any time.
     pub(crate) ever_committed: BitSet,
+    /// Records that were complete when a commit omitted its map.
+    pub(crate) shed: BitSet,
     /// The records of `ever_committed` whose causes were checked.
     pub(crate) causes_checked: BitSet,
     /// Records of topics that the group does not consume, as far as the causal state in the stored commits covers them.
@@ -60,8 +62,12 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64, trace: bool) -> Self {
-        let mut rng = Rng::new(seed);
-        let scenario = Scenario::draw(&mut rng);
+        // Each scenario runs without and with lineages.
+        let mut rng = Rng::new(seed / 2);
+        let mut scenario = Scenario::draw(&mut rng);
+        if seed % 2 == 1 {
+            scenario.add_lineages(&mut rng);
+        }
         let broker = Broker::new(&scenario);
         let consumed_partitions = broker.consumed_partitions;
         let config = CausalConfig {
@@ -80,6 +86,7 @@ impl World {
             records: Vec::new(),
             late_commits: Vec::new(),
             ever_committed: BitSet::default(),
+            shed: BitSet::default(),
             causes_checked: BitSet::default(),
             learned: BitSet::default(),
             shard_was_removed: false,
@@ -112,8 +119,8 @@ impl World {
         format!("{}-{}@{}", chan.topic, chan.channel.partition(), at.offset)
     }
 
-    /// Appends a record to a log. `ancestors` are the records that it really depends on.
-    pub(crate) fn append(&mut self, chan: usize, header: Header, ancestors: BitSet) -> usize {
+    /// Appends a record to a log.
+    pub(crate) fn append(&mut self, chan: usize, headers: Headers, causes: TrueCauses) -> usize {
         let number = self.records.len();
         let offset = self.broker.channels[chan].end();
         let lane = self.rng.below(self.scenario.lanes) as u64;
@@ -122,12 +129,12 @@ impl World {
             chan,
             offset,
             lane,
-            header,
-            ancestors,
+            headers,
+            causes,
             is_malformed: false,
         });
         self.log(|world| {
-            let before: Vec<_> = world.records[number].ancestors.iter().collect();
+            let before: Vec<_> = world.records[number].causes.ancestors.iter().collect();
             let before: Vec<_> = before.iter().map(|at| world.name(*at)).collect();
             format!(
                 "       appended {}, caused by: {}",

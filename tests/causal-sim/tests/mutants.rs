@@ -7,7 +7,7 @@ use keyway_causal_sim::CausalSim;
 use keyway_core::Mutant;
 use keyway_sim::driver::MutantHunt;
 
-/// Returns how many seeds must catch a mutant. Each minimum is a little over half of the count measured when it was set, so
+/// Returns how many seeds must catch a mutant. Each minimum is at most about half of the count measured when it was set, so
 /// the test fails if a change to the scenarios stops exercising a rule.
 fn min_catches(mutant: Mutant) -> u64 {
     match mutant {
@@ -35,6 +35,10 @@ fn min_catches(mutant: Mutant) -> u64 {
         Mutant::ScopeIsOwnPartition => 60,
         Mutant::OutOfScopeNotStored => 3,
         Mutant::FirstCommitNotAwaited => 18,
+        Mutant::LineageNamesParentOnly | Mutant::LineageUnbound => 40,
+        Mutant::LineageDropsStamp | Mutant::ForeignHolesIgnored | Mutant::PrefixIsOneRecord => 20,
+        Mutant::LineageTruncated | Mutant::NarrowedNotStored => 8,
+        Mutant::ForeignMapIgnored | Mutant::RolledBackAncestorCounts => 2,
         // The commits of other partitions also cover the causes of a skipped record, unless their causal state was
         // lost. A scripted case tests the skipped record directly.
         _ => 1,
@@ -46,8 +50,8 @@ fn every_mutant_is_caught_often_enough() {
     let hunt = MutantHunt {
         mutants: Mutant::CAUSAL,
         min_catches,
-        seeds: 500,
-        max_seeds: 2_000,
+        seeds: 1_000,
+        max_seeds: 4_000,
     };
     hunt.assert_all_caught::<CausalSim>();
 }

@@ -28,12 +28,19 @@ const MIN_COUNTS: &[(Event, u64)] = &[
     (Event::Moved, 1_000),
     (Event::SkippedComplete, 30),
     (Event::DoneDespitePoison, 1_000),
+    (Event::StartedBeforeStamp, 2_000),
+    (Event::ForeignMapFreed, 100),
+    (Event::LineageCopied, 300),
+    (Event::LineageOmitted, 40),
+    (Event::SentInTransaction, 600),
+    (Event::RolledBack, 40),
+    (Event::CauseShed, 1),
 ];
 
 #[test]
 fn invariants_hold_and_all_events_occur() {
     // Takes a few seconds in a debug build.
-    check_seeds::<CausalSim>(Budget::Seeds(300), MIN_COUNTS);
+    check_seeds::<CausalSim>(Budget::Seeds(600), MIN_COUNTS);
 }
 
 #[test]

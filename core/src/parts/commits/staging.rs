@@ -58,6 +58,10 @@ impl Staging {
         self.rolled_back.insert(record, order);
     }
 
+    pub(crate) fn is_rolled_back(&self, record: (PartitionSlot, Offset)) -> bool {
+        self.rolled_back.contains_key(&record)
+    }
+
     /// Returns the lowest sequence number among the rolled-back records.
     pub(crate) fn first_rolled_back(&self) -> Option<StageOrder> {
         self.rolled_back.values().min().copied()

@@ -1,7 +1,7 @@
 //! Without faults, all records are completed and committed. While a poison record keeps failing, so are all records
 //! that don't wait for it.
 
-use keyway_causal::Causes;
+use keyway_causal::{CausesView, Lineage};
 use keyway_offsets::Offset;
 
 use super::Violation;
@@ -49,7 +49,7 @@ pub(crate) fn pick_poison(world: &mut World) -> Option<usize> {
 
 /// Returns true if every incomplete record waits for the poison record. A record waits if its header covers the poison
 /// record, or if it comes later in the same partition, where the buffers may be full. Headers cover everything that
-/// their sender has seen, so more records wait than really depend on the poison record.
+/// their sender has seen, so without lineages more records wait than really depend on the poison record.
 pub(crate) fn only_poison_dependents_remain(world: &World) -> bool {
     let mut incomplete: Vec<usize> = incomplete(world).collect();
     let mut waited_for: Vec<usize> = world.poison.into_iter().collect();
@@ -68,13 +68,29 @@ fn waits_for_blocker(world: &World, record: usize, blocker: usize) -> bool {
         return false;
     }
     let (this_record, blocker) = (&world.records[record], &world.records[blocker]);
-    let causes = this_record
-        .header
-        .as_ref()
-        .and_then(|header| Causes::decode(header).ok());
-    let named = causes.and_then(|causes| causes.get(world.broker.channels[blocker.chan].channel));
-    let is_named = named.is_some_and(|position| position.get() >= blocker.offset);
-    is_named || (this_record.chan == blocker.chan && this_record.offset >= blocker.offset)
+    if this_record.chan == blocker.chan && this_record.offset >= blocker.offset {
+        return true;
+    }
+    let stamp = this_record.headers.stamp.as_deref();
+    let Some(stamp) = stamp.and_then(|stamp| CausesView::parse(stamp).ok()) else {
+        return false;
+    };
+    let channel = world.broker.channels[blocker.chan].channel;
+    let reaches = |named, position: keyway_causal::Position| {
+        named == channel && position.get() >= blocker.offset
+    };
+    let Ok(Some(lineage)) = Lineage::find(this_record.headers.iter(), &stamp) else {
+        return stamp
+            .iter()
+            .any(|(named, position)| reaches(named, position));
+    };
+    // An ancestor after the blocker is no obstacle once a committed map has it.
+    let committed = world.broker.committed[blocker.chan].as_ref();
+    let map = committed.map(|committed| committed.map(&world.scenario.core.limits));
+    let is_committed = |offset| map.as_ref().is_some_and(|map| map.is_complete(offset));
+    lineage.ancestors().any(|it| {
+        reaches(it.channel, it.position) && (it.is_prefix || !is_committed(it.position.offset()))
+    })
 }
 
 /// Returns a violation that lists the records that are not done.

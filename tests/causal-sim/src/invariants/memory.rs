@@ -13,7 +13,7 @@ pub(crate) fn on_assignment(world: &mut World, m: usize) {
             continue;
         }
         for record in committed.complete.iter() {
-            let causes = world.records[record].ancestors.iter();
+            let causes = world.records[record].causes.seen.iter();
             // The commits can't cover a record that was never completed.
             let snapshot =
                 causes.filter(|cause| world.is_consumed(*cause) && world.is_in_log(*cause));

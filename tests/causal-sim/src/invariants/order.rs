@@ -1,5 +1,8 @@
 //! A record starts only when all its true causes in the group's scope are complete, under the current assignment or
 //! in the group's commits. A record with an undecodable header does not start.
+//!
+//! A rollback does not recall the records that had already arrived: the cut keeps them from being committed first. Nor
+//! does a commit that omits its map.
 
 use super::{Check, ensure};
 use crate::coverage::Event;
@@ -25,10 +28,14 @@ pub(crate) fn check_start(world: &mut World, m: usize, record: usize) -> Check {
         },
     )?;
     let (mut local, mut is_before_cause) = (0, false);
-    for cause in this_record.ancestors.iter() {
+    let own = world.members[m].slots[this_record.chan].assignment.as_ref();
+    let arrived_at = own.and_then(|own| own.arrived_at.get(&this_record.offset));
+    let mut is_before_stamp = false;
+    for cause in this_record.causes.seen.iter() {
         if !world.is_consumed(cause)
             || !world.is_in_log(cause)
             || world.ever_committed.contains(cause)
+            || world.scenario.has_lineages && world.shed.contains(cause)
         {
             continue;
         }
@@ -38,7 +45,14 @@ pub(crate) fn check_start(world: &mut World, m: usize, record: usize) -> Check {
         }
         let at = &world.records[cause];
         let assignment = world.members[m].slots[at.chan].assignment.as_ref();
-        let is_done = assignment.is_some_and(|assignment| assignment.is_done(at.offset));
+        let is_done = assignment.is_some_and(|assignment| {
+            let rolled_back_at = assignment.rolled_back_at.get(&at.offset);
+            assignment.is_done(at.offset) || rolled_back_at > arrived_at
+        });
+        if !this_record.causes.ancestors.contains(cause) {
+            is_before_stamp |= !is_done;
+            continue;
+        }
         ensure(is_done, "order", || {
             let (effect, cause) = (world.name(record), world.name(cause));
             format!("{effect} started on member {m} before its cause {cause} was complete")
@@ -47,6 +61,9 @@ pub(crate) fn check_start(world: &mut World, m: usize, record: usize) -> Check {
     }
     if is_before_cause {
         world.coverage.hit(Event::OutOfScopeCause);
+    }
+    if is_before_stamp {
+        world.coverage.hit(Event::StartedBeforeStamp);
     }
     if local > 0 {
         world.coverage.hit(Event::UncommittedLocalCause);

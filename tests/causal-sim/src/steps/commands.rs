@@ -1,7 +1,7 @@
 //! Executes the core's commands.
 
 use keyway_causal::CausalStop;
-use keyway_core::{Command, CommitPlan, Work};
+use keyway_core::{Command, CommitPlan, Transaction, Work};
 
 use crate::bits::BitSet;
 use crate::invariants::{Check, ensure};
@@ -22,6 +22,11 @@ pub(super) fn execute_commands(world: &mut World, m: usize) -> Check {
                 });
             }
             Command::Commit(plan) => accept_plan(world, m, plan)?,
+            Command::Transact(Transaction { plan, staged }) => {
+                let transaction = super::transactions::begin(world, m, staged)?;
+                world.members[m].transaction = Some(transaction);
+                accept_plan(world, m, plan)?;
+            }
             Command::Send(sending) => super::outputs::send(world, m, sending)?,
             Command::Pause(slot) => world.members[m].slots[slot.index()].paused = true,
             Command::Resume(slot) => world.members[m].slots[slot.index()].paused = false,
@@ -29,7 +34,6 @@ pub(super) fn execute_commands(world: &mut World, m: usize) -> Check {
             other @ (Command::Reopen { .. }
             | Command::TakeBack { .. }
             | Command::Retire { .. }
-            | Command::Transact(_)
             | Command::StateLost { .. }
             | Command::PassedOver { .. }
             | Command::OnHold { .. }

@@ -7,8 +7,8 @@ use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, Epoch, PartitionAnsw
 use keyway_offsets::Offset;
 use keyway_rider::{CommitMap, Offer, RiderBytes};
 
-use super::Step;
 use super::commands::execute_commands;
+use super::{Step, transactions};
 use crate::broker::{Committed, Entry as LogEntry};
 use crate::coverage::Event;
 use crate::invariants::{Check, torn};
@@ -77,6 +77,7 @@ pub(super) fn send(world: &mut World, m: usize) -> Check {
             slot: part.slot.index(),
             epoch: part.epoch,
             offset: part.map.base(),
+            planned: part.map.clone(),
             text,
             complete,
             is_lost: snapshot.is_lost,
@@ -118,7 +119,13 @@ fn store_request(world: &mut World, m: usize, sent: &Sent) -> Vec<CommitAnswer> 
         true => 0,
         false => world.scenario.rates.commit_retriable,
     };
-    let all_rejected = world.rng.chance(rate / 2);
+    let all_rejected = world.rng.chance(rate / 2) || transactions::reject_output(world, m);
+    // A transaction is atomic.
+    let rate = if world.scenario.core.commit.transactional {
+        0
+    } else {
+        rate
+    };
     let mut results = Vec::new();
     for _ in &sent.entries {
         results.push(if is_evicted {
@@ -143,6 +150,9 @@ fn store_request(world: &mut World, m: usize, sent: &Sent) -> Vec<CommitAnswer> 
             false => {}
         }
     }
+    if stored > 0 {
+        transactions::store(world, m);
+    }
     if stored == sent.plan.partitions.len() {
         world.learned.add_all(&sent.learned);
     } else if stored > 0 {
@@ -156,7 +166,7 @@ fn store_request(world: &mut World, m: usize, sent: &Sent) -> Vec<CommitAnswer> 
 
 fn store(world: &mut World, entry: &Entry) {
     let p = entry.slot;
-    let committed = Committed {
+    let mut committed = Committed {
         offset: entry.offset,
         text: entry.text.text.clone(),
         complete: entry.complete.clone(),
@@ -169,6 +179,16 @@ fn store(world: &mut World, entry: &Entry) {
         };
         if Offset::new(offset as i64).is_some_and(|at| map.is_complete(at)) {
             world.ever_committed.insert(*record);
+            if world.scenario.core.commit.transactional
+                && offset as i64 >= world.broker.start_offset[p]
+            {
+                committed.complete.insert(*record);
+            }
+        } else if entry
+            .planned
+            .is_complete(Offset::new(offset as i64).expect("a valid log offset"))
+        {
+            world.shed.insert(*record);
         }
     }
     world.awaiting_repair.remove(&p);
@@ -230,9 +250,16 @@ pub(super) fn respond(world: &mut World, m: usize) -> Check {
     let Some(Request::Responded(finished)) = world.members[m].request.take() else {
         return Ok(());
     };
-    let member = &mut world.members[m];
-    let is_torn = torn::is_torn(member, &finished);
-    member.core.commit_finished(&finished, now);
+    let is_torn = torn::is_torn(&mut world.members[m], &finished);
+    match world.members[m].transaction.take() {
+        Some(transaction) => {
+            transactions::roll_back(world, m, &transaction);
+            world.members[m]
+                .core
+                .transaction_finished(&finished, transaction.staged, now);
+        }
+        None => world.members[m].core.commit_finished(&finished, now),
+    }
     execute_commands(world, m)?;
     match is_torn {
         true => torn::check_rest_is_resent(m, &world.members[m]),

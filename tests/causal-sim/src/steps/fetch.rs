@@ -44,7 +44,7 @@ pub(super) fn deliver(world: &mut World, m: usize, p: usize) -> Check {
                 leader_epoch: None,
                 payload: Payload {
                     record: number,
-                    header: record.header.clone(),
+                    headers: record.headers.clone(),
                 },
             });
         }
@@ -65,7 +65,10 @@ pub(super) fn deliver(world: &mut World, m: usize, p: usize) -> Check {
     let received = numbers.len() - arrivals.len();
     for number in &numbers[..received] {
         let record = &world.records[*number];
-        member.dependencies.add_all(&record.ancestors);
+        member.dependencies.add_all(&record.causes.seen);
+        if let Some(assignment) = member.current(slot, epoch) {
+            assignment.arrived_at.insert(record.offset, world.steps);
+        }
         if record.is_malformed {
             world.coverage.hit(Event::Malformed);
         }

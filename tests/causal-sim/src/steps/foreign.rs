@@ -43,18 +43,28 @@ fn fetch_committed(
     let now = world.now;
     let member = &mut world.members[m];
     let freed = member.core.gate().counters().freed;
+    let mut maps = Vec::new();
     for channel in channels {
         let committed = world.broker.index_of(channel);
         let committed = committed.and_then(|p| world.broker.committed.get(p)?.as_ref());
+        maps.extend(committed.map(|it| (channel, it.map(&world.scenario.core.limits))));
         let committed = committed.map(|committed| committed.offset);
         member
             .core
             .gate_mut()
             .foreign_committed(channel, committed, reading);
     }
-    if member.core.gate().counters().freed > freed {
+    member.core.pass_gate(now);
+    let by_offsets = member.core.gate().counters().freed;
+    if by_offsets > freed {
         world.coverage.hit(Event::ForeignFreed);
     }
+    for (channel, map) in maps {
+        member.core.gate_mut().foreign_map(channel, map);
+    }
     member.core.pass_gate(now);
+    if member.core.gate().counters().freed > by_offsets {
+        world.coverage.hit(Event::ForeignMapFreed);
+    }
     execute_commands(world, m)
 }

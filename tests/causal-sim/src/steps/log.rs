@@ -1,12 +1,10 @@
 //! The steps that change the logs: producers that read and write, transaction markers and compaction.
 
-use std::sync::Arc;
-
 use super::Step;
-use crate::bits::BitSet;
 use crate::broker::Entry;
 use crate::coverage::Event;
 use crate::invariants::Check;
+use crate::record::{Headers, TrueCauses};
 use crate::world::World;
 
 pub(super) fn enabled(world: &World, into: &mut Vec<(Step, u32)>) {
@@ -73,18 +71,23 @@ pub(super) fn produce(world: &mut World, producer: usize) -> Check {
         false => world.rng.below(world.broker.channels.len()),
     };
     let may_be_missing = world.rng.chance(world.scenario.rates.no_header);
-    let producer = &world.producers[producer];
-    let (header, dependencies) = (
-        producer.header(may_be_missing),
-        producer.dependencies.clone(),
-    );
-    world.append(chan, header, dependencies);
+    let (headers, causes) = match world.scenario.has_lineages && world.rng.chance(900) {
+        true => super::lineages::next_request(world, producer),
+        false => {
+            let producer = &world.producers[producer];
+            (
+                producer.headers(may_be_missing),
+                TrueCauses::all_of(&producer.dependencies),
+            )
+        }
+    };
+    world.append(chan, headers, causes);
     world.produced += 1;
     Ok(())
 }
 
 pub(super) fn produce_malformed(world: &mut World, p: usize) -> Check {
-    let number = world.append(p, Some(Arc::from(&b"\x01\xff"[..])), BitSet::default());
+    let number = world.append(p, Headers::stamped(&b"\x01\xff"[..]), TrueCauses::default());
     world.records[number].is_malformed = true;
     Ok(())
 }

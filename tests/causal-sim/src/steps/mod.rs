@@ -6,9 +6,11 @@ pub(crate) mod commit;
 mod fetch;
 mod foreign;
 pub(crate) mod group;
+mod lineages;
 pub(crate) mod log;
-mod outputs;
+pub(crate) mod outputs;
 mod time;
+mod transactions;
 mod work;
 
 use crate::invariants::Check;

@@ -1,14 +1,15 @@
 //! The simulation steps for output records: each gets a causes header when it is sent, and is then appended and
 //! acknowledged.
 
+use keyway_causal::{Lineage, Position};
 use keyway_core::{Sending, Sent};
 
 use super::Step;
 use super::commands::execute_commands;
 use crate::coverage::Event;
-use crate::invariants::{Check, lost, stamp};
+use crate::invariants::{Check, Violation, lost, stamp};
 use crate::member::Output;
-use crate::record::Payload;
+use crate::record::{Headers, Payload, TrueCauses};
 use crate::world::World;
 
 pub(super) fn enabled(world: &World, into: &mut Vec<(Step, u32)>) {
@@ -17,6 +18,59 @@ pub(super) fn enabled(world: &World, into: &mut Vec<(Step, u32)>) {
             into.push((Step::CompleteSend(m, index), 15));
         }
     }
+}
+
+/// An output that is ready to be appended to the partition `to`.
+#[derive(Debug)]
+pub(crate) struct Outgoing {
+    pub(super) to: usize,
+    pub(super) headers: Headers,
+    pub(super) causes: TrueCauses,
+}
+
+/// Chooses the partition of an output of `input`, and builds its headers. Returns `None` if the gate blocks sends.
+pub(super) fn prepare(
+    world: &mut World,
+    m: usize,
+    input: &Payload,
+) -> Result<Option<Outgoing>, Violation> {
+    let Ok(stamp) = world.members[m].core.gate_mut().stamp() else {
+        return Ok(None);
+    };
+    let (consumed, all) = (
+        world.broker.consumed_partitions,
+        world.broker.channels.len(),
+    );
+    let to = match world
+        .rng
+        .chance(world.scenario.rates.output_to_consumed_topic)
+    {
+        true => world.rng.below(consumed),
+        false => consumed + world.rng.below(all - consumed),
+    };
+    stamp::check_header(world, m, &stamp, to)?;
+    let mut causes = TrueCauses::all_of(&world.members[m].dependencies);
+    let mut headers = Headers::stamped(stamp.clone());
+    // The other outputs stand for those of folds, which depend on all that the member has seen.
+    if world.scenario.has_lineages && world.rng.chance(900) {
+        let record = &world.records[input.record];
+        let channel = world.broker.channels[record.chan].channel;
+        let position = Position::new(record.offset).expect("a valid log offset");
+        let mut lineage = Lineage::default();
+        if lineage
+            .add_input(channel, position, &Vec::from_iter(input.headers.iter()))
+            .is_ok()
+        {
+            headers.lineage = lineage.encode(&stamp).map(Into::into);
+            causes.ancestors = record.causes.ancestors.clone();
+            causes.ancestors.insert(input.record);
+        }
+    }
+    Ok(Some(Outgoing {
+        to,
+        headers,
+        causes,
+    }))
 }
 
 /// Sends the outputs of a record at the core's request.
@@ -37,7 +91,12 @@ pub(super) fn send(world: &mut World, m: usize, sending: Sending<Payload>) -> Ch
         });
         return Ok(());
     }
-    let Ok(header) = world.members[m].core.gate_mut().stamp() else {
+    let Some(Outgoing {
+        to,
+        headers,
+        causes,
+    }) = prepare(world, m, &sending.payload)?
+    else {
         world.coverage.hit(Event::SendBlocked);
         world.members[m].send_was_blocked = true;
         world.members[m].outputs.push(Output {
@@ -46,17 +105,7 @@ pub(super) fn send(world: &mut World, m: usize, sending: Sending<Payload>) -> Ch
         });
         return Ok(());
     };
-    let rates = world.scenario.rates;
-    let (consumed_partitions, all) = (
-        world.broker.consumed_partitions,
-        world.broker.channels.len(),
-    );
-    let to = match world.rng.chance(rates.output_to_consumed_topic) {
-        true => world.rng.below(consumed_partitions),
-        false => consumed_partitions + world.rng.below(all - consumed_partitions),
-    };
-    stamp::check_header(world, m, &header, to)?;
-    let fails = !world.faults_stopped && world.rng.chance(rates.send_fails);
+    let fails = !world.faults_stopped && world.rng.chance(world.scenario.rates.send_fails);
     if fails && world.rng.chance(500) {
         world.coverage.hit(Event::SendFailed);
     } else {
@@ -64,15 +113,14 @@ pub(super) fn send(world: &mut World, m: usize, sending: Sending<Payload>) -> Ch
         if others.filter(|run| run.running.is_some()).count() > 0 {
             world.coverage.hit(Event::SentWhileOtherRan);
         }
-        if to < consumed_partitions {
+        if to < world.broker.consumed_partitions {
             world.coverage.hit(Event::SentToConsumedTopic);
         }
         world.coverage.hit(match fails {
             true => Event::SendAmbiguous,
             false => Event::Sent,
         });
-        let dependencies = world.members[m].dependencies.clone();
-        world.append(to, Some(header), dependencies);
+        world.append(to, headers, causes);
     }
     world.members[m].outputs.push(Output { sending, fails });
     Ok(())

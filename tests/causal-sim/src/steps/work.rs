@@ -42,7 +42,7 @@ pub(super) fn start(world: &mut World, m: usize, r: usize) -> Check {
     let member = &mut world.members[m];
     member
         .dependencies
-        .add_all(&world.records[record].ancestors);
+        .add_all(&world.records[record].causes.seen);
     member.dependencies.insert(record);
     member.runs[r].running = Some(task);
     Ok(())
@@ -55,7 +55,9 @@ fn count_overlaps(world: &mut World, record: usize) {
         .filter_map(|run| run.running.as_ref());
     let is_independent = |other: usize| {
         let (one, two) = (&world.records[record], &world.records[other]);
-        other != record && !one.ancestors.contains(other) && !two.ancestors.contains(record)
+        other != record
+            && !one.causes.ancestors.contains(other)
+            && !two.causes.ancestors.contains(record)
     };
     let overlaps = running
         .filter(|task| is_independent(task.payload.record))
@@ -85,10 +87,18 @@ pub(super) fn finish(world: &mut World, m: usize, r: usize) -> Check {
             after: None,
         }
     } else if world.rng.chance(rates.outputs) && world.records.len() < MAX_RECORDS {
-        Verdict::Outputs {
-            payload,
-            update: None,
-            bytes: 1,
+        let (update, bytes) = (None, 1);
+        match world.scenario.core.commit.transactional {
+            true => Verdict::Staged {
+                payload,
+                update,
+                bytes,
+            },
+            false => Verdict::Outputs {
+                payload,
+                update,
+                bytes,
+            },
         }
     } else {
         Verdict::Done
@@ -113,7 +123,7 @@ fn report(world: &mut World, m: usize, r: usize, finished: Vec<Finished<Payload>
     let now = world.now;
     let done: Vec<TaskRef> = finished
         .iter()
-        .filter(|finished| finished.verdict == Verdict::Done)
+        .filter(|finished| matches!(finished.verdict, Verdict::Done | Verdict::Staged { .. }))
         .map(|finished| finished.at)
         .collect();
     let member = &mut world.members[m];
@@ -145,7 +155,10 @@ pub(super) fn complete(world: &mut World, m: usize, at: &TaskRef) {
         if world.poison.is_some() {
             world.coverage.hit(Event::DoneDespitePoison);
         }
-        if let Some(Entry::Record(record)) = entry {
+        // A staged record is complete only with its transaction.
+        if let (Some(Entry::Record(record)), false) =
+            (entry, world.scenario.core.commit.transactional)
+        {
             assignment.complete.insert(record);
         }
     }

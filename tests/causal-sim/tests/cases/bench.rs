@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use keyway_causal::{
     CarriesCauses, CausalConfig, CausalGate, CausalStop, Causes, Channel, GroupPartition, HEADER,
-    HeaderValue, Position, StampError, TopicId, find_value,
+    HeaderValue, LineageValue, Position, StampError, TopicId, find_value,
 };
 use keyway_core::{
     Arrival, BufferConfig, Command, CommitAnswer, CommitConfig, CommitFinished, CommitPlan,
@@ -66,14 +66,19 @@ pub(crate) fn causes(entries: &[(Channel, i64)]) -> Vec<u8> {
     causes.encode()
 }
 
-/// The record that a handler receives, with the values of its causes headers. A valid record has at most one.
+/// The record that a handler receives, with the values of its causes headers and of its lineage. A valid record has at
+/// most one causes header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Payload(pub(crate) Vec<Vec<u8>>);
+pub(crate) struct Payload(pub(crate) Vec<Vec<u8>>, pub(crate) Option<Vec<u8>>);
 
 impl CarriesCauses for Payload {
     fn causes(&self) -> HeaderValue<'_> {
         let name: &[u8] = HEADER.as_bytes();
         find_value(self.0.iter().map(|value| (name, Some(&value[..]))))
+    }
+
+    fn lineage(&self) -> LineageValue<'_> {
+        Ok(self.1.as_deref())
     }
 }
 
@@ -135,6 +140,7 @@ pub(crate) struct Setup {
     /// The broker's limit for offset metadata, in characters.
     pub(crate) cap_chars: usize,
     pub(crate) config: CausalConfig,
+    pub(crate) follows_lineage: bool,
 }
 
 impl Default for Setup {
@@ -145,6 +151,7 @@ impl Default for Setup {
             records: 100_000,
             cap_chars: 4_096,
             config: CausalConfig::default(),
+            follows_lineage: false,
         }
     }
 }
@@ -201,6 +208,11 @@ impl Bench {
             riders: RiderSource::None,
         };
         let gate = CausalGate::new(setup.config.clone());
+        let gate = if setup.follows_lineage {
+            gate.follow_lineage()
+        } else {
+            gate
+        };
         let mut core = Core::with_gate(config, Arc::new(Leases::default()), gate);
         let slots: u32 = setup
             .topics
@@ -286,7 +298,8 @@ impl Bench {
     /// in the buffers.
     pub(crate) fn deliver(&mut self, slot: u32, records: &[(i64, &[(Channel, i64)])]) -> usize {
         let payloads = records.iter();
-        let payloads = payloads.map(|(offset, listed)| (*offset, Payload(vec![causes(listed)])));
+        let payloads =
+            payloads.map(|(offset, listed)| (*offset, Payload(vec![causes(listed)], None)));
         self.deliver_payloads(slot, payloads.collect())
     }
 

@@ -7,7 +7,7 @@ use crate::bench::{A0, B0, Bench, Committed, Payload, Setup, a0, causes, x0};
 use crate::case;
 
 fn malformed() -> Payload {
-    Payload(vec![b"\x01\xff".to_vec()])
+    Payload(vec![b"\x01\xff".to_vec()], None)
 }
 
 #[test]
@@ -15,7 +15,7 @@ fn c45_undecodable_header_stops_member() {
     case(&[Mutant::UndecodableIsNone], || {
         for value in [&b""[..], b"\x01\xff", b"\x02\x00", b"\x01\x00\x00"] {
             let mut bench = Bench::owning_all();
-            let payload = Payload(vec![value.to_vec()]);
+            let payload = Payload(vec![value.to_vec()], None);
             bench.deliver_payloads(A0, vec![(0, payload), (1, Payload::default())]);
             let is_expected = matches!(
                 bench.stop,
@@ -31,7 +31,7 @@ fn c45_undecodable_header_stops_member() {
 fn c10_duplicate_header_stops_member() {
     case(&[Mutant::UndecodableIsNone], || {
         let mut bench = Bench::owning_all();
-        let twice = Payload(vec![causes(&[]), causes(&[(x0(), 3)])]);
+        let twice = Payload(vec![causes(&[]), causes(&[(x0(), 3)])], None);
         bench.deliver_payloads(A0, vec![(0, twice)]);
         assert!(matches!(bench.stop, Some(CausalStop::Undecodable { .. })));
         assert!(!bench.is_running(A0, 0));

@@ -6,6 +6,7 @@ mod bench;
 mod commits;
 mod failures;
 mod gate;
+mod lineages;
 mod liveness;
 mod rebalance;
 mod stamps;

@@ -1,0 +1,270 @@
+//! The header `keyway.lineage`: the part of a record's stamp that the record really descends from.
+//!
+//! ```text
+//!     01 | binding:8 | count | ( index | 2 * distance + is_prefix ) * count
+//! ```
+//!
+//! `index` counts the stamp's entries, and the ancestor's offset is that entry's minus `distance`. `binding` is a hash of
+//! the stamp, so a lineage that was copied to a record with another stamp is recognized. Without a usable lineage the whole
+//! stamp applies, which is always safe.
+
+use std::collections::BTreeSet;
+
+use keyway_core::{Mutant, mutated};
+use thiserror::Error;
+
+use crate::header::find_causes;
+use crate::{Causes, CausesError, CausesView, Channel, Position, varint};
+
+/// The name of the lineage header. It is case-sensitive.
+pub const LINEAGE_HEADER: &str = "keyway.lineage";
+
+/// The max number of single records in a lineage. With more, the header is omitted.
+const MAX_EXACT: usize = 64;
+
+const VERSION: u8 = 1;
+
+/// The bits of the varint that holds a distance and its prefix flag.
+const DISTANCE_BITS: u32 = 63;
+
+/// The records that a record descends from: its inputs, their inputs, and so on.
+///
+/// The engine and [`CausalClock`](crate::CausalClock) build and write lineages. Use [`Lineage::find`] to inspect one.
+#[doc(alias = "ancestry")]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Lineage {
+    /// In each partition, all records up to the offset.
+    prefixes: Causes,
+    exact: BTreeSet<(Channel, Position)>,
+    /// True if ancestors are missing, because there were too many or an input's were unknown.
+    is_incomplete: bool,
+}
+
+/// One entry of a [`Lineage`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Ancestor {
+    /// The ancestor's partition.
+    pub channel: Channel,
+    /// The ancestor's offset.
+    pub position: Position,
+    /// True if the entry stands for all records up to this offset, false if for this record alone.
+    pub is_prefix: bool,
+}
+
+/// Why a lineage header is ignored. The record's whole stamp applies instead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum LineageError {
+    /// The record has several lineage headers.
+    #[error(
+        "the header `{LINEAGE_HEADER}` is repeated: remove the copied one before adding another"
+    )]
+    Repeated,
+    /// The header has an unknown version.
+    #[error(
+        "the lineage has version {0}, and only version {VERSION} is known: upgrade this program"
+    )]
+    Version(u8),
+    /// The header belongs to another stamp.
+    #[error("the lineage belongs to another stamp: a service has copied it from its input")]
+    OtherStamp,
+    /// The header is null, truncated or too long, or an entry is outside the stamp.
+    #[error("the lineage is malformed: check the program that wrote it")]
+    Malformed,
+}
+
+/// The value of a record's [`LINEAGE_HEADER`], if present, or the error from looking it up.
+pub type LineageValue<'a> = Result<Option<&'a [u8]>, LineageError>;
+
+impl Lineage {
+    /// Finds and reads the lineage among the headers of a record with this stamp. Returns `None` if it has none.
+    ///
+    /// # Errors
+    /// If the header is unusable.
+    pub fn find<'a, I, N>(headers: I, stamp: &CausesView<'_>) -> Result<Option<Self>, LineageError>
+    where
+        I: IntoIterator<Item = (N, Option<&'a [u8]>)>,
+        N: AsRef<[u8]>,
+    {
+        let value = Self::find_value(headers)?;
+        value.map(|value| Self::decode(value, stamp)).transpose()
+    }
+
+    /// Finds the value of the header without parsing it.
+    ///
+    /// # Errors
+    /// If the header is null or repeated.
+    #[doc(hidden)]
+    pub fn find_value<'a, I, N>(headers: I) -> LineageValue<'a>
+    where
+        I: IntoIterator<Item = (N, Option<&'a [u8]>)>,
+        N: AsRef<[u8]>,
+    {
+        let headers = headers.into_iter();
+        let mut found = headers.filter(|(name, _)| name.as_ref() == LINEAGE_HEADER.as_bytes());
+        match (found.next(), found.next()) {
+            (None, _) => Ok(None),
+            (Some((_, value)), None) => value.map(Some).ok_or(LineageError::Malformed),
+            (Some(_), Some(_)) => Err(LineageError::Repeated),
+        }
+    }
+
+    /// Decodes a header value. Time and memory are bounded by the sizes of the value and the stamp.
+    pub(crate) fn decode(value: &[u8], stamp: &CausesView<'_>) -> Result<Self, LineageError> {
+        let (binding, entries) = match value {
+            [VERSION, rest @ ..] => rest.split_first_chunk().ok_or(LineageError::Malformed)?,
+            [version, ..] => return Err(LineageError::Version(*version)),
+            [] => return Err(LineageError::Malformed),
+        };
+        if *binding != binding_of(stamp.as_bytes()) && !mutated(Mutant::LineageUnbound) {
+            return Err(LineageError::OtherStamp);
+        }
+        Self::decode_entries(entries, stamp).ok_or(LineageError::Malformed)
+    }
+
+    fn decode_entries(bytes: &[u8], stamp: &CausesView<'_>) -> Option<Self> {
+        let causes: Vec<_> = stamp.iter().collect();
+        let (count, mut rest) = varint::read::<31>(bytes).ok()?;
+        let (mut prefixes, mut exact) = (Vec::new(), BTreeSet::new());
+        // The loop stops at the end of the input, whatever count the input declares.
+        for _ in 0..count {
+            let (index, tail) = varint::read::<31>(rest).ok()?;
+            let (flagged, tail) = varint::read::<DISTANCE_BITS>(tail).ok()?;
+            rest = tail;
+            let (channel, highest) = *causes.get(usize::try_from(index).ok()?)?;
+            let position = Position::new(highest.get() - i64::try_from(flagged >> 1).ok()?)?;
+            if flagged & 1 == 1 && !mutated(Mutant::PrefixIsOneRecord) {
+                prefixes.push((channel, position));
+            } else if exact.insert((channel, position)) && exact.len() > MAX_EXACT {
+                return None;
+            }
+        }
+        rest.is_empty().then(|| Self {
+            prefixes: prefixes.into_iter().collect(),
+            exact,
+            is_incomplete: false,
+        })
+    }
+
+    /// Returns the entries: first the prefixes, then the single records, each sorted by partition and offset.
+    pub fn ancestors(&self) -> impl Iterator<Item = Ancestor> {
+        let prefixes = self.prefixes.iter().map(|entry| (entry, true));
+        let exact = self.exact.iter().map(|entry| (*entry, false));
+        let all = prefixes.chain(exact);
+        all.map(|((channel, position), is_prefix)| Ancestor {
+            channel,
+            position,
+            is_prefix,
+        })
+    }
+
+    /// Returns a lineage that is never written.
+    #[doc(hidden)]
+    pub fn unknown() -> Self {
+        Self {
+            is_incomplete: true,
+            ..Self::default()
+        }
+    }
+
+    /// Returns true if ancestors are missing, so that the lineage is never written.
+    #[doc(hidden)]
+    pub fn is_incomplete(&self) -> bool {
+        self.is_incomplete
+    }
+
+    /// Adds an input record and all its ancestors. Nearest ancestors alone would lose the order through a topic that a
+    /// consumer does not read.
+    ///
+    /// # Errors
+    /// If the input's stamp is undecodable. The lineage is unchanged.
+    #[doc(hidden)]
+    pub fn add_input<N: AsRef<[u8]>>(
+        &mut self,
+        channel: Channel,
+        position: Position,
+        headers: &[(N, Option<&[u8]>)],
+    ) -> Result<(), CausesError> {
+        let headers = || headers.iter().map(|(name, value)| (name, *value));
+        if let Some(stamp) = find_causes(headers())? {
+            match Self::find(headers(), &stamp) {
+                Ok(Some(_)) if mutated(Mutant::LineageNamesParentOnly) => {}
+                Ok(Some(inherited)) => self.inherit(&inherited, channel, position),
+                _ if mutated(Mutant::LineageDropsStamp) => {}
+                _ => _ = self.prefixes.merge_header(&stamp),
+            }
+        }
+        self.add_record(channel, position);
+        Ok(())
+    }
+
+    /// Adds the ancestors of the record at `own` and `offset`.
+    fn inherit(&mut self, inherited: &Self, own: Channel, offset: Position) {
+        self.merge(inherited);
+        // An entry at or above a record's own offset stands for all records before it.
+        let mut later = inherited.exact.range((own, offset)..=(own, Position::MAX));
+        if later.next().is_some() {
+            self.prefixes.merge(own, offset);
+        }
+    }
+
+    pub(crate) fn add_record(&mut self, channel: Channel, position: Position) {
+        if self.exact.len() < MAX_EXACT || self.exact.contains(&(channel, position)) {
+            self.exact.insert((channel, position));
+        } else {
+            self.is_incomplete |= !mutated(Mutant::LineageTruncated);
+        }
+    }
+
+    pub(crate) fn add_prefixes(&mut self, causes: &Causes) {
+        self.prefixes.merge_all(causes);
+    }
+
+    pub(crate) fn merge(&mut self, other: &Self) {
+        self.is_incomplete |= other.is_incomplete;
+        self.add_prefixes(&other.prefixes);
+        for (channel, position) in &other.exact {
+            self.add_record(*channel, *position);
+        }
+    }
+
+    /// Returns the header for a record with this stamp, or `None` if it can't name all ancestors.
+    #[doc(hidden)]
+    pub fn encode(&self, stamp: &[u8]) -> Option<Vec<u8>> {
+        if self.is_incomplete {
+            return None;
+        }
+        let causes: Vec<_> = CausesView::parse(stamp).ok()?.iter().collect();
+        let mut entries = Vec::new();
+        for ancestor in self.ancestors() {
+            // The stamp lacks deleted and forgotten topics, so nothing waits for them in any case.
+            if let Ok(index) = causes.binary_search_by_key(&ancestor.channel, |cause| cause.0) {
+                let distance =
+                    u64::try_from(causes[index].1.get() - ancestor.position.get()).ok()?;
+                let flagged = distance << 1 | u64::from(ancestor.is_prefix);
+                entries.push((
+                    index as u64,
+                    (flagged >> DISTANCE_BITS == 0).then_some(flagged)?,
+                ));
+            }
+        }
+        entries.sort_unstable();
+        let mut value = vec![VERSION];
+        value.extend(binding_of(stamp));
+        varint::write(entries.len() as u64, &mut value);
+        for (index, flagged) in entries {
+            varint::write(index, &mut value);
+            varint::write(flagged, &mut value);
+        }
+        Some(value)
+    }
+}
+
+/// Returns the FNV-1a 64 hash of a stamp.
+fn binding_of(stamp: &[u8]) -> [u8; 8] {
+    const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    const PRIME: u64 = 0x100_0000_01b3;
+    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(PRIME);
+    stamp.iter().fold(OFFSET_BASIS, step).to_be_bytes()
+}
