@@ -40,6 +40,29 @@ fn decodes_header() {
 }
 
 #[test]
+fn decodes_lineage() {
+    let stamp = "01010101010101010101010101010101010102000000000000000064030000000000000007";
+    let lineage = "015a2a3684711bef3f010004";
+    let (code, response) = run_json(keyway("causes decode").args([stamp, "--lineage", lineage]));
+    let ancestor = json!({"id": "01".repeat(16), "partition": 0, "offset": 98, "prefix": false});
+    assert_eq!(
+        (code, &response["lineage"]),
+        (0, &json!({"ancestors": [ancestor]}))
+    );
+    let copied = json!([
+        ["parsley.causes", CAUSAL_HEADER_HEX],
+        ["keyway.lineage", lineage]
+    ]);
+    let response = decode_causes(&json!({"headers": copied}));
+    assert_eq!(response["topics"], header_topics());
+    assert!(
+        response["lineage"]["ignored"]
+            .to_string()
+            .contains("another stamp")
+    );
+}
+
+#[test]
 fn empty_header_differs_from_absent() {
     let none = json!({"ok": true, "present": true, "topics": []});
     assert_eq!(decode_causes(&json!({"hex": "0100"})), none);

@@ -43,6 +43,7 @@ pub use keyway_rider::{BadMetadata, MapFormat, Rider, RiderState, Update};
 pub use rdkafka;
 pub use rdkafka::ClientConfig;
 
+pub use admin::fetch_topic_id;
 pub use api::causal_status::{CausalStatus, Cause, HeldHead};
 pub use api::context::{Fence, RecordId};
 pub use api::dead_letters::DeadLetters;

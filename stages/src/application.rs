@@ -80,6 +80,8 @@ impl Application {
 
     /// Enables causal delivery for all stages: each record that they send lists its causes, and a message waits for
     /// those of its causes that its stage reads. Default: off.
+    ///
+    /// [`Causal::write_lineage`] applies only to stages without folds and ticks.
     pub fn causal(mut self, causal: Causal) -> Self {
         self.causal = Some(causal);
         self

@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use keyway::Record;
-use keyway::causality::RESERVED_PREFIX;
+use keyway::causality::{LINEAGE_HEADER, is_reserved};
 use keyway::decode::Undecodable;
 use keyway::for_stages::CopiedSchemaIds;
 
@@ -98,12 +98,16 @@ impl<K: Codec, V: Codec> Topic<K, V> {
 fn headers_of(record: &Record) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
     let mut copied = Vec::new();
     if let Ok(headers) = record.headers() {
-        let own =
-            headers.filter(|header| !header.name_bytes().starts_with(RESERVED_PREFIX.as_bytes()));
+        let own = headers.filter(|header| !is_causal_header(header.name_bytes()));
         copied
             .extend(own.map(|header| (header.name_bytes().into(), header.value().map(Vec::from))));
     }
     copied
+}
+
+/// Returns true for the headers of causal delivery, which the engine adds.
+pub(crate) fn is_causal_header(name: &[u8]) -> bool {
+    is_reserved(name) || name == LINEAGE_HEADER.as_bytes()
 }
 
 /// A per-key timer that has fired, scheduled with [`Step::wake_at`](crate::Step::wake_at).

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use keyway::for_stages::{
     Sequencing, UpstreamGroup, handle_wakes, honour_key_offsets, sequence, set_partitioner,
+    without_lineage,
 };
 use keyway::hooks::{Completing, Preparation, Sender, Stored};
 use keyway::{
@@ -108,6 +109,13 @@ impl Wiring {
         }
         for change in &stage.settings {
             builder = change(builder);
+        }
+        if !stage
+            .sources
+            .iter()
+            .all(|(_, logic)| matches!(logic, Logic::Handler(_)))
+        {
+            builder = without_lineage(builder);
         }
         let merged_topics = Vec::from_iter(
             stage

@@ -1,6 +1,6 @@
 //! `keyway causes decode`.
 
-use keyway_causal::{CausesView, HEADER, find_causes};
+use keyway_causal::{CausesView, HEADER, LINEAGE_HEADER, Lineage, LineageError, find_causes};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::Topic;
@@ -14,6 +14,9 @@ use crate::codec::{CodecError, HexHeader, True, decode_hex_headers};
 /// If the header can't be read, prints {"ok":false,"error":..,"detail":..} with exit code 2: such a header is never
 /// treated as absent.
 ///
+/// With a header keyway.lineage, "lineage" is {"ancestors":[{"id":..,"partition":0,"offset":17,"prefix":false}]}, or
+/// {"ignored":"<why>"} if the whole of parsley.causes applies instead.
+///
 /// With --lines a request is {"hex":"0100"}, with null for a null value, or {"headers":[["name","<hex>"|null],..]}.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -24,13 +27,21 @@ pub(crate) struct Args {
     /// The header's value in hexadecimal
     #[arg(required_unless_present = "lines")]
     hex: Option<String>,
+
+    /// The value of the record's header keyway.lineage in hexadecimal
+    #[arg(long, value_name = "HEX", conflicts_with = "lines")]
+    lineage: Option<String>,
 }
 
 impl Args {
     pub(crate) fn request(self) -> Request {
+        let lineage = self
+            .lineage
+            .map(|hex| (LINEAGE_HEADER.to_owned(), Some(hex)));
+        let headers = [(HEADER.to_owned(), self.hex)].into_iter().chain(lineage);
         Request {
-            hex: Some(self.hex),
-            headers: None,
+            hex: None,
+            headers: Some(headers.collect()),
         }
     }
 }
@@ -56,6 +67,41 @@ pub(crate) struct Response {
     /// True if the causes header is present.
     present: bool,
     topics: Vec<Topic>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lineage: Option<LineageJson>,
+}
+
+/// A record's lineage, or why it is ignored.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum LineageJson {
+    Ancestors(Vec<AncestorJson>),
+    Ignored(String),
+}
+
+#[derive(Debug, Serialize)]
+struct AncestorJson {
+    /// The topic's id.
+    id: String,
+    partition: u32,
+    offset: i64,
+    /// True for all records up to the offset.
+    prefix: bool,
+}
+
+impl LineageJson {
+    fn of(lineage: Result<Lineage, LineageError>) -> Self {
+        let ancestors = |lineage: Lineage| {
+            let all = lineage.ancestors().map(|ancestor| AncestorJson {
+                id: ancestor.channel.topic().to_string(),
+                partition: ancestor.channel.partition(),
+                offset: ancestor.position.get(),
+                prefix: ancestor.is_prefix,
+            });
+            Self::Ancestors(all.collect())
+        };
+        lineage.map_or_else(|error| Self::Ignored(error.to_string()), ancestors)
+    }
 }
 
 pub(crate) fn decode(request: Request) -> Result<Response, CodecError> {
@@ -70,11 +116,14 @@ pub(crate) fn decode(request: Request) -> Result<Response, CodecError> {
     };
     let headers = decode_hex_headers(headers)?;
     let headers = headers.iter().map(|(name, value)| (name, value.as_deref()));
-    let causes = find_causes(headers).map_err(|error| CodecError::new(error.name(), error))?;
+    let causes =
+        find_causes(headers.clone()).map_err(|error| CodecError::new(error.name(), error))?;
+    let lineage = causes.and_then(|causes| Lineage::find(headers, &causes).transpose());
     Ok(Response {
         ok: True,
         present: causes.is_some(),
         topics: causes.as_ref().map(topics).unwrap_or_default(),
+        lineage: lineage.map(LineageJson::of),
     })
 }
 

@@ -235,6 +235,15 @@ pub(crate) struct Args {
     )]
     pub(crate) causal_scope: Option<CausalScope>,
 
+    /// With --causal: name each output's ancestors in the header keyway.lineage. Use it only if an output depends on nothing
+    /// but its input record, or the records of its batch
+    #[arg(long, requires = "causal")]
+    pub(crate) write_lineage: bool,
+
+    /// With --causal: a record with the header keyway.lineage waits only for its ancestors. Upgrade all members of the group first
+    #[arg(long, requires = "causal")]
+    pub(crate) follow_lineage: bool,
+
     /// With --causal: produce outputs even if the group's commits lack their part of the causal frontier (the causal
     /// shard). Use it only if the group had learned of no causes before
     #[arg(long, requires = "causal")]

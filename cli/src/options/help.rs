@@ -87,6 +87,8 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
     ("Causal delivery", &[
         ("causal", "Start a record only after its causes"),
         ("causal-scope", "Wait for causes in all partitions, or in those of one number"),
+        ("write-lineage", "Name each output's ancestors"),
+        ("follow-lineage", "Wait only for a record's ancestors"),
         ("accept-lost-frontier", "Continue without a lost causal frontier"),
         ("rebuild-lost-frontier", "Rebuild a lost causal frontier"),
         ("skip-joined", "Skip what a joined topic has already caused"),

@@ -169,6 +169,12 @@ fn causal(args: &args::Args) -> Result<Causal, CliError> {
     if args.causal_scope == Some(args::CausalScope::Partition) {
         causal = causal.copartitioned();
     }
+    if args.write_lineage {
+        causal = causal.write_lineage();
+    }
+    if args.follow_lineage {
+        causal = causal.follow_lineage();
+    }
     if args.accept_lost_frontier {
         causal = causal.accept_lost_frontier();
     }

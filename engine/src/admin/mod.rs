@@ -23,6 +23,7 @@ use crate::kafka::{
 use rdkafka::ClientConfig;
 
 pub use rewrite::{NotRewritten, Rewrite};
+pub use scan::fetch_topic_id;
 pub use sender::Sender;
 pub use transaction::Transaction;
 

@@ -2,6 +2,9 @@
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
+use std::time::Duration;
+
+use rdkafka::ClientConfig;
 
 use super::request::CLUSTER;
 use super::{Group, GroupError, OpenTransactions};
@@ -10,6 +13,25 @@ use crate::api::record::Record;
 use crate::kafka::{ClientError, LogRange, Polled, TopicId, TopicPartition};
 
 const RECORDS_SUBJECT: &str = "the topic's records";
+
+/// Fetches a topic's id, for a producer that names its records as causes with a
+/// [`CausalClock`](crate::causality::CausalClock). `client` needs no `group.id`. Returns `None` in the same cases as
+/// [`Group::topic_id`], which suits brokers that need an OAuth token provider.
+///
+/// # Errors
+/// When the properties are invalid, or the request times out.
+pub fn fetch_topic_id(
+    client: &ClientConfig,
+    topic: &str,
+    timeout: Duration,
+) -> Result<Option<TopicId>, GroupError> {
+    let mut client = client.clone();
+    if client.get("group.id").is_none() {
+        // The query runs on a consumer, which needs a group name. It never joins the group.
+        client.set("group.id", "keyway-topic-id");
+    }
+    Group::open(&client, timeout, OpenTransactions::LookPast)?.topic_id(topic)
+}
 
 impl Group {
     /// Returns the partitions of a topic, in order; none if the topic does not exist or is not authorized.

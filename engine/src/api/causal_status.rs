@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use keyway_causal::LineageFallbacks;
+
 use crate::kafka::{ClientError, TopicPartition};
 
 /// A snapshot of causal delivery.
@@ -35,6 +37,9 @@ pub struct CausalStatus {
     /// Number of times that the remaining partitions were restored again because a partition was removed without its
     /// final commit.
     pub demotions: u64,
+    /// With [`Causal::follow_lineage`](crate::Causal::follow_lineage): the records that have waited for their whole stamp
+    /// since the engine started, by reason.
+    pub lineage_fallbacks: Option<LineageFallbacks>,
     /// The error of the latest request about the group, if it failed.
     pub failure: Option<ClientError>,
 }
@@ -62,8 +67,10 @@ pub struct HeldHead {
 pub struct Cause {
     /// The partition that contains the cause.
     pub partition: TopicPartition,
-    /// The offset up to which all records of that partition must be complete.
+    /// The offset up to which all records of that partition must be complete or, if `is_exact`, the one record that must.
     pub needed: i64,
+    /// True if the record waits for the single record at `needed`, an ancestor in its lineage.
+    pub is_exact: bool,
     /// The offset up to which all records of that partition are known to be complete; -1 for none.
     pub settled: i64,
     /// The owner of the cause's partition: `local` (this member), `foreign` (another member, whose commits count), or

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use keyway_core::{Epoch, PartitionSlot, Timestamp};
 use keyway_core::{Leases, MAX_SLOTS};
 
+use crate::api::lineage::LineageWriter;
 use crate::api::output::OutputTopics;
 use crate::api::trace::Tracer;
 use crate::base::clock::Clock;
@@ -120,6 +121,7 @@ pub(crate) struct Shared {
     keeps_long_errors: bool,
     logs_keys: bool,
     handles_wakes: bool,
+    lineage_writer: Option<LineageWriter>,
     tracer: Option<Arc<Tracer>>,
     /// True if outputs wait for a transaction.
     stages_outputs: bool,
@@ -143,6 +145,7 @@ impl Shared {
             keeps_long_errors: false,
             logs_keys: false,
             handles_wakes: false,
+            lineage_writer: None,
             tracer: None,
             stages_outputs: false,
             stages_done_records: false,
@@ -180,6 +183,19 @@ impl Shared {
 
     pub(crate) fn handles_wakes(&self) -> bool {
         self.handles_wakes
+    }
+
+    /// Sets whether outputs and dead letters get a lineage.
+    pub(crate) fn writing_lineage(self, writes_lineage: bool) -> Self {
+        let lineage_writer = writes_lineage.then(LineageWriter::default);
+        Self {
+            lineage_writer,
+            ..self
+        }
+    }
+
+    pub(crate) fn lineage_writer(&self) -> Option<&LineageWriter> {
+        self.lineage_writer.as_ref()
     }
 
     pub(crate) fn logs_keys(&self) -> bool {

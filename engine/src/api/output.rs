@@ -34,9 +34,11 @@ pub struct Output {
     headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     timestamp: Option<i64>,
     schema_ids: CopiedSchemaIds,
+    /// The records that this output descends from, if lineages are written.
+    pub(super) lineage: Option<Arc<keyway_causal::Lineage>>,
 }
 
-debug_as_text!(Output: topic, partition, timestamp; key, value, headers; hide schema_ids);
+debug_as_text!(Output: topic, partition, timestamp; key, value, headers; hide schema_ids, lineage);
 
 impl Output {
     /// Creates an output to this topic. Key and value are null until they are set. To avoid copying the name for each
@@ -50,6 +52,7 @@ impl Output {
             headers: Vec::new(),
             timestamp: None,
             schema_ids: CopiedSchemaIds::default(),
+            lineage: None,
         }
     }
 
@@ -188,6 +191,11 @@ impl Output {
 
     pub(crate) fn topic(&self) -> &Arc<str> {
         &self.topic
+    }
+
+    /// Returns the lineage header that goes with `stamp`, if the output has one.
+    pub(crate) fn lineage_header(&self, stamp: Option<&[u8]>) -> Option<Vec<u8>> {
+        self.lineage.as_ref()?.encode(stamp?)
     }
 
     /// The size of key, value and headers, in bytes.

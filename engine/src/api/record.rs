@@ -106,6 +106,14 @@ impl Record {
         self.shared.stages_outputs()
     }
 
+    /// Returns the lineage header for this record's dead letter, if lineages are written.
+    pub(crate) fn dead_letter_lineage(&self, stamp: Option<&[u8]>) -> Option<Vec<u8>> {
+        self.shared
+            .lineage_writer()?
+            .of([&self.message])
+            .encode(stamp?)
+    }
+
     /// Returns the scheduled time if the record is a wake.
     pub(crate) fn wake_time(&self) -> Option<i64> {
         super::wake::wake_time(self.message.native())

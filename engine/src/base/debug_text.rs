@@ -31,10 +31,10 @@ impl Debug for AsText<'_, Vec<(Vec<u8>, Option<Vec<u8>>)>> {
 /// Implements `Debug` for a struct. List all of its fields: those after the semicolon are printed as text, and
 /// those after `hide` are left out.
 macro_rules! debug_as_text {
-    ($name:ident: $($plain:ident),+; $($text:ident),+ $(; hide $hidden:ident)?) => {
+    ($name:ident: $($plain:ident),+; $($text:ident),+ $(; hide $($hidden:ident),+)?) => {
         impl std::fmt::Debug for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                let Self { $($plain,)+ $($text,)+ $($hidden: _,)? } = self;
+                let Self { $($plain,)+ $($text,)+ $($($hidden: _,)+)? } = self;
                 f.debug_struct(stringify!($name))
                     $(.field(stringify!($plain), $plain))+
                     $(.field(stringify!($text), &$crate::base::debug_text::AsText($text)))+

@@ -1,9 +1,9 @@
 //! The `parsley.causes` header of outputs and dead letters. Each message has exactly one such header, and only the
-//! engine sets it.
+//! engine sets it. The same goes for `keyway.lineage`, if the message has one.
 
 use std::sync::Arc;
 
-use keyway_causal::{HEADER, is_reserved};
+use keyway_causal::{HEADER, LINEAGE_HEADER, is_reserved};
 
 use crate::api::output::Output;
 use crate::api::record::Message;
@@ -20,15 +20,18 @@ pub(crate) fn output_headers<'m>(
     output: &'m Output,
     of: Option<&'m Message>,
     stamp: Option<&'m [u8]>,
+    lineage: Option<&'m [u8]>,
 ) -> Result<Vec<RawHeader<'m>>, NotWritten> {
     let copied = stamp.and_then(|_| of?.raw_header(HEADER));
-    with_causes_header(output.raw_headers(), stamp, copied).map_err(|name| {
+    let mut headers = with_causes_header(output.raw_headers(), stamp, copied).map_err(|name| {
         NotWritten::message_error(ClientError::reserved_header(&name), output.topic())
-    })
+    })?;
+    headers.extend(lineage.map(|lineage| (LINEAGE_HEADER.as_bytes(), Some(lineage))));
+    Ok(headers)
 }
 
 /// Returns the headers with the causes header `stamp` added, replacing one that was `copied` from the input record.
-/// Without a `stamp` the headers are unchanged.
+/// A lineage is removed, since it belongs to another stamp. Without a `stamp` the headers are unchanged.
 ///
 /// # Errors
 /// The name of a reserved header that the application has set.
@@ -42,7 +45,8 @@ fn with_causes_header<'m>(
     };
     headers.retain(|(name, value)| {
         // A header copied from the input record does not count as set by the application.
-        *name != HEADER.as_bytes() || copied.is_none() || *value != copied
+        let is_copied = *name == HEADER.as_bytes() && copied.is_some() && *value == copied;
+        !is_copied && *name != LINEAGE_HEADER.as_bytes()
     });
     let reserved = headers.iter().find(|(name, _)| is_reserved(name));
     if let Some((name, _)) = reserved {

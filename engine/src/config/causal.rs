@@ -28,6 +28,8 @@ use crate::kafka::{AdminClient, ClientError};
 pub struct Causal {
     pub(crate) config: CausalConfig,
     pub(crate) is_copartitioned: bool,
+    pub(crate) writes_lineage: bool,
+    pub(crate) follows_lineage: bool,
     pub(crate) dead_letters_settle: bool,
     pub(crate) rebuild_lost_frontier: bool,
     pub(crate) forgotten_topics: Vec<TopicId>,
@@ -44,6 +46,30 @@ impl Causal {
     #[doc(alias = "scope")]
     pub fn copartitioned(mut self) -> Self {
         self.is_copartitioned = true;
+        self
+    }
+
+    /// Adds the header `keyway.lineage` to the handler's outputs and to dead letters. It names the input record and that
+    /// record's ancestors, so consumers that [follow lineages](Causal::follow_lineage) wait for those alone. Default: off.
+    ///
+    /// This is a promise that an output depends only on its input record, or on the records of its batch. Don't set it if
+    /// the handler reads state that other records have changed. Outputs with a state update, outputs of commit hooks and
+    /// standalone sends get no lineage, nor does an output with over 64 ancestors.
+    #[must_use]
+    #[doc(alias = "ancestry")]
+    pub fn write_lineage(mut self) -> Self {
+        self.writes_lineage = true;
+        self
+    }
+
+    /// Makes a record with a [lineage](Causal::write_lineage) wait only for its ancestors, so that a slow record delays
+    /// only its descendants and its key. Default: a record waits for everything that its sender had seen.
+    ///
+    /// Upgrade all members of the group before you set it. If a commit has to omit its hole map, a cause may run again
+    /// after its effect.
+    #[must_use]
+    pub fn follow_lineage(mut self) -> Self {
+        self.follows_lineage = true;
         self
     }
 

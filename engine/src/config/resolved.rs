@@ -188,6 +188,11 @@ impl Settings {
             .keeping_long_errors(self.has_dead_letters())
             .logging_keys(self.log_keys)
             .handling_wakes(self.handles_wakes)
+            .writing_lineage(
+                self.causal
+                    .as_ref()
+                    .is_some_and(|it| it.causal.writes_lineage),
+            )
             .with_tracer(self.tracer.clone())
             .staging_outputs(self.commit.transactional)
             .pipelining_outputs(self.pipelines_outputs)

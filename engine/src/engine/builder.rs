@@ -198,7 +198,7 @@ pub struct Builder {
     rider_refresh: Option<Duration>,
     /// Set when a second source of riders was given.
     has_two_rider_sources: bool,
-    causal: Option<Causal>,
+    pub(super) causal: Option<Causal>,
     observer: Option<Arc<dyn Observer>>,
     hooks: Hooks,
     metric_labels: Labels,

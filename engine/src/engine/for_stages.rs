@@ -22,6 +22,14 @@ pub fn honour_key_offsets(mut builder: Builder) -> Builder {
     builder
 }
 
+/// Writes no lineages, because outputs depend on state or time.
+pub fn without_lineage(mut builder: Builder) -> Builder {
+    if let Some(causal) = &mut builder.causal {
+        causal.writes_lineage = false;
+    }
+    builder
+}
+
 /// Declares that the handler processes wake records, so that their failures are its own.
 pub fn handle_wakes(mut builder: Builder) -> Builder {
     builder.handles_wakes = true;

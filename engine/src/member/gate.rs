@@ -2,8 +2,10 @@
 
 use std::collections::HashMap;
 
-use keyway_causal::{CarriesCauses, CausalGate, CausesError, HeaderValue, find_value};
-use keyway_core::{Admission, Core, Gate, PartitionSlot, Restored};
+use keyway_causal::{
+    CarriesCauses, CausalGate, CausesError, HeaderValue, Lineage, LineageValue, find_value,
+};
+use keyway_core::{Admission, Core, Gate, IsComplete, PartitionSlot, Restored};
 use keyway_offsets::Offset;
 
 use crate::api::record::Message;
@@ -126,21 +128,55 @@ impl CarriesCauses for Message {
         };
         find_value(headers)
     }
+
+    fn lineage(&self) -> LineageValue<'_> {
+        Lineage::find_value(self.raw_headers().into_iter().flatten())
+    }
 }
 
 impl Gate<Message> for EngineGate {
     #[inline]
     fn admit(&mut self, slot: PartitionSlot, offset: Offset, payload: &mut Message) -> Admission {
+        self.admit_with(slot, offset, payload, &|_, _| false)
+    }
+
+    #[inline]
+    fn admit_with(
+        &mut self,
+        slot: PartitionSlot,
+        offset: Offset,
+        payload: &mut Message,
+        is_complete: IsComplete<'_>,
+    ) -> Admission {
         match self {
             Self::Open => Admission::Ready,
             Self::Causal(gate, events) => {
-                let admission = gate.admit(slot, offset, payload);
+                let admission = gate.admit_with(slot, offset, payload, is_complete);
                 if let (Admission::Held, Some(events)) = (admission, events) {
                     events.record_held(slot, offset, payload.key());
                 }
                 admission
             }
         }
+    }
+
+    #[inline]
+    fn read_below(&mut self, slot: PartitionSlot, next: Offset) {
+        if let Self::Causal(gate, _) = self {
+            Gate::<Message>::read_below(&mut **gate, slot, next);
+        }
+    }
+
+    #[inline]
+    fn recheck(&mut self, is_complete: IsComplete<'_>) {
+        if let Self::Causal(gate, _) = self {
+            Gate::<Message>::recheck(&mut **gate, is_complete);
+        }
+    }
+
+    #[inline]
+    fn exact_waits(&self) -> usize {
+        self.as_causal().map_or(0, Gate::<Message>::exact_waits)
     }
 
     #[inline]

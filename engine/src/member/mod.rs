@@ -210,10 +210,16 @@ impl<C: Cluster> Member<C> {
         let wake_on_report = self.shutdown.is_in_progress()
             || self.partitions.is_rebalancing()
             || self.shutdown.has_record_limit();
+        let wake_at = self.partitions.causal_wake_at(&self.core);
         let (core, cluster) = (&mut self.core, &mut self.cluster);
-        let mut batch = self
-            .records
-            .poll(core, cluster, &self.cx, &self.inbox, wake_on_report);
+        let mut batch = self.records.poll(
+            core,
+            cluster,
+            &self.cx,
+            &self.inbox,
+            wake_on_report,
+            wake_at,
+        );
         if !batch.is_empty() {
             let now = self.drain_reports();
             self.records.begin_delivery(now);

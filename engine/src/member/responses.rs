@@ -182,6 +182,11 @@ impl<C: Cluster> Member<C> {
         } = &response
         {
             self.records.on_causal_topics(&group.topics);
+            if let Some(writer) = self.cx.shared.lineage_writer() {
+                for (name, id, _) in &group.topics {
+                    writer.add_topic(name, *id);
+                }
+            }
         }
         match self
             .partitions
@@ -198,6 +203,8 @@ impl<C: Cluster> Member<C> {
                 for response in unblocked {
                     self.on_start_offsets(response, now);
                 }
+                // The group's commits may release records even if no partition starts.
+                self.core.pass_gate(now);
             }
             CausalUpdate::Other => {}
         }

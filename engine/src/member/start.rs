@@ -169,6 +169,9 @@ fn new_gate(settings: &CausalSettings, limits: &Limits, observed: bool) -> Engin
     if settings.causal.is_copartitioned {
         gate = gate.copartitioned();
     }
+    if settings.causal.follows_lineage {
+        gate = gate.follow_lineage();
+    }
     for topic in &settings.causal.forgotten_topics {
         gate.forget_topic(*topic);
     }

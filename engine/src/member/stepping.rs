@@ -14,7 +14,7 @@ impl<C: Cluster> Member<C> {
         &mut self.cluster
     }
 
-    /// Returns the next time at which a timer fires. On a real clock only the core's deadlines matter, because the loop
+    /// Returns the next time at which a timer fires. On a real clock most of these don't matter, because the loop
     /// never sleeps for long.
     pub(crate) fn next_deadline(&self) -> Timestamp {
         let now = self.cx.now();

@@ -21,9 +21,14 @@ pub struct TestLetter {
 debug_as_text!(TestLetter: topic; key, value, headers);
 
 impl TestLetter {
-    pub(crate) fn of(topic: &str, letter: &OutgoingDeadLetter<'_>, stamp: Option<&[u8]>) -> Self {
+    pub(crate) fn of(
+        topic: &str,
+        letter: &OutgoingDeadLetter<'_>,
+        stamp: Option<&[u8]>,
+        lineage: Option<&[u8]>,
+    ) -> Self {
         let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
-        let headers = letter.headers(stamp);
+        let headers = letter.headers(stamp, lineage);
         let message = letter.outgoing(topic, &headers);
         Self {
             topic: topic.to_owned(),

@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_causal::{Channel, GroupPartition, TopicId};
+use keyway_causal::{GroupPartition, TopicId};
 use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, Timestamp};
 use keyway_offsets::Offset;
 
@@ -38,7 +38,9 @@ use crate::api::subscription::Subscription;
 use crate::base::replies::Replies;
 use crate::cluster::barrier::Barrier;
 use crate::cluster::catch_up::Read;
-use crate::cluster::kafka::causal::reader::{CausalQuery, CausalResponse, GroupSnapshot};
+use crate::cluster::kafka::causal::reader::{
+    CausalQuery, CausalResponse, GroupSnapshot, foreign_map,
+};
 use crate::cluster::kafka::commits::{CommitBuilder, CommitJob, KeepAliveJob, TransactionJob};
 use crate::cluster::kafka::restore::{PRE_JOIN_ID, ResolvedStart, RestoreJob, RestoreResponse};
 use crate::cluster::kafka::sends::SendJob;
@@ -608,15 +610,19 @@ impl Cluster for MemoryCluster {
                 }
             }
             CausalQuery::Committed { channels, reading } => {
-                let committed = |(channel, name): (Channel, TopicPartition)| {
+                let (mut offsets, mut maps) = (Vec::new(), Vec::new());
+                for (channel, name) in channels {
                     let commit = self.log.committed(&name, self.max_window);
-                    (
-                        channel,
-                        commit.and_then(|commit| Offset::new(commit.offset)),
-                    )
-                };
+                    let offset = commit.as_ref().and_then(|it| Offset::new(it.offset));
+                    offsets.push((channel, offset));
+                    let commit = offset.zip(commit.as_ref().map(|it| it.metadata.as_bytes()));
+                    let map =
+                        commit.and_then(|it| foreign_map(channel, &name, it, self.max_window));
+                    maps.extend(map.map(|map| (channel, map)));
+                }
                 CausalResponse::Committed {
-                    offsets: channels.into_iter().map(committed).collect(),
+                    offsets,
+                    maps,
                     reading,
                     failure: None,
                 }

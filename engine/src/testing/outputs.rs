@@ -34,9 +34,10 @@ impl TestOutput {
         of: Option<&Message>,
         stamp: Option<&[u8]>,
     ) -> Result<Self, NotWritten> {
+        let lineage = output.lineage_header(stamp);
         Ok(Self::with_headers(
             output,
-            &output_headers(output, of, stamp)?,
+            &output_headers(output, of, stamp, lineage.as_deref())?,
         ))
     }
 

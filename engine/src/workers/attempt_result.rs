@@ -60,6 +60,14 @@ impl AttemptResult {
         matches!(self.outcome, Outcome::Done)
     }
 
+    /// Returns the outputs that depend on no state.
+    pub(super) fn stateless_outputs(&mut self) -> &mut [Output] {
+        match &mut self.outcome {
+            Outcome::Send(outputs) => outputs,
+            _ => &mut [],
+        }
+    }
+
     /// Returns what is wrong, or an empty text.
     fn error(&self) -> &str {
         match &self.outcome {
@@ -259,7 +267,13 @@ impl AttemptResult {
         match self.outcome {
             Outcome::Done => done_verdict(payload, None, shared),
             Outcome::DoneWith(update) => done_verdict(payload, Some(update), shared),
-            Outcome::Send(outputs) => outputs_verdict(payload, outputs, None, shared),
+            Outcome::Send(mut outputs) => {
+                if let Some(writer) = shared.lineage_writer() {
+                    writer.attach(&mut outputs, [&payload]);
+                }
+                outputs_verdict(payload, outputs, None, shared)
+            }
+            // A handler that updates the partition's state depends on more than its input, so there is no lineage.
             Outcome::SendWith(outputs, update) => {
                 outputs_verdict(payload, outputs, Some(update), shared)
             }

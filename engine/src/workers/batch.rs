@@ -60,7 +60,7 @@ pub(super) fn batch_results(
         };
         (0..count).map(|_| outcome.clone().into()).collect()
     };
-    let results: Vec<AttemptResult> = match outcome {
+    let mut results: Vec<AttemptResult> = match outcome {
         Ok(BatchOutcome::Each(outcomes)) if outcomes.len() == count => {
             outcomes.into_iter().map(AttemptResult::from).collect()
         }
@@ -85,6 +85,20 @@ pub(super) fn batch_results(
         }
         Err(error) => fail_batch(error, None),
     };
+    if let Some(writer) = shared.lineage_writer() {
+        // Each output may depend on any record of the batch.
+        let inputs = Vec::from_iter(
+            retained
+                .iter()
+                .map(|it| Message::Shared(Arc::clone(&it.native))),
+        );
+        writer.attach(
+            results
+                .iter_mut()
+                .flat_map(AttemptResult::stateless_outputs),
+            &inputs,
+        );
+    }
     let mut shared = Arc::clone(shared);
     let mut finished = Vec::with_capacity(count);
     for (retained, attempt) in retained.into_iter().zip(results) {

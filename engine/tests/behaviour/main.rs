@@ -7,6 +7,7 @@
 mod assignments;
 mod batches;
 mod causal;
+mod causal_lineage;
 mod causal_partitioners;
 mod causal_scope;
 mod causal_shards;

@@ -2,22 +2,20 @@
 
 use std::time::SystemTime;
 
-use keyway::causality::RESERVED_PREFIX;
 use keyway::testing::AttemptOutcome;
 use keyway::{Record, RecordId};
 
 use super::{Harness, or_panic};
 use crate::changelog::Entry;
 use crate::fold::Restore;
-use crate::message::Message;
+use crate::message::{Message, is_causal_header};
 use crate::state::State;
 use crate::time::{from_unix_millis, scheduled_wake_time};
 use crate::topic::{Codec, Emission, Topic};
 
 /// Returns true for the causality and trace headers that the engine adds.
 fn is_engine_header(header: &[u8]) -> bool {
-    header.starts_with(RESERVED_PREFIX.as_bytes())
-        || matches!(header, b"traceparent" | b"tracestate")
+    is_causal_header(header) || matches!(header, b"traceparent" | b"tracestate")
 }
 
 impl Harness {

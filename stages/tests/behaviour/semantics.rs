@@ -204,6 +204,38 @@ fn fold_needs_keys_and_allows_empty_one() {
 }
 
 #[test]
+fn only_stateless_stages_write_lineages() {
+    let emit = |text: &str| TEXTS.send("a".into(), text.into());
+    let stateless = Stage::named("stateless").on(WORDS, move |_| emit("stateless"));
+    let ticking = Stage::named("ticking").ticks("ticks", SECOND, move |_| emit("tick"));
+    // Nor can the fold's own settings turn them on.
+    let writes = || Causal::default().write_lineage();
+    let mut test = application_of(joining_stage().configure(move |engine| engine.causal(writes())))
+        .stage(stateless.sink(TEXTS))
+        .stage(ticking.sink(TEXTS))
+        .causal(writes())
+        .test();
+    test.send_words("a", "X").advance(SECOND);
+    let mut seen = std::collections::BTreeSet::new();
+    for record in test.cluster().records("texts") {
+        let lineage = record.header(keyway::causality::LINEAGE_HEADER).unwrap();
+        seen.insert((
+            String::from_utf8_lossy(record.value().unwrap()).into_owned(),
+            lineage.is_some(),
+        ));
+    }
+    let expected = [("X", false), ("stateless", true), ("tick", false)];
+    assert_eq!(
+        Vec::from_iter(seen),
+        expected.map(|(text, has)| (text.to_owned(), has))
+    );
+    assert!(
+        test.emissions(&TEXTS).contains(&emit("stateless")),
+        "the header is the engine's"
+    );
+}
+
+#[test]
 fn causal_emission_waits_for_its_cause() {
     let reading = Stage::named("reading").on(WORDS, |_| ()).on(TEXTS, |_| ());
     let mut test = application_of(joining_stage())

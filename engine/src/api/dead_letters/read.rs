@@ -299,7 +299,7 @@ mod tests {
     fn dead_letter_of(record: &Record, form: DeadLetterFormat) -> Record {
         let origin = origin();
         let letter = OutgoingDeadLetter::of(record, form, &origin, 1_700_000_000_000);
-        let headers = letter.headers(None);
+        let headers = letter.headers(None, None);
         let message = letter.outgoing("t.dead", &headers);
         original_record(&(message.key, message.value, headers.clone()), 0)
     }

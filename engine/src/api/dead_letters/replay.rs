@@ -65,7 +65,7 @@ mod tests {
             member: None,
         };
         let letter = OutgoingDeadLetter::of(&failed, form, &origin, 1_700_000_000_000);
-        let headers = letter.headers(None);
+        let headers = letter.headers(None, None);
         let message = letter.outgoing("t.dead", &headers);
         record(&headers, message.value)
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keyway_causal::HEADER;
+use keyway_causal::{HEADER, LINEAGE_HEADER, is_reserved};
 
 use super::{DeadLetterFormat, envelope};
 use crate::api::record::Record;
@@ -96,15 +96,22 @@ impl<'r> OutgoingDeadLetter<'r> {
 
     /// Returns all headers: the record's own in order, then the failure metadata.
     ///
-    /// With causal delivery the dead letter has causes of its own, so `stamp` replaces the record's causal header.
-    pub(crate) fn headers<'h>(&'h self, stamp: Option<&'h [u8]>) -> Vec<RawHeader<'h>> {
+    /// With causal delivery the dead letter has causes of its own, so `stamp` and `lineage` replace the record's.
+    pub(crate) fn headers<'h>(
+        &'h self,
+        stamp: Option<&'h [u8]>,
+        lineage: Option<&'h [u8]>,
+    ) -> Vec<RawHeader<'h>> {
         let own = self.record.headers().into_iter().flatten();
         let own = own.map(|header| (header.name_bytes(), header.value()));
-        let is_replaced = |name: &[u8]| stamp.is_some() && keyway_causal::is_reserved(name);
+        let is_replaced = |name: &[u8]| {
+            stamp.is_some() && (is_reserved(name) || name == LINEAGE_HEADER.as_bytes())
+        };
         let own = own.filter(|(name, _)| !is_replaced(name));
         let metadata = self.metadata.iter();
         own.chain(metadata.map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))))
             .chain(stamp.map(|stamp| (HEADER.as_bytes(), Some(stamp))))
+            .chain(lineage.map(|lineage| (LINEAGE_HEADER.as_bytes(), Some(lineage))))
             .collect()
     }
 

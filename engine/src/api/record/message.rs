@@ -120,7 +120,7 @@ impl Message {
         self.key().map(shown_key)
     }
 
-    pub(super) fn native(&self) -> &NativeRecord {
+    pub(crate) fn native(&self) -> &NativeRecord {
         match self {
             Message::Owned(native) => native,
             Message::Shared(shared) => &shared.native,

@@ -91,7 +91,7 @@ impl Sends {
     }
 
     fn produce(&mut self, output: &Output, stamp: &Stamp) -> Result<(), NotWritten> {
-        let headers = output_headers(output, None, stamp.as_deref())?;
+        let headers = output_headers(output, None, stamp.as_deref(), None)?;
         match self.producers.current() {
             Ok(producer) => producer.produce(&output.outgoing(&headers), self.last_sequence),
             Err(error) => Err(NotWritten::producer_error(error, output.topic())),

@@ -1,11 +1,11 @@
-//! Finds the causes that block a causal group: the first incomplete record of each partition that records wait for.
+//! Finds the causes that block a causal group: the incomplete records that the first waiting record of each partition waits for.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use keyway_core::Timestamp;
 
-use crate::api::causal_status::HeldHead;
+use crate::api::causal_status::{Cause, HeldHead};
 use crate::kafka::TopicPartition;
 use crate::status::snapshot::{Status, Trouble, TroubleKind};
 
@@ -99,11 +99,19 @@ fn root_cause(head: &HeldHead, heads: &BTreeMap<&TopicPartition, &HeldHead>) -> 
     for _ in 0..heads.len() {
         let waiting = heads
             .get(&cause.partition)
-            .filter(|head| head.offset == cause.settled + 1);
+            .filter(|head| head.offset == blocking_offset(cause));
         match waiting.and_then(|head| head.blockers.first()) {
             Some(earlier) => cause = earlier,
             None => break,
         }
     }
-    Some((cause.partition.clone(), cause.settled + 1))
+    Some((cause.partition.clone(), blocking_offset(cause)))
+}
+
+/// Returns the offset of the first incomplete record among those that `cause` stands for.
+fn blocking_offset(cause: &Cause) -> i64 {
+    match cause.is_exact {
+        true => cause.needed,
+        false => cause.settled + 1,
+    }
 }

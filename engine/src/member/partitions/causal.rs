@@ -173,6 +173,7 @@ impl CausalRequests {
             CausalResponse::Scanned(records) => self.scanned_records = Some(records),
             CausalResponse::Committed {
                 offsets,
+                maps,
                 reading,
                 failure,
             } => {
@@ -180,6 +181,9 @@ impl CausalRequests {
                 if let Some(gate) = core.gate_mut().as_causal_mut() {
                     for (channel, committed) in offsets {
                         self.has_advanced |= gate.foreign_committed(channel, committed, reading);
+                    }
+                    for (channel, map) in maps {
+                        self.has_advanced |= gate.foreign_map(channel, map);
                     }
                 }
                 if self.has_advanced {
@@ -205,6 +209,14 @@ impl CausalRequests {
         });
         let next_poll_at = needs_poll.then_some(self.next_poll_at);
         self.retry_group_at.into_iter().chain(next_poll_at)
+    }
+
+    /// Returns when the loop has to wake for a poll that may be needed. Cheaper than [`Self::deadlines`].
+    pub(super) fn wake_at(&self, core: &EngineCore) -> Timestamp {
+        match !self.is_polling && core.gate().as_causal().is_some_and(CausalGate::has_waiting) {
+            true => self.next_poll_at,
+            false => Timestamp::NEVER,
+        }
     }
 
     /// Sends the requests that are due.

@@ -340,6 +340,11 @@ impl Partitions {
         self.causal.poll(core, cluster, self.topics.names(), now);
     }
 
+    /// Returns when other members' commits may have to be polled.
+    pub(crate) fn causal_wake_at(&self, core: &EngineCore) -> Timestamp {
+        self.causal.wake_at(core)
+    }
+
     pub(crate) fn on_causal_response(
         &mut self,
         core: &mut EngineCore,

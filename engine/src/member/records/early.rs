@@ -9,6 +9,8 @@
 //!   responses-0   done done           | held | early early ..          continues when its held record is released
 //! ```
 //!
+//! A record that waits for single ancestors says nothing about the records after it, so it does not count as held here.
+//!
 //! This is only an optimization: every record still passes the causal gate. The core treats a queued record as not yet
 //! fetched.
 
@@ -94,7 +96,7 @@ impl EarlyRecords {
         let has_held = core
             .gate()
             .as_causal()
-            .is_some_and(|gate| gate.has_waiting());
+            .is_some_and(|gate| gate.has_prefix_wait(None));
         let is_backlog = arrivals.len() >= MIN_BACKLOG;
         if (has_held && is_backlog) || self.queues.contains_key(&assignment) {
             let queue = self.queues.entry(assignment).or_default();
@@ -150,7 +152,7 @@ impl Queue {
         let mut chunk = Vec::new();
         while let Some((due, _)) = self.records.front() {
             let gate = core.gate().as_causal();
-            if *due > due_by && gate.is_some_and(|gate| gate.has_waiting_in(slot)) {
+            if *due > due_by && gate.is_some_and(|gate| gate.has_prefix_wait(Some(slot))) {
                 return removed;
             }
             let next = self.records.drain(..CHUNK_RECORDS.min(self.records.len()));

@@ -32,7 +32,7 @@ pub(super) struct PollState {
 }
 
 impl Records {
-    /// Waits for records, a wake-up or a deadline. With `wake_on_report`, every worker report ends the wait.
+    /// Waits for records, a wake-up, a deadline or `wake_at`. With `wake_on_report`, every worker report ends the wait.
     ///
     /// Pass the returned buffer to [`Records::recycle_batch`] once it is empty.
     pub(crate) fn poll(
@@ -42,13 +42,14 @@ impl Records {
         cx: &Context,
         inbox: &Inbox,
         wake_on_report: bool,
+        wake_at: Timestamp,
     ) -> Vec<NativeRecord> {
         let mut batch = std::mem::take(&mut self.poll_state.batch);
+        let timeout = self.sleep_time(core, cx, wake_at);
         if core.is_full() || self.early.is_full(core) {
-            self.wait_for_capacity(core, cluster, cx, inbox, &mut batch);
+            self.wait_for_capacity(timeout, cluster, cx, inbox, &mut batch);
             return batch;
         }
-        let timeout = self.sleep_time(core, cx);
         // A report wakes the loop only if the loop may have to react to it.
         let needs_reports =
             wake_on_report || self.needs_reports(core) || core.slots_with_deferred_keys().len() > 0;
@@ -72,14 +73,13 @@ impl Records {
     /// its callbacks only run inside a poll.
     fn wait_for_capacity(
         &mut self,
-        core: &EngineCore,
+        timeout: Duration,
         cluster: &mut impl Cluster,
         cx: &Context,
         inbox: &Inbox,
         batch: &mut Vec<NativeRecord>,
     ) {
-        self.reports
-            .wait_with(inbox.receiver(), self.sleep_time(core, cx));
+        self.reports.wait_with(inbox.receiver(), timeout);
         let now = cx.now();
         if now.since(self.poll_state.polled_while_full_at) >= MAX_SLEEP {
             self.poll_state.polled_while_full_at = now;
@@ -96,7 +96,7 @@ impl Records {
             || core.commits_at_once()
     }
 
-    fn sleep_time(&self, core: &EngineCore, cx: &Context) -> Duration {
+    fn sleep_time(&self, core: &EngineCore, cx: &Context, wake_at: Timestamp) -> Duration {
         if cx.shared.clock().is_manual() {
             return Duration::ZERO;
         }
@@ -108,7 +108,8 @@ impl Records {
         let deadline = core
             .next_deadline()
             .min(self.early.deadline())
-            .min(next_read);
+            .min(next_read)
+            .min(wake_at);
         let mut sleep = deadline.since(now).min(MAX_SLEEP);
         if core.is_laden() {
             sleep = sleep.min(WORKER_CHECK_INTERVAL);

@@ -142,7 +142,8 @@ impl MemoryCluster {
     ) {
         let wall = self.shared.clock().wall_millis();
         let letter = OutgoingDeadLetter::of(record, to.form(), origin, wall);
-        let letter = TestLetter::of(to.topic(), &letter, stamp.as_deref());
+        let lineage = record.dead_letter_lineage(stamp.as_deref());
+        let letter = TestLetter::of(to.topic(), &letter, stamp.as_deref(), lineage.as_deref());
         self.append_if_shared(|| letter.to_output());
         self.log.dead_letters.push(letter);
         self.observer.dead(record);

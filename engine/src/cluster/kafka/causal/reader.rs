@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::Receiver;
-use keyway_causal::{Causes, Channel, GroupPartition, Reading, TopicId};
-use keyway_offsets::Offset;
+use keyway_causal::{Causes, Channel, GroupPartition, Reading, Shard, TopicId};
+use keyway_offsets::{HoleMap, Offset, Partition};
 
 use super::rebuild::rebuild;
 use crate::base::replies::Replies;
@@ -46,6 +46,8 @@ pub(crate) enum CausalResponse {
         /// The committed offset of each partition; `None` if it has none. Partitions whose offset fetch failed are
         /// omitted.
         offsets: Vec<(Channel, Option<Offset>)>,
+        /// The valid hole maps in those commits, if the member follows lineages.
+        maps: Vec<(Channel, HoleMap)>,
         reading: Reading,
         failure: Option<ClientError>,
     },
@@ -164,19 +166,44 @@ impl CausalReader {
             Ok(committed) => (committed, None),
             Err(error) => (Vec::new(), Some(error)),
         };
-        let mut offsets = Vec::with_capacity(channels.len());
+        let (mut offsets, mut maps) = (Vec::with_capacity(channels.len()), Vec::new());
         for (partition, committed) in committed {
             let channel = channels.iter().find(|(_, name)| *name == partition);
             if let (Some((channel, _)), Ok(committed)) = (channel, committed) {
-                offsets.push((*channel, committed.offset.and_then(Offset::new)));
+                let offset = committed.offset.and_then(Offset::new);
+                offsets.push((*channel, offset));
+                if let Some(offset) = offset.filter(|_| self.settings.causal.follows_lineage) {
+                    let commit = (offset, &committed.metadata[..]);
+                    let map = foreign_map(*channel, &partition, commit, self.max_window);
+                    maps.extend(map.map(|map| (*channel, map)));
+                }
             }
         }
         CausalResponse::Committed {
             offsets,
+            maps,
             reading,
             failure,
         }
     }
+}
+
+/// Returns the hole map in another member's commit, unless a restore would discard it. The commit must also have a shard
+/// of this topic, which shows that a causal member of the group has written it.
+pub(crate) fn foreign_map(
+    channel: Channel,
+    name: &TopicPartition,
+    (offset, metadata): (Offset, &[u8]),
+    max_window: u64,
+) -> Option<HoleMap> {
+    let partition = Partition {
+        topic: &name.topic,
+        topic_id: Some(channel.topic().bytes()),
+        number: name.partition,
+    };
+    let read = keyway_rider::read_for(&partition, offset, metadata, max_window);
+    Shard::of(&read.rider).filter(|shard| shard.topic == channel.topic())?;
+    Some(read.map.ok()?.map)
 }
 
 /// Returns the id of a topic; `None` if it does not exist at the moment.

@@ -58,13 +58,15 @@ impl<'r> Messages<'r> {
                 let Some(output) = outputs.get(index) else {
                     return Ok(());
                 };
-                let headers = output_headers(output, Some(of), stamp)?;
+                let lineage = output.lineage_header(stamp);
+                let headers = output_headers(output, Some(of), stamp, lineage.as_deref())?;
                 producer.produce(&output.outgoing(&headers), number)
             }
             Self::DeadLetter { record, to, origin } => {
                 let now = shared.clock().wall_millis();
                 let letter = OutgoingDeadLetter::of(record, to.form(), origin, now);
-                let headers = letter.headers(stamp);
+                let lineage = record.dead_letter_lineage(stamp);
+                let headers = letter.headers(stamp, lineage.as_deref());
                 producer.produce(&letter.outgoing(to.topic(), &headers), number)
             }
         }

@@ -33,6 +33,7 @@ impl CausalRequests {
         let mut heads = Vec::with_capacity(status.heads.len());
         for head in &status.heads {
             let since = *since.entry((head.slot, head.offset)).or_insert(now);
+            let is_exact = gate.awaited_ancestor(head.slot, head.offset).is_some();
             heads.push(HeldHead {
                 partition: slots.partition(head.slot).clone(),
                 offset: head.offset.get(),
@@ -41,7 +42,8 @@ impl CausalRequests {
                 blockers: head
                     .blockers
                     .iter()
-                    .map(|blocker| blocker_to_cause(gate, blocker))
+                    .enumerate()
+                    .map(|(index, blocker)| blocker_to_cause(gate, blocker, is_exact && index == 0))
                     .collect(),
             });
         }
@@ -59,6 +61,7 @@ impl CausalRequests {
             sends_refused: status.sends_refused.map(|why| why.to_string()),
             demotions: self.restart_count,
             rebuilding: self.scanned_records,
+            lineage_fallbacks: gate.lineage_fallbacks(),
             failure: self.last_error.clone(),
         };
         self.warn_if_near_budget(&status, now);
@@ -88,7 +91,7 @@ impl CausalRequests {
     }
 }
 
-fn blocker_to_cause(gate: &CausalGate, blocker: &Blocker) -> Cause {
+fn blocker_to_cause(gate: &CausalGate, blocker: &Blocker, is_exact: bool) -> Cause {
     let channel = blocker.channel;
     // The gate knows the topic name of every partition that a record waits for.
     let topic = gate.topic_name(channel.topic()).unwrap_or_default();
@@ -96,6 +99,7 @@ fn blocker_to_cause(gate: &CausalGate, blocker: &Blocker) -> Cause {
     Cause {
         partition: TopicPartition::new(topic, partition),
         needed: blocker.needed_below.get() - 1,
+        is_exact,
         settled: blocker.settled_below.get() - 1,
         whose: blocker.whose.name(),
     }
