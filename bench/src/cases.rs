@@ -20,6 +20,8 @@ pub enum Section {
     Sustained,
     /// Causal delivery compared with plain delivery.
     Causal,
+    /// Requests that span three topics, with stamps and with lineages.
+    Sagas,
     /// Batches of 50,000 records.
     BulkSink,
     /// Large records behind busy handlers, with the bytes that are downloaded.
@@ -119,6 +121,9 @@ pub fn all(records: u64) -> Vec<Case> {
             records / 2,
         ),
         two_members_case(records / 5),
+        requests_case("chain", 3, 24, records / 50),
+        requests_case("saga", 4, 24, records / 50),
+        requests_case("saga", 4, 96, records / 15),
         sink_case(records / 2),
         large_records_case(10, records / 30),
         large_records_case(100, records / 300),
@@ -290,6 +295,25 @@ fn two_members_case(records: u64) -> Case {
             CauseKind::Recent,
             records,
         )
+    }
+}
+
+/// Two members share `at_once` handlers.
+fn requests_case(shape: &str, steps: usize, at_once: u32, records: u64) -> Case {
+    let records = records - records % steps as u64;
+    Case {
+        name: format!("{shape}-{at_once}"),
+        title: format!("a {shape}, {at_once} at once"),
+        section: Section::Sagas,
+        load: Load::Requests { steps, records },
+        work: Work::Uneven,
+        at_once: Some(at_once / 2),
+        round_trip: Duration::ZERO,
+        contenders: vec![
+            Contender::KeyPair,
+            Contender::CausalPair,
+            Contender::LineagePair,
+        ],
     }
 }
 

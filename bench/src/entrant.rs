@@ -27,6 +27,9 @@ const SUSTAINED_SECONDS: u64 = 10;
 /// The max seconds of a run with at-least-once outputs. With few keys, all records would take many minutes.
 const AT_LEAST_ONCE_SECONDS: u64 = 4;
 
+/// The seconds that are measured of a saga, whose backlog would take minutes without lineages.
+const SAGA_SECONDS: u64 = 5;
+
 /// JVM options. The heap must hold what Java's client prefetches, and 10,000 threads need small stacks.
 const JVM_OPTIONS: [&str; 3] = [
     "-Xmx2g",
@@ -134,6 +137,7 @@ impl Entrant {
             trickle: None,
             seconds: match case.section {
                 Section::Sustained => Some(SUSTAINED_SECONDS),
+                Section::Sagas => Some(SAGA_SECONDS),
                 Section::AtLeastOnce => Some(AT_LEAST_ONCE_SECONDS),
                 _ => None,
             },

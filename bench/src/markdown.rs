@@ -18,6 +18,7 @@ impl Section {
             Section::Java => "Java's Parallel Consumer",
             Section::Latency => "Latency",
             Section::Causal => "Causal delivery",
+            Section::Sagas => "Sagas",
             Section::BulkSink => "Bulk sinks",
             Section::LargeRecords => "Large records",
             Section::AtLeastOnce => "Outputs, at least once",
@@ -61,6 +62,10 @@ impl Section {
             Section::Causal => {
                 "Two topics, key ordering, no-op handlers. Records that arrive before their causes wait for them."
             }
+            Section::Sagas => {
+                "A backlog of orders, payments and shipments. In a saga, each shipment also closes its order. Handlers wait \
+                 5 to 20 ms, and 500 ms for 1 % of the records. The rate is that of five seconds after a warm-up."
+            }
             Section::BulkSink => {
                 "A flush copies the values into one buffer and waits 100 ms. Keyway is configured as in \
                  `docs/batches.md`. The last batch does not count, since it may wait for its deadline."
@@ -100,6 +105,7 @@ pub fn tables(compared: &[CaseResults]) -> String {
         Section::Http,
         Section::Sustained,
         Section::Causal,
+        Section::Sagas,
         Section::BulkSink,
         Section::LargeRecords,
         Section::AtLeastOnce,

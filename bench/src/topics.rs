@@ -1,5 +1,7 @@
 //! The input topics. Each is filled once, when the first contender needs it.
 
+mod saga;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -70,6 +72,13 @@ pub enum Load {
         /// The number of records in both topics together.
         records: u64,
     },
+    /// Three topics with requests of several steps, whose records have stamps and lineages.
+    Requests {
+        /// The records of a request: three in a chain, four in a saga.
+        steps: usize,
+        /// The number of records in all topics together, a multiple of `steps`.
+        records: u64,
+    },
     /// The changelog of a stage that has consumed its whole source topic: see [`create_fully_consumed`].
     Changelog {
         /// The number of entries, each with a key of its own.
@@ -107,6 +116,7 @@ impl Load {
         | Load::Zipf { records }
         | Load::Sized { records, .. }
         | Load::TwoTopics { records, .. }
+        | Load::Requests { records, .. }
         | Load::Changelog { records }
         | Load::Live { records }) = self;
         records
@@ -137,6 +147,7 @@ impl<'a> Topics<'a> {
             Load::TwoTopics { causes, records } => {
                 fill_causal_topics(self.cluster, causes, records)
             }
+            Load::Requests { steps, records } => saga::fill(self.cluster, steps, records),
             Load::OneBusyPartition { records } => fill_one_partition(self.cluster, records),
             Load::RandomKeys { records } => fill_random_keys(self.cluster, records),
             Load::Orders { records } => fill_orders(self.cluster, records),

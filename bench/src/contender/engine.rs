@@ -50,14 +50,18 @@ pub(super) fn run(task: &Task) -> Measurement {
         Contender::Ledger => builder.remember_failures(),
         Contender::SingleTask => builder.single_task(),
         Contender::Causal | Contender::CausalPair => builder.causal(Causal::default()),
+        Contender::LineagePair => builder.causal(Causal::default().follow_lineage()),
         Contender::Copartitioned | Contender::CopartitionedPair => {
             builder.causal(Causal::default().copartitioned())
         }
         _ => builder,
     };
     let (engine, second) = match task.contender {
-        Contender::CausalPair | Contender::CopartitionedPair => {
-            let [first, second] = start_pair(builder);
+        Contender::KeyPair
+        | Contender::CausalPair
+        | Contender::LineagePair
+        | Contender::CopartitionedPair => {
+            let [first, second] = start_pair(builder, task.topic.split(',').count());
             (first, Some(second))
         }
         _ => (
@@ -90,8 +94,8 @@ fn start(keyway: Keyway) -> Engine {
     keyway.start().expect("started")
 }
 
-/// Starts two members, which handle no record until each has half of the partitions of both topics.
-fn start_pair(builder: Builder) -> [Engine; 2] {
+/// Starts two members, which handle no record until each has half of the partitions of the topics.
+fn start_pair(builder: Builder, topics: usize) -> [Engine; 2] {
     let builder = builder.property("heartbeat.interval.ms", "300");
     let keyway = builder.build().expect("the configuration is valid");
     let pair = [keyway.clone(), keyway].map(|keyway| {
@@ -99,7 +103,8 @@ fn start_pair(builder: Builder) -> [Engine; 2] {
         engine.pause_all();
         engine
     });
-    let has_half = |engine: &Engine| engine.status().partitions.len() == PARTITIONS as usize;
+    let has_half =
+        |engine: &Engine| engine.status().partitions.len() == topics * PARTITIONS as usize / 2;
     wait::until("an even assignment", COMMIT_TIMEOUT, || {
         pair.iter().all(has_half).then_some(())
     });
@@ -175,7 +180,7 @@ fn with_workload(builder: Builder, work: Work) -> Builder {
     match work {
         Work::NoOp => builder.handler(handler),
         Work::Spin(_) => builder.cpu_handler(handler),
-        Work::Wait(_) | Work::Http(_) => with_async_handler(builder, work),
+        Work::Wait(_) | Work::Uneven | Work::Http(_) => with_async_handler(builder, work),
     }
 }
 

@@ -74,6 +74,10 @@ pub enum Contender {
     Causal,
     /// Two members with causal delivery.
     CausalPair,
+    /// Two members without causal delivery.
+    KeyPair,
+    /// Two members that follow lineages.
+    LineagePair,
     /// Keyway with causal delivery in the co-partitioned scope.
     Copartitioned,
     /// Two members in the co-partitioned scope.
@@ -126,6 +130,8 @@ impl Contender {
             Contender::Unordered => "Keyway, unordered",
             Contender::Causal => "Keyway, causal delivery",
             Contender::CausalPair => "Keyway, causal delivery, two members",
+            Contender::KeyPair => "Keyway, key order, two members",
+            Contender::LineagePair => "Keyway, `follow_lineage`, two members",
             Contender::Copartitioned => "Keyway, `copartitioned`",
             Contender::CopartitionedPair => "Keyway, `copartitioned`, two members",
             Contender::Transactional => "Keyway, transactions",
@@ -184,7 +190,7 @@ pub struct Task {
     /// The number of records in the topics.
     #[arg(long)]
     pub records: u64,
-    /// The handler's workload: nothing, spin:MICROS, wait:MICROS or http:PORT.
+    /// The handler's workload: nothing, uneven, spin:MICROS, wait:MICROS or http:PORT.
     #[arg(long, default_value = "nothing")]
     pub work: Work,
     /// Handler concurrency; without it each contender uses its default.

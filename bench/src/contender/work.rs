@@ -18,6 +18,8 @@ pub enum Work {
     Spin(Duration),
     /// Waits for a timer.
     Wait(Duration),
+    /// Waits 5 to 20 ms, or 500 ms for one record in a hundred. The record's number decides.
+    Uneven,
     /// Posts the record's JSON to the service on this loopback port. In a case it is 0, for the benchmark's own service.
     Http(u16),
 }
@@ -25,7 +27,7 @@ pub enum Work {
 impl Work {
     /// Returns true if only an async handler can do this work.
     pub(super) fn is_async(self) -> bool {
-        matches!(self, Work::Wait(_) | Work::Http(_))
+        matches!(self, Work::Wait(_) | Work::Uneven | Work::Http(_))
     }
 
     /// Handles a record on this thread.
@@ -40,6 +42,7 @@ impl Work {
         self.start(value);
         match self {
             Work::Wait(time) => tokio::time::sleep(time).await,
+            Work::Uneven => tokio::time::sleep(uneven_time(value)).await,
             // Boxed, so that the futures of the other workloads stay small.
             Work::Http(port) => Box::pin(http::post(port, value)).await,
             Work::NoOp | Work::Spin(_) => {}
@@ -58,16 +61,29 @@ impl Work {
     }
 }
 
+fn uneven_time(value: &[u8]) -> Duration {
+    let number = value
+        .first_chunk()
+        .map_or(0, |number| u64::from_be_bytes(*number));
+    let mut random = fastrand::Rng::with_seed(number);
+    Duration::from_millis(if random.u8(..100) == 0 {
+        500
+    } else {
+        random.u64(5..=20)
+    })
+}
+
 fn thread_cpu() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 impl fmt::Display for Work {
-    /// Writes `nothing`, `spin:MICROS`, `wait:MICROS` or `http:PORT`.
+    /// Writes `nothing`, `uneven`, `spin:MICROS`, `wait:MICROS` or `http:PORT`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Work::NoOp => f.write_str("nothing"),
+            Work::Uneven => f.write_str("uneven"),
             Work::Spin(time) => write!(f, "spin:{}", time.as_micros()),
             Work::Wait(time) => write!(f, "wait:{}", time.as_micros()),
             Work::Http(port) => write!(f, "http:{port}"),
@@ -84,11 +100,12 @@ impl FromStr for Work {
         let time = number.parse().map(Duration::from_micros).map_err(invalid)?;
         match name {
             "nothing" => Ok(Work::NoOp),
+            "uneven" => Ok(Work::Uneven),
             "spin" => Ok(Work::Spin(time)),
             "wait" => Ok(Work::Wait(time)),
             "http" => number.parse().map(Work::Http).map_err(invalid),
             _ => Err(format!(
-                "invalid workload {text:?}: expected `nothing`, `spin:MICROS`, `wait:MICROS` or `http:PORT`"
+                "invalid workload {text:?}: expected `nothing`, `uneven`, `spin:MICROS`, `wait:MICROS` or `http:PORT`"
             )),
         }
     }

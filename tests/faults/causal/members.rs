@@ -98,6 +98,8 @@ impl<'f> Members<'f> {
                 self.mode.is_copartitioned,
                 "--causal-scope=partition".to_owned(),
             ),
+            (self.mode.has_lineages, "--follow-lineage".to_owned()),
+            (self.mode.has_lineages, "--write-lineage".to_owned()),
             (self.mode.is_transactional, "--exactly-once".to_owned()),
             (
                 self.mode.has_rider,

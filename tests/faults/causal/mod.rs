@@ -6,6 +6,7 @@
 
 mod backlog;
 mod chains;
+mod lineage;
 mod members;
 mod oracle;
 mod producer;
@@ -92,6 +93,7 @@ pub(crate) struct Mode {
     is_transactional: bool,
     /// True if each commit also has [`RIDER`].
     has_rider: bool,
+    has_lineages: bool,
 }
 
 const RIDER: &[u8] = b"rider";
@@ -135,6 +137,7 @@ fn transactions_keep_order_and_rider() {
         is_copartitioned: false,
         is_transactional: true,
         has_rider: true,
+        has_lineages: false,
     });
 }
 
@@ -144,6 +147,7 @@ fn copartitioned_keeps_order_and_rider() {
         is_copartitioned: true,
         is_transactional: false,
         has_rider: true,
+        has_lineages: false,
     });
 }
 
@@ -153,6 +157,7 @@ fn copartitioned_transactions_keep_order() {
         is_copartitioned: true,
         is_transactional: true,
         has_rider: false,
+        has_lineages: false,
     });
 }
 
