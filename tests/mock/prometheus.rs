@@ -181,7 +181,7 @@ fn exporters_have_all_metrics_per_engine() {
             let mut engine = in_memory_engine(|builder| {
                 builder
                     .metric_label("engine", name)
-                    .causal(Causal::default())
+                    .causal(Causal::default().follow_lineage())
                     .handler(|_: &Record| ())
             });
             engine

@@ -86,7 +86,10 @@ pub(super) fn run(task: &Task) -> Measurement {
             .as_ref()
             .map_or(0, |causal| causal.held_total)
     };
-    measured.held = held(&engine) + second.as_ref().map_or(0, held);
+    // A run of some seconds has also held records that it never got to.
+    if task.seconds.is_none() {
+        measured.held = held(&engine) + second.as_ref().map_or(0, held);
+    }
     measured
 }
 

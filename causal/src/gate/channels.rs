@@ -50,6 +50,8 @@ pub(super) struct Channels {
     waiting: Waiting,
     /// Records that wait for ancestors, are queued on no partition, and must be checked against the hole maps.
     due: Vec<Record>,
+    /// False until a record has followed its lineage, so that other groups skip the search for ancestors.
+    has_narrowed: bool,
     /// Released records that the core has not fetched yet.
     freed: VecDeque<Record>,
     held_total: u64,
@@ -299,14 +301,14 @@ impl Channels {
         let dependency = dependencies[0];
         if let Ok(index) = self.find(dependency.channel.topic()) {
             let state = self.topics[index].state(dependency.channel.partition());
-            match dependency.needs {
-                Needs::FirstCommit => state.awaiting_first_commit.push(record),
-                Needs::Prefix => state.waiting.push(Reverse((dependency.end, record))),
-                Needs::Record(at) => state
+            match (dependency.ancestor(), dependency.needs) {
+                (Some(at), _) => state
                     .descendants
                     .entry(at.offset())
                     .or_default()
                     .push(record),
+                (None, Needs::FirstCommit) => state.awaiting_first_commit.push(record),
+                (None, _) => state.waiting.push(Reverse((dependency.end, record))),
             }
         }
         true
@@ -370,7 +372,9 @@ impl Channels {
         } else {
             state.settled_below
         };
-        state.wake_descendants(..complete_below, &mut self.due);
+        if self.has_narrowed {
+            state.wake_descendants(..complete_below, &mut self.due);
+        }
         if state.has_commit || is_deleted {
             for record in std::mem::take(&mut state.awaiting_first_commit) {
                 self.on_dependency_met(record);
@@ -393,7 +397,7 @@ impl Channels {
     /// Moves a record on to its other dependencies. Those on ancestors are checked later, against the core's trackers.
     fn on_dependency_met(&mut self, record: Record) {
         let needs_trackers = |dependency: &Dependency| dependency.ancestor().is_some();
-        match self.waiting.dependencies(record).iter().any(needs_trackers) {
+        match self.has_narrowed && self.waiting.dependencies(record).iter().any(needs_trackers) {
             true => self.due.push(record),
             false => self.requeue_or_release(record, &|_, _| false),
         }
@@ -403,8 +407,9 @@ impl Channels {
         let is_met = |state: &ChannelState| match dependency.needs {
             Needs::FirstCommit => state.has_commit,
             _ if state.settled_below >= dependency.end => true,
-            Needs::Prefix => false,
-            Needs::Record(at) => state.has_completed(at.offset(), is_complete),
+            _ => dependency
+                .ancestor()
+                .is_some_and(|at| state.has_completed(at.offset(), is_complete)),
         };
         topic_of(&self.topics, dependency.channel).is_none_or(|topic| {
             topic.is_deleted

@@ -17,8 +17,8 @@ pub(super) struct Dependency {
 pub(super) enum Needs {
     /// All those records are complete.
     Prefix,
-    /// The last of them, an ancestor at this position, is complete.
-    Record(Position),
+    /// The last of them, an ancestor, is complete.
+    Record,
     /// The partition has a commit, whatever its offset.
     FirstCommit,
 }
@@ -27,7 +27,7 @@ impl Dependency {
     /// Returns the position of the one record that is needed, if only one is.
     pub(super) fn ancestor(&self) -> Option<Position> {
         match self.needs {
-            Needs::Record(position) => Some(position),
+            Needs::Record => Position::before(self.end),
             Needs::Prefix | Needs::FirstCommit => None,
         }
     }

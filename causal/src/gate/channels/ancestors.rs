@@ -67,6 +67,7 @@ impl Channels {
         is_complete: IsComplete<'_>,
         mut store: impl FnMut(Channel, Position),
     ) -> Vec<Dependency> {
+        self.has_narrowed = true;
         let mut narrowed = Vec::new();
         // The record's own shard covers the lower offsets of its partition.
         for dependency in dependencies.iter().filter(|it| it.channel != own) {
@@ -98,7 +99,7 @@ impl Channels {
                     (offset, Needs::Prefix)
                 }
                 position if ancestor.is_prefix => (position.next(), Needs::Prefix),
-                position => (position.next(), Needs::Record(position)),
+                position => (position.next(), Needs::Record),
             };
             let dependency = Dependency {
                 channel,
