@@ -63,6 +63,7 @@ mod transactional_ids;
 mod transactions;
 mod truncation;
 mod unreachable_broker;
+mod unread;
 mod upgrade;
 
 use std::time::Duration;

@@ -21,6 +21,7 @@ pub const OFFSET_COMMIT: i16 = 8;
 pub const OFFSET_FETCH: i16 = 9;
 /// The API key of Metadata.
 pub const METADATA: i16 = 3;
+const JOIN_GROUP: i16 = 11;
 /// The API key of SyncGroup.
 pub const SYNC_GROUP: i16 = 14;
 /// The API key of ConsumerGroupHeartbeat.
@@ -58,6 +59,8 @@ struct Traffic {
     responses: HashMap<(i16, usize), usize>,
     /// The bytes of all Fetch responses.
     fetched_bytes: u64,
+    /// The topic that is hidden during the first join, and true once that has begun.
+    hidden: Option<(String, bool)>,
     /// The bodies of all Metadata responses.
     metadata: Vec<u8>,
 }
@@ -151,6 +154,11 @@ impl Proxy {
         windows.any(|bytes| bytes == topic.as_bytes())
     }
 
+    /// Plays a broker that has not heard of this topic yet, from the first JoinGroup to the first SyncGroup.
+    pub fn hide_during_first_join(&self, topic: &str) {
+        self.0.traffic().hidden = Some((topic.to_owned(), false));
+    }
+
     /// From now on, strips the metadata from OffsetFetch responses.
     pub fn drop_metadata(&self) {
         self.0.drops_metadata.store(true, Ordering::Relaxed);
@@ -181,9 +189,25 @@ impl ProxyState {
         drop(self.unblocked.wait_while(traffic, is_held));
     }
 
+    /// Renames the hidden topic in a Metadata request. Returns the name that the response has to get back.
+    fn hide_topic(&self, api_key: i16, request: &mut [u8]) -> Option<String> {
+        let mut traffic = self.traffic();
+        let (topic, is_joining) = traffic.hidden.as_mut()?;
+        match api_key {
+            JOIN_GROUP => *is_joining = true,
+            SYNC_GROUP => traffic.hidden = None,
+            METADATA if *is_joining => {
+                replace_all(request, topic.as_bytes(), topic.to_uppercase().as_bytes());
+                return Some(topic.clone());
+            }
+            _ => {}
+        }
+        None
+    }
+
     fn connect(self: &Arc<Self>, node: usize, client: TcpStream) -> io::Result<()> {
         let broker = TcpStream::connect((HOST, self.ports[node].1))?;
-        // The API key and version of each request in flight, by its correlation id.
+        // The API key, version and hidden topic of each request in flight, by its correlation id.
         let requests = Arc::new(Mutex::new(HashMap::new()));
         let (sent, link) = (Arc::clone(&requests), Arc::clone(self));
         self.forward(
@@ -194,8 +218,10 @@ impl ProxyState {
             move |request| {
                 let number = |at: usize| i16::from_be_bytes([request[at], request[at + 1]]);
                 link.wait_while_held(number(0));
+                let (api_key, version) = (number(0), number(2));
+                let hidden = link.hide_topic(api_key, request);
                 let mut sent = sent.lock().expect("an unpoisoned lock");
-                sent.insert(request[4..8].to_vec(), (number(0), number(2)));
+                sent.insert(request[4..8].to_vec(), (api_key, version, hidden));
             },
         );
         let link = Arc::clone(self);
@@ -204,9 +230,12 @@ impl ProxyState {
                 .lock()
                 .expect("an unpoisoned lock")
                 .remove(&response[..4]);
-            let Some((api_key, version)) = request else {
+            let Some((api_key, version, hidden)) = request else {
                 return;
             };
+            if let Some(topic) = hidden {
+                replace_all(response, topic.to_uppercase().as_bytes(), topic.as_bytes());
+            }
             if api_key != FETCH || response.len() <= MAX_SEARCHED_FETCH_BYTES {
                 link.advertise_proxy(response);
             }
@@ -262,14 +291,15 @@ impl ProxyState {
     fn advertise_proxy(&self, response: &mut [u8]) {
         let address = |port: u16| [HOST.as_bytes(), &u32::from(port).to_be_bytes()].concat();
         for (port, broker_port) in &self.ports {
-            let (broker, proxy) = (address(*broker_port), address(*port));
-            while let Some(at) = response
-                .windows(broker.len())
-                .position(|bytes| bytes == broker)
-            {
-                response[at..at + proxy.len()].copy_from_slice(&proxy);
-            }
+            replace_all(response, &address(*broker_port), &address(*port));
         }
+    }
+}
+
+/// Replaces each `old` by `new`, which has the same length and differs.
+fn replace_all(bytes: &mut [u8], old: &[u8], new: &[u8]) {
+    while let Some(at) = bytes.windows(old.len()).position(|window| window == old) {
+        bytes[at..at + new.len()].copy_from_slice(new);
     }
 }
 

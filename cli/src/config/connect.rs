@@ -8,6 +8,7 @@ use keyway::for_command::{nearest, supports_fencing};
 use keyway::group::{Group, GroupError, OpenTransactions};
 
 use super::check::{CheckResult, Checks};
+use crate::cluster::compaction::is_compacted;
 use crate::login::Connection;
 use crate::options::Options;
 
@@ -89,6 +90,9 @@ impl Cluster<'_> {
             self.topic("dead letters", topic, Acl::Write)?;
             self.check_size_limits(&sources, topic)?;
         }
+        if args.defer_keys.is_none() && !args.causal {
+            self.check_key_isolation(&sources)?;
+        }
         let name = format!("group {}", self.group.id());
         match self.group.rights() {
             Ok(rights) => self.acl(name, Acl::Read, rights.read),
@@ -105,6 +109,24 @@ impl Cluster<'_> {
                 that the brokers store it, and stops if they don't";
             self.checks
                 .add("commit metadata", CheckResult::Unsure, detail);
+        }
+        Ok(())
+    }
+
+    /// By default, keys are deferred only in topics that are known not to be compacted.
+    fn check_key_isolation(&mut self, sources: &BTreeSet<String>) -> Result<(), GroupError> {
+        for topic in sources
+            .iter()
+            .filter(|topic| self.existing_topics.contains(*topic))
+        {
+            if is_compacted(&self.group, topic)?.is_none() {
+                let detail = "it is off, since cleanup.policy can't be read: grant the DescribeConfigs ACL, or set --defer-keys";
+                self.checks.add(
+                    format!("key isolation in {topic}"),
+                    CheckResult::Unsure,
+                    detail,
+                );
+            }
         }
         Ok(())
     }

@@ -5,11 +5,14 @@
 
 use std::time::{Duration, Instant};
 
-use keyway::{PartitionStatus, Status};
+use keyway::{PartitionStatus, Status, TroubleKind};
 
 /// How long to wait, on top of the idle time, for a partition that delivers neither a record nor EOF. This is
 /// librdkafka's `socket.timeout.ms`, after which a fetch has failed. A fetch quota throttles for seconds at a time.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long partitions may be without an owner. By then the members have tried all their repairs.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The state of `--until-idle`.
 pub(super) struct UntilIdle {
@@ -33,8 +36,22 @@ impl UntilIdle {
             && !status.partitions.iter().any(|part| part.paused_by_user)
     }
 
-    /// Returns an error if a partition is not caught up and there has been no progress for too long.
+    /// Returns an error if a partition has had no owner for too long, or is not caught up and makes no progress.
     pub(super) fn check_stall(&mut self, status: &Status, now: Instant) -> Option<String> {
+        let mut unowned = status
+            .troubles
+            .iter()
+            .filter(|it| it.kind == TroubleKind::Unowned);
+        if let Some(trouble) =
+            unowned.find(|it| it.lasting >= REPAIR_TIMEOUT && status.buffered == 0)
+        {
+            return Some(format!(
+                "gave up after {:.0?}: in {}, {}, so records may be left. Check that all brokers list the topic, then run again",
+                trouble.lasting,
+                trouble.topic.as_deref()?,
+                trouble.error.as_deref()?
+            ));
+        }
         let is_fetched = |part: &&PartitionStatus| !(part.paused || part.paused_by_user);
         let mut fetched = status.partitions.iter().filter(is_fetched);
         let behind = fetched.find(|part| !part.caught_up);

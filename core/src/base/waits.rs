@@ -45,11 +45,13 @@ pub enum WaitReason {
     Paused,
     /// The membership lease has expired.
     Lease,
+    /// It is not fetched, because running records fill the buffers.
+    Buffers,
 }
 
 impl WaitReason {
     /// All reasons, in the order of their declaration.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::Workers,
         Self::KeyOrder,
         Self::Batch,
@@ -71,6 +73,7 @@ impl WaitReason {
         Self::Fetch,
         Self::Paused,
         Self::Lease,
+        Self::Buffers,
     ];
 
     /// Returns false for a wait that the application has asked for.

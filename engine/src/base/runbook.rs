@@ -80,6 +80,14 @@ anchors! {
     RETENTION_AT_RISK = "retention-at-risk";
     /// The catch-up consumer can't read the records of deferred keys.
     CATCH_UP_FAILS = "catch-up-fails";
+    /// Partitions have no owner in the group.
+    UNOWNED = "unowned";
+    /// No leader serves a partition to this member.
+    NOT_FETCHED = "not-fetched";
+    /// A producer's transaction hides later records.
+    OPEN_TRANSACTION = "open-transaction";
+    /// A quota throttles fetches.
+    FETCH_THROTTLED = "fetch-throttled";
     /// Retention has deleted records before they were complete.
     RECORDS_DELETED = "records-deleted";
     /// The log was truncated, or the fetch offset is out of range.

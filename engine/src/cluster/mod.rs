@@ -29,12 +29,12 @@ use self::kafka::commits::{CommitJob, KeepAliveJob, Transacted, TransactionJob};
 use self::kafka::restore::{RestoreJob, RestoreResponse};
 use self::kafka::sends::SendJob;
 use self::kafka::spawn::Defect;
-use self::kafka::topic_query::{TopicIdsFetched, TopicQuery, TopicsListed};
+use self::kafka::topic_query::{AuditResult, TopicIdsFetched, TopicQuery, TopicsListed};
 use self::kafka::writer::{Job, WriterReply};
 use self::retention::Retention;
 use crate::api::hooks::Preparers;
 use crate::kafka::{
-    ClientError, FetchState, LeaveOutcome, Membership, NativeRecord, SourceEvent, Start,
+    ClientError, FetchStats, LeaveOutcome, Membership, NativeRecord, SourceEvent, Start,
     TopicPartition,
 };
 
@@ -133,7 +133,7 @@ pub(crate) trait Cluster {
     fn fetched_bytes(&self) -> u64;
 
     /// Returns how fetching has gone so far.
-    fn fetch_state(&self) -> FetchState;
+    fn fetch_stats(&self) -> FetchStats;
 
     /// Requests the start offsets of partitions, or the pre-join snapshot of topics and offsets. May get several
     /// partial responses.
@@ -209,6 +209,8 @@ pub(crate) enum Response {
     PartitionsCounted(Option<usize>),
     /// The log end offsets of the partitions whose leaders responded.
     LogEndsFetched(Vec<(TopicPartition, i64)>),
+    /// The round of an audit of the group's assignment, and its result.
+    Audited(u64, AuditResult),
     /// The result of writing outputs or a dead letter.
     Written(WriterReply),
     /// A background thread has panicked.

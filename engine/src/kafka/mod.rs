@@ -95,7 +95,7 @@ pub(crate) use responses::ResponseTotals;
 pub(crate) use scan::{Polled, Scan};
 #[cfg(feature = "serde")]
 pub(crate) use secrets::is_harmless;
-pub(crate) use source::{FetchState, Source, SourceConfig, SourceEvent, Start};
+pub(crate) use source::{FetchStats, Source, SourceConfig, SourceEvent, Start};
 pub use token::OauthToken;
 pub(crate) use token::{TokenProvider, token_provider};
 pub(crate) use transactions::{StepError, TransactionMember};

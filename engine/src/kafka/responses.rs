@@ -21,6 +21,8 @@ pub(crate) struct ResponseTotals {
     pub(crate) full_fetch_time: BTreeMap<i32, Duration>,
     /// The shortest time from a request to its response, which is close to the network's round trip.
     pub(crate) min_round_trip: Option<Duration>,
+    /// The time for which brokers have throttled the client to enforce a quota.
+    pub(crate) throttle_time: Duration,
 }
 
 /// Written by librdkafka's broker threads.
@@ -50,6 +52,10 @@ impl Responses {
                 *totals.full_fetch_time.entry(broker).or_default() += round_trip;
             }
         }
+    }
+
+    pub(super) fn record_throttle(&self, time: Duration) {
+        self.lock().throttle_time += time;
     }
 
     pub(super) fn totals(&self) -> ResponseTotals {

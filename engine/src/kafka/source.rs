@@ -93,7 +93,7 @@ pub(crate) struct EpochBound {
 
 /// How fetching has gone so far.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct FetchState {
+pub(crate) struct FetchStats {
     pub(crate) responses: ResponseTotals,
     /// The records that wait in librdkafka's queue.
     pub(crate) queued: usize,
@@ -369,8 +369,8 @@ impl Source {
         self.fetched.total()
     }
 
-    pub(crate) fn fetch_state(&self) -> FetchState {
-        FetchState {
+    pub(crate) fn fetch_stats(&self) -> FetchStats {
+        FetchStats {
             responses: self.shared.client().response_totals(),
             queued: self.shared.client().queued(),
             mean_record_bytes: self.fetched.mean_record_bytes(),

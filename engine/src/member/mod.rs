@@ -366,6 +366,8 @@ impl<C: Cluster> Member<C> {
             .update_group_share(&mut self.cluster, &self.cx, now);
         if !self.shutdown.is_in_progress() {
             self.health.query_logs(&mut self.cluster, &self.cx, now);
+            self.partitions
+                .audit_if_due(&mut self.cluster, self.core.is_idle(), now);
         }
         self.cx.shared.log_limiter().log_due_summaries(now);
         self.publish_status(now);

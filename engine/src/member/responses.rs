@@ -60,7 +60,12 @@ impl<C: Cluster> Member<C> {
             Response::RetentionFetched(topic, retention) => {
                 self.health.on_retention(&topic, retention);
             }
-            Response::LogEndsFetched(ends) => self.health.on_log_ends(ends),
+            Response::LogEndsFetched(ends) => self.health.on_log_ends(&self.cx, ends, now),
+            Response::Audited(..) if self.shutdown.is_in_progress() => {}
+            Response::Audited(round, result) => {
+                self.partitions
+                    .on_audit(&mut self.cluster, &self.cx, (round, result), now);
+            }
             Response::Written(reply) => {
                 self.writes
                     .on_writer_reply(&mut self.core, &self.cx, reply, now);

@@ -3,6 +3,7 @@
 mod deferred;
 mod history;
 mod info;
+mod progress;
 mod shared;
 mod tenant;
 mod trouble;
@@ -16,6 +17,7 @@ use keyway_core::{BatchLimit, LimitReason, PartitionSlot, RouteId, Timestamp};
 pub use self::deferred::DeferredStatus;
 pub(crate) use self::history::{Event, History, SAMPLE_INTERVAL, Sample};
 pub(crate) use self::info::MemberInfo;
+pub(crate) use self::progress::{FetchState, Ownership};
 pub(crate) use self::shared::SharedStatus;
 pub(crate) use self::tenant::TenantStatus;
 pub use self::trouble::{Trouble, TroubleKind};
@@ -117,8 +119,8 @@ pub struct Status {
     /// The broker's limit on offset metadata in characters, as far as known.
     pub metadata_limit: usize,
     /// How long the engine has been idle: no record is buffered, running or waiting for a retry, and every partition is
-    /// [caught up](PartitionStatus::caught_up) or paused. `None` before the first assignment, and while the engine is
-    /// busy.
+    /// [caught up](PartitionStatus::caught_up) or paused. `None` before the first assignment, while the engine is
+    /// busy, and while a partition of its topics may be without an owner.
     pub idle_for: Option<Duration>,
     /// The status of causal delivery, if it is enabled.
     pub causal: Option<CausalStatus>,
@@ -136,6 +138,7 @@ pub struct Status {
     pub(crate) tenants: Vec<TenantStatus>,
     /// The number of partitions of all subscribed topics, once it is known.
     pub(crate) group_partitions: Option<usize>,
+    pub(crate) ownership: Ownership,
     pub(crate) trend: Option<Trend>,
     pub(crate) waiting: Waiting,
     pub(crate) fetch_max_bytes: u64,
@@ -242,7 +245,7 @@ pub struct PartitionStatus {
     /// first response.
     pub log_end: Option<i64>,
     /// True if fetching has reached the end of the log, which is the last stable offset while a transaction is open.
-    /// False while the partition is paused. The records that were fetched may still be incomplete.
+    /// False while the partition is paused, and once its leader has not responded for 30 s. The records that were fetched may still be incomplete.
     #[doc(alias = "eof")]
     pub caught_up: bool,
     /// True if the topic's id is known, so that a deleted and recreated topic is detected. Older brokers do not report
@@ -303,6 +306,11 @@ pub struct PartitionStatus {
     pub deferred: Option<DeferredStatus>,
     /// The completion state of the partition's offsets.
     pub window: Window,
+    pub(crate) fetch: FetchState,
+    /// The time since a fetch or a probe has confirmed `fetch`.
+    pub(crate) fetch_confirmed: Duration,
+    /// The log end offset as of the last fetch.
+    pub(crate) fetched_end: Option<i64>,
     pub(crate) paused_by_delay: bool,
     /// The number of its records that are not due yet.
     pub(crate) delayed: u64,
@@ -322,7 +330,13 @@ impl PartitionStatus {
         let above = self
             .log_end?
             .saturating_sub(self.highest_complete.saturating_add(1));
-        Some(u64::try_from(above).unwrap_or(0) + self.holes)
+        let lag = u64::try_from(above).unwrap_or(0) + self.holes;
+        // Of the offsets that were read, only buffered records are incomplete. Deferred ones are not buffered.
+        let unread = u64::try_from(self.log_end?.saturating_sub(self.window.next)).unwrap_or(0);
+        Some(match self.deferred {
+            None => lag.min(unread + self.buffered as u64),
+            Some(_) => lag,
+        })
     }
 
     /// Returns the log end offset minus the committed offset: consumer lag as Kafka's tools report it. One stuck record

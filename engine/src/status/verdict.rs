@@ -343,7 +343,14 @@ fn failing_keys(seen: &Observation<'_>) -> Option<Verdict> {
     let (Subject::Member(status, _), Some(first)) = (seen.subject, seen.troubles.first()) else {
         return None;
     };
-    let (keys, cause) = (status.keys_failing(), wording::cause(first));
+    // A healthy service always has some keys between two attempts.
+    let is_recent = |trouble: &&Trouble| trouble.lasting < EVIDENCE_GRACE;
+    if is_recent(&first) {
+        return None;
+    }
+    // The oldest are listed, so after a recent one all unlisted ones are recent too.
+    let keys = seen.troubles.iter().position(|it| is_recent(&it));
+    let (keys, cause) = (keys.unwrap_or(status.keys_failing()), wording::cause(first));
     let others = match status.history.throughput() > 0.0 {
         true => "The others continue",
         false if waiting::is_one_key(status) => "The others continue",

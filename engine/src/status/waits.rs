@@ -168,6 +168,12 @@ impl WaitWords {
                 "their partition to be resumed or prepared",
                 "Resume it, or wait until its state is loaded.",
             ],
+            WaitReason::Buffers => [
+                "buffers",
+                runbook::WAIT_REASONS,
+                "space in the buffers, which running records fill",
+                "Raise `memory_budget` (--memory-budget), or `partition_buffer` if one partition is paused.",
+            ],
             WaitReason::Lease => [
                 "lease",
                 runbook::LEASE_EXPIRED,

@@ -1,6 +1,8 @@
 //! The engine over an in-memory log: test setup, the test clock, and results.
 
 // These modules are deliberately unsorted: rustdoc lists the methods of `TestEngine` in this order.
+#[cfg(test)]
+mod progress_tests;
 mod world;
 
 mod time;

@@ -108,6 +108,7 @@ pub(crate) struct Log {
     pub(super) group: Option<String>,
     /// Nothing is fetched before this time.
     pub(crate) fetches_from: keyway_core::Timestamp,
+    pub(crate) faults: super::faults::FetchFaults,
     /// The start offsets of partitions without a commit.
     pub(crate) initial_offsets: BTreeMap<TopicPartition, Offset>,
     /// The number of commits that were stored.

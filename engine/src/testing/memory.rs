@@ -44,7 +44,9 @@ use crate::cluster::kafka::causal::reader::{
 use crate::cluster::kafka::commits::{CommitBuilder, CommitJob, KeepAliveJob, TransactionJob};
 use crate::cluster::kafka::restore::{PRE_JOIN_ID, ResolvedStart, RestoreJob, RestoreResponse};
 use crate::cluster::kafka::sends::SendJob;
-use crate::cluster::kafka::topic_query::{FoundTopics, TopicIdsFetched, TopicQuery, TopicsListed};
+use crate::cluster::kafka::topic_query::{
+    AuditResult, FoundTopics, GroupOwners, TopicIdsFetched, TopicQuery, TopicsListed,
+};
 use crate::cluster::kafka::writer::Job;
 use crate::cluster::metadata::encoder::{MapEncoding, MetadataEncoder};
 use crate::cluster::metadata::runner::RiderRunner;
@@ -53,7 +55,7 @@ use crate::cluster::retention::Retention;
 use crate::cluster::{Cluster, Response};
 use crate::config::resolved::{Settings, StartAt};
 use crate::kafka::{
-    ClientError, FetchState, LeaveOutcome, Membership, NativeRecord, OutputEnds, SourceEvent,
+    ClientError, FetchStats, LeaveOutcome, Membership, NativeRecord, OutputEnds, SourceEvent,
     Start, TopicPartition,
 };
 use crate::testing::log::Log;
@@ -364,7 +366,11 @@ impl Cluster for MemoryCluster {
             if reader.is_paused {
                 continue;
             }
-            while into.len() < max {
+            let end = self
+                .log
+                .faults
+                .readable_end(name, self.log.end_offset(name));
+            while into.len() < max && reader.position < end {
                 let Some(record) = self.log.records.read(name, reader.position.get()) else {
                     break;
                 };
@@ -372,7 +378,6 @@ impl Cluster for MemoryCluster {
                 reader.position = reader.position.next();
                 self.made_progress = true;
             }
-            let end = self.log.end_offset(name);
             if reader.position == end && reader.reported_eof != Some(end) {
                 reader.reported_eof = Some(end);
                 self.events.push_back(SourceEvent::EndOfPartition {
@@ -395,10 +400,12 @@ impl Cluster for MemoryCluster {
     }
 
     fn subscribe(&mut self, _topics: &BTreeSet<Arc<str>>) -> Result<(), ClientError> {
+        self.log.faults.rebalance_requests += 1;
         Ok(())
     }
 
     fn rejoin(&mut self) -> Result<(), ClientError> {
+        self.log.faults.rebalance_requests += 1;
         self.events
             .push_back(SourceEvent::Revoke(self.assignment()));
         self.events
@@ -489,7 +496,12 @@ impl Cluster for MemoryCluster {
     }
 
     fn log_end(&self, partition: &TopicPartition) -> Option<i64> {
-        Some(self.log.end_offset(partition).get())
+        Some(
+            self.log
+                .faults
+                .fetched_end(partition, self.log.end_offset(partition))
+                .get(),
+        )
     }
 
     fn log_start(&self, _partition: &TopicPartition) -> Option<i64> {
@@ -498,15 +510,21 @@ impl Cluster for MemoryCluster {
 
     fn is_caught_up(&self, partition: &TopicPartition) -> bool {
         let reader = self.readers.get(partition).filter(|it| !it.is_paused);
-        reader.is_some_and(|reader| reader.position >= self.log.end_offset(partition))
+        let end = self
+            .log
+            .faults
+            .readable_end(partition, self.log.end_offset(partition));
+        reader.is_some_and(|reader| reader.position >= end)
     }
 
     fn fetched_bytes(&self) -> u64 {
         0
     }
 
-    fn fetch_state(&self) -> FetchState {
-        FetchState::default()
+    fn fetch_stats(&self) -> FetchStats {
+        let mut stats = FetchStats::default();
+        stats.responses.throttle_time = self.log.faults.throttle_time;
+        stats
     }
 
     fn restore(&mut self, job: RestoreJob) {
@@ -534,7 +552,22 @@ impl Cluster for MemoryCluster {
                 let end = |partition: &TopicPartition| {
                     (partition.clone(), self.log.end_offset(partition).get())
                 };
-                Response::LogEndsFetched(partitions.iter().map(end).collect())
+                let answered = partitions
+                    .iter()
+                    .filter(|it| self.log.faults.answers_probe(it));
+                Response::LogEndsFetched(answered.map(end).collect())
+            }
+            // A partition that the test has revoked belongs to another member.
+            TopicQuery::Audit { round, .. } => {
+                let unowned = self.log.faults.unowned.clone();
+                Response::Audited(
+                    round,
+                    AuditResult::Stable(GroupOwners {
+                        unowned,
+                        rank: 0,
+                        members: 1,
+                    }),
+                )
             }
             TopicQuery::Retention(topic) => {
                 let retention = Retention {

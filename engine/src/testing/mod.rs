@@ -115,8 +115,9 @@ pub(crate) mod mock;
 
 #[cfg(not(keyway_no_test_kit))]
 mod engine;
+pub(crate) mod faults;
 mod journal;
-pub(crate) mod letters;
+mod letters;
 pub(crate) mod log;
 mod member;
 pub(crate) mod outputs;

@@ -61,7 +61,7 @@ use crate::cluster::{Cluster, Response};
 use crate::config::resolved::Settings;
 use crate::kafka::token_refresh::TokenRefresher;
 use crate::kafka::{
-    AdminClient, ClientError, FetchState, GroupClient, LeaveOutcome, Membership, NativeRecord,
+    AdminClient, ClientError, FetchStats, GroupClient, LeaveOutcome, Membership, NativeRecord,
     Source, SourceEvent, Start, StaticMember, TopicPartition, max_commit_lifetime,
     pipelined_config, transaction_timeout,
 };
@@ -384,8 +384,8 @@ impl Cluster for KafkaCluster {
         self.source.fetched_bytes()
     }
 
-    fn fetch_state(&self) -> FetchState {
-        self.source.fetch_state()
+    fn fetch_stats(&self) -> FetchStats {
+        self.source.fetch_stats()
     }
 
     fn restore(&mut self, job: RestoreJob) {

@@ -1,8 +1,9 @@
 //! Topic metadata queries. They have their own thread, so that an unreachable broker does not delay a restore.
 //!
-//! A listing of all topics can make librdkafka rejoin its group, so listings use a second client, which never subscribes.
+//! A listing of all topics can make librdkafka rejoin its group, so listings and audits use a second client, which never
+//! subscribes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -32,6 +33,11 @@ pub(crate) enum TopicQuery {
     PartitionCount { is_awaited: bool },
     /// Fetches the log end offsets of these partitions.
     LogEnds(Vec<TopicPartition>),
+    /// Finds the partitions of the `subscribed` topics that no member of the group owns. The response repeats `round`.
+    Audit {
+        subscribed: Vec<Arc<str>>,
+        round: u64,
+    },
     /// Fetches the retention settings of a topic.
     Retention(Arc<str>),
     /// Fetches the ids of these topics. A topic that was deleted and recreated has a new id.
@@ -60,6 +66,26 @@ pub(crate) struct FoundTopics {
     pub(crate) matched: Vec<Match>,
 }
 
+/// The response to [`TopicQuery::Audit`].
+#[derive(Debug)]
+pub(crate) enum AuditResult {
+    Stable(GroupOwners),
+    /// The group is rebalancing, or the request may succeed later.
+    Unsettled(String),
+    /// The brokers can't describe the group to this client.
+    Failed(String),
+}
+
+/// What an audit has found in a stable group.
+#[derive(Debug)]
+pub(crate) struct GroupOwners {
+    pub(crate) unowned: BTreeSet<TopicPartition>,
+    /// The number of members whose id is lower than this member's.
+    pub(crate) rank: u32,
+    /// The number of members, at least one.
+    pub(crate) members: u32,
+}
+
 /// The response to [`TopicQuery::Ids`].
 #[derive(Debug)]
 pub(crate) struct TopicIdsFetched {
@@ -75,7 +101,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// connection may not be open yet.
 const PATTERN_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the client for listings stays open after a listing.
+/// How long the second client stays open after its last use.
 const LISTER_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The thread that fetches topic metadata.
@@ -86,7 +112,7 @@ pub(crate) struct TopicFetcher {
     /// The application's client properties.
     pub(crate) config: ClientConfig,
     pub(crate) tokens: Option<TokenSource>,
-    /// The client for listings, and when it was last used.
+    /// The client for listings and audits, and when it was last used.
     pub(crate) lister: Option<(AdminClient, Instant)>,
 }
 
@@ -107,6 +133,15 @@ impl TopicFetcher {
                 }
                 TopicQuery::LogEnds(partitions) => {
                     Response::LogEndsFetched(self.log_ends(&partitions))
+                }
+                TopicQuery::Audit { subscribed, round } => {
+                    let result = self.audit(&subscribed).unwrap_or_else(|error| {
+                        match error.is_transient() {
+                            true => AuditResult::Unsettled(error.to_string()),
+                            false => AuditResult::Failed(error.to_string()),
+                        }
+                    });
+                    Response::Audited(round, result)
                 }
                 TopicQuery::Retention(topic) => {
                     let configs = self.group.topic_settings(&topic, REQUEST_TIMEOUT);
@@ -142,6 +177,10 @@ impl TopicFetcher {
     }
 
     fn lister(&mut self) -> Result<GroupClient, ClientError> {
+        self.second_client().map(AdminClient::group)
+    }
+
+    fn second_client(&mut self) -> Result<&AdminClient, ClientError> {
         let client = match self.lister.take() {
             Some((client, _)) => client,
             None => {
@@ -151,16 +190,52 @@ impl TopicFetcher {
             }
         };
         client.poll_events();
-        Ok(self.lister.insert((client, Instant::now())).0.group())
+        Ok(&self.lister.insert((client, Instant::now())).0)
     }
 
     fn log_ends(&self, partitions: &[TopicPartition]) -> Vec<(TopicPartition, i64)> {
-        let ends = self
-            .group
-            .log_positions(partitions, OffsetSpec::Latest, REQUEST_TIMEOUT);
+        let request = |partitions: &[_]| {
+            self.group
+                .log_positions(partitions, OffsetSpec::Latest, REQUEST_TIMEOUT)
+        };
+        // librdkafka sends nothing until it knows every leader, so one partition without a leader fails the whole request.
+        let ends = request(partitions).or_else(|error| {
+            let led = self.group.with_leaders(partitions, REQUEST_TIMEOUT)?;
+            if led.len() < partitions.len() {
+                request(&led)
+            } else {
+                Err(error)
+            }
+        });
         let ends = ends.unwrap_or_default().into_iter();
         ends.filter_map(|(partition, end)| Some((partition, end.ok()?.0)))
             .collect()
+    }
+
+    fn audit(&mut self, subscribed: &[Arc<str>]) -> Result<AuditResult, ClientError> {
+        let own_id = self.group.membership().map(|member| member.id);
+        let client = self.second_client()?;
+        let group = client.describe(REQUEST_TIMEOUT)?;
+        let ids = BTreeSet::from_iter(group.assignments.iter().map(|member| &member.member_id));
+        let rank = ids.iter().position(|id| Some(*id) == own_id.as_ref());
+        let Some(rank) = rank.filter(|_| group.state == "Stable") else {
+            let why = format!("the group is {}, or does not list this member", group.state);
+            return Ok(AuditResult::Unsettled(why));
+        };
+        let mut unowned =
+            BTreeSet::from_iter(client.group().partitions_of(subscribed, REQUEST_TIMEOUT)?);
+        for partition in group
+            .assignments
+            .iter()
+            .flat_map(|member| &member.partitions)
+        {
+            unowned.remove(partition);
+        }
+        Ok(AuditResult::Stable(GroupOwners {
+            unowned,
+            rank: rank as u32,
+            members: ids.len() as u32,
+        }))
     }
 
     fn partition_count(&mut self, is_awaited: bool) -> Option<usize> {

@@ -229,10 +229,28 @@ impl GroupClient {
             let name = Arc::<str>::from(name);
             let numbers = (0..).take(topic.partitions);
             all.extend(numbers.map(|number| TopicPartition::new(Arc::clone(&name), number)));
-            leaders.extend(topic.leaders);
+            leaders.extend(topic.leaders.into_values());
         }
         all.sort_unstable();
         Ok((all, leaders.len()))
+    }
+
+    /// Returns those of these partitions that exist and have a leader.
+    ///
+    /// # Errors
+    /// When no broker responds in time.
+    pub(crate) fn with_leaders(
+        &self,
+        partitions: &[TopicPartition],
+        timeout: Duration,
+    ) -> Result<Vec<TopicPartition>, ClientError> {
+        let topics = Vec::from_iter(partitions.iter().map(|tp| Arc::clone(&tp.topic)));
+        let described =
+            HashMap::<_, _>::from_iter(
+                self.describe_topics(&topics, timeout, |topic| topic.leaders)?,
+            );
+        let has_leader = |tp: &&TopicPartition| matches!(described.get(&*tp.topic), Some(Ok(leaders)) if leaders.contains_key(&tp.partition));
+        Ok(partitions.iter().filter(has_leader).cloned().collect())
     }
 
     /// Returns the partition counts of those of these topics that exist and are authorized. The response also refreshes

@@ -171,6 +171,7 @@ pub(super) unsafe fn install(
         sys::rd_kafka_conf_set_rebalance_cb(conf, Some(on_rebalance));
         sys::rd_kafka_conf_set_error_cb(conf, Some(on_error));
         sys::rd_kafka_conf_set_stats_cb(conf, Some(on_statistics));
+        sys::rd_kafka_conf_set_throttle_cb(conf, Some(on_consumer_throttle));
         // At low log levels only an interceptor can report which brokers were reached.
         sys::rd_kafka_conf_interceptor_add_on_new(
             conf,
@@ -301,7 +302,7 @@ pub(super) unsafe fn install_log(conf: *mut rd_kafka_conf_t, callbacks: &Callbac
     }
 }
 
-/// Sets the throttle callback, which runs inside a poll of the main queue. librdkafka has no event for it.
+/// Sets a producer's throttle callback, which runs inside a poll of the main queue. librdkafka has no event for it.
 ///
 /// # Safety
 /// `conf` is a live configuration that went through [`install_log`].
@@ -328,6 +329,20 @@ unsafe extern "C" fn on_throttle(
             .unwrap_or_else(PoisonError::into_inner);
         throttles.push(Throttled { broker, time });
     }
+}
+
+unsafe extern "C" fn on_consumer_throttle(
+    _rk: *mut rd_kafka_t,
+    _broker_name: *const c_char,
+    _broker: i32,
+    millis: c_int,
+    opaque: *mut c_void,
+) {
+    // SAFETY: librdkafka passes back the pointer of `install`.
+    let callbacks = unsafe { &*opaque.cast::<Callbacks>() };
+    callbacks
+        .responses
+        .record_throttle(Duration::from_millis(millis.try_into().unwrap_or(0)));
 }
 
 unsafe extern "C" fn on_rebalance(

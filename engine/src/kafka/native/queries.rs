@@ -10,7 +10,7 @@ pub(super) mod any_broker;
 mod create;
 pub(super) mod describe;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ptr::{self, NonNull};
 use std::slice;
 use std::time::Duration;
@@ -55,8 +55,8 @@ pub(crate) struct NativeTopic {
     /// The two halves of its id.
     pub(crate) id: (i64, i64),
     pub(crate) partitions: usize,
-    /// The ids of the brokers that lead its partitions.
-    pub(crate) leaders: BTreeSet<i32>,
+    /// The id of each partition's leader, if it has one.
+    pub(crate) leaders: BTreeMap<i32, i32>,
 }
 
 /// A topic's name and description.
@@ -275,9 +275,15 @@ impl Client {
                     let infos = sys::rd_kafka_TopicDescription_partitions(topic, &mut partitions);
                     let leaders = array(infos.cast_const(), partitions)
                         .iter()
-                        .map(|&info| sys::rd_kafka_TopicPartitionInfo_leader(info))
-                        .filter(|leader| !leader.is_null())
-                        .map(|leader| sys::rd_kafka_Node_id(leader))
+                        .map(|&info| (info, sys::rd_kafka_TopicPartitionInfo_leader(info)))
+                        .filter(|(_, leader)| !leader.is_null())
+                        .map(|(info, leader)| {
+                            (
+                                sys::rd_kafka_TopicPartitionInfo_partition(info),
+                                sys::rd_kafka_Node_id(leader),
+                            )
+                        })
+                        .filter(|(_, leader)| *leader >= 0)
                         .collect();
                     let id = (
                         sys::rd_kafka_Uuid_most_significant_bits(id),

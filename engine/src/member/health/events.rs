@@ -63,7 +63,11 @@ impl OngoingIssues {
                         | TroubleKind::DeadLettering
                         | TroubleKind::Expiring
                         | TroubleKind::FallsBehind
+                        | TroubleKind::FetchThrottled
                         | TroubleKind::MapFull
+                        | TroubleKind::NotFetched
+                        | TroubleKind::OpenTransaction
+                        | TroubleKind::Unowned
                         | TroubleKind::RetentionAtRisk
                         | TroubleKind::TenantOutage
                 );

@@ -7,9 +7,9 @@ use keyway_core::Timestamp;
 
 use crate::base::runbook;
 use crate::config::budget::{MemoryBudget, RECORD_OVERHEAD};
-use crate::kafka::FetchState;
+use crate::kafka::FetchStats;
 use crate::member::context::Context;
-use crate::status::snapshot::Status;
+use crate::status::snapshot::{FetchState, Status};
 
 /// The time over which waiting for fetches is measured.
 const WINDOW: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ impl FetchWatch {
 
     pub(super) fn check(
         &mut self,
-        state: FetchState,
+        state: FetchStats,
         status: &mut Status,
         cx: &mut Context,
         now: Timestamp,
@@ -50,10 +50,16 @@ impl FetchWatch {
         }
         self.end_window_if_due(state, now);
         status.fetch_max_bytes = self.fetch_bytes;
-        status.is_fetch_limited = self.waits_for_fetches && status.lag() > status.buffered as u64;
+        // Under a quota, larger fetches are only throttled for longer.
+        let is_throttled = status
+            .partitions
+            .iter()
+            .any(|part| part.fetch == FetchState::Throttled);
+        status.is_fetch_limited =
+            self.waits_for_fetches && !is_throttled && status.lag() > status.buffered as u64;
     }
 
-    fn end_window_if_due(&mut self, state: FetchState, now: Timestamp) {
+    fn end_window_if_due(&mut self, state: FetchStats, now: Timestamp) {
         let elapsed = now.since(self.window_start);
         if elapsed < WINDOW {
             return;
@@ -66,7 +72,7 @@ impl FetchWatch {
     }
 
     /// Returns a warning the first time that librdkafka's queue takes over half of the memory budget.
-    fn memory_warning(&mut self, state: &FetchState) -> Option<String> {
+    fn memory_warning(&mut self, state: &FetchStats) -> Option<String> {
         let queued = state.queued as u64 * (state.mean_record_bytes + RECORD_OVERHEAD as u64);
         if self.has_warned || queued <= self.budget.0 as u64 / 2 {
             return None;
@@ -95,7 +101,7 @@ mod tests {
     fn waiting_is_measured_per_broker_and_window() {
         let (mut watch, mut now) = (watch(), Timestamp::ZERO);
         for (seconds, expected) in [([2, 2], false), ([6, 2], true), ([7, 3], false)] {
-            let mut state = FetchState::default();
+            let mut state = FetchStats::default();
             state.responses.full_fetch_time = (0..).zip(seconds.map(Duration::from_secs)).collect();
             now = now.after(WINDOW);
             watch.end_window_if_due(state, now);
@@ -108,10 +114,10 @@ mod tests {
         let mut watch = watch();
         let mut warning = |queued| {
             let mean_record_bytes = 512;
-            watch.memory_warning(&FetchState {
+            watch.memory_warning(&FetchStats {
                 queued,
                 mean_record_bytes,
-                ..FetchState::default()
+                ..FetchStats::default()
             })
         };
         assert_eq!(warning(128 << 10), None);

@@ -12,11 +12,11 @@ mod client_errors;
 mod crashes;
 mod deferred;
 mod events;
+mod fetch_states;
 mod fetches;
 mod incidents;
 mod lag;
 mod latched_errors;
-mod log_ends;
 mod not_deferred;
 mod outages;
 mod readiness;
@@ -41,10 +41,10 @@ use self::circuits::CircuitLog;
 use self::crashes::Crashes;
 pub(super) use self::crashes::log_crash_events;
 use self::events::OngoingIssues;
+use self::fetch_states::FetchStates;
 use self::fetches::FetchWatch;
 use self::incidents::Incidents;
 use self::latched_errors::{LatchedErrors, Probe};
-use self::log_ends::LogEnds;
 use self::not_deferred::DeferralExplainer;
 use self::outages::Outages;
 use self::restart::RestartWatch;
@@ -69,7 +69,9 @@ use crate::kafka::{ClientError, TopicPartition, fetch_bytes};
 use crate::status::health::NotReady;
 use crate::status::lag_trend::LagTrends;
 use crate::status::metrics::publish::MetricsPublisher;
-use crate::status::snapshot::{History, Sample, SharedStatus, Status};
+use crate::status::snapshot::{
+    FetchState, History, Ownership, PartitionStatus, Sample, SharedStatus, Status,
+};
 
 /// The interval between status snapshots.
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);
@@ -84,7 +86,7 @@ pub(crate) struct HealthMonitor {
     circuits: CircuitLog,
     history: History,
     lag_trends: LagTrends,
-    log_ends: LogEnds,
+    fetch_states: FetchStates,
     fetches: FetchWatch,
     restart: RestartWatch,
     retention: RetentionWatch,
@@ -132,7 +134,7 @@ impl HealthMonitor {
             circuits: CircuitLog::default(),
             history: History::default(),
             lag_trends: LagTrends::default(),
-            log_ends: LogEnds::default(),
+            fetch_states: FetchStates::default(),
             fetches: FetchWatch::new(
                 fetch_bytes(&settings.client.client),
                 settings.fetch_sizing.budget,
@@ -255,18 +257,19 @@ impl HealthMonitor {
         }
     }
 
-    /// Requests the log end offsets of the partitions that are not being fetched, and retention settings, if that is due.
+    /// Requests log end offsets and retention settings, if that is due.
     pub(crate) fn query_logs(&mut self, cluster: &mut impl Cluster, cx: &Context, now: Timestamp) {
         self.retention.refresh(cluster, now);
-        self.log_ends.refresh(
-            cx.slots.assigned().map(|(_, partition)| partition),
-            cluster,
-            now,
-        );
+        self.fetch_states.probe(&cx.slots, cluster, now);
     }
 
-    pub(crate) fn on_log_ends(&mut self, ends: Vec<(TopicPartition, i64)>) {
-        self.log_ends.on_response(ends);
+    pub(crate) fn on_log_ends(
+        &mut self,
+        cx: &Context,
+        ends: Vec<(TopicPartition, i64)>,
+        now: Timestamp,
+    ) {
+        self.fetch_states.on_response(&cx.slots, ends, now);
     }
 
     pub(crate) fn on_retention(&mut self, topic: &str, retention: Option<Retention>) {
@@ -328,7 +331,6 @@ impl HealthMonitor {
         let stuck = view.records.calls().stuck_records();
         let mut lanes = view.core.survey(&stuck, MAX_TROUBLES, now);
         let mut core_status = view.core.status();
-        let idle_for = self.idle_for(view, cx, &core_status, now);
         let dispatched = core_status.running;
         view.records.discount_queued(view.core, &mut core_status);
         let queued = dispatched - core_status.running;
@@ -336,21 +338,26 @@ impl HealthMonitor {
             view,
             cx,
             latched: &self.latched,
-            log_ends: &self.log_ends,
+            fetch_states: &self.fetch_states,
             now,
         };
         let mut status = Status {
             at_millis,
-            idle_for,
+            ownership: view.partitions.ownership().clone(),
             causal,
             client_error: self.recent_transient_error(now).cloned(),
             ..builder.build(core_status, &mut lanes, stuck)
         };
+        let fetch_stats = view.cluster.fetch_stats();
+        self.fetch_states
+            .update(&mut status, &cx.slots, &fetch_stats, now);
+        status.idle_for = self.idle_for(view, &status, now);
         status.health.restart = self.restart.check(&status.health.not_ready);
         self.add_sample(&mut status, &lanes, queued, now);
-        self.fetches
-            .check(view.cluster.fetch_state(), &mut status, cx, now);
+        self.fetches.check(fetch_stats, &mut status, cx, now);
         let mut of_topics = lag::troubles(&self.lag_trends, &status, now.since(self.started_at));
+        of_topics.extend(self.fetch_states.troubles(&status, now));
+        of_topics.extend(view.partitions.unowned_troubles(now));
         of_topics.extend(self.unhandled_shares.troubles(&cx.slots, view.writes, now));
         of_topics.extend(self.outages.troubles(&status, &lanes, now));
         of_topics.extend(
@@ -402,20 +409,20 @@ impl HealthMonitor {
 
     /// Returns for how long the member has been idle and caught up. Receiving no records is not enough, because fetches
     /// may be throttled or failing: each partition must have reached its log end offset. Paused partitions are exempt,
-    /// since they are not fetched.
+    /// since they are not fetched. And the audit must have found an owner for each partition, unless it can't run.
     fn idle_for<C: Cluster>(
         &mut self,
         view: &MemberView<'_, C>,
-        cx: &Context,
-        core: &keyway_core::Status,
+        status: &Status,
         now: Timestamp,
     ) -> Option<Duration> {
-        let is_lagging = |part: &keyway_core::PartitionStatus| {
-            let is_fetched = !(part.paused || part.paused_by_user || core.full);
-            is_fetched && !view.cluster.is_caught_up(cx.slots.partition(part.slot))
-        };
-        if !is_idle(view.core, view.partitions) || core.partitions.iter().any(is_lagging) {
+        let is_lagging =
+            |part: &PartitionStatus| !part.caught_up && part.fetch != FetchState::Paused;
+        if !is_idle(view.core, view.partitions) || status.partitions.iter().any(is_lagging) {
             self.active_at = now;
+            return None;
+        }
+        if matches!(status.ownership, Ownership::Pending | Ownership::Incomplete) {
             return None;
         }
         let completed_at = view.records.last_completed_at().unwrap_or(Timestamp::ZERO);

@@ -8,20 +8,20 @@ use keyway_offsets::Offset;
 
 use super::MemberView;
 use super::deferred::deferred_status;
+use super::fetch_states::FetchStates;
 use super::latched_errors::LatchedErrors;
-use super::log_ends::LogEnds;
 use super::tenants::tenant_status;
 use crate::cluster::Cluster;
 use crate::config::circuit_breaker::CircuitStatus;
 use crate::member::context::Context;
-use crate::status::snapshot::{LongLane, PartitionStatus, RouteStatus, Status, Window};
+use crate::status::snapshot::{FetchState, LongLane, PartitionStatus, RouteStatus, Status, Window};
 
 /// The inputs of one snapshot.
 pub(super) struct SnapshotBuilder<'a, C> {
     pub(super) view: &'a MemberView<'a, C>,
     pub(super) cx: &'a Context,
     pub(super) latched: &'a LatchedErrors,
-    pub(super) log_ends: &'a LogEnds,
+    pub(super) fetch_states: &'a FetchStates,
     pub(super) now: Timestamp,
 }
 
@@ -73,9 +73,10 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
         let partition = self.cx.slots.partition(part.slot);
         let lanes = &mut lane_snapshot.partitions[part.slot.index()];
         let running = self.view.records.calls().offsets_in_slot(part.slot);
+        let fetched_end = self.view.cluster.log_end(partition);
         let (committed, log_end) = (
             part.committed.map(Offset::get),
-            self.log_ends.get(partition, self.view.cluster),
+            self.fetch_states.log_end(part.slot, fetched_end),
         );
         // Records that have not been fetched are no older than the last fetched one.
         let has_unfetched = (part.paused || part.paused_by_user || self.view.core.is_full())
@@ -94,6 +95,9 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
             delayed: 0,
             not_deferred: None,
             log_end,
+            fetched_end,
+            fetch: FetchState::Behind,
+            fetch_confirmed: Duration::ZERO,
             caught_up: self.view.cluster.is_caught_up(partition),
             identified: self.view.partitions.knows_topic_id(partition),
             buffered: part.buffered,

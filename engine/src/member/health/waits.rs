@@ -150,8 +150,9 @@ fn unfetched(
     let reason = match of_full_member {
         _ if part.paused_by_user => Some(WaitReason::Paused),
         _ if part.paused_by_delay => Some(WaitReason::Delay),
-        _ if part.paused => largest(own),
-        Some(all) => largest(all),
+        // If all buffered records are running, the buffers themselves are the limit.
+        _ if part.paused => largest(own).or(Some(WaitReason::Buffers)),
+        Some(all) => largest(all).or(Some(WaitReason::Buffers)),
         None => None,
     };
     let above = part

@@ -9,6 +9,7 @@
 //! delivery.
 
 mod assignments;
+mod audit;
 mod causal;
 mod contested;
 mod keep_alive;
@@ -29,6 +30,7 @@ use keyway_core::{PartitionSlot, Timestamp};
 use keyway_offsets::Progress;
 
 pub(super) use self::assignments::start_position;
+use self::audit::Audit;
 use self::causal::CausalRequests;
 pub(super) use self::causal::{CausalUpdate, check_unread_deleted};
 use self::contested::Rejoins;
@@ -71,6 +73,7 @@ pub(crate) struct Partitions {
     rebalances: Rebalances,
     restores: Restores,
     rejoins: Rejoins,
+    audit: Audit,
     out_of_range: OutOfRangeMaps,
     causal: CausalRequests,
     pauses: Pauses,
@@ -105,6 +108,7 @@ impl Partitions {
             rebalances: Rebalances::new(settings.revoke_wait),
             restores: Restores::default(),
             rejoins: Rejoins::default(),
+            audit: Audit::new(settings.has_consumer_protocol(), settings.revoke_wait),
             out_of_range: OutOfRangeMaps::default(),
             causal: CausalRequests::default(),
             pauses: Pauses::default(),

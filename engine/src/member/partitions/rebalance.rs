@@ -150,6 +150,7 @@ impl Partitions {
         tracing::info!(?partitions, "partitions are assigned");
         record_rebalance(cx, "assigned", partitions);
         self.topics.on_assigned(now);
+        self.audit.on_rebalance(now);
     }
 
     /// Stops dispatching records of these partitions, and starts to wait for their handlers.
@@ -162,6 +163,7 @@ impl Partitions {
     ) {
         tracing::info!(?partitions, "partitions are revoked");
         record_rebalance(cx, "revoked", partitions);
+        self.audit.on_rebalance(now);
         let partitions = cx.slots.with_slots(partitions);
         for (slot, partition) in &partitions {
             self.restores.remove_deferred(*slot);

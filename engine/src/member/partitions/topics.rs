@@ -94,6 +94,8 @@ pub(super) struct Topics {
     /// The topics that had a partition count at an earlier subscription, and now have none. Only under the classic protocol.
     deleted: BTreeSet<String>,
     has_consumer_protocol: bool,
+    /// True if the next refresh resubscribes even if nothing has changed.
+    is_resubscription_forced: bool,
     /// The topics that each pattern matched at the last refresh.
     matched: Vec<Match>,
     next_refresh_at: Option<Timestamp>,
@@ -116,6 +118,7 @@ impl Topics {
             partition_counts: BTreeMap::new(),
             deleted: BTreeSet::new(),
             has_consumer_protocol,
+            is_resubscription_forced: false,
             matched: Vec::new(),
             next_refresh_at: None,
             is_refreshing: false,
@@ -129,6 +132,15 @@ impl Topics {
     /// Returns the topics that the user subscribed to by name.
     pub(super) fn names(&self) -> &[Arc<str>] {
         self.subscription.names()
+    }
+
+    pub(super) fn subscribed(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.subscribed.iter()
+    }
+
+    /// Makes the next refresh resubscribe, which starts a rebalance with fresh metadata.
+    pub(super) fn force_resubscription(&mut self) {
+        self.is_resubscription_forced = true;
     }
 
     /// Returns true if the error only means that a topic is no longer visible, and the user did not subscribe to it by
@@ -308,10 +320,13 @@ impl Topics {
             self.remove_deleted(&mut topics, found, now);
         }
         let is_new = !topics.is_subset(&self.subscribed);
+        let is_forced = std::mem::take(&mut self.is_resubscription_forced);
         let has_changed = match self.has_consumer_protocol {
             true => topics != self.subscribed,
             // librdkafka rejects an empty subscription.
-            false => !topics.is_empty() && found.partition_counts != self.partition_counts,
+            false => {
+                !topics.is_empty() && (is_forced || found.partition_counts != self.partition_counts)
+            }
         };
         (is_new || has_changed).then_some(topics)
     }

@@ -56,6 +56,7 @@ pub(super) fn status(status: &Status, health: &Health, detailed: Option<&TopicPa
     all["waits"] = waits_json(&status.waiting.records);
     all["admin_api"] = member_info.admin_api.into();
     all["group_partitions"] = status.group_partitions.into();
+    all["ownership"] = json!({"state": status.ownership.name(), "error": status.ownership.error()});
     all["longest_lanes"] = status.longest_lanes.iter().map(lane_json).collect();
     all["tenants"] = status.tenants.iter().map(tenant_json).collect();
     all["not_ready"] = health.not_ready.iter().map(reason).collect();
@@ -241,6 +242,8 @@ fn partition_json(part: &PartitionStatus, status: &Status, is_detailed: bool) ->
         "partition": part.partition.partition,
         "committed": part.committed,
         "log_end": part.log_end,
+        "fetch": part.fetch.name(),
+        "fetch_confirmed_s": seconds(part.fetch_confirmed),
         "remaining": part.lag(),
         "committed_lag": part.committed_lag(),
         "late_s": part.late.map(seconds),

@@ -72,6 +72,12 @@ pub enum TroubleKind {
     NoProgress,
     /// The next records of a partition can't be read.
     Unreadable,
+    /// Partitions of this member's topics have no owner in the group.
+    Unowned,
+    /// No leader has served these partitions for 30 s, so it is unknown whether they have new records.
+    NotFetched,
+    /// A producer's transaction has hidden the later records of these partitions for 75 s.
+    OpenTransaction,
     /// Dead letters can't be written.
     DeadLettersBlocked,
     /// A topic rejects outputs.
@@ -102,6 +108,8 @@ pub enum TroubleKind {
     /// Records wait for a cause that fails or hangs in this member, or has not completed for 10 s beyond the commit interval.
     /// The trouble's topic, partition and offset are those of the cause.
     WaitsForCause,
+    /// These partitions have been behind for 30 s while a broker enforces a quota.
+    FetchThrottled,
     /// The consumer lag of some partitions is growing.
     #[doc(alias = "LagGrowing")]
     FallsBehind,
@@ -117,13 +125,16 @@ pub enum TroubleKind {
 
 impl TroubleKind {
     /// The kinds that a member reports.
-    pub(crate) const OF_MEMBERS: [Self; 24] = [
+    pub(crate) const OF_MEMBERS: [Self; 28] = [
         Self::Denied,
         Self::CrashLoop,
         Self::CircuitOpen,
         Self::DeadLettering,
         Self::DependencyUnavailable,
         Self::Unreadable,
+        Self::Unowned,
+        Self::NotFetched,
+        Self::OpenTransaction,
         Self::DeadLettersBlocked,
         Self::OutputsRefused,
         Self::OnHold,
@@ -138,6 +149,7 @@ impl TroubleKind {
         Self::OrderConflict,
         Self::PartitionerMismatch,
         Self::WaitsForCause,
+        Self::FetchThrottled,
         Self::FallsBehind,
         Self::CallHangs,
         Self::KeyFails,
@@ -178,6 +190,18 @@ impl TroubleKind {
                 "a committed offset is not advancing",
             ],
             Self::Unreadable => ["unreadable", UNREADABLE, "records can't be read"],
+            Self::Unowned => ["unowned", UNOWNED, "partitions have no owner"],
+            Self::NotFetched => ["not_fetched", NOT_FETCHED, "partitions can't be fetched"],
+            Self::OpenTransaction => [
+                "open_transaction",
+                OPEN_TRANSACTION,
+                "a producer's transaction hangs",
+            ],
+            Self::FetchThrottled => [
+                "fetch_throttled",
+                FETCH_THROTTLED,
+                "a quota throttles fetches",
+            ],
             Self::DeadLettersBlocked => [
                 "dead_letters_blocked",
                 DEAD_LETTERS_BLOCKED,
@@ -251,6 +275,9 @@ impl fmt::Display for TroubleKind {
 }
 
 impl Trouble {
+    /// The max number of partitions that a text names.
+    pub(crate) const MAX_LISTED_PARTITIONS: usize = 10;
+
     pub(crate) fn new(kind: TroubleKind, lasting: Duration) -> Self {
         Self {
             kind,
@@ -278,6 +305,20 @@ impl Trouble {
             partitions: vec![partition.partition],
             offset: Some(offset),
             ..self
+        }
+    }
+
+    /// Names the affected partitions, as in "partitions 0, 3".
+    pub(crate) fn listed_partitions(&self) -> String {
+        let first = self.partitions.iter().take(Self::MAX_LISTED_PARTITIONS);
+        let listed = Vec::from_iter(first.map(i32::to_string)).join(", ");
+        match self.partitions.len() {
+            1 => format!("partition {listed}"),
+            ..=Self::MAX_LISTED_PARTITIONS => format!("partitions {listed}"),
+            all => format!(
+                "partitions {listed} and {} more",
+                all - Self::MAX_LISTED_PARTITIONS
+            ),
         }
     }
 

@@ -70,7 +70,13 @@ pub(super) fn is_one_key(status: &Status) -> bool {
 /// Returns false if the application may have meant records to wait this long.
 fn is_fault(reason: WaitReason, status: &Status) -> bool {
     match reason {
-        WaitReason::Workers | WaitReason::KeyOrder => status.stuck > 0 || status.keys_failing() > 0,
+        WaitReason::Workers | WaitReason::KeyOrder | WaitReason::Buffers => {
+            status.stuck > 0 || status.keys_failing() > 0
+        }
+        WaitReason::Fetch => status
+            .troubles
+            .iter()
+            .all(|it| it.kind != TroubleKind::FetchThrottled),
         WaitReason::RateLimit | WaitReason::Paused | WaitReason::Merge => false,
         _ => true,
     }

@@ -50,7 +50,7 @@ impl World {
             WaitReason::TenantOutage => scenario.tenants > 0,
             WaitReason::Causes => !self.member.core.gate().held.is_empty(),
             WaitReason::Lease => self.member.leases.is_membership_expired(),
-            WaitReason::Merge | WaitReason::Fetch => false,
+            WaitReason::Merge | WaitReason::Fetch | WaitReason::Buffers => false,
             // Every scenario has these mechanisms.
             WaitReason::Bulkhead
             | WaitReason::Retry

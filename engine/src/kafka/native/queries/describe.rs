@@ -41,6 +41,8 @@ pub struct MemberAssignment {
     pub host: String,
     /// Its partitions. They may be missing while the group rebalances.
     pub partitions: Vec<TopicPartition>,
+    /// The id that the group knows it by.
+    pub(crate) member_id: String,
 }
 
 /// Requests to describe one group, each to another broker. librdkafka discards results that arrive after this is dropped.
@@ -191,6 +193,8 @@ unsafe fn read_member(member: *const sys::rd_kafka_MemberDescription_t) -> Membe
         let host = raw::owned(sys::rd_kafka_MemberDescription_host(member)).unwrap_or_default();
         MemberAssignment {
             client_id: raw::owned(sys::rd_kafka_MemberDescription_client_id(member))
+                .unwrap_or_default(),
+            member_id: raw::owned(sys::rd_kafka_MemberDescription_consumer_id(member))
                 .unwrap_or_default(),
             // Brokers send Java's form of an address without a name: `/10.0.0.7`.
             host: host.trim_start_matches('/').to_owned(),

@@ -32,13 +32,16 @@ function curve(values, every, format) {
   ];
 }
 
+// Ends a history with the current value, so that a curve agrees with the number above it.
+const upTo = (history, current) => history.length ? [...history.slice(0, -1), current] : history;
+
 const figure = (name, value, below, chart, isBad) => tag("div", {class: isBad ? "figure bad" : "figure"},
   tag("small", {}, name), tag("b", {}, value), tag("small", {}, below), chart);
 
 const figures = ({recent, totals, history}, ...more) => tag("div", {id: "figures", class: "figures"},
   figure("Throughput", number(recent.done_per_s), `records/s${recent.dead_letters_per_s ? `, ${number(recent.dead_letters_per_s)} as dead letters` : ""}`,
     curve(history.done, history.every_s, number), recent.dead_letters_per_s > recent.done_per_s / 2),
-  figure("Remaining", number(totals.remaining), `committed lag ${number(totals.committed_lag)}`, curve(history.remaining, history.every_s, number)),
+  figure("Remaining", number(totals.remaining), `committed lag ${number(totals.committed_lag)}`, curve(upTo(history.remaining, totals.remaining), history.every_s, number)),
   more);
 
 const fraction = value => value < 1 ? value.toFixed(2) : number(value);
@@ -50,11 +53,11 @@ function inFlight({totals, routes}) {
 }
 
 const memberFigures = ({recent, totals, history, routes, overload}) => [
-  figure("Time lag", time(totals.late_s), "without stuck keys", curve(history.late_s, history.every_s, time)),
+  figure("Time lag", time(totals.late_s), "without stuck keys", curve(upTo(history.late_s, totals.late_s), history.every_s, time)),
   figure("In flight", inFlight({totals, routes}),
     routes.some(route => route.limit_reason !== "configured") ? `lowered from ${number(totals.calls_limit)} by overload`
       : recent.attempt_p50_s == null ? "no recent calls" : `p50 ${time(recent.attempt_p50_s)}, p99 ${time(recent.attempt_p99_s)}`,
-    curve(history.calls, history.every_s, number)),
+    curve(upTo(history.calls, totals.calls), history.every_s, number)),
   figure("Failed attempts", number(recent.failed_last_minute), `in the last minute${overload.rejected_per_s ? `, and ${number(overload.rejected_per_s)} rejections/s` : ""}`,
     curve(history.failed, history.every_s, number), history.failed.some(Boolean)),
   figure("Dead letters", number(recent.dead_letters_last_hour), "in the last hour",

@@ -47,7 +47,7 @@ function notDeferred(trouble, status) {
 // The sentence and the command for an operator's action. Only commands that lose nothing get a Copy button.
 function action(status, text, path, method, isLossy = false) {
   if (status.admin_api == null) return {text: `${text} with ${method}.`};
-  if (!status.admin_api) return {text: `${text} through the admin API, which needs --http-admin.`};
+  if (!status.admin_api) return {text: `${text}. That takes the admin API, which --http-admin turns on.`};
   return {text: `${text}:`, command: `curl -X POST -H "Authorization: Bearer $(cat TOKENFILE)" ${quoted(HERE + path)}`, isLossy};
 }
 
@@ -211,6 +211,31 @@ const TROUBLES = {
     next: "Later records start when earlier ones are done.",
     advice: `Fix the oldest record, or give it up.${notDeferred(trouble, status)}`,
     note: "the hole map is full",
+  }),
+  unowned: () => ({
+    title: "Partitions have no owner",
+    next: "Under the classic protocol, the members start a rebalance, up to four times each.",
+    advice: "If that does not help, check that all brokers list the partitions, and restart the members.",
+  }),
+  not_fetched: () => ({
+    title: "Partitions can't be fetched",
+    next: "Fetches are retried. Until one succeeds, their lag is unknown.",
+    advice: "Check that they have a leader, and that this member can reach it.",
+    note: "no leader responds",
+  }),
+  open_transaction: trouble => ({
+    title: "A producer's transaction hangs",
+    facts: `Hidden by it: ${count(trouble.behind, "record")}.`,
+    next: "They are read when the transaction ends or times out.",
+    advice: "Restart its producer, or find and abort it with kafka-transactions.sh.",
+    note: "behind an open transaction",
+  }),
+  fetch_throttled: trouble => ({
+    title: "A quota throttles fetches",
+    facts: `Not fetched yet: ${count(trouble.behind, "record")}.`,
+    next: "Records arrive at the rate of the quota.",
+    advice: "Raise this client's consumer_byte_rate. Larger fetches don't help.",
+    note: "throttled",
   }),
   catch_up_fails: trouble => ({
     title: "The records of deferred keys can't be read",

@@ -1,0 +1,395 @@
+//! Checks that each partition of the subscribed topics has an owner, and repairs the group if one has none.
+//!
+//! Under the classic protocol one member computes the assignment from its own metadata. If that was stale, partitions stay
+//! without an owner, and nothing in Kafka notices.
+//!
+//! ```text
+//!   rebalance, or periodically --> audit --gap--> audit again 10 s later --gap--> trouble
+//!                                                                                   |  after a delay by rank
+//!                     resubscribe with fresh metadata; then rejoin, three times <---'  and one more audit
+//! ```
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use keyway_core::Timestamp;
+
+use super::Partitions;
+use crate::base::runbook;
+use crate::cluster::Cluster;
+use crate::cluster::kafka::topic_query::{AuditResult, GroupOwners, TopicQuery};
+use crate::kafka::TopicPartition;
+use crate::member::context::{Context, warn_on_error};
+use crate::status::snapshot::{Ownership, Trouble, TroubleKind};
+
+/// The delay from a rebalance to its audit, so that a series of rebalances has one. Also the delay of a retry.
+const SETTLE_DELAY: Duration = Duration::from_secs(2);
+
+/// The interval between one member's audits in a small group.
+const MIN_INTERVAL: Duration = Duration::from_secs(20);
+const MAX_INTERVAL: Duration = Duration::from_secs(300);
+
+/// A description grows with the group. So a large group's members take turns, one audit in this time between them.
+const TURN: Duration = Duration::from_secs(2);
+
+/// The time between the two audits that must find a gap.
+const CONFIRM_DELAY: Duration = Duration::from_secs(10);
+
+/// The audit counts as unavailable if it has had no result for this long.
+const RESULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The max number of rejoins for one gap, since each rebalances the whole group.
+const MAX_REJOINS: u32 = 3;
+
+#[derive(Debug)]
+pub(super) struct Audit {
+    /// False under the consumer protocol, where the broker assigns, and a rejoin would not help.
+    repairs: bool,
+    /// In a cooperative rebalance, a moving partition has no owner until its revoke ends, which may take this long.
+    max_revoke: Duration,
+    ownership: Ownership,
+    /// `None` before the first assignment, and while a request is in flight.
+    due_at: Option<Timestamp>,
+    rebalanced_at: Timestamp,
+    /// Counts the rebalances, to recognize a response from before the latest.
+    round: u64,
+    has_requested: bool,
+    /// Since when audits have been inconclusive.
+    failing_since: Option<Timestamp>,
+    /// This member's position among the group's member ids, and their number.
+    rank: (u32, u32),
+    gap: Option<Gap>,
+}
+
+/// Partitions that were without an owner in each audit since `since`.
+#[derive(Debug)]
+struct Gap {
+    partitions: BTreeSet<TopicPartition>,
+    since: Timestamp,
+    /// When an audit that still finds the gap confirms it; `None` until one has found it since the last rebalance.
+    confirms_at: Option<Timestamp>,
+    is_confirmed: bool,
+    repairs: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Repair {
+    Resubscribe,
+    Rejoin,
+}
+
+impl Audit {
+    pub(super) fn new(has_consumer_protocol: bool, revoke_wait: Duration) -> Self {
+        Self {
+            repairs: !has_consumer_protocol,
+            max_revoke: revoke_wait.saturating_mul(2),
+            ownership: Ownership::Pending,
+            due_at: None,
+            rebalanced_at: Timestamp::ZERO,
+            round: 0,
+            has_requested: false,
+            failing_since: None,
+            rank: (0, 1),
+            gap: None,
+        }
+    }
+
+    pub(super) fn on_rebalance(&mut self, now: Timestamp) {
+        (self.rebalanced_at, self.round) = (now, self.round + 1);
+        (self.has_requested, self.failing_since) = (false, None);
+        self.ownership = Ownership::Pending;
+        self.due_at = Some(now.after(SETTLE_DELAY + self.turn()));
+        if let Some(gap) = &mut self.gap {
+            gap.confirms_at = None;
+        }
+    }
+
+    fn interval(&self) -> Duration {
+        (TURN * self.rank.1).clamp(MIN_INTERVAL, MAX_INTERVAL)
+    }
+
+    /// Returns how long after the first member this one acts.
+    fn turn(&self) -> Duration {
+        (TURN * self.rank.0).min(self.interval() * self.rank.0 / self.rank.1)
+    }
+
+    /// Returns true if an audit is to be requested now. An idle member does not wait for its first one.
+    fn take_due(&mut self, is_idle: bool, now: Timestamp) -> bool {
+        let is_awaited = is_idle && !self.has_requested;
+        let is_due = self.due_at.take_if(|at| *at <= now || is_awaited).is_some();
+        self.has_requested |= is_due;
+        is_due
+    }
+
+    fn on_result(&mut self, result: AuditResult, now: Timestamp) -> Option<Repair> {
+        self.due_at = Some(now.after(self.interval()));
+        let error = match result {
+            AuditResult::Stable(owners) => return self.on_owners(owners, now),
+            AuditResult::Unsettled(why) => {
+                if now.since(*self.failing_since.get_or_insert(now)) < RESULT_TIMEOUT {
+                    self.due_at = Some(now.after(SETTLE_DELAY + self.turn()));
+                    if let Some(gap) = &mut self.gap {
+                        gap.confirms_at = None;
+                    }
+                    return None;
+                }
+                why
+            }
+            AuditResult::Failed(why) => why,
+        };
+        tracing::debug!(error, "the group's assignment can't be audited");
+        (self.ownership, self.gap) = (Ownership::Unavailable(error.into()), None);
+        None
+    }
+
+    fn on_owners(&mut self, owners: GroupOwners, now: Timestamp) -> Option<Repair> {
+        (self.rank, self.failing_since) = ((owners.rank, owners.members), None);
+        let known = self
+            .gap
+            .take()
+            .filter(|gap| !gap.partitions.is_disjoint(&owners.unowned));
+        if owners.unowned.is_empty() {
+            self.ownership = Ownership::Complete;
+            return None;
+        }
+        self.ownership = Ownership::Incomplete;
+        let (turn, interval) = (self.turn(), self.interval());
+        let gap = self.gap.insert(known.unwrap_or(Gap {
+            partitions: BTreeSet::new(),
+            since: now,
+            confirms_at: None,
+            is_confirmed: false,
+            repairs: 0,
+        }));
+        gap.partitions = owners.unowned;
+        let handover = if owners.members > 1 {
+            self.max_revoke + SETTLE_DELAY
+        } else {
+            Duration::ZERO
+        };
+        let earliest = now
+            .after(CONFIRM_DELAY)
+            .max(self.rebalanced_at.after(handover));
+        let confirms_at = *gap.confirms_at.get_or_insert(earliest);
+        gap.is_confirmed |= now >= confirms_at;
+        let next = [confirms_at, confirms_at.after(turn)]
+            .into_iter()
+            .find(|at| *at > now);
+        if next.is_some() || !self.repairs || gap.repairs > MAX_REJOINS {
+            self.due_at = Some(next.unwrap_or(Timestamp::NEVER).min(now.after(interval)));
+            return None;
+        }
+        // If the repair starts no rebalance, the next audit finds the gap anew.
+        (gap.repairs, gap.confirms_at) = (gap.repairs + 1, None);
+        self.due_at = Some(now.after(SETTLE_DELAY));
+        Some(if gap.repairs == 1 {
+            Repair::Resubscribe
+        } else {
+            Repair::Rejoin
+        })
+    }
+}
+
+impl Partitions {
+    /// Requests an audit of the group's assignment, if one is due.
+    pub(crate) fn audit_if_due(
+        &mut self,
+        cluster: &mut impl Cluster,
+        is_idle: bool,
+        now: Timestamp,
+    ) {
+        if !self.expects_assignment() && self.audit.take_due(is_idle, now) {
+            cluster.topic_query(TopicQuery::Audit {
+                subscribed: self.topics.subscribed().cloned().collect(),
+                round: self.audit.round,
+            });
+        }
+    }
+
+    /// Handles the result of the audit that was requested in `round`, and starts a repair if one is due.
+    pub(crate) fn on_audit(
+        &mut self,
+        cluster: &mut impl Cluster,
+        cx: &Context,
+        (round, mut result): (u64, AuditResult),
+        now: Timestamp,
+    ) {
+        if round != self.audit.round {
+            return;
+        }
+        let is_own = |partition| cx.slots.is_assigned(partition);
+        if self.expects_assignment()
+            || matches!(&result, AuditResult::Stable(owners) if owners.unowned.iter().any(is_own))
+        {
+            result = AuditResult::Unsettled(
+                "the coordinator does not list this member's partitions".to_owned(),
+            );
+        }
+        let Some(repair) = self.audit.on_result(result, now) else {
+            return;
+        };
+        tracing::warn!(
+            partitions = ?Vec::from_iter(self.audit.gap.iter().flat_map(|gap| &gap.partitions).take(Trouble::MAX_LISTED_PARTITIONS)),
+            ?repair,
+            runbook = runbook::UNOWNED,
+            "partitions have no owner: starting a rebalance"
+        );
+        match repair {
+            Repair::Resubscribe => {
+                self.topics.force_resubscription();
+                self.refresh_topics(cluster, now);
+            }
+            Repair::Rejoin => {
+                self.await_assignment();
+                warn_on_error(cluster.rejoin());
+            }
+        }
+    }
+
+    pub(crate) fn ownership(&self) -> &Ownership {
+        &self.audit.ownership
+    }
+
+    /// Returns one problem for each topic with partitions that have no owner.
+    pub(crate) fn unowned_troubles(&self, now: Timestamp) -> Vec<Trouble> {
+        let Some(gap) = self.audit.gap.as_ref().filter(|gap| gap.is_confirmed) else {
+            return Vec::new();
+        };
+        let partitions = Vec::from_iter(&gap.partitions);
+        let of_topic = |partitions: &[&TopicPartition]| {
+            let trouble = Trouble {
+                topic: Some(Arc::clone(&partitions[0].topic)),
+                partitions: partitions.iter().map(|it| it.partition).collect(),
+                ..Trouble::new(TroubleKind::Unowned, now.since(gap.since))
+            };
+            let error = format!(
+                "the group has assigned {} to no member",
+                trouble.listed_partitions()
+            );
+            trouble.with_error(error)
+        };
+        partitions
+            .chunk_by(|one, other| one.topic == other.topic)
+            .map(of_topic)
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Runs one member's audits for `seconds`. Returns the seconds of its audits, and its repairs with theirs.
+    fn run(
+        audit: &mut Audit,
+        (rank, members): (u32, u32),
+        seconds: u32,
+        has_gap: impl Fn(u32) -> bool,
+    ) -> (Vec<u32>, Vec<(u32, Repair)>) {
+        audit.on_rebalance(Timestamp::ZERO);
+        let (mut audits, mut repairs) = (Vec::new(), Vec::new());
+        for second in 0..seconds {
+            let now = Timestamp::ZERO.after(SECOND * second);
+            if audit.take_due(false, now) {
+                let unowned =
+                    BTreeSet::from_iter(has_gap(second).then(|| TopicPartition::new("t", 0)));
+                let owners = GroupOwners {
+                    unowned,
+                    rank,
+                    members,
+                };
+                audits.push(second);
+                repairs.extend(
+                    audit
+                        .on_result(AuditResult::Stable(owners), now)
+                        .map(|it| (second, it)),
+                );
+            }
+        }
+        (audits, repairs)
+    }
+
+    fn classic() -> Audit {
+        Audit::new(false, 10 * SECOND)
+    }
+
+    #[test]
+    fn gap_gets_one_resubscription_and_three_rejoins() {
+        let (_, repairs) = run(&mut classic(), (0, 1), 3_600, |_| true);
+        let rejoin = Repair::Rejoin;
+        assert_eq!(
+            repairs,
+            [
+                (12, Repair::Resubscribe),
+                (24, rejoin),
+                (36, rejoin),
+                (48, rejoin)
+            ]
+        );
+    }
+
+    #[test]
+    fn consumer_protocol_only_reports() {
+        let mut audit = Audit::new(true, 10 * SECOND);
+        assert_eq!(run(&mut audit, (0, 1), 600, |_| true).1, []);
+        assert!(audit.gap.is_some_and(|gap| gap.is_confirmed));
+    }
+
+    #[test]
+    fn slow_cooperative_revoke_is_no_gap() {
+        for rank in 0..10 {
+            let mut audit = classic();
+            assert_eq!(run(&mut audit, (rank, 10), 22, |_| true).1, []);
+            assert!(audit.gap.is_some_and(|gap| !gap.is_confirmed));
+        }
+    }
+
+    #[test]
+    fn members_repair_in_turn_after_another_audit() {
+        let first_repair = |rank, gap_ends| {
+            run(&mut classic(), (rank, 10), 100, |at| at < gap_ends)
+                .1
+                .first()
+                .map(|it| it.0)
+        };
+        assert_eq!(
+            [0, 1, 9].map(|rank| first_repair(rank, 100)),
+            [Some(22), Some(24), Some(40)]
+        );
+        assert_eq!(
+            [0, 1, 9].map(|rank| first_repair(rank, 23)),
+            [Some(22), None, None]
+        );
+    }
+
+    #[test]
+    fn large_group_audits_about_every_two_seconds() {
+        for members in [10, 50, 200] {
+            let of_member = |rank| {
+                run(&mut classic(), (rank, members), 3_000, |_| false)
+                    .0
+                    .len()
+            };
+            let total: usize = (0..members).map(of_member).sum();
+            assert!((1_500..=2_200).contains(&total), "{members}: {total}");
+        }
+    }
+
+    #[test]
+    fn inconclusive_audit_becomes_unavailable_and_repairs_nothing() {
+        let mut audit = classic();
+        audit.on_rebalance(Timestamp::ZERO);
+        for second in (0..=30).step_by(2) {
+            assert_eq!(audit.ownership, Ownership::Pending);
+            let now = Timestamp::ZERO.after(SECOND * second);
+            assert_eq!(
+                audit.on_result(AuditResult::Unsettled("timed out".to_owned()), now),
+                None
+            );
+        }
+        assert_eq!(audit.ownership.error(), Some("timed out"));
+    }
+}

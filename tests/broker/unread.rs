@@ -1,0 +1,172 @@
+//! A partition that a member does not read is named, whatever the reason, and one without an owner gets one.
+
+use std::time::Duration;
+
+use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use keyway::{Status, Trouble, TroubleKind};
+use keyway_tests::cluster::{Cluster, Config};
+use keyway_tests::command::run_json;
+use keyway_tests::proxy::{OFFSET_COMMIT, Proxy};
+use keyway_tests::wait;
+use keyway_tests::world::{Member, Protocol, WAIT_TIMEOUT, World};
+
+fn until_trouble(member: &Member, kind: TroubleKind) -> Trouble {
+    wait::until(kind.name(), WAIT_TIMEOUT + Duration::from_secs(90), || {
+        member
+            .status()
+            .troubles
+            .iter()
+            .find(|it| it.kind == kind)
+            .cloned()
+    })
+}
+
+fn is_well(status: &Status) -> bool {
+    status.troubles.is_empty() && status.idle_for.is_some()
+}
+
+#[test]
+fn partitions_missed_by_stale_metadata_get_an_owner() {
+    let modes = [Protocol::Cooperative, Protocol::Range]
+        .map(|protocol| [(protocol, false), (protocol, true)]);
+    let run = |(protocol, is_static)| {
+        let world = World::new(3);
+        world.fill(100, 10);
+        let proxy = Proxy::start(world.cluster);
+        proxy.hide_during_first_join(&world.topic);
+        let mut member = world.member("m").protocol(protocol);
+        if is_static {
+            member = member.property("group.instance.id", "m");
+        }
+        let member = member
+            .property("bootstrap.servers", &proxy.address())
+            .property("topic.metadata.refresh.interval.ms", "300000")
+            .start();
+        world.until_finished(100);
+        member.until("the trouble has ended", is_well);
+        member.end();
+    };
+    std::thread::scope(|scope| {
+        for mode in modes.concat() {
+            scope.spawn(move || run(mode));
+        }
+    });
+}
+
+#[test]
+fn until_idle_waits_for_unowned_partitions() {
+    let world = World::new(3);
+    world.fill(100, 10);
+    let proxy = Proxy::start(world.cluster);
+    proxy.hide_during_first_join(&world.topic);
+    let (brokers, topic, group) = (proxy.address(), &world.topic, world.cluster.unique("job"));
+    let arguments = format!(
+        "run -b {brokers} -G {group} -t {topic} -X group.protocol=classic --handler noop --until-idle 1s"
+    );
+    let run = run_json(&Vec::from_iter(arguments.split(' ')));
+    assert_eq!(
+        (run.code, run.json["records"].as_u64()),
+        (0, Some(100)),
+        "{}",
+        run.stderr
+    );
+    assert!(
+        run.stderr.contains("partitions have no owner"),
+        "{}",
+        run.stderr
+    );
+}
+
+#[test]
+fn added_partitions_get_an_owner_before_the_next_refresh() {
+    let world = World::new(2);
+    let members = ["a", "b"].map(|name| {
+        let member = world.member(name).protocol(Protocol::Cooperative);
+        member
+            .property("topic.metadata.refresh.interval.ms", "3600000")
+            .start()
+    });
+    for member in &members {
+        member.until_assigned(1);
+    }
+    world.cluster.add_partitions(&world.topic, 4);
+    for member in &members {
+        member.until_assigned(2);
+        member.until("the trouble has ended", is_well);
+    }
+}
+
+#[test]
+fn hanging_transaction_is_named() {
+    let world = World::new(2);
+    let member = world.member("m").start();
+    world.fill(10, 10);
+    world.until_finished(10);
+    let mut client = world.cluster.client();
+    client.set("transactional.id", world.cluster.unique("hanging"));
+    client.set("transaction.timeout.ms", "600000");
+    let producer: BaseProducer = client.create().expect("a producer");
+    producer
+        .init_transactions(WAIT_TIMEOUT)
+        .expect("transactions are initialized");
+    producer.begin_transaction().expect("a transaction begins");
+    let record = BaseRecord::to(&world.topic)
+        .partition(1)
+        .key("k")
+        .payload("v");
+    producer.send(record).expect("the record is queued");
+    producer
+        .flush(WAIT_TIMEOUT)
+        .expect("the record is acknowledged");
+    world.produce([(Some(1), Some("later"), "v")]);
+
+    let trouble = until_trouble(&member, TroubleKind::OpenTransaction);
+    assert_eq!(
+        (&trouble.partitions[..], trouble.behind),
+        (&[1][..], Some(2))
+    );
+    producer
+        .abort_transaction(WAIT_TIMEOUT)
+        .expect("the transaction aborts");
+    world.until_finished(11);
+    member.until("the trouble has ended", is_well);
+}
+
+#[test]
+fn partitions_of_an_unreachable_broker_are_named() {
+    const NODES: usize = 3;
+    let cluster = Cluster::with(Config {
+        nodes: NODES,
+        // A busy machine must not move leaders.
+        properties: &[("broker.session.timeout.ms", "600000")],
+        ..Config::default()
+    });
+    let (world, proxy) = (World::on(&cluster, 6, &[]), Proxy::start(&cluster));
+    let member = world
+        .member("m")
+        .property("bootstrap.servers", &proxy.address())
+        .start();
+    world.fill(60, 60);
+    world.until_committed(60);
+    let commits = proxy.responses(OFFSET_COMMIT);
+    let node = (0..NODES).min_by_key(|node| commits[*node]).expect("nodes");
+    let led = Vec::from_iter(
+        (0..6).filter(|number| cluster.leader(&world.topic, *number) == Some(node + 1)),
+    );
+
+    proxy.disconnect_only([node]);
+    until_trouble(&member, TroubleKind::NotFetched);
+    member.until("exactly its partitions are unknown", |status| {
+        let mut parts = status.partitions.iter();
+        status
+            .troubles
+            .first()
+            .is_some_and(|it| it.partitions == led)
+            && parts.all(|part| part.caught_up != led.contains(&part.partition.partition))
+    });
+    assert_eq!(member.status().idle_for, None);
+    world.fill(60, 60);
+    proxy.disconnect_only([]);
+    world.until_finished(120);
+    member.until("the trouble has ended", is_well);
+}
