@@ -180,7 +180,7 @@ impl Audit {
             self.due_at = Some(next.unwrap_or(Timestamp::NEVER).min(now.after(interval)));
             return None;
         }
-        // If the repair starts no rebalance, the next audit finds the gap anew.
+        // If the repair starts no rebalance, two more audits must confirm the gap.
         (gap.repairs, gap.confirms_at) = (gap.repairs + 1, None);
         self.due_at = Some(now.after(SETTLE_DELAY));
         Some(if gap.repairs == 1 {
