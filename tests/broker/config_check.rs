@@ -54,9 +54,9 @@ fn checks_credentials_and_each_acl() {
     ] {
         cluster().grant(resource);
     }
-    // The reader still can't write dead letters or describe topic configs.
+    // The reader still can't write dead letters, or describe topic configs for their size and for key isolation.
     wait::until("the ACLs take effect", WAIT_TIMEOUT, || {
-        (run_config_check(&run) == (1, "ok ok ok failed unsure ok".into())).then_some(())
+        (run_config_check(&run) == (1, "ok ok ok failed unsure unsure ok".into())).then_some(())
     });
 }
 

@@ -1,6 +1,7 @@
 //! The clients and the memory of a member that defers keys.
 
 use keyway_tests::cluster::Cluster;
+use keyway_tests::wait;
 
 use crate::backlog::{self, Writer};
 use crate::{MIB, WAIT_TIMEOUT, member};
@@ -34,10 +35,13 @@ fn backlog_of_a_stuck_key_stays_in_the_log() {
     member.until("the healthy records", WAIT_TIMEOUT, |status| {
         status["completed"] == HEALTHY_RECORDS
     });
+    wait::until("the client for audits", WAIT_TIMEOUT, || {
+        (member.clients() > 1).then_some(())
+    });
     assert_eq!(
         member.clients(),
-        1,
-        "no second client while no key is deferred"
+        2,
+        "no third client while no key is deferred"
     );
 
     for n in 0..POISONED_RECORDS {
@@ -52,7 +56,7 @@ fn backlog_of_a_stuck_key_stays_in_the_log() {
     member.until("the stuck key", WAIT_TIMEOUT, |status| {
         status["completed"] == HEALTHY_RECORDS + 2 * POISONED_RECORDS
     });
-    assert_eq!(member.clients(), 2);
+    assert_eq!(member.clients(), 3);
     let peak = member.peak_resident() / MIB;
     println!("peak RSS {peak} MiB with a budget of {BUDGET_MIB} MiB");
     assert!(peak <= BUDGET_MIB + BASELINE_MIB, "{peak} MiB");
