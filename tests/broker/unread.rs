@@ -1,5 +1,7 @@
 //! A partition that a member does not read is named, whatever the reason, and one without an owner gets one.
 
+mod environment;
+
 use std::time::Duration;
 
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer};
@@ -9,6 +11,38 @@ use keyway_tests::command::run_json;
 use keyway_tests::proxy::{OFFSET_COMMIT, Proxy};
 use keyway_tests::wait;
 use keyway_tests::world::{Member, Protocol, WAIT_TIMEOUT, World};
+
+const NODES: usize = 3;
+
+fn three_brokers() -> Cluster {
+    Cluster::with(Config {
+        nodes: NODES,
+        // A busy machine must not move leaders.
+        properties: &[("broker.session.timeout.ms", "600000")],
+        ..Config::default()
+    })
+}
+
+/// Returns a producer whose transaction is open in this partition, and does not time out.
+fn open_transaction(world: &World<'_>, partition: i32) -> BaseProducer {
+    let mut client = world.cluster.client();
+    client.set("transactional.id", world.cluster.unique("hanging"));
+    client.set("transaction.timeout.ms", "600000");
+    let producer: BaseProducer = client.create().expect("a producer");
+    producer
+        .init_transactions(WAIT_TIMEOUT)
+        .expect("transactions are initialized");
+    producer.begin_transaction().expect("a transaction begins");
+    let record = BaseRecord::to(&world.topic)
+        .partition(partition)
+        .key("k")
+        .payload("v");
+    producer.send(record).expect("the record is queued");
+    producer
+        .flush(WAIT_TIMEOUT)
+        .expect("the record is acknowledged");
+    producer
+}
 
 fn until_trouble(member: &Member, kind: TroubleKind) -> Trouble {
     wait::until(kind.name(), WAIT_TIMEOUT + Duration::from_secs(90), || {
@@ -102,22 +136,7 @@ fn hanging_transaction_is_named() {
     let member = world.member("m").start();
     world.fill(10, 10);
     world.until_finished(10);
-    let mut client = world.cluster.client();
-    client.set("transactional.id", world.cluster.unique("hanging"));
-    client.set("transaction.timeout.ms", "600000");
-    let producer: BaseProducer = client.create().expect("a producer");
-    producer
-        .init_transactions(WAIT_TIMEOUT)
-        .expect("transactions are initialized");
-    producer.begin_transaction().expect("a transaction begins");
-    let record = BaseRecord::to(&world.topic)
-        .partition(1)
-        .key("k")
-        .payload("v");
-    producer.send(record).expect("the record is queued");
-    producer
-        .flush(WAIT_TIMEOUT)
-        .expect("the record is acknowledged");
+    let producer = open_transaction(&world, 1);
     world.produce([(Some(1), Some("later"), "v")]);
 
     let trouble = until_trouble(&member, TroubleKind::OpenTransaction);
@@ -134,13 +153,7 @@ fn hanging_transaction_is_named() {
 
 #[test]
 fn partitions_of_an_unreachable_broker_are_named() {
-    const NODES: usize = 3;
-    let cluster = Cluster::with(Config {
-        nodes: NODES,
-        // A busy machine must not move leaders.
-        properties: &[("broker.session.timeout.ms", "600000")],
-        ..Config::default()
-    });
+    let cluster = three_brokers();
     let (world, proxy) = (World::on(&cluster, 6, &[]), Proxy::start(&cluster));
     let member = world
         .member("m")
@@ -168,5 +181,39 @@ fn partitions_of_an_unreachable_broker_are_named() {
     world.fill(60, 60);
     proxy.disconnect_only([]);
     world.until_finished(120);
+    member.until("the trouble has ended", is_well);
+}
+
+/// librdkafka fails a whole request for log end offsets if one of its partitions has no leader.
+#[test]
+fn leaderless_partitions_taint_no_others() {
+    let cluster = Cluster::with(Config {
+        nodes: NODES,
+        ..Config::default()
+    });
+    let (world, topic) = (World::on(&cluster, 1, &[]), cluster.unique("unreplicated"));
+    cluster.create_topic_with_replicas(&topic, 3, 1, &[]);
+    let member = world.member("m").topics(&[&topic]).start();
+    member.until("all are caught up", |status| {
+        status.partitions.len() == 3 && is_well(status)
+    });
+    let node = cluster.leader(&topic, 1).expect("a leader");
+
+    cluster.kill_node(node);
+    // By then the other partitions would have missed their probes too.
+    let is_old = |trouble: &&Trouble| trouble.lasting >= Duration::from_secs(70);
+    let partitions = wait::until("a lasting trouble", 2 * WAIT_TIMEOUT, || {
+        Some(
+            member
+                .status()
+                .troubles
+                .iter()
+                .find(is_old)?
+                .partitions
+                .clone(),
+        )
+    });
+    assert_eq!(partitions, [1]);
+    cluster.start_node(node);
     member.until("the trouble has ended", is_well);
 }

@@ -1,7 +1,5 @@
 //! Outputs under a produce quota, which only a real broker enforces.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::time::Duration;
 
 use keyway::{CommitMode, Keyway, Output, Record, StartAt};
@@ -18,43 +16,12 @@ const OUTPUT_BYTES: usize = 1_000;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(400);
 
-/// Sets the produce quota of one client id with a raw request, since librdkafka has no API for it.
-fn set_quota(cluster: &Cluster, client_id: &str) {
-    let string = |text: &str| [&(text.len() as i16).to_be_bytes(), text.as_bytes()].concat();
-    let one = 1_i32.to_be_bytes();
-    let request = [
-        // AlterClientQuotas, version 0, correlation id 1, no client id.
-        &[0, 49, 0, 0, 0, 0, 0, 1, 0xff, 0xff][..],
-        &one,
-        &one,
-        &string("client-id"),
-        &string(client_id),
-        &one,
-        &string("producer_byte_rate"),
-        &QUOTA_BYTES_PER_SECOND.to_be_bytes(),
-        // Neither `remove` nor `validate_only`.
-        &[0, 0],
-    ]
-    .concat();
-    let broker = cluster.bootstrap().split(',').next().expect("a broker");
-    let mut connection = TcpStream::connect(broker).expect("the broker accepts the connection");
-    connection
-        .set_read_timeout(Some(STEP_TIMEOUT))
-        .expect("a non-zero timeout");
-    let framed = [&(request.len() as i32).to_be_bytes(), &request[..]].concat();
-    connection.write_all(&framed).expect("the request is sent");
-    // Size, correlation id, throttle time, entry count, and the entry's error code.
-    let mut response = [0; 18];
-    connection.read_exact(&mut response).expect("a response");
-    assert_eq!(response[16..], [0, 0]);
-}
-
 /// Returns the number of records in the output topic, including aborted ones.
 fn written_under_quota(mode: CommitMode) -> u64 {
     let cluster = Cluster::start();
     let (topic, out) = (cluster.unique("in"), cluster.unique("out"));
     let client_id = cluster.unique("throttled");
-    set_quota(cluster, &client_id);
+    cluster.set_quota(&client_id, "producer_byte_rate", QUOTA_BYTES_PER_SECOND);
     cluster.create_topic(&topic, 1, &[]);
     cluster.create_topic(&out, 4, &[]);
     cluster.produce(

@@ -37,6 +37,7 @@ mod groups;
 mod ports;
 mod process;
 mod produce;
+mod quotas;
 mod read;
 mod settings;
 mod tls;

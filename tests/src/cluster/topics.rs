@@ -18,6 +18,17 @@ impl Cluster {
     /// Creates a topic with a replica on each node, and waits until every partition has a leader that serves it.
     pub fn create_topic(&self, name: &str, partitions: i32, config: &[(&str, &str)]) {
         let replicas = i32::try_from(self.size).expect("a test cluster has at most three nodes");
+        self.create_topic_with_replicas(name, partitions, replicas, config);
+    }
+
+    /// Like [`create_topic`](Self::create_topic), with this replication factor.
+    pub fn create_topic_with_replicas(
+        &self,
+        name: &str,
+        partitions: i32,
+        replicas: i32,
+        config: &[(&str, &str)],
+    ) {
         let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(replicas));
         topic.config.extend(config);
         let created = blocking::wait_for(self.admin.create_topics([&topic], &admin_options()));
