@@ -159,7 +159,7 @@ fn play(cluster: &Cluster, seed: u64) {
             transaction = Some(open_transaction(
                 &world,
                 random.below(0..PARTITIONS as u64) as i32,
-            ))
+            ));
         }
         Fault::Quota => cluster.set_quota(
             &world.group,
@@ -167,7 +167,7 @@ fn play(cluster: &Cluster, seed: u64) {
             QUOTA_BYTES_PER_SECOND / NODES as f64,
         ),
         Fault::AddedPartitions => {
-            cluster.add_partitions(&world.topic, PARTITIONS + random.below(1..4) as i32)
+            cluster.add_partitions(&world.topic, PARTITIONS + random.below(1..4) as i32);
         }
         Fault::Restart => {
             members.remove(1).end();
