@@ -1,25 +1,32 @@
 //! A partition that a member does not read is named, whatever the reason, and one without an owner gets one.
 
 mod environment;
+mod restarts;
 
 use std::time::Duration;
 
+use keyway::for_command::{Level, Verdict};
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use keyway::{Status, Trouble, TroubleKind};
 use keyway_tests::cluster::{Cluster, Config};
-use keyway_tests::command::run_json;
+use keyway_tests::command::{JsonOutput, run_json};
 use keyway_tests::proxy::{OFFSET_COMMIT, Proxy};
 use keyway_tests::wait;
 use keyway_tests::world::{Member, Protocol, WAIT_TIMEOUT, World};
 
 const NODES: usize = 3;
 
-fn three_brokers() -> Cluster {
+fn three_brokers(config: Config<'_>) -> Cluster {
+    // A busy machine must not move leaders.
+    let properties = [
+        config.properties,
+        &[("broker.session.timeout.ms", "600000")],
+    ]
+    .concat();
     Cluster::with(Config {
         nodes: NODES,
-        // A busy machine must not move leaders.
-        properties: &[("broker.session.timeout.ms", "600000")],
-        ..Config::default()
+        properties: &properties,
+        ..config
     })
 }
 
@@ -55,6 +62,26 @@ fn until_trouble(member: &Member, kind: TroubleKind) -> Trouble {
     })
 }
 
+fn run_until_idle(world: &World<'_>, proxy: &Proxy) -> JsonOutput {
+    let (brokers, topic, group) = (proxy.address(), &world.topic, world.cluster.unique("job"));
+    let arguments = format!(
+        "run -b {brokers} -G {group} -t {topic} -X group.protocol=classic --handler noop --until-idle 1s"
+    );
+    run_json(&Vec::from_iter(arguments.split(' ')))
+}
+
+fn verdict(status: &Status) -> Verdict {
+    Verdict::of_member(status, &status.health)
+}
+
+fn names_broker(status: &Status, node: usize) -> bool {
+    let (verdict, broker) = (
+        verdict(status),
+        format!("no response from broker {}", node + 1),
+    );
+    verdict.level != Level::Good && verdict.explanation.contains(&broker)
+}
+
 fn is_well(status: &Status) -> bool {
     status.troubles.is_empty() && status.idle_for.is_some()
 }
@@ -67,7 +94,7 @@ fn partitions_missed_by_stale_metadata_get_an_owner() {
         let world = World::new(3);
         world.fill(100, 10);
         let proxy = Proxy::start(world.cluster);
-        proxy.hide_during_first_join(&world.topic);
+        proxy.hide_during_joins(&world.topic, 1);
         let mut member = world.member("m").protocol(protocol);
         if is_static {
             member = member.property("group.instance.id", "m");
@@ -92,12 +119,8 @@ fn until_idle_waits_for_unowned_partitions() {
     let world = World::new(3);
     world.fill(100, 10);
     let proxy = Proxy::start(world.cluster);
-    proxy.hide_during_first_join(&world.topic);
-    let (brokers, topic, group) = (proxy.address(), &world.topic, world.cluster.unique("job"));
-    let arguments = format!(
-        "run -b {brokers} -G {group} -t {topic} -X group.protocol=classic --handler noop --until-idle 1s"
-    );
-    let run = run_json(&Vec::from_iter(arguments.split(' ')));
+    proxy.hide_during_joins(&world.topic, 1);
+    let run = run_until_idle(&world, &proxy);
     assert_eq!(
         (run.code, run.json["records"].as_u64()),
         (0, Some(100)),
@@ -109,6 +132,55 @@ fn until_idle_waits_for_unowned_partitions() {
         "{}",
         run.stderr
     );
+}
+
+#[test]
+fn until_idle_fails_if_no_repair_helps() {
+    let world = World::new(3);
+    world.fill(100, 10);
+    let proxy = Proxy::start(world.cluster);
+    proxy.hide_during_joins(&world.topic, usize::MAX);
+    let run = run_until_idle(&world, &proxy);
+    assert_eq!(run.code, 1, "{}", run.stderr);
+    assert!(
+        run.stderr
+            .contains("partitions 0, 1, 2 to no member, so records may be left"),
+        "{}",
+        run.stderr
+    );
+}
+
+#[test]
+fn unreachable_coordinator_is_named() {
+    let cluster = three_brokers(Config::default());
+    let (world, proxy) = (World::on(&cluster, 3, &[]), Proxy::start(&cluster));
+    let start = |name| {
+        let member = world.member(name).short_session();
+        member
+            .property("bootstrap.servers", &proxy.address())
+            .start()
+    };
+    let evicted = start("evicted");
+    world.fill(3, 3);
+    world.until_committed(3);
+    let commits = proxy.responses(OFFSET_COMMIT);
+    let node = (0..NODES).max_by_key(|node| commits[*node]).expect("nodes");
+
+    proxy.disconnect_only([node]);
+    let members = [evicted, start("new")];
+    for member in &members {
+        wait::until(
+            "the broker's id",
+            WAIT_TIMEOUT + Duration::from_secs(90),
+            || names_broker(&member.status(), node).then_some(()),
+        );
+    }
+    proxy.disconnect_only([]);
+    world.fill(3, 3);
+    world.until_finished(6);
+    for member in &members {
+        member.until("the member has recovered", is_well);
+    }
 }
 
 #[test]
@@ -153,7 +225,7 @@ fn hanging_transaction_is_named() {
 
 #[test]
 fn partitions_of_an_unreachable_broker_are_named() {
-    let cluster = three_brokers();
+    let cluster = three_brokers(Config::default());
     let (world, proxy) = (World::on(&cluster, 6, &[]), Proxy::start(&cluster));
     let member = world
         .member("m")

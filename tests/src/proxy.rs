@@ -59,8 +59,8 @@ struct Traffic {
     responses: HashMap<(i16, usize), usize>,
     /// The bytes of all Fetch responses.
     fetched_bytes: u64,
-    /// The topic that is hidden during the first join, and true once that has begun.
-    hidden: Option<(String, bool)>,
+    /// The topic that is hidden during joins, true during one, and the number of joins left.
+    hidden: Option<(String, bool, usize)>,
     /// The bodies of all Metadata responses.
     metadata: Vec<u8>,
 }
@@ -154,9 +154,9 @@ impl Proxy {
         windows.any(|bytes| bytes == topic.as_bytes())
     }
 
-    /// Plays a broker that has not heard of this topic yet, from the first JoinGroup to the first SyncGroup.
-    pub fn hide_during_first_join(&self, topic: &str) {
-        self.0.traffic().hidden = Some((topic.to_owned(), false));
+    /// Plays a broker that has not heard of this topic yet, from the JoinGroup to the SyncGroup of the next `joins` joins.
+    pub fn hide_during_joins(&self, topic: &str, joins: usize) {
+        self.0.traffic().hidden = Some((topic.to_owned(), false, joins));
     }
 
     /// From now on, strips the metadata from OffsetFetch responses.
@@ -192,10 +192,10 @@ impl ProxyState {
     /// Renames the hidden topic in a Metadata request. Returns the name that the response has to get back.
     fn hide_topic(&self, api_key: i16, request: &mut [u8]) -> Option<String> {
         let mut traffic = self.traffic();
-        let (topic, is_joining) = traffic.hidden.as_mut()?;
+        let (topic, is_joining, joins) = traffic.hidden.as_mut()?;
         match api_key {
-            JOIN_GROUP => *is_joining = true,
-            SYNC_GROUP => traffic.hidden = None,
+            JOIN_GROUP => *is_joining = *joins > 0,
+            SYNC_GROUP => (*is_joining, *joins) = (false, joins.saturating_sub(1)),
             METADATA if *is_joining => {
                 replace_all(request, topic.as_bytes(), topic.to_uppercase().as_bytes());
                 return Some(topic.clone());

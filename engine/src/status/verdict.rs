@@ -272,11 +272,17 @@ fn not_running(seen: &Observation<'_>) -> Option<Verdict> {
         }
         _ => Level::Bad,
     };
+    let explanation = match (reason, status.ownership.error()) {
+        (NotReady::Unassigned | NotReady::LeaseExpired { .. }, Some(error)) => {
+            format!("{reason}: {error}")
+        }
+        _ => reason.to_string(),
+    };
     Some(Verdict::new(
         level,
         reason.name(),
         "This member is not ready",
-        reason.to_string(),
+        explanation,
     ))
 }
 

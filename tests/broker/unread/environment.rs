@@ -1,21 +1,27 @@
 //! Seeded faults of the environment, on three brokers behind a proxy. An observer outside the proxy knows what was produced.
 //! No record stays unhandled for two minutes without a member that says why, and everything recovers without a restart.
 
+use std::collections::HashSet;
+use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use keyway::for_command::Level;
 use keyway::{NotReady, Status, TroubleKind};
-use keyway_tests::cluster::Cluster;
+use keyway_tests::cluster::{Cluster, PROTECTED, READER, Resource};
 use keyway_tests::proxy::Proxy;
 use keyway_tests::random::{Random, number, seed};
 use keyway_tests::world::{Member, Protocol, WAIT_TIMEOUT, World};
 use rdkafka::producer::Producer as _;
 
-use super::{NODES, is_well, open_transaction, three_brokers};
+use super::{NODES, is_well, names_broker, open_transaction, three_brokers, verdict};
 
 const MAX_UNNAMED: Duration = Duration::from_secs(120);
 const PARTITIONS: i32 = 6;
 const WRITE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Each sample is of another status snapshot.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(400);
 
 /// A fault is harmless if this many rounds of writes were handled after it began.
 const HARMLESS_ROUNDS: usize = 6;
@@ -33,9 +39,10 @@ enum Fault {
     AddedPartitions,
     Restart,
     SlowBrokers,
+    RevokedAcl,
 }
 
-const FAULTS: [Fault; 7] = [
+const FAULTS: [Fault; 8] = [
     Fault::UnreachableBroker,
     Fault::HangingTransaction,
     Fault::StaleMetadata,
@@ -43,10 +50,11 @@ const FAULTS: [Fault; 7] = [
     Fault::AddedPartitions,
     Fault::Restart,
     Fault::SlowBrokers,
+    Fault::RevokedAcl,
 ];
 
-/// Returns true if the status names this fault as the reason for unread records.
-fn names(status: &Status, fault: Fault) -> bool {
+/// Returns true if the status names this fault as the reason for unread records. `node` is the unreachable broker.
+fn names(status: &Status, fault: Fault, node: usize) -> bool {
     let has = |kind| {
         status
             .troubles
@@ -55,12 +63,8 @@ fn names(status: &Status, fault: Fault) -> bool {
     };
     let mut reasons = status.health.not_ready.iter();
     match fault {
-        // Without its coordinator, a member loses its lease or its partitions. Its status then names no broker.
-        Fault::UnreachableBroker => {
-            has(TroubleKind::NotFetched)
-                || reasons
-                    .any(|it| matches!(it, NotReady::LeaseExpired { .. } | NotReady::Unassigned))
-        }
+        Fault::UnreachableBroker => has(TroubleKind::NotFetched) || names_broker(status, node),
+        Fault::RevokedAcl => reasons.any(|it| matches!(it, NotReady::Denied { .. })),
         Fault::HangingTransaction => has(TroubleKind::OpenTransaction),
         Fault::Quota => has(TroubleKind::FetchThrottled),
         // These must pass without help.
@@ -71,7 +75,12 @@ fn names(status: &Status, fault: Fault) -> bool {
 }
 
 /// Writes to every partition until the fault is named or has proved harmless. Returns true if it was named.
-fn observe(world: &World<'_>, members: &[Member], fault: Fault) -> bool {
+fn observe(
+    world: &World<'_>,
+    members: &[Member],
+    fault: Fault,
+    is_named: impl Fn(&Status) -> bool,
+) -> bool {
     let mut rounds = Vec::new();
     loop {
         let partitions = 0..world.cluster.partitions(&world.topic);
@@ -92,7 +101,7 @@ fn observe(world: &World<'_>, members: &[Member], fault: Fault) -> bool {
                     .any(|it| seen.starts(it.partition, it.offset) == 0)
             })
         });
-        if members.iter().any(|member| names(&member.status(), fault)) {
+        if members.iter().any(|member| is_named(&member.status())) {
             return true;
         }
         if unhandled.unwrap_or(rounds.len()) >= HARMLESS_ROUNDS && fault != Fault::Quota {
@@ -105,6 +114,28 @@ fn observe(world: &World<'_>, members: &[Member], fault: Fault) -> bool {
             members[0].status()
         );
     }
+}
+
+/// Asserts that members are `good` in 95 % of the samples while records are handled, though a tenth of them fail once.
+fn assert_good_with_retries(world: &World<'_>, members: &[Member], seed: u64) {
+    const SAMPLES: usize = 20;
+    let failed = Mutex::new(HashSet::new());
+    world.fail(move |partition, offset| {
+        (offset as u64 + partition as u64 + seed).is_multiple_of(10)
+            && failed.lock().expect("no panic").insert((partition, offset))
+    });
+    let mut not_good = Vec::new();
+    for _ in 0..SAMPLES {
+        world.fill(30, 30);
+        thread::sleep(SAMPLE_INTERVAL);
+        let verdicts = members.iter().map(|member| verdict(&member.status()));
+        not_good.extend(verdicts.filter(|it| it.level != Level::Good));
+        world.until_finished(world.produced().len());
+    }
+    assert!(
+        not_good.len() * 20 <= SAMPLES * members.len(),
+        "seed {seed}: {not_good:#?}"
+    );
 }
 
 fn play(cluster: &Cluster, seed: u64) {
@@ -121,6 +152,8 @@ fn play(cluster: &Cluster, seed: u64) {
         "KEYWAY_FAULT_SEED={seed} KEYWAY_FAULT_ROUNDS=1: {fault:?}, {protocol:?}, static: {is_static}"
     );
     let world = World::on(cluster, PARTITIONS, &[]);
+    cluster.grant(Resource::Topic(&world.topic));
+    cluster.grant(Resource::Group(&world.group));
     let round_trip = if fault == Fault::SlowBrokers {
         random.below(50..300)
     } else {
@@ -132,7 +165,9 @@ fn play(cluster: &Cluster, seed: u64) {
             .member(name)
             .protocol(protocol)
             .property("bootstrap.servers", &proxy.address());
-        let member = member
+        let member = READER
+            .iter()
+            .fold(member, |member, (name, value)| member.property(name, value))
             .property("client.id", &world.group)
             .property("topic.metadata.refresh.interval.ms", "300000");
         if is_static {
@@ -143,7 +178,7 @@ fn play(cluster: &Cluster, seed: u64) {
         .start()
     };
     if fault == Fault::StaleMetadata {
-        proxy.hide_during_first_join(&world.topic);
+        proxy.hide_during_joins(&world.topic, 1);
     }
     let mut members = vec![start("a")];
     if fault != Fault::StaleMetadata {
@@ -152,9 +187,10 @@ fn play(cluster: &Cluster, seed: u64) {
             .iter()
             .for_each(|member| member.until_assigned(PARTITIONS as usize / 2));
     }
-    let mut transaction = None;
+    let (mut transaction, node) = (None, random.below(0..NODES as u64) as usize);
     match fault {
-        Fault::UnreachableBroker => proxy.disconnect_only([random.below(0..NODES as u64) as usize]),
+        Fault::UnreachableBroker => proxy.disconnect_only([node]),
+        Fault::RevokedAcl => cluster.revoke(Resource::Topic(&world.topic)),
         Fault::HangingTransaction => {
             transaction = Some(open_transaction(
                 &world,
@@ -175,10 +211,11 @@ fn play(cluster: &Cluster, seed: u64) {
         }
         Fault::StaleMetadata | Fault::SlowBrokers => {}
     }
-    let is_named = observe(&world, &members, fault);
+    let is_named = observe(&world, &members, fault, |status| names(status, fault, node));
     println!("seed {seed}: named: {is_named}");
 
     proxy.disconnect_only([]);
+    cluster.grant(Resource::Topic(&world.topic));
     if fault == Fault::Quota {
         cluster.set_quota(&world.group, "consumer_byte_rate", 1e9);
     }
@@ -188,15 +225,20 @@ fn play(cluster: &Cluster, seed: u64) {
             .expect("the transaction aborts");
     }
     world.until_finished(world.produced().len());
+    for member in &members {
+        member.until("the member has recovered", |status| {
+            is_well(status) && verdict(status).level == Level::Good
+        });
+    }
+    assert_good_with_retries(&world, &members, seed);
     for member in members {
-        member.until("the member has recovered", is_well);
         member.end();
     }
 }
 
 #[test]
 fn unread_records_are_named_and_recover() {
-    let cluster = &three_brokers();
+    let cluster = &three_brokers(PROTECTED);
     let first = seed("KEYWAY_FAULT_SEED");
     let rounds = number("KEYWAY_FAULT_ROUNDS").unwrap_or(FAULTS.len() as u64);
     thread::scope(|scope| {

@@ -29,11 +29,40 @@ impl Cluster {
         connection
             .set_read_timeout(Some(WAIT_TIMEOUT))
             .expect("a non-zero timeout");
-        let framed = [&(request.len() as i32).to_be_bytes(), &request[..]].concat();
-        connection.write_all(&framed).expect("the request is sent");
-        // Size, correlation id, throttle time, entry count, and the entry's error code.
-        let mut response = [0; 18];
-        connection.read_exact(&mut response).expect("a response");
-        assert_eq!(response[16..], [0, 0]);
+        let client = self.client();
+        if let Some((user, password)) = client.get("sasl.username").zip(client.get("sasl.password"))
+        {
+            // SaslHandshake, version 1, and SaslAuthenticate, version 0.
+            exchange(
+                &mut connection,
+                &[&[0, 17, 0, 1, 0, 0, 0, 1, 0xff, 0xff][..], &string("PLAIN")].concat(),
+            );
+            let token = format!("\0{user}\0{password}");
+            let length = (token.len() as i32).to_be_bytes();
+            exchange(
+                &mut connection,
+                &[
+                    &[0, 36, 0, 0, 0, 0, 0, 1, 0xff, 0xff][..],
+                    &length,
+                    token.as_bytes(),
+                ]
+                .concat(),
+            );
+        }
+        // Correlation id, throttle time, entry count, and the entry's error code.
+        assert_eq!(exchange(&mut connection, &request)[12..14], [0, 0]);
     }
+}
+
+/// Sends a request and returns its response, both without their size.
+fn exchange(connection: &mut TcpStream, request: &[u8]) -> Vec<u8> {
+    let framed = [&(request.len() as i32).to_be_bytes(), request].concat();
+    connection.write_all(&framed).expect("the request is sent");
+    let mut size = [0; 4];
+    connection.read_exact(&mut size).expect("a response");
+    let mut response = vec![0; u32::from_be_bytes(size) as usize];
+    connection
+        .read_exact(&mut response)
+        .expect("a whole response");
+    response
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rdkafka_sys::rd_kafka_resp_err_t as Rd;
 
 use crate::kafka::errors::ClientError;
-use crate::kafka::native::{Client, Description, Rights};
+use crate::kafka::native::{Client, Description, Failure, Rights};
 
 /// How long to wait for an unresponsive broker before trying or retrying the others: the coordinator may have moved.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,6 +40,7 @@ impl Coordinator {
         let requests = client.describe_requests(group, with_rights);
         let requests = requests.map_err(ClientError::of)?;
         let mut in_flight = BTreeSet::new();
+        let mut timed_out = BTreeSet::new();
         let mut last_error = ClientError::timed_out();
         // The cached coordinator is cleared until it replies, so that a dead broker delays only a single call.
         let mut cached = self.replace(None);
@@ -71,12 +72,17 @@ impl Coordinator {
                         self.replace(Some(broker));
                         return Ok(description);
                     }
+                    Err(error) if error.code() == ClientError::timed_out().code() => {
+                        timed_out.insert(broker);
+                    }
                     Err(error) if error.is_transient() => last_error = error,
                     Err(error) => return Err(error),
                 }
             }
             if remaining().is_zero() || (is_broadcast && in_flight.is_empty()) {
-                return Err(last_error);
+                // The other brokers' NOT_COORDINATOR would hide which one is at fault.
+                timed_out.append(&mut in_flight);
+                return Err(no_response_from(&timed_out).unwrap_or(last_error));
             }
         }
     }
@@ -113,6 +119,19 @@ impl Coordinator {
         let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::replace(&mut cached, broker)
     }
+}
+
+fn no_response_from(brokers: &BTreeSet<i32>) -> Option<ClientError> {
+    let named = Vec::from_iter(brokers.iter().map(|id| format!("broker {id}")));
+    (!named.is_empty()).then(|| {
+        ClientError::of(Failure {
+            code: Rd::RD_KAFKA_RESP_ERR__TIMED_OUT as i32,
+            text: format!(
+                "the group's coordinator can't be reached: no response from {}",
+                named.join(", ")
+            ),
+        })
+    })
 }
 
 fn dead_group() -> Description {

@@ -144,6 +144,11 @@ fn log_ongoing(trouble: &Trouble, status: &Status) {
     let mut partitions = status.partitions.iter();
     let part = partitions.find(|part| trouble.partition().as_ref() == Some(&part.partition));
     let not_deferred = part.and_then(|part| part.not_deferred.as_deref());
+    let reason = status
+        .waiting
+        .records
+        .largest_due()
+        .filter(|_| kind == TroubleKind::FallsBehind);
     tracing::warn!(
         topic = trouble.topic.as_deref(),
         partition = trouble.partition().map(tracing::field::display),
@@ -154,6 +159,7 @@ fn log_ongoing(trouble: &Trouble, status: &Status) {
         error = trouble.error.as_deref(),
         listed = status.troubles.iter().filter(|other| other.kind == kind).count(),
         not_deferred,
+        reason = reason.map(|reason| WaitWords::of(reason).name),
         runbook = kind.runbook(),
         "ongoing problem: {kind}"
     );

@@ -1,7 +1,8 @@
 //! Checks that each partition of the subscribed topics has an owner, and repairs the group if one has none.
 //!
 //! Under the classic protocol one member computes the assignment from its own metadata. If that was stale, partitions stay
-//! without an owner, and nothing in Kafka notices.
+//! without an owner, and nothing in Kafka notices. A member that waits for its assignment audits too, since the result says
+//! why: the group is still rebalancing, or its coordinator can't be reached.
 //!
 //! ```text
 //!   rebalance, or periodically --> audit --gap--> audit again 10 s later --gap--> trouble
@@ -36,6 +37,9 @@ const TURN: Duration = Duration::from_secs(2);
 /// The time between the two audits that must find a gap.
 const CONFIRM_DELAY: Duration = Duration::from_secs(10);
 
+/// A member audits after waiting this long for an assignment. A rebalance of live members takes less.
+const UNASSIGNED_DELAY: Duration = Duration::from_secs(10);
+
 /// The audit counts as unavailable if it has had no result for this long.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -49,8 +53,10 @@ pub(super) struct Audit {
     /// In a cooperative rebalance, a moving partition has no owner until its revoke ends, which may take this long.
     max_revoke: Duration,
     ownership: Ownership,
-    /// `None` before the first assignment, and while a request is in flight.
+    /// `None` while a request is in flight.
     due_at: Option<Timestamp>,
+    /// Since when the member has been waiting for an assignment.
+    unassigned_since: Option<Timestamp>,
     rebalanced_at: Timestamp,
     /// Counts the rebalances, to recognize a response from before the latest.
     round: u64,
@@ -85,7 +91,8 @@ impl Audit {
             repairs: !has_consumer_protocol,
             max_revoke: revoke_wait.saturating_mul(2),
             ownership: Ownership::Pending,
-            due_at: None,
+            due_at: Some(Timestamp::ZERO),
+            unassigned_since: None,
             rebalanced_at: Timestamp::ZERO,
             round: 0,
             has_requested: false,
@@ -115,7 +122,14 @@ impl Audit {
     }
 
     /// Returns true if an audit is to be requested now. An idle member does not wait for its first one.
-    fn take_due(&mut self, is_idle: bool, now: Timestamp) -> bool {
+    fn take_due(&mut self, is_unassigned: bool, is_idle: bool, now: Timestamp) -> bool {
+        self.unassigned_since = is_unassigned.then(|| self.unassigned_since.unwrap_or(now));
+        if self
+            .unassigned_since
+            .is_some_and(|since| now.since(since) < UNASSIGNED_DELAY)
+        {
+            return false;
+        }
         let is_awaited = is_idle && !self.has_requested;
         let is_due = self.due_at.take_if(|at| *at <= now || is_awaited).is_some();
         self.has_requested |= is_due;
@@ -128,7 +142,11 @@ impl Audit {
             AuditResult::Stable(owners) => return self.on_owners(owners, now),
             AuditResult::Unsettled(why) => {
                 if now.since(*self.failing_since.get_or_insert(now)) < RESULT_TIMEOUT {
-                    self.due_at = Some(now.after(SETTLE_DELAY + self.turn()));
+                    let delay = match self.unassigned_since {
+                        Some(_) => UNASSIGNED_DELAY,
+                        None => SETTLE_DELAY + self.turn(),
+                    };
+                    self.due_at = Some(now.after(delay));
                     if let Some(gap) = &mut self.gap {
                         gap.confirms_at = None;
                     }
@@ -199,7 +217,7 @@ impl Partitions {
         is_idle: bool,
         now: Timestamp,
     ) {
-        if !self.expects_assignment() && self.audit.take_due(is_idle, now) {
+        if self.audit.take_due(self.expects_assignment(), is_idle, now) {
             cluster.topic_query(TopicQuery::Audit {
                 subscribed: self.topics.subscribed().cloned().collect(),
                 round: self.audit.round,
@@ -219,14 +237,22 @@ impl Partitions {
             return;
         }
         let is_own = |partition| cx.slots.is_assigned(partition);
-        if self.expects_assignment()
-            || matches!(&result, AuditResult::Stable(owners) if owners.unowned.iter().any(is_own))
+        if matches!(&result, AuditResult::Stable(owners) if self.expects_assignment() || owners.unowned.iter().any(is_own))
         {
             result = AuditResult::Unsettled(
                 "the coordinator does not list this member's partitions".to_owned(),
             );
         }
-        let Some(repair) = self.audit.on_result(result, now) else {
+        let is_unexplained = self.ownership().error().is_none() && !self.has_assignment();
+        let repair = self.audit.on_result(result, now);
+        if let Some(error) = self.ownership().error().filter(|_| is_unexplained) {
+            tracing::warn!(
+                error,
+                runbook = runbook::UNASSIGNED,
+                "the member gets no assignment"
+            );
+        }
+        let Some(repair) = repair else {
             return;
         };
         tracing::warn!(
@@ -293,7 +319,7 @@ mod tests {
         let (mut audits, mut repairs) = (Vec::new(), Vec::new());
         for second in 0..seconds {
             let now = Timestamp::ZERO.after(SECOND * second);
-            if audit.take_due(false, now) {
+            if audit.take_due(false, false, now) {
                 let unowned =
                     BTreeSet::from_iter(has_gap(second).then(|| TopicPartition::new("t", 0)));
                 let owners = GroupOwners {

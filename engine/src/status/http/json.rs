@@ -247,6 +247,7 @@ fn partition_json(part: &PartitionStatus, status: &Status, is_detailed: bool) ->
         "remaining": part.lag(),
         "committed_lag": part.committed_lag(),
         "late_s": part.late.map(seconds),
+        "calls": part.calls,
         "running": part.running,
         "waiting": part.buffered.saturating_sub(part.running),
         "keys_failing": part.keys_failing,

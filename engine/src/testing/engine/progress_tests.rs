@@ -175,6 +175,14 @@ fn play(seed: u64) {
             line.starts_with("keyway_trouble{") && line.contains(kind) && line.ends_with(" 1")
         };
         assert!(metrics.lines().any(is_set), "{context}");
+        // The condition of the alert `KeywayMemberUnhealthy`.
+        let has = |name: &str, value: &str| {
+            metrics
+                .lines()
+                .any(|line| line.starts_with(name) && line.ends_with(value))
+        };
+        let pages = has("keyway_severity", " 2") && !has("keyway_one_key_stuck", " 1");
+        assert_eq!(pages, level == "bad", "{context}");
         assert_eq!(
             engine.status().idle_for.is_some(),
             fault == Fault::OpenTransaction && engine.buffered() == 0,

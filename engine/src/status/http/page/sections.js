@@ -149,8 +149,8 @@ const STATE = ["state", row => row.note, "note"];
 const LEFT = [["remaining", row => number(row.remaining)], ["committed lag", row => number(row.committed_lag)]];
 const MEMBER_COLUMNS = [
   ["time lag", row => time(row.late_s), "wide"],
-  ["running", row => number(row.running), "wide"],
-  ["waiting", row => number(row.waiting), "wide"],
+  ["in flight", row => number(row.calls), "wide"],
+  ["buffered", row => number(row.running + row.waiting), "wide"],
 ];
 
 function partitions(status, view, columns, legend) {

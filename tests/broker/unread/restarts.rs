@@ -1,0 +1,108 @@
+//! Rolling restarts of ten members, half of them of the previous release, are no gap in the group's assignment.
+
+use std::thread;
+
+use keyway_tests::command;
+use keyway_tests::http_process::HttpProcess;
+use keyway_tests::world::{WAIT_TIMEOUT, World};
+use keyway_tests::{released, wait};
+
+const MEMBERS: usize = 10;
+const PARTITIONS: i32 = 10;
+
+struct Group<'w> {
+    world: &'w World<'w>,
+    /// The topic that only every third member subscribes to.
+    second_topic: String,
+    property: &'static str,
+    is_static: bool,
+}
+
+impl Group<'_> {
+    fn start(&self, number: usize) -> HttpProcess {
+        let (brokers, World { group, topic, .. }) = (self.world.cluster.bootstrap(), self.world);
+        let mut arguments = format!(
+            "run -b {brokers} -G {group} -t {topic} --handler noop -X {}",
+            self.property
+        );
+        if number.is_multiple_of(3) {
+            arguments += &format!(" -t {}", self.second_topic);
+        }
+        if self.is_static {
+            arguments += &format!(" -X group.instance.id=member-{number}");
+        }
+        let program = match number % 2 {
+            0 => command::keyway(),
+            _ => released::V0_1_3.keyway(),
+        };
+        HttpProcess::program(program, &Vec::from_iter(arguments.split(' ')))
+    }
+}
+
+/// Waits until all partitions are assigned, and a member of this release has audited that.
+fn until_audited(members: &mut [HttpProcess]) {
+    let logs =
+        |members: &[HttpProcess]| Vec::from_iter(members.iter().map(HttpProcess::log)).join("\n");
+    let audited = wait::try_until(WAIT_TIMEOUT, || {
+        for member in &mut *members {
+            assert_eq!(member.process.ended(), None, "{}", member.log());
+        }
+        let statuses = Vec::from_iter(members.iter().map(HttpProcess::status));
+        let assigned = statuses
+            .iter()
+            .map(|it| it["partitions"].as_array().map_or(0, Vec::len));
+        let is_audited = statuses
+            .iter()
+            .any(|it| it["ownership"]["state"] == "complete");
+        let is_ready = statuses.iter().all(|it| it["ready"] == true);
+        (is_ready && is_audited && assigned.sum::<usize>() == 2 * PARTITIONS as usize).then_some(())
+    });
+    assert!(
+        audited.is_some(),
+        "the assignment is not complete: {}",
+        logs(members)
+    );
+}
+
+/// Only a confirmed gap makes a member start a rebalance, and both are logged.
+fn assert_no_trouble(member: &HttpProcess) {
+    let log = member.log();
+    assert!(
+        !log.contains("no owner") && !log.contains("ongoing problem"),
+        "{log}"
+    );
+}
+
+fn restart_all(property: &'static str, is_static: bool) {
+    let world = &World::new(PARTITIONS);
+    let second_topic = world.cluster.unique("second");
+    world.cluster.create_topic(&second_topic, PARTITIONS, &[]);
+    let group = Group {
+        world,
+        second_topic,
+        property,
+        is_static,
+    };
+    let mut members = Vec::from_iter((0..MEMBERS).map(|number| group.start(number)));
+    until_audited(&mut members);
+    for number in 0..MEMBERS {
+        world.fill(100, 100);
+        let old = members.remove(number);
+        assert_no_trouble(&old);
+        old.process.signal("TERM");
+        assert!(old.process.join(WAIT_TIMEOUT).success());
+        members.insert(number, group.start(number));
+        until_audited(&mut members);
+    }
+    members.iter().for_each(assert_no_trouble);
+}
+
+#[test]
+fn rolling_restarts_cause_no_repair() {
+    let cooperative = "partition.assignment.strategy=cooperative-sticky -X group.protocol=classic";
+    thread::scope(|scope| {
+        scope.spawn(|| restart_all(cooperative, false));
+        scope.spawn(|| restart_all(cooperative, true));
+        scope.spawn(|| restart_all("group.protocol=consumer", false));
+    });
+}
