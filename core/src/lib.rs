@@ -86,4 +86,6 @@ pub use steps::deferral::KeyHashFn;
 pub use steps::deferral::reads::DeletedRecords;
 pub use steps::failures::dead_letter::LETTER_RETRY;
 pub use steps::failures::intervention::GivenUp;
+#[doc(hidden)]
+pub use steps::lane_scan::LaneScan;
 pub use steps::lane_snapshot::{FailingLane, LongLane, NextAttempt, PartitionSurvey, Survey};

@@ -16,6 +16,7 @@ pub(crate) mod deferral;
 pub(crate) mod dispatch;
 pub(crate) mod failures;
 pub(crate) mod keep_alive;
+pub(crate) mod lane_scan;
 pub(crate) mod lane_snapshot;
 pub(crate) mod picker;
 pub(crate) mod queue;

@@ -331,12 +331,21 @@ mutants! {
         /// A batch that hangs twice is halved again.
         HangingBatchHalved,
     }
+    /// The mutants of the turns of tenants.
+    TENANTS {
+        /// A tenant keeps its turn for as long as it has lanes.
+        TenantKeepsTurn,
+    }
     /// The mutants of the failure ledger.
     LEDGER {
         /// Records start before the ledger names their owner.
         OpenMarkNotAwaited,
         /// A wave starts before the ledger lists it.
         WaveNotAwaited,
+        /// A record leaves the wave while its call is in flight.
+        RunningUnlisted,
+        /// Crashes are forgotten once the log is fetched, not once it is committed.
+        ForgetsWhenFetched,
         /// A suspect runs while other records are in flight.
         SuspectNotAlone,
         /// A record stays marked as running alone after its call has returned.

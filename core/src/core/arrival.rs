@@ -258,6 +258,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             let route = partition.route;
             partition.tracker.complete_below(position);
             let is_merged = partition.record_log_end(position);
+            self.record_takeover_end(slot, position);
             if self.handle_gaps(slot, before, now) || is_merged {
                 self.dispatch_ready(route, now);
             }

@@ -29,6 +29,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             guard: self.crash_guard.as_mut()?,
             partitions: &mut self.partitions,
             routes: &self.routes,
+            lanes: &self.lanes,
         })
     }
 
@@ -111,6 +112,17 @@ impl<P, G: Gate<P>> Core<P, G> {
             if partition.ledger.open_suspects().next().is_some() {
                 guard.has_culprit = None;
             }
+        }
+    }
+
+    /// Records that a partition was read to the end of its log.
+    pub(super) fn record_takeover_end(&mut self, slot: PartitionSlot, end: Offset) {
+        if let Some(guard) = &mut self.crash_guard {
+            self.partitions[slot.index()]
+                .ledger
+                .takeover_end
+                .get_or_insert(end);
+            guard.needs_review |= guard.is_active;
         }
     }
 

@@ -22,6 +22,7 @@ struct Recount {
     ready_lanes: usize,
     lanes_behind_map: usize,
     lanes_awaiting_wave: usize,
+    lanes_awaiting_turn: usize,
 }
 
 /// Checks a small core in a debug build.
@@ -70,6 +71,7 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
     }
     check_suspects(core);
     check_split_lanes(core);
+    check_tenant_turns(core);
     for route in &core.routes {
         route
             .resilience
@@ -146,6 +148,32 @@ fn check_split_lanes<P, G>(core: &Core<P, G>) {
     );
 }
 
+/// Checks that the tenants' lists hold exactly the lanes that wait there.
+fn check_tenant_turns<P, G>(core: &Core<P, G>) {
+    let waits = |lane: &Lane<P>| lane.state == LaneState::Blocked(Blocker::TenantTurn);
+    let mut listed = 0;
+    for Route { queue, .. } in &core.routes {
+        let lanes = queue.tenants.iter().flatten();
+        let waiting = lanes.inspect(|index| {
+            assert!(
+                waits(core.lanes.get(*index)),
+                "a tenant's lane is elsewhere"
+            )
+        });
+        assert_eq!(
+            waiting.count(),
+            queue.tenants.len(),
+            "a route's lanes of tenants"
+        );
+        listed += queue.tenants.len();
+    }
+    assert_eq!(
+        listed,
+        core.lanes.iter().filter(|lane| waits(lane)).count(),
+        "lanes of tenants"
+    );
+}
+
 /// Checks the bound from which a lingering batch learns that it is full.
 fn check_ready_load<P, G>(core: &Core<P, G>, partition: &Partition<P>) {
     let batch = core.routes[partition.route.index()].config.batch;
@@ -216,6 +244,8 @@ impl Recount {
         self.ready_lanes += usize::from(lane.state == LaneState::Ready);
         self.lanes_behind_map += usize::from(lane.state == LaneState::Blocked(Blocker::HoleMap));
         self.lanes_awaiting_wave += usize::from(lane.state == LaneState::Blocked(Blocker::Wave));
+        self.lanes_awaiting_turn +=
+            usize::from(lane.state == LaneState::Blocked(Blocker::TenantTurn));
     }
 
     fn check<P>(&self, partition: &Partition<P>) {
@@ -238,6 +268,10 @@ impl Recount {
             queue.awaiting_wave.len(),
             self.lanes_awaiting_wave,
             "lanes awaiting a wave"
+        );
+        assert_eq!(
+            queue.awaiting_turn, self.lanes_awaiting_turn,
+            "lanes awaiting their tenant's turn"
         );
         // A revoke drops the waiting records, and these counts with the assignment.
         if partition.phase == Phase::Assigned {

@@ -106,7 +106,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     fn fill_batches(&mut self, route: RouteId, config: BatchConfig, now: Timestamp) {
-        // No record can join a wave later.
+        // Waiting fills no batch in a wave, whose size is limited.
         let guard = self.crash_guard.as_ref();
         let is_draining = self.draining || guard.is_some_and(|guard| guard.wave != Wave::Off);
         while let Some(batch) = self

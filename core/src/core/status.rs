@@ -12,6 +12,7 @@ use crate::base::{
 use crate::parts::deferred_keys::max_keys;
 use crate::parts::stats::{Lens, Tally};
 use crate::state::partition::{Partition, Phase};
+use crate::steps::lane_scan::{LaneScan, Scanner};
 use crate::steps::lane_snapshot::{LaneScanner, Survey};
 use crate::steps::status::LaneCounts;
 use crate::steps::wait_snapshot::WaitScanner;
@@ -75,6 +76,16 @@ impl<P, G: Gate<P>> Core<P, G> {
             .ready_lanes()
             .filter(|_| partition.wants_turn());
         ready.filter_map(|index| self.lanes.get(index).front())
+    }
+
+    /// Returns the first records of each tenant's lanes that wait only for its turn, beginning with the next one.
+    #[doc(hidden)]
+    pub fn records_by_tenant(&self, route: RouteId) -> Vec<Vec<(PartitionSlot, Offset)>> {
+        let first = |index| Some((self.lanes.get(index).slot, self.lanes.get(index).front()?));
+        let tenants = self.routes[route.index()].queue.tenants.iter();
+        tenants
+            .map(|lanes| lanes.filter_map(first).collect())
+            .collect()
     }
 
     /// Returns the first records of the route's lanes that wait for the turn of their split batch, in order.
@@ -197,36 +208,65 @@ impl<P, G: Gate<P>> Core<P, G> {
         max_failing: usize,
         now: Timestamp,
     ) -> Survey {
-        let scanner = LaneScanner {
-            lanes: &self.lanes,
-            partitions: &self.partitions,
-            routes: &self.routes,
-            wall: self.stats.wall(),
-            lens: self.stats.lens(),
-        };
-        let mut survey = scanner.snapshot(hanging, max_failing, now);
-        let waits = WaitScanner {
-            lanes: &self.lanes,
-            partitions: &self.partitions,
-            routes: &self.routes,
-            leases: &self.leases,
-            lens: self.stats.lens(),
-            is_rate_limited: self.rate_limiter.delays_all(),
-            are_outputs_full: self.outputs.are_full(),
-        };
-        waits.count(&mut survey.partitions);
-        survey
+        self.scanner(hanging, max_failing).scan_all(now).0
+    }
+
+    /// Returns [`Core::status`] and [`Core::survey`] for bounded work. With very many lanes, what they say about lanes is
+    /// from the last complete `scan`.
+    #[doc(hidden)]
+    pub fn periodic_status(
+        &self,
+        scan: &mut LaneScan,
+        hanging: &BTreeSet<(PartitionSlot, Offset)>,
+        max_failing: usize,
+        now: Timestamp,
+    ) -> (Status, Survey) {
+        let (survey, counts) = self.scanner(hanging, max_failing).scan_slice(scan, now);
+        (self.status_with(&counts), survey)
+    }
+
+    fn scanner<'a>(
+        &'a self,
+        hanging: &'a BTreeSet<(PartitionSlot, Offset)>,
+        max_failing: usize,
+    ) -> Scanner<'a, P> {
+        Scanner {
+            lanes: LaneScanner {
+                lanes: &self.lanes,
+                partitions: &self.partitions,
+                routes: &self.routes,
+                wall: self.stats.wall(),
+                lens: self.stats.lens(),
+                hanging,
+                max_failing,
+            },
+            waits: WaitScanner {
+                partitions: &self.partitions,
+                routes: &self.routes,
+                leases: &self.leases,
+                lens: self.stats.lens(),
+                is_rate_limited: self.rate_limiter.delays_all(),
+                are_outputs_full: self.outputs.are_full(),
+            },
+        }
     }
 
     /// Returns a status snapshot. Its cost grows with the number of partitions and lanes, and with the width of the
     /// hole maps.
     pub fn status(&self) -> Status {
-        let counts = LaneCounts::new(&self.lanes, &self.partitions);
+        let mut counts = LaneCounts::new(self.partitions.len());
+        for (_, lane) in self.lanes.with_records() {
+            counts.add(lane, &self.partitions[lane.slot.index()]);
+        }
+        self.status_with(&counts)
+    }
+
+    fn status_with(&self, counts: &LaneCounts) -> Status {
         let max_keys = max_keys(&self.commits, self.config.buffers.partition_records);
         let slots = PartitionSlot::range(self.partitions.len()).zip(&self.partitions);
         let partitions = slots
             .filter(|(_, partition)| partition.phase != Phase::Vacant)
-            .map(|(slot, partition)| PartitionStatus::new(slot, partition, &counts, max_keys))
+            .map(|(slot, partition)| PartitionStatus::new(slot, partition, counts, max_keys))
             .collect();
         let routes = self
             .routes

@@ -131,6 +131,8 @@ pub(crate) enum Blocker {
     Suspect(WaitList),
     /// Its batch was split, and it waits for the turn of its part.
     Split,
+    /// Only its tenant's turn is missing.
+    TenantTurn,
     /// The user has paused its partition, or the partition's ledger is not stored yet.
     Paused,
     /// It has never started, and the start limit is used up.
@@ -242,6 +244,10 @@ impl<P> Lane<P> {
     /// Returns true if the lane has no record, except in its pipeline.
     pub(crate) fn is_unused(&self) -> bool {
         self.in_flight == 0 && self.is_empty()
+    }
+
+    fn has_records(&self) -> bool {
+        !self.is_unused() || self.pipelined() > 0
     }
 
     /// Appends a new record. Returns true if it is the lane's only record, so that the lane must be queued.
@@ -403,6 +409,9 @@ pub(crate) struct LaneTable<P> {
     arrivals: u64,
 }
 
+/// The max number of lanes that a periodic scan visits in one loop iteration, which takes a few milliseconds.
+pub(crate) const MAX_SCANNED_LANES: usize = 32_768;
+
 /// The queue capacity that an unused lane keeps. Anything that a burst allocated beyond it is freed.
 const KEPT_CAPACITY: usize = 64;
 
@@ -532,7 +541,26 @@ impl<P> LaneTable<P> {
         let by_name = self.by_id.iter().take(by_name).map(|(_, index)| *index);
         let indices = (0..in_order).map(LaneIndex).chain(by_name);
         let lanes = indices.map(|index| (index, self.get(index)));
-        lanes.filter(|(_, lane)| !lane.is_unused() || lane.pipelined() > 0)
+        lanes.filter(|(_, lane)| lane.has_records())
+    }
+
+    /// Returns the next slice of a periodic scan, and moves `cursor` past it. The cursor is 0 again once the scan is complete.
+    /// Up to [`MAX_SCANNED_LANES`] lanes are a single slice.
+    pub(crate) fn next_slice(
+        &self,
+        cursor: &mut usize,
+    ) -> impl Iterator<Item = (LaneIndex, &Lane<P>)> + use<'_, P> {
+        let is_whole = self.len() <= MAX_SCANNED_LANES;
+        let end = self.lanes.len().min(*cursor + MAX_SCANNED_LANES);
+        let slice = if is_whole { 0..0 } else { *cursor..end };
+        *cursor = if is_whole || end == self.lanes.len() {
+            0
+        } else {
+            end
+        };
+        let slice = slice.map(|index| (LaneIndex(index as u32), &self.lanes[index]));
+        let whole = is_whole.then(|| self.with_records()).into_iter().flatten();
+        whole.chain(slice.filter(|(_, lane)| lane.has_records()))
     }
 
     /// Calls `change` with each lane in use.

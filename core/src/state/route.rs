@@ -6,6 +6,7 @@ pub(crate) mod pool;
 pub(crate) mod queue;
 pub(crate) mod shedding;
 pub(crate) mod tenants;
+pub(crate) mod turns;
 mod workers;
 
 use std::time::Duration;

@@ -1,19 +1,19 @@
-//! The steps of the [crash guard](crate::parts::crashes::guard): takes over a ledger, chooses waves, and ends a crash loop.
+//! The steps of the [crash guard](crate::parts::crashes::guard): takes over a ledger, chooses lone calls, and ends a crash loop.
 //!
-//! A lane whose first record is not in the wave waits in its partition's list. The next wave is chosen from these lists.
+//! A lane whose first record is not in the wave waits in its partition's list. The [waves] are refilled from these lists.
+
+mod waves;
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use keyway_offsets::Offset;
 use keyway_rider::ledger::CrashMarks;
 
-use crate::base::{
-    CrashEvent, LaneIndex, Mutant, PartitionSlot, RouteId, TaskRef, Timestamp, mutated,
-};
-use crate::parts::crashes::guard::{CrashGuard, MAX_WAVE_RECORDS, RECOVERY_TIME, Wave};
+use crate::base::{CrashEvent, LaneIndex, Mutant, PartitionSlot, TaskRef, Timestamp, mutated};
+use crate::parts::crashes::guard::{CrashGuard, RECOVERY_TIME, Wave};
 use crate::parts::crashes::ledger::{Admits, CRASHES_OF_CULPRIT, PartitionLedger};
+use crate::state::lanes::LaneTable;
 use crate::state::partition::{Partition, Phase};
 use crate::state::route::Route;
 
@@ -22,6 +22,7 @@ pub(crate) struct CrashHandler<'a, P> {
     pub(crate) guard: &'a mut CrashGuard<P>,
     pub(crate) partitions: &'a mut [Partition<P>],
     pub(crate) routes: &'a [Route<P>],
+    pub(crate) lanes: &'a LaneTable<P>,
 }
 
 impl<P> CrashHandler<'_, P> {
@@ -29,6 +30,10 @@ impl<P> CrashHandler<'_, P> {
         let assigned = self.partitions.iter_mut();
         let assigned = assigned.filter(|partition| partition.phase != Phase::Vacant);
         assigned.map(|partition| &mut partition.ledger)
+    }
+
+    fn has_barrier(&mut self) -> bool {
+        self.ledgers().any(|ledger| ledger.is_barrier())
     }
 
     /// Takes over the marks that a partition's previous owner has stored.
@@ -80,11 +85,9 @@ impl<P> CrashHandler<'_, P> {
 
     /// Ends the waves once no stored ledger lists one. A crash would otherwise be put down to that wave.
     fn end_waves(&mut self) {
-        for ledger in self.ledgers() {
-            ledger.set_running(BTreeSet::new(), false);
-        }
+        self.ledgers().for_each(PartitionLedger::clear_running);
         self.guard.wave = Wave::Storing;
-        if self.ledgers().all(|ledger| !ledger.is_awaited()) {
+        if !self.has_barrier() {
             self.guard.wave = Wave::Off;
             if self.ledgers().next().is_some() {
                 self.guard.events.push(CrashEvent::Recovered);
@@ -139,29 +142,59 @@ impl<P> CrashHandler<'_, P> {
     /// Moves the guard on by one step. `is_quiet` is true if no call or write is in flight.
     pub(crate) fn advance(&mut self, is_quiet: bool, now: Timestamp) {
         self.reset_if_over(is_quiet);
+        self.reset_where_finished();
         self.update();
-        match self.guard.wave {
-            Wave::Off | Wave::Storing => {}
-            Wave::Running { busy_until } => {
-                let limit = self.routes.iter().filter_map(|route| route.max_call_time);
-                let busy_until =
-                    busy_until.unwrap_or(now.after(limit.max().unwrap_or(Duration::ZERO)));
-                let is_over = is_quiet || now >= busy_until;
-                self.guard.wave = Wave::Running {
-                    busy_until: (!is_over).then_some(busy_until),
-                };
-                if is_over || mutated(Mutant::SuspectNotAlone) {
-                    self.begin_wave(now);
-                }
+        if let Wave::Running { busy_until } = self.guard.wave {
+            let busy_until = self
+                .drain_until(busy_until, now)
+                .filter(|until| !is_quiet && now < *until);
+            self.guard.wave = Wave::Running { busy_until };
+            if busy_until.is_none() || mutated(Mutant::SuspectNotAlone) {
+                self.list_next(now);
             }
         }
         if self.guard.wave == Wave::Storing
-            && (mutated(Mutant::WaveNotAwaited)
-                || self.ledgers().all(|ledger| !ledger.is_awaited()))
+            && (mutated(Mutant::WaveNotAwaited) || !self.has_barrier())
         {
             self.guard.wave = Wave::Running { busy_until: None };
         }
         self.update();
+    }
+
+    /// Returns until when the calls in flight are waited for; `None` if the wave rolls on. It stops around each lone call.
+    fn drain_until(&mut self, so_far: Option<Timestamp>, now: Timestamp) -> Option<Timestamp> {
+        let has_suspects = self
+            .ledgers()
+            .any(|its| its.open_suspects().next().is_some());
+        let must_drain = self.ledgers().any(|its| its.marks.is_alone)
+            || (self.guard.has_culprit.is_some() && !has_suspects)
+            || self
+                .next_suspect(self.is_probe_due(now), |_| true)
+                .is_some();
+        let limit = self.routes.iter().filter_map(|route| route.max_call_time);
+        must_drain.then(|| so_far.unwrap_or(now.after(limit.max().unwrap_or(Duration::ZERO))))
+    }
+
+    fn is_probe_due(&self, now: Timestamp) -> bool {
+        self.guard.probe_at.is_some_and(|at| now >= at)
+    }
+
+    /// Forgets a partition's crashes once every record that can have caused them is complete and committed.
+    fn reset_where_finished(&mut self) {
+        for partition in self
+            .partitions
+            .iter_mut()
+            .filter(|_| self.guard.has_culprit.is_none())
+        {
+            let Some(end) = partition.ledger.takeover_end else {
+                continue;
+            };
+            let is_finished =
+                partition.committed_offset >= Some(end) && partition.deferred.is_empty();
+            if is_finished || mutated(Mutant::ForgetsWhenFetched) {
+                partition.ledger.reset();
+            }
+        }
     }
 
     /// Forgets the crashes once their suspects are settled, or calls have returned for long enough.
@@ -170,7 +203,7 @@ impl<P> CrashHandler<'_, P> {
             .ledgers()
             .any(|its| its.open_suspects().next().is_some());
         // Another record may crash the process at once, which must not undo what was found.
-        let is_stored = is_quiet && self.ledgers().all(|ledger| !ledger.is_awaited());
+        let is_stored = is_quiet && !self.has_barrier();
         let has_culprit = self
             .guard
             .has_culprit
@@ -184,53 +217,46 @@ impl<P> CrashHandler<'_, P> {
         }
     }
 
-    /// Chooses the next wave, if records wait for one.
-    fn begin_wave(&mut self, now: Timestamp) {
-        let mut chosen = vec![BTreeSet::new(); self.partitions.len()];
-        let is_probe_due = self.guard.probe_at.is_some_and(|at| now >= at);
-        let suspect = self.next_suspect(is_probe_due);
-        if let Some((slot, offset, crashes)) = suspect {
-            chosen[slot.index()].insert(offset);
+    /// Lists the next suspect for its lone call, or else refills the wave.
+    fn list_next(&mut self, now: Timestamp) {
+        // A route that has ready lanes and no calls waits for a limit of its own, such as its circuit breaker.
+        let can_start = |route: &Route<P>| route.queue.is_empty();
+        let probe_at = self.guard.probe_at;
+        // A lone record that waits for a rate limit must not lose its place.
+        let has_lone = self.ledgers().any(|ledger| ledger.marks.is_alone);
+        if let Some((slot, offset, crashes)) = self.next_suspect(self.is_probe_due(now), can_start)
+        {
+            self.ledgers().for_each(PartitionLedger::clear_running);
+            self.partitions[slot.index()].ledger.list_alone(offset);
             self.guard
                 .events
                 .push(CrashEvent::Alone(slot, offset, crashes));
+        } else if self.refill_waves(|route| !has_lone || can_start(route)) {
+            let alone = self.ledgers().filter(|ledger| ledger.marks.is_alone);
+            alone.for_each(PartitionLedger::clear_running);
         } else {
-            for route in (0..).map(RouteId).take(self.routes.len()) {
-                for (slot, offset) in self.wave_of(route) {
-                    chosen[slot.index()].insert(offset);
-                    self.guard.events.push(CrashEvent::InWave(slot, offset));
-                }
-            }
-        }
-        let probe_at = self.guard.probe_at.take();
-        if chosen.iter().all(BTreeSet::is_empty) {
-            let has_probe = self.next_suspect(true).is_some();
+            let has_probe =
+                self.guard.awaits_success && self.next_suspect(true, can_start).is_some();
             self.guard.probe_at = has_probe.then(|| probe_at.unwrap_or(now.after(RECOVERY_TIME)));
             return;
         }
-        for (partition, running) in self.partitions.iter_mut().zip(chosen) {
-            let is_alone = suspect.is_some() && !running.is_empty();
-            partition.ledger.set_running(running, is_alone);
+        self.guard.probe_at = None;
+        if self.has_barrier() {
+            self.guard.wave = Wave::Storing;
         }
-        self.guard.wave = Wave::Storing;
-        self.guard.waves += 1;
-    }
-
-    /// Returns the partitions whose records could start. A route that has ready lanes and no calls waits for a limit of its
-    /// own, such as its circuit breaker.
-    fn candidates(&self) -> impl Iterator<Item = (PartitionSlot, &Partition<P>)> {
-        let partitions = PartitionSlot::range(self.partitions.len()).zip(&*self.partitions);
-        partitions.filter(|(_, partition)| {
-            !partition.queue.awaiting_wave.is_empty()
-                && partition.may_start()
-                && self.routes[partition.route.index()].queue.is_empty()
-        })
     }
 
     /// Returns the waiting suspect with the most crashes, and their number. While a success is awaited, those that have
     /// crashed alone run only as a probe, and each process chooses another.
-    fn next_suspect(&self, is_probe: bool) -> Option<(PartitionSlot, Offset, u8)> {
-        let waiting = self.candidates().flat_map(|(slot, partition)| {
+    fn next_suspect(
+        &self,
+        is_probe: bool,
+        can_start: impl Fn(&Route<P>) -> bool,
+    ) -> Option<(PartitionSlot, Offset, u8)> {
+        let partitions = PartitionSlot::range(self.partitions.len()).zip(&*self.partitions);
+        let candidates = partitions
+            .filter(|(_, its)| its.may_start() && can_start(&self.routes[its.route.index()]));
+        let waiting = candidates.flat_map(|(slot, partition)| {
             let suspects = partition.ledger.open_suspects();
             suspects
                 .filter(|(offset, _)| partition.queue.awaiting_wave.contains_key(offset))
@@ -252,35 +278,6 @@ impl<P> CrashHandler<'_, P> {
             .min_by_key(|(_, _, crashes)| Reverse(*crashes))
     }
 
-    /// Returns as many records as the route can run at once: the lowest offsets of its partitions, in turn.
-    fn wave_of(&self, route: RouteId) -> Vec<(PartitionSlot, Offset)> {
-        let state = &self.routes[route.index()];
-        // A sequence's next record may be in the same lane.
-        let per_partition = if state.is_sequential() {
-            1
-        } else {
-            MAX_WAVE_RECORDS
-        };
-        let partitions = self.candidates().filter(|(_, its)| its.route == route);
-        let mut partitions: Vec<_> = partitions.collect();
-        let first = self.guard.waves % partitions.len().max(1);
-        partitions.rotate_left(first);
-        let mut records = Vec::new();
-        for (slot, partition) in partitions {
-            let waiting = partition.queue.awaiting_wave.keys();
-            let waiting =
-                waiting.filter(|offset| !partition.ledger.marks.suspects.contains_key(offset));
-            records.extend(
-                (0..per_partition)
-                    .zip(waiting)
-                    .map(|(rank, offset)| (rank, slot, *offset)),
-            );
-        }
-        records.sort_by_key(|(rank, _, _)| *rank);
-        let wave = records.into_iter().take(state.max_running_records());
-        wave.map(|(_, slot, offset)| (slot, offset)).collect()
-    }
-
     /// Removes and returns the waiting lanes that their ledger now admits.
     pub(crate) fn take_admitted(&mut self) -> Vec<LaneIndex> {
         let mut admitted = Vec::new();
@@ -289,7 +286,11 @@ impl<P> CrashHandler<'_, P> {
             match ledger.admits {
                 Admits::None => {}
                 Admits::Wave => {
-                    let running = ledger.marks.running.iter();
+                    let running = ledger
+                        .marks
+                        .running
+                        .iter()
+                        .filter(|offset| ledger.admits(**offset));
                     admitted.extend(running.filter_map(|offset| waiting.remove(offset)));
                 }
                 Admits::All | Admits::AllButSuspects => waiting.retain(|offset, index| {

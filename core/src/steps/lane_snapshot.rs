@@ -155,6 +155,34 @@ fn keep_smallest<T: Ord>(heap: &mut BinaryHeap<T>, entry: T, max: usize) {
         *greatest = entry;
     }
 }
+
+/// What a scan has found in the lanes so far.
+#[derive(Debug, Default)]
+pub(super) struct LaneSums {
+    pub(super) survey: Survey,
+    /// The lanes of hanging calls.
+    hung: BTreeSet<LaneIndex>,
+    failing: Vec<LaneIndex>,
+    /// The lanes for [`Survey::failing`] and [`Survey::longest`].
+    worst: BinaryHeap<(bool, Timestamp, LaneIndex)>,
+    longest: BinaryHeap<(Reverse<usize>, LaneIndex)>,
+    /// For each partition, true if a lane waits on purpose.
+    has_delayed: Vec<bool>,
+}
+
+impl LaneSums {
+    pub(super) fn new(partitions: usize) -> Self {
+        Self {
+            survey: Survey {
+                partitions: vec![PartitionSurvey::default(); partitions],
+                ..Survey::default()
+            },
+            has_delayed: vec![false; partitions],
+            ..Self::default()
+        }
+    }
+}
+
 /// Read-only handler that takes a snapshot of the lanes.
 pub(crate) struct LaneScanner<'a, P> {
     pub(crate) lanes: &'a LaneTable<P>,
@@ -162,67 +190,91 @@ pub(crate) struct LaneScanner<'a, P> {
     pub(crate) routes: &'a [Route<P>],
     pub(crate) wall: WallClock,
     pub(crate) lens: &'a Lens<P>,
+    /// The records whose handler calls hang.
+    pub(crate) hanging: &'a BTreeSet<(PartitionSlot, Offset)>,
+    /// The max number of lanes in [`Survey::failing`].
+    pub(crate) max_failing: usize,
 }
 
 impl<P> LaneScanner<'_, P> {
-    /// Returns a snapshot of all lanes, listing up to `max_failing` failing ones.
-    pub(crate) fn snapshot(
-        &self,
-        hanging: &BTreeSet<(PartitionSlot, Offset)>,
-        max_failing: usize,
-        now: Timestamp,
-    ) -> Survey {
-        let mut survey = Survey {
-            partitions: vec![PartitionSurvey::default(); self.partitions.len()],
-            tenants: self.tenants(now),
-            ..Survey::default()
-        };
-        let hung = self.hung_lanes(hanging, &mut survey);
-        let (mut worst, mut longest) = (BinaryHeap::new(), BinaryHeap::new());
-        let mut has_delayed = vec![false; self.partitions.len()];
-        for (index, lane) in self.lanes.with_records() {
-            let partition = &self.partitions[lane.slot.index()];
-            let route = &self.routes[partition.route.index()];
-            let found = &mut survey.partitions[lane.slot.index()];
-            if partition.phase != Phase::Assigned {
-                continue;
-            }
-            // A snapshot is often taken when a timer has woken the member, just before the retry starts.
-            if matches!(lane.state, LaneState::Blocked(Blocker::Backoff(_)))
-                && found.unavailable.is_none()
-            {
-                found.unavailable = self.unavailable_error(lane, partition);
-            }
-            let (failure, behind) = (
-                partition.first_failure(lane),
-                self.records_behind_first(lane),
+    /// Finds the hanging calls of pinned workers, whose lanes don't know the running record.
+    pub(super) fn add_hung_workers(&self, sums: &mut LaneSums) {
+        if !self.hanging.is_empty() {
+            self.at_workers()
+                .for_each(|at| self.add_if_hung(at.lane, (at.slot, at.offset), sums));
+        }
+    }
+
+    fn add_if_hung(&self, index: LaneIndex, record: (PartitionSlot, Offset), sums: &mut LaneSums) {
+        if self.hanging.contains(&record) {
+            sums.hung.insert(index);
+            let behind = self.records_behind_first(self.lanes.get(index));
+            sums.survey.behind_hanging.insert(record, behind);
+        }
+    }
+
+    pub(super) fn add_lane(&self, index: LaneIndex, lane: &Lane<P>, sums: &mut LaneSums) {
+        if lane.in_flight > 0 {
+            self.add_if_hung(index, (lane.slot, lane.first_in_flight), sums);
+        }
+        let partition = &self.partitions[lane.slot.index()];
+        let route = &self.routes[partition.route.index()];
+        let found = &mut sums.survey.partitions[lane.slot.index()];
+        if partition.phase != Phase::Assigned {
+            return;
+        }
+        // A snapshot is often taken when a timer has woken the member, just before the retry starts.
+        if matches!(lane.state, LaneState::Blocked(Blocker::Backoff(_)))
+            && found.unavailable.is_none()
+        {
+            found.unavailable = self.unavailable_error(lane, partition);
+        }
+        let (failure, behind) = (
+            partition.first_failure(lane),
+            self.records_behind_first(lane),
+        );
+        if failure.is_none() && behind + 1 >= MIN_LONG_LANE_RECORDS {
+            keep_smallest(
+                &mut sums.longest,
+                (Reverse(behind + 1), index),
+                MAX_LONG_LANES,
             );
-            if failure.is_none() && behind + 1 >= MIN_LONG_LANE_RECORDS {
-                keep_smallest(&mut longest, (Reverse(behind + 1), index), MAX_LONG_LANES);
+        }
+        if let Some(failure) = failure {
+            found.record_failing(failure, behind);
+            sums.failing.push(index);
+            let will_retry = !lane.is_on_hold();
+            let awaits_breaker = route.resilience.awaits_breaker(lane.tenant);
+            if !(will_retry && (failure.is_dead_letter || awaits_breaker)) {
+                sums.survey.more_failing += 1;
+                keep_smallest(
+                    &mut sums.worst,
+                    (will_retry, failure.first_failed_at, index),
+                    self.max_failing,
+                );
             }
-            if let Some(failure) = failure {
-                found.record_failing(failure, behind);
-                let will_retry = !lane.is_on_hold();
-                let awaits_breaker = route.resilience.awaits_breaker(lane.tenant);
-                if !(will_retry && (failure.is_dead_letter || awaits_breaker)) {
-                    survey.more_failing += 1;
-                    keep_smallest(
-                        &mut worst,
-                        (will_retry, failure.first_failed_at, index),
-                        max_failing,
-                    );
-                }
-            } else if matches!(
-                lane.state,
-                LaneState::Blocked(Blocker::Postponed(_) | Blocker::Delay(_))
-            ) {
-                has_delayed[lane.slot.index()] = true;
-            } else if let Some(first) = self.lowest_offset(lane, partition) {
-                if !hung.contains(&index) && !route.resilience.is_tenant_tripped(lane.tenant) {
-                    found.record_progressing(first);
-                }
+        } else if matches!(
+            lane.state,
+            LaneState::Blocked(Blocker::Postponed(_) | Blocker::Delay(_))
+        ) {
+            sums.has_delayed[lane.slot.index()] = true;
+        } else if let Some(first) = self.lowest_offset(lane, partition) {
+            if !sums.hung.contains(&index) && !route.resilience.is_tenant_tripped(lane.tenant) {
+                found.record_progressing(first);
             }
         }
+    }
+
+    /// Completes the snapshot after all lanes were added.
+    pub(super) fn finish(&self, sums: LaneSums, now: Timestamp) -> Survey {
+        let LaneSums {
+            mut survey,
+            hung,
+            failing,
+            worst,
+            longest,
+            has_delayed,
+        } = sums;
         self.scan_workers(&hung, &mut survey);
         for ((found, partition), has_delayed) in survey
             .partitions
@@ -255,7 +307,7 @@ impl<P> LaneScanner<'_, P> {
         survey.failing = worst
             .filter_map(|(_, _, index)| self.failing_lane(index))
             .collect();
-        self.count_similar(&mut survey.failing);
+        self.count_similar(&failing, &mut survey.failing);
         let longest = longest.into_sorted_vec().into_iter();
         survey.longest = longest
             .map(|(Reverse(records), index)| self.long_lane(index, records))
@@ -283,17 +335,14 @@ impl<P> LaneScanner<'_, P> {
     }
 
     /// Fills in [`FailingLane::similar`]. Only listed errors are counted, since each record may have its own.
-    fn count_similar(&self, listed: &mut [FailingLane]) {
+    fn count_similar(&self, failing: &[LaneIndex], listed: &mut [FailingLane]) {
         if listed.is_empty() {
             return;
         }
         let cause = |lane: &FailingLane| (lane.next == NextAttempt::Never, lane.error.clone());
         let mut counts: BTreeMap<_, usize> = listed.iter().map(|lane| (cause(lane), 0)).collect();
-        for (_, lane) in self.lanes.with_records() {
-            let partition = &self.partitions[lane.slot.index()];
-            let failure = partition
-                .first_failure(lane)
-                .filter(|_| partition.phase == Phase::Assigned);
+        for lane in failing.iter().map(|index| self.lanes.get(*index)) {
+            let failure = self.partitions[lane.slot.index()].first_failure(lane);
             let cause = failure.map(|failure| (lane.is_on_hold(), failure.error.clone()));
             if let Some(count) = cause.and_then(|cause| counts.get_mut(&cause)) {
                 *count += 1;
@@ -349,33 +398,6 @@ impl<P> LaneScanner<'_, P> {
                 found.record_progressing(at.offset);
             }
         }
-    }
-
-    /// Finds the lanes of hanging calls, and counts the records blocked behind them.
-    fn hung_lanes(
-        &self,
-        hanging: &BTreeSet<(PartitionSlot, Offset)>,
-        survey: &mut Survey,
-    ) -> BTreeSet<LaneIndex> {
-        let mut hung = BTreeSet::new();
-        if hanging.is_empty() {
-            return hung;
-        }
-        let pinned = self.at_workers().map(|at| (at.lane, (at.slot, at.offset)));
-        let in_flight = self
-            .lanes
-            .with_records()
-            .filter(|(_, lane)| lane.in_flight > 0);
-        let in_pools = in_flight.map(|(index, lane)| (index, (lane.slot, lane.first_in_flight)));
-        for (index, record) in pinned.chain(in_pools) {
-            if hanging.contains(&record) {
-                hung.insert(index);
-                survey
-                    .behind_hanging
-                    .insert(record, self.records_behind_first(self.lanes.get(index)));
-            }
-        }
-        hung
     }
 
     fn failing_lane(&self, index: LaneIndex) -> Option<FailingLane> {

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | round-robin | partitions in turn, and the ready lanes of each in FIFO order; see [`LaneQueue`] |
 //! | backlog | a partition's oldest record that is in no lane, once it has no ready lane |
-//! | tenants | lanes in turn, without a backlog. A new lane takes every second turn from those that have had one |
+//! | tenants | [tenants in turn](crate::state::route::turns), and within each its partitions |
 //! | retries | a failed lane ahead of a long queue, but for each, eight other lanes get a turn |
 //! | hot lanes | a lane behind its own in-flight records, once per turn of the ready queue |
 //! | [`suspects`] | a lane that was rejected or has failed slowly, ahead of the queue but within a bulkhead |

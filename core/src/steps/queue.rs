@@ -2,7 +2,8 @@
 //!
 //! The ready queue has two levels. A `RouteQueue` serves partitions round-robin, and each `PartitionQueue` serves its lanes in
 //! FIFO order, and then takes more from the partition's [backlog](crate::parts::backlog). With
-//! [sequential dispatch](super::picker::sequence), ready lanes are sorted by offset instead.
+//! [sequential dispatch](super::picker::sequence), ready lanes are sorted by offset instead. With
+//! [tenants](crate::state::route::turns), the next tenant's lane becomes ready whenever no lane is.
 //!
 //! | a lane with this [`Blocker`] | is in | and is queued again by |
 //! |---|---|---|
@@ -12,6 +13,7 @@
 //! | `Wave` | its partition's wait list, by offset | the [crash guard](super::crash_guard) |
 //! | `Suspect` | one of its route's wait lists | the [picker](super::picker::suspects) |
 //! | `Split` | its route's list of split lanes | the [batch](super::dispatch::batches) whose turn it is |
+//! | `TenantTurn` | its tenant's list | [`LaneQueue::front`] |
 //! | `Acks` | no list | a response to the lane's pipelined outputs |
 //! | `StartLimit` | its partition's wait list | a raised or refunded start limit |
 //! | `Causes`, `OnHold` | no list | the causal gate; an operator |
@@ -55,12 +57,9 @@ impl<P> LaneQueue<'_, P> {
             return None;
         }
         let partition = &mut self.partitions[slot.index()];
-        let route = &self.routes[partition.route.index()];
-        let mut is_tenants_new_lane = false;
+        let route = &mut self.routes[partition.route.index()];
         if let Some(tenants) = route.tenants.as_ref().filter(|_| lane.tenant.is_none()) {
             lane.tenant = tenants.id_of(&lane.waiting[0].task.payload);
-            // A deferred lane has a backlog, even if it has run out of records in memory.
-            is_tenants_new_lane = lane.tenant.is_some() && !partition.deferred.contains(lane.id);
         }
         partition.attempts.apply(lane);
         let blocker = blocker(Candidate::Front(lane, now), partition, route, None);
@@ -72,15 +71,23 @@ impl<P> LaneQueue<'_, P> {
             // If the hole map has blocked the lane, the backlog has waited behind it.
             self.queue_partition(slot);
         } else {
-            lane.state = LaneState::Ready;
             // While calls fail, new records tell more about the dependency than retries.
             let is_retry = !lane.failures.is_empty()
                 && !route.resilience.is_failing()
                 && lane.has_failed_front()
                 && !mutated(Mutant::RetryQueuesLast);
+            if route.tenants.is_some() {
+                lane.state = LaneState::Blocked(Blocker::TenantTurn);
+                partition.queue.awaiting_turn += 1;
+                route
+                    .queue
+                    .tenants
+                    .push((lane.tenant, slot), index, is_retry);
+                return None;
+            }
+            lane.state = LaneState::Ready;
             match route.is_sequential() && !mutated(Mutant::ReadyLanesUnsorted) {
                 true => insert_by_offset(&mut partition.queue.ready, index, self.lanes),
-                false if is_tenants_new_lane => partition.queue.push_new(index),
                 false if is_retry => partition.queue.push_retry(index),
                 false => partition.queue.ready.push_back(index),
             }
@@ -103,6 +110,13 @@ impl<P> LaneQueue<'_, P> {
             }
             LaneState::Blocked(Blocker::Wave) => {
                 queue.awaiting_wave.retain(|_, waits| *waits != index);
+            }
+            LaneState::Blocked(Blocker::TenantTurn) => {
+                queue.awaiting_turn -= 1;
+                self.routes[route.index()]
+                    .queue
+                    .tenants
+                    .remove((lane.tenant, slot), index);
             }
             LaneState::Blocked(Blocker::StartLimit) => {
                 queue.start_limited.retain(|waits| *waits != index);
@@ -153,7 +167,10 @@ impl<P> LaneQueue<'_, P> {
     #[inline]
     pub(super) fn front(&mut self, route: RouteId) -> Option<(PartitionSlot, LaneIndex)> {
         loop {
-            let slot = *self.routes[route.index()].queue.slots.front()?;
+            let Some(&slot) = self.routes[route.index()].queue.slots.front() else {
+                self.serve_next_tenant(route)?;
+                continue;
+            };
             self.assign_lanes(slot, 1);
             let partition = &mut self.partitions[slot.index()];
             let is_paused = partition.paused_by_user && !mutated(Mutant::PauseIgnored);
@@ -163,6 +180,20 @@ impl<P> LaneQueue<'_, P> {
             partition.queue.in_route_queue = false;
             self.routes[route.index()].queue.slots.pop_front();
         }
+    }
+
+    /// Makes the lane of the tenant whose turn it is ready, and returns its partition.
+    fn serve_next_tenant(&mut self, route: RouteId) -> Option<PartitionSlot> {
+        let index = self.routes[route.index()].queue.tenants.pop()?;
+        let lane = self.lanes.get_mut(index);
+        lane.state = LaneState::Ready;
+        let slot = lane.slot;
+        let queue = &mut self.partitions[slot.index()].queue;
+        queue.awaiting_turn -= 1;
+        queue.ready.push_back(index);
+        self.count_ready(index, 0);
+        self.queue_partition(slot);
+        Some(slot)
     }
 
     /// Dequeues the lane that [`Self::front`] returned. Its partition moves to the end of the route's queue.
@@ -328,6 +359,10 @@ impl<P> LaneQueue<'_, P> {
     pub(crate) fn clear_partition(&mut self, slot: PartitionSlot) {
         self.remove_partition(slot);
         let partition = &mut self.partitions[slot.index()];
+        if partition.queue.awaiting_turn > 0 {
+            let turns = &mut self.routes[partition.route.index()].queue.tenants;
+            turns.clear_partition(slot);
+        }
         partition.queue.clear_lanes();
         let split_lanes = &mut self.routes[partition.route.index()].batching.split_lanes;
         split_lanes.retain(|index| self.lanes.get(*index).slot != slot);
@@ -421,8 +456,20 @@ impl<P> LaneQueue<'_, P> {
         }
     }
 
-    /// Moves backlogs to the lanes until one of the route's partitions has `lanes` ready lanes.
+    /// Moves backlogs to the lanes until one of the route's partitions has `lanes` ready lanes. Tenants take turns until
+    /// the route has that many.
     pub(crate) fn assign_lanes_of_route(&mut self, route: RouteId, lanes: usize) {
+        let queue = &self.routes[route.index()].queue;
+        if queue.tenants.len() > 0 {
+            let of_slot = |slot: PartitionSlot| self.partitions[slot.index()].queue.ready.len();
+            let mut ready: usize = queue.slots().map(of_slot).sum();
+            while let Some(slot) = (ready < lanes)
+                .then(|| self.serve_next_tenant(route))
+                .flatten()
+            {
+                ready += usize::from(self.partitions[slot.index()].may_start());
+            }
+        }
         for position in 0..self.routes[route.index()].queue.len() {
             let slot = self.routes[route.index()].queue.slots[position];
             self.assign_lanes(slot, lanes);

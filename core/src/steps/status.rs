@@ -1,10 +1,11 @@
 //! Builds the status of partitions from their state and their lanes.
 
 use crate::base::{PartitionSlot, PartitionStatus};
-use crate::state::lanes::{Blocker, LaneState, LaneTable, Waiting};
+use crate::state::lanes::{Blocker, Lane, LaneState, Waiting};
 use crate::state::partition::{Partition, Phase};
 
 /// The numbers of lanes in the states that a [`Status`](crate::Status) reports.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct LaneCounts {
     /// Per partition, the number of lanes blocked by an attempt from a previous assignment.
     stale: Vec<usize>,
@@ -16,34 +17,30 @@ pub(crate) struct LaneCounts {
 }
 
 impl LaneCounts {
-    pub(crate) fn new<P>(lanes: &LaneTable<P>, partitions: &[Partition<P>]) -> Self {
-        let mut stale = vec![0; partitions.len()];
-        let mut rate_limited = vec![0; partitions.len()];
-        let (mut retries, mut retries_due, mut delayed) = (0, 0, 0);
-        let is_retry = |waiting: &Waiting<P>| waiting.task.at.attempt > 1;
-        for (_, lane) in lanes.with_records() {
-            match lane.state {
-                LaneState::Blocked(Blocker::RateLimit(..)) => rate_limited[lane.slot.index()] += 1,
-                LaneState::Blocked(
-                    Blocker::Backoff(_) | Blocker::OnHold | Blocker::CrashSuspect(_),
-                ) => retries += 1,
-                LaneState::Blocked(Blocker::Postponed(_) | Blocker::Delay(_)) => delayed += 1,
-                LaneState::Ready | LaneState::Blocked(Blocker::Suspect(_) | Blocker::Split) => {
-                    retries_due += usize::from(lane.waiting.front().is_some_and(is_retry));
-                }
-                _ => {}
-            }
-            let epoch = partitions[lane.slot.index()].epoch;
-            if lane.in_flight > 0 && lane.in_flight_epoch != epoch {
-                stale[lane.slot.index()] += 1;
-            }
-        }
+    pub(crate) fn new(partitions: usize) -> Self {
         Self {
-            stale,
-            rate_limited,
-            retries,
-            delayed,
-            retries_due,
+            stale: vec![0; partitions],
+            rate_limited: vec![0; partitions],
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn add<P>(&mut self, lane: &Lane<P>, partition: &Partition<P>) {
+        let is_retry = |waiting: &Waiting<P>| waiting.task.at.attempt > 1;
+        match lane.state {
+            LaneState::Blocked(Blocker::RateLimit(..)) => self.rate_limited[lane.slot.index()] += 1,
+            LaneState::Blocked(
+                Blocker::Backoff(_) | Blocker::OnHold | Blocker::CrashSuspect(_),
+            ) => self.retries += 1,
+            LaneState::Blocked(Blocker::Postponed(_) | Blocker::Delay(_)) => self.delayed += 1,
+            LaneState::Ready
+            | LaneState::Blocked(Blocker::Suspect(_) | Blocker::Split | Blocker::TenantTurn) => {
+                self.retries_due += usize::from(lane.waiting.front().is_some_and(is_retry));
+            }
+            _ => {}
+        }
+        if lane.in_flight > 0 && lane.in_flight_epoch != partition.epoch {
+            self.stale[lane.slot.index()] += 1;
         }
     }
 }

@@ -1,14 +1,14 @@
 //! A snapshot of the tenants, summed up from their lanes.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
+
+use foldhash::fast::RandomState;
 
 use super::lane_snapshot::LaneScanner;
-use crate::base::{RouteId, TenantHealth, TenantStatus, Timestamp};
+use crate::base::{LaneIndex, RouteId, TenantHealth, TenantStatus, Timestamp};
 use crate::resilience::TenantId;
 use crate::state::lanes::Lane;
-use crate::state::lanes::failures::Failure;
-use crate::state::partition::Phase;
 
 /// The max number of tenants in trouble that are listed, and of the largest healthy ones.
 const MAX_LISTED: (usize, usize) = (20, 5);
@@ -16,25 +16,25 @@ const MAX_LISTED: (usize, usize) = (20, 5);
 /// The min number of records of a healthy tenant that is listed. Smaller ones come and go between two snapshots.
 const MIN_LISTED_RECORDS: u64 = 10;
 
+/// What a scan has found of each tenant so far.
+pub(super) type TenantSums = HashMap<(RouteId, TenantId), Sums, RandomState>;
+
 /// The sums of one tenant's lanes.
-struct Sums<'a, P> {
-    /// A payload, for the tenant's name.
-    payload: Option<&'a P>,
+#[derive(Debug, Default)]
+pub(super) struct Sums {
+    /// A lane with a waiting record, for the tenant's name.
+    named_by: Option<LaneIndex>,
     records: u64,
     lanes: usize,
     deferred_lanes: usize,
-    failures: Vec<&'a Failure>,
+    failing: Vec<LaneIndex>,
 }
 
-impl<'a, P> LaneScanner<'a, P> {
+impl<P> LaneScanner<'_, P> {
     /// Returns the tenants in trouble, the worst first, and then the largest of the others.
-    pub(crate) fn tenants(&self, now: Timestamp) -> Vec<TenantStatus> {
-        if self.routes.iter().all(|route| route.tenants.is_none()) {
+    pub(super) fn tenants(&self, mut all: TenantSums, now: Timestamp) -> Vec<TenantStatus> {
+        if all.is_empty() {
             return Vec::new();
-        }
-        let mut all = BTreeMap::new();
-        for (_, lane) in self.lanes.with_records() {
-            self.add_lane(lane, &mut all);
         }
         for partition in self.partitions {
             // Until its next read, a deferred lane may have no record in memory.
@@ -50,7 +50,7 @@ impl<'a, P> LaneScanner<'a, P> {
         let ranked = all.iter().filter_map(|(&(route, tenant), sums)| {
             let resilience = &self.routes[route.index()].resilience;
             let own = resilience.tenant_health(tenant, now);
-            let health = own.unwrap_or(match sums.failures.is_empty() {
+            let health = own.unwrap_or(match sums.failing.is_empty() {
                 true => TenantHealth::Healthy,
                 false => TenantHealth::Failing,
             });
@@ -61,37 +61,39 @@ impl<'a, P> LaneScanner<'a, P> {
                 tenant,
             ))
         });
-        let mut ranked = Vec::from_iter(ranked);
-        ranked.sort_unstable();
-        let (troubled, healthy) =
-            ranked.split_at(ranked.partition_point(|its| its.0 != TenantHealth::Healthy));
-        let listed = troubled.iter().take(MAX_LISTED.0);
+        let (healthy, troubled): (Vec<_>, _) =
+            ranked.partition(|its| its.0 == TenantHealth::Healthy);
+        let listed =
+            [(troubled, MAX_LISTED.0), (healthy, MAX_LISTED.1)].map(|(mut ranked, max)| {
+                if ranked.len() > max {
+                    ranked.select_nth_unstable(max);
+                    ranked.truncate(max);
+                }
+                ranked.sort_unstable();
+                ranked
+            });
+        let listed = listed.into_iter().flatten();
         listed
-            .chain(healthy.iter().take(MAX_LISTED.1))
-            .map(|&(health, _, route, tenant)| {
+            .map(|(health, _, route, tenant)| {
                 self.status(route, tenant, health, &all[&(route, tenant)])
             })
             .collect()
     }
 
-    fn add_lane(&self, lane: &'a Lane<P>, all: &mut BTreeMap<(RouteId, TenantId), Sums<'a, P>>) {
-        let partition = &self.partitions[lane.slot.index()];
-        let Some(tenant) = lane.tenant.filter(|_| partition.phase == Phase::Assigned) else {
+    pub(super) fn add_to_tenant(&self, index: LaneIndex, lane: &Lane<P>, all: &mut TenantSums) {
+        let Some(tenant) = lane.tenant else {
             return;
         };
-        let sums = all.entry((partition.route, tenant)).or_insert(Sums {
-            payload: None,
-            records: 0,
-            lanes: 0,
-            deferred_lanes: 0,
-            failures: Vec::new(),
-        });
-        let first = lane.waiting.front().map(|its| &its.task.payload);
-        sums.payload = sums.payload.or(first);
+        let partition = &self.partitions[lane.slot.index()];
+        let sums = all.entry((partition.route, tenant)).or_default();
+        if !lane.waiting.is_empty() {
+            sums.named_by = Some(index);
+        }
         sums.records += self.records_behind_first(lane) as u64 + 1;
         sums.lanes += 1;
         sums.deferred_lanes += usize::from(partition.deferred.contains(lane.id));
-        sums.failures.extend(partition.first_failure(lane));
+        sums.failing
+            .extend(partition.first_failure(lane).map(|_| index));
     }
 
     fn status(
@@ -99,11 +101,18 @@ impl<'a, P> LaneScanner<'a, P> {
         route: RouteId,
         tenant: TenantId,
         health: TenantHealth,
-        sums: &Sums<'_, P>,
+        sums: &Sums,
     ) -> TenantStatus {
+        // Since its slice of the scan, a lane may have gone to another tenant.
+        let own = |index: &LaneIndex| {
+            Some(self.lanes.get(*index)).filter(|lane| lane.tenant == Some(tenant))
+        };
         let tenants = self.routes[route.index()].tenants.as_ref();
-        let name = sums.payload.and_then(|payload| tenants?.name_of(payload));
-        let failures = sums.failures.iter();
+        let named_by = sums.named_by.as_ref().and_then(own);
+        let name = named_by.and_then(|lane| tenants?.name_of(&lane.waiting.front()?.task.payload));
+        let failing = sums.failing.iter().filter_map(own);
+        let failures =
+            failing.filter_map(|lane| self.partitions[lane.slot.index()].first_failure(lane));
         let newest = failures.clone().max_by_key(|its| its.first_failed_at);
         TenantStatus {
             route,
@@ -113,7 +122,7 @@ impl<'a, P> LaneScanner<'a, P> {
             records: sums.records,
             lanes: sums.lanes,
             deferred_lanes: sums.deferred_lanes,
-            failing_lanes: sums.failures.len(),
+            failing_lanes: sums.failing.len(),
             failing_since: failures.map(|its| its.first_failed_at).min(),
             error: newest.and_then(|its| its.error.clone()),
         }

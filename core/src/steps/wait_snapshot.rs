@@ -9,13 +9,12 @@ use crate::base::{Pushback, Timestamp, WaitReason};
 use crate::parts::stats::Lens;
 use crate::resilience::WaitList;
 use crate::shared::leases::Leases;
-use crate::state::lanes::{Blocker, Lane, LaneState, LaneTable, Waiting};
+use crate::state::lanes::{Blocker, Lane, LaneState, Waiting};
 use crate::state::partition::{Partition, Phase};
 use crate::state::route::Route;
 
 /// Read-only handler that counts the waiting records.
 pub(crate) struct WaitScanner<'a, P> {
-    pub(crate) lanes: &'a LaneTable<P>,
     pub(crate) partitions: &'a [Partition<P>],
     pub(crate) routes: &'a [Route<P>],
     pub(crate) leases: &'a Leases,
@@ -26,51 +25,52 @@ pub(crate) struct WaitScanner<'a, P> {
 
 /// Why a partition starts nothing more at the moment.
 #[derive(Clone, Copy)]
-struct Turn {
+pub(super) struct Turn {
     reason: WaitReason,
     /// True if a retry would not start either when it is due.
     holds_retries: bool,
 }
 
 impl<P> WaitScanner<'_, P> {
-    /// Fills in the waits of each partition, and the error of a rejected call.
-    pub(crate) fn count(&self, found: &mut [PartitionSurvey]) {
-        let turns = Vec::from_iter(self.partitions.iter().map(|partition| self.turn(partition)));
-        let unread_of = |partition: &Partition<P>| {
-            partition
-                .deferred
-                .iter()
-                .map(|key| key.unread_records())
-                .sum::<u64>()
-        };
-        let mut unread = Vec::from_iter(self.partitions.iter().map(unread_of));
-        for (_, lane) in self.lanes.with_records() {
-            let slot = lane.slot.index();
-            let (partition, found) = (&self.partitions[slot], &mut found[slot]);
-            if partition.phase != Phase::Assigned || lane.is_empty() {
-                continue;
-            }
-            let in_log = partition.deferred.unread_records(lane.id);
-            unread[slot] = unread[slot].saturating_sub(in_log);
-            let records = (lane.waiting.len() + lane.returned.len()) as u64 + in_log;
-            found
-                .waits
-                .add(self.reason_of(lane, partition, turns[slot]), records);
-            if found.overloaded.is_none()
-                && self.pushback(lane, partition) == Some(Pushback::Overloaded)
-            {
-                let error = lane
-                    .waiting
-                    .front()
-                    .and_then(|front| (self.lens.error)(&front.task.payload));
-                found.overloaded = error.map(|error| error.text);
-            }
+    pub(super) fn turns(&self) -> Vec<Turn> {
+        Vec::from_iter(self.partitions.iter().map(|partition| self.turn(partition)))
+    }
+
+    /// Adds a lane to its partition's waits. Returns how many of its records are left in the log.
+    pub(super) fn add_lane(&self, lane: &Lane<P>, turn: Turn, found: &mut PartitionSurvey) -> u64 {
+        let partition = &self.partitions[lane.slot.index()];
+        if lane.is_empty() {
+            return 0;
         }
+        let in_log = partition.deferred.unread_records(lane.id);
+        let records = (lane.waiting.len() + lane.returned.len()) as u64 + in_log;
+        found
+            .waits
+            .add(self.reason_of(lane, partition, turn), records);
+        if found.overloaded.is_none()
+            && self.pushback(lane, partition) == Some(Pushback::Overloaded)
+        {
+            let error = lane
+                .waiting
+                .front()
+                .and_then(|front| (self.lens.error)(&front.task.payload));
+            found.overloaded = error.map(|error| error.text);
+        }
+        in_log
+    }
+
+    /// Adds the records that are in no lane. `in_log` has each partition's sum of [`Self::add_lane`].
+    pub(super) fn add_partitions(&self, in_log: &[u64], found: &mut [PartitionSurvey]) {
         for (slot, partition) in self.partitions.iter().enumerate() {
             if partition.phase != Phase::Assigned {
                 continue;
             }
-            let (waits, turn) = (&mut found[slot].waits, turns[slot]);
+            let (waits, turn) = (&mut found[slot].waits, self.turn(partition));
+            let unread: u64 = partition
+                .deferred
+                .iter()
+                .map(|key| key.unread_records())
+                .sum();
             let of_backlog = if turn.holds_retries || partition.may_advance_backlog() {
                 turn.reason
             } else {
@@ -83,7 +83,7 @@ impl<P> WaitScanner<'_, P> {
                 } else {
                     WaitReason::CatchUp
                 },
-                unread[slot],
+                unread.saturating_sub(in_log[slot]),
             );
             let writes = partition.outputs_in_flight
                 + partition.dead_letters_in_flight
@@ -144,11 +144,7 @@ impl<P> WaitScanner<'_, P> {
     fn reason_of(&self, lane: &Lane<P>, partition: &Partition<P>, turn: Turn) -> WaitReason {
         let own = match lane.state {
             LaneState::Blocked(blocker) => self.reason_of_blocker(blocker, lane, partition, turn),
-            LaneState::Ready if turn.reason != WaitReason::Workers => turn.reason,
-            // More workers would not help a record whose calls don't succeed.
-            LaneState::Ready => self
-                .reason_of_last_call(lane, partition)
-                .unwrap_or(WaitReason::Workers),
+            LaneState::Ready => self.reason_of_ready(lane, partition, turn),
             LaneState::Unqueued if lane.writes > 0 => WaitReason::Writes,
             LaneState::Unqueued => self
                 .reason_of_last_call(lane, partition)
@@ -166,6 +162,16 @@ impl<P> WaitScanner<'_, P> {
                 WaitReason::TenantOutage
             }
             _ => own,
+        }
+    }
+
+    fn reason_of_ready(&self, lane: &Lane<P>, partition: &Partition<P>, turn: Turn) -> WaitReason {
+        match turn.reason {
+            // More workers would not help a record whose calls don't succeed.
+            WaitReason::Workers => self
+                .reason_of_last_call(lane, partition)
+                .unwrap_or(WaitReason::Workers),
+            other => other,
         }
     }
 
@@ -198,6 +204,7 @@ impl<P> WaitScanner<'_, P> {
             Blocker::Paused | Blocker::StartLimit => WaitReason::Paused,
             Blocker::TenantOutage(_) => WaitReason::TenantOutage,
             Blocker::RateLimit(..) => WaitReason::RateLimit,
+            Blocker::TenantTurn => self.reason_of_ready(lane, partition, turn),
             // These only decide how a record takes its turn.
             Blocker::Metered | Blocker::Shed(_) => turn.reason,
         }

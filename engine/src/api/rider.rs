@@ -150,9 +150,9 @@ impl RiderSettings {
         matches!(self.riders, Riders::Supplier { .. })
     }
 
-    /// Logs once that all members and tools of the group must support riders.
-    pub(crate) fn log_compatibility_notice(&self) {
-        if !matches!(self.riders, Riders::None) {
+    /// Logs once that all members and tools of the group must support riders. A failure ledger is one too.
+    pub(crate) fn log_compatibility_notice(&self, has_ledger: bool) {
+        if has_ledger || !matches!(self.riders, Riders::None) {
             tracing::info!(
                 "commits of this group carry riders: all of its members and tools must support them. Java's \
                  Parallel Consumer up to 0.5.3.3 fails on every assignment of such a partition, even after this \

@@ -52,6 +52,17 @@ fn every_pipelining_mutant_is_caught() {
 }
 
 #[test]
+fn every_tenant_mutant_is_caught() {
+    let hunt = MutantHunt {
+        mutants: Mutant::TENANTS,
+        min_catches: |_| 1,
+        seeds: 100,
+        max_seeds: 1_000,
+    };
+    hunt.assert_all_caught::<FeatureSim>();
+}
+
+#[test]
 fn every_ledger_mutant_is_caught() {
     let hunt = MutantHunt {
         mutants: Mutant::LEDGER,

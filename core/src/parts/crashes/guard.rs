@@ -4,7 +4,7 @@
 //! | the crash was | so the next process |
 //! |---|---|
 //! | the first | runs normally |
-//! | the second in a row | starts records in *waves*: it stores a few offsets, runs those records, and waits for them |
+//! | the second in a row | starts records in *waves*: it stores the offsets of the next records before they run |
 //! | in a wave | runs each record of that wave, a *suspect*, alone |
 //! | during a lone call | runs that suspect alone again. After the third such crash it is *blamed*: given up without a call |
 //!
@@ -17,17 +17,14 @@ use crate::base::{CrashEvent, Timestamp};
 /// After calls for this long without a crash, the earlier crashes are forgotten.
 pub(crate) const RECOVERY_TIME: Duration = Duration::from_secs(60);
 
-/// The max number of one partition's records in a wave, so that their offsets fit into the rider.
-pub(crate) const MAX_WAVE_RECORDS: usize = 64;
-
 /// The progress of the current wave. A lone call is a wave of one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wave {
     /// There is no crash loop.
     Off,
-    /// The wave waits for its commit.
+    /// No record starts until the ledgers are stored.
     Storing,
-    /// Its records may start. The next wave waits for the calls in flight until this time.
+    /// The stored records may start. A lone call, and the wave after it, wait for the calls in flight until this time.
     Running { busy_until: Option<Timestamp> },
 }
 
@@ -50,7 +47,7 @@ pub(crate) struct CrashGuard<P> {
     pub(crate) has_culprit: Option<bool>,
     /// When the first and the last call returned since the last crash or lone call.
     pub(crate) calls: Option<(Timestamp, Timestamp)>,
-    /// The number of waves so far, which rotates the partition that is served first.
+    /// The number of refills so far, which rotates the partition that is served first.
     pub(crate) waves: usize,
     pub(crate) events: Vec<CrashEvent>,
 }

@@ -1,12 +1,12 @@
 //! One partition's crash marks, and whether the broker has them. They are written ahead: a record starts only once the
 //! stored [ledger](keyway_rider::ledger) allows for it.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use keyway_offsets::Offset;
 use keyway_rider::ledger::{CrashMarks, Ledger, Suspect};
 
-use crate::base::{CommitAnswer, Mutant, mutated};
+use crate::base::{CommitAnswer, LaneId, Mutant, mutated};
 
 /// The number of crashes in a row after which records start in waves. A single one is common, and costs nothing.
 const CRASHES_OF_LOOP: u32 = 2;
@@ -15,7 +15,7 @@ const CRASHES_OF_LOOP: u32 = 2;
 /// two lone calls of one record too often.
 pub(crate) const CRASHES_OF_CULPRIT: u8 = 3;
 
-/// The max number of suspects, so that the marks fit into the rider.
+/// The max number of suspects, so that the marks fit into the rider. A crash makes each running record one, so they count too.
 const MAX_SUSPECTS: usize = 128;
 
 /// Which records of a partition may start.
@@ -24,9 +24,18 @@ pub(crate) enum Admits {
     #[default]
     All,
     AllButSuspects,
-    /// Those marked as running.
+    /// Those that the stored marks have as running.
     Wave,
     None,
+}
+
+/// A record that is marked as running.
+#[derive(Clone, Copy, Debug)]
+struct Running {
+    /// Its lane; `None` for a lone call.
+    lane: Option<LaneId>,
+    /// True once the broker has the mark.
+    is_stored: bool,
 }
 
 /// The ledger of one assignment. Without `remember_failures` it stays empty.
@@ -36,10 +45,18 @@ pub(crate) struct PartitionLedger {
     pub(crate) admits: Admits,
     /// True until the broker knows the partition's owner.
     pub(crate) is_opening: bool,
+    /// The keys are `marks.running`.
+    running: BTreeMap<Offset, Running>,
+    /// True if the stored marks may have running records.
+    may_have_running: bool,
+    /// The log end offset after the takeover. The earlier owners can have crashed only on records below it.
+    pub(crate) takeover_end: Option<Offset>,
     /// A counter of the changes that need a commit.
     version: u64,
-    /// The version of the last change that a wave must wait for.
+    /// The version of the last change that some record waits for.
     awaited_version: u64,
+    /// The version of the last change that the waves of all partitions wait for.
+    barrier_version: u64,
     stored_version: u64,
     /// The ledger in the plan in flight, and its version.
     planned: Option<(u64, Ledger)>,
@@ -69,7 +86,8 @@ impl PartitionLedger {
                 suspect.crashes = suspect.crashes.max(crashes);
             }
         }
-        self.marks = marks;
+        (self.marks, self.takeover_end) = (marks, None);
+        self.running.clear();
         self.is_opening = !mutated(Mutant::OpenMarkNotAwaited);
         self.record_awaited_change();
         has_crashed
@@ -78,7 +96,7 @@ impl PartitionLedger {
     /// Marks the end of the assignment as no crash.
     pub(crate) fn close(&mut self) {
         if self.marks.process.take().is_some() {
-            self.set_running(BTreeSet::new(), false);
+            self.clear_running();
             self.record_change();
         }
     }
@@ -89,7 +107,10 @@ impl PartitionLedger {
         match self.admits {
             Admits::All => true,
             Admits::AllButSuspects => !self.marks.suspects.contains_key(&offset),
-            Admits::Wave => self.marks.running.contains(&offset),
+            Admits::Wave => self
+                .running
+                .get(&offset)
+                .is_some_and(|its| its.is_stored || mutated(Mutant::WaveNotAwaited)),
             Admits::None => false,
         }
     }
@@ -104,22 +125,92 @@ impl PartitionLedger {
         self.marks.crashes >= CRASHES_OF_LOOP || self.open_suspects().next().is_some()
     }
 
-    /// Replaces the records that may run.
-    pub(crate) fn set_running(&mut self, running: BTreeSet<Offset>, is_alone: bool) {
-        if running != self.marks.running || is_alone != self.marks.is_alone {
-            (self.marks.running, self.marks.is_alone) = (running, is_alone);
+    /// Returns true if the record is marked as running.
+    pub(crate) fn lists(&self, offset: Offset) -> bool {
+        self.running.contains_key(&offset)
+    }
+
+    /// Returns the records of the wave, with their lanes.
+    pub(crate) fn listed(&self) -> impl Iterator<Item = (Offset, LaneId)> {
+        self.running
+            .iter()
+            .filter_map(|(offset, its)| Some((*offset, its.lane?)))
+    }
+
+    /// Returns true if the record is neither in the wave nor a suspect.
+    pub(crate) fn may_list(&self, offset: Offset) -> bool {
+        !self.lists(offset) && !self.marks.suspects.contains_key(&offset)
+    }
+
+    /// Returns the max number of records in the wave.
+    pub(crate) fn places(&self) -> usize {
+        MAX_SUSPECTS
+            .saturating_sub(self.marks.suspects.len())
+            .max(1)
+    }
+
+    pub(crate) fn free_places(&self) -> usize {
+        self.places().saturating_sub(self.listed().count())
+    }
+
+    /// Adds a record to the wave, which ends a lone call. Returns false if the wave is full.
+    pub(crate) fn list(&mut self, offset: Offset, lane: LaneId) -> bool {
+        if self.marks.is_alone {
+            self.clear_running();
+        }
+        if self.running.len() >= self.places() {
+            return false;
+        }
+        self.mark_running(offset, Some(lane));
+        self.record_change();
+        self.awaited_version = self.version;
+        true
+    }
+
+    /// Takes a record out of the wave. That needs no commit: a crash only makes a record too many a suspect.
+    pub(crate) fn unlist(&mut self, offset: Offset) {
+        self.running.remove(&offset);
+        self.marks.running.remove(&offset);
+    }
+
+    /// Marks a suspect as the only running record.
+    pub(crate) fn list_alone(&mut self, offset: Offset) {
+        self.clear_running();
+        self.mark_running(offset, None);
+        self.marks.is_alone = true;
+        self.record_awaited_change();
+    }
+
+    fn mark_running(&mut self, offset: Offset, lane: Option<LaneId>) {
+        self.running.insert(
+            offset,
+            Running {
+                lane,
+                is_stored: false,
+            },
+        );
+        self.marks.running.insert(offset);
+        self.may_have_running = true;
+    }
+
+    /// Marks no record as running.
+    pub(crate) fn clear_running(&mut self) {
+        if std::mem::take(&mut self.may_have_running) {
+            self.running.clear();
+            self.marks.running.clear();
+            self.marks.is_alone = false;
             self.record_awaited_change();
         }
     }
 
     /// Records that a record's call has returned. Returns true if it ran alone, which clears it.
     pub(crate) fn record_return(&mut self, offset: Offset) -> bool {
-        if !self.marks.running.contains(&offset) || !self.marks.is_alone {
-            self.marks.running.remove(&offset);
+        if !self.lists(offset) || !self.marks.is_alone {
+            self.unlist(offset);
             return false;
         }
         if !mutated(Mutant::LoneMarkStays) {
-            self.set_running(BTreeSet::new(), false);
+            self.clear_running();
         }
         self.marks.suspects.remove(&offset);
         true
@@ -158,19 +249,24 @@ impl PartitionLedger {
         self.version += 1;
     }
 
-    /// Records a change that must be stored before the next wave, and before the waves end.
+    /// Records a change that must be stored before any wave continues, and before the waves end.
     pub(crate) fn record_awaited_change(&mut self) {
         self.record_change();
-        self.awaited_version = self.version;
+        (self.awaited_version, self.barrier_version) = (self.version, self.version);
     }
 
     pub(crate) fn owes_commit(&self) -> bool {
         self.stored_version < self.version
     }
 
-    /// Returns true while the broker may have another owner or other running records.
+    /// Returns true while records wait for a commit of the marks.
     pub(crate) fn is_awaited(&self) -> bool {
         self.stored_version < self.awaited_version
+    }
+
+    /// Returns true while the stored marks may put a crash down to the wrong owner or record.
+    pub(crate) fn is_barrier(&self) -> bool {
+        self.stored_version < self.barrier_version
     }
 
     pub(crate) fn begin_plan(&mut self, ledger: Ledger) {
@@ -187,7 +283,10 @@ impl PartitionLedger {
     pub(crate) fn apply_response(&mut self, response: CommitAnswer, is_final: bool) {
         let is_stored = matches!(response, CommitAnswer::Stored | CommitAnswer::Unchanged);
         let is_settled = (is_stored && is_final) || response == CommitAnswer::Denied;
-        if let Some((version, _)) = self.planned.take().filter(|_| is_settled) {
+        if let Some((version, ledger)) = self.planned.take().filter(|_| is_settled) {
+            for (offset, running) in &mut self.running {
+                running.is_stored |= ledger.marks.running.contains(offset);
+            }
             (self.stored_version, self.is_opening) = (version, false);
         }
     }

@@ -169,7 +169,7 @@ impl<P> Partition<P> {
             // Without a record that is in flight or can start, no further completion would trigger the measurement. If
             // that record fails, the next commit does.
             let expects_more = self.in_flight + self.outputs_in_flight > 0
-                || self.queue.has_ready_lanes()
+                || self.queue.has_runnable_lanes()
                 || next_of_lane().is_some_and(|next| self.hole_map_allows(next));
             match expects_more {
                 true => MEASUREMENT_INTERVAL_WHILE_BLOCKING.max(wide).max(coding),

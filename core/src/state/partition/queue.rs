@@ -15,15 +15,27 @@ pub(crate) const LANES_PER_RETRY: usize = 8;
 /// The number of ready lanes that a retry never passes.
 const MIN_RETRY_POSITION: usize = 2 * LANES_PER_RETRY;
 
+/// Queues a lane whose backoff has ended, at `next_position` or later. Behind thousands of others, each of its attempts would
+/// take minutes.
+pub(crate) fn insert_retry(
+    lanes: &mut VecDeque<LaneIndex>,
+    next_position: &mut usize,
+    index: LaneIndex,
+) {
+    let position = (*next_position).max(MIN_RETRY_POSITION).min(lanes.len());
+    lanes.insert(position, index);
+    *next_position = position + 1 + LANES_PER_RETRY;
+}
+
 /// The ready and blocked lanes of one partition.
 #[derive(Debug, Default)]
 pub(crate) struct PartitionQueue {
     /// Lanes whose first record may run.
     pub(crate) ready: VecDeque<LaneIndex>,
-    /// The first position in `ready` at which a tenant's new lane may be inserted.
-    new_lane_position: usize,
-    /// The same for a retry.
+    /// The first position in `ready` at which a retry may be inserted.
     retry_position: usize,
+    /// The number of lanes that wait for their tenant's turn.
+    pub(crate) awaiting_turn: usize,
     /// On a route whose batches linger, an upper bound on the records in the ready lanes, up to a full batch.
     pub(crate) ready_load: Capacity,
     /// True if the partition is in its route's queue.
@@ -42,39 +54,30 @@ impl PartitionQueue {
     /// Removes all ready and blocked lanes.
     pub(crate) fn clear_lanes(&mut self) {
         self.ready.clear();
+        self.awaiting_turn = 0;
         self.blocked_by_map.clear();
         self.awaiting_wave.clear();
         self.start_limited.clear();
     }
 
-    /// Queues a tenant's lane that has just got its first record. It goes ahead of lanes with a backlog, but takes only every
-    /// second turn from them. The first lane stays, since it may have been chosen already.
-    pub(crate) fn push_new(&mut self, index: LaneIndex) {
-        let position = self.new_lane_position.max(1).min(self.ready.len());
-        self.ready.insert(position, index);
-        self.new_lane_position = position + 2;
-    }
-
-    /// Queues a lane whose backoff has ended. Behind thousands of others, each of its attempts would take minutes.
     pub(crate) fn push_retry(&mut self, index: LaneIndex) {
-        let position = self
-            .retry_position
-            .max(MIN_RETRY_POSITION)
-            .min(self.ready.len());
-        self.ready.insert(position, index);
-        self.retry_position = position + 1 + LANES_PER_RETRY;
+        insert_retry(&mut self.ready, &mut self.retry_position, index);
     }
 
     /// Dequeues the first ready lane for its turn.
     #[inline]
     pub(crate) fn pop(&mut self) -> Option<LaneIndex> {
-        self.new_lane_position = self.new_lane_position.saturating_sub(1);
         self.retry_position = self.retry_position.saturating_sub(1);
         self.ready.pop_front()
     }
 
     pub(crate) fn has_ready_lanes(&self) -> bool {
         !self.ready.is_empty()
+    }
+
+    /// Returns true if a lane is ready, or waits only for its tenant's turn.
+    pub(crate) fn has_runnable_lanes(&self) -> bool {
+        self.has_ready_lanes() || self.awaiting_turn > 0
     }
 
     pub(crate) fn ready_lanes(&self) -> impl ExactSizeIterator<Item = LaneIndex> {

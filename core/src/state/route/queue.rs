@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use super::turns::TenantTurns;
 use crate::base::{LaneIndex, PartitionSlot};
 use crate::state::partition::Partition;
 
@@ -9,6 +10,8 @@ use crate::state::partition::Partition;
 #[derive(Debug, Default)]
 pub(crate) struct RouteQueue {
     pub(crate) slots: VecDeque<PartitionSlot>,
+    /// With tenants, lanes wait here, and become ready one at a time.
+    pub(crate) tenants: TenantTurns,
     /// The number of turns so far, in which a ready lane or a backlog was served.
     turns: u64,
     /// The lane that was last put at the head from a wait list, and where its partition was before.
@@ -25,7 +28,7 @@ pub(crate) struct QueuePosition {
 
 impl RouteQueue {
     pub(crate) fn is_empty(&self) -> bool {
-        self.slots.is_empty()
+        self.slots.is_empty() && self.tenants.len() == 0
     }
 
     pub(super) fn turns(&self) -> u64 {

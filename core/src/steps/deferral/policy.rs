@@ -19,7 +19,7 @@
 //! unavailable, counts as failing. So does a lane whose tenant's breaker is open.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use keyway_offsets::Offset;
@@ -30,7 +30,7 @@ use crate::parts::deferred_keys::DeferralRule;
 use crate::parts::deferred_keys::key::DeferredKey;
 use crate::parts::flow_control::buffers::Capacity;
 use crate::resilience::TenantId;
-use crate::state::lanes::{Blocker, Lane, LaneState};
+use crate::state::lanes::{Blocker, Lane, LaneState, MAX_SCANNED_LANES};
 use crate::state::partition::Phase;
 
 /// The time between two reviews.
@@ -82,6 +82,14 @@ pub(super) struct ReviewSchedule {
     activity: u64,
     /// The number of reviews that follow without further activity.
     remaining: u32,
+    shortlist: Shortlist,
+}
+
+/// The lanes before `cursor` that may gain from being deferred.
+#[derive(Debug, Default)]
+struct Shortlist {
+    cursor: usize,
+    lanes: BTreeSet<LaneIndex>,
 }
 
 fn activity(counters: &Counters) -> u64 {
@@ -130,7 +138,7 @@ struct Pressure {
     needs_failure: bool,
     /// True if they must be stuck.
     needs_stuck: bool,
-    /// The records that wait in each tenant's lanes which are not deferred.
+    /// The records that wait in each tenant's lanes which are not deferred. Short lanes add too little to be counted.
     tenant_records: BTreeMap<TenantId, usize>,
 }
 
@@ -330,6 +338,7 @@ impl<P> DeferralHandler<'_, P> {
             is_buffer_half_full,
             is_stalled: partition.paused
                 && !partition.wants_turn()
+                && partition.queue.awaiting_turn == 0
                 && !self.buffers.is_half_full(partition.buffered)
                 && !self
                     .buffers
@@ -344,34 +353,60 @@ impl<P> DeferralHandler<'_, P> {
         })
     }
 
-    /// Returns the lanes to defer, by partition. The lanes are scanned only if some partition is under pressure.
-    fn candidates(&self, now: Timestamp) -> BTreeMap<PartitionSlot, Vec<Candidate>> {
+    /// Returns the lanes to defer, by partition. The lanes are scanned only if some partition is under pressure, and one slice
+    /// per review. Those that may gain are judged together at the end of the scan.
+    fn candidates(&mut self, now: Timestamp) -> BTreeMap<PartitionSlot, Vec<Candidate>> {
         let slots = PartitionSlot::range(self.partitions.len());
         let mut pressures: Vec<_> = slots.map(|slot| self.pressure(slot)).collect();
         let mut candidates = BTreeMap::<_, Vec<_>>::new();
-        if pressures.iter().any(Option::is_some) {
-            self.count_tenant_records(&mut pressures);
-            for (index, lane) in self.lanes.with_records() {
-                let pressure = pressures[lane.slot.index()].as_ref();
+        if pressures.iter().all(Option::is_none) {
+            return candidates;
+        }
+        let Shortlist {
+            mut cursor,
+            mut lanes,
+        } = std::mem::take(&mut self.deferral.schedule.shortlist);
+        let slice = self.lanes.next_slice(&mut cursor).filter(|(_, lane)| {
+            let pressure = pressures[lane.slot.index()].as_ref();
+            pressure.is_some_and(|pressure| self.may_gain(lane, pressure, now))
+        });
+        lanes.extend(slice.map(|(index, _)| index));
+        if cursor == 0 || lanes.len() >= MAX_SCANNED_LANES {
+            let lanes = std::mem::take(&mut lanes);
+            self.count_tenant_records(&lanes, &mut pressures);
+            for index in lanes {
+                let slot = self.lanes.get(index).slot;
+                let pressure = pressures[slot.index()].as_ref();
                 if let Some(found) =
                     pressure.and_then(|pressure| self.candidate(index, pressure, now))
                 {
-                    candidates.entry(lane.slot).or_default().push(found);
+                    candidates.entry(slot).or_default().push(found);
                 }
             }
         }
+        self.deferral.schedule.shortlist = Shortlist { cursor, lanes };
         candidates
     }
 
-    fn count_tenant_records(&self, pressures: &mut [Option<Pressure>]) {
-        if self.routes.iter().all(|route| route.tenants.is_none()) {
-            return;
-        }
-        for (_, lane) in self.lanes.with_records() {
-            let is_deferred = self.partitions[lane.slot.index()]
-                .deferred
-                .contains(lane.id);
-            let tenant = lane.tenant.filter(|_| !is_deferred);
+    /// Returns false for the usual lane, which is short, healthy and near the base.
+    fn may_gain(&self, lane: &Lane<P>, pressure: &Pressure, now: Timestamp) -> bool {
+        let min_records = pressure
+            .min_holes
+            .unwrap_or(usize::MAX)
+            .min(pressure.min_records);
+        lane.waiting.len() >= min_records
+            || self.is_stuck(lane, now).is_some()
+            || self.partitions[lane.slot.index()].tracker.span() >= self.max_base_distance()
+    }
+
+    fn count_tenant_records(
+        &self,
+        lanes: &BTreeSet<LaneIndex>,
+        pressures: &mut [Option<Pressure>],
+    ) {
+        for lane in lanes.iter().map(|index| self.lanes.get(*index)) {
+            let deferred = &self.partitions[lane.slot.index()].deferred;
+            let tenant = lane.tenant.filter(|_| !deferred.contains(lane.id));
             if let Some((pressure, tenant)) = pressures[lane.slot.index()].as_mut().zip(tenant) {
                 *pressure.tenant_records.entry(tenant).or_default() += lane.waiting.len();
             }

@@ -105,7 +105,9 @@ pub(crate) struct KafkaThreads<'s> {
 impl KafkaThreads<'_> {
     /// Starts the threads, and combines them with the consumer.
     pub(crate) fn start(self, source: Source) -> Result<KafkaCluster, StartError> {
-        self.settings.riders.log_compatibility_notice();
+        self.settings
+            .riders
+            .log_compatibility_notice(self.settings.remembers_failures);
         let commits = self.start_commits()?;
         let restores = self.start_restorer()?;
         let provider = self.settings.token_provider.clone();

@@ -32,8 +32,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{
-    CircuitState, CommitAnswer, CommitFinished, Durations, PartitionAnswer, PartitionSlot, RouteId,
-    Survey, Timestamp,
+    CircuitState, CommitAnswer, CommitFinished, Durations, LaneScan, PartitionAnswer,
+    PartitionSlot, RouteId, Survey, Timestamp,
 };
 
 use self::batch_limits::BatchLimitLog;
@@ -86,6 +86,7 @@ pub(crate) struct HealthMonitor {
     circuits: CircuitLog,
     history: History,
     lag_trends: LagTrends,
+    lane_scan: LaneScan,
     fetch_states: FetchStates,
     fetches: FetchWatch,
     restart: RestartWatch,
@@ -134,6 +135,7 @@ impl HealthMonitor {
             circuits: CircuitLog::default(),
             history: History::default(),
             lag_trends: LagTrends::default(),
+            lane_scan: LaneScan::default(),
             fetch_states: FetchStates::default(),
             fetches: FetchWatch::new(
                 fetch_bytes(&settings.client.client),
@@ -329,8 +331,9 @@ impl HealthMonitor {
         now: Timestamp,
     ) {
         let stuck = view.records.calls().stuck_records();
-        let mut lanes = view.core.survey(&stuck, MAX_TROUBLES, now);
-        let mut core_status = view.core.status();
+        let (mut core_status, mut lanes) =
+            view.core
+                .periodic_status(&mut self.lane_scan, &stuck, MAX_TROUBLES, now);
         let dispatched = core_status.running;
         view.records.discount_queued(view.core, &mut core_status);
         let queued = dispatched - core_status.running;

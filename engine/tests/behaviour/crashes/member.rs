@@ -8,7 +8,7 @@ use keyway::testing::TestEngine;
 use keyway::{Builder, Causal, CommitMode, Intervention, Record, TroubleKind};
 
 use super::{dead_values, stored_ledger, with_dead_letters};
-use crate::status_helpers::{MINUTE, problem_kinds, record};
+use crate::status_helpers::{problem_kinds, record};
 use crate::world::{SECOND, base_builder, committed_offset, engine};
 
 const STEP: Duration = Duration::from_millis(10);
@@ -295,33 +295,138 @@ fn unrelated_kills_blame_nothing() {
 fn waves_end_after_a_minute_of_calls() {
     let process = Process::default();
     let mut engine = engine(process.builder(base_builder(), None));
+    feed(&mut engine, 10_000, &[]);
     for _ in 0..2 {
-        engine.assign("t", 0).advance(SECOND).crash();
+        process.run_for(&mut engine, SECOND);
+        process.kill(&mut engine);
     }
-    engine.advance(10 * MINUTE);
-    for second in 0..=60 {
-        assert_eq!(problem_kinds(&mut engine), ["crash_loop"], "{second}");
-        engine.feed("t", 0, "k", second.to_string()).advance(SECOND);
+    for second in 0..60 {
+        engine.advance(SECOND);
+        assert!(
+            problem_kinds(&mut engine).contains(&"crash_loop"),
+            "{second}"
+        );
     }
-    assert_eq!(problem_kinds(&mut engine), [""; 0]);
+    engine.advance(SECOND);
+    assert!(!problem_kinds(&mut engine).contains(&"crash_loop"));
     assert_eq!(stored_ledger(&engine).expect("a ledger").marks.crashes, 0);
 }
 
 #[test]
-fn hanging_call_delays_the_next_wave_only_until_it_is_stuck() {
-    let builder = base_builder().remember_failures().stuck_after(5 * SECOND);
-    let mut engine = engine(builder.async_handler(async |record: Record| {
-        if record.key() == Some(b"hangs") {
-            std::future::pending::<()>().await;
+fn crashes_are_forgotten_once_the_backlog_is_committed() {
+    for records in [0, 500] {
+        let process = Process::default();
+        let mut engine = engine(process.builder(base_builder(), None));
+        engine.assign("t", 0);
+        feed(&mut engine, records, &[]);
+        for _ in 0..2 {
+            process.run_for(&mut engine, SECOND / 2);
+            process.kill(&mut engine);
         }
-    }));
-    for _ in 0..2 {
-        engine.assign("t", 0).advance(SECOND).crash();
+        engine.advance(SECOND);
+        assert_eq!(
+            problem_kinds(&mut engine).contains(&"crash_loop"),
+            records > 0
+        );
+        engine.advance(5 * SECOND);
+        assert_eq!(problem_kinds(&mut engine), [""; 0]);
+        assert_eq!(stored_ledger(&engine).expect("a ledger").marks.crashes, 0);
     }
-    engine.feed("t", 0, "hangs", "v").advance(SECOND);
-    engine.feed("t", 0, "k", "v").advance(3 * SECOND);
-    assert_eq!(engine.order_of("k"), [0; 0]);
-    assert_eq!(engine.advance(2 * SECOND).order_of("k"), [1]);
+}
+
+/// Returns the records that are done in the 20 s after two kills. One call in a hundred takes `slow`. A commit takes [`STEP`].
+fn done_after_kills(
+    has_ledger: bool,
+    (concurrency, keys): (u32, usize),
+    (usual, slow): (Duration, Duration),
+) -> u64 {
+    let builder = base_builder()
+        .concurrency(concurrency)
+        .async_handler(move |record: Record| {
+            tokio::time::sleep(if record.offset() % 100 == 7 {
+                slow
+            } else {
+                usual
+            })
+        });
+    let mut engine = engine(if has_ledger {
+        builder.remember_failures()
+    } else {
+        builder
+    });
+    for number in 0..15_000 {
+        engine.feed(
+            "t",
+            (number % keys % 3) as i32,
+            (number % keys).to_string(),
+            "v",
+        );
+    }
+    for _ in 0..2 {
+        engine.advance(STEP).crash();
+    }
+    for _ in 0..2_000 {
+        engine
+            .hold_commits(true)
+            .advance(STEP)
+            .hold_commits(false)
+            .run();
+    }
+    assert_eq!(
+        problem_kinds(&mut engine).contains(&"crash_loop"),
+        has_ledger
+    );
+    engine.status().completed
+}
+
+#[test]
+fn waves_keep_the_throughput() {
+    for (shape, calls) in [
+        ((64, 15_000), (10 * STEP, 10 * SECOND)),
+        ((64, 15_000), (2 * SECOND, 2 * SECOND)),
+        ((16, 6), (STEP, STEP)),
+        ((1, 100), (STEP / 2, STEP / 2)),
+    ] {
+        let [plain, waves] =
+            [false, true].map(|has_ledger| done_after_kills(has_ledger, shape, calls));
+        assert!(
+            10 * waves >= 9 * plain,
+            "{shape:?}, {calls:?}: {waves} of {plain}"
+        );
+    }
+}
+
+#[test]
+fn poison_is_found_under_a_rate_limit() {
+    let process = Process::crashed_by(has_poison);
+    let builder = with_dead_letters().rate(keyway::Rate::per_second(10));
+    let mut engine = engine(process.builder(builder, None));
+    feed(&mut engine, 30, &[20]);
+    process.supervise(&mut engine, |engine| is_committed(engine, 30));
+    assert_eq!(dead_values(&engine), ["poison 20"]);
+    assert!(process.state().crashes <= MAX_CRASHES);
+}
+
+#[test]
+fn hanging_call_delays_only_lone_calls_until_it_is_stuck() {
+    for kills in [2, 3] {
+        let builder = base_builder().remember_failures().stuck_after(5 * SECOND);
+        let mut engine = engine(builder.async_handler(async |record: Record| {
+            if record.key() == Some(b"hangs") {
+                std::future::pending::<()>().await;
+            }
+        }));
+        engine.feed("t", 0, "hangs", "v");
+        for _ in 0..kills {
+            engine.advance(SECOND).crash();
+        }
+        engine
+            .advance(SECOND)
+            .feed("t", 0, "k", "v")
+            .advance(3 * SECOND);
+        assert_eq!(engine.order_of("k").is_empty(), kills == 3);
+        assert_eq!(engine.advance(2 * SECOND).order_of("k"), [1]);
+    }
 }
 
 /// Returns a member without an attempt limit, whose first record is on hold for crashing.

@@ -68,7 +68,7 @@ fn marks_are_stored_while_the_supplier_fails() {
         })
     };
     let mut engine = engine(failing().remember_failures().rider(supplier));
-    engine.assign("t", 0).advance(SECOND);
+    engine.feed("t", 0, "k", "v").advance(SECOND);
     FAILS.store(true, Relaxed);
     engine.crash().advance(SECOND);
     assert_eq!(stored_ledger(&engine).expect("a ledger").marks.crashes, 1);

@@ -1,9 +1,9 @@
 //! A tenant's backlog and its rate.
 
-use keyway::Rate;
+use keyway::{Rate, Retry};
 use serde_json::json;
 
-use super::service::{LATENCY, Service, by_prefix};
+use super::service::{Fault, LATENCY, Service, by_prefix};
 use crate::status_helpers::{assert_json_contains, json_of, metric};
 use crate::world::{SECOND, engine};
 
@@ -34,6 +34,62 @@ fn quiet_tenants_pass_a_burst() {
         assert!(service.remaining("big") > 10_000);
         service.assert_all_done(&mut engine);
     }
+}
+
+/// One key of each quiet tenant needs half of a worker.
+#[test]
+fn busy_keys_keep_up_on_many_partitions() {
+    for partitions in [1, 12, 48] {
+        let service = Service::default();
+        let mut engine = engine(service.builder(None));
+        for number in 0..12_000 {
+            engine.feed("t", number % partitions, format!("big/{number}"), "x");
+        }
+        engine.advance(5 * SECOND);
+        let before = service.done("big");
+        for step in 1..=100 {
+            for tenant in 0..3 {
+                engine.feed("t", tenant % partitions, format!("quiet-{tenant}/key"), "x");
+            }
+            engine.advance(2 * LATENCY);
+            assert!(
+                3 * step - service.done("quiet") <= 6,
+                "{partitions} partitions, step {step}"
+            );
+        }
+        let remaining_capacity = 16 * 200 - service.done("quiet");
+        assert!(10 * (service.done("big") - before) >= 9 * remaining_capacity);
+    }
+}
+
+/// Its lanes are more than one status or review scans.
+#[test]
+fn backlog_of_many_tenants_is_reported() {
+    const TENANTS: usize = 40_000;
+    let service = Service::default();
+    service.break_keys("bad", Fault::Fails);
+    let builder = service
+        .builder(None)
+        .partition_buffer(20_000)
+        .log_keys(true);
+    let mut engine = engine(builder.retry(Retry::exponential(SECOND)));
+    service.feed(&mut engine, "bad", 1, 1);
+    for tenant in 0..TENANTS {
+        engine.feed("t", tenant as i32 % 3, format!("{tenant}/key"), "x");
+    }
+    let status = json_of(engine.advance(3 * SECOND), "/status");
+    assert_json_contains(
+        &status["tenants"][0],
+        json!({"name": "bad", "state": "failing"}),
+    );
+    assert_eq!(status["waits"][0]["reason"], "workers");
+    let waiting = status["waits"][0]["records"].as_u64().expect("a number") as usize;
+    assert!(
+        waiting.abs_diff(TENANTS - service.done("")) < 500,
+        "{waiting}"
+    );
+    engine.revoke("t", 1);
+    assert_eq!(engine.advance(SECOND).status().keys_failing(), 1);
 }
 
 /// With few keys in each lane, the lanes' lengths differ, and they drift apart.

@@ -1,5 +1,5 @@
 //! Bounded overtaking: a ready lane waits for a bounded number of other lanes' turns, and a part of a split batch for a bounded
-//! number of batches.
+//! number of batches. Tenants take turns.
 //!
 //! A turn is one lane's part of a dispatch. Probes and sequences have orders of their own, which the main simulation checks.
 
@@ -24,6 +24,10 @@ pub(super) struct Fairness {
     batches: usize,
     /// The same for the lanes of split batches, in batches.
     split_deadlines: BTreeMap<(PartitionSlot, Offset), usize>,
+    /// The first record of each lane that waited for its tenant's turn at the last check.
+    awaiting_turn: BTreeSet<(PartitionSlot, Offset)>,
+    /// For each tenant's first such record, the turns that each other tenant has had meanwhile.
+    passed_by: BTreeMap<(PartitionSlot, Offset), BTreeMap<Option<Vec<u8>>, usize>>,
     /// True while the circuit breaker is not closed.
     pub(super) is_probing: bool,
 }
@@ -32,7 +36,15 @@ impl Fairness {
     pub(super) fn count_turns(&mut self, tasks: &[Task<Record>]) {
         self.turns += BTreeSet::from_iter(tasks.iter().map(|task| task.at.lane)).len();
         self.batches += 1;
-        for Task { at, .. } in tasks {
+        for Task { at, payload } in tasks {
+            self.passed_by.remove(&(at.slot, at.offset));
+            if self.awaiting_turn.remove(&(at.slot, at.offset)) {
+                for turns in self.passed_by.values_mut() {
+                    *turns
+                        .entry(payload.tenant().map(<[u8]>::to_vec))
+                        .or_default() += 1;
+                }
+            }
             self.split_deadlines.remove(&(at.slot, at.offset));
             self.deadlines.remove(&(at.slot, at.offset));
         }
@@ -40,7 +52,28 @@ impl Fairness {
 }
 
 impl World {
+    /// Checks that no tenant gets a second turn while another one waits for its first.
+    fn check_tenant_turns(&mut self) -> Check {
+        let (by_tenant, fairness) = (
+            self.member.core.records_by_tenant(ROUTE),
+            &mut self.member.fairness,
+        );
+        let mut before = std::mem::take(&mut fairness.passed_by);
+        fairness.awaiting_turn = by_tenant.iter().flatten().copied().collect();
+        for first in by_tenant.iter().filter_map(|records| records.first()) {
+            let turns = before.remove(first).unwrap_or_default();
+            ensure(
+                turns.values().all(|turns| *turns <= 1),
+                "overtaking",
+                || format!("the tenant of {first:?} is passed by {turns:?}"),
+            )?;
+            fairness.passed_by.insert(*first, turns);
+        }
+        Ok(())
+    }
+
     pub(super) fn check_overtaking(&mut self) -> Check {
+        self.check_tenant_turns()?;
         let (core, fairness) = (&self.member.core, &mut self.member.fairness);
         let before = std::mem::take(&mut fairness.deadlines);
         let split_before = std::mem::take(&mut fairness.split_deadlines);
@@ -69,10 +102,6 @@ impl World {
                 format!("the split batch of {record:?} is overtaken")
             })?;
             fairness.split_deadlines.insert(record, deadline);
-        }
-        // A tenant's new lane may take every second turn.
-        if self.scenario.tenants > 0 {
-            round *= 2;
         }
         for slot in self.scenario.slots() {
             for (position, offset) in core.ready_offsets(slot).enumerate() {

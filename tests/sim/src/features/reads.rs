@@ -48,6 +48,9 @@ impl World {
             let assignment = member.assignment(slot);
             assignment.position = last.offset + 1;
             assignment.leader_epoch = assignment.leader_epoch.max(Some(last.leader_epoch));
+        } else if fetched.is_empty() && self.scenario.remembers_failures {
+            let (epoch, end) = (member.epoch(slot), offset_of(position));
+            member.core.position_reached(slot, epoch, end, self.now);
         }
         if self.rng.chance(100) {
             self.report_log_start(slot);
