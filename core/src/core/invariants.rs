@@ -158,7 +158,7 @@ fn check_tenant_turns<P, G>(core: &Core<P, G>) {
             assert!(
                 waits(core.lanes.get(*index)),
                 "a tenant's lane is elsewhere"
-            )
+            );
         });
         assert_eq!(
             waiting.count(),

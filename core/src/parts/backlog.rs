@@ -15,7 +15,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use crate::base::{BufferConfig, LaneId, Task};
 
-/// A partition has a backlog if its records exceed its buffer limit divided by this: 390 records by default. Fewer make
+/// A partition has a backlog if its records exceed its buffer limit divided by this: 192 records by default. Fewer make
 /// only a short hole map, so their lanes are served round-robin.
 const THRESHOLD_DIVISOR: usize = 256;
 

@@ -207,8 +207,8 @@ impl Builder {
         self
     }
 
-    /// Sets how many records of one partition the engine buffers. A partition with more is paused. Default: 100,000, or
-    /// fewer where the memory budget is small.
+    /// Sets how many records of one partition the engine buffers. A partition with more is paused. Default: 49,152 with
+    /// the default memory budget, and up to 100,000 with a larger one.
     pub fn partition_buffer(mut self, records: usize) -> Self {
         self.partition_records = Some(records);
         self

@@ -13,6 +13,8 @@ use super::log::Record;
 use super::world::{ROUTE, World};
 use crate::driver::{Check, ensure};
 
+type TurnsByTenant = BTreeMap<Option<Vec<u8>>, usize>;
+
 /// After a record has failed alone, eight batches of new records go before the next part.
 const BATCHES_PER_PART: usize = 9;
 
@@ -27,7 +29,7 @@ pub(super) struct Fairness {
     /// The first record of each lane that waited for its tenant's turn at the last check.
     awaiting_turn: BTreeSet<(PartitionSlot, Offset)>,
     /// For each tenant's first such record, the turns that each other tenant has had meanwhile.
-    passed_by: BTreeMap<(PartitionSlot, Offset), BTreeMap<Option<Vec<u8>>, usize>>,
+    passed_by: BTreeMap<(PartitionSlot, Offset), TurnsByTenant>,
     /// True while the circuit breaker is not closed.
     pub(super) is_probing: bool,
 }
