@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use keyway_core::{CrashEvent, PartitionSlot, TaskRef};
+use keyway_core::{CrashEvent, PartitionSlot, TaskRef, Timestamp};
 use keyway_offsets::Offset;
 use keyway_rider::ledger::{CrashMarks, Ledger};
 use keyway_rider::{Rider, Sections};
@@ -20,6 +20,9 @@ const MAX_CRASHES: usize = 6;
 /// The number of crashes during its lone calls that a record must have to be blamed.
 const CRASHES_OF_CULPRIT: usize = 3;
 
+/// After this long without a crash, a process may forget the earlier ones.
+const RECOVERY_TIME: Duration = Duration::from_secs(60);
+
 /// A second record is blamed only after a success, so good records keep arriving at this interval.
 const APPEND_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -30,6 +33,8 @@ pub(super) struct Crashes {
     pub(super) poison: BTreeSet<u64>,
     /// The number of crashes that they have caused.
     count: usize,
+    /// The id of the record that has caused the latest crash, and when, until the next process has found something out.
+    unexplained: Option<(u64, Timestamp)>,
     /// For each record's id, the number of crashes while a stored ledger had it as running alone.
     alone: BTreeMap<u64, usize>,
     /// The id of the record that the stored ledger has as running alone.
@@ -106,8 +111,21 @@ impl World {
         }
     }
 
+    /// Checks that a planned ledger still counts a crash whose cause is uncommitted.
+    fn check_remembered(&self, slot: PartitionSlot, ledger: Option<&Ledger>) -> Check {
+        let is_ahead = self.crashes.unexplained.is_some_and(|(id, at)| {
+            let mut uncommitted = self.partitions[slot.index()].uncommitted();
+            self.now.since(at) < RECOVERY_TIME && uncommitted.any(|record| record.id == id)
+        });
+        let is_forgotten = ledger.is_some_and(|its| its.marks.crashes == 0);
+        ensure(!(is_ahead && is_forgotten), "ledger", || {
+            format!("{ledger:?} forgets a crash whose cause is still ahead")
+        })
+    }
+
     /// Checks that a planned ledger does not have a record as running alone after its call.
     pub(super) fn check_planned(&self, slot: PartitionSlot, ledger: Option<&Ledger>) -> Check {
+        self.check_remembered(slot, ledger)?;
         let marks = ledger
             .map(|ledger| &ledger.marks)
             .filter(|marks| marks.is_alone);
@@ -174,6 +192,9 @@ impl World {
     pub(super) fn check_crash_events(&mut self) -> Check {
         for event in self.member.core.take_crash_events() {
             self.trace(|_| format!("       {event:?}"));
+            if let CrashEvent::Alone(..) | CrashEvent::Blamed(..) | CrashEvent::NoCulprit = event {
+                self.crashes.unexplained = None;
+            }
             if let CrashEvent::Alone(slot, offset, _) = event {
                 self.crashes.returned.remove(&(slot, offset));
             }
@@ -201,12 +222,13 @@ impl World {
 
     /// Crashes the member if this record is poison. Returns true if it did.
     pub(super) fn crash_if_poison(&mut self, ids: &[u64]) -> bool {
-        let is_poison = ids.iter().any(|id| self.crashes.poison.contains(id));
-        if is_poison {
+        let poison = ids.iter().find(|id| self.crashes.poison.contains(id));
+        if let Some(id) = poison {
             self.crashes.count += 1;
+            self.crashes.unexplained = Some((*id, self.now));
             self.crash(Kind::Defers);
         }
-        is_poison
+        poison.is_some()
     }
 
     /// Appends records of which some crash the member, and checks that only those are given up, and soon enough.
