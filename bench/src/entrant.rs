@@ -76,7 +76,22 @@ impl Entrant {
         if let Some(proxy) = &proxy {
             task.brokers = proxy.address();
         }
-        let mut process = Process(self.start(&task)?);
+        let mut measured = self.measure(cluster, &task, awaited)?;
+        measured.downloaded_bytes = proxy
+            .as_ref()
+            .filter(|_| counts_bytes)
+            .map(Proxy::fetched_bytes);
+        Ok(measured)
+    }
+
+    /// Runs a task in a child process. `awaited` is the topic that receives one message per record, if any.
+    pub(crate) fn measure(
+        &self,
+        cluster: &Cluster,
+        task: &Task,
+        awaited: Option<String>,
+    ) -> Result<Measurement, String> {
+        let mut process = Process(self.start(task)?);
         let stdout = process
             .0
             .stdout
@@ -104,13 +119,9 @@ impl Entrant {
         let line = line
             .map_err(|_| format!("the contender printed no measurement within {RUN_TIMEOUT:?}"))?;
         let line = line.map_err(|error| error.to_string())?;
-        let mut measured: Measurement = serde_json::from_str(&line).map_err(|error| {
+        let measured: Measurement = serde_json::from_str(&line).map_err(|error| {
             format!("failed to parse the contender's measurement: {error}: {line:?}")
         })?;
-        measured.downloaded_bytes = proxy
-            .as_ref()
-            .filter(|_| counts_bytes)
-            .map(Proxy::fetched_bytes);
         let has_finished = task.seconds.is_none() || measured.records >= task.records;
         if let Some(output) = awaited.filter(|_| has_finished && !self.contender.is_java()) {
             // Verified after the measurement, so that the reader takes no CPU from the contender.
@@ -135,6 +146,8 @@ impl Entrant {
             output: None,
             changelog: None,
             trickle: None,
+            rate: None,
+            delay: None,
             seconds: match case.section {
                 Section::Sustained => Some(SUSTAINED_SECONDS),
                 Section::Sagas => Some(SAGA_SECONDS),

@@ -9,4 +9,5 @@ pub mod markdown;
 pub mod plot;
 pub mod quartiles;
 pub mod rounds;
+pub mod sweep;
 pub mod topics;

@@ -8,6 +8,7 @@ use clap::{Parser, Subcommand};
 use keyway_bench::cases::{self, Case};
 use keyway_bench::contender::{Contender, Task, contend};
 use keyway_bench::rounds::{CaseResults, Plan};
+use keyway_bench::sweep::Sweep;
 use keyway_bench::{machine, markdown, plot};
 use keyway_tests::cluster::Cluster;
 
@@ -52,6 +53,8 @@ enum Command {
     /// Runs one contender. The benchmark spawns itself with this subcommand.
     #[command(hide = true)]
     Contend(Task),
+    /// Measures the bytes downloaded, peak memory and CPU over whole backlogs, beside a plain consumer.
+    Sweep(Sweep),
 }
 
 fn program(path: &str) -> Result<PathBuf, String> {
@@ -65,7 +68,11 @@ fn main() -> ExitCode {
         contend(task);
         return ExitCode::SUCCESS;
     }
-    match measure(&arguments) {
+    let measured = match &arguments.command {
+        Some(Command::Sweep(sweep)) => sweep.run(Cluster::start()),
+        _ => measure(&arguments),
+    };
+    match measured {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("keyway-bench: {error}");

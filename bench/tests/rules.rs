@@ -72,6 +72,8 @@ fn task_round_trips_through_arguments() {
         output: Some("outputs".to_owned()),
         changelog: Some("state".to_owned()),
         trickle: Some("two".to_owned()),
+        rate: None,
+        delay: None,
         seconds: Some(10),
     };
     let arguments = [vec!["contend".to_owned()], task.arguments()].concat();

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use keyway::{Builder, Causal, CommitMode, Engine, Keyway, Ordering, Output, Record, StartAt};
+use keyway::{
+    Builder, Causal, CommitMode, Engine, Keyway, Ordering, Output, Rate, Record, StartAt,
+};
 use keyway_tests::wait;
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
@@ -40,6 +42,16 @@ pub(super) fn run(task: &Task) -> Measurement {
         Some(at_once) => builder.concurrency(at_once),
         None => builder,
     };
+    let builder = task
+        .rate
+        .map(Rate::per_second)
+        .into_iter()
+        .fold(builder, Builder::rate);
+    let builder = task
+        .delay
+        .map(Duration::from_millis)
+        .into_iter()
+        .fold(builder, Builder::delay);
     let builder = match task.contender {
         Contender::Partition => builder.ordering(Ordering::Partition),
         Contender::Unordered => builder.ordering(Ordering::Unordered),

@@ -208,6 +208,12 @@ pub struct Task {
     /// Measures this many seconds after a warm-up, unless the records end sooner.
     #[arg(long)]
     pub seconds: Option<u64>,
+    /// Keyway's rate limit, in records per second.
+    #[arg(long)]
+    pub rate: Option<u32>,
+    /// Keyway's delay, in milliseconds.
+    #[arg(long)]
+    pub delay: Option<u64>,
 }
 
 impl Task {
@@ -234,6 +240,12 @@ impl Task {
         }
         if let Some(seconds) = self.seconds {
             add("seconds", seconds.to_string());
+        }
+        if let Some(rate) = self.rate {
+            add("rate", rate.to_string());
+        }
+        if let Some(delay) = self.delay {
+            add("delay", delay.to_string());
         }
         all
     }
