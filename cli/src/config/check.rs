@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use keyway::for_command::check_clients;
+use keyway::for_command::{check_clients, fetch_warning};
 use serde::Serialize;
 
 use super::connect;
@@ -65,7 +65,8 @@ impl Checks {
 pub(super) fn execute(args: &CheckArgs, json: bool) -> Result<ExitCode, CommandError> {
     let resolved = Resolved::of(&args.command_line)?;
     let plan = Plan::of(&resolved.options, Vec::new())?;
-    check_clients(&supervisor::build(plan.builder)?).map_err(supervisor::start_error)?;
+    let keyway = supervisor::build(plan.builder)?;
+    check_clients(&keyway).map_err(supervisor::start_error)?;
     let mut checks = Checks {
         ok: true,
         checks: Vec::new(),
@@ -85,7 +86,7 @@ pub(super) fn execute(args: &CheckArgs, json: bool) -> Result<ExitCode, CommandE
         )?;
     }
     // Add the warnings last, so that the other checks keep their indexes in the output.
-    for warning in &resolved.warnings {
+    for warning in resolved.warnings.iter().chain(&fetch_warning(&keyway)) {
         checks.add("configuration", CheckResult::Unsure, warning);
     }
     match json {

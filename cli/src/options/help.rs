@@ -74,7 +74,7 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
         ("expire-after", "Shed records older than this"),
         ("expired", "What happens to those"),
         ("latest-wins", "Skip a record if its key has a newer one"),
-        ("memory-budget", "Memory for records [default: 256MiB]"),
+        ("memory-budget", "Memory for records [default: 256MiB, less in a small container]"),
     ]),
     ("Commits", &[
         ("commit-interval", "Interval between commits"),

@@ -8,6 +8,7 @@ pub(crate) mod args;
 mod client;
 pub(crate) mod guard;
 mod help;
+mod memory_limit;
 mod mock_broker;
 mod overload;
 mod plan;

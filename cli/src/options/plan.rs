@@ -139,7 +139,10 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
     if let Some(wait) = args.revoke_wait {
         builder = builder.revoke_wait(wait);
     }
-    if let Some(bytes) = args.memory_budget {
+    if let Some(bytes) = args
+        .memory_budget
+        .or_else(super::memory_limit::fitting_budget)
+    {
         builder = builder.memory_budget(bytes);
     }
     if guard.allow_loop {

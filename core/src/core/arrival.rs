@@ -17,6 +17,7 @@ use crate::base::{
 };
 use crate::parts::backlog::backlog_threshold;
 use crate::parts::commits::staging::Staging;
+use crate::parts::flow_control::buffers::reserve::Consumption;
 use crate::state::lanes::{Awaits, Waiting};
 use crate::state::partition::{Partition, Phase};
 use crate::state::route::Route;
@@ -336,6 +337,12 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.buffers.are_full() && !self.waits_for_unfetched_records()
     }
 
+    /// Returns true if the buffers are far beyond their limit, so that even single records should be rare.
+    #[doc(hidden)]
+    pub fn is_overdrawn(&self) -> bool {
+        self.buffers.are_overdrawn()
+    }
+
     /// Returns true if every buffered record waits for causes, or for a merged partition, that were not fetched yet.
     /// Waiting would then free no capacity.
     fn waits_for_unfetched_records(&self) -> bool {
@@ -356,7 +363,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         });
     }
 
-    /// Returns how many records to fetch so that they fit: half of the free bytes, divided by the mean record size.
+    /// Returns how many records to fetch so that they fit without a pause.
     #[doc(alias = "capacity")]
     pub fn room_for_records(&self) -> usize {
         self.buffers.max_records_to_fetch()
@@ -373,7 +380,14 @@ impl<P, G: Gate<P>> Core<P, G> {
             .routes
             .iter()
             .all(|route| !route.queue.is_empty() && !route.batching.is_lingering());
-        self.buffers.review_reserve(is_saturated, now);
+        let mut routes = self.routes.iter();
+        let is_delayed = routes.all(|route| route.shedding.has_records_due_soon(now));
+        let consumption = match (is_delayed, is_saturated) {
+            (true, _) => Consumption::Delayed,
+            (_, true) => Consumption::Saturated,
+            _ => Consumption::Idle,
+        };
+        self.buffers.review_reserve(consumption, now);
         self.update_share_mode();
         self.back_pressure().resume_all_if_due(now);
     }

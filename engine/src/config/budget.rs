@@ -1,11 +1,12 @@
 //! Divides the memory budget between librdkafka and the engine.
 //!
 //! ```text
-//!   2 of 16   librdkafka's prefetch: one queue for all partitions. A pause discards from here
-//!   4 of 16   headroom for one fetch from each broker beyond that, uncompressed (`fetch_size.rs`)
+//!   4 of 16   one fetch from each broker, uncompressed (`fetch_size.rs`)
 //!   3 of 16   buffered records, as the core counts them
+//!   3 of 16   beyond those, one large record for each partition that has none
 //!   1 of 16   in-flight outputs
-//!   6 of 16   the rest of each batch that a record keeps in memory, the allocator's reserve, and the engine's own tables
+//!   5 of 16   librdkafka's prefetch, the rest of each batch that a record keeps in memory, the allocator's reserve, and the
+//!             engine's own tables
 //! ```
 //!
 //! No share of the budget depends on the number of partitions, so one partition and a thousand use the same memory.
@@ -18,7 +19,7 @@ use crate::kafka::NativeRecord;
 /// records.
 pub(crate) const DEFAULT_MEMORY_BUDGET: usize = 256 << 20;
 
-/// The minimum memory budget. Below this the prefetch would be smaller than one fetch of one partition.
+/// The minimum memory budget. Below this the buffers would not hold a few producer batches.
 pub(crate) const MIN_MEMORY_BUDGET: usize = 16 << 20;
 
 /// The bytes that a buffered record costs beside its key, value and headers: librdkafka's message and the core's task.
@@ -32,22 +33,23 @@ pub(crate) fn buffered_bytes(record: &NativeRecord) -> u32 {
 }
 
 /// How many bytes of fetched records may wait to enter the core, per free byte in its buffers. They are whole batches
-/// and need no table entries, so they may use the 6/16 overhead share of the budget as well as the buffers' 3/16: nine
+/// and need no table entries, so they may use 6/16 of the budget as well as the buffers' 3/16: nine
 /// parts for every three.
 pub(crate) const EARLY_BYTES_PER_FREE_BYTE: usize = 3;
 
 const KIB: usize = 1 << 10;
 
-/// librdkafka's maximum for `queued.max.messages.kbytes`: 2 GiB, the prefetch share of a 16 GiB budget.
+/// librdkafka's maximum for `queued.max.messages.kbytes`: 2 GiB, the prefetch share of a 256 GiB budget.
 const MAX_QUEUED_KIB: usize = 2_097_151;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemoryBudget(pub(crate) usize);
 
 impl MemoryBudget {
-    /// Returns `queued.max.messages.kbytes`.
+    /// Returns `queued.max.messages.kbytes`. A pause discards the prefetch, so it is a ninth of what a partition processes
+    /// between two pauses.
     pub(crate) fn prefetch_kib(self) -> u32 {
-        (self.0 / 8 / KIB).min(MAX_QUEUED_KIB) as u32
+        (self.0 / 128 / KIB).min(MAX_QUEUED_KIB) as u32
     }
 
     /// Returns the memory for the fetches in flight.

@@ -38,10 +38,8 @@ const MAX_FETCH_BYTES: u64 = 50 << 20;
 const MIN_PARTITION_BYTES: u64 = 64 << 10;
 const MAX_PARTITION_BYTES: u64 = 1 << 20;
 
-/// How many partitions share one fetch response. Each partition's part must hold a producer batch, by default 1 MB
-/// before compression in librdkafka: a broker returns a larger batch only for the first partition, which then fills its
-/// buffer and is paused.
-const PARTITIONS_PER_FETCH: u64 = 2;
+/// With causal delivery, at least this many partitions share one fetch response.
+const MIN_CAUSAL_PARTITIONS_PER_FETCH: u64 = 2;
 
 /// `fetch.wait.max.ms` with causal delivery, where partitions are paused while they wait for each other. The cost: an
 /// idle member fetches from each broker 20 times a second.
@@ -50,6 +48,13 @@ const CAUSAL_FETCH_WAIT_MS: u32 = 50;
 /// A partition's max part with causal delivery: about the number of small records by which one partition may run ahead of
 /// the others. Records beyond that are discarded and fetched again.
 const MAX_CAUSAL_PARTITION_BYTES: u64 = 256 << 10;
+
+/// While its queue is full, librdkafka checks all partitions after each backoff. With a millisecond for this many, that takes
+/// about 1 % of a core.
+const PARTITIONS_PER_BACKOFF_MS: usize = 100;
+
+/// With a longer backoff, fast handlers run out of records.
+const MAX_QUEUE_BACKOFF_MS: usize = 50;
 
 /// Where the subscribed partitions are.
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +66,10 @@ pub(crate) struct Topology {
 }
 
 impl Topology {
+    fn queue_backoff_ms(self) -> u32 {
+        (self.partitions / PARTITIONS_PER_BACKOFF_MS).clamp(1, MAX_QUEUE_BACKOFF_MS) as u32
+    }
+
     fn partitions_per_leader(self) -> u64 {
         self.partitions.div_ceil(self.leaders.max(1)).max(1) as u64
     }
@@ -79,6 +88,27 @@ impl FetchSizing {
         self.prefetch_of(self.default_bytes(), 1)
     }
 
+    /// Returns the settings for records whose compression is unknown.
+    pub(crate) fn unsampled_prefetch(self, topology: Topology) -> Prefetch {
+        Prefetch {
+            queue_backoff_ms: topology.queue_backoff_ms(),
+            ..self.default_prefetch()
+        }
+    }
+
+    /// Returns a warning if the application's fetch size can exceed the budget at an ordinary compression ratio.
+    pub(crate) fn warning(self, fetch_bytes: u64) -> Option<String> {
+        (fetch_bytes > (self.budget.fetch_share() / MIN_EXPANSION).max(self.default_bytes())).then(|| {
+            format!(
+                "`fetch.max.bytes` is {fetch_bytes}, and counts compressed bytes: a backlog can exceed the memory budget of {} \
+                 MiB. Remove the property or lower it to {}, and `fetch.min.bytes` and `max.partition.fetch.bytes` with it, or \
+                 raise `memory_budget`",
+                self.budget.0 >> 20,
+                self.default_bytes(),
+            )
+        })
+    }
+
     /// Returns true unless the default is both enough and safe without knowing the compression.
     pub(crate) fn needs_sample(self, topology: Topology) -> bool {
         topology.leaders > 1 || self.wanted_bytes(topology) > self.default_bytes()
@@ -91,7 +121,10 @@ impl FetchSizing {
         let with_margin = (fitting / SAMPLE_MARGIN).min(share / MIN_EXPANSION);
         let allowed = with_margin.max(fitting.min(self.default_bytes()));
         let bytes = self.wanted_bytes(topology).min(allowed);
-        self.prefetch_of(bytes, topology.partitions_per_leader())
+        Prefetch {
+            queue_backoff_ms: topology.queue_backoff_ms(),
+            ..self.prefetch_of(bytes, topology.partitions_per_leader())
+        }
     }
 
     /// Returns the size that is safe for one broker without knowing the compression.
@@ -118,15 +151,12 @@ impl FetchSizing {
         let defaults = Prefetch::default();
         let (partitions, max_partition_bytes, fetch_wait_max_ms) = match self.is_causal {
             true => (
-                partitions_per_leader.max(PARTITIONS_PER_FETCH),
+                partitions_per_leader.max(MIN_CAUSAL_PARTITIONS_PER_FETCH),
                 MAX_CAUSAL_PARTITION_BYTES,
                 CAUSAL_FETCH_WAIT_MS,
             ),
-            false => (
-                PARTITIONS_PER_FETCH,
-                MAX_PARTITION_BYTES,
-                defaults.fetch_wait_max_ms,
-            ),
+            // A broker cuts a partition's part in the middle of a batch, which is then downloaded again. So there are few parts.
+            false => (1, MAX_PARTITION_BYTES, defaults.fetch_wait_max_ms),
         };
         Prefetch {
             max_kbytes: self.budget.prefetch_kib(),
@@ -169,7 +199,7 @@ mod tests {
     #[test]
     fn one_near_broker_needs_no_sample() {
         assert!(!PLAIN.needs_sample(topology(8, 1, 0)));
-        assert_eq!(kib(PLAIN.default_prefetch()), (512, 256));
+        assert_eq!(kib(PLAIN.default_prefetch()), (512, 512));
         for other in [topology(8, 3, 0), topology(8, 1, 10), topology(1_000, 1, 0)] {
             assert!(PLAIN.needs_sample(other), "{other:?}");
         }
@@ -177,12 +207,38 @@ mod tests {
 
     #[test]
     fn size_grows_with_distance_and_partitions() {
-        assert_eq!(kib(PLAIN.prefetch(topology(8, 3, 0), 5)), (512, 256));
-        assert_eq!(kib(PLAIN.prefetch(topology(8, 1, 2), 5)), (1_024, 512));
+        assert_eq!(kib(PLAIN.prefetch(topology(8, 3, 0), 5)), (512, 512));
+        assert_eq!(kib(PLAIN.prefetch(topology(8, 1, 2), 5)), (1_024, 1_024));
         assert_eq!(kib(PLAIN.prefetch(topology(8, 1, 40), 1)), (4_096, 1_024));
         assert_eq!(
             kib(PLAIN.prefetch(topology(1_000, 1, 0), 5)),
             (4_096, 1_024)
+        );
+    }
+
+    #[test]
+    fn backoff_grows_with_partitions() {
+        let backoff = |partitions| {
+            PLAIN
+                .unsampled_prefetch(topology(partitions, 1, 0))
+                .queue_backoff_ms
+        };
+        assert_eq!([8, 200, 2_000, 50_000].map(backoff), [1, 2, 20, 50]);
+        assert_eq!(
+            PLAIN.prefetch(topology(2_000, 3, 0), 5).queue_backoff_ms,
+            20
+        );
+    }
+
+    #[test]
+    fn warning_advises_a_size_that_gets_none() {
+        let warning = PLAIN
+            .warning(52_428_800)
+            .expect("Java's default does not fit");
+        assert!(warning.contains("lower it to 524288"), "{warning}");
+        assert_eq!(
+            [524_288, 4 << 20].map(|bytes| PLAIN.warning(bytes)),
+            [None, None]
         );
     }
 

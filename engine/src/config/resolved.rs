@@ -161,6 +161,12 @@ impl fmt::Debug for Settings {
 }
 
 impl Settings {
+    /// Returns a warning if the application's fetch properties don't fit into the memory budget.
+    pub(crate) fn fetch_warning(&self) -> Option<String> {
+        self.fetch_sizing
+            .warning(crate::kafka::fetch_bytes(&self.client.client))
+    }
+
     /// Maps each topic that has its own route to `of_route(index)`, where `index` is that route's index.
     pub(crate) fn by_topic<T: Copy + PartialEq>(
         &self,

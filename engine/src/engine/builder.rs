@@ -138,6 +138,9 @@ impl Keyway {
         let id = self.settings.transactional_id.take();
         self.settings.transactional_id = id.map(TransactionalId::with_random_suffix);
         self.settings.client.announce();
+        if let Some(warning) = self.settings.fetch_warning() {
+            tracing::warn!(runbook = crate::base::runbook::SETTINGS, "{warning}");
+        }
         let labels = self.settings.metric_labels.clone();
         Registry::new(labels).enter(|| Engine::start(self.settings))
     }

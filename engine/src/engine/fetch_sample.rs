@@ -1,7 +1,7 @@
 //! Samples the cluster before the consumer is created, so that the fetch size can be [chosen](crate::config::fetch_size).
 //!
-//! A client of its own describes the topics and, if the size depends on it, fetches once or twice from each. Whatever fails or
-//! is late leaves the default.
+//! A client of its own describes the topics and, if the size depends on it, fetches from the largest, near their end. Each step
+//! refines the choice, so a step that fails or is late leaves that of the one before.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -17,7 +17,9 @@ use crate::base::metrics::inherited;
 use crate::config::budget::buffered_bytes;
 use crate::config::fetch_size::{FetchSizing, Topology};
 use crate::config::resolved::Settings;
-use crate::kafka::{AdminClient, LogRange, Polled, Prefetch, Scan, TopicPartition, reader_config};
+use crate::kafka::{
+    AdminClient, LogRange, Polled, Prefetch, Scan, TopicPartition, fetch_bytes, reader_config,
+};
 
 /// The max time by which the sample delays the start.
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(950);
@@ -28,11 +30,14 @@ const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The timeout for describing topics. After a quarter of it the client would list the whole cluster's.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The max number of topics that are sampled, the largest first. Each takes up to two round trips.
+/// The max number of topics that are sampled, the largest first. Each takes up to three round trips.
 const MAX_TOPICS: usize = 8;
 
 /// How many offsets before the end of a log its sample begins: recent, and yet enough to fill a fetch.
 const SAMPLE_OFFSETS: i64 = 100_000;
+
+/// A second sample begins at the last of this many parts of the first, since the producers' compression may have changed.
+const TAIL_PARTS: i64 = 10;
 
 /// The min memory of a sample's records. Fewer say nothing about how a backlog compresses.
 const MIN_SAMPLE_BYTES: u64 = 64 << 10;
@@ -59,14 +64,24 @@ pub(super) fn choose_fetch_size(settings: &mut Settings) {
     // On a thread of its own, since librdkafka's calls can outlast their timeouts. If none can be spawned, the channel closes.
     let (sender, chosen) = mpsc::channel();
     let thread = std::thread::Builder::new().name("keyway-sample".to_owned());
+    let deadline = sampler.deadline;
     let _ = thread.spawn(inherited(move || {
-        sampler.run().map(|prefetch| sender.send(prefetch))
+        let is_complete = sampler.run(|prefetch| _ = sender.send(Some(prefetch)));
+        is_complete.map(|()| sender.send(None))
     }));
-    if let Ok(prefetch) = chosen.recv_timeout(SAMPLE_TIMEOUT) {
-        settings
-            .client
-            .set_fetch_sizes(&settings.user_client, prefetch);
+    loop {
+        match chosen.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            Ok(Some(prefetch)) => settings
+                .client
+                .set_fetch_sizes(&settings.user_client, prefetch),
+            Ok(None) => return,
+            Err(_) => break,
+        }
     }
+    tracing::info!(
+        fetch_bytes = fetch_bytes(&settings.client.client),
+        "the sample of the topics is late or has failed: the fetch size rests on what it has found so far"
+    );
 }
 
 fn sampler_config(user: &ClientConfig, sizing: FetchSizing) -> ClientConfig {
@@ -88,7 +103,8 @@ struct Sampler {
 }
 
 impl Sampler {
-    fn run(self) -> Option<Prefetch> {
+    /// Passes each refined choice to `choose`. Returns `None` if a step has failed.
+    fn run(&self, mut choose: impl FnMut(Prefetch)) -> Option<()> {
         let tokens = self.tokens.clone().map(TokenSource::into_requester);
         let client = AdminClient::with_tokens(&self.config, true, tokens)
             .ok()?
@@ -96,7 +112,7 @@ impl Sampler {
         self.connect(&client)?;
         // The mock has no controller, for which describing topics would wait.
         if client.group().is_mock_cluster() {
-            return None;
+            return Some(());
         }
         let topics = self.topics(&client)?;
         let described = client
@@ -108,21 +124,27 @@ impl Sampler {
             leaders,
             round_trip: client.response_totals().min_round_trip?,
         };
+        choose(self.sizing.unsampled_prefetch(topology));
         if !self.sizing.needs_sample(topology) {
-            return None;
+            return Some(());
         }
         let mut expansion = None;
         for (partition, log) in self.largest_logs(&client, &partitions)? {
-            let start = log.start.max(log.end - SAMPLE_OFFSETS);
-            let range = (partition, LogRange { start, ..log });
-            expansion = expansion.max(sample_log(&client, range, self.deadline)?);
+            let offsets = SAMPLE_OFFSETS.min(log.end - log.start);
+            for start in [log.end - offsets, log.end - offsets / TAIL_PARTS] {
+                if start < log.end {
+                    let range = (partition.clone(), LogRange { start, ..log });
+                    expansion = expansion.max(sample_log(&client, range, self.deadline)?);
+                }
+                expansion.inspect(|expansion| choose(self.sizing.prefetch(topology, *expansion)));
+            }
         }
         tracing::debug!(
             ?topology,
             expansion,
             "sampled the topics for the fetch size"
         );
-        Some(self.sizing.prefetch(topology, expansion?))
+        Some(())
     }
 
     /// Waits for the cluster's first metadata.

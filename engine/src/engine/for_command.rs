@@ -72,6 +72,11 @@ pub fn check_clients(keyway: &Keyway) -> Result<(), StartError> {
     crate::engine::check_clients(&keyway.settings)
 }
 
+/// Returns the warning that [`Keyway::start`] logs about fetch properties.
+pub fn fetch_warning(keyway: &Keyway) -> Option<String> {
+    keyway.settings.fetch_warning()
+}
+
 /// Returns whether the group's brokers fence transactions by group generation (Kafka 2.5, KIP-447), which exactly-once
 /// requires; `None` if that is unknown. Writes nothing.
 pub fn supports_fencing(group: &Group) -> Result<Option<bool>, GroupError> {

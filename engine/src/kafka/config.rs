@@ -174,12 +174,16 @@ pub(crate) struct Prepared {
 }
 
 impl Prepared {
-    /// Replaces the engine's fetch sizes. `user` has the application's properties, which take precedence.
+    /// Replaces the engine's fetch sizes and backoff. `user` has the application's properties, which take precedence.
     pub(crate) fn set_fetch_sizes(&mut self, user: &ClientConfig, prefetch: Prefetch) {
         let Ok(resized) = prepare(user, prefetch) else {
             return;
         };
-        for property in ["fetch.max.bytes", "fetch.message.max.bytes"] {
+        for property in [
+            "fetch.max.bytes",
+            "fetch.message.max.bytes",
+            "fetch.queue.backoff.ms",
+        ] {
             if let Some(bytes) = resized.client.get(property) {
                 self.client.set(property, bytes);
             }
@@ -254,15 +258,13 @@ pub(crate) fn prepare(config: &ClientConfig, prefetch: Prefetch) -> Result<Prepa
     ] {
         client.set(property, value);
     }
+    let (partition_bytes, fetch_bytes) = clients::fetch_sizes(config, prefetch);
     for (property, value) in [
         ("queued.min.messages", prefetch.min_messages),
         ("fetch.queue.backoff.ms", prefetch.queue_backoff_ms),
         ("queued.max.messages.kbytes", prefetch.max_kbytes),
-        ("fetch.message.max.bytes", prefetch.fetch_message_max_bytes),
-        (
-            "fetch.max.bytes",
-            clients::max_fetch_bytes(config, prefetch.fetch_max_bytes),
-        ),
+        ("fetch.message.max.bytes", partition_bytes),
+        ("fetch.max.bytes", fetch_bytes),
         ("fetch.wait.max.ms", prefetch.fetch_wait_max_ms),
     ] {
         clients::set_default(&mut client, property, &value.to_string());

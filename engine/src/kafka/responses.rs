@@ -17,6 +17,8 @@ pub(crate) struct ResponseTotals {
     pub(crate) fetches: u64,
     /// The size of the latest Fetch response, as compressed on the wire.
     pub(crate) last_fetch_bytes: u64,
+    /// The size of the largest.
+    pub(crate) max_fetch_bytes: u64,
     /// By broker id, the time spent waiting for fetches that were cut off by a size limit.
     pub(crate) full_fetch_time: BTreeMap<i32, Duration>,
     /// The shortest time from a request to its response, which is close to the network's round trip.
@@ -48,6 +50,7 @@ impl Responses {
         if api_key == FETCH_API_KEY {
             totals.fetches += 1;
             totals.last_fetch_bytes = bytes;
+            totals.max_fetch_bytes = totals.max_fetch_bytes.max(bytes);
             if bytes >= self.full_bytes {
                 *totals.full_fetch_time.entry(broker).or_default() += round_trip;
             }

@@ -482,7 +482,7 @@ fn explain_lag(seen: &Observation<'_>) -> String {
     match seen.subject {
         Subject::Member(status, _) if status.is_fetch_limited => format!(
             "{lag} The member mostly waits for fetches of at most {} bytes: raise `fetch.max.bytes` and \
-             `max.partition.fetch.bytes`.",
+             `max.partition.fetch.bytes`. If they are not set, a restart samples the backlog, and may choose more.",
             number(status.fetch_max_bytes)
         ),
         _ => lag,

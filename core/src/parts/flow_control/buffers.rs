@@ -20,7 +20,7 @@ pub(crate) mod reserve;
 
 use std::time::Duration;
 
-use self::reserve::Reserve;
+use self::reserve::{Consumption, Reserve};
 use crate::base::{Arrival, BatchConfig, BufferConfig, Mutant, PartitionSlot, Timestamp, mutated};
 
 /// The denominator of `PAUSE_FIFTHS` and `SHARED_FIFTHS`.
@@ -255,11 +255,15 @@ impl Buffers {
         )
     }
 
-    /// Returns how many records to fetch so that they fit: half of the free bytes, divided by the mean record size.
+    /// Returns how many records of the mean size to fetch. A poll stops at the pause threshold, since records beyond it would
+    /// pause their partitions. In the reserve it takes half of the free bytes.
     pub(crate) fn max_records_to_fetch(&self) -> usize {
-        let free = self.limits.total_bytes.saturating_sub(self.totals.bytes);
+        let free = match self.bytes_until_full() {
+            0 => self.limits.total_bytes.saturating_sub(self.totals.bytes) / 2,
+            bytes => bytes,
+        };
         let mean = self.totals.bytes / self.totals.records.max(1);
-        (free / 2 / mean.max(1)).max(1)
+        free.div_ceil(mean.max(1)).max(1)
     }
 
     /// Returns true if the partition has reached its record or byte limit.
@@ -343,7 +347,12 @@ impl Buffers {
 
     /// Returns true if the buffers are at the pause threshold and the reserve capacity may not be used.
     pub(crate) fn are_full(&self) -> bool {
-        self.are_at_pause_threshold() && !self.reserve.is_open()
+        (self.are_at_pause_threshold() && !self.reserve.is_open()) || self.are_overdrawn()
+    }
+
+    /// Returns true if the buffers hold twice their limit. That takes many partitions, since each may have one record of any size.
+    pub(crate) fn are_overdrawn(&self) -> bool {
+        self.totals.bytes / 2 >= self.limits.total_bytes
     }
 
     pub(crate) fn is_reserve_open(&self) -> bool {
@@ -363,13 +372,12 @@ impl Buffers {
         }
     }
 
-    /// Opens or closes the reserve when a review is due. `is_saturated` is true if every route has records ready to
-    /// run.
-    pub(crate) fn review_reserve(&mut self, is_saturated: bool, now: Timestamp) {
+    /// Opens or closes the reserve when a review is due.
+    pub(crate) fn review_reserve(&mut self, consumption: Consumption, now: Timestamp) {
         match self.are_at_pause_threshold() {
             true => self
                 .reserve
-                .review(is_saturated, self.assigned_partitions, now),
+                .review(consumption, self.assigned_partitions, now),
             false => self.reserve.close(),
         }
     }

@@ -159,6 +159,7 @@ const MAX_MESSAGE_BYTES: (&str, f64) = ("message.max.bytes", 1_000_000.0);
 const MIN_MESSAGE_BYTES: f64 = 1_000.0;
 
 const FETCH_MAX_BYTES: &str = "fetch.max.bytes";
+const PARTITION_FETCH_BYTES: [&str; 2] = ["fetch.message.max.bytes", "max.partition.fetch.bytes"];
 
 /// The max response size that a client accepts.
 const MAX_RESPONSE_BYTES: (&str, f64) = ("receive.message.max.bytes", 100_000_000.0);
@@ -166,8 +167,7 @@ const MAX_RESPONSE_BYTES: (&str, f64) = ("receive.message.max.bytes", 100_000_00
 /// Returns the max bytes that one fetch returns of one partition, unless a single batch is larger.
 pub(in crate::kafka) fn partition_fetch_bytes(config: &ClientConfig) -> u64 {
     const LIBRDKAFKA_DEFAULT: f64 = 1_048_576.0;
-    let names = ["fetch.message.max.bytes", "max.partition.fetch.bytes"];
-    let partition = numeric_property(config, &names).unwrap_or(LIBRDKAFKA_DEFAULT);
+    let partition = numeric_property(config, &PARTITION_FETCH_BYTES).unwrap_or(LIBRDKAFKA_DEFAULT);
     partition.min(fetch_bytes(config) as f64) as u64
 }
 
@@ -193,8 +193,23 @@ pub(crate) fn fetch_bytes(config: &ClientConfig) -> u64 {
 /// The protocol overhead of a fetch response, as librdkafka counts it.
 const FETCH_OVERHEAD_BYTES: f64 = 512.0;
 
-/// Returns the engine's fetch size, lowered to fit the max response size that the application has set.
-pub(super) fn max_fetch_bytes(config: &ClientConfig, wanted: u32) -> u32 {
+/// Returns the engine's sizes of a partition's part and of a whole fetch, adjusted to the application's other properties.
+///
+/// A broker holds a fetch that can't reach `fetch.min.bytes` for the whole `fetch.wait.max.ms`, even on a backlog.
+pub(super) fn fetch_sizes(config: &ClientConfig, prefetch: super::Prefetch) -> (u32, u32) {
+    let given = |names: &[&str]| numeric_property(config, names).unwrap_or(0.0) as u32;
+    // The last batch may not fit, and a broker need not count it.
+    let twice_min = given(&["fetch.min.bytes"]).saturating_mul(2);
+    let partition = prefetch.fetch_message_max_bytes.max(twice_min);
+    let fetch = prefetch
+        .fetch_max_bytes
+        .max(twice_min)
+        .max(given(&PARTITION_FETCH_BYTES));
+    (partition, max_fetch_bytes(config, fetch))
+}
+
+/// Lowers a fetch size to fit the max response size that the application has set.
+fn max_fetch_bytes(config: &ClientConfig, wanted: u32) -> u32 {
     match numeric_property(config, &[MAX_RESPONSE_BYTES.0]) {
         Some(response) => f64::from(wanted)
             .min(response - FETCH_OVERHEAD_BYTES)

@@ -187,3 +187,29 @@ fn prefetch_defaults_yield_to_application() {
         assert_eq!(client.get(property), Some(value));
     }
 }
+
+#[test]
+fn own_fetch_sizes_follow_the_applications() {
+    for (property, partition, fetch) in [
+        ("fetch.min.bytes", 6_000_000, 6_000_000),
+        ("max.partition.fetch.bytes", 3_000_000, 3_000_000),
+        ("fetch.wait.max.ms", 262_144, 524_288),
+    ] {
+        let mut config = rdkafka::ClientConfig::new();
+        config
+            .set("bootstrap.servers", "localhost:9092")
+            .set("group.id", "g")
+            .set(property, "3000000");
+        let prefetch = Prefetch {
+            fetch_message_max_bytes: 262_144,
+            fetch_max_bytes: 524_288,
+            ..Prefetch::default()
+        };
+        let client = prepare(&config, prefetch).expect("valid").client;
+        let sizes = (
+            crate::kafka::config::partition_fetch_bytes(&client),
+            crate::kafka::fetch_bytes(&client),
+        );
+        assert_eq!(sizes, (partition, fetch), "{property}");
+    }
+}

@@ -78,7 +78,9 @@ impl FetchWatch {
             return None;
         }
         self.has_warned = true;
-        let fitting = self.fetch_bytes as f64 * self.budget.fetch_share() as f64 / queued as f64;
+        // The responses may be far smaller than their limit.
+        let fetched = self.fetch_bytes.min(state.responses.max_fetch_bytes);
+        let fitting = fetched as f64 * self.budget.fetch_share() as f64 / queued as f64;
         Some(format!(
             "fetched records take about {} MiB uncompressed, so the memory budget of {} MiB may be exceeded: lower \
              `fetch.max.bytes` from {} to {fitting:.0}, or raise `memory_budget`",
@@ -113,17 +115,18 @@ mod tests {
     fn oversized_queue_warns_once_and_names_the_setting() {
         let mut watch = watch();
         let mut warning = |queued| {
-            let mean_record_bytes = 512;
+            let (mean_record_bytes, mut responses) = (512, FetchStats::default().responses);
+            responses.max_fetch_bytes = 2 << 20;
             watch.memory_warning(&FetchStats {
                 queued,
                 mean_record_bytes,
-                ..FetchStats::default()
+                responses,
             })
         };
         assert_eq!(warning(128 << 10), None);
         let text = warning(512 << 10).expect("a warning");
         assert!(
-            text.contains("`fetch.max.bytes` from 4194304 to 524288"),
+            text.contains("`fetch.max.bytes` from 4194304 to 262144"),
             "{text}"
         );
         assert_eq!(warning(512 << 10), None);

@@ -22,6 +22,9 @@ const RESULT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The max sleep, which bounds the cost of a lost wake-up.
 const MAX_SLEEP: Duration = Duration::from_millis(100);
 
+/// The interval between polls while the buffers are overdrawn. Each may add a large record, and delays a rebalance by as much.
+const OVERDRAWN_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The state that is kept between polls.
 #[derive(Default)]
 pub(super) struct PollState {
@@ -47,7 +50,12 @@ impl Records {
         let mut batch = std::mem::take(&mut self.poll_state.batch);
         let timeout = self.sleep_time(core, cx, wake_at);
         if core.is_full() || self.early.is_full(core) {
-            self.wait_for_capacity(timeout, cluster, cx, inbox, &mut batch);
+            let interval = if core.is_overdrawn() {
+                OVERDRAWN_POLL_INTERVAL
+            } else {
+                MAX_SLEEP
+            };
+            self.wait_for_capacity((timeout, interval), cluster, cx, inbox, &mut batch);
             return batch;
         }
         // A report wakes the loop only if the loop may have to react to it.
@@ -73,7 +81,7 @@ impl Records {
     /// its callbacks only run inside a poll.
     fn wait_for_capacity(
         &mut self,
-        timeout: Duration,
+        (timeout, poll_interval): (Duration, Duration),
         cluster: &mut impl Cluster,
         cx: &Context,
         inbox: &Inbox,
@@ -81,7 +89,7 @@ impl Records {
     ) {
         self.reports.wait_with(inbox.receiver(), timeout);
         let now = cx.now();
-        if now.since(self.poll_state.polled_while_full_at) >= MAX_SLEEP {
+        if now.since(self.poll_state.polled_while_full_at) >= poll_interval {
             self.poll_state.polled_while_full_at = now;
             cluster.poll(1, Duration::ZERO, batch);
         }

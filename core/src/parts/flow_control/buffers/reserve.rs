@@ -4,7 +4,7 @@
 //! its limit and then paused. A pause discards the partition's remaining fetched records. Little is wasted, unless a
 //! highly compressed fetch brought a long *run* of consecutive records from each partition. While handlers are
 //! saturated and making progress, opening the reserve would improve only fairness. In that case it stays closed until
-//! the discarded runs would be at most half of the bytes received.
+//! the discarded runs would be at most half of the bytes received. The same goes for records whose delay is about to end.
 
 use std::time::Duration;
 
@@ -23,6 +23,17 @@ const RECEIVED_BYTES_PER_DISCARDED_BYTE: u64 = 2;
 /// The max time for which the reserve stays closed to save fetches. It bounds how long a backlog can starve other
 /// partitions.
 const MAX_DEFERRAL: Duration = Duration::from_secs(180);
+
+/// What keeps the buffered records from being processed faster.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Consumption {
+    /// Every route has records ready to run.
+    Saturated,
+    /// Every route has records whose delay ends within seconds.
+    Delayed,
+    /// Some route could run other partitions' records.
+    Idle,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Reserve {
@@ -93,11 +104,15 @@ impl Reserve {
     }
 
     /// Opens or closes the reserve of full buffers, if a review is due.
-    pub(super) fn review(&mut self, is_saturated: bool, partitions: usize, now: Timestamp) {
+    pub(super) fn review(&mut self, consumption: Consumption, partitions: usize, now: Timestamp) {
         if now < self.next_review() {
             return;
         }
-        let is_flowing = is_saturated && self.has_progress;
+        let is_flowing = match consumption {
+            Consumption::Saturated => self.has_progress,
+            Consumption::Delayed => true,
+            Consumption::Idle => false,
+        };
         self.record_full(now);
         let run = self
             .runs
@@ -123,6 +138,7 @@ impl Reserve {
 
 #[cfg(test)]
 mod tests {
+    use super::Consumption::{Delayed, Idle, Saturated};
     use super::*;
 
     const PARTITIONS: u32 = 12;
@@ -144,32 +160,34 @@ mod tests {
     }
 
     /// Runs the next review at its due time, and returns that time.
-    fn review(reserve: &mut Reserve, is_saturated: bool, has_progress: bool) -> Duration {
+    fn review(reserve: &mut Reserve, consumption: Consumption, has_progress: bool) -> Duration {
         if has_progress {
             reserve.record_completion();
         }
         let now = reserve.next_review();
-        reserve.review(is_saturated, PARTITIONS as usize, now);
+        reserve.review(consumption, PARTITIONS as usize, now);
         now.since(Timestamp::ZERO)
     }
 
     #[test]
     fn long_runs_with_progress_defer_opening() {
-        for (run, is_saturated, has_progress, opens) in [
-            (12_000, true, true, false),
-            (500, true, true, true),
-            (12_000, false, true, true),
-            (12_000, true, false, true),
+        for (run, consumption, has_progress, opens) in [
+            (12_000, Saturated, true, false),
+            (500, Saturated, true, true),
+            (12_000, Idle, true, true),
+            (12_000, Saturated, false, true),
+            (12_000, Delayed, false, false),
+            (500, Delayed, false, true),
         ] {
             let mut reserve = filled_in_runs(run);
             assert_eq!(
-                review(&mut reserve, is_saturated, has_progress),
+                review(&mut reserve, consumption, has_progress),
                 RESERVE_OPEN_DELAY
             );
             assert_eq!(
                 reserve.is_open(),
                 opens,
-                "{run} {is_saturated} {has_progress}"
+                "{run} {consumption:?} {has_progress}"
             );
         }
     }
@@ -177,10 +195,10 @@ mod tests {
     #[test]
     fn deferral_ends_with_bytes_received() {
         let mut reserve = filled_in_runs(2_000);
-        review(&mut reserve, true, true);
+        review(&mut reserve, Saturated, true);
         assert!(!reserve.is_open());
         receive(&mut reserve, 24_000, 2_000);
-        review(&mut reserve, true, true);
+        review(&mut reserve, Saturated, true);
         assert!(reserve.is_open());
     }
 
@@ -188,13 +206,16 @@ mod tests {
     fn deferral_is_bounded_and_repeats() {
         let mut reserve = filled_in_runs(12_000);
         for _ in 0..MAX_DEFERRAL.as_secs() {
-            review(&mut reserve, true, true);
+            review(&mut reserve, Saturated, true);
             assert!(!reserve.is_open());
         }
-        let opened = review(&mut reserve, true, true);
+        let opened = review(&mut reserve, Saturated, true);
         assert!(reserve.is_open());
         receive(&mut reserve, 12_000, 500);
-        assert_eq!(review(&mut reserve, true, true), opened + RESERVE_OPEN_TIME);
+        assert_eq!(
+            review(&mut reserve, Saturated, true),
+            opened + RESERVE_OPEN_TIME
+        );
         assert!(
             !reserve.is_open(),
             "runs truncated by pauses must not be used to estimate the fetch size"
