@@ -9,10 +9,10 @@
 //! Nothing is tracked until a call is rejected or fails slowly, and all is forgotten a minute after the last one.
 
 mod attribution;
-mod batch_test;
+mod batch_comparison;
 mod bulkhead;
 pub(crate) mod history;
-mod sign_test;
+mod paired_comparison;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use std::time::Duration;
 use self::attribution::Attribution;
 use self::bulkhead::Bulkhead;
 use self::history::{Histories, History, MEMORY, SLOW_FAILURE};
-use self::sign_test::Side;
+use self::paired_comparison::Side;
 use crate::base::{LaneId, LaneIndex, Timestamp};
 
 /// How a call has ended for one lane.

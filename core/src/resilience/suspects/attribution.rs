@@ -6,14 +6,14 @@
 //! - **About one key:** it is rejected again, while nearly all other calls have succeeded.
 //! - **About a share of the keys:** under true overload, a lane that was rejected fares like the *fresh* call beside it.
 //!   If it fares worse, some rejections of fresh calls are due to their keys too, and that many are tolerated.
-//! - **About batches:** [single records fare better](super::batch_test) than the batches beside them. No rejection of a
+//! - **About batches:** [single records fare better](super::batch_comparison) than the batches beside them. No rejection of a
 //!   whole batch counts then.
 
 use std::time::Duration;
 
-use super::batch_test::BatchTest;
+use super::batch_comparison::BatchTest;
 use super::history::{Cause, History, RouteTotals};
-use super::sign_test::{Side, SignTest};
+use super::paired_comparison::{Side, SignTest};
 use super::{CallResult, LaneResult, WaitList};
 use crate::base::{LaneId, Mutant, Timestamp, mutated};
 

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::CallResult;
-use super::sign_test::{PairResult, Side, SignTest};
+use super::paired_comparison::{PairResult, Side, SignTest};
 use crate::base::{LaneId, Timestamp};
 
 /// The first and the max pause between two series. It doubles after each that finds nothing.
