@@ -17,18 +17,21 @@
 //! | sessions and offsets never expire, so there is no lease and no keep-alive commit without [`Builder::lease`](crate::Builder::lease) | both do |
 //! | partitions are read one after the other, by name | their records come in any order |
 
+mod commits;
 mod group;
 mod interleave;
+mod queries;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_causal::{GroupPartition, TopicId};
-use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, Timestamp};
+use keyway_causal::TopicId;
+use keyway_core::Timestamp;
 use keyway_offsets::Offset;
 
+use self::commits::InFlightCommit;
 use self::group::{Call, GroupState};
 use self::interleave::OutputOrder;
 use crate::api::context::Shared;
@@ -38,20 +41,15 @@ use crate::api::subscription::Subscription;
 use crate::base::replies::Replies;
 use crate::cluster::barrier::Barrier;
 use crate::cluster::catch_up::Read;
-use crate::cluster::kafka::causal::reader::{
-    CausalQuery, CausalResponse, GroupSnapshot, foreign_map,
-};
+use crate::cluster::kafka::causal::reader::CausalQuery;
 use crate::cluster::kafka::commits::{CommitBuilder, CommitJob, KeepAliveJob, TransactionJob};
 use crate::cluster::kafka::restore::{PRE_JOIN_ID, ResolvedStart, RestoreJob, RestoreResponse};
 use crate::cluster::kafka::sends::SendJob;
-use crate::cluster::kafka::topic_query::{
-    AuditResult, FoundTopics, GroupOwners, TopicIdsFetched, TopicQuery, TopicsListed,
-};
+use crate::cluster::kafka::topic_query::TopicQuery;
 use crate::cluster::kafka::writer::Job;
-use crate::cluster::metadata::encoder::{MapEncoding, MetadataEncoder};
+use crate::cluster::metadata::encoder::MetadataEncoder;
 use crate::cluster::metadata::runner::RiderRunner;
 use crate::cluster::owned::OwnedPartitions;
-use crate::cluster::retention::Retention;
 use crate::cluster::{Cluster, Response};
 use crate::config::resolved::{Settings, StartAt};
 use crate::kafka::{
@@ -89,13 +87,6 @@ impl Reader {
         self.position = Offset::new(offset).unwrap_or(Offset::ZERO);
         self.reported_eof = None;
     }
-}
-
-/// A commit in flight.
-enum InFlightCommit {
-    Offsets(CommitJob),
-    Transaction(TransactionJob),
-    KeepAlive(KeepAliveJob),
 }
 
 /// A cluster with one member. The test owns the log, and lends it for each loop iteration.
@@ -244,102 +235,6 @@ impl MemoryCluster {
                 true => self.reply(Response::Barrier(Box::new(barrier))),
                 false => self.barriers.push(barrier),
             }
-        }
-    }
-
-    fn send_commit(&mut self, commit: InFlightCommit) {
-        self.in_flight_commits
-            .push((self.shared.clock().now(), commit));
-        if self.is_active {
-            self.respond_to_commits(None);
-        }
-    }
-
-    /// Lets the broker respond to the commits in flight. It rejects those of a partition that this member has `lost`.
-    fn respond_to_commits(&mut self, lost: Option<&TopicPartition>) {
-        if self.log.holds_commits && lost.is_none() {
-            return;
-        }
-        for (sent_at, sent) in std::mem::take(&mut self.in_flight_commits) {
-            let stored_before = self.log.commit_count;
-            let response = match sent {
-                InFlightCommit::Offsets(job) => Response::Committed(self.store_commit(
-                    &job.plan,
-                    &job.names,
-                    &job.encoding,
-                    lost,
-                )),
-                InFlightCommit::Transaction(job) => {
-                    Response::Transacted(Box::new(self.commit_with_writes(job, lost)))
-                }
-                InFlightCommit::KeepAlive(job) => {
-                    Response::KeptAlive(self.store_keep_alive(job, lost))
-                }
-            };
-            if self.log.commit_count != stored_before {
-                self.commit_builder.owned.prove_membership(sent_at);
-            }
-            self.reply(response);
-        }
-    }
-
-    /// Stores a keep-alive commit.
-    fn store_keep_alive(
-        &mut self,
-        mut job: KeepAliveJob,
-        lost: Option<&TopicPartition>,
-    ) -> KeepAliveJob {
-        for part in &mut job.parts {
-            let (found, owned) = (
-                self.log.stored_commit(&part.name),
-                &self.commit_builder.owned,
-            );
-            if found
-                .is_some_and(|found| part.yield_to(found.offset, found.metadata.as_bytes(), owned))
-            {
-                continue;
-            }
-            let offset = Offset::new(part.commit.offset).filter(|_| lost != Some(&part.name));
-            part.result = offset.map_or(CommitAnswer::MemberLost, |offset| {
-                let text = part.commit.metadata.clone();
-                self.log
-                    .commit(&part.name, offset, part.commit.leader_epoch, text);
-                CommitAnswer::Stored
-            });
-        }
-        job
-    }
-
-    /// Stores a commit.
-    fn store_commit(
-        &mut self,
-        plan: &CommitPlan,
-        names: &[TopicPartition],
-        encoding: &MapEncoding,
-        lost: Option<&TopicPartition>,
-    ) -> CommitFinished {
-        let built = self.commit_builder.build_metadata(plan, names, encoding);
-        let mut partitions = Vec::with_capacity(built.len());
-        for ((part, built), name) in plan.partitions.iter().zip(&built).zip(names) {
-            let answer = if lost == Some(name) {
-                CommitAnswer::MemberLost
-            } else if built.is_unchanged {
-                CommitAnswer::Unchanged
-            } else {
-                let offset = built.offset(part, name);
-                self.commit_builder
-                    .record_stored(plan, part, built, &offset);
-                let text = offset.metadata.to_owned();
-                self.log
-                    .commit(name, part.map.base(), offset.leader_epoch, text);
-                CommitAnswer::Stored
-            };
-            partitions.push(PartitionAnswer::new(part, &built.text, answer));
-        }
-        CommitFinished {
-            plan: plan.id,
-            partitions,
-            took: Duration::ZERO,
         }
     }
 }
@@ -547,121 +442,11 @@ impl Cluster for MemoryCluster {
     }
 
     fn topic_query(&mut self, query: TopicQuery) {
-        let response = match query {
-            TopicQuery::LogEnds(partitions) => {
-                let end = |partition: &TopicPartition| {
-                    (partition.clone(), self.log.end_offset(partition).get())
-                };
-                let answered = partitions
-                    .iter()
-                    .filter(|it| self.log.faults.answers_probe(it));
-                Response::LogEndsFetched(answered.map(end).collect())
-            }
-            // A partition that the test has revoked belongs to another member.
-            TopicQuery::Audit { round, .. } => {
-                let unowned = self.log.faults.unowned.clone();
-                Response::Audited(
-                    round,
-                    AuditResult::Stable(GroupOwners {
-                        unowned,
-                        rank: 0,
-                        members: 1,
-                    }),
-                )
-            }
-            TopicQuery::Retention(topic) => {
-                let retention = Retention {
-                    is_compacted: Some(false),
-                    ..Retention::UNKNOWN
-                };
-                Response::RetentionFetched(topic, Some(retention))
-            }
-            TopicQuery::PartitionCount { .. } => {
-                let topics = self
-                    .log
-                    .topics()
-                    .into_iter()
-                    .filter(|topic| self.subscription.reads(topic));
-                Response::PartitionsCounted(Some(
-                    topics
-                        .map(|topic| self.log.records.partitions(&topic) as usize)
-                        .sum(),
-                ))
-            }
-            TopicQuery::Topics { requested_at, .. } => {
-                let topics = self.log.topics();
-                let matched = self.subscription.matches(&topics);
-                Response::TopicsListed(TopicsListed {
-                    requested_at,
-                    found: Some(FoundTopics {
-                        topics,
-                        partition_counts: BTreeMap::new(),
-                        matched,
-                    }),
-                })
-            }
-            TopicQuery::Ids {
-                topics,
-                requested_at,
-            } => {
-                let id = |topic: &Arc<str>| (topic.to_string(), Ok(Some(topic_id(topic))));
-                Response::TopicIdsFetched(TopicIdsFetched {
-                    requested_at,
-                    ids: Some(topics.iter().map(id).collect()),
-                })
-            }
-        };
-        self.reply(response);
+        self.respond_to_topic_query(query);
     }
 
     fn causal_query(&mut self, query: CausalQuery) {
-        let response = match query {
-            CausalQuery::Group { id, topics } => {
-                let known = topics.into_iter().filter(|_| !self.omits_topics);
-                let topics = known.map(|topic| {
-                    let partitions = self.log.records.reported_partitions(&topic);
-                    let id = topic_id(&topic);
-                    (topic, id, partitions)
-                });
-                let committed = self
-                    .log
-                    .commits()
-                    .map(|(name, committed, rider)| GroupPartition {
-                        topic: name.topic.to_string(),
-                        partition: u32::try_from(name.partition).unwrap_or(0),
-                        committed,
-                        rider,
-                    });
-                let group_snapshot = GroupSnapshot {
-                    topics: topics.collect(),
-                    partitions: committed.collect(),
-                    rebuilt: None,
-                };
-                CausalResponse::Group {
-                    id,
-                    group_snapshot: Ok(group_snapshot),
-                }
-            }
-            CausalQuery::Committed { channels, reading } => {
-                let (mut offsets, mut maps) = (Vec::new(), Vec::new());
-                for (channel, name) in channels {
-                    let commit = self.log.committed(&name, self.max_window);
-                    let offset = commit.as_ref().and_then(|it| Offset::new(it.offset));
-                    offsets.push((channel, offset));
-                    let commit = offset.zip(commit.as_ref().map(|it| it.metadata.as_bytes()));
-                    let map =
-                        commit.and_then(|it| foreign_map(channel, &name, it, self.max_window));
-                    maps.extend(map.map(|map| (channel, map)));
-                }
-                CausalResponse::Committed {
-                    offsets,
-                    maps,
-                    reading,
-                    failure: None,
-                }
-            }
-        };
-        self.reply(Response::Causal(response));
+        self.respond_to_causal_query(query);
     }
 
     fn catch_up(&mut self, mut read: Box<Read>) {

@@ -1,0 +1,138 @@
+//! Responds to a member's queries about topics, its group and causes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use keyway_causal::GroupPartition;
+use keyway_offsets::Offset;
+
+use super::{MemoryCluster, topic_id};
+use crate::cluster::Response;
+use crate::cluster::kafka::causal::reader::{
+    CausalQuery, CausalResponse, GroupSnapshot, foreign_map,
+};
+use crate::cluster::kafka::topic_query::{
+    AuditResult, FoundTopics, GroupOwners, TopicIdsFetched, TopicQuery, TopicsListed,
+};
+use crate::cluster::retention::Retention;
+use crate::kafka::TopicPartition;
+
+impl MemoryCluster {
+    pub(super) fn respond_to_topic_query(&mut self, query: TopicQuery) {
+        let response = match query {
+            TopicQuery::LogEnds(partitions) => {
+                let end = |partition: &TopicPartition| {
+                    (partition.clone(), self.log.end_offset(partition).get())
+                };
+                let answered = partitions
+                    .iter()
+                    .filter(|it| self.log.faults.answers_probe(it));
+                Response::LogEndsFetched(answered.map(end).collect())
+            }
+            // A partition that the test has revoked belongs to another member.
+            TopicQuery::Audit { round, .. } => {
+                let unowned = self.log.faults.unowned.clone();
+                Response::Audited(
+                    round,
+                    AuditResult::Stable(GroupOwners {
+                        unowned,
+                        rank: 0,
+                        members: 1,
+                    }),
+                )
+            }
+            TopicQuery::Retention(topic) => {
+                let retention = Retention {
+                    is_compacted: Some(false),
+                    ..Retention::UNKNOWN
+                };
+                Response::RetentionFetched(topic, Some(retention))
+            }
+            TopicQuery::PartitionCount { .. } => {
+                let topics = self
+                    .log
+                    .topics()
+                    .into_iter()
+                    .filter(|topic| self.subscription.reads(topic));
+                Response::PartitionsCounted(Some(
+                    topics
+                        .map(|topic| self.log.records.partitions(&topic) as usize)
+                        .sum(),
+                ))
+            }
+            TopicQuery::Topics { requested_at, .. } => {
+                let topics = self.log.topics();
+                let matched = self.subscription.matches(&topics);
+                Response::TopicsListed(TopicsListed {
+                    requested_at,
+                    found: Some(FoundTopics {
+                        topics,
+                        partition_counts: BTreeMap::new(),
+                        matched,
+                    }),
+                })
+            }
+            TopicQuery::Ids {
+                topics,
+                requested_at,
+            } => {
+                let id = |topic: &Arc<str>| (topic.to_string(), Ok(Some(topic_id(topic))));
+                Response::TopicIdsFetched(TopicIdsFetched {
+                    requested_at,
+                    ids: Some(topics.iter().map(id).collect()),
+                })
+            }
+        };
+        self.reply(response);
+    }
+
+    pub(super) fn respond_to_causal_query(&mut self, query: CausalQuery) {
+        let response = match query {
+            CausalQuery::Group { id, topics } => {
+                let known = topics.into_iter().filter(|_| !self.omits_topics);
+                let topics = known.map(|topic| {
+                    let partitions = self.log.records.reported_partitions(&topic);
+                    let id = topic_id(&topic);
+                    (topic, id, partitions)
+                });
+                let committed = self
+                    .log
+                    .commits()
+                    .map(|(name, committed, rider)| GroupPartition {
+                        topic: name.topic.to_string(),
+                        partition: u32::try_from(name.partition).unwrap_or(0),
+                        committed,
+                        rider,
+                    });
+                let group_snapshot = GroupSnapshot {
+                    topics: topics.collect(),
+                    partitions: committed.collect(),
+                    rebuilt: None,
+                };
+                CausalResponse::Group {
+                    id,
+                    group_snapshot: Ok(group_snapshot),
+                }
+            }
+            CausalQuery::Committed { channels, reading } => {
+                let (mut offsets, mut maps) = (Vec::new(), Vec::new());
+                for (channel, name) in channels {
+                    let commit = self.log.committed(&name, self.max_window);
+                    let offset = commit.as_ref().and_then(|it| Offset::new(it.offset));
+                    offsets.push((channel, offset));
+                    let commit = offset.zip(commit.as_ref().map(|it| it.metadata.as_bytes()));
+                    let map =
+                        commit.and_then(|it| foreign_map(channel, &name, it, self.max_window));
+                    maps.extend(map.map(|map| (channel, map)));
+                }
+                CausalResponse::Committed {
+                    offsets,
+                    maps,
+                    reading,
+                    failure: None,
+                }
+            }
+        };
+        self.reply(Response::Causal(response));
+    }
+}
