@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::status::{Problem, Source, Status};
+use super::source::Source;
 use super::terminal::Key;
+use crate::cluster::status::{Problem, Status};
 
 const NO_RECORD: &str = "select a record of a member first";
 

@@ -12,7 +12,7 @@ mod controls;
 mod detail;
 mod remote;
 mod screen;
-mod status;
+mod source;
 mod terminal;
 #[cfg(test)]
 mod tests;
@@ -31,7 +31,7 @@ use serde_json::{Value, json};
 
 use self::controls::{Action, AdminRequest, Controls};
 use self::remote::Remote;
-use self::status::Source;
+use self::source::Source;
 use self::terminal::{Key, Terminal};
 use crate::cluster::monitor::GroupMonitor;
 use crate::cluster::{CommandError, Target, finish_command, polling};

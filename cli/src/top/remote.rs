@@ -10,7 +10,7 @@ use hyper::{Request, Uri};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use super::status::NOT_A_STATUS_ERROR;
+use super::source::NOT_A_STATUS_ERROR;
 use crate::http::{Token, client};
 
 /// Max response size: enough for a status with about 100,000 partitions.

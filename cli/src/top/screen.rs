@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use super::controls::{Controls, ProblemRow};
 use super::detail;
-use super::status::{Lane, Partition, Source, Status};
+use super::source::Source;
 use super::terminal::{Line, Style};
+use crate::cluster::status::{Lane, Partition, Status};
 use crate::output::table::{or_unknown, pluralize, printable, with_separators};
 
 /// The screen width when there is no terminal.
@@ -188,8 +189,8 @@ fn group_header(parts: &[&Status], columns: usize) -> Vec<Line> {
         state,
     ]);
     let (left, lag) = (
-        sum(|status| status.totals.remaining),
-        sum(|status| status.totals.committed_lag),
+        sum(|status| Some(status.totals.remaining? as f64)),
+        sum(|status| Some(status.totals.committed_lag? as f64)),
     );
     let time_lag = parts
         .iter()
@@ -230,7 +231,7 @@ fn verdict_lines(parts: &[&Status], columns: usize) -> Vec<Line> {
     let verdicts = || {
         parts
             .iter()
-            .filter_map(|status| Some((status, status.verdict.as_ref()?)))
+            .filter_map(|status| Some((status, status.verdict()?)))
     };
     let mut lines = Vec::new();
     for (status, verdict) in verdicts().filter(|(_, verdict)| verdict.level != "good") {

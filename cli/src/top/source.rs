@@ -1,15 +1,12 @@
-//! The parts of `/status` that are shown, of a member or of a group.
+//! A server or a group that is shown, and its latest response.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::cluster::members::Owner;
+use crate::cluster::status::Status;
 
 pub(super) const NOT_A_STATUS_ERROR: &str =
     "the response is not a Keyway status: pass the --http address of a member";
-
-/// From this many keys with one error on, they share a row, as they share a card on the status page.
-const MIN_SIMILAR: u64 = 3;
 
 /// A server or a group, with its latest response.
 #[derive(Debug, Default, Serialize)]
@@ -21,112 +18,6 @@ pub(super) struct Source {
     /// The decoded statuses: one from a member, or one per group from `keyway group serve`.
     #[serde(skip)]
     pub(super) statuses: Vec<Status>,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct Status {
-    pub(super) group: String,
-    /// The name of a member. A group has `members` and `state` instead.
-    pub(super) member: Option<String>,
-    pub(super) members: Option<usize>,
-    pub(super) state: Option<String>,
-    error: Option<String>,
-    #[serde(default)]
-    pub(super) not_ready: Vec<NotReady>,
-    /// Missing from members before 0.1.2.
-    pub(super) verdict: Option<Verdict>,
-    #[serde(default)]
-    pub(super) longest_lanes: Vec<Lane>,
-    #[serde(default)]
-    routes: Vec<Route>,
-    /// Missing from groups, and from members before 0.1.3.
-    #[serde(default)]
-    pub(super) waits: Vec<Wait>,
-    pub(super) totals: Totals,
-    pub(super) recent: RecentRates,
-    pub(super) troubles: Vec<Problem>,
-    pub(super) partitions: Vec<Partition>,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct Verdict {
-    pub(super) level: String,
-    pub(super) headline: String,
-    pub(super) explanation: String,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct Lane {
-    pub(super) topic: String,
-    pub(super) partition: i32,
-    pub(super) key: Option<String>,
-    pub(super) records: u64,
-}
-
-#[derive(Debug, Deserialize)]
-struct Route {
-    topic: Option<String>,
-    dead_letter_topic: Option<String>,
-    effective_limit: Option<f64>,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct Wait {
-    pub(super) reason: String,
-    pub(super) records: u64,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct NotReady {
-    pub(super) text: String,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct Totals {
-    pub(super) remaining: Option<f64>,
-    pub(super) committed_lag: Option<f64>,
-    pub(super) late_s: Option<f64>,
-    pub(super) calls: Option<f64>,
-    calls_limit: Option<f64>,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct RecentRates {
-    pub(super) done_per_s: Option<f64>,
-    pub(super) dead_letters_last_hour: Option<f64>,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct Problem {
-    pub(super) kind: String,
-    pub(super) level: String,
-    pub(super) runbook: String,
-    pub(super) topic: Option<String>,
-    pub(super) partition: Option<i32>,
-    pub(super) offset: Option<i64>,
-    pub(super) key: Option<String>,
-    pub(super) since_s: Option<f64>,
-    pub(super) behind: Option<u64>,
-    pub(super) error: Option<String>,
-    pub(super) similar: Option<u64>,
-    pub(super) attempt: Option<u32>,
-    pub(super) attempts: Option<u32>,
-    pub(super) next_attempt_s: Option<f64>,
-    pub(super) then: Option<String>,
-    pub(super) then_in_s: Option<f64>,
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct Partition {
-    pub(super) topic: String,
-    pub(super) partition: i32,
-    pub(super) remaining: Option<u64>,
-    pub(super) window: Option<String>,
-    /// The owner, in a group's status.
-    pub(super) member: Option<Owner>,
-    pub(super) error: Option<String>,
-    #[serde(default)]
-    pub(super) paused: Vec<String>,
 }
 
 impl Source {
@@ -160,72 +51,5 @@ impl Source {
         error
             .or_else(|| self.statuses.iter().find_map(of_group))
             .map_or(Ok(()), Err)
-    }
-}
-
-impl Status {
-    /// Returns the concurrency limit in force.
-    pub(super) fn calls_limit(&self) -> Option<f64> {
-        let limits: Option<f64> = self.routes.iter().map(|route| route.effective_limit).sum();
-        limits
-            .filter(|_| !self.routes.is_empty())
-            .map(f64::ceil)
-            .or(self.totals.calls_limit)
-    }
-
-    /// Returns the dead-letter topic for the records of a topic.
-    pub(super) fn dead_letter_topic(&self, topic: Option<&str>) -> Option<&str> {
-        let route_of = |topic| {
-            self.routes
-                .iter()
-                .find(|route| route.topic.as_deref() == topic)
-        };
-        route_of(topic)
-            .or_else(|| route_of(None))?
-            .dead_letter_topic
-            .as_deref()
-    }
-
-    /// Returns the member that has a problem's partition.
-    pub(super) fn owner_of(&self, problem: &Problem) -> Option<String> {
-        let mut partitions = self.partitions.iter();
-        let partition = partitions.find(|it| {
-            Some(&it.topic) == problem.topic.as_ref() && Some(it.partition) == problem.partition
-        });
-        self.member
-            .clone()
-            .or_else(|| Some(partition?.member.as_ref()?.to_string()))
-    }
-}
-
-impl Problem {
-    /// Returns the number of keys with this error, if they are enough to share a row.
-    pub(super) fn shared_by(&self) -> Option<u64> {
-        self.similar.filter(|keys| *keys >= MIN_SIMILAR)
-    }
-
-    /// Returns the record as `orders/4/5112`, if the problem has one.
-    pub(super) fn record(&self) -> Option<String> {
-        Some(format!(
-            "{}/{}/{}",
-            self.topic.as_ref()?,
-            self.partition?,
-            self.offset?
-        ))
-    }
-
-    /// Returns the record, or else the topic.
-    pub(super) fn location(&self) -> Option<String> {
-        self.record().or_else(|| self.topic.clone())
-    }
-}
-
-impl Partition {
-    pub(super) fn name(&self) -> String {
-        format!("{}-{}", self.topic, self.partition)
-    }
-
-    pub(super) fn is_paused_by_user(&self) -> bool {
-        self.paused.iter().any(|reason| reason == "user")
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::controls::{Action, AdminRequest, Controls};
-use super::status::Source;
+use super::source::Source;
 use super::{screen, terminal};
 
 /// Returns a member with failing records at these offsets of its partition.

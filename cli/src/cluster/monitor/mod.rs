@@ -4,101 +4,23 @@ mod progress;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use keyway::for_command::{Level, Observation, Subject, Verdict};
 use keyway::group::{Group, GroupError, Liveness};
 use keyway::{Trouble, Window};
-use serde::Serialize;
-use serde_json::Value;
 
 use self::progress::{DueEnds, Findings, Members, Progress};
-use super::members::{LeftTopics, Owner, set_owners};
+use super::members::{LeftTopics, set_owners};
 use super::position::{PartitionPosition, fetch_positions, holes, totals};
+use super::status::{History, Partition, Problem, RecentRates, Status, Totals};
 
 /// The number of samples in the history, as in a member's status.
 const HISTORY_SAMPLES: usize = 60;
 
 /// Max number of problems listed per group, as in a member's status.
 const MAX_PROBLEMS: usize = 100;
-
-/// A group as `/status` shows it. `docs/groups.md` describes the fields.
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct GroupSnapshot {
-    pub(crate) group: String,
-    state: Option<String>,
-    pub(crate) members: Option<usize>,
-    at_ms: i64,
-    pub(crate) error: Option<String>,
-    pub(crate) verdict: Value,
-    #[serde(skip)]
-    pub(crate) severity: Option<u8>,
-    /// The topics in which the group has commits, but which it no longer reads. They are not counted.
-    left_topics: Vec<String>,
-    pub(crate) totals: Totals,
-    recent: RecentRates,
-    troubles: Vec<Problem>,
-    pub(crate) partitions: Vec<Partition>,
-    history: History,
-    /// True if this poll showed that the group no longer exists, or can no longer be read. False after a timeout, which
-    /// proves neither.
-    #[serde(skip)]
-    pub(crate) is_gone: bool,
-}
-
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct Totals {
-    pub(crate) remaining: Option<u64>,
-    committed_lag: Option<u64>,
-    /// The total number of problems, including those omitted from the list.
-    troubles: usize,
-}
-
-#[derive(Debug, Default, Serialize)]
-struct RecentRates {
-    done_per_s: Option<f64>,
-    growth_per_s: Option<f64>,
-    catch_up_s: Option<u64>,
-}
-
-#[derive(Debug, Serialize)]
-struct Problem {
-    kind: &'static str,
-    level: &'static str,
-    runbook: &'static str,
-    topic: Option<String>,
-    partition: Option<i32>,
-    partitions: Vec<i32>,
-    offset: Option<i64>,
-    since_s: f64,
-    behind: Option<u64>,
-    growth_per_s: Option<f64>,
-    error: Option<String>,
-}
-
-#[derive(Debug, Serialize)]
-pub(crate) struct Partition {
-    pub(crate) topic: String,
-    pub(crate) partition: i32,
-    member: Option<Owner>,
-    committed: Option<i64>,
-    log_end: Option<i64>,
-    pub(crate) remaining: Option<u64>,
-    pub(crate) committed_lag: Option<u64>,
-    holes: Option<u64>,
-    pub(crate) keys_deferred: usize,
-    window: String,
-    error: Option<String>,
-}
-
-#[derive(Clone, Debug, Default, Serialize)]
-struct History {
-    every_s: f64,
-    done: VecDeque<Option<f64>>,
-    remaining: VecDeque<Option<u64>>,
-}
 
 /// What the operator has declared about a group.
 #[derive(Clone, Copy, Debug, Default)]
@@ -148,10 +70,10 @@ impl GroupMonitor {
 
     /// Queries the cluster. On failure the snapshot has an error and no statistics, since stale ones would mislead an
     /// autoscaler.
-    pub(crate) fn read(&mut self, group: &Group) -> GroupSnapshot {
+    pub(crate) fn read(&mut self, group: &Group) -> Status {
         let snapshot = self
             .fetch(group)
-            .unwrap_or_else(|error| GroupSnapshot::of_error(&error));
+            .unwrap_or_else(|error| Status::of_error(&error));
         let History {
             done, remaining, ..
         } = &mut self.history;
@@ -161,7 +83,7 @@ impl GroupMonitor {
         }
         done.push_back(snapshot.recent.done_per_s);
         remaining.push_back(snapshot.totals.remaining);
-        GroupSnapshot {
+        Status {
             group: group.id().to_owned(),
             at_ms: Timestamp::now().as_millisecond(),
             history: self.history.clone(),
@@ -169,7 +91,7 @@ impl GroupMonitor {
         }
     }
 
-    fn fetch(&mut self, group: &Group) -> Result<GroupSnapshot, GroupError> {
+    fn fetch(&mut self, group: &Group) -> Result<Status, GroupError> {
         let mut positions = fetch_positions(
             group,
             if self.has_explicit_topics {
@@ -192,7 +114,7 @@ impl GroupMonitor {
             self.left_topics.remove_from(&mut positions, &state);
         }
         let snapshot = match !has_commits && self.has_explicit_topics {
-            true => GroupSnapshot::failed(
+            true => Status::failed(
                 &"the group has no commit in a topic that exists: check the group and topic names",
             ),
             false => self.compare(
@@ -202,7 +124,7 @@ impl GroupMonitor {
                 self.started.elapsed(),
             ),
         };
-        Ok(GroupSnapshot {
+        Ok(Status {
             is_gone: state.liveness() == Liveness::Absent,
             left_topics: self.left_topics.names(),
             state: Some(state.name),
@@ -236,7 +158,7 @@ impl GroupMonitor {
         due_ends: &DueEnds,
         members: usize,
         now: Duration,
-    ) -> GroupSnapshot {
+    ) -> Status {
         let (remaining, committed_lag) = totals(positions);
         self.is_in_use |= members > 0;
         let presence = Members {
@@ -267,11 +189,12 @@ impl GroupMonitor {
             remaining: remaining.unwrap_or(0).saturating_sub(delayed),
             trend,
         });
-        GroupSnapshot {
+        Status {
             totals: Totals {
                 remaining,
                 committed_lag,
                 troubles: troubles.len(),
+                ..Totals::default()
             },
             recent: RecentRates {
                 done_per_s: throughput,
@@ -279,6 +202,7 @@ impl GroupMonitor {
                 catch_up_s: trend
                     .and_then(|trend| trend.catch_up())
                     .map(|time| time.as_secs()),
+                dead_letters_last_hour: None,
             },
             troubles: troubles
                 .iter()
@@ -286,12 +210,12 @@ impl GroupMonitor {
                 .map(Problem::of)
                 .collect(),
             partitions,
-            ..GroupSnapshot::with_verdict(&verdict)
+            ..Status::with_verdict(&verdict)
         }
     }
 }
 
-impl GroupSnapshot {
+impl Status {
     /// Returns the snapshot of a poll whose request failed.
     pub(crate) fn of_error(error: &GroupError) -> Self {
         Self {
@@ -333,17 +257,17 @@ impl GroupSnapshot {
 impl Problem {
     fn of(trouble: &Trouble) -> Self {
         Self {
-            kind: trouble.kind.name(),
-            level: Level::of(trouble).name(),
-            runbook: trouble.kind.runbook(),
+            kind: trouble.kind.name().to_owned(),
+            level: Level::of(trouble).name().to_owned(),
+            runbook: trouble.kind.runbook().to_owned(),
             topic: trouble.topic.as_deref().map(str::to_owned),
             partition: trouble.partition().map(|only| only.partition),
             partitions: trouble.partitions.clone(),
             offset: trouble.offset,
-            since_s: trouble.lasting.as_secs_f64().round(),
+            since_s: Some(trouble.lasting.as_secs_f64().round()),
             behind: trouble.behind,
             growth_per_s: trouble.growth,
-            error: None,
+            ..Self::default()
         }
     }
 }
@@ -368,7 +292,8 @@ impl Partition {
             keys_deferred: start
                 .as_ref()
                 .map_or(0, |progress| progress.key_offsets().len()),
-            window: window.unwrap_or_default(),
+            window: Some(window.unwrap_or_default()),
+            paused: Vec::new(),
             error: log_error.or(position.error().map(|error| error.detail)),
         }
     }

@@ -1,5 +1,7 @@
 //! A group's verdict in each incident, from a series of polls.
 
+use serde_json::Value;
+
 use serde_json::json;
 
 use super::*;
@@ -61,10 +63,13 @@ fn commit_stalls_after_a_minute_with_work() {
             members,
             Duration::from_secs(second),
         );
-        let found = snapshot
-            .troubles
-            .first()
-            .map(|problem| (problem.kind, problem.since_s, problem.behind));
+        let found = snapshot.troubles.first().map(|problem| {
+            (
+                &problem.kind[..],
+                problem.since_s.unwrap_or_default(),
+                problem.behind,
+            )
+        });
         assert_eq!(
             (found, snapshot.recent.done_per_s),
             (stalled, rate),

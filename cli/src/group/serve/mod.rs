@@ -21,7 +21,8 @@ use clap::builder::NonEmptyStringValueParser;
 use keyway::group::Group;
 
 use self::snapshots::Snapshots;
-use crate::cluster::monitor::{Expectations, GroupMonitor, GroupSnapshot};
+use crate::cluster::monitor::{Expectations, GroupMonitor};
+use crate::cluster::status::Status;
 use crate::cluster::{AdminClients, ClusterArgs, CommandError, polling};
 use crate::output::exit;
 use crate::{http, parse};
@@ -244,7 +245,7 @@ fn poll_group(
     }
 }
 
-fn log_verdict(snapshot: &GroupSnapshot) {
+fn log_verdict(snapshot: &Status) {
     let [cause, headline, explanation] = ["cause", "headline", "explanation"]
         .map(|field| snapshot.verdict[field].as_str().unwrap_or_default());
     let group = &snapshot.group;
@@ -260,7 +261,7 @@ mod tests {
     use keyway::group::GroupError;
 
     use super::*;
-    use crate::cluster::monitor::GroupSnapshot;
+    use crate::cluster::status::Status;
 
     #[test]
     fn unlisted_group_stays_until_confirmed_gone() {
@@ -273,15 +274,15 @@ mod tests {
             about: "the group's state",
             error: ClientError::Closed,
         };
-        let mut deleted = GroupSnapshot::default();
+        let mut deleted = Status::default();
         deleted.is_gone = true;
         let mut snapshots = Snapshots::default();
         for (name, snapshot) in [
             ("deleted", Some(deleted)),
-            ("healthy", Some(GroupSnapshot::default())),
+            ("healthy", Some(Status::default())),
             ("new", None),
-            ("rejected", Some(GroupSnapshot::of_error(&rejection))),
-            ("silent", Some(GroupSnapshot::of_error(&timeout))),
+            ("rejected", Some(Status::of_error(&rejection))),
+            ("silent", Some(Status::of_error(&timeout))),
         ] {
             snapshots.groups.insert(name.to_owned(), snapshot);
         }

@@ -7,13 +7,13 @@ use keyway::Answer;
 use keyway::metrics::Text;
 use serde::Serialize;
 
-use crate::cluster::monitor::{GroupSnapshot, Partition};
+use crate::cluster::status::{Partition, Status};
 
 /// The state shared between the polling threads and the HTTP server.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     /// The monitored groups; `None` before a group's first poll.
-    pub(super) groups: BTreeMap<String, Option<GroupSnapshot>>,
+    pub(super) groups: BTreeMap<String, Option<Status>>,
     /// The reason why groups may be missing.
     pub(super) error: Option<String>,
     /// True once the list of groups has been fetched.
@@ -22,12 +22,12 @@ pub(super) struct Snapshots {
 }
 
 #[derive(Serialize)]
-struct Status<'a> {
+struct AllGroups<'a> {
     version: &'static str,
     at_ms: i64,
     ready: bool,
     error: Option<&'a str>,
-    groups: Vec<&'a GroupSnapshot>,
+    groups: Vec<&'a Status>,
 }
 
 impl Snapshots {
@@ -50,12 +50,12 @@ impl Snapshots {
         }
     }
 
-    fn group_snapshots(&self) -> impl Iterator<Item = &GroupSnapshot> {
+    fn group_snapshots(&self) -> impl Iterator<Item = &Status> {
         self.groups.values().flatten()
     }
 
     fn status(&self) -> Answer {
-        let status = Status {
+        let status = AllGroups {
             version: env!("CARGO_PKG_VERSION"),
             at_ms: Timestamp::now().as_millisecond(),
             ready: self.was_ready,
@@ -105,7 +105,7 @@ impl Snapshots {
         text.finish()
     }
 
-    fn sample_groups(&self, text: &mut Text, metric: fn(&GroupSnapshot) -> Option<usize>) {
+    fn sample_groups(&self, text: &mut Text, metric: fn(&Status) -> Option<usize>) {
         for snapshot in self.group_snapshots() {
             if let Some(value) = metric(snapshot) {
                 text.sample(&[("group", &snapshot.group)], value as f64);
@@ -114,7 +114,7 @@ impl Snapshots {
     }
 
     fn sample_partitions(&self, text: &mut Text, metric: fn(&Partition) -> Option<u64>) {
-        for GroupSnapshot {
+        for Status {
             group, partitions, ..
         } in self.group_snapshots()
         {
