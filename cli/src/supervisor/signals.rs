@@ -10,6 +10,8 @@
 //! Each needs a handler, since PID 1 of a container ignores signals that have none.
 
 use std::io;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::{Duration, Instant};
@@ -154,7 +156,17 @@ impl Debouncer {
 /// keeps its inherited behaviour.
 fn is_hangup_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    ignored_signal_mask(&status).is_none_or(|mask| mask >> (SIGHUP - 1) & 1 == 1)
+    match ignored_signal_mask(&status) {
+        Some(mask) => mask >> (SIGHUP - 1) & 1 == 1,
+        None => !dies_of_hangup(""),
+    }
+}
+
+/// Returns true if SIGHUP kills a shell that has first run `setup`. A child inherits an ignored signal, so this works without /proc.
+fn dies_of_hangup(setup: &str) -> bool {
+    let mut shell = Command::new("/bin/sh");
+    let status = shell.args(["-c", &format!("{setup}kill -HUP $$")]).status();
+    status.is_ok_and(|status| status.signal() == Some(SIGHUP))
 }
 
 /// Returns the set of ignored signals in the `status` file of proc(5).
@@ -178,6 +190,12 @@ mod tests {
         assert_eq!(accept(SIGINT, 2), Some(Signal::Shutdown));
         assert_eq!(accept(SIGINT, 200), Some(Signal::Shutdown));
         assert_eq!(accept(SIGQUIT, 201), Some(Signal::Quit));
+    }
+
+    #[test]
+    fn child_shows_whether_hangup_is_ignored() {
+        assert!(!dies_of_hangup("trap '' HUP; "));
+        assert_eq!(dies_of_hangup(""), !is_hangup_ignored());
     }
 
     #[test]
