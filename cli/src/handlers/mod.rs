@@ -2,6 +2,7 @@
 
 mod batch;
 mod concurrency;
+mod decoded_memory;
 mod exec;
 mod exhaustion;
 mod http;
@@ -38,6 +39,8 @@ pub(crate) struct Settings<'a> {
     pub(crate) tls: &'a TlsOptions,
     pub(crate) requests: &'a RequestOptions,
     pub(crate) registry: Option<Registry>,
+    /// In bytes.
+    pub(crate) memory_budget: usize,
     /// The errors of the files that a record is written to before its call.
     pub(crate) write_errors: Vec<FatalError>,
 }

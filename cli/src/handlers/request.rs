@@ -9,6 +9,8 @@ use keyway::{Header, Outcome, Reason, Record};
 use keyway_registry::for_command::has_key_id_header;
 use keyway_registry::{Decoded, Registry};
 
+use super::Settings;
+use super::decoded_memory::{DecodedMemory, Reserved};
 use super::http::HeaderTemplate;
 use crate::output::log;
 
@@ -83,6 +85,7 @@ pub(super) struct DecodedParts {
 #[derive(Debug)]
 pub(super) struct Requests {
     registry: Option<Registry>,
+    decoded_memory: DecodedMemory,
     decodes_keys: bool,
     content_type: Option<ContentType>,
     /// The names of the headers to forward; `None` for all.
@@ -91,7 +94,8 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn new(options: &RequestOptions, registry: Option<Registry>) -> Self {
+    pub(super) fn new(settings: &Settings<'_>) -> Self {
+        let (options, registry) = (settings.requests, settings.registry.clone());
         let names = Vec::from_iter(
             options
                 .forward_headers
@@ -117,6 +121,7 @@ impl Requests {
             decodes_keys: options.decode_keys,
             content_type: options.content_type.clone().or(given).or(decoded),
             registry,
+            decoded_memory: DecodedMemory::within(settings.memory_budget),
             forwarded,
             hinted: Once::new(),
         }
@@ -149,6 +154,17 @@ impl Requests {
             Some(ContentType::OfRecord) if self.registry.is_some() => JSON,
             Some(ContentType::OfRecord) => of_record().unwrap_or(OCTET_STREAM),
             None => OCTET_STREAM,
+        }
+    }
+
+    /// Builds a request and its body. Decoded values wait until they fit into the memory budget.
+    pub(super) async fn prepare<T, E, F>(&self, build: impl Fn() -> F) -> Result<Reserved<'_, T>, E>
+    where
+        F: Future<Output = Result<(T, Vec<u8>), E>>,
+    {
+        match self.registry {
+            Some(_) => self.decoded_memory.reserve(build).await,
+            None => build().await.map(|(request, body)| (request, body, None)),
         }
     }
 
@@ -213,6 +229,7 @@ impl Default for Requests {
     fn default() -> Self {
         Self {
             registry: None,
+            decoded_memory: DecodedMemory::within(0),
             decodes_keys: false,
             content_type: None,
             forwarded: None,

@@ -12,16 +12,14 @@ const MIN_BUDGET: usize = 16 * MIB;
 /// What the command needs beside the budget: its code, threads and connections.
 const BASE_MEMORY: usize = 48 * MIB;
 
-/// Returns a budget that fits the memory limit, if the default does not.
-pub(super) fn fitting_budget() -> Option<usize> {
-    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    budget_within(lowest_limit(&groups, Path::new("/sys/fs/cgroup"))?)
+pub(super) fn default_budget() -> usize {
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    lowest_limit(&groups, Path::new("/sys/fs/cgroup")).map_or(DEFAULT_BUDGET, budget_within)
 }
 
 /// Leaves a fifth for handlers.
-fn budget_within(limit: usize) -> Option<usize> {
-    let budget = limit.saturating_sub(BASE_MEMORY) / 5 * 4;
-    (budget < DEFAULT_BUDGET).then_some(budget.max(MIN_BUDGET))
+fn budget_within(limit: usize) -> usize {
+    (limit.saturating_sub(BASE_MEMORY) / 5 * 4).clamp(MIN_BUDGET, DEFAULT_BUDGET)
 }
 
 /// Returns the lowest limit of the process's cgroup and its ancestors. `groups` has lines of `id:controllers:path`. In a
@@ -57,11 +55,8 @@ mod tests {
 
     #[test]
     fn budget_shrinks_only_in_small_containers() {
-        let budget = |limit| budget_within(limit * MIB).map(|bytes| bytes / MIB);
-        assert_eq!(
-            [32, 128, 384, 4_096].map(budget),
-            [Some(16), Some(64), None, None]
-        );
+        let budget = |limit| budget_within(limit * MIB) / MIB;
+        assert_eq!([32, 128, 384, 4_096].map(budget), [16, 64, 256, 256]);
     }
 
     #[test]

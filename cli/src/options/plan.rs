@@ -6,6 +6,7 @@ use keyway::{Builder, Causal, CommitMode, DeadLetters, Exhausted, Route};
 
 use super::args::{self, DeadLetterForm, MapFormat, MapsWithoutEpoch, Ordering};
 use super::guard::Guard;
+use super::memory_limit::default_budget;
 use super::mock_broker::MockCluster;
 use super::{Options, client};
 use crate::handlers::{self, ChildPool, Concurrency, HandlerStats};
@@ -41,6 +42,7 @@ impl Plan {
         let stats = Arc::new(HandlerStats::default());
         let calls = args.handler.effective_concurrency(args.concurrency);
         let concurrency = Arc::new(Concurrency::new(calls));
+        let memory_budget = args.memory_budget.unwrap_or_else(default_budget);
         let handler = handlers::Settings {
             handler: &args.handler,
             concurrency: &concurrency,
@@ -52,10 +54,13 @@ impl Plan {
             tls: &args.tls,
             requests: &args.requests,
             registry: args.registry.open(&connection.client)?,
+            memory_budget,
             write_errors,
         };
         let (route, children) = handlers::route(&handler, &stats)?;
-        let builder = builder(options, &connection, route)?.topics(&topics);
+        let builder = builder(options, &connection, route)?
+            .memory_budget(memory_budget)
+            .topics(&topics);
         Ok(Self {
             builder,
             connection,
@@ -138,12 +143,6 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
     }
     if let Some(wait) = args.revoke_wait {
         builder = builder.revoke_wait(wait);
-    }
-    if let Some(bytes) = args
-        .memory_budget
-        .or_else(super::memory_limit::fitting_budget)
-    {
-        builder = builder.memory_budget(bytes);
     }
     if guard.allow_loop {
         builder = builder.allow_output_loops();

@@ -116,7 +116,7 @@ impl ChildPool {
             timeout: settings.handler_timeout,
             on_success: OnSuccess::new(settings),
             quote_responses: settings.quote_responses,
-            requests: Requests::new(settings.requests, settings.registry.clone()),
+            requests: Requests::new(settings),
             is_batch: settings.batch.is_some(),
             free_slots: Mutex::default(),
             exiting: Mutex::default(),
@@ -385,8 +385,9 @@ impl ChildPool {
 
 impl External for ChildPool {
     async fn handle(&self, record: &Record) -> Outcome {
-        let request = match json::of(record, &self.requests).await {
-            Ok(request) => request,
+        let build = || async { Ok(((), json::of(record, &self.requests).await?)) };
+        let ((), request, _reserved) = match self.requests.prepare(build).await {
+            Ok(prepared) => prepared,
             Err(outcome) => return outcome,
         };
         match self.call(&[record], request).await {
@@ -396,7 +397,8 @@ impl External for ChildPool {
     }
 
     async fn handle_batch(&self, records: &[Record]) -> BatchOutcome {
-        let (batch, request) = match Batch::of(records, &self.requests).await {
+        let build = || Batch::of(records, &self.requests);
+        let (batch, request, _reserved) = match self.requests.prepare(build).await {
             Ok(prepared) => prepared,
             Err(outcome) => return outcome,
         };

@@ -73,7 +73,7 @@ impl HttpHandler {
             unanswered: Unanswered::default(),
             timeout: settings.handler_timeout,
             on_success: OnSuccess::new(settings),
-            requests: Requests::new(settings.requests, settings.registry.clone()),
+            requests: Requests::new(settings),
             extra_headers: ExtraHeaders::new(&settings.requests.header)?,
             statuses: settings.statuses.clone(),
             succeeded_at: Mutex::default(),
@@ -171,8 +171,7 @@ impl HttpHandler {
         })
     }
 
-    async fn post_record(&self, record: &Record) -> Result<(), Outcome> {
-        self.requests.suggest_options(record, true);
+    async fn request_of(&self, record: &Record) -> Result<(HeaderMap, Vec<u8>), Outcome> {
         let decoded = self.requests.decode(record).await?;
         // If the record's headers can't be converted, a retry would fail in the same way.
         let headers = headers::of(record, &decoded, &self.requests)
@@ -181,6 +180,12 @@ impl HttpHandler {
             Some(value) => value.json.into_bytes(),
             None => record.value().unwrap_or_default().to_vec(),
         };
+        Ok((headers, body))
+    }
+
+    async fn post_record(&self, record: &Record) -> Result<(), Outcome> {
+        self.requests.suggest_options(record, true);
+        let (headers, body, _reserved) = self.requests.prepare(|| self.request_of(record)).await?;
         self.post(std::slice::from_ref(record), headers, body).await
     }
 }
@@ -194,7 +199,8 @@ impl External for HttpHandler {
     }
 
     async fn handle_batch(&self, records: &[Record]) -> BatchOutcome {
-        let (batch, body) = match Batch::of(records, &self.requests).await {
+        let build = || Batch::of(records, &self.requests);
+        let (batch, body, _reserved) = match self.requests.prepare(build).await {
             Ok(prepared) => prepared,
             Err(outcome) => return outcome,
         };
