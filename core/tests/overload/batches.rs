@@ -180,7 +180,7 @@ pub(super) fn noise_and_tenants_cost_few_calls() {
             successes(model.run_until(60), 0..60).1
         });
         assert!(
-            own >= 0.9 * plain,
+            own >= 0.95 * plain,
             "{own} of {plain} with {noise} errors, tenants: {has_tenants}"
         );
     }
