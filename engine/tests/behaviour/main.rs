@@ -14,6 +14,7 @@ mod causal_shards;
 mod causal_status;
 mod circuits;
 mod cluster;
+mod combinations;
 mod convenience;
 mod crashes;
 mod dead_letters;

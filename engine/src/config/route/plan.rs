@@ -10,6 +10,7 @@ use super::{
 use crate::api::dead_letters::DeadLetters;
 use crate::api::errors::build::MAX_DURATION;
 use crate::api::handler::Handler;
+use crate::base::runbook;
 use crate::config::circuit_breaker::Circuit;
 use crate::config::limits::{MAX_CONCURRENCY, MAX_THREADS, Rate, TopicRates};
 use crate::config::retry::Retry;
@@ -72,6 +73,18 @@ settings! {
     latest_wins: bool,
 }
 
+impl RouteSettings {
+    /// Returns the names of the settings that are set, but that this handler can't use.
+    fn ignored_by(&self, handler: &Handler) -> Vec<&'static str> {
+        let mut names = self.names();
+        names.retain(|name| match *name {
+            "single_task" => !matches!(handler, Handler::Async(_)),
+            _ => name.starts_with("batch_") && !handler.is_batch(),
+        });
+        names
+    }
+}
+
 /// A handler with all of its settings resolved.
 #[derive(Clone, Debug)]
 pub(crate) struct RoutePlan {
@@ -101,6 +114,16 @@ impl RoutePlan {
         own: RouteSettings,
         defaults: &RouteSettings,
     ) -> Self {
+        // Defaults are meant for whichever routes can use them.
+        let ignored = own.ignored_by(&handler);
+        if !ignored.is_empty() {
+            tracing::warn!(
+                settings = ignored.join(", "),
+                runbook = runbook::SETTINGS,
+                "these settings have no effect with this handler: those of batches need a batch handler, and `single_task` \
+                 an async one"
+            );
+        }
         let timeout = own
             .timeout
             .or(defaults.timeout.filter(|_| needs.can_cancel(&handler)));
@@ -180,4 +203,25 @@ impl RoutePlan {
 
 fn available_cores() -> u32 {
     std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_of_other_handlers_are_ignored() {
+        let settings = RouteSettings {
+            batch_max: Some(5),
+            concurrency: Some(5),
+            single_task: Some(true),
+            ..RouteSettings::default()
+        };
+        let ignored = [Handler::threads(|_| ()), Handler::threads_batch(|_| ())]
+            .map(|it| settings.ignored_by(&it));
+        assert_eq!(
+            ignored,
+            [vec!["batch_max", "single_task"], vec!["single_task"]]
+        );
+    }
 }
