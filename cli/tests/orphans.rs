@@ -1,5 +1,7 @@
 //! `keyway run` reaps the orphans that it inherits, as PID 1 of a container must.
 
+#![cfg(target_os = "linux")]
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;

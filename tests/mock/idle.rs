@@ -3,6 +3,8 @@
 //!
 //! Needs the wall clock: it measures real CPU time.
 
+#![cfg(target_os = "linux")]
+
 use std::process::Command;
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,6 @@
 //! Keeps an ignored SIGHUP, as under nohup(1), from being inherited by the processes that a test starts.
 
+use std::process::Command;
 use std::sync::{Arc, Once};
 
 use signal_hook::consts::SIGHUP;
@@ -8,10 +9,8 @@ use signal_hook::consts::SIGHUP;
 pub(crate) fn reset_for_children() {
     static RESET: Once = Once::new();
     RESET.call_once(|| {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-        let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-        if mask.is_some_and(|mask| mask & (1 << (SIGHUP - 1)) != 0) {
+        let shell = Command::new("sh").args(["-c", "kill -HUP $$"]).status();
+        if shell.expect("a shell").success() {
             signal_hook::flag::register(SIGHUP, Arc::default()).expect("SIGHUP can be handled");
         }
     });
