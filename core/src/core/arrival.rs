@@ -337,6 +337,12 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.buffers.are_full() && !self.waits_for_unfetched_records()
     }
 
+    /// Like [`Core::is_full`], but steady while polls keep topping up the buffers.
+    #[doc(hidden)]
+    pub fn is_nearly_full(&self) -> bool {
+        self.buffers.are_nearly_full() && !self.waits_for_unfetched_records()
+    }
+
     /// Returns true if the buffers are far beyond their limit, so that even single records should be rare.
     #[doc(hidden)]
     pub fn is_overdrawn(&self) -> bool {

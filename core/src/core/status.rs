@@ -286,7 +286,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             retries_due: counts.retries_due,
             paced: self.rate_limiter.delays_all(),
             reserve_open: self.buffers.is_reserve_open(),
-            full: self.is_full(),
+            full: self.is_nearly_full(),
             output_bytes: self.outputs.bytes(),
             staged: self.staging.records(),
             outputs_full: self.outputs.are_full(),

@@ -40,7 +40,7 @@ pub(crate) const EARLY_BYTES_PER_FREE_BYTE: usize = 3;
 const KIB: usize = 1 << 10;
 
 /// librdkafka's maximum for `queued.max.messages.kbytes`: 2 GiB, the prefetch share of a 256 GiB budget.
-const MAX_QUEUED_KIB: usize = 2_097_151;
+pub(super) const MAX_QUEUED_KIB: u32 = 2_097_151;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemoryBudget(pub(crate) usize);
@@ -49,7 +49,7 @@ impl MemoryBudget {
     /// Returns `queued.max.messages.kbytes`. A pause discards the prefetch, so it is a ninth of what a partition processes
     /// between two pauses.
     pub(crate) fn prefetch_kib(self) -> u32 {
-        (self.0 / 128 / KIB).min(MAX_QUEUED_KIB) as u32
+        (self.0 / 128 / KIB).min(MAX_QUEUED_KIB as usize) as u32
     }
 
     /// Returns the memory for the fetches in flight.

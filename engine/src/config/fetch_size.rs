@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::budget::MemoryBudget;
+use super::budget::{MAX_QUEUED_KIB, MemoryBudget};
 use crate::kafka::Prefetch;
 
 /// The expansion that the default size allows for: a record's bytes in memory per byte on the wire. Log lines compress
@@ -50,11 +50,11 @@ const CAUSAL_FETCH_WAIT_MS: u32 = 50;
 const MAX_CAUSAL_PARTITION_BYTES: u64 = 256 << 10;
 
 /// While its queue is full, librdkafka checks all partitions after each backoff. With a millisecond for this many, that takes
-/// about 1 % of a core.
-const PARTITIONS_PER_BACKOFF_MS: usize = 100;
+/// about 2 % of a core.
+const PARTITIONS_PER_BACKOFF_MS: usize = 200;
 
-/// With a longer backoff, fast handlers run out of records.
-const MAX_QUEUE_BACKOFF_MS: usize = 50;
+/// The prefetch grows with the backoff, and is then an eighth of the budget.
+const MAX_QUEUE_BACKOFF_MS: usize = 16;
 
 /// Where the subscribed partitions are.
 #[derive(Clone, Copy, Debug)]
@@ -66,8 +66,16 @@ pub(crate) struct Topology {
 }
 
 impl Topology {
-    fn queue_backoff_ms(self) -> u32 {
-        (self.partitions / PARTITIONS_PER_BACKOFF_MS).clamp(1, MAX_QUEUE_BACKOFF_MS) as u32
+    /// Lengthens the backoff for many partitions. The prefetch must last for that time, and a pause discards only one partition's part.
+    fn with_backoff(self, prefetch: Prefetch) -> Prefetch {
+        let millis =
+            (self.partitions / PARTITIONS_PER_BACKOFF_MS).clamp(1, MAX_QUEUE_BACKOFF_MS) as u32;
+        Prefetch {
+            queue_backoff_ms: millis,
+            min_messages: prefetch.min_messages * millis,
+            max_kbytes: (prefetch.max_kbytes * millis).min(MAX_QUEUED_KIB),
+            ..prefetch
+        }
     }
 
     fn partitions_per_leader(self) -> u64 {
@@ -90,10 +98,7 @@ impl FetchSizing {
 
     /// Returns the settings for records whose compression is unknown.
     pub(crate) fn unsampled_prefetch(self, topology: Topology) -> Prefetch {
-        Prefetch {
-            queue_backoff_ms: topology.queue_backoff_ms(),
-            ..self.default_prefetch()
-        }
+        topology.with_backoff(self.default_prefetch())
     }
 
     /// Returns a warning if the application's fetch size can exceed the budget at an ordinary compression ratio.
@@ -121,10 +126,7 @@ impl FetchSizing {
         let with_margin = (fitting / SAMPLE_MARGIN).min(share / MIN_EXPANSION);
         let allowed = with_margin.max(fitting.min(self.default_bytes()));
         let bytes = self.wanted_bytes(topology).min(allowed);
-        Prefetch {
-            queue_backoff_ms: topology.queue_backoff_ms(),
-            ..self.prefetch_of(bytes, topology.partitions_per_leader())
-        }
+        topology.with_backoff(self.prefetch_of(bytes, topology.partitions_per_leader()))
     }
 
     /// Returns the size that is safe for one broker without knowing the compression.
@@ -223,10 +225,11 @@ mod tests {
                 .unsampled_prefetch(topology(partitions, 1, 0))
                 .queue_backoff_ms
         };
-        assert_eq!([8, 200, 2_000, 50_000].map(backoff), [1, 2, 20, 50]);
+        assert_eq!([8, 200, 2_000, 50_000].map(backoff), [1, 1, 10, 16]);
+        let many = PLAIN.prefetch(topology(2_000, 3, 0), 5);
         assert_eq!(
-            PLAIN.prefetch(topology(2_000, 3, 0), 5).queue_backoff_ms,
-            20
+            (many.queue_backoff_ms, many.min_messages, many.max_kbytes),
+            (10, 50_000, 20 << 10)
         );
     }
 

@@ -174,7 +174,7 @@ pub(crate) struct Prepared {
 }
 
 impl Prepared {
-    /// Replaces the engine's fetch sizes and backoff. `user` has the application's properties, which take precedence.
+    /// Replaces the engine's fetch sizes, backoff and prefetch. `user` has the application's properties, which take precedence.
     pub(crate) fn set_fetch_sizes(&mut self, user: &ClientConfig, prefetch: Prefetch) {
         let Ok(resized) = prepare(user, prefetch) else {
             return;
@@ -183,6 +183,8 @@ impl Prepared {
             "fetch.max.bytes",
             "fetch.message.max.bytes",
             "fetch.queue.backoff.ms",
+            "queued.min.messages",
+            "queued.max.messages.kbytes",
         ] {
             if let Some(bytes) = resized.client.get(property) {
                 self.client.set(property, bytes);

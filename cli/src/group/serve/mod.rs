@@ -274,8 +274,10 @@ mod tests {
             about: "the group's state",
             error: ClientError::Closed,
         };
-        let mut deleted = Status::default();
-        deleted.is_gone = true;
+        let deleted = Status {
+            is_gone: true,
+            ..Status::default()
+        };
         let mut snapshots = Snapshots::default();
         for (name, snapshot) in [
             ("deleted", Some(deleted)),

@@ -37,6 +37,9 @@ const SHARED_FIFTHS: usize = 4;
 /// buffers.
 const FREE_CAPACITY_MULTIPLIER: usize = 2;
 
+/// A limit is nearly reached if less than this part of it is free.
+const NEARLY_FULL_DIVISOR: usize = 16;
+
 /// The time between two checks of the paused partitions.
 const RESUME_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -342,7 +345,23 @@ impl Buffers {
     }
 
     pub(crate) fn bytes_until_full(&self) -> usize {
-        pause_threshold(self.limits.total_bytes).saturating_sub(self.totals.bytes)
+        self.full_bytes().saturating_sub(self.totals.bytes)
+    }
+
+    /// Returns the pause threshold in bytes. A lone partition stays just below its own limit of half the buffers: pausing it would
+    /// discard its prefetch, and let no other partition in.
+    fn full_bytes(&self) -> usize {
+        let half = self.limits.total_bytes / 2;
+        match self.assigned_partitions {
+            1 => (half - half / NEARLY_FULL_DIVISOR).max(1),
+            _ => pause_threshold(self.limits.total_bytes),
+        }
+    }
+
+    /// Returns true if the buffers are full, or only lack what was completed since the last poll.
+    pub(crate) fn are_nearly_full(&self) -> bool {
+        let is_near = self.bytes_until_full() < self.full_bytes() / NEARLY_FULL_DIVISOR;
+        self.are_full() || (is_near && !self.reserve.is_open())
     }
 
     /// Returns true if the buffers are at the pause threshold and the reserve capacity may not be used.

@@ -161,6 +161,9 @@ const MIN_MESSAGE_BYTES: f64 = 1_000.0;
 const FETCH_MAX_BYTES: &str = "fetch.max.bytes";
 const PARTITION_FETCH_BYTES: [&str; 2] = ["fetch.message.max.bytes", "max.partition.fetch.bytes"];
 
+/// librdkafka's maximum for those.
+const MAX_PARTITION_FETCH_BYTES: u32 = 1_000_000_000;
+
 /// The max response size that a client accepts.
 const MAX_RESPONSE_BYTES: (&str, f64) = ("receive.message.max.bytes", 100_000_000.0);
 
@@ -199,7 +202,9 @@ const FETCH_OVERHEAD_BYTES: f64 = 512.0;
 pub(super) fn fetch_sizes(config: &ClientConfig, prefetch: super::Prefetch) -> (u32, u32) {
     let given = |names: &[&str]| numeric_property(config, names).unwrap_or(0.0) as u32;
     // The last batch may not fit, and a broker need not count it.
-    let twice_min = given(&["fetch.min.bytes"]).saturating_mul(2);
+    let twice_min = given(&["fetch.min.bytes"])
+        .saturating_mul(2)
+        .min(MAX_PARTITION_FETCH_BYTES);
     let partition = prefetch.fetch_message_max_bytes.max(twice_min);
     let fetch = prefetch
         .fetch_max_bytes

@@ -79,7 +79,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
             self.fetch_states.log_end(part.slot, fetched_end),
         );
         // Records that have not been fetched are no older than the last fetched one.
-        let has_unfetched = (part.paused || part.paused_by_user || self.view.core.is_full())
+        let has_unfetched = (part.paused || part.paused_by_user || self.view.core.is_nearly_full())
             && log_end > Some(part.next);
         let start = part.map.base().get().min(committed.unwrap_or(i64::MAX));
         let end = part.next.max(part.map.highest_complete().saturating_add(1));

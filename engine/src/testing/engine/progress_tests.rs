@@ -256,6 +256,33 @@ fn running_records_that_fill_the_buffers_are_named() {
 }
 
 #[test]
+fn saturated_member_names_its_workers() {
+    for partitions in [1, 8] {
+        let mut engine = slow_member(builder().concurrency(2));
+        let value = vec![0; 10_000];
+        for partition in 0..partitions {
+            let records = 4_000 / partitions;
+            engine.feed_all(
+                "t",
+                partition,
+                (0..records).map(|key| (key.to_string(), &value)),
+            );
+        }
+        for _ in 0..10 {
+            engine.advance(SECOND / 2);
+            let waits = status(&mut engine)["waits"].clone();
+            assert_eq!(
+                (waits[0]["reason"].as_str(), &waits[1]),
+                (Some("workers"), &Value::Null),
+                "{partitions}"
+            );
+        }
+        let is_paused = engine.status().partitions.iter().any(|it| it.paused);
+        assert!(partitions > 1 || !is_paused);
+    }
+}
+
+#[test]
 fn backlog_behind_the_concurrency_limit_is_named() {
     for (concurrency, per_second) in [(2, 4), (8, 12), (8, 40)] {
         let mut engine = slow_member(builder().concurrency(concurrency));
