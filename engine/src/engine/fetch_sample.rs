@@ -106,9 +106,10 @@ impl Sampler {
     /// Passes each refined choice to `choose`. Returns `None` if a step has failed.
     fn run(&self, mut choose: impl FnMut(Prefetch)) -> Option<()> {
         let tokens = self.tokens.clone().map(TokenSource::into_requester);
-        let client = AdminClient::with_tokens(&self.config, true, tokens)
-            .ok()?
-            .ok()?;
+        // The consumer is about to report the same error.
+        let Ok(Ok(client)) = AdminClient::with_tokens(&self.config, true, tokens) else {
+            return Some(());
+        };
         self.connect(&client)?;
         // The mock has no controller, for which describing topics would wait.
         if client.group().is_mock_cluster() {
