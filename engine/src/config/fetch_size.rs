@@ -51,10 +51,13 @@ const MAX_CAUSAL_PARTITION_BYTES: u64 = 256 << 10;
 
 /// While its queue is full, librdkafka checks all partitions after each backoff. With a millisecond for this many, that takes
 /// about 2 % of a core.
-const PARTITIONS_PER_BACKOFF_MS: usize = 200;
+const PARTITIONS_PER_BACKOFF_MS: usize = 50;
 
-/// The prefetch grows with the backoff, and is then an eighth of the budget.
-const MAX_QUEUE_BACKOFF_MS: usize = 16;
+/// With a longer backoff, fast handlers run out of records.
+const MAX_QUEUE_BACKOFF_MS: usize = 50;
+
+/// The prefetch grows with the backoff up to this factor, at which it is an eighth of the budget.
+const MAX_PREFETCH_FACTOR: u32 = 16;
 
 /// Where the subscribed partitions are.
 #[derive(Clone, Copy, Debug)]
@@ -70,10 +73,11 @@ impl Topology {
     fn with_backoff(self, prefetch: Prefetch) -> Prefetch {
         let millis =
             (self.partitions / PARTITIONS_PER_BACKOFF_MS).clamp(1, MAX_QUEUE_BACKOFF_MS) as u32;
+        let factor = millis.min(MAX_PREFETCH_FACTOR);
         Prefetch {
             queue_backoff_ms: millis,
-            min_messages: prefetch.min_messages * millis,
-            max_kbytes: (prefetch.max_kbytes * millis).min(MAX_QUEUED_KIB),
+            min_messages: prefetch.min_messages * factor,
+            max_kbytes: (prefetch.max_kbytes * factor).min(MAX_QUEUED_KIB),
             ..prefetch
         }
     }
@@ -225,11 +229,11 @@ mod tests {
                 .unsampled_prefetch(topology(partitions, 1, 0))
                 .queue_backoff_ms
         };
-        assert_eq!([8, 200, 2_000, 50_000].map(backoff), [1, 1, 10, 16]);
+        assert_eq!([8, 200, 2_000, 50_000].map(backoff), [1, 4, 40, 50]);
         let many = PLAIN.prefetch(topology(2_000, 3, 0), 5);
         assert_eq!(
             (many.queue_backoff_ms, many.min_messages, many.max_kbytes),
-            (10, 50_000, 20 << 10)
+            (40, 80_000, 32 << 10)
         );
     }
 
