@@ -46,15 +46,19 @@ const figures = ({recent, totals, history}, ...more) => tag("div", {id: "figures
 
 const fraction = value => value < 1 ? value.toFixed(2) : number(value);
 
+// A status is often taken just after records were dispatched. If others wait for their workers, they count as in flight.
+const areWorkersTaken = ({waits}) => waits.some(wait => wait.reason === "workers");
+
 // The calls in flight, of the limit in force.
-function inFlight({totals, routes}) {
+function inFlight({totals, routes, waits, partitions}) {
   const limit = routes.reduce((sum, route) => sum + route.effective_limit, 0);
-  return `${number(totals.calls)} of ${fraction(limit)}`;
+  const dispatched = areWorkersTaken({waits}) ? partitions.reduce((sum, row) => sum + row.running, 0) : 0;
+  return `${number(Math.max(totals.calls, Math.min(dispatched, Math.floor(limit))))} of ${fraction(limit)}`;
 }
 
-const memberFigures = ({recent, totals, history, routes, overload}) => [
+const memberFigures = ({recent, totals, history, routes, overload, waits, partitions}) => [
   figure("Time lag", time(totals.late_s), "without stuck keys", curve(upTo(history.late_s, totals.late_s), history.every_s, time)),
-  figure("In flight", inFlight({totals, routes}),
+  figure("In flight", inFlight({totals, routes, waits, partitions}),
     routes.some(route => route.limit_reason !== "configured") ? `lowered from ${number(totals.calls_limit)} by overload`
       : recent.attempt_p50_s == null ? "no recent calls" : `p50 ${time(recent.attempt_p50_s)}, p99 ${time(recent.attempt_p99_s)}`,
     curve(upTo(history.calls, totals.calls), history.every_s, number)),
@@ -147,9 +151,9 @@ const table = (rows, [[heading, name], ...columns]) => rows.length > 0 && tag("t
 
 const STATE = ["state", row => row.note, "note"];
 const LEFT = [["remaining", row => number(row.remaining)], ["committed lag", row => number(row.committed_lag)]];
-const MEMBER_COLUMNS = [
+const memberColumns = status => [
   ["time lag", row => time(row.late_s), "wide"],
-  ["in flight", row => number(row.calls), "wide"],
+  ["in flight", row => number(areWorkersTaken(status) ? row.running : row.calls), "wide"],
   ["buffered", row => number(row.running + row.waiting), "wide"],
 ];
 
@@ -195,7 +199,7 @@ const memberPage = (status, view) => [
   waits(status),
   tenants(status),
   longestLanes(status),
-  partitions(status, view, MEMBER_COLUMNS, CELLS),
+  partitions(status, view, memberColumns(status), CELLS),
   tag("div", {id: "past", class: "pair"},
     section("events", "Events", null, pairs(status.events.map(event => [clock(event.at_ms), event.count > 1 ? `${event.text} (${number(event.count)} times)` : event.text]).reverse())),
     limits(status)),
