@@ -3,23 +3,21 @@
 use std::fs;
 use std::path::Path;
 
-const MIB: usize = 1 << 20;
+use keyway::for_command::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
 
-/// The library's default and min budget.
-const DEFAULT_BUDGET: usize = 256 * MIB;
-const MIN_BUDGET: usize = 16 * MIB;
+const MIB: usize = 1 << 20;
 
 /// What the command needs beside the budget: its code, threads and connections.
 const BASE_MEMORY: usize = 48 * MIB;
 
 pub(super) fn default_budget() -> usize {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    lowest_limit(&groups, Path::new("/sys/fs/cgroup")).map_or(DEFAULT_BUDGET, budget_within)
+    lowest_limit(&groups, Path::new("/sys/fs/cgroup")).map_or(DEFAULT_MEMORY_BUDGET, budget_within)
 }
 
 /// Leaves a fifth for handlers.
 fn budget_within(limit: usize) -> usize {
-    (limit.saturating_sub(BASE_MEMORY) / 5 * 4).clamp(MIN_BUDGET, DEFAULT_BUDGET)
+    (limit.saturating_sub(BASE_MEMORY) / 5 * 4).clamp(MIN_MEMORY_BUDGET, DEFAULT_MEMORY_BUDGET)
 }
 
 /// Returns the lowest limit of the process's cgroup and its ancestors. `groups` has lines of `id:controllers:path`. In a

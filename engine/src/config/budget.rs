@@ -9,7 +9,7 @@
 //!             engine's own tables
 //! ```
 //!
-//! No share of the budget depends on the number of partitions, so one partition and a thousand use the same memory.
+//! These shares don't depend on the number of partitions. Within the last, the prefetch grows with it (`fetch_size.rs`).
 
 use keyway_core::BufferConfig;
 
@@ -17,10 +17,10 @@ use crate::kafka::NativeRecord;
 
 /// The default memory budget, 256 MiB: enough for a prefetch that keeps the fetcher busy and for half a million small
 /// records.
-pub(crate) const DEFAULT_MEMORY_BUDGET: usize = 256 << 20;
+pub const DEFAULT_MEMORY_BUDGET: usize = 256 << 20;
 
 /// The minimum memory budget. Below this the buffers would not hold a few producer batches.
-pub(crate) const MIN_MEMORY_BUDGET: usize = 16 << 20;
+pub const MIN_MEMORY_BUDGET: usize = 16 << 20;
 
 /// The bytes that a buffered record costs beside its key, value and headers: librdkafka's message and the core's task.
 pub(crate) const RECORD_OVERHEAD: usize = 512;

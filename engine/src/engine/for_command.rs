@@ -9,6 +9,7 @@ use crate::api::errors::build::BuildError;
 use crate::api::errors::group::GroupError;
 use crate::api::outcome::Reason;
 use crate::cluster::start_error::StartError;
+pub use crate::config::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
 use crate::config::limits::Rate;
 pub use crate::config::units::durations::{duration, span, timeout};
 pub use crate::config::units::numbers::{count, number, rate};
