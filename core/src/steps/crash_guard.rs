@@ -36,6 +36,16 @@ impl<P> CrashHandler<'_, P> {
         self.ledgers().any(|ledger| ledger.is_barrier())
     }
 
+    fn has_suspects(&mut self) -> bool {
+        self.ledgers()
+            .any(|ledger| ledger.open_suspects().next().is_some())
+    }
+
+    /// Returns true if a ledger has a record as running alone.
+    fn has_lone_call(&mut self) -> bool {
+        self.ledgers().any(|ledger| ledger.marks.is_alone)
+    }
+
     /// Takes over the marks that a partition's previous owner has stored.
     pub(crate) fn open(&mut self, slot: PartitionSlot, marks: CrashMarks) {
         let ledger = &mut self.partitions[slot.index()].ledger;
@@ -163,10 +173,8 @@ impl<P> CrashHandler<'_, P> {
 
     /// Returns until when the calls in flight are waited for; `None` if the wave rolls on. It stops around each lone call.
     fn drain_until(&mut self, so_far: Option<Timestamp>, now: Timestamp) -> Option<Timestamp> {
-        let has_suspects = self
-            .ledgers()
-            .any(|its| its.open_suspects().next().is_some());
-        let must_drain = self.ledgers().any(|its| its.marks.is_alone)
+        let has_suspects = self.has_suspects();
+        let must_drain = self.has_lone_call()
             || (self.guard.has_culprit.is_some() && !has_suspects)
             || self
                 .next_suspect(self.is_probe_due(now), |_| true)
@@ -181,11 +189,10 @@ impl<P> CrashHandler<'_, P> {
 
     /// Forgets a partition's crashes once every record that can have caused them is complete and committed.
     fn reset_where_finished(&mut self) {
-        for partition in self
-            .partitions
-            .iter_mut()
-            .filter(|_| self.guard.has_culprit.is_none())
-        {
+        if self.guard.has_culprit.is_some() {
+            return;
+        }
+        for partition in &mut *self.partitions {
             let Some(end) = partition.ledger.takeover_end else {
                 continue;
             };
@@ -199,9 +206,7 @@ impl<P> CrashHandler<'_, P> {
 
     /// Forgets the crashes once their suspects are settled, or calls have returned for long enough.
     fn reset_if_over(&mut self, is_quiet: bool) {
-        let has_suspects = self
-            .ledgers()
-            .any(|its| its.open_suspects().next().is_some());
+        let has_suspects = self.has_suspects();
         // Another record may crash the process at once, which must not undo what was found.
         let is_stored = is_quiet && !self.has_barrier();
         let has_culprit = self
@@ -223,7 +228,7 @@ impl<P> CrashHandler<'_, P> {
         let can_start = |route: &Route<P>| route.queue.is_empty();
         let probe_at = self.guard.probe_at;
         // A lone record that waits for a rate limit must not lose its place.
-        let has_lone = self.ledgers().any(|ledger| ledger.marks.is_alone);
+        let has_lone = self.has_lone_call();
         if let Some((slot, offset, crashes)) = self.next_suspect(self.is_probe_due(now), can_start)
         {
             self.ledgers().for_each(PartitionLedger::clear_running);
