@@ -42,16 +42,14 @@ pub(super) fn run(task: &Task) -> Measurement {
         Some(at_once) => builder.concurrency(at_once),
         None => builder,
     };
-    let builder = task
-        .rate
-        .map(Rate::per_second)
-        .into_iter()
-        .fold(builder, Builder::rate);
-    let builder = task
-        .delay
-        .map(Duration::from_millis)
-        .into_iter()
-        .fold(builder, Builder::delay);
+    let builder = match task.rate {
+        Some(per_second) => builder.rate(Rate::per_second(per_second)),
+        None => builder,
+    };
+    let builder = match task.delay {
+        Some(millis) => builder.delay(Duration::from_millis(millis)),
+        None => builder,
+    };
     let builder = match task.contender {
         Contender::Partition => builder.ordering(Ordering::Partition),
         Contender::Unordered => builder.ordering(Ordering::Unordered),

@@ -1,4 +1,4 @@
-//! The one pass over the lanes behind a status. Each lane is added to its partition's snapshot, waits and counts, and to its
+//! Scans the lanes once for a status. Each lane is added to its partition's snapshot, waits and counts, and to its
 //! tenant.
 //!
 //! A backlog of many tenants has a lane for nearly each record, and workers idle while the member scans. So a large table is

@@ -463,10 +463,10 @@ impl<P> LaneQueue<'_, P> {
         if queue.tenants.len() > 0 {
             let of_slot = |slot: PartitionSlot| self.partitions[slot.index()].queue.ready.len();
             let mut ready: usize = queue.slots().map(of_slot).sum();
-            while let Some(slot) = (ready < lanes)
-                .then(|| self.serve_next_tenant(route))
-                .flatten()
-            {
+            while ready < lanes {
+                let Some(slot) = self.serve_next_tenant(route) else {
+                    break;
+                };
                 ready += usize::from(self.partitions[slot.index()].may_start());
             }
         }

@@ -137,7 +137,9 @@ impl Sampler {
                     let range = (partition.clone(), LogRange { start, ..log });
                     expansion = expansion.max(sample_log(&client, range, self.deadline)?);
                 }
-                expansion.inspect(|expansion| choose(self.sizing.prefetch(topology, *expansion)));
+                if let Some(expansion) = expansion {
+                    choose(self.sizing.prefetch(topology, expansion));
+                }
             }
         }
         tracing::debug!(
