@@ -116,21 +116,38 @@ fn even_load_fills_buffers_without_pauses() {
     }
 }
 
+/// One compressed fetch may bring two fifths of the buffers for one partition. Pausing that would discard the next fetch.
+#[test]
+fn large_fetches_pause_no_partition_below_the_threshold() {
+    for earlier in [100, 150, 190] {
+        let mut config = pool(100);
+        config.buffers.total_records = 1_000;
+        config.buffers.partition_records = 500;
+        let mut fixture = Fixture::with_partitions(config, 8);
+        fixture.arrive_at(0, &records(&keys(earlier), 0));
+        fixture.arrive_at(1, &records(&keys(600 - earlier - 1), 0));
+        assert_eq!(fixture.paused, [], "{earlier}");
+    }
+}
+
 #[test]
 fn dominant_partition_is_paused_alone() {
     let mut config = pool(100);
     config.buffers.total_records = 40;
+    config.buffers.partition_records = 20;
     let mut fixture = Fixture::with_partitions(config, 8);
     fixture.arrive_at(0, &records(&keys(30), 0));
-    assert_eq!(
-        fixture.not_accepted,
-        [(0, 22)],
-        "the limit is twice the free part of the shared capacity of 32 records"
-    );
+    assert_eq!(fixture.not_accepted, [(0, 20)], "half of the buffers");
     assert_eq!(fixture.paused, [PartitionSlot(0)]);
     assert!(!fixture.core.is_full());
     fixture.arrive_at(1, &records(&keys(6), 0));
     assert_eq!(fixture.paused, [PartitionSlot(0)]);
+    fixture.arrive_at(1, &records(&keys(6), 6));
+    assert_eq!(
+        fixture.not_accepted,
+        [(0, 20), (1, 9)],
+        "the limit is three times the free part of the shared capacity of 32 records"
+    );
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //!                          | fetching pauses    | the partitions
 //! ```
 //!
-//! A partition is paused at its own limit, or when it holds twice the free capacity of the shared part. It is never
+//! A partition is paused at its own limit, or when it holds three times the free capacity of the shared part. It is never
 //! paused below its share of the last fifth. So stalled partitions, however many, leave capacity for the others.
 //! Partitions with similar load fill the buffers together before any is paused, because a pause discards prefetched
 //! records. (With an equal share of the whole for each, twelve similar partitions fetched 2.5 times what they
@@ -32,10 +32,9 @@ const PAUSE_FIFTHS: usize = 3;
 /// The size of the part of the buffers that all partitions share, in fifths. The rest is divided equally among them.
 const SHARED_FIFTHS: usize = 4;
 
-/// A partition may buffer this multiple of the free shared capacity. With 2, four similar partitions each hold a third
-/// of their pause threshold when the buffers are full, and a single partition is paused at its own limit of half the
-/// buffers.
-const FREE_CAPACITY_MULTIPLIER: usize = 2;
+/// A partition may buffer this multiple of the free shared capacity. With 3, only its own limit of half the buffers pauses a
+/// partition before fetching pauses for all. One compressed fetch of small records may take two fifths, which 2 would pause.
+const FREE_CAPACITY_MULTIPLIER: usize = 3;
 
 /// A limit is nearly reached if less than this part of it is free.
 const NEARLY_FULL_DIVISOR: usize = 16;
