@@ -51,7 +51,7 @@ const MAX_CAUSAL_PARTITION_BYTES: u64 = 256 << 10;
 
 /// While its queue is full, librdkafka checks all partitions after each backoff. With a millisecond for this many, that takes
 /// about 2 % of a core.
-const PARTITIONS_PER_BACKOFF_MS: usize = 50;
+const PARTITIONS_PER_BACKOFF_MS: usize = 40;
 
 /// With a longer backoff, fast handlers run out of records.
 const MAX_QUEUE_BACKOFF_MS: usize = 50;
@@ -229,11 +229,11 @@ mod tests {
                 .unsampled_prefetch(topology(partitions, 1, 0))
                 .queue_backoff_ms
         };
-        assert_eq!([8, 200, 2_000, 50_000].map(backoff), [1, 4, 40, 50]);
+        assert_eq!([8, 200, 2_000, 50_000].map(backoff), [1, 5, 50, 50]);
         let many = PLAIN.prefetch(topology(2_000, 3, 0), 5);
         assert_eq!(
             (many.queue_backoff_ms, many.min_messages, many.max_kbytes),
-            (40, 80_000, 32 << 10)
+            (50, 80_000, 32 << 10)
         );
     }
 
