@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use keyway::for_command::with_sample_timeout;
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use keyway::{Builder, Engine, Keyway, Record, StartAt};
 use keyway_tests::cluster::{Cluster, client, send_blocking};
@@ -63,20 +64,16 @@ fn size_follows_distance_and_compression() {
     let proxy = Proxy::with_round_trip(cluster, Duration::from_millis(10));
     let [plain, zstd, empty] = [("none", 2_000), ("zstd", 2_000), ("none", 0)]
         .map(|(codec, records)| topic(cluster, codec, records));
-    // On a busy machine a sample can be late, which leaves the default.
     let sampled = |topics: &[&str]| {
-        wait::until("a timely sample", TIMEOUT, || {
-            Some(fetch_bytes(builder(cluster, &proxy, topics)))
-                .filter(|bytes| *bytes != DEFAULT_BYTES)
-        })
+        fetch_bytes(with_sample_timeout(
+            builder(cluster, &proxy, topics),
+            TIMEOUT,
+        ))
     };
     assert_eq!(sampled(&[&plain, &empty]), 4 << 20);
     assert_eq!(sampled(&[&format!("^{plain}")]), 4 << 20);
     assert!(sampled(&[&plain, &zstd]) < DEFAULT_BYTES);
-    assert_eq!(
-        fetch_bytes(builder(cluster, &proxy, &[&empty])),
-        DEFAULT_BYTES
-    );
+    assert_eq!(sampled(&[&empty]), DEFAULT_BYTES);
     let chosen = builder(cluster, &proxy, &[&plain]).property("fetch.max.bytes", "2000000");
     assert_eq!(fetch_bytes(chosen), 2_000_000);
 }

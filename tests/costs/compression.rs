@@ -5,7 +5,6 @@ use std::time::Duration;
 use keyway_tests::cluster::{Cluster, Config};
 use keyway_tests::member_process::MemberProcess;
 use keyway_tests::proxy::Proxy;
-use keyway_tests::wait;
 
 use crate::{ALL_CPUS, MIB, WAIT_TIMEOUT, arguments, backlog};
 
@@ -19,26 +18,6 @@ const BUDGET_MIB: u64 = 256;
 /// The random bytes in each value, for compression ratios of about 130 and 20.
 const RANDOM_BYTES: [usize; 2] = [10, 90];
 
-/// Starts members until one has sampled the topic. On a busy machine a sample can be late, which leaves a fetch size
-/// that does not count the brokers.
-fn start_sampled(cluster: &Cluster, proxy: &Proxy, topic: &str, more: &[String]) -> MemberProcess {
-    wait::until("a timely sample", WAIT_TIMEOUT, || {
-        let log = tempfile::NamedTempFile::new().expect("a temporary file");
-        let mut arguments = arguments(cluster, &proxy.address(), topic, more);
-        arguments.push(format!("log={}", log.path().display()));
-        let mut member = MemberProcess::start_with_variables(
-            &arguments,
-            &[("RUST_LOG", "keyway::engine=debug")],
-        );
-        // It responds once it has started.
-        member.status();
-        let log = std::fs::read_to_string(log.path()).expect("the log");
-        let sampled = log.lines().find(|line| line.contains("sampled the topics"));
-        println!("{}", sampled.unwrap_or("the sample was late"));
-        sampled.map(|_| member)
-    })
-}
-
 fn assert_within_budget(cluster: &Cluster) {
     let proxy = Proxy::with_round_trip(cluster, Duration::from_millis(10));
     for random in RANDOM_BYTES {
@@ -47,8 +26,10 @@ fn assert_within_budget(cluster: &Cluster) {
             format!("budget={BUDGET_MIB}"),
             "concurrency=64".to_owned(),
             "work=1000".to_owned(),
+            // A late sample leaves a fetch size that does not count the brokers.
+            format!("sample_timeout={}", WAIT_TIMEOUT.as_secs()),
         ];
-        let mut member = start_sampled(cluster, &proxy, &topic, &more);
+        let mut member = MemberProcess::start(&arguments(cluster, &proxy.address(), &topic, &more));
         member.until("most of the backlog", WAIT_TIMEOUT, |status| {
             status["completed"].as_u64() >= Some(PARTITIONS as u64 * RECORDS * 2 / 3)
         });

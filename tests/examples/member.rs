@@ -3,6 +3,7 @@
 //!
 //! ```text
 //!     arguments   brokers=.. group=.. topic=.. events=FILE concurrency=N budget=MIB interval=MS work=MICROS
+//!                 sample_timeout=SECONDS
 //!                 protocol=range|cooperative|consumer property.NAME=VALUE
 //!                 poison=KEY    every attempt for this key fails, until `heal`
 //!                 defer=true    defer keys
@@ -275,6 +276,10 @@ fn start(arguments: &Arguments, handling: &Arc<HandlerState>) -> Engine {
     builder = builder.defer_keys(arguments.0.contains_key("defer"));
     if arguments.0.contains_key("count") {
         builder = builder.rider_state(Count::restore);
+    }
+    if arguments.0.contains_key("sample_timeout") {
+        let timeout = Duration::from_secs(arguments.number("sample_timeout", 0));
+        builder = keyway::for_command::with_sample_timeout(builder, timeout);
     }
     if arguments.0.contains_key("budget") {
         builder = builder.memory_budget(arguments.number("budget", 0) as usize * 1024 * 1024);

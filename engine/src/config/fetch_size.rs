@@ -12,7 +12,11 @@
 use std::time::Duration;
 
 use super::budget::{MAX_QUEUED_KIB, MemoryBudget};
+use crate::base::setting_names::Setting;
 use crate::kafka::Prefetch;
+
+/// The max time by which the sample delays the start.
+pub(crate) const SAMPLE_TIMEOUT: Duration = Duration::from_millis(950);
 
 /// The expansion that the default size allows for: a record's bytes in memory per byte on the wire. Log lines compress
 /// about 7 times, repetitive JSON under zstd over 100 times.

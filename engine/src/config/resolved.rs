@@ -115,6 +115,7 @@ pub(crate) struct Settings {
     pub(crate) limits: Limits,
     pub(crate) buffers: BufferConfig,
     pub(crate) fetch_sizing: FetchSizing,
+    pub(crate) sample_timeout: Duration,
     pub(crate) commit: CommitConfig,
     /// Set if commits are transactional.
     pub(crate) transactional_id: Option<TransactionalId>,

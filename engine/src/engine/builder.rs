@@ -35,6 +35,7 @@ use crate::base::metrics::{Labels, Registry};
 use crate::cluster::start_error::StartError;
 use crate::config::budget::DEFAULT_MEMORY_BUDGET;
 use crate::config::causal::Causal;
+use crate::config::fetch_size::SAMPLE_TIMEOUT;
 use crate::config::key_isolation::KeyIsolation;
 use crate::config::limits::Rate;
 use crate::config::resolved::{CommitMode, MapsWithoutEpoch, Partitioners, Settings, StartAt};
@@ -94,6 +95,7 @@ impl Keyway {
             maps_without_epoch: MapsWithoutEpoch::default(),
             map_format: MapFormat::default(),
             key_isolation: KeyIsolation::default(),
+            sample_timeout: SAMPLE_TIMEOUT,
             metadata_limit: DEFAULT_CAP_CHARS,
             metadata_threshold: 0.75,
             max_window: DEFAULT_MAX_WINDOW,
@@ -184,6 +186,7 @@ pub struct Builder {
     maps_without_epoch: MapsWithoutEpoch,
     map_format: MapFormat,
     pub(super) key_isolation: KeyIsolation,
+    pub(super) sample_timeout: Duration,
     metadata_limit: usize,
     metadata_threshold: f64,
     max_window: u64,

@@ -21,14 +21,11 @@ use crate::kafka::{
     AdminClient, LogRange, Polled, Prefetch, Scan, TopicPartition, fetch_bytes, reader_config,
 };
 
-/// The max time by which the sample delays the start.
-const SAMPLE_TIMEOUT: Duration = Duration::from_millis(950);
-
 /// The interval at which the client is polled until a broker has responded.
 const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The timeout for describing topics. After a quarter of it the client would list the whole cluster's.
-const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(4);
+/// The min timeout for describing topics. After a quarter of it the client would try another broker.
+const MIN_DESCRIBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The max number of topics that are sampled, the largest first. Each takes up to three round trips.
 const MAX_TOPICS: usize = 8;
@@ -59,7 +56,7 @@ pub(super) fn choose_fetch_size(settings: &mut Settings) {
             .map(|provider| TokenSource { provider, runtime }),
         subscription: Arc::clone(&settings.subscription),
         sizing: settings.fetch_sizing,
-        deadline: Instant::now() + SAMPLE_TIMEOUT,
+        deadline: Instant::now() + settings.sample_timeout,
     };
     // On a thread of its own, since librdkafka's calls can outlast their timeouts. If none can be spawned, the channel closes.
     let (sender, chosen) = mpsc::channel();
@@ -118,7 +115,7 @@ impl Sampler {
         let topics = self.topics(&client)?;
         let described = client
             .group()
-            .partitions_and_leaders(&topics, DESCRIBE_TIMEOUT);
+            .partitions_and_leaders(&topics, self.time_left()?.max(MIN_DESCRIBE_TIMEOUT));
         let (partitions, leaders) = described.ok()?;
         let topology = Topology {
             partitions: partitions.len(),

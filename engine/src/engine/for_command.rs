@@ -43,6 +43,12 @@ pub fn without_tenant_breakers(mut builder: Builder) -> Builder {
     builder
 }
 
+/// Sets how long the start may wait for its sample of the topics, for tests that must not depend on the machine's speed.
+pub fn with_sample_timeout(mut builder: Builder, timeout: Duration) -> Builder {
+    builder.sample_timeout = timeout;
+    builder
+}
+
 /// Suggests the intended name for a misspelt one.
 pub fn nearest<'n>(wanted: &str, names: impl Iterator<Item = &'n str>) -> Option<&'n str> {
     crate::base::suggest::nearest(wanted, names, str::to_owned)

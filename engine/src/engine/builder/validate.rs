@@ -262,6 +262,7 @@ impl Builder {
                 limits,
                 buffers,
                 fetch_sizing,
+                sample_timeout: self.sample_timeout,
                 commit: CommitConfig {
                     interval,
                     transactional,
