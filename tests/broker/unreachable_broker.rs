@@ -125,24 +125,26 @@ fn long_fetch_wait_keeps_the_lease() {
     member.end();
 }
 
-/// A member that waits over a second for a broker lists all topics to find another. So some starts may.
 #[test]
 fn member_asks_only_for_its_topics() {
     let (world, other) = (World::new(2), World::new(1));
-    wait::until("a start without a full listing", WAIT_TIMEOUT, || {
-        let (proxy, group) = (Proxy::start(world.cluster), world.another_group());
-        let member = group
-            .member("only")
-            .property("bootstrap.servers", &proxy.address())
-            .with(|it| it.start_at(keyway::StartAt::Latest))
-            .start();
-        wait::until("the group's partitions are counted", WAIT_TIMEOUT, || {
+    let proxy = Proxy::start(world.cluster);
+    let member = world
+        .member("only")
+        .property("bootstrap.servers", &proxy.address())
+        .with(|it| it.start_at(keyway::StartAt::Latest))
+        .start();
+    wait::until(
+        "the group's partitions are counted and audited",
+        WAIT_TIMEOUT,
+        || {
             let status = member.answer("GET", "/status").body;
             let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
-            (status["group_partitions"] == 2).then_some(())
-        });
-        let has_listed = [&world, &other].map(|its| proxy.has_listed(&its.topic));
-        member.end();
-        (has_listed == [true, false]).then_some(())
-    });
+            (status["group_partitions"] == 2 && status["ownership"]["state"] == "complete")
+                .then_some(())
+        },
+    );
+    let has_listed = [&world, &other].map(|its| proxy.has_listed(&its.topic));
+    assert_eq!(has_listed, [true, false]);
+    member.end();
 }

@@ -107,6 +107,7 @@ impl Sampler {
         let Ok(Ok(client)) = AdminClient::with_tokens(&self.config, true, tokens) else {
             return Some(());
         };
+        client.avoid_full_listings(self.subscription.names());
         self.connect(&client)?;
         // The mock has no controller, for which describing topics would wait.
         if client.group().is_mock_cluster() {
@@ -152,7 +153,7 @@ impl Sampler {
         while client.group().cluster_id().is_none() {
             if client.response_totals().min_round_trip.is_none() {
                 // Without a request, librdkafka may connect only after a second. This one fails at once.
-                let _ = client.group().topics(Duration::ZERO);
+                let _ = client.broker_ids(Duration::ZERO);
             }
             // This also requests the first token.
             client.poll_events();

@@ -161,6 +161,17 @@ impl AdminClient {
         self.shared.client()
     }
 
+    /// Lets this client find brokers with a request for the first of a member's topics, and not for all of the cluster's.
+    pub(crate) fn avoid_full_listings(&self, topics: &[Arc<str>]) {
+        if let Some(topic) = topics.first() {
+            self.client().set_own_topic(topic);
+        }
+    }
+
+    pub(crate) fn broker_ids(&self, timeout: Duration) -> Result<Vec<i32>, ClientError> {
+        self.client().broker_ids(timeout).map_err(ClientError::of)
+    }
+
     pub(crate) fn response_totals(&self) -> ResponseTotals {
         self.client().response_totals()
     }

@@ -185,8 +185,10 @@ impl TopicFetcher {
             Some((client, _)) => client,
             None => {
                 let tokens = self.tokens.clone().map(TokenSource::into_requester);
-                AdminClient::with_tokens(&self.config, false, tokens)
-                    .map_err(|error| ClientError::unsupported(&error.to_string()))??
+                let client = AdminClient::with_tokens(&self.config, false, tokens)
+                    .map_err(|error| ClientError::unsupported(&error.to_string()))??;
+                client.avoid_full_listings(self.subscription.names());
+                client
             }
         };
         client.poll_events();

@@ -13,6 +13,7 @@ pub(super) mod describe;
 use std::collections::BTreeMap;
 use std::ptr::{self, NonNull};
 use std::slice;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka_sys::{
@@ -241,12 +242,21 @@ impl Client {
 
     /// Returns the ids of the cluster's live brokers.
     pub(crate) fn broker_ids(&self, timeout: Duration) -> Result<Vec<i32>, Failure> {
-        // SAFETY: an array with the length in its count field.
-        self.read_metadata(timeout, |metadata| unsafe {
-            let count = usize::try_from((*metadata).broker_cnt).unwrap_or(0);
-            let id = |broker| (*(*metadata).brokers.add(broker)).id;
-            (0..count).map(id).collect()
-        })
+        let timeout = timeout + self.any_broker.fetch_wait;
+        // SAFETY: a live client, and an array with the length in its count field.
+        unsafe {
+            self.any_broker
+                .read_brokers(self.handle(), timeout, |metadata| {
+                    let count = usize::try_from((*metadata).broker_cnt).unwrap_or(0);
+                    let id = |broker| (*(*metadata).brokers.add(broker)).id;
+                    (0..count).map(id).collect()
+                })
+        }
+    }
+
+    /// Names a topic to request when only the brokers are needed, in place of all topics.
+    pub(crate) fn set_own_topic(&self, topic: &Arc<str>) {
+        let _ = self.any_broker.own_topic.set(Arc::clone(topic));
     }
 
     fn read_metadata<T>(

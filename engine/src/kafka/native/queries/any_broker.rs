@@ -4,7 +4,7 @@
 //! random live broker as the controller, which the client may need for nothing else and be unable to reach. So a request
 //! without a prompt response is repeated at a broker that has just responded, and later ones go there first.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use rdkafka_sys::{rd_kafka_admin_op_t, rd_kafka_metadata, rd_kafka_t};
@@ -25,6 +25,8 @@ pub(in crate::kafka::native) struct AnyBroker {
     /// True for a group member, which must not list all topics: librdkafka may rejoin the group on the response. Other
     /// clients do list them, since a request for one topic makes librdkafka track it for good, and may create it.
     pub(in crate::kafka::native) is_member: bool,
+    /// A topic that this client reads anyway, and so may request in place of all topics.
+    pub(in crate::kafka::native) own_topic: OnceLock<Arc<str>>,
 }
 
 impl AnyBroker {
@@ -67,7 +69,7 @@ impl AnyBroker {
             let read = |metadata: *const rd_kafka_metadata| (*metadata).orig_broker_id;
             match self.is_member {
                 true => read_topic_metadata(client, topic, remaining(), read),
-                false => read_metadata(client, remaining(), read),
+                false => self.read_brokers(client, remaining(), read),
             }
         };
         // A bootstrap connection has no id.
@@ -76,6 +78,25 @@ impl AnyBroker {
             send_to(Some(broker))?;
         }
         wait_for_result(queue, remaining())
+    }
+
+    /// Requests metadata for the sake of its brokers. It stays valid while `read` runs.
+    ///
+    /// # Safety
+    /// `client` is alive.
+    pub(super) unsafe fn read_brokers<T>(
+        &self,
+        client: *mut rd_kafka_t,
+        timeout: Duration,
+        read: impl FnOnce(*const rd_kafka_metadata) -> T,
+    ) -> Result<T, Failure> {
+        // SAFETY: a live client, as the caller guarantees.
+        unsafe {
+            match self.own_topic.get() {
+                Some(topic) => read_topic_metadata(client, topic, timeout, read),
+                None => read_metadata(client, timeout, read),
+            }
+        }
     }
 
     fn preferred(&self) -> MutexGuard<'_, Option<i32>> {
