@@ -96,6 +96,7 @@ enum Command {
 fn main() -> ExitCode {
     let _flush = stderr::FlushGuard;
     let cli = Cli::try_parse().unwrap_or_else(|error| usage::without_secrets(error).exit());
+    output::option_names::install(&Cli::command());
     // `keyway run` initializes logging itself, since its configuration sets the log format.
     if !matches!(cli.command, Command::Run(_)) {
         log::init(log::Format::Text, None);

@@ -126,7 +126,7 @@ fn errors_of_the_engine_name_options() {
             "-Xprocessing.guarantee=exactly_once_v2",
             "use --exactly-once",
         ),
-        ("-Xshutdown.timeout=1", "pass the timeout as --grace"),
+        ("-Xshutdown.timeout=1", "set the timeout with --grace"),
         ("-Xsasl.oauthbearer.assertion.file=f", "--oauth-token-file"),
     ] {
         let (code, stderr) = run_stderr(&format!("run --brokers mock {options}"), &[]);
@@ -138,6 +138,23 @@ fn errors_of_the_engine_name_options() {
             !stderr.contains("::") && !stderr.contains("Keyway's `"),
             "{options}: {stderr}"
         );
+    }
+}
+
+#[test]
+fn logs_name_options_and_users_text_stays() {
+    let (code, stderr) = run_stderr("run --brokers mock -Xconcurrency=1", &[]);
+    assert!(
+        code == Some(2) && stderr.contains("no property `concurrency`: use Keyway's --concurrency"),
+        "{stderr}"
+    );
+    let mut command = keyway(
+        "run --brokers mock --handler noop --generate 1,1,1 --records 1 -Xbuffer.memory=1 -Xmax.poll.records=1",
+    );
+    let output = command.env("RUST_LOG", "keyway=info").output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    for advice in ["--memory-budget bounds", "--concurrency sets"] {
+        assert!(log.contains(advice), "{log}");
     }
 }
 

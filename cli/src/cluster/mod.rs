@@ -229,7 +229,7 @@ pub(crate) fn finish_command(result: Result<ExitCode, CommandError>, json: bool)
         Ok(code) => code,
         Err(CommandError::Options(cli_error)) => report_error("bad_input", cli_error, json),
         Err(CommandError::Group(error)) => {
-            let message = crate::output::option_names::with_option_names(&error);
+            let message = error.to_string();
             let classify = match error {
                 GroupError::Config(_) | GroupError::Client(_) => CliError::BadInput,
                 _ => CliError::Failed,

@@ -1,89 +1,57 @@
-//! Rewrites the engine's errors for the command's users, who have options and no Rust methods.
+//! The option that stands for a setting in the engine's errors and log lines. The command's users have no Rust methods.
 
-/// The engine's settings whose option has the same name, with hyphens.
-const SAME_NAME: &[&str] = &[
-    "accept_lost_frontier",
-    "batch_bytes",
-    "batch_same_lane",
-    "batch_wait",
-    "catch_up_rate",
-    "commit_interval",
-    "concurrency",
-    "defer_keys",
-    "delay",
-    "expire_after",
-    "group_rate",
-    "key_rate",
-    "latest_wins",
-    "lease",
-    "map_format",
-    "memory_budget",
-    "order_by",
-    "ordering",
-    "pipeline_outputs",
-    "rate",
-    "remember_failures",
-    "revoke_wait",
-    "skip_wakes",
-];
-
-/// The engine's other words for settings. An earlier entry wins.
-const PHRASES: &[(&str, &str)] = &[
+/// The settings whose option has another name. Any other has the same name, with hyphens, or no option.
+const RENAMED: &[(&str, &str)] = &[
     (
-        "Keyway's `CommitMode::Transactional`, or --exactly-once",
-        "--exactly-once",
-    ),
-    ("Keyway's `batch_handler`, or --batch", "--batch"),
-    ("Keyway's `topics`, or --topic", "--topic"),
-    ("to `Engine::drain`, or as", "as"),
-    ("to `Engine::stop`, or as", "as"),
-    ("Keyway's `oauth_token`", "--oauth-token-command"),
-    (
-        "`Builder::oauth_token`",
+        "Builder::oauth_token",
         "--oauth-token-file or --oauth-token-command",
     ),
-    (
-        "use Keyway's `observer`",
-        "leave it out: --events logs each record's events",
-    ),
-    ("use Keyway's `commit_timeout`", "leave it out"),
-    (
-        "use Keyway's `bad_metadata`",
-        "leave it out: `keyway group scrub` clears unusable metadata",
-    ),
-    ("Keyway's `partition_buffer`", "--memory-budget"),
-    ("`partition_buffer`", "--memory-budget"),
-    (", or set `bad_metadata` to `Ignore`", ""),
-    ("the builder's `", "`"),
-    ("Keyway's `", "`"),
-    ("`order_by`, `lane_by` or", "--order-by or"),
-    ("`defer_keys(false)`", "--defer-keys=false"),
-    ("`CommitMode::Transactional`", "--exactly-once"),
-    ("`Ordering::Key`", "--ordering key"),
-    ("`allow_output_loops`", "--allow-loop"),
-    ("`batch_max`", "--batch"),
-    ("`commit_mode`", "--exactly-once"),
-    ("`retry`", "--retry"),
-    ("`start_at`", "--start"),
-    ("`tenants`", "--tenant"),
+    ("CommitMode::Transactional", "--exactly-once"),
+    ("Engine::drain", "--grace"),
+    ("Engine::stop", "--grace"),
+    ("Ordering::Key", "--ordering key"),
+    ("allow_output_loops", "--allow-loop"),
+    ("batch_handler", "--batch"),
+    ("batch_max", "--batch"),
+    ("commit_mode", "--exactly-once"),
+    ("defer_keys(false)", "--defer-keys=false"),
+    ("oauth_token", "--oauth-token-command"),
+    ("observer", "--events"),
+    ("partition_buffer", "--memory-budget"),
+    ("start_at", "--start"),
+    ("tenants", "--tenant"),
+    ("topics", "--topic"),
 ];
 
-/// Returns the text of an error of the engine, with the names of options.
-pub(crate) fn with_option_names(error: &impl ToString) -> String {
-    let mut text = error.to_string();
-    for (phrase, replacement) in PHRASES {
-        text = text.replace(phrase, replacement);
-    }
-    for name in SAME_NAME {
-        let option = format!("--{}", name.replace('_', "-"));
-        text = text.replace(&format!("`{name}`"), &option);
-        // A value that is out of range.
-        if text.starts_with(&format!("{name} = ")) {
-            text = format!("{option}: {text}");
+/// Makes the engine name the options of `keyway run`.
+pub(crate) fn install(command: &clap::Command) {
+    let same_name = run_options(command).map(|long| (long.replace('-', "_"), format!("--{long}")));
+    let renamed = RENAMED
+        .iter()
+        .map(|&(setting, option)| (setting.to_owned(), option.to_owned()));
+    keyway::for_command::show_settings_as_options(same_name.chain(renamed));
+}
+
+fn run_options(command: &clap::Command) -> impl Iterator<Item = &str> {
+    let arguments = command
+        .find_subcommand("run")
+        .into_iter()
+        .flat_map(clap::Command::get_arguments);
+    arguments.filter_map(clap::Arg::get_long)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn renamed_options_exist() {
+        let command = crate::Cli::command();
+        let words = RENAMED.iter().flat_map(|(_, text)| text.split([' ', '=']));
+        for name in words.filter_map(|word| word.strip_prefix("--")) {
+            assert!(run_options(&command).any(|long| long == name), "{name}");
         }
-    }
-    match text.strip_prefix("`bootstrap.servers` ") {
-        Some(rest) => format!("--brokers, or `bootstrap.servers`, {rest}"),
-        None => text,
     }
 }

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use keyway::{BuildError, Builder, ClientConfig, ConfigError, Keyway, Record};
 
 use crate::output::error::CliError;
-use crate::output::option_names::with_option_names;
 use crate::parse::{self, text_file};
 
 pub(crate) const BROKERS: &str = "bootstrap.servers";
@@ -103,9 +102,7 @@ pub(crate) fn validation_builder<T: Into<String>>(
 /// Returns the error about unknown properties, if any: a missing property may just be misspelt.
 fn unknown_property_error(client: &ClientConfig) -> Option<String> {
     match validation_builder(client, ["any"]).build() {
-        Err(BuildError::Property(error @ ConfigError::Unknown { .. })) => {
-            Some(with_option_names(&error))
-        }
+        Err(BuildError::Property(error @ ConfigError::Unknown { .. })) => Some(error.to_string()),
         _ => None,
     }
 }

@@ -14,7 +14,6 @@ use self::idle::UntilIdle;
 use self::signals::{ShutdownOptions, Signal, force_exit};
 use self::unavailable::{Availability, AvailabilityMonitor};
 use crate::output::error::{CliError, FatalError};
-use crate::output::option_names::with_option_names;
 use crate::output::progress::Progress;
 use crate::output::stderr;
 
@@ -34,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) fn build(builder: Builder) -> Result<Keyway, CliError> {
     builder
         .build()
-        .map_err(|error| CliError::BadInput(with_option_names(&error)))
+        .map_err(|error| CliError::BadInput(error.to_string()))
 }
 
 pub(crate) fn start(builder: Builder) -> Result<Engine, CliError> {
@@ -44,9 +43,9 @@ pub(crate) fn start(builder: Builder) -> Result<Engine, CliError> {
 pub(crate) fn start_error(error: StartError) -> CliError {
     match error {
         StartError::Client(_) | StartError::ProducerProperty { .. } => {
-            CliError::BadInput(with_option_names(&error))
+            CliError::BadInput(error.to_string())
         }
-        _ => CliError::Failed(with_option_names(&error)),
+        _ => CliError::Failed(error.to_string()),
     }
 }
 
@@ -135,8 +134,7 @@ impl Supervisor<'_> {
                 if let Some(progress) = self.progress.take() {
                     progress.clear();
                 }
-                let result =
-                    ended.map(|result| result.map_err(|reason| with_option_names(&reason)));
+                let result = ended.map(|result| result.map_err(|reason| reason.to_string()));
                 let timeout_error =
                     || Err("shutdown timed out: no broker has responded".to_owned());
                 return RunResult {

@@ -9,4 +9,5 @@ pub(crate) mod panics;
 pub(crate) mod replies;
 pub(crate) mod runbook;
 pub(crate) mod runtime;
+pub(crate) mod setting_names;
 pub(crate) mod suggest;

@@ -115,9 +115,10 @@ impl FetchSizing {
             format!(
                 "`fetch.max.bytes` is {fetch_bytes}, and counts compressed bytes: a backlog can exceed the memory budget of {} \
                  MiB. Remove the property or lower it to {}, and `fetch.min.bytes` and `max.partition.fetch.bytes` with it, or \
-                 raise `memory_budget`",
+                 raise {}",
                 self.budget.0 >> 20,
                 self.default_bytes(),
+                Setting("memory_budget"),
             )
         })
     }

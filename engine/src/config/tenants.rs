@@ -9,6 +9,7 @@ use super::resolved::Settings;
 use super::route::{LaneRule, RoutePlan};
 use crate::api::errors::build::{BuildError, in_range};
 use crate::base::runbook;
+use crate::base::setting_names::Advice;
 
 /// The default number of lanes: the default concurrency, so that one tenant can use all workers.
 const DEFAULT_LANES: u32 = 16;
@@ -111,7 +112,7 @@ impl Settings {
         let conflicts = [
             (
                 !matches!(route.lanes, LaneRule::Ordering(Ordering::Key)),
-                "tenants keep each key in order in lanes of their own: remove `order_by`, `lane_by` or `ordering`",
+                "tenants keep each key in order in lanes of their own: remove `order_by` or `ordering`, or a program's `lane_by`",
             ),
             (
                 has_state,
@@ -158,8 +159,11 @@ fn warn_of_hazards(route: &RoutePlan, tenants: &Tenants) {
     if !gives_up && route.overload.expiry.is_none() {
         tracing::warn!(
             runbook = runbook::SETTINGS,
-            "a record that keeps failing blocks other keys of its tenant for good: limit the attempts, with a \
+            "{}",
+            Advice(
+                "a record that keeps failing blocks other keys of its tenant for good: limit the attempts, with a \
              dead-letter topic, or set `expire_after`"
+            )
         );
     }
 }

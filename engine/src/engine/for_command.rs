@@ -8,6 +8,7 @@ use crate::admin::Group;
 use crate::api::errors::build::BuildError;
 use crate::api::errors::group::GroupError;
 use crate::api::outcome::Reason;
+pub use crate::base::setting_names::show_settings_as_options;
 use crate::cluster::start_error::StartError;
 pub use crate::config::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
 use crate::config::limits::Rate;

@@ -30,16 +30,18 @@ pub(super) use self::clients::{
 #[cfg(feature = "serde")]
 pub(crate) use self::diagnose::jaas::translate_jaas;
 use self::diagnose::{ALIASES, has_tls};
+
 pub(crate) use self::rules::check_builder_property;
 pub(crate) use self::validate::checked_properties;
 pub(crate) use self::variables::{UNEXPANDED_VARIABLE as VARIABLE, has_variable};
+use crate::base::setting_names::{Advice, option_of};
 
 /// An invalid Kafka client property.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
     /// The value would break one of the engine's guarantees.
-    #[error("{} can't be used: {reason}. {instead}", describe_property(.property, .value))]
+    #[error("{} can't be used: {}. {}", describe_property(.property, .value), Advice(reason), Advice(instead))]
     Refused {
         /// The property's name.
         property: &'static str,
@@ -59,7 +61,7 @@ pub enum ConfigError {
         reason: &'static str,
     },
     /// `bootstrap.servers` has no usable address. librdkafka would wait forever.
-    #[error("`bootstrap.servers` {fault}")]
+    #[error("{} {fault}", describe_brokers())]
     Brokers {
         /// The problem and what to write instead. Omits the address, which may contain a password.
         fault: String,
@@ -107,6 +109,13 @@ fn safe_value(value: &str) -> String {
         value.to_owned()
     } else {
         String::new()
+    }
+}
+
+fn describe_brokers() -> String {
+    match option_of("brokers") {
+        Some(option) => format!("{option}, or `bootstrap.servers`,"),
+        None => "`bootstrap.servers`".to_owned(),
     }
 }
 
@@ -311,7 +320,7 @@ fn reset_policy(config: &ClientConfig) -> Result<Option<OffsetResetPolicy>, Conf
             property: "auto.offset.reset",
             value: safe_value(value),
             reason: "it sets where a partition without a committed offset starts",
-            instead: "Use `earliest` or `latest`, or the builder's `start_at`",
+            instead: "Use `earliest` or `latest`, or Keyway's `start_at`",
         }),
     }
 }

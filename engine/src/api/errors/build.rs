@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::base::setting_names::{Advice, Setting, option_of};
 use crate::kafka::ConfigError;
 
 /// An invalid configuration, rejected by [`Builder::build`](crate::Builder::build). The message names the setting and
@@ -76,7 +77,11 @@ pub enum BuildError {
     )]
     RefreshWithoutSupplier,
     /// A setting is incompatible with causal delivery.
-    #[error("`{setting}` can't be used with causal delivery: {why}")]
+    #[error(
+        "{} can't be used with causal delivery: {}",
+        Setting(setting),
+        Advice(why)
+    )]
     NotWithCausal {
         /// The name of the builder's method, or of the property.
         setting: &'static str,
@@ -84,7 +89,7 @@ pub enum BuildError {
         why: &'static str,
     },
     /// A setting contradicts another.
-    #[error("`{setting}` can't be used this way: {why}")]
+    #[error("{} can't be used this way: {}", Setting(setting), Advice(why))]
     Conflict {
         /// The name of the builder's method.
         setting: &'static str,
@@ -92,7 +97,7 @@ pub enum BuildError {
         why: &'static str,
     },
     /// A value is outside its range.
-    #[error("{setting} = {value}: {expected}")]
+    #[error("{}{setting} = {value}: {}", option_prefix(setting), Advice(expected))]
     OutOfRange {
         /// The name of the builder's method, or of the property.
         setting: &'static str,
@@ -113,6 +118,10 @@ pub enum BuildError {
          state that caused it: use `Exhausted::DeadLetter`"
     )]
     SkipWithCommitOutputs,
+}
+
+fn option_prefix(setting: &str) -> String {
+    option_of(setting).map_or_else(String::new, |option| format!("{option}: "))
 }
 
 /// Ten years. Longer durations are clamped to this, so that adding one to any instant can't overflow.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use keyway_causal::{CausalStop, StampError};
 
 use crate::base::error_text::logged_error;
+use crate::base::setting_names::Setting;
 use crate::kafka::{ClientError, TopicPartition};
 
 /// Final statistics of an engine that was shut down on request.
@@ -53,7 +54,8 @@ pub enum StopReason {
     /// [`Builder::allow_output_loops`](crate::Builder::allow_output_loops).
     #[error(
         "an output of {partition}, offset {offset}, goes to `{topic}`, which this group reads, and would loop \
-         forever: send it elsewhere, or allow it with `allow_output_loops`"
+         forever: send it elsewhere, or allow it with {}",
+        Setting("allow_output_loops")
     )]
     OutputLoop {
         /// Partition of the record.
@@ -82,8 +84,8 @@ pub enum StopReason {
     /// metadata, or start with the policy `Ignore`: records above the offset that were complete then run again.
     #[error(
         "the metadata committed for {partition} at offset {offset} can't be used ({reason}): {detail}. To go on, stop \
-         the group and clear its metadata with `keyway group scrub --all`, or set `bad_metadata` to `Ignore`. Finished \
-         records above the offset then run again, and their outputs are written again"
+         the group and clear its metadata with `keyway group scrub --all`, or, in a program, set `bad_metadata` to \
+         `Ignore`. Finished records above the offset then run again, and their outputs are written again"
     )]
     BadMetadata {
         /// The partition.

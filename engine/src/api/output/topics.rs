@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use super::Output;
 use crate::api::errors::stop::StopReason;
 use crate::api::subscription::{ByTopic, Subscription};
+use crate::base::setting_names::Setting;
 use crate::kafka::{ClientError, NotWritten};
 
 /// Maximum number of cached topics. Beyond it the cache is cleared and rebuilt.
@@ -258,7 +259,8 @@ fn has_path(graph: &TopicGraph, from: &str, to: &str) -> bool {
 fn loop_message(topic: &str) -> String {
     format!(
         "an output goes to the topic `{topic}`, which this group reads, and would loop forever: send it elsewhere, \
-         or allow it with `allow_output_loops`"
+         or allow it with {}",
+        Setting("allow_output_loops")
     )
 }
 

@@ -18,6 +18,7 @@ use crate::api::rider::{RiderContext, RiderReason, RiderSettings, Riders, count_
 use crate::base::error_text::logged_error;
 use crate::base::metrics;
 use crate::base::runbook;
+use crate::base::setting_names::Advice;
 use crate::cluster::owned::{AssignmentId, OwnedPartitions};
 use crate::kafka::TopicPartition;
 
@@ -389,9 +390,12 @@ pub(crate) fn log_format_change(before: MapFormat, after: MapFormat) {
         _ if after == before => {}
         MapFormat::Java => tracing::warn!(
             runbook = runbook::MAP_FULL,
-            "the broker rejected compact offset metadata within `metadata_limit`: falling back to Java's map format, \
+            "{}",
+            Advice(
+                "the broker rejected compact offset metadata within `metadata_limit`: falling back to Java's map format, \
              which is unsafe in a MirrorMaker 2 failover. If the broker's offset.metadata.max.bytes is lower, set \
              `metadata_limit` to it; if the broker counts bytes, set `map_format` to Java's"
+            )
         ),
         _ => tracing::info!(
             "the broker's limit for offset metadata is lower than `metadata_limit`: returning to the compact map format"

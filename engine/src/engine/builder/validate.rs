@@ -15,6 +15,7 @@ use crate::api::rider::{RiderSettings, Riders};
 use crate::api::subscription::{Subscription, is_topic_name};
 use crate::api::trace::Tracer;
 use crate::base::runbook;
+use crate::base::setting_names::Advice;
 use crate::config::budget::{MIN_MEMORY_BUDGET, MemoryBudget};
 use crate::config::causal::{Causal, CausalSettings};
 use crate::config::fetch_size::FetchSizing;
@@ -219,7 +220,7 @@ impl Builder {
             return Err(BuildError::CommitOutputsWithoutTransactions);
         } else if self.client.get("transactional.id").is_some() {
             let hint = "`transactional.id`: it is only used with `CommitMode::Transactional`";
-            client.unused.push(hint.to_owned());
+            client.unused.push(Advice(hint).to_string());
         }
         let skips = |route: &RoutePlan| route.retry.policy().exhausted == Exhausted::Skip;
         if self.hooks.commit_outputs.is_some() && routes.iter().any(skips) {
@@ -418,8 +419,11 @@ fn warn_if_no_key_can_be_deferred(settings: &Settings) {
     if settings.key_isolation.defers_keys == Some(true) && !can_defer {
         tracing::warn!(
             runbook = runbook::SETTINGS,
-            "`defer_keys` has no effect: it needs the compact map format, and a route that orders by key or with \
+            "{}",
+            Advice(
+                "`defer_keys` has no effect: it needs the compact map format, and a route that orders by key or with \
              `order_by`, without `batch_same_lane` or causal delivery"
+            )
         );
     }
 }

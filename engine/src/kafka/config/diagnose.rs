@@ -33,6 +33,7 @@ use self::conflicts::{CONFLICTS, KEYWORDS};
 pub(in crate::kafka) use self::names::ALIASES;
 pub(in crate::kafka) use self::numbers::leading as leading_number;
 pub(in crate::kafka) use self::translate::translate;
+use crate::base::setting_names::Advice;
 use crate::kafka::native::Failure;
 use crate::kafka::secrets::Secrets;
 
@@ -132,7 +133,7 @@ fn rejection_reason(name: &str, text: &str) -> String {
         }
     }
     if let Some((_, missing)) = MISSING_FEATURES.iter().find(|(end, _)| text.ends_with(end)) {
-        return (*missing).to_owned();
+        return Advice(missing).to_string();
     }
     if let Some((min, max)) = parse_allowed_range(text) {
         return format!("takes numbers from {min} to {max}");

@@ -4,6 +4,8 @@ use rdkafka::ClientConfig;
 
 use super::{ConfigError, safe_value};
 
+use crate::base::setting_names::Advice;
+
 /// The values of a boolean property.
 const BOOLEAN: &[&str] = &["true", "false"];
 
@@ -182,16 +184,14 @@ pub(super) fn unused(config: &ClientConfig) -> Vec<String> {
     };
     let unused = IGNORED_PROPERTIES.iter().filter(is_set);
     let mut notices: Vec<String> = unused
-        .map(|(property, _, instead)| format!("`{property}`: {instead}"))
+        .map(|(property, _, instead)| format!("`{property}`: {}", Advice(instead)))
         .collect();
     if config
         .get("auto.offset.reset")
         .is_some_and(|value| is_same_value("error", value))
     {
-        notices.push(
-            "`auto.offset.reset`: a partition without a committed offset is not an error; `start_at` sets where it \
-             starts".to_owned(),
-        );
+        let notice = "`auto.offset.reset`: a partition without a committed offset is not an error; `start_at` sets where it starts";
+        notices.push(Advice(notice).to_string());
     }
     notices
 }

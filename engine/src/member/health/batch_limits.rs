@@ -3,6 +3,7 @@
 use keyway_core::BatchLimit;
 
 use crate::base::runbook;
+use crate::base::setting_names::Advice;
 use crate::status::snapshot::{RouteStatus, batch_setting};
 
 #[derive(Default)]
@@ -25,7 +26,7 @@ impl BatchLimitLog {
                 setting = batch_setting(limit),
                 runbook = runbook::SMALL_BATCHES,
                 "batches are smaller than their max size although more records wait: {}",
-                advice(limit)
+                Advice(advice(limit))
             );
         }
     }
@@ -33,13 +34,13 @@ impl BatchLimitLog {
 
 fn advice(limit: BatchLimit) -> &'static str {
     match limit {
-        BatchLimit::Bytes => "raise `batch_bytes` (--batch-bytes)",
+        BatchLimit::Bytes => "raise `batch_bytes`",
         BatchLimit::OnePerLane => {
-            "a batch takes one record of each key, unless `batch_same_lane` (--batch-same-lane) is set"
+            "a batch takes one record of each key, unless `batch_same_lane` is set"
         }
-        BatchLimit::Memory => "raise `memory_budget` (--memory-budget)",
+        BatchLimit::Memory => "raise `memory_budget`",
         BatchLimit::PartitionRecords => {
-            "raise `partition_buffer`, which by default grows with `memory_budget` (--memory-budget)"
+            "raise `memory_budget`, or in a program `Builder::partition_buffer`"
         }
         BatchLimit::HoleMap => {
             "the hole map limits how far records may run ahead of the oldest incomplete one"

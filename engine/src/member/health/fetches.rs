@@ -6,6 +6,7 @@ use std::time::Duration;
 use keyway_core::Timestamp;
 
 use crate::base::runbook;
+use crate::base::setting_names::Setting;
 use crate::config::budget::{MemoryBudget, RECORD_OVERHEAD};
 use crate::kafka::FetchStats;
 use crate::member::context::Context;
@@ -83,10 +84,11 @@ impl FetchWatch {
         let fitting = fetched as f64 * self.budget.fetch_share() as f64 / queued as f64;
         Some(format!(
             "fetched records take about {} MiB uncompressed, so the memory budget of {} MiB may be exceeded: lower \
-             `fetch.max.bytes` from {} to {fitting:.0}, or raise `memory_budget`",
+             `fetch.max.bytes` from {} to {fitting:.0}, or raise {}",
             queued >> 20,
             self.budget.0 >> 20,
             self.fetch_bytes,
+            Setting("memory_budget"),
         ))
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::retention::RetentionWatch;
 use crate::base::runbook;
+use crate::base::setting_names::Advice;
 use crate::config::key_isolation::Deferral;
 use crate::status::snapshot::Status;
 
@@ -59,7 +60,10 @@ fn log_unreadable(topic: &str) {
     tracing::warn!(
         topic,
         runbook = runbook::MAP_FULL,
-        "failing keys are not deferred, since the topic might be compacted: grant DescribeConfigs on it, or set \
+        "{}",
+        Advice(
+            "failing keys are not deferred, since the topic might be compacted: grant DescribeConfigs on it, or set \
          `defer_keys`"
+        )
     );
 }

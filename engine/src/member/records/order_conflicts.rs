@@ -9,6 +9,7 @@ use std::time::Duration;
 use keyway_core::{LaneId, PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
 
+use crate::base::setting_names::Advice;
 use crate::base::{metrics, runbook};
 use crate::kafka::TopicPartition;
 use crate::member::context::Context;
@@ -77,7 +78,7 @@ impl OrderConflicts {
                     %partition,
                     offset,
                     runbook = runbook::ORDER_CONFLICT,
-                    "records of one key differ in the header of `order_by` or `tenants`, or some lack it: they may overtake each other"
+                    "{}", Advice("records of one key differ in the header of `order_by` or `tenants`, or some lack it: they may overtake each other")
                 );
             }
             let trouble =

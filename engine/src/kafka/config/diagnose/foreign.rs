@@ -53,7 +53,7 @@ const REJECT_TRUSTSTORE: Treatment =
 /// Advice shared by several rejected properties.
 const USE_CONCURRENCY: Treatment = reject("use Keyway's `concurrency`");
 const USE_COMMIT_INTERVAL: Treatment = reject("use Keyway's `commit_interval`");
-const USE_TRANSACTIONS: &str = "use Keyway's `CommitMode::Transactional`, or --exactly-once";
+const USE_TRANSACTIONS: &str = "use `CommitMode::Transactional`";
 const USE_RETRY: Treatment = reject("use Keyway's `retry`");
 
 /// Each property's name, normalized by `names::normalize`, with its treatment. A trailing `*` matches any suffix.
@@ -216,26 +216,25 @@ pub(super) const FOREIGN_PROPERTIES: &[(&str, Treatment)] = &[
     ("listener.concurrency", USE_CONCURRENCY),
     ("spring.deserializer.*", UNNEEDED_SERDE),
     ("spring.json.*", UNNEEDED_SERDE),
-    (
-        "listener.type",
-        reject("use Keyway's `batch_handler`, or --batch"),
-    ),
+    ("listener.type", reject("use Keyway's `batch_handler`")),
     // ---- the Parallel Consumer ----
     ("batch.size.records", reject("use Keyway's `batch_max`")),
     ("commit.interval", USE_COMMIT_INTERVAL),
     (
         "commit.lock.acquisition.timeout",
-        reject("use Keyway's `commit_timeout`"),
+        reject("leave it out: a program can set `commit_timeout`"),
     ),
     ("commit.mode", reject("use Keyway's `commit_mode`")),
     ("default.message.retry.delay", USE_RETRY),
     (
         "drain.timeout",
-        reject("pass the timeout to `Engine::drain`, or as --grace"),
+        reject("set the timeout with `Engine::drain`"),
     ),
     (
         "invalid.offset.metadata.policy",
-        reject("use Keyway's `bad_metadata`"),
+        reject(
+            "leave it out: `keyway group scrub` clears unusable metadata, and a program can set `bad_metadata`",
+        ),
     ),
     (
         "managed.executor.service",
@@ -249,14 +248,14 @@ pub(super) const FOREIGN_PROPERTIES: &[(&str, Treatment)] = &[
     ("meter.registry", UNNEEDED_METRICS),
     (
         "offset.commit.timeout",
-        reject("use Keyway's `commit_timeout`"),
+        reject("leave it out: a program can set `commit_timeout`"),
     ),
     ("ordering", reject("use Keyway's `ordering`")),
     ("retry.delay.provider", USE_RETRY),
     ("send.timeout", UNNEEDED_SEND_TIMEOUT),
     (
         "shutdown.timeout",
-        reject("pass the timeout to `Engine::stop`, or as --grace"),
+        reject("set the timeout with `Engine::stop`"),
     ),
     // ---- informal names ----
     ("brokers", reject("use `bootstrap.servers`")),
@@ -265,8 +264,8 @@ pub(super) const FOREIGN_PROPERTIES: &[(&str, Treatment)] = &[
     ("concurrency", USE_CONCURRENCY),
     ("group", reject("use `group.id`")),
     ("password", reject("use `sasl.password`")),
-    ("topic", reject("use Keyway's `topics`, or --topic")),
-    ("topics", reject("use Keyway's `topics`, or --topic")),
+    ("topic", reject("use Keyway's `topics`")),
+    ("topics", reject("use Keyway's `topics`")),
     ("username", reject("use `sasl.username`")),
     (
         "zookeeper.connect",

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use super::foreign::{FOREIGN_PROPERTIES, Treatment};
+use crate::base::setting_names::Advice;
 use crate::base::suggest::nearest;
 use crate::kafka::native;
 
@@ -134,9 +135,9 @@ pub(super) fn listed(normalized: &str) -> Option<(&'static str, Treatment)> {
 /// Returns the advice for a rejected property.
 fn advice(treatment: Treatment) -> String {
     match treatment {
-        Treatment::Unneeded(why) => format!("leave it out: {why}"),
+        Treatment::Unneeded(why) => format!("leave it out: {}", Advice(why)),
         Treatment::Same(name) => format!("use `{name}`"),
-        Treatment::Refused(instead, _) => instead.to_owned(),
+        Treatment::Refused(instead, _) => Advice(instead).to_string(),
     }
 }
 

@@ -11,6 +11,7 @@ use rdkafka::ClientConfig;
 
 use super::foreign::Treatment;
 use super::{display_name, jaas, names, tls};
+use crate::base::setting_names::Advice;
 use crate::kafka::config::ConfigError;
 
 /// Translates Java client properties to librdkafka's. Returns the result, and a notice without values for each property
@@ -44,7 +45,7 @@ pub(in crate::kafka) fn translate(
             continue;
         }
         match treatment {
-            Treatment::Unneeded(why) => notices.push(format!("`{name}`: {why}")),
+            Treatment::Unneeded(why) => notices.push(format!("`{name}`: {}", Advice(why))),
             Treatment::Same(property) => {
                 let value = native_value(property, value.trim());
                 let other = config.get(property);
