@@ -34,7 +34,16 @@ pub fn until_ended(engine: &Engine, timeout: Duration) -> Result<Report, StopRea
 }
 
 /// Polls `condition` until it returns `Some`. Returns `None` after `timeout`.
-pub fn try_until<T>(timeout: Duration, mut condition: impl FnMut() -> Option<T>) -> Option<T> {
+pub fn try_until<T>(timeout: Duration, condition: impl FnMut() -> Option<T>) -> Option<T> {
+    try_until_every(POLL_EVERY, timeout, condition)
+}
+
+/// Like [`try_until`], for a condition that is too expensive to poll every 10 ms.
+pub fn try_until_every<T>(
+    interval: Duration,
+    timeout: Duration,
+    mut condition: impl FnMut() -> Option<T>,
+) -> Option<T> {
     let deadline = Instant::now() + timeout;
     loop {
         if let Some(value) = condition() {
@@ -43,6 +52,6 @@ pub fn try_until<T>(timeout: Duration, mut condition: impl FnMut() -> Option<T>)
         if Instant::now() >= deadline {
             return None;
         }
-        thread::sleep(POLL_EVERY);
+        thread::sleep(interval);
     }
 }

@@ -1,14 +1,17 @@
 //! Rolling restarts of ten members, half of them of the previous release, are no gap in the group's assignment.
 
 use std::thread;
+use std::time::Duration;
 
-use keyway_tests::command;
 use keyway_tests::http_process::HttpProcess;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
-use keyway_tests::{released, wait};
+use keyway_tests::{cluster, command, released, wait};
 
 const MEMBERS: usize = 10;
 const PARTITIONS: i32 = 10;
+
+/// Thirty members that serve their status without a pause would slow the broker down.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 struct Group<'w> {
     world: &'w World<'w>,
@@ -43,7 +46,7 @@ impl Group<'_> {
 fn until_audited(members: &mut [HttpProcess]) {
     let logs =
         |members: &[HttpProcess]| Vec::from_iter(members.iter().map(HttpProcess::log)).join("\n");
-    let audited = wait::try_until(WAIT_TIMEOUT, || {
+    let audited = wait::try_until_every(POLL_INTERVAL, 2 * WAIT_TIMEOUT, || {
         for member in &mut *members {
             assert_eq!(member.process.ended(), None, "{}", member.log());
         }
@@ -75,6 +78,7 @@ fn assert_no_trouble(member: &HttpProcess) {
 
 fn restart_all(property: &'static str, is_static: bool) {
     let world = &World::new(PARTITIONS);
+    cluster::use_default_group_timeouts(&world.client(), &world.group);
     let second_topic = world.cluster.unique("second");
     world.cluster.create_topic(&second_topic, PARTITIONS, &[]);
     let group = Group {
@@ -98,11 +102,18 @@ fn restart_all(property: &'static str, is_static: bool) {
 }
 
 #[test]
+#[ignore = "release, large"]
 fn rolling_restarts_cause_no_repair() {
     let cooperative = "partition.assignment.strategy=cooperative-sticky -X group.protocol=classic";
     thread::scope(|scope| {
         scope.spawn(|| restart_all(cooperative, false));
         scope.spawn(|| restart_all(cooperative, true));
-        scope.spawn(|| restart_all("group.protocol=consumer", false));
+        // A member that has missed a revocation keeps its partitions for this long: see `docs/brokers.md`.
+        scope.spawn(|| {
+            restart_all(
+                "group.protocol=consumer -X max.poll.interval.ms=60000",
+                false,
+            );
+        });
     });
 }

@@ -102,6 +102,11 @@ pub fn set_session_timeout(client: &ClientConfig, group: &str, timeout: Duration
     set_group_timeouts(client, group, timeout, None);
 }
 
+/// Gives a group Kafka's default timeouts under the consumer protocol, in place of the short ones of the tests' brokers.
+pub fn use_default_group_timeouts(client: &ClientConfig, group: &str) {
+    set_group_timeouts(client, group, Duration::from_secs(45), Some("5000"));
+}
+
 /// Sets a group's session timeout like [`set_session_timeout`], and its heartbeat interval in milliseconds.
 pub(crate) fn set_group_timeouts(
     client: &ClientConfig,

@@ -57,7 +57,7 @@ pub use acls::{ADMIN, PROTECTED, READER, Resource};
 pub use backend::Backend;
 pub use foreign_commit::set_leader_epoch;
 pub(crate) use groups::set_group_timeouts;
-pub use groups::{Committed, set_session_timeout};
+pub use groups::{Committed, set_session_timeout, use_default_group_timeouts};
 pub use produce::{Produced, Record, send_blocking};
 pub use read::{Received, read_topic};
 pub use settings::RESTARTABLE;
