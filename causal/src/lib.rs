@@ -9,6 +9,7 @@ mod gate;
 mod header;
 mod lineage;
 mod sections;
+// check: soak
 mod shard;
 mod topic;
 mod view;

@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+// check: soak
 mod bitmap;
 mod codec;
 mod error;

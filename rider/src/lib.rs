@@ -11,6 +11,7 @@ mod rider;
 mod scrub;
 mod sections;
 mod state;
+// check: soak
 #[doc(hidden)]
 pub mod varint;
 

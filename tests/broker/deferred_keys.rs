@@ -75,6 +75,7 @@ fn metric(member: &Member, name: &str) -> Option<f64> {
     line.rsplit_once(' ')?.1.parse().ok()
 }
 
+// check: consumer-protocol
 #[test]
 fn next_member_catches_up() {
     let world = stopped_with_deferred_key();
@@ -242,6 +243,7 @@ fn plain_consumer_takes_over_without_loss() {
 }
 
 #[test]
+#[ignore = "release"]
 fn release_without_key_offsets_takes_over_without_loss() {
     let world = stopped_with_deferred_key();
     let folder = tempfile::tempdir().expect("a temporary directory");

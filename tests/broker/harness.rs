@@ -4,6 +4,7 @@
 //! An unavailable launch method must name what is missing. If none is available, the tests fail. Long tests are ignored
 //! by default. Run them with `cargo test -p keyway-tests -- --ignored long`.
 
+// check: consumer-protocol
 mod protocols;
 
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -62,6 +63,7 @@ fn cluster_retains_old_timestamps() {
 }
 
 #[test]
+#[ignore = "release"]
 fn cluster_starts_from_jars() {
     check_launch_method(Backend::Process, Backend::Docker, assert_node_restarts);
 }

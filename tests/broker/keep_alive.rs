@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use keyway::CommitMode;
 use keyway::group::{Group, OpenTransactions};
 use keyway_tests::cluster::{Cluster, Config};
+use keyway_tests::proxy::{OFFSET_FETCH, Proxy};
 use keyway_tests::wait;
 use keyway_tests::world::{Member, MemberBuilder, Protocol, WAIT_TIMEOUT, World};
 
@@ -54,6 +55,7 @@ fn start(member: MemberBuilder, protocol: Protocol, mode: CommitMode) -> Member 
 
 /// The test sets each group protocol explicitly, so that one broker and one retention period serve all cases.
 #[test]
+#[ignore = "release"]
 fn quiet_commit_outlives_offset_retention() {
     let properties = &[
         ("offsets.retention.minutes", "1"),
@@ -128,19 +130,17 @@ fn quiet_commit_outlives_offset_retention() {
     }
 }
 
-/// Kafka accepts a keep-alive that was checked just before the deletion, and arrives after the creation. That is rare,
-/// while without the check every next one would be accepted.
+/// The topic is recreated while a keep-alive waits for its check. If it had passed that, Kafka would accept the old offset: see
+/// `docs/guarantees.md`.
 #[test]
 fn recreated_topic_does_not_get_old_offset() {
-    assert!((0..3).any(|_| first_commit_after_recreation() == 0));
-}
-
-/// Returns the first offset that a recreated topic gets. The member must correct any other than 0.
-fn first_commit_after_recreation() -> i64 {
     let world = World::new(1);
     world.fill(50, 50);
+    let proxy = Proxy::start(world.cluster);
+    let member = world
+        .member("only")
+        .property("bootstrap.servers", &proxy.address());
     // The minimum lease, which gives three keep-alive commits per second.
-    let member = world.member("only");
     let member = member.with(|it| it.lease(Duration::from_secs(1))).start();
     world.until_committed(50);
     member.pause_all();
@@ -149,16 +149,18 @@ fn first_commit_after_recreation() -> i64 {
         partitions.any(|part| part.identified && part.paused_by_user)
     });
 
+    proxy.hold(Some(OFFSET_FETCH));
+    wait::until("a keep-alive's check", WAIT_TIMEOUT, || {
+        proxy.has_held().then_some(())
+    });
     world.cluster.delete_topic(&world.topic);
     world.cluster.create_topic(&world.topic, 1, &[]);
     let committed = || world.committed().first().map(|commit| commit.offset);
     wait::until("the deletion of the old offset", WAIT_TIMEOUT, || {
         (committed() != Some(50)).then_some(())
     });
+    proxy.hold(None);
     let first = wait::until("a commit for the new topic", WAIT_TIMEOUT, committed);
-    wait::until("the new topic's start", WAIT_TIMEOUT, || {
-        (committed() == Some(0)).then_some(())
-    });
+    assert_eq!(first, 0);
     member.end();
-    first
 }

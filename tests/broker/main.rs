@@ -5,6 +5,7 @@
 //! delivery guarantees against that log. All tests share one cluster, except those that disrupt it or need their own
 //! broker settings.
 
+// check: consumer-protocol
 mod aborts;
 mod acls;
 mod behaviour;
@@ -12,18 +13,23 @@ mod causal;
 mod causal_backlog;
 mod codecs;
 mod commit_sizes;
+// check: consumer-protocol
 mod commits;
 mod compact_format;
 mod config_check;
 mod dead_letter_filters;
 mod dead_letters;
 mod deferred_keys;
+// check: consumer-protocol
 mod deploys;
 mod fetch_size;
 mod foreign_metadata;
+// check: consumer-protocol
 mod group;
 mod harness;
+// check: consumer-protocol
 mod holes;
+// check: consumer-protocol
 mod hooks;
 mod identity;
 mod idle;
@@ -31,6 +37,7 @@ mod incidents;
 mod keep_alive;
 mod keyed_state;
 mod lag;
+// check: consumer-protocol
 mod lease;
 mod ledger;
 mod log_gaps;
@@ -38,28 +45,36 @@ mod members;
 mod metadata_limit;
 mod metadata_loss;
 mod new_partitions;
+// check: consumer-protocol
 mod non_member;
 mod oauth;
 mod outputs;
 mod ownership;
+// check: consumer-protocol
 mod park;
 mod partial_failure;
 mod passwords;
 mod patterns;
 mod reader;
 mod requests;
+// check: consumer-protocol
 mod reset;
 mod retention;
+// check: consumer-protocol
 mod riders;
+// check: consumer-protocol
 mod shutdown;
 mod stages;
+// check: consumer-protocol
 mod start_offsets;
 mod status_page;
 mod tenants;
 mod testcontainers_example;
 mod tls;
 mod topics;
+// check: consumer-protocol
 mod transactional_ids;
+// check: consumer-protocol
 mod transactions;
 mod truncation;
 mod unreachable_broker;

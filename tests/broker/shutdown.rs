@@ -22,20 +22,27 @@ const DEADLINE: Duration = Duration::from_secs(2);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_STOP_TIME: Duration = Duration::from_secs(2 + 1 + 5 + 1 + 5);
 
-/// A drop that waited for the engine to stop would take 11 s.
 #[test]
 fn drop_does_not_block() {
+    drop_with_running_handler();
+}
+
+/// Returns how long the slowest drop took.
+fn drop_with_running_handler() -> Duration {
     let world = World::new(1);
     world.fill(100, 100);
     world.hold(|_, offset| offset == 50);
-    assert_drop_is_prompt(
-        "just started",
-        world.member("early").short_session().start(),
-    );
+    let early = time_drop(world.member("early").short_session().start());
     let stuck = world.member("stuck").start();
     world.until_finished(99);
     world.until("the blocked record starts", |seen| seen.starts(0, 50) > 0);
-    assert_drop_is_prompt("inside a handler", stuck);
+    let limits = stuck.limits();
+    let late = time_drop(stuck);
+    assert_eq!(
+        limits.set_rate(None),
+        Ok(()),
+        "the engine still waits for the handler"
+    );
     wait::until("the dropped engine commits", WAIT_TIMEOUT, || {
         (world.committed_holes() == [(50, 1)]).then_some(())
     });
@@ -46,22 +53,23 @@ fn drop_does_not_block() {
     assert_eq!(world.committed_holes(), [(100, 0)]);
     next.end();
     world.verify(&CLEAN);
+    early.max(late)
 }
 
-fn assert_drop_is_prompt(when: &str, member: Member) {
+fn time_drop(member: Member) -> Duration {
     let begin = Instant::now();
     drop(member);
-    assert!(
-        begin.elapsed() < MAX_DROP_TIME,
-        "{when}: {:?}",
-        begin.elapsed()
-    );
+    begin.elapsed()
 }
 
-/// Tests stop, drain and drop together, so that the broker is killed only once. A drop that waited for the engine to
-/// stop would take 10 s.
+/// Tests stop, drain and drop together, so that the broker is killed only once.
 #[test]
 fn shutdown_is_bounded_without_a_broker() {
+    shut_down_without_a_broker();
+}
+
+/// Returns how long the drop took, and how long the stop and the drain took.
+fn shut_down_without_a_broker() -> (Duration, Duration) {
     let cluster = Cluster::with(RESTARTABLE);
     let world = World::on(&cluster, 1, &[]);
     world.fill(100, 100);
@@ -86,7 +94,7 @@ fn shutdown_is_bounded_without_a_broker() {
     }
     cluster.kill_node(1);
 
-    assert_drop_is_prompt("with the broker dead", dropped);
+    let drop_time = time_drop(dropped);
     let begin = Instant::now();
     stopped.stop(DEADLINE);
     drained.drain(DEADLINE);
@@ -96,9 +104,9 @@ fn shutdown_is_bounded_without_a_broker() {
     );
     for member in [stopped, drained] {
         let report = member.join();
-        assert!(begin.elapsed() < MAX_STOP_TIME, "{:?}", begin.elapsed());
         assert_eq!((report.records, report.all_committed), (100, false));
     }
+    let stop_time = begin.elapsed();
 
     // A client that is still closing would deliver its final commit, as `mock::shutdown::final_commit_may_arrive_late`
     // shows. Without that, all records run again.
@@ -110,11 +118,23 @@ fn shutdown_is_bounded_without_a_broker() {
     });
     next.end();
     world.verify(&CLEAN);
+    (drop_time, stop_time)
+}
+
+#[test]
+#[ignore = "costs"]
+fn shutdowns_meet_their_deadlines() {
+    let (drop_time, stop_time) = shut_down_without_a_broker();
+    assert!(stop_time < MAX_STOP_TIME, "{stop_time:?}");
+    for took in [drop_time, drop_with_running_handler()] {
+        assert!(took < MAX_DROP_TIME, "{took:?}");
+    }
 }
 
 /// Makes the usual engine calls on a single-threaded runtime that has other work. If `start` made a broker request, the
 /// runtime would stall for 3 s.
 #[test]
+#[ignore = "costs"]
 fn engine_calls_do_not_block_the_runtime() {
     let world = World::new(1);
     world.fill(200, 200);

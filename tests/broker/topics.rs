@@ -182,20 +182,23 @@ fn null_value_differs_from_empty() {
     );
 }
 
-/// How long the topic alternately exists and is missing. One absence is longer than [`MAX_COMMIT_GAP`].
-const FLAPPING_PHASES: [Duration; 4] = [
-    Duration::from_secs(2),
-    Duration::from_secs(10),
-    Duration::from_secs(2),
-    Duration::from_secs(2),
-];
-
-/// The longest allowed gap between commits of the two stable topics: one rebalance on a busy machine.
-const MAX_COMMIT_GAP: Duration = Duration::from_secs(8);
-
-/// If a revoke waited for the deleted topic's rejected commits, there would be 10 s without a commit.
+/// If a revoke waited for the deleted topic's rejected commits, the test would time out.
 #[test]
 fn flapping_topic_does_not_stall_others() {
+    flap_topic();
+}
+
+#[test]
+#[ignore = "costs"]
+fn flapping_topic_costs_one_rebalance() {
+    let took = flap_topic();
+    assert!(took < Duration::from_secs(8), "{took:?}");
+}
+
+/// Deletes and creates one of three topics in turn. Returns the longest time from the deletion or the creation until the
+/// other two had committed new records.
+fn flap_topic() -> Duration {
+    let mut longest = Duration::ZERO;
     for protocol in [Protocol::Range, Protocol::Consumer] {
         let world = World::new(2);
         let [other, flapping] = ["other", "fickle"].map(|name| world.cluster.unique(name));
@@ -209,47 +212,32 @@ fn flapping_topic_does_not_stall_others() {
             .protocol(protocol)
             .topics(&[&world.topic, &other, &flapping])
             .property("topic.metadata.refresh.interval.ms", "500")
+            .with(|it| it.revoke_wait(WAIT_TIMEOUT * 3 / 2))
             .start();
         member.until_assigned(6);
-        let began = Instant::now();
-        let (mut last, mut longest) = ([(0, began); 2], Duration::ZERO);
-        let mut exists = true;
-        let (mut changes, mut changed) = (0, began);
-        while changes < FLAPPING_PHASES.len() {
+        for (round, exists) in (1..).zip([false, true, false, true]) {
+            if exists {
+                world.cluster.create_topic(&flapping, 2, &[]);
+            } else {
+                let record = |_| (Some(0), Some("key"), "value");
+                world.cluster.produce(&flapping, (0..20).map(record));
+                world.cluster.delete_topic(&flapping);
+            }
+            let changed = Instant::now();
+            member.until_assigned(if exists { 6 } else { 4 });
             for topic in [&world.topic, &other] {
                 let record = |n: i32| (Some(n % 2), Some(format!("key-{n}")), "value");
                 world.cluster.produce(topic, (0..4).map(record));
+                wait::until("the stable topic's commit", WAIT_TIMEOUT, || {
+                    let committed = world.cluster.committed(&world.group, topic);
+                    (committed.iter().map(|part| part.offset).sum::<i64>() == 4 * round)
+                        .then_some(())
+                });
             }
-            for (last, topic) in last.iter_mut().zip([&world.topic, &other]) {
-                let committed = world.cluster.committed(&world.group, topic);
-                let sum = committed.iter().map(|part| part.offset).sum::<i64>();
-                if sum > last.0 {
-                    longest = longest.max(last.1.elapsed());
-                    *last = (sum, Instant::now());
-                } else {
-                    longest = longest.max(last.1.elapsed());
-                }
-            }
-            if changed.elapsed() >= FLAPPING_PHASES[changes] {
-                if exists {
-                    let record = |_| (Some(0), Some("key"), "value");
-                    world.cluster.produce(&flapping, (0..20).map(record));
-                    world.cluster.delete_topic(&flapping);
-                } else {
-                    world.cluster.create_topic(&flapping, 2, &[]);
-                }
-                exists = !exists;
-                changes += 1;
-                changed = Instant::now();
-            }
+            longest = longest.max(changed.elapsed());
         }
-        assert!(
-            longest < MAX_COMMIT_GAP,
-            "{protocol:?}: {longest:?} without a commit; {:#?}",
-            member.status()
-        );
-        drop(member);
     }
+    longest
 }
 
 /// Deletes a topic whose 20 records are committed, and recreates it with `records` new ones. If `noticed` is true, it

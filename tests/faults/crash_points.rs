@@ -10,16 +10,19 @@ use keyway_tests::world::Protocol;
 use crate::fleet::{Fleet, WAIT_TIMEOUT};
 
 #[test]
+#[ignore = "release"]
 fn range() {
     killed_at_each_point(Protocol::Range);
 }
 
 #[test]
+#[ignore = "release"]
 fn cooperative() {
     killed_at_each_point(Protocol::Cooperative);
 }
 
 #[test]
+#[ignore = "release"]
 fn consumer_protocol() {
     killed_at_each_point(Protocol::Consumer);
 }

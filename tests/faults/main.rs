@@ -29,9 +29,11 @@
 mod causal;
 mod crash_points;
 mod deferred_keys;
+// check: consumer-protocol
 mod exactly_once;
 mod fleet;
 mod folds;
+// check: consumer-protocol
 mod kills;
 mod latest_wins;
 mod nodes;
@@ -40,8 +42,13 @@ mod pipeline;
 mod pipelining;
 mod poison;
 mod recipes;
+// check: consumer-protocol
 mod riders;
+// check: consumer-protocol
 mod rounds;
+// check: consumer-protocol
 mod sigterm;
+// check: consumer-protocol
 mod stream_time;
+// check: consumer-protocol
 mod stuck_key;

@@ -70,6 +70,7 @@ struct Totals {
 }
 
 #[test]
+#[ignore = "release"]
 fn rounds_of_faults() {
     let rounds = number("KEYWAY_FAULT_ROUNDS").unwrap_or(3);
     let first = seed("KEYWAY_FAULT_SEED");

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering as Atomic};
 use std::time::{Duration, Instant};
 
+use keyway::for_command::with_sample_timeout;
 use keyway::{ClientConfig, Keyway, Observer, Record, StartAt, TopicPartition};
 
 use crate::world::World;
@@ -45,6 +46,11 @@ fn max_gap<F: Future<Output = ()>>(body: F) -> Duration {
 /// Regression test: if `finished` blocked the thread on which the handlers run, the test would hang.
 #[test]
 fn lifecycle_never_blocks_async_thread() {
+    lifecycle();
+}
+
+/// Returns the longest time for which the runtime's thread was blocked.
+fn lifecycle() -> Duration {
     let world = World::of(1);
     world.produce(200, 200);
     let builder = world.builder();
@@ -61,35 +67,50 @@ fn lifecycle_never_blocks_async_thread() {
         drop(engine);
         tokio::time::sleep(Duration::from_millis(100)).await;
     });
-    assert!(gap < MAX_GAP, "{gap:?}");
     world.until_committed(200);
+    gap
 }
 
 /// Regression test: if dropping the engine waited for it to stop, the thread would block for 11 s.
 #[test]
 fn drop_never_blocks_async_thread() {
+    drop_while_running();
+}
+
+/// Returns the longest time for which the runtime's thread was blocked.
+fn drop_while_running() -> Duration {
     let world = World::of(1);
     world.produce(2_000, 200);
     let builder = world.builder();
-    let gap = max_gap(async move {
+    max_gap(async move {
         let engine = builder
-            .async_handler(|_: Record| tokio::time::sleep(Duration::from_millis(20)))
+            .async_handler(|_: Record| std::future::pending::<()>())
             .build()
             .expect("a valid configuration")
             .start()
             .expect("started");
-        while engine.status().completed == 0 {
+        while engine.status().running == 0 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
+        let limits = engine.limits();
         drop(engine);
+        assert_eq!(
+            limits.set_rate(None),
+            Ok(()),
+            "the engine still waits for its handlers"
+        );
         tokio::time::sleep(Duration::from_millis(300)).await;
-    });
-    assert!(gap < MAX_GAP, "{gap:?}");
+    })
 }
 
-/// Regression test: if `start` waited for any broker response, the thread would block for 3 s.
+/// Regression test: if `start` waited for its sample of the topics, the test would hang.
 #[test]
 fn silent_broker_never_blocks_async_thread() {
+    start_with_silent_broker();
+}
+
+/// Returns the longest time for which the runtime's thread was blocked.
+fn start_with_silent_broker() -> Duration {
     // Accepts connections and never responds.
     let silent = TcpListener::bind("127.0.0.1:0").expect("a free loopback port");
     let address = silent
@@ -98,8 +119,8 @@ fn silent_broker_never_blocks_async_thread() {
         .to_string();
     let mut client = ClientConfig::new();
     client.set("bootstrap.servers", address);
-    let gap = max_gap(async move {
-        let engine = Keyway::builder(client)
+    max_gap(async move {
+        let engine = with_sample_timeout(Keyway::builder(client), Duration::from_secs(3_600))
             .group("g")
             .topics(["t"])
             .start_at(StartAt::Earliest)
@@ -114,8 +135,18 @@ fn silent_broker_never_blocks_async_thread() {
         assert_eq!(report.records, 0);
         drop(engine);
         tokio::time::sleep(Duration::from_millis(200)).await;
-    });
-    assert!(gap < MAX_GAP, "{gap:?}");
+    })
+}
+
+#[test]
+#[ignore = "costs"]
+fn calls_return_at_once() {
+    let took = lifecycle();
+    assert!(took < MAX_GAP, "lifecycle: {took:?}");
+    let took = drop_while_running();
+    assert!(took < MAX_GAP, "drop_while_running: {took:?}");
+    let took = start_with_silent_broker();
+    assert!(took < MAX_GAP, "start_with_silent_broker: {took:?}");
 }
 
 /// An observer that panics at each event of a partition or a commit.

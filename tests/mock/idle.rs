@@ -23,7 +23,14 @@ const MEASUREMENT_WINDOW: Duration = Duration::from_secs(3);
 fn run_in_subprocess(test: &str) {
     let mut command = Command::new(std::env::current_exe().expect("this binary"));
     command
-        .args(["--exact", test, "--nocapture", "--test-threads", "1"])
+        .args([
+            "--ignored",
+            "--exact",
+            test,
+            "--nocapture",
+            "--test-threads",
+            "1",
+        ])
         .env(SUBPROCESS_ENV_VAR, "1");
     let output = listeners::output(&mut command).expect("the test binary can be started");
     let text = String::from_utf8_lossy(&output.stdout);
@@ -77,6 +84,7 @@ fn cpu_percent() -> f64 {
 
 /// Regression test: the member loop must block in its poll instead of busy-waiting.
 #[test]
+#[ignore = "costs"]
 fn idle_engine_uses_under_one_percent_cpu() {
     if !is_measuring() {
         return run_in_subprocess("idle::idle_engine_uses_under_one_percent_cpu");
@@ -92,6 +100,7 @@ fn idle_engine_uses_under_one_percent_cpu() {
 
 /// Regression test: the member loop must not busy-wait during a drain either.
 #[test]
+#[ignore = "costs"]
 fn waiting_drain_does_not_spin() {
     if !is_measuring() {
         return run_in_subprocess("idle::waiting_drain_does_not_spin");

@@ -369,6 +369,11 @@ fn partial_failure_resends_all_outputs() {
 
 #[test]
 fn stop_without_broker_loses_no_output() {
+    stop_without_broker();
+}
+
+/// Returns how long the shutdown took.
+fn stop_without_broker() -> Duration {
     let world = world(20, 20).with_short_sessions();
     let gate = crate::world::Gate::default();
     let handler_gate = gate.clone();
@@ -385,12 +390,8 @@ fn stop_without_broker_loses_no_output() {
     let started_at = std::time::Instant::now();
     run.engine.stop(Duration::from_secs(2));
     let report = run.engine.wait().expect("a graceful shutdown");
-    // The bound is the sum of the stop's timeout, the final commit's timeout, and the time to leave the group.
-    assert!(
-        started_at.elapsed() < Duration::from_secs(2 + 10 + 8),
-        "{:?}",
-        started_at.elapsed()
-    );
+
+    let took = started_at.elapsed();
     assert!(report.left_open > 0, "incomplete");
     world.broker.broker_up(1).expect("a broker");
     let again = world.start(echoing);
@@ -400,6 +401,7 @@ fn stop_without_broker_loses_no_output() {
     all.sort_unstable();
     all.dedup();
     assert_eq!(all.len(), 20, "nothing is lost");
+    took
 }
 
 // Regression test: without a limit on output bytes, all 400 outputs would be in flight at once.
@@ -469,5 +471,16 @@ fn replaced_producer_error_clears_on_send() {
     assert_eq!(
         report.failed, 0,
         "producer errors are not attributed to records"
+    );
+}
+
+/// The bound is the sum of the stop's timeout, the final commit's timeout, and the time to leave the group.
+#[test]
+#[ignore = "costs"]
+fn stop_meets_deadline() {
+    let took = stop_without_broker();
+    assert!(
+        took < Duration::from_secs(2 + 10 + 8),
+        "stop_without_broker: {took:?}"
     );
 }

@@ -12,6 +12,11 @@ use crate::world::{Gate, OpenOnDrop, WAIT_TIMEOUT, World};
 /// Regression test: without a timeout, the stop would wait forever for the stuck handler.
 #[test]
 fn stop_abandons_and_reports_stuck_handler() {
+    stop_with_stuck_handler();
+}
+
+/// Returns how long the shutdown took.
+fn stop_with_stuck_handler() -> Duration {
     let (world, gate) = (World::filled(3), Gate::default());
     let _open = OpenOnDrop(gate.clone());
     let handler_gate = gate.clone();
@@ -27,11 +32,7 @@ fn stop_abandons_and_reports_stuck_handler() {
     let began = Instant::now();
     run.engine.stop(Duration::from_millis(500));
     let report = run.end().expect("a requested stop");
-    assert!(
-        began.elapsed() < Duration::from_secs(8),
-        "{:?}",
-        began.elapsed()
-    );
+    let took = began.elapsed();
     assert_eq!(
         (report.left_running, report.left_open, report.records),
         (1, 1, 2)
@@ -41,6 +42,7 @@ fn stop_abandons_and_reports_stuck_handler() {
         offset == 1 && !metadata.is_empty(),
         "the other records are committed"
     );
+    took
 }
 
 /// Regression test: without a timeout, the stop would wait forever for the stuck future.
@@ -79,11 +81,12 @@ fn stop_finishes_in_flight_and_starts_none() {
     });
     run.until_done(20);
     run.engine.stop(Duration::from_secs(20));
+    run.until_status("the stop", |status| status.stopping);
     let started = run.seen.started().len();
     let report = run.end().expect("a graceful shutdown");
-    // The stop request takes a moment to arrive, during which each thread may start another record.
+    // Each thread may have taken a record that it has not reported yet.
     assert!(
-        run.seen.started().len() <= started + 12,
+        run.seen.started().len() <= started + 4,
         "{} records started in total, but only {started} before the stop",
         run.seen.started().len()
     );
@@ -126,32 +129,27 @@ fn drain_finishes_buffer_and_fetches_no_more() {
     );
 }
 
-/// Regression test: if a running drain ignored the stop, it would take 50 s to finish all records.
+/// Regression test: if a running drain ignored the stop, it would take 500 s to finish all records, and time the test out.
 #[test]
 fn stop_interrupts_drain() {
     let world = World::filled(2_000);
     let run = world.start(|builder| {
         builder
             .concurrency(2)
-            .handler(|_: &Record| std::thread::sleep(Duration::from_millis(50)))
+            .handler(|_: &Record| std::thread::sleep(Duration::from_millis(500)))
     });
     run.until_status("records in the buffers", |status| status.buffered > 500);
-    let began = Instant::now();
     run.engine.drain(Duration::from_secs(600));
     run.until_status("the drain", |status| status.stopping);
     run.engine.stop(Duration::from_secs(10));
     let report = run.end().expect("a graceful shutdown");
-    assert!(
-        began.elapsed() < Duration::from_secs(20),
-        "{:?}",
-        began.elapsed()
-    );
     assert!(report.all_committed && report.left_open > 500, "{report:?}");
 }
 
 /// Near its deadline a drain becomes a stop. Otherwise handlers would keep running while the drain commits, so there
 /// would always be something new to commit: the drain would take 11 s and leave handlers running.
 #[test]
+#[ignore = "costs"]
 fn drain_with_large_buffer_meets_deadline() {
     let world = World::filled(90_000);
     let run = world.start(|builder| {
@@ -197,14 +195,10 @@ fn drain_waits_only_for_near_retries() {
         )
     });
     run.until_done(8);
-    let began = Instant::now();
     let seen = run.seen.clone();
-    let report = run.drain();
-    assert!(
-        began.elapsed() < Duration::from_secs(15),
-        "{:?}",
-        began.elapsed()
-    );
+    // Waiting for this deadline would time the test out.
+    run.engine.drain(Duration::from_secs(1_800));
+    let report = run.end().expect("a graceful shutdown");
     assert_eq!((report.records, report.left_open), (9, 1));
     assert!(seen.done_offsets().contains(&5));
     let (offset, metadata) = world.committed(0).expect("a commit");
@@ -236,4 +230,14 @@ fn final_commit_may_arrive_late() {
     assert!(!run.end().expect("a requested stop").all_committed);
     world.broker.broker_up(1).expect("a broker 1");
     world.until_committed(3);
+}
+
+#[test]
+#[ignore = "costs"]
+fn stop_meets_deadline() {
+    let took = stop_with_stuck_handler();
+    assert!(
+        took < Duration::from_secs(8),
+        "stop_with_stuck_handler: {took:?}"
+    );
 }

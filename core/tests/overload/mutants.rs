@@ -59,7 +59,7 @@ fn test_of(mutant: Mutant) -> fn() {
 }
 
 #[test]
-#[ignore = "takes a minute, so only `./check release` runs it"]
+#[ignore = "release"]
 fn every_policy_mutant_is_caught() {
     let mut survivors = Mutant::POLICY.to_vec();
     survivors.retain(|mutant| {

@@ -56,6 +56,7 @@ mod scan;
 mod secrets;
 mod source;
 mod statistics;
+// check: wall-clock
 #[cfg(test)]
 pub(crate) mod tests;
 mod token;

@@ -25,6 +25,7 @@ mod report;
 #[cfg(test)]
 mod testing;
 mod thread_monitor;
+// check: wall-clock
 mod threads;
 mod timings;
 mod wait_group;

@@ -4,6 +4,7 @@
 
 mod changelog;
 mod declarations;
+// check: soak
 mod model;
 mod order;
 mod outages;

@@ -106,6 +106,7 @@ fn only_the_effect_waits_for_its_cause() {
     member.end();
 }
 
+// check: consumer-protocol
 #[test]
 fn effect_waits_for_other_members_commit() {
     let forum = ForumFixture::new();
@@ -166,6 +167,7 @@ fn effect_waits_for_other_members_commit() {
 /// The engine must also rewind the other partitions to their commits. Otherwise the effect (the answer record) would
 /// stay complete and be committed before its cause.
 #[test]
+#[ignore = "release"]
 fn log_loss_rewinds_all_partitions() {
     let cluster = Cluster::with(RESTARTABLE);
     let forum = ForumFixture::on(&cluster);

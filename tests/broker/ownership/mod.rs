@@ -3,6 +3,7 @@
 //! Each test crosses a change with all phases and all rebalance protocols.
 
 mod case;
+// check: consumer-protocol
 mod foreign_commits;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ fn partitions_added() {
 }
 
 #[test]
+#[ignore = "release"]
 fn topic_created_deleted_or_matched() {
     run_matrix(
         1,
@@ -34,6 +36,7 @@ fn topic_created_deleted_or_matched() {
 }
 
 #[test]
+#[ignore = "release"]
 fn coordinator_moved() {
     run_matrix(3, &[Change::CoordinatorMoved]);
 }

@@ -237,6 +237,7 @@ fn play(cluster: &Cluster, seed: u64) {
 }
 
 #[test]
+#[ignore = "release, large"]
 fn unread_records_are_named_and_recover() {
     let cluster = &three_brokers(PROTECTED);
     let first = seed("KEYWAY_FAULT_SEED");

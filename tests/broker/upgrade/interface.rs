@@ -47,6 +47,7 @@ fn assert_backward_compatible(describe: impl Fn(&Path) -> BTreeSet<String>) {
 
 /// This test uses its own cluster, since `group list` shows every group.
 #[test]
+#[ignore = "release"]
 fn tools_keep_their_json_and_metrics() {
     let cluster = Cluster::with(Config::default());
     let world = World::on(&cluster, 1, &[]);
@@ -113,6 +114,7 @@ fn status_of(served: &HttpProcess, method: minreq::Method, path: &str) -> u16 {
 const TOKEN: &str = "a-token-only-for-this-test";
 
 #[test]
+#[ignore = "release"]
 fn member_keeps_its_routes() {
     let token = tempfile::NamedTempFile::new().expect("a temporary file");
     std::fs::write(&token, TOKEN).expect("a writable file");

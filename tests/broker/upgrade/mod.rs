@@ -1,6 +1,7 @@
 //! Upgrades and rollbacks between the current command and the real binaries of earlier releases.
 
 mod interface;
+// check: consumer-protocol
 mod tenants;
 
 use std::collections::BTreeSet;
@@ -23,7 +24,9 @@ const STUCK_KEY_HANDLER: &str = r#"exec:while read -r line; do case $line in
     *'"key":"key-0"'*) echo retry;; *) echo ok;; esac; done"#;
 
 /// `./check` runs this first, so that the binaries are built while cargo's lock is free.
+// check: builds
 #[test]
+#[ignore = "release"]
 fn earlier_releases_build() {
     let decode = ["metadata", "decode", "--committed", "100", "bAAK5gMA"];
     for release in [&released::V0_1_1, &released::V0_1_2, &released::V0_1_3] {
@@ -77,7 +80,9 @@ fn started_offsets(log: &EventLog) -> BTreeSet<i64> {
         .collect()
 }
 
+// check: consumer-protocol
 #[test]
+#[ignore = "release"]
 fn rollback_and_upgrade_replay_nothing() {
     let (current, previous) = (command::keyway(), released::V0_1_1.keyway());
     let world = World::new(1);
@@ -157,7 +162,9 @@ fn assert_each_finished_once(world: &World<'_>, logs: Vec<EventLog>) {
     assert_eq!((stats.finished, stats.repeated), (records, 0));
 }
 
+// check: consumer-protocol
 #[test]
+#[ignore = "release"]
 fn release_0_1_2_shares_deferred_keys() {
     let (current, previous) = (command::keyway(), released::V0_1_2.keyway());
     let world = World::new(1);

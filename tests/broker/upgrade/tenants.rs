@@ -104,6 +104,7 @@ fn run(world: &World<'_>, program: &Path, handler: &str, wait: impl FnOnce()) ->
 }
 
 #[test]
+#[ignore = "release"]
 fn takeovers_keep_rider_ledger_and_tenants() {
     let (current, previous) = (command::keyway(), released::V0_1_3.keyway());
     let world = World::new(1);

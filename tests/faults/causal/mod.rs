@@ -6,6 +6,7 @@
 
 mod backlog;
 mod chains;
+// check: consumer-protocol
 mod lineage;
 mod members;
 mod oracle;
@@ -126,12 +127,15 @@ impl Totals {
     }
 }
 
+// check: consumer-protocol
 #[test]
+#[ignore = "release"]
 fn causal_order_survives_kills_and_rebalances() {
     run_rounds(Mode::default());
 }
 
 #[test]
+#[ignore = "release"]
 fn transactions_keep_order_and_rider() {
     run_rounds(Mode {
         is_copartitioned: false,
@@ -142,6 +146,7 @@ fn transactions_keep_order_and_rider() {
 }
 
 #[test]
+#[ignore = "release"]
 fn copartitioned_keeps_order_and_rider() {
     run_rounds(Mode {
         is_copartitioned: true,
@@ -151,7 +156,9 @@ fn copartitioned_keeps_order_and_rider() {
     });
 }
 
+// check: consumer-protocol
 #[test]
+#[ignore = "release"]
 fn copartitioned_transactions_keep_order() {
     run_rounds(Mode {
         is_copartitioned: true,

@@ -25,11 +25,13 @@ fn run_small(
 }
 
 #[test]
+#[ignore = "release"]
 fn killed_at_each_point_with_state_in_memory() {
     run_small(killed_at_each_point, Protocol::Range, StoreKind::Memory);
 }
 
 #[test]
+#[ignore = "release"]
 fn killed_at_each_point_with_state_in_fjall() {
     let protocol = match Protocol::consumer_is_default() {
         true => Protocol::Consumer,
@@ -39,16 +41,19 @@ fn killed_at_each_point_with_state_in_fjall() {
 }
 
 #[test]
+#[ignore = "release"]
 fn rebalanced_under_range() {
     run_small(rebalanced, Protocol::Range, StoreKind::Fjall);
 }
 
 #[test]
+#[ignore = "release"]
 fn rebalanced_under_cooperative() {
     run_small(rebalanced, Protocol::Cooperative, StoreKind::Memory);
 }
 
 #[test]
+#[ignore = "release"]
 fn rebalanced_under_consumer_protocol() {
     run_small(rebalanced, Protocol::Consumer, StoreKind::Fjall);
 }

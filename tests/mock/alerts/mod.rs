@@ -112,6 +112,7 @@ fn assert_incident(
 }
 
 #[test]
+#[ignore = "release"]
 fn dead_members_page() {
     play(
         service(),
@@ -123,6 +124,7 @@ fn dead_members_page() {
 }
 
 #[test]
+#[ignore = "release"]
 fn crash_loop_pages() {
     for (period, up, alert) in [
         (20, 20, "KeywayMemberRestarts"),
@@ -142,6 +144,7 @@ fn crash_loop_pages() {
 }
 
 #[test]
+#[ignore = "release"]
 fn failing_shard_pages() {
     assert_incident(service(), &Page(UNHEALTHY, 8), |call| {
         fails_if(call.key % 4 == 0)
@@ -149,6 +152,7 @@ fn failing_shard_pages() {
 }
 
 #[test]
+#[ignore = "release"]
 fn failing_share_of_records_pages() {
     for builder in [service(), builder()] {
         assert_incident(builder, &Page(UNHEALTHY, 8), |call| {
@@ -158,11 +162,13 @@ fn failing_share_of_records_pages() {
 }
 
 #[test]
+#[ignore = "release"]
 fn total_throttle_pages() {
     assert_incident(service(), &Page(UNHEALTHY, 7), |_| rejects_if(true));
 }
 
 #[test]
+#[ignore = "release"]
 fn total_outage_pages() {
     assert_incident(service(), &Page("KeywayDependencyDown", 4), |_| {
         fails_if(true)
@@ -170,6 +176,7 @@ fn total_outage_pages() {
 }
 
 #[test]
+#[ignore = "release"]
 fn flapping_breaker_pages() {
     assert_incident(service(), &Page(UNHEALTHY, 9), |call| {
         fails_if(call.second % 50 < 20)
@@ -177,6 +184,7 @@ fn flapping_breaker_pages() {
 }
 
 #[test]
+#[ignore = "release"]
 fn hung_calls_page() {
     assert_incident(service(), &Page(UNHEALTHY, 10), |_| {
         (3_600 * SECOND, Ok(()))
@@ -206,6 +214,7 @@ fn short_stall_is_silent() {
 }
 
 #[test]
+#[ignore = "release"]
 fn slow_minute_is_silent() {
     assert_incident(service(), &Silence, |call| {
         (if call.second < 60 { 100 * CALL } else { CALL }, Ok(()))
@@ -213,6 +222,7 @@ fn slow_minute_is_silent() {
 }
 
 #[test]
+#[ignore = "release"]
 fn shrinking_backlog_is_silent() {
     let burst =
         |member: &mut Recording| member.feed(if member.second == START { 6_000 } else { 0 });
@@ -220,6 +230,7 @@ fn shrinking_backlog_is_silent() {
 }
 
 #[test]
+#[ignore = "release"]
 fn healthy_hour_is_silent() {
     let traffic = |member: &mut Recording| {
         member.feed(if member.second % 700 == 300 { 1_500 } else { 0 });
@@ -250,6 +261,7 @@ mod partial_failure {
 
     /// Once they have had no success for a minute, their rejections count as failures.
     #[test]
+    #[ignore = "release"]
     fn keys_that_stay_rejected_page() {
         assert_incident(service(), &Page(UNHEALTHY, 13), |call| {
             rejects_if(call.key % 10 == 0)
@@ -257,6 +269,7 @@ mod partial_failure {
     }
 
     #[test]
+    #[ignore = "release"]
     fn tenant_over_its_quota_is_silent() {
         let tenants = service()
             .defaults(|route| route.tenants(Tenants::by(KeySelector::KeyPrefix("/".into()))));
@@ -266,6 +279,7 @@ mod partial_failure {
     }
 
     #[test]
+    #[ignore = "release"]
     fn tenant_outage_pages() {
         let tenants = service()
             .defaults(|route| route.tenants(Tenants::by(KeySelector::KeyPrefix("/".into()))));
@@ -275,6 +289,7 @@ mod partial_failure {
     }
 
     #[test]
+    #[ignore = "release"]
     fn hung_shard_pages() {
         assert_incident(service(), &Page(UNHEALTHY, 8), |call| {
             if call.key % 4 == 0 {
@@ -287,6 +302,7 @@ mod partial_failure {
 
     /// With one place, other members have taken the rest.
     #[test]
+    #[ignore = "release"]
     fn load_shedding_is_silent_while_the_member_keeps_up() {
         for places in [1, 3] {
             assert_incident(service(), &Silence, move |call| {
@@ -296,6 +312,7 @@ mod partial_failure {
     }
 
     #[test]
+    #[ignore = "release"]
     fn slow_tail_is_silent() {
         let adaptive = service().defaults(|route| route.adaptive(Adaptive::Enforce));
         assert_incident(adaptive, &Silence, |call| {
@@ -319,6 +336,7 @@ mod crashes {
 
     /// Each of its attempts takes the dependency down for ten seconds.
     #[test]
+    #[ignore = "release"]
     fn record_that_crashes_the_dependency_is_a_ticket() {
         let back_at = AtomicU64::new(0);
         let service =
@@ -332,6 +350,7 @@ mod crashes {
     }
 
     #[test]
+    #[ignore = "release"]
     fn record_that_crashes_the_member_pages_only_without_the_ledger() {
         for (builder, expected) in [
             (service().remember_failures(), Ticket("KeywayDeadLetter")),

@@ -13,7 +13,7 @@ fn main() {
 `cargo test` needs no more than Rust, a C compiler and make. Unless you named them, it leaves out:
   the `keyway` command           needs Perl, to build OpenSSL         cargo test -p keyway-cli
   the engine over Kafka brokers  needs Docker, or a JDK with Maven    cargo test -p keyway-tests
-  interleavings and mutants, lints, a service of the first release    ./check, which runs everything
+  long incidents, interleavings, mutants, lints, earlier releases     ./check release, which runs everything
 "
     );
 }
