@@ -4,7 +4,8 @@
 //! its limit and then paused. A pause discards the partition's remaining fetched records. Little is wasted, unless a
 //! highly compressed fetch brought a long *run* of consecutive records from each partition. While handlers are
 //! saturated and making progress, opening the reserve would improve only fairness. In that case it stays closed until
-//! the discarded runs would be at most half of the bytes received. The same goes for records whose delay is about to end.
+//! the discarded runs would be at most half of the bytes received. It also stays closed for records whose delay is about to
+//! end: they then leave the buffers in a stream, during which an open reserve would pause each partition again and again.
 
 use std::time::Duration;
 
@@ -108,22 +109,19 @@ impl Reserve {
         if now < self.next_review() {
             return;
         }
-        let is_flowing = match consumption {
-            Consumption::Saturated => self.has_progress,
-            Consumption::Delayed => true,
-            Consumption::Idle => false,
-        };
-        self.record_full(now);
         let run = self
             .runs
             .max_run_bytes
             .max(self.runs.max_run_bytes_before_open);
         let discarded = run.saturating_mul(partitions as u64);
         let is_wasteful = self.received_bytes / RECEIVED_BYTES_PER_DISCARDED_BYTE < discarded;
-        if is_flowing
-            && is_wasteful
-            && now.since(*self.deferred_at.get_or_insert(now)) < MAX_DEFERRAL
-        {
+        let defers = match consumption {
+            Consumption::Saturated => self.has_progress && is_wasteful,
+            Consumption::Delayed => true,
+            Consumption::Idle => false,
+        };
+        self.record_full(now);
+        if defers && now.since(*self.deferred_at.get_or_insert(now)) < MAX_DEFERRAL {
             return self.close();
         }
         if !self.is_open {
@@ -177,7 +175,7 @@ mod tests {
             (12_000, Idle, true, true),
             (12_000, Saturated, false, true),
             (12_000, Delayed, false, false),
-            (500, Delayed, false, true),
+            (500, Delayed, false, false),
         ] {
             let mut reserve = filled_in_runs(run);
             assert_eq!(
