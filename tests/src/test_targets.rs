@@ -60,12 +60,23 @@ fn every_test_file_is_declared() {
     );
 }
 
-/// The `check` script names each test target, since it runs some concurrently. To see this test fail, remove `--test
-/// storms` from the script.
+/// The `check` script names each test target, since it runs some concurrently. To see this test fail, remove the step
+/// for `storms` from the script.
 #[test]
 fn check_runs_every_test_target() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let check = fs::read_to_string(root.join("check")).expect("the path exists");
+    // A step's name is in double quotes, and its targets are a bare word or in single quotes.
+    let is_selection = |line: &&str| {
+        [" marked ", "--test loom", "pure_targets="]
+            .iter()
+            .any(|it| line.contains(it))
+    };
+    let unquoted = check
+        .lines()
+        .filter(is_selection)
+        .flat_map(|line| line.split('"').step_by(2));
+    let selected = Vec::from_iter(unquoted.flat_map(|text| text.split([' ', '\'', '|'])));
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["metadata", "--no-deps", "--offline", "--format-version=1"]);
     let listed = cargo
@@ -77,8 +88,6 @@ fn check_runs_every_test_target() {
     let targets = packages.flat_map(|package| package["targets"].as_array().expect("a list"));
     let programs = targets.filter(|target| target["kind"][0] == "test");
     let names = programs.filter_map(|target| target["name"].as_str());
-    let left_out: Vec<_> = names
-        .filter(|name| !check.contains(&format!("--test {name}")))
-        .collect();
+    let left_out: Vec<_> = names.filter(|name| !selected.contains(name)).collect();
     assert_eq!(left_out, ["what_is_left_out"]);
 }

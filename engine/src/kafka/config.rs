@@ -53,7 +53,7 @@ pub enum ConfigError {
         instead: &'static str,
     },
     /// A required property is missing.
-    #[error("`{property}` is missing: {reason}")]
+    #[error("{} is missing: {reason}", describe_name(property))]
     Missing {
         /// The property's name.
         property: &'static str,
@@ -61,7 +61,7 @@ pub enum ConfigError {
         reason: &'static str,
     },
     /// `bootstrap.servers` has no usable address. librdkafka would wait forever.
-    #[error("{} {fault}", describe_brokers())]
+    #[error("{} {fault}", describe_name("bootstrap.servers"))]
     Brokers {
         /// The problem and what to write instead. Omits the address, which may contain a password.
         fault: String,
@@ -112,10 +112,11 @@ fn safe_value(value: &str) -> String {
     }
 }
 
-fn describe_brokers() -> String {
-    match option_of("brokers") {
-        Some(option) => format!("{option}, or `bootstrap.servers`,"),
-        None => "`bootstrap.servers`".to_owned(),
+/// Names a property. The command's users mostly give the brokers as an option.
+fn describe_name(property: &str) -> String {
+    match option_of("brokers").filter(|_| property == "bootstrap.servers") {
+        Some(option) => format!("{option}, or `{property}`,"),
+        None => format!("`{property}`"),
     }
 }
 
