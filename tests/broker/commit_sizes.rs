@@ -34,8 +34,9 @@ fn start(cluster: &Cluster, group: &str, topic: &str, mode: CommitMode) -> Engin
         .start_at(StartAt::Earliest)
         .commit_mode(mode)
         .rider(|_| Some(vec![7; RIDER_BYTES]))
-        // A rider that a busy machine did not supply in time is committed at the next refresh.
-        .rider_refresh(Duration::from_secs(1))
+        // On a busy machine, hundreds of calls take longer than the default timeout.
+        .supplier_timeout(Duration::from_secs(60))
+        .revoke_wait(Duration::from_secs(120))
         .handler(|_: &Record| ());
     let keyway = builder.build().expect("a valid configuration");
     keyway.start().expect("the engine starts")
