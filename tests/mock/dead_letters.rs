@@ -13,7 +13,7 @@ use keyway_tests::cluster::{Received, read_topic};
 use keyway_tests::listeners::take_down;
 use keyway_tests::wait;
 
-use crate::world::{Event, Run, WAIT_TIMEOUT, World};
+use crate::world::{Event, MAX_STOP_WITHOUT_BROKER, Run, WAIT_TIMEOUT, World};
 
 const DEAD_LETTER_TOPIC: &str = "t.dead";
 
@@ -292,13 +292,12 @@ fn stops_with_unused_dead_letter_producer() {
     assert!(wait::try_until(WAIT_TIMEOUT, || engine.ended()).is_some());
 }
 
-/// The bound is the sum of the stop's timeout, the final commit's timeout, and the time to leave the group.
 #[test]
 #[ignore = "costs"]
 fn stop_meets_deadline() {
     let took = stop_without_broker();
     assert!(
-        took < Duration::from_secs(2 + 10 + 8),
+        took < MAX_STOP_WITHOUT_BROKER,
         "stop_without_broker: {took:?}"
     );
 }

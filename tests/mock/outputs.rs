@@ -14,7 +14,7 @@ use keyway_tests::cluster::{Received, read_topic};
 use keyway_tests::listeners::take_down;
 use keyway_tests::wait;
 
-use crate::world::{WAIT_TIMEOUT, World};
+use crate::world::{MAX_STOP_WITHOUT_BROKER, WAIT_TIMEOUT, World};
 
 const OUTPUT_TOPIC: &str = "out";
 
@@ -474,13 +474,12 @@ fn replaced_producer_error_clears_on_send() {
     );
 }
 
-/// The bound is the sum of the stop's timeout, the final commit's timeout, and the time to leave the group.
 #[test]
 #[ignore = "costs"]
 fn stop_meets_deadline() {
     let took = stop_without_broker();
     assert!(
-        took < Duration::from_secs(2 + 10 + 8),
+        took < MAX_STOP_WITHOUT_BROKER,
         "stop_without_broker: {took:?}"
     );
 }

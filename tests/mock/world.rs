@@ -17,6 +17,9 @@ use keyway_tests::wait;
 /// The timeout for any single wait, generous enough for a busy machine.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
+/// The bound of a stop within 2 s while the broker is down: that timeout, the final commit's, and the time to leave the group.
+pub(crate) const MAX_STOP_WITHOUT_BROKER: Duration = Duration::from_secs(2 + 10 + 8);
+
 /// The default session timeout, so long that a stalled machine doesn't get a member evicted.
 const LONG_SESSION_MILLIS: &str = "60000";
 
