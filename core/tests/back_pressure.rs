@@ -1,5 +1,7 @@
 //! Back-pressure: the buffer limits per partition and in total, and the hole map's size limit.
 
+use std::time::Duration;
+
 use crate::support::{COMMIT_INTERVAL, Fixture, RETRY_DELAY, map, pinned, pool};
 use keyway_core::{CommitAnswer, PartitionSlot, Verdict};
 use keyway_offsets::{Limits, ThresholdRatio};
@@ -127,6 +129,60 @@ fn large_fetches_pause_no_partition_below_the_threshold() {
         fixture.arrive_at(0, &records(&keys(earlier), 0));
         fixture.arrive_at(1, &records(&keys(600 - earlier - 1), 0));
         assert_eq!(fixture.paused, [], "{earlier}");
+    }
+}
+
+/// Fills the buffers from two of eight partitions, and replaces each completed record at once, as the engine's polls do. Returns
+/// the time until the reserve opens.
+fn time_until_reserve_opens(concurrency: u32, keys_each: usize, done_per_step: usize) -> Duration {
+    const STEP: Duration = Duration::from_millis(100);
+    let mut config = pool(concurrency);
+    config.buffers.total_records = 1_000;
+    let mut fixture = Fixture::with_partitions(config, 8);
+    let (keys, mut next) = (keys(keys_each), [0; 2]);
+    let mut fetch_one = |fixture: &mut Fixture, slot: u32| {
+        let offset = &mut next[slot as usize];
+        fixture.arrive_at(slot, &[(*offset, &keys[*offset as usize % keys_each])]);
+        *offset += 1;
+    };
+    (0..600).for_each(|record| fetch_one(&mut fixture, record % 2));
+    for step in 1..=2_000 {
+        assert!(fixture.core.is_full() && fixture.paused.is_empty());
+        for _ in 0..done_per_step {
+            let slot = u32::from(fixture.running_of(0).is_empty());
+            fixture.done_at(slot, &fixture.running_of(slot)[..1]);
+            fetch_one(&mut fixture, slot);
+        }
+        fixture.advance_clock(STEP);
+        if !fixture.core.is_full() {
+            return STEP * step;
+        }
+        if fixture.core.commit_in_flight().is_some() {
+            fixture.respond(CommitAnswer::Stored);
+        }
+    }
+    Duration::MAX
+}
+
+/// A few slow keys keep the buffers full while most workers are idle. If each completion restarted the wait, the other
+/// partitions would not be fetched until these had no backlog left.
+#[test]
+fn slow_keys_do_not_starve_other_partitions() {
+    for (keys, done_per_step) in [(1, 1), (2, 3), (8, 10)] {
+        let waited = time_until_reserve_opens(100, keys, done_per_step);
+        assert_eq!(waited, Duration::from_secs(1), "{keys} keys");
+    }
+}
+
+/// Opening the reserve discards fetches. Behind busy workers or fast keys that gains only fairness, so it is rare.
+#[test]
+fn flowing_backlog_admits_others_after_three_minutes() {
+    for (concurrency, keys, done_per_step) in [(2, 300, 1), (2, 300, 30), (100, 2, 30)] {
+        let waited = time_until_reserve_opens(concurrency, keys, done_per_step);
+        assert!(
+            (180..=181).contains(&waited.as_secs()),
+            "{concurrency} workers, {keys} keys, {done_per_step} per step: {waited:?}"
+        );
     }
 }
 

@@ -39,6 +39,10 @@ const FREE_CAPACITY_MULTIPLIER: usize = 3;
 /// A limit is nearly reached if less than this part of it is free.
 const NEARLY_FULL_DIVISOR: usize = 16;
 
+/// Full buffers count as staying full while less than this part of them is replaced in a second: 7 MiB with the default budget.
+/// At that rate the fetches that an open reserve discards cost little.
+const TOP_UP_DIVISOR: usize = 4;
+
 /// The time between two checks of the paused partitions.
 const RESUME_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -386,7 +390,18 @@ impl Buffers {
     ) {
         self.reserve.attribute_bytes_to(slot);
         if !was_at_threshold && self.are_at_pause_threshold() {
-            self.reserve.record_full(now);
+            self.reserve.record_full(self.max_top_up(), now);
+        }
+    }
+
+    /// Returns the turnover up to which the buffers count as staying full. A lone partition keeps no other one waiting.
+    fn max_top_up(&self) -> Capacity {
+        match self.assigned_partitions {
+            1 => Capacity::default(),
+            _ => Capacity {
+                records: pause_threshold(self.limits.total_records) / TOP_UP_DIVISOR,
+                bytes: self.full_bytes() / TOP_UP_DIVISOR,
+            },
         }
     }
 

@@ -6,9 +6,13 @@
 //! saturated and making progress, opening the reserve would improve only fairness. In that case it stays closed until
 //! the discarded runs would be at most half of the bytes received. It also stays closed for records whose delay is about to
 //! end: they then leave the buffers in a stream, during which an open reserve would pause each partition again and again.
+//!
+//! Polls replace each completed record, so busy buffers reach the pause threshold again and again. Such a *top-up* does not
+//! restart the wait for the reserve, unless the buffers turn over quickly. Even then the reserve opens after [`MAX_DEFERRAL`].
 
 use std::time::Duration;
 
+use super::Capacity;
 use crate::base::{PartitionSlot, Timestamp};
 
 /// How long the buffers must stay full before the reserve opens. Handlers that complete no record in this time count as
@@ -24,6 +28,9 @@ const RECEIVED_BYTES_PER_DISCARDED_BYTE: u64 = 2;
 /// The max time for which the reserve stays closed to save fetches. It bounds how long a backlog can starve other
 /// partitions.
 const MAX_DEFERRAL: Duration = Duration::from_secs(180);
+
+/// Buffers that were not full for this long begin a new backlog, which inherits no deferral from the last.
+const BACKLOG_GAP: Duration = Duration::from_secs(10);
 
 /// What keeps the buffered records from being processed faster.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +50,11 @@ pub(super) struct Reserve {
     reviewed_at: Timestamp,
     /// True if a record has completed since the last review.
     has_progress: bool,
-    /// The time at which opening the reserve was first deferred; cleared when the reserve opens.
+    /// What was received since `reviewed_at`.
+    turnover: Capacity,
+    /// True if polls have topped the buffers up since the last review.
+    was_topped_up: bool,
+    /// The time since which full buffers have waited for the reserve; cleared when the reserve opens.
     deferred_at: Option<Timestamp>,
     /// The bytes received since the last review that left the reserve open.
     received_bytes: u64,
@@ -69,6 +80,7 @@ impl Reserve {
     }
 
     pub(super) fn record_received(&mut self, bytes: u32) {
+        self.turnover.add(bytes);
         self.received_bytes += u64::from(bytes);
         self.runs.unattributed_bytes += u64::from(bytes);
     }
@@ -87,9 +99,27 @@ impl Reserve {
         self.has_progress = true;
     }
 
-    /// Records that the buffers have just become full.
-    pub(super) fn record_full(&mut self, now: Timestamp) {
-        (self.reviewed_at, self.has_progress) = (now, false);
+    /// Records that the buffers have just reached the pause threshold. A turnover below `max_top_up` is a top-up.
+    pub(super) fn record_full(&mut self, max_top_up: Capacity, now: Timestamp) {
+        let is_new_backlog = now.since(self.reviewed_at) > BACKLOG_GAP;
+        if is_new_backlog {
+            self.deferred_at = None;
+        }
+        let is_top_up = !is_new_backlog && max_top_up.minus(self.turnover).accepts();
+        match self.is_overdue(now) || is_top_up {
+            true => self.was_topped_up = true,
+            false => self.restart_wait(now),
+        }
+    }
+
+    fn restart_wait(&mut self, now: Timestamp) {
+        (self.reviewed_at, self.turnover) = (now, Capacity::default());
+        (self.has_progress, self.was_topped_up) = (false, false);
+    }
+
+    /// Returns true if the deferral has reached its limit. Begins one if there is none.
+    fn is_overdue(&mut self, now: Timestamp) -> bool {
+        now.since(*self.deferred_at.get_or_insert(now)) >= MAX_DEFERRAL
     }
 
     pub(super) fn close(&mut self) {
@@ -116,12 +146,12 @@ impl Reserve {
         let discarded = run.saturating_mul(partitions as u64);
         let is_wasteful = self.received_bytes / RECEIVED_BYTES_PER_DISCARDED_BYTE < discarded;
         let defers = match consumption {
-            Consumption::Saturated => self.has_progress && is_wasteful,
+            Consumption::Saturated => self.has_progress && (is_wasteful || self.was_topped_up),
             Consumption::Delayed => true,
             Consumption::Idle => false,
         };
-        self.record_full(now);
-        if defers && now.since(*self.deferred_at.get_or_insert(now)) < MAX_DEFERRAL {
+        self.restart_wait(now);
+        if defers && !self.is_overdue(now) {
             return self.close();
         }
         if !self.is_open {
@@ -146,7 +176,7 @@ mod tests {
     fn filled_in_runs(run: u32) -> Reserve {
         let mut reserve = Reserve::default();
         receive(&mut reserve, 24_000, run);
-        reserve.record_full(Timestamp::ZERO);
+        reserve.record_full(Capacity::default(), Timestamp::ZERO);
         reserve
     }
 
@@ -201,9 +231,19 @@ mod tests {
     }
 
     #[test]
+    fn new_backlog_inherits_no_deferral() {
+        let mut reserve = filled_in_runs(12_000);
+        let later = Timestamp::ZERO.after(2 * MAX_DEFERRAL);
+        reserve.record_full(Capacity::MAX, later);
+        assert_eq!(reserve.next_review(), later.after(RESERVE_OPEN_DELAY));
+        review(&mut reserve, Saturated, true);
+        assert!(!reserve.is_open());
+    }
+
+    #[test]
     fn deferral_is_bounded_and_repeats() {
         let mut reserve = filled_in_runs(12_000);
-        for _ in 0..MAX_DEFERRAL.as_secs() {
+        for _ in 1..MAX_DEFERRAL.as_secs() {
             review(&mut reserve, Saturated, true);
             assert!(!reserve.is_open());
         }
