@@ -3,27 +3,32 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock};
-use std::thread;
 use std::time::Duration;
 
-use keyway::{CommitMode, Output, Record};
+use keyway::{Output, Record};
 use keyway_tests::checker::outputs::{Moment, verify};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::member_process::MemberProcess;
+use keyway_tests::proxy::{ADD_OFFSETS_TO_TXN, END_TXN, PRODUCE, Proxy, TXN_OFFSET_COMMIT};
 use keyway_tests::wait;
 use tokio::sync::watch;
 
-use crate::transactions::{Pipeline, assert_each_once, drain_and_wait, start};
+use crate::transactions::{Pipeline, assert_each_once, drain_and_wait, start, until_complete};
 use crate::{STEP_TIMEOUT, pseudo_random_bit};
 
-/// The maximum number of attempts to catch a transaction while it is open.
-const MAX_TRIES: usize = 20;
+/// The number of records before the fault, and again from the fault on.
+const BATCH: usize = 1_000;
 
 impl Pipeline<'_> {
-    /// Waits briefly for an open transaction. If there is none, the caller produces more records to start another.
-    fn catch_open_transaction(&self) -> bool {
-        let is_open = || self.cluster.is_in_a_transaction(&self.out).then_some(());
-        wait::try_until(Duration::from_secs(1), is_open).is_some()
+    /// Produces the second batch, and keeps its first transaction open by holding back this request.
+    fn hold_transaction(&self, proxy: &Proxy, api_key: i16) {
+        // This read waits for the markers of the earlier transactions, which look open until then.
+        assert_eq!(self.outputs().len(), BATCH);
+        proxy.hold(Some(api_key));
+        self.produce_range(50, BATCH..2 * BATCH);
+        wait::until("the held request", STEP_TIMEOUT, || {
+            proxy.has_held().then_some(())
+        });
     }
 
     /// Returns the number of aborted outputs, which only a `read_uncommitted` consumer sees.
@@ -97,39 +102,34 @@ fn rebalance_completes_while_handlers_block() {
 /// neither committed nor written.
 #[test]
 fn fenced_producer_recovers_without_duplicates() {
-    let pipeline = Pipeline::on(Cluster::start(), 2);
-    let id = pipeline.cluster.unique("id");
-    let to = pipeline.out.clone();
-    let engine = pipeline
-        .builder()
-        .property("transactional.id", &id)
-        // Back-to-back transactions, so that one is likely open when the producer is fenced.
-        .commit_mode(CommitMode::Transactional(Duration::from_millis(1)))
-        .concurrency(1)
-        .handler(move |record: &Record| {
-            thread::sleep(Duration::from_millis(1));
-            Output::copy_of(record, to.as_str())
-        });
-    let engine = start(engine);
-    let mut records = 0;
-    for _ in 0..MAX_TRIES {
-        pipeline.produce_range(50, records..records + 1_000);
-        records += 1_000;
+    for api_key in [PRODUCE, ADD_OFFSETS_TO_TXN, TXN_OFFSET_COMMIT, END_TXN] {
+        let pipeline = Pipeline::on(Cluster::start(), 2);
+        let (proxy, id) = (
+            Proxy::start(pipeline.cluster),
+            pipeline.cluster.unique("id"),
+        );
+        pipeline.produce_range(50, 0..BATCH);
+        let engine = start(
+            pipeline
+                .copying_builder()
+                .property("bootstrap.servers", &proxy.address())
+                .property("transactional.id", &id),
+        );
+        until_complete(&engine, BATCH as u64);
+
+        pipeline.hold_transaction(&proxy, api_key);
         pipeline.cluster.take_over(&id);
-        wait::until("all records are complete", STEP_TIMEOUT, || {
-            (engine.status().completed == records as u64).then_some(())
-        });
-        if pipeline.aborted_outputs() > 0 {
-            break;
-        }
+        proxy.hold(None);
+        until_complete(&engine, 2 * BATCH as u64);
+        // The broker rejects a fenced producer's outputs, so only those written earlier are in the log.
+        assert!(
+            api_key == PRODUCE || pipeline.aborted_outputs() > 0,
+            "no output was aborted at request {api_key}"
+        );
+        assert_eq!(pipeline.committed(), 2 * BATCH as i64, "request {api_key}");
+        assert_each_once(&pipeline.outputs(), 2 * BATCH);
+        drain_and_wait(&engine);
     }
-    assert!(
-        pipeline.aborted_outputs() > 0,
-        "never caught an open transaction"
-    );
-    assert_eq!(pipeline.committed(), records as i64);
-    assert_each_once(&pipeline.outputs(), records);
-    drain_and_wait(&engine);
 }
 
 /// An aborted transaction must not count as committed (known pain 30, mutant `AbortIsStored`). Otherwise 468 committed
@@ -137,52 +137,44 @@ fn fenced_producer_recovers_without_duplicates() {
 #[test]
 fn timed_out_transaction_is_redone_once() {
     let cluster = Cluster::strict();
-    let pipeline = Pipeline::on(cluster, 2);
-    let mut member = MemberProcess::start(&[
-        format!("brokers={}", cluster.bootstrap()),
-        format!("group={}", pipeline.group),
-        format!("topic={}", pipeline.topic),
-        format!("output={}", pipeline.out),
-        "transactional=true".to_owned(),
-        "interval=1".to_owned(),
-        "work=1000".to_owned(),
-        "concurrency=2".to_owned(),
-        "property.transaction.timeout.ms=1000".to_owned(),
-        // The session must outlast the pause.
-        "property.session.timeout.ms=60000".to_owned(),
-    ]);
-    let completed = |member: &mut MemberProcess, records: usize| {
-        member.until("all records are committed", STEP_TIMEOUT, |status| {
-            status["completed"] == records && status["uncommitted"] == 0
-        });
-    };
-    let (mut records, mut has_expired) = (0, false);
-    for _ in 0..MAX_TRIES {
-        pipeline.produce_range(50, records..records + 1_000);
-        records += 1_000;
-        if pipeline.catch_open_transaction() {
-            member.pause();
-            // Whether the transaction was still open once the process had stopped.
-            has_expired = cluster.is_in_a_transaction(&pipeline.out);
-            wait::until("the transaction times out", STEP_TIMEOUT, || {
-                (!cluster.is_in_a_transaction(&pipeline.out)).then_some(())
+    for api_key in [ADD_OFFSETS_TO_TXN, END_TXN] {
+        let (pipeline, proxy) = (Pipeline::on(cluster, 2), Proxy::start(cluster));
+        pipeline.produce_range(50, 0..BATCH);
+        let mut member = MemberProcess::start(&[
+            format!("brokers={}", proxy.address()),
+            format!("group={}", pipeline.group),
+            format!("topic={}", pipeline.topic),
+            format!("output={}", pipeline.out),
+            "transactional=true".to_owned(),
+            "interval=1".to_owned(),
+            "work=1000".to_owned(),
+            "concurrency=2".to_owned(),
+            "property.transaction.timeout.ms=5000".to_owned(),
+            // The session must outlast the pause.
+            "property.session.timeout.ms=60000".to_owned(),
+        ]);
+        let completed = |member: &mut MemberProcess, records: usize| {
+            member.until("all records are committed", STEP_TIMEOUT, |status| {
+                status["completed"] == records && status["uncommitted"] == 0
             });
-            member.resume();
-        }
-        completed(&mut member, records);
-        // A transaction committed just before the pause also looks open until its markers are written.
-        has_expired = has_expired && pipeline.aborted_outputs() > 0;
-        if has_expired {
-            break;
-        }
+        };
+        completed(&mut member, BATCH);
+
+        pipeline.hold_transaction(&proxy, api_key);
+        member.pause();
+        wait::until("the transaction times out", STEP_TIMEOUT, || {
+            (!cluster.is_in_a_transaction(&pipeline.out)).then_some(())
+        });
+        proxy.hold(None);
+        member.resume();
+        completed(&mut member, 2 * BATCH);
+        member.stop();
+        assert!(
+            pipeline.aborted_outputs() > 0,
+            "no output was aborted at request {api_key}"
+        );
+        assert_exactly_once(&pipeline, 2 * BATCH);
     }
-    assert!(has_expired, "never caught an open transaction");
-    member.stop();
-    assert!(
-        pipeline.aborted_outputs() > 0,
-        "the aborted outputs are in the log"
-    );
-    assert_exactly_once(&pipeline, records);
 }
 
 /// Asserts that each output exists once, in key order, and is covered by a commit. Each output names its input record.

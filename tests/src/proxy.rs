@@ -13,6 +13,8 @@ use crate::cluster::Cluster;
 
 const HOST: &str = "127.0.0.1";
 
+/// The API key of Produce.
+pub const PRODUCE: i16 = 0;
 /// The API key of Fetch.
 pub const FETCH: i16 = 1;
 /// The API key of OffsetCommit.
@@ -24,6 +26,12 @@ pub const METADATA: i16 = 3;
 const JOIN_GROUP: i16 = 11;
 /// The API key of SyncGroup.
 pub const SYNC_GROUP: i16 = 14;
+/// The API key of AddOffsetsToTxn.
+pub const ADD_OFFSETS_TO_TXN: i16 = 25;
+/// The API key of EndTxn.
+pub const END_TXN: i16 = 26;
+/// The API key of TxnOffsetCommit.
+pub const TXN_OFFSET_COMMIT: i16 = 28;
 /// The API key of ConsumerGroupHeartbeat.
 pub const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
 
