@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{Read as _, Seek as _, Write as _};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use keyway::{Health, NotReady};
 use keyway_tests::cluster::{Authority, Backend, TlsCluster, USER};
@@ -231,6 +231,11 @@ impl BadClient<'_> {
 /// reachable.
 #[test]
 fn handshake_failures_are_reported_promptly() {
+    failed_handshakes();
+}
+
+/// Returns how long the slowest command took to fail.
+fn failed_handshakes() -> Duration {
     /// The deadline for the first error on a busy machine.
     const STEP_TIMEOUT: Duration = Duration::from_secs(30);
     let tls = tls();
@@ -263,6 +268,9 @@ fn handshake_failures_are_reported_promptly() {
             ..user
         },
     ];
+    // Build the binary before any timer starts.
+    let keyway = keyway();
+    let mut longest = Duration::ZERO;
     for client in &clients {
         let cause = client.cause;
         let set = |member: MemberBuilder, (name, value): (&str, &str)| member.property(name, value);
@@ -290,14 +298,27 @@ fn handshake_failures_are_reported_promptly() {
         let given = client
             .properties()
             .map(|(name, value)| format!("-X{name}={value}"));
+        let began = Instant::now();
         let (code, json, stderr) = run_to_exit(
-            Command::new(keyway())
+            Command::new(keyway)
                 .args(["--json", "group", "inspect", "--group", &world.group])
                 .args(given),
         );
+        longest = longest.max(began.elapsed());
         assert_eq!(code, Some(1), "{cause}: {json} {stderr}");
         assert!(stderr.contains(client.expected), "{cause}: {stderr}");
     }
+    longest
+}
+
+#[test]
+#[ignore = "costs"]
+fn command_fails_promptly_on_failed_handshake() {
+    let took = failed_handshakes();
+    assert!(
+        took < Duration::from_secs(30),
+        "failed_handshakes: {took:?}"
+    );
 }
 
 /// Without librdkafka's own text, the error would only report a transport failure.

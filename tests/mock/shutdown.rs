@@ -132,6 +132,11 @@ fn drain_finishes_buffer_and_fetches_no_more() {
 /// Regression test: if a running drain ignored the stop, it would take 500 s to finish all records, and time the test out.
 #[test]
 fn stop_interrupts_drain() {
+    stop_during_drain();
+}
+
+/// Returns how long the shutdown took.
+fn stop_during_drain() -> Duration {
     let world = World::filled(2_000);
     let run = world.start(|builder| {
         builder
@@ -139,11 +144,14 @@ fn stop_interrupts_drain() {
             .handler(|_: &Record| std::thread::sleep(Duration::from_millis(500)))
     });
     run.until_status("records in the buffers", |status| status.buffered > 500);
+    let began = Instant::now();
     run.engine.drain(Duration::from_secs(600));
     run.until_status("the drain", |status| status.stopping);
     run.engine.stop(Duration::from_secs(10));
     let report = run.end().expect("a graceful shutdown");
+    let took = began.elapsed();
     assert!(report.all_committed && report.left_open > 500, "{report:?}");
+    took
 }
 
 /// Near its deadline a drain becomes a stop. Otherwise handlers would keep running while the drain commits, so there
@@ -180,6 +188,11 @@ fn drain_with_large_buffer_meets_deadline() {
 /// Regression test: if `is_drained` ignored pending retries, two records would be left incomplete.
 #[test]
 fn drain_waits_only_for_near_retries() {
+    drain_with_retries();
+}
+
+/// Returns how long the shutdown took.
+fn drain_with_retries() -> Duration {
     let world = World::filled(10);
     let run = world.start(|builder| {
         builder.handler(
@@ -196,13 +209,16 @@ fn drain_waits_only_for_near_retries() {
     });
     run.until_done(8);
     let seen = run.seen.clone();
+    let began = Instant::now();
     // Waiting for this deadline would time the test out.
     run.engine.drain(Duration::from_secs(1_800));
     let report = run.end().expect("a graceful shutdown");
+    let took = began.elapsed();
     assert_eq!((report.records, report.left_open), (9, 1));
     assert!(seen.done_offsets().contains(&5));
     let (offset, metadata) = world.committed(0).expect("a commit");
     assert!(offset == 3 && !metadata.is_empty());
+    took
 }
 
 #[test]
@@ -234,10 +250,20 @@ fn final_commit_may_arrive_late() {
 
 #[test]
 #[ignore = "costs"]
-fn stop_meets_deadline() {
+fn shutdowns_meet_deadlines() {
     let took = stop_with_stuck_handler();
     assert!(
         took < Duration::from_secs(8),
         "stop_with_stuck_handler: {took:?}"
+    );
+    let took = stop_during_drain();
+    assert!(
+        took < Duration::from_secs(20),
+        "stop_during_drain: {took:?}"
+    );
+    let took = drain_with_retries();
+    assert!(
+        took < Duration::from_secs(15),
+        "drain_with_retries: {took:?}"
     );
 }

@@ -39,6 +39,11 @@ fn records_outlive_the_source() {
 
 #[test]
 fn last_record_drops_on_another_thread() {
+    drop_with_live_records();
+}
+
+/// Returns how long the drop took.
+fn drop_with_live_records() -> Duration {
     let broker = broker(1);
     broker
         .produce_numbered(TOPIC, 0, 0, 1_000)
@@ -60,13 +65,16 @@ fn last_record_drops_on_another_thread() {
         drop(records);
         bytes
     });
+    let began = Instant::now();
     drop(source);
+    let took = began.elapsed();
     // A drop that had waited for the records would have given up, and leaked the client.
     assert_eq!(watch.state(), CloseState::Closing);
     go.send(())
         .expect("the thread holding the records is running");
     assert_eq!(holder.join().expect("no panic"), 10 + 180 + 2_700);
     assert_eq!(watch.wait(WAIT_TIMEOUT), CloseState::Closed);
+    took
 }
 
 #[test]
@@ -205,6 +213,11 @@ fn leave_with_dead_broker() -> Duration {
 #[test]
 #[ignore = "costs"]
 fn calls_return_at_once() {
+    let took = drop_with_live_records();
+    assert!(
+        took < NON_BLOCKING_LIMIT,
+        "drop_with_live_records: {took:?}"
+    );
     let took = drop_with_dead_broker();
     assert!(took < NON_BLOCKING_LIMIT, "drop_with_dead_broker: {took:?}");
     let took = drop_during_rebalance();
