@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use keyway::testing::MockBroker;
 use keyway::{ClientConfig, Engine, Keyway, Record, StartAt};
+use keyway_tests::wait;
 
 use super::{Measurement, Task, meter};
 
@@ -22,6 +23,7 @@ pub(super) const SLOW_HANDLER_TIME: Duration = Duration::from_millis(20);
 const PARTITIONS: i32 = 8;
 const KEYS: u64 = 1_000;
 const TOPIC: &str = "mixed";
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The size of a value in bytes: the record's number, and padding.
 const VALUE_BYTES: usize = 100;
@@ -75,7 +77,11 @@ pub(super) fn run(task: &Task, slow: Duration) -> Measurement {
     let mut client = ClientConfig::new();
     client.set("bootstrap.servers", broker.bootstrap());
     let times = Arc::new(Timestamps::new(task.records));
-    let _engine = start(client.clone(), &times, slow);
+    let engine = start(client.clone(), &times, slow);
+    // Otherwise the percentiles would measure the join, which can outlast the warm-up.
+    wait::until("the assignment", JOIN_TIMEOUT, || {
+        engine.health().is_ready().then_some(())
+    });
     produce(&client, &times);
     let measured = meter::wait_for_records(task.records);
     let mut latencies_us = times.latencies_us.lock().expect("the lock is not poisoned");
