@@ -155,19 +155,36 @@ fn eof_event_carries_position() {
     assert_eq!(member.offsets(0), (0..7).collect::<Vec<_>>());
 }
 
+/// librdkafka puts a statistics report in front of the queued records, and its callback asks the queue to yield.
 #[test]
 fn callbacks_mid_batch_lose_no_record() {
     let broker = broker(1);
-    const COUNT: u64 = 30_000;
+    const COUNT: u64 = 3_000;
+    const POLLS: usize = 30;
     broker
         .produce_numbered(TOPIC, 0, 0, COUNT)
         .expect("produced");
-    // A statistics callback comes each millisecond, and each one asks the queue to yield.
     let mut config = properties(&broker);
-    config.set("statistics.interval.ms", "1");
+    config.set("statistics.interval.ms", "50");
     let mut member = Consumer::open(&config);
     member.take_assignment(|_| 0);
-    member.until_records(COUNT as usize);
+    let until_queued = |member: &Consumer, count: usize| {
+        let began = Instant::now();
+        while member.source.fetch_stats().queued < count {
+            assert!(began.elapsed() < WAIT_TIMEOUT, "fewer than {count} queued");
+            thread::sleep(Duration::from_millis(5));
+        }
+    };
+    until_queued(&member, COUNT as usize);
+    for _ in 0..POLLS {
+        // All records are fetched, so only a report lengthens the queue.
+        until_queued(&member, member.source.fetch_stats().queued + 1);
+        let max = COUNT as usize / POLLS;
+        member.source.poll(max, Duration::ZERO, &mut member.records);
+    }
+    member.until("the last record", |member| {
+        member.offsets(0).last() == Some(&(COUNT as i64 - 1))
+    });
     assert!(
         member.offsets(0).into_iter().eq(0..COUNT as i64),
         "records are missing or out of order"
