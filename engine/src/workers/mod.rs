@@ -23,7 +23,7 @@ mod inline;
 mod pool;
 mod report;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 mod thread_monitor;
 // check: wall-clock
 mod threads;

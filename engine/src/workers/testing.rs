@@ -29,7 +29,7 @@ pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const SHORT_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Waits until `condition` holds.
-pub(super) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let end = Instant::now() + LONG_TIMEOUT;
     while !condition() {
         assert!(Instant::now() < end, "timed out waiting for: {what}");

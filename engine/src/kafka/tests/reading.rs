@@ -10,6 +10,7 @@ use super::*;
 use crate::kafka::native::HeaderSource;
 use crate::kafka::{ClientError, Timestamp};
 use crate::testing::mock::{MockFault, MockRequest};
+use crate::workers::testing::wait_until;
 
 #[test]
 fn record_is_two_words() {
@@ -168,17 +169,12 @@ fn callbacks_mid_batch_lose_no_record() {
     config.set("statistics.interval.ms", "50");
     let mut member = Consumer::open(&config);
     member.take_assignment(|_| 0);
-    let until_queued = |member: &Consumer, count: usize| {
-        let began = Instant::now();
-        while member.source.fetch_stats().queued < count {
-            assert!(began.elapsed() < WAIT_TIMEOUT, "fewer than {count} queued");
-            thread::sleep(Duration::from_millis(5));
-        }
-    };
-    until_queued(&member, COUNT as usize);
+    let queued = |member: &Consumer| member.source.fetch_stats().queued;
+    wait_until("all records", || queued(&member) >= COUNT as usize);
     for _ in 0..POLLS {
         // All records are fetched, so only a report lengthens the queue.
-        until_queued(&member, member.source.fetch_stats().queued + 1);
+        let before = queued(&member);
+        wait_until("a report", || queued(&member) > before);
         let max = COUNT as usize / POLLS;
         member.source.poll(max, Duration::ZERO, &mut member.records);
     }
