@@ -17,6 +17,11 @@ const DEFAULT_BYTES: u64 = 512 << 10;
 fn topic(cluster: &Cluster, codec: &str, records: u32) -> String {
     let topic = cluster.unique(codec);
     cluster.create_topic(&topic, 1, &[]);
+    append(cluster, &topic, codec, records);
+    topic
+}
+
+fn append(cluster: &Cluster, topic: &str, codec: &str, records: u32) {
     let mut config = benchmarks::producer_config(cluster);
     let producer: BaseProducer = config
         .set("compression.type", codec)
@@ -25,11 +30,10 @@ fn topic(cluster: &Cluster, codec: &str, records: u32) -> String {
     for _ in 0..records {
         send_blocking(
             &producer,
-            BaseRecord::to(&topic).key("key").payload(&[b'v'; 1_000]),
+            BaseRecord::to(topic).key("key").payload(&[b'v'; 1_000]),
         );
     }
     producer.flush(TIMEOUT).expect("delivered");
-    topic
 }
 
 fn builder(cluster: &Cluster, proxy: &Proxy, topics: &[&str]) -> Builder {
@@ -76,6 +80,39 @@ fn size_follows_distance_and_compression() {
     assert_eq!(sampled(&[&empty]), DEFAULT_BYTES);
     let chosen = builder(cluster, &proxy, &[&plain]).property("fetch.max.bytes", "2000000");
     assert_eq!(fetch_bytes(chosen), 2_000_000);
+}
+
+#[test]
+fn size_fits_the_records_at_the_group_position() {
+    let cluster = Cluster::start();
+    let proxy = Proxy::with_round_trip(cluster, Duration::from_millis(10));
+    // The recent records, which are always sampled, are not compressed.
+    let topic = topic(cluster, "zstd", 20_000);
+    append(cluster, &topic, "none", 101_000);
+    for (committed, start, reads_compressed) in [
+        (None, StartAt::Earliest, true),
+        (None, StartAt::Latest, false),
+        (Some(1_000), StartAt::Latest, true),
+        (Some(20_500), StartAt::Earliest, false),
+    ] {
+        let group = cluster.unique("group");
+        if let Some(offset) = committed {
+            cluster
+                .commit_as_other_program(&group, &topic, 0, offset, b"")
+                .expect("committed");
+        }
+        let builder = builder(cluster, &proxy, &[&topic]);
+        let builder = builder.group(&group).start_at(start);
+        let bytes = fetch_bytes(with_sample_timeout(builder, TIMEOUT));
+        let expected = match reads_compressed {
+            true => 0..=1 << 20,
+            false => 4 << 20..=4 << 20,
+        };
+        assert!(
+            expected.contains(&bytes),
+            "{committed:?}, {start:?}: {bytes}"
+        );
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Samples the cluster before the consumer is created, so that the fetch size can be [chosen](crate::config::fetch_size).
 //!
-//! A client of its own describes the topics and, if the size depends on it, fetches from the largest, near their end. Each step
-//! refines the choice, so a step that fails or is late leaves that of the one before.
+//! A client of its own describes the topics and, if the size depends on it, fetches from the largest: near their end, and
+//! where the group will resume. Each step refines the choice, so a step that fails or is late leaves that of the one before.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use crate::api::subscription::Subscription;
 use crate::base::metrics::inherited;
 use crate::config::budget::buffered_bytes;
 use crate::config::fetch_size::{FetchSizing, Topology};
-use crate::config::resolved::Settings;
+use crate::config::resolved::{Settings, StartAt};
 use crate::kafka::{
     AdminClient, LogRange, Polled, Prefetch, Scan, TopicPartition, fetch_bytes, reader_config,
 };
@@ -35,6 +35,9 @@ const SAMPLE_OFFSETS: i64 = 100_000;
 
 /// A second sample begins at the last of this many parts of the first, since the producers' compression may have changed.
 const TAIL_PARTS: i64 = 10;
+
+/// The committed offsets may take this part of the remaining time. A new cluster has no group coordinator for seconds.
+const OFFSET_FETCH_DIVISOR: u32 = 4;
 
 /// The min memory of a sample's records. Fewer say nothing about how a backlog compresses.
 const MIN_SAMPLE_BYTES: u64 = 64 << 10;
@@ -55,6 +58,7 @@ pub(super) fn choose_fetch_size(settings: &mut Settings) {
             .clone()
             .map(|provider| TokenSource { provider, runtime }),
         subscription: Arc::clone(&settings.subscription),
+        start: settings.start,
         sizing: settings.fetch_sizing,
         deadline: Instant::now() + settings.sample_timeout,
     };
@@ -95,6 +99,7 @@ struct Sampler {
     config: ClientConfig,
     tokens: Option<TokenSource>,
     subscription: Arc<Subscription>,
+    start: StartAt,
     sizing: FetchSizing,
     deadline: Instant,
 }
@@ -128,16 +133,25 @@ impl Sampler {
             return Some(());
         }
         let mut expansion = None;
-        for (partition, log) in self.largest_logs(&client, &partitions)? {
-            let offsets = SAMPLE_OFFSETS.min(log.end - log.start);
-            for start in [log.end - offsets, log.end - offsets / TAIL_PARTS] {
-                if start < log.end {
-                    let range = (partition.clone(), LogRange { start, ..log });
-                    expansion = expansion.max(sample_log(&client, range, self.deadline)?);
-                }
-                if let Some(expansion) = expansion {
-                    choose(self.sizing.prefetch(topology, expansion));
-                }
+        let mut sample = |(partition, log): &(TopicPartition, LogRange), start| {
+            if start < log.end {
+                let range = (partition.clone(), LogRange { start, ..*log });
+                expansion = expansion.max(sample_log(&client, range, self.deadline)?);
+            }
+            if let Some(expansion) = expansion {
+                choose(self.sizing.prefetch(topology, expansion));
+            }
+            Some(())
+        };
+        let logs = self.largest_logs(&client, &partitions)?;
+        for log in &logs {
+            for start in recent_offsets(log.1) {
+                sample(log, start)?;
+            }
+        }
+        for (log, position) in logs.iter().zip(self.positions(&client, &logs)?) {
+            if !recent_offsets(log.1).contains(&position) {
+                sample(log, position)?;
             }
         }
         tracing::debug!(
@@ -194,6 +208,32 @@ impl Sampler {
         logs.truncate(MAX_TOPICS);
         Some(logs)
     }
+
+    /// Returns the offset at which the group will resume in each log. One that can't be fetched counts as not committed.
+    fn positions(
+        &self,
+        client: &AdminClient,
+        logs: &[(TopicPartition, LogRange)],
+    ) -> Option<Vec<i64>> {
+        let partitions = Vec::from_iter(logs.iter().map(|(partition, _)| partition.clone()));
+        let committed = client.committed(&partitions, self.time_left()? / OFFSET_FETCH_DIVISOR);
+        let committed = committed.unwrap_or_default().into_iter();
+        let mut offsets = committed.map(|(_, committed)| committed.ok()?.offset);
+        let positions = logs
+            .iter()
+            .map(|(_, log)| match (offsets.next().flatten(), self.start) {
+                (Some(offset), _) => offset.max(log.start),
+                (None, StartAt::Latest) => log.end,
+                (None, _) => log.start,
+            });
+        Some(positions.collect())
+    }
+}
+
+/// Returns the offsets at which a log's recent records are sampled.
+fn recent_offsets(log: LogRange) -> [i64; 2] {
+    let offsets = SAMPLE_OFFSETS.min(log.end - log.start);
+    [log.end - offsets, log.end - offsets / TAIL_PARTS]
 }
 
 /// Returns the expansion of a range's first records, which is `None` if there are too few. Returns `None` after an error.
