@@ -9,5 +9,7 @@ pub(crate) mod panics;
 pub(crate) mod replies;
 pub(crate) mod runbook;
 pub(crate) mod runtime;
+// The command gets a part of this module through `for_command`, which needs `serde`.
+#[cfg_attr(not(feature = "serde"), allow(dead_code, unreachable_pub))]
 pub(crate) mod setting_names;
 pub(crate) mod suggest;

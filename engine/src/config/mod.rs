@@ -1,5 +1,7 @@
 //! Settings as data, with their defaults and valid ranges.
 
+// The command gets its bounds through `for_command`, which needs `serde`.
+#[cfg_attr(not(feature = "serde"), allow(unreachable_pub))]
 pub(crate) mod budget;
 pub(crate) mod causal;
 pub(crate) mod circuit_breaker;
