@@ -17,6 +17,7 @@ mod gate;
 mod keep_alive;
 mod lookahead;
 mod map_format;
+mod map_size;
 mod order;
 mod outputs;
 mod overload;

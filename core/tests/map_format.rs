@@ -7,7 +7,7 @@ use keyway_core::{CommitAnswer, CommitFinished, OpenGate, PartitionAnswer};
 use keyway_offsets::{DEFAULT_CAP_CHARS, HoleMap, Limits};
 use keyway_rider::{CommitMap, MapFormat, Offer};
 
-use crate::back_pressure::pseudo_random;
+use crate::map_size::pseudo_random;
 use crate::support::{COMMIT_INTERVAL, Fixture, map, pool};
 
 /// Returns a hole map in which offset 0 and a random half of the other offsets are holes.
