@@ -77,7 +77,7 @@ pub fn all(records: u64) -> Vec<Case> {
     let mut cases = vec![
         noop_case("nothing", 8, FEW_KEYS, records),
         noop_case("nothing-million-keys", 8, MANY_KEYS, records),
-        noop_case("nothing-1000-partitions", 1_000, FEW_KEYS, records),
+        many_partitions_case(records),
         spinning_case(5, records / 4),
         spinning_case(50, records / 40),
     ];
@@ -184,6 +184,13 @@ fn noop_case(name: &str, partitions: i32, keys: u64, records: u64) -> Case {
         round_trip: Duration::ZERO,
         contenders: [&NOOP_CONTENDERS[..], &[Contender::PollSmallFetches]].concat(),
     }
+}
+
+/// Creates a case whose baseline is tuned for many partitions, since librdkafka visits all of them after each backoff.
+fn many_partitions_case(records: u64) -> Case {
+    let mut case = noop_case("nothing-1000-partitions", 1_000, FEW_KEYS, records);
+    case.contenders.insert(0, Contender::PollLargePrefetch);
+    case
 }
 
 fn spinning_case(micros: u64, records: u64) -> Case {

@@ -40,6 +40,8 @@ pub enum Contender {
     Poll,
     /// The same with fetches of 512 KiB, which stay in the CPU's cache.
     PollSmallFetches,
+    /// The same with the prefetch and backoff that Keyway chooses for 1,000 partitions.
+    PollLargePrefetch,
     /// The same with librdkafka's defaults, which suit distant brokers.
     PollDefaults,
     /// `StreamConsumer` with `buffer_unordered`.
@@ -110,6 +112,7 @@ impl Contender {
         match self {
             Contender::Poll => "`BaseConsumer::poll`",
             Contender::PollSmallFetches => "`BaseConsumer::poll`, small fetches",
+            Contender::PollLargePrefetch => "`BaseConsumer::poll`, large prefetch",
             Contender::PollDefaults => "`BaseConsumer::poll`, default settings",
             Contender::Ledger => "Keyway, `remember_failures`",
             Contender::Stream => "`buffer_unordered`",
@@ -156,6 +159,7 @@ impl Contender {
                 self,
                 Self::Poll
                     | Self::PollSmallFetches
+                    | Self::PollLargePrefetch
                     | Self::PollDefaults
                     | Self::Stream
                     | Self::Spawn
@@ -298,9 +302,10 @@ pub fn contend(task: &Task) {
         trickle::start(&task.brokers, topic);
     }
     let mut measured = match task.contender {
-        Contender::Poll | Contender::PollSmallFetches | Contender::PollDefaults => {
-            loops::poll(task)
-        }
+        Contender::Poll
+        | Contender::PollSmallFetches
+        | Contender::PollLargePrefetch
+        | Contender::PollDefaults => loops::poll(task),
         Contender::Stream | Contender::Spawn | Contender::Sharded => loops::run_async(task),
         Contender::TransactionLoop | Contender::OutputLoop => output_loop::run(task),
         Contender::GatherLoop => sink::gather_loop(task),
