@@ -100,7 +100,11 @@ fn draw_text(body: &mut String, x: u32, y: u32, style: &str, words: &str) {
 /// Returns a colour from a colour-blind-safe palette.
 fn colour(contender: Contender) -> &'static str {
     match contender {
-        Contender::Poll | Contender::TransactionLoop => "#999999",
+        Contender::Poll
+        | Contender::PollSmallFetches
+        | Contender::PollLargePrefetch
+        | Contender::PollDefaults
+        | Contender::TransactionLoop => "#999999",
         Contender::Spawn | Contender::Sharded => "#0072b2",
         Contender::Stream => "#56b4e9",
         Contender::Java | Contender::JavaTransactional => "#e69f00",
