@@ -150,7 +150,9 @@ impl Sampler {
             }
         }
         for (log, position) in logs.iter().zip(self.positions(&client, &logs)?) {
-            if !recent_offsets(log.1).contains(&position) {
+            // A group that is nearly caught up reads what was just sampled.
+            let [first, tail] = recent_offsets(log.1);
+            if position != first && position < tail {
                 sample(log, position)?;
             }
         }
