@@ -54,7 +54,7 @@ const CAUSAL_FETCH_WAIT_MS: u32 = 50;
 const MAX_CAUSAL_PARTITION_BYTES: u64 = 256 << 10;
 
 /// While its queue is full, librdkafka checks all partitions after each backoff. With a millisecond for this many, that takes
-/// about 2 % of a core.
+/// 2 to 7 % of a core, depending on the processor.
 const PARTITIONS_PER_BACKOFF_MS: usize = 40;
 
 /// With a longer backoff, fast handlers run out of records.
