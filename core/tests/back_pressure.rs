@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::{COMMIT_INTERVAL, Fixture, map, pool};
-use keyway_core::{CommitAnswer, PartitionSlot};
+use keyway_core::PartitionSlot;
 
 pub(crate) fn keys(count: usize) -> Vec<String> {
     (0..count).map(|key| format!("key-{key}")).collect()
@@ -155,9 +155,7 @@ fn time_until_reserve_opens(concurrency: u32, keys_each: usize, done_per_step: u
         if !fixture.core.is_full() {
             return STEP * step;
         }
-        if fixture.core.commit_in_flight().is_some() {
-            fixture.respond(CommitAnswer::Stored);
-        }
+        fixture.store_commit_if_in_flight();
     }
     Duration::MAX
 }
@@ -255,9 +253,7 @@ fn stuck_partitions_never_starve_others() {
                     }
                 }
                 fixture.advance_clock(COMMIT_INTERVAL);
-                if fixture.core.commit_in_flight().is_some() {
-                    fixture.respond(CommitAnswer::Stored);
-                }
+                fixture.store_commit_if_in_flight();
             }
             let case = format!("{stuck} of {partitions} stuck, by bytes: {by_bytes}");
             for slot in stuck..partitions {

@@ -26,14 +26,10 @@ fn dead_letter_after(attempts: u32, mut config: CoreConfig) -> Fixture {
 
 /// Returns the hole map that a commit would store at this moment.
 fn committed_map(fixture: &mut Fixture) -> keyway_offsets::HoleMap {
-    if fixture.core.commit_in_flight().is_some() {
-        fixture.respond(CommitAnswer::Stored);
-    }
+    fixture.store_commit_if_in_flight();
     fixture.advance_clock(COMMIT_INTERVAL);
     let planned = fixture.planned_map().clone();
-    if fixture.core.commit_in_flight().is_some() {
-        fixture.respond(CommitAnswer::Stored);
-    }
+    fixture.store_commit_if_in_flight();
     planned
 }
 
@@ -135,9 +131,7 @@ fn failed_write_retries_with_backoff() {
             );
             while fixture.dead_letters_in_flight().is_empty() {
                 fixture.now = fixture.core.next_deadline();
-                if fixture.core.commit_in_flight().is_some() {
-                    fixture.respond(CommitAnswer::Stored);
-                }
+                fixture.store_commit_if_in_flight();
                 fixture.advance_clock(Duration::ZERO);
             }
             delays.push(fixture.now.since(failed_at));

@@ -6,6 +6,10 @@ use keyway_core::{CommitAnswer, Verdict};
 use keyway_offsets::{Limits, ThresholdRatio};
 use keyway_rider::MapFormat;
 
+fn borrowed(records: &[(i64, String)]) -> Vec<(i64, &str)> {
+    Vec::from_iter(records.iter().map(|(at, key)| (*at, key.as_str())))
+}
+
 fn limits_with_threshold(threshold: usize) -> Limits {
     let mut limits = Limits::new(4096, ThresholdRatio::default());
     limits.threshold_chars = threshold;
@@ -165,16 +169,10 @@ fn stuck_key_never_overflows_the_cap() {
                 .map(|offset| (offset, key_of(offset).1))
                 .collect();
             offset += 1_000;
-            let records: Vec<_> = records
-                .iter()
-                .map(|(at, key)| (*at, key.as_str()))
-                .collect();
-            fixture.arrive(&records);
+            fixture.arrive(&borrowed(&records));
             fail_stuck_key_only(&mut fixture, |offset| key_of(offset).0);
             fixture.advance_clock(COMMIT_INTERVAL);
-            if fixture.core.commit_in_flight().is_some() {
-                fixture.respond(CommitAnswer::Stored);
-            }
+            fixture.store_commit_if_in_flight();
             was_blocked |= fixture.is_blocked_by_map();
         }
         assert_eq!(
@@ -201,10 +199,7 @@ fn log_gaps_do_not_unblock_higher_offsets() {
     fixture.commit_first_record();
     let every_other: Vec<(i64, String)> =
         (0..80).map(|n| (2 * n + 2, format!("key-{n}"))).collect();
-    let records: Vec<_> = every_other
-        .iter()
-        .map(|(at, key)| (*at, key.as_str()))
-        .collect();
+    let records = borrowed(&every_other);
     fixture.arrive(&records[..40]);
     for n in (2..40).step_by(2) {
         fixture.done(&[records[n].0]);
@@ -243,11 +238,7 @@ fn regular_holes_never_overflow_the_cap() {
                 })
                 .collect();
             offset += 20_000;
-            let records: Vec<_> = records
-                .iter()
-                .map(|(at, key)| (*at, key.as_str()))
-                .collect();
-            fixture.arrive(&records);
+            fixture.arrive(&borrowed(&records));
             loop {
                 let fast: Vec<i64> = fixture
                     .running()
@@ -266,9 +257,7 @@ fn regular_holes_never_overflow_the_cap() {
                 }
             }
             fixture.advance_clock(COMMIT_INTERVAL);
-            if fixture.core.commit_in_flight().is_some() {
-                fixture.respond(CommitAnswer::Stored);
-            }
+            fixture.store_commit_if_in_flight();
         }
         let mut slow: Vec<i64> = fixture
             .running()
@@ -281,15 +270,11 @@ fn regular_holes_never_overflow_the_cap() {
             fixture.done(&[at]);
             if number % 256 == 0 {
                 fixture.advance_clock(COMMIT_INTERVAL);
-                if fixture.core.commit_in_flight().is_some() {
-                    fixture.respond(CommitAnswer::Stored);
-                }
+                fixture.store_commit_if_in_flight();
             }
         }
         fixture.advance_clock(COMMIT_INTERVAL);
-        if fixture.core.commit_in_flight().is_some() {
-            fixture.respond(CommitAnswer::Stored);
-        }
+        fixture.store_commit_if_in_flight();
         assert_eq!(
             fixture.core.counters().maps_stripped,
             0,

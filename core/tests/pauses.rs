@@ -1,7 +1,7 @@
 //! Partitions paused by the user.
 
 use crate::support::{COMMIT_INTERVAL, Fixture, at, batches, pinned, pool};
-use keyway_core::{BatchConfig, CommitAnswer, CoreConfig, PartitionSlot, Shape};
+use keyway_core::{BatchConfig, CoreConfig, PartitionSlot, Shape};
 
 const SLOT: PartitionSlot = PartitionSlot(0);
 
@@ -31,9 +31,7 @@ fn pause_finishes_only_running_records() {
         assert_eq!(fixture.running_of(1), [0], "the other partition continues");
         fixture.done(&[0]);
         assert_eq!(fixture.running(), [0_i64; 0]);
-        if fixture.core.commit_in_flight().is_some() {
-            fixture.respond(CommitAnswer::Stored);
-        }
+        fixture.store_commit_if_in_flight();
         fixture.advance_clock(COMMIT_INTERVAL);
         assert_eq!(fixture.planned_map().base(), at(1));
         assert!(fixture.core.status().partitions[0].paused_by_user);

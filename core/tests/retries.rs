@@ -141,9 +141,7 @@ fn exhausted_record_is_skipped() {
             "the lane is reopened at its worker after each of the two failures"
         );
         fixture.done(&[1]);
-        if fixture.core.commit_in_flight().is_some() {
-            fixture.respond(CommitAnswer::Stored);
-        }
+        fixture.store_commit_if_in_flight();
         fixture.advance_clock(COMMIT_INTERVAL);
         assert_eq!(
             fixture.planned_map().base(),

@@ -39,9 +39,7 @@ fn stop_starts_no_more_records() {
     fixture.return_unstarted(&[201]);
     assert!(fixture.running().is_empty() && fixture.core.is_all_quiet());
     fixture.advance_clock(Duration::ZERO);
-    if fixture.core.commit_in_flight().is_some() {
-        fixture.respond(CommitAnswer::Stored);
-    }
+    fixture.store_commit_if_in_flight();
     while !fixture.core.is_all_clean() {
         fixture.with(|core, now| core.commit_now(CommitReason::Shutdown, None, now));
         fixture.respond(CommitAnswer::Stored);

@@ -29,6 +29,12 @@ impl<G: Gate<u64>> Fixture<G> {
         self.respond_each(|_| answer);
     }
 
+    pub(crate) fn store_commit_if_in_flight(&mut self) {
+        if self.core.commit_in_flight().is_some() {
+            self.respond(CommitAnswer::Stored);
+        }
+    }
+
     pub(crate) fn respond_each(&mut self, answer: impl Fn(u32) -> CommitAnswer) {
         let plan = self.last_plan().clone();
         let partitions = plan
