@@ -41,7 +41,7 @@ pub(super) fn client(task: &Task) -> ClientConfig {
             .set("fetch.max.bytes", "524288")
             .set("max.partition.fetch.bytes", "262144"),
         Contender::PollLargePrefetch => tune_fetching(&mut client)
-            .set("fetch.queue.backoff.ms", "25")
+            .set("fetch.queue.backoff.ms", "100")
             .set("queued.min.messages", "80000"),
         _ => tune_fetching(&mut client),
     }

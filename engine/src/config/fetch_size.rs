@@ -53,15 +53,18 @@ const CAUSAL_FETCH_WAIT_MS: u32 = 50;
 /// the others. Records beyond that are discarded and fetched again.
 const MAX_CAUSAL_PARTITION_BYTES: u64 = 256 << 10;
 
-/// While its queue is full, librdkafka checks all partitions after each backoff. With a millisecond for this many, that takes
-/// 2 to 7 % of a core, depending on the processor.
-const PARTITIONS_PER_BACKOFF_MS: usize = 40;
+/// While its queue is full, librdkafka checks all partitions several times after each backoff, as their timers expire one
+/// by one. With a millisecond for this many, that takes about 2 % of a slow core.
+const PARTITIONS_PER_BACKOFF_MS: usize = 10;
 
-/// With a longer backoff, fast handlers run out of records.
-const MAX_QUEUE_BACKOFF_MS: usize = 50;
+/// The default budget's largest prefetch lasts this long at 400,000 records or 160 MB a second.
+const MAX_QUEUE_BACKOFF_MS: usize = 200;
 
-/// The prefetch grows with the backoff up to this factor, at which it is an eighth of the budget.
-const MAX_PREFETCH_FACTOR: u32 = 16;
+/// The prefetch is multiplied by one for each this many partitions.
+const PARTITIONS_PER_PREFETCH_FACTOR: usize = 40;
+
+/// At this factor the prefetch is an eighth of the budget.
+const MAX_PREFETCH_FACTOR: usize = 16;
 
 /// Where the subscribed partitions are.
 #[derive(Clone, Copy, Debug)]
@@ -75,11 +78,10 @@ pub(crate) struct Topology {
 impl Topology {
     /// Lengthens the backoff for many partitions. The prefetch must last for that time, and a pause discards only one partition's part.
     fn with_backoff(self, prefetch: Prefetch) -> Prefetch {
-        let millis =
-            (self.partitions / PARTITIONS_PER_BACKOFF_MS).clamp(1, MAX_QUEUE_BACKOFF_MS) as u32;
-        let factor = millis.min(MAX_PREFETCH_FACTOR);
+        let scaled = |step: usize, max: usize| (self.partitions / step).clamp(1, max) as u32;
+        let factor = scaled(PARTITIONS_PER_PREFETCH_FACTOR, MAX_PREFETCH_FACTOR);
         Prefetch {
-            queue_backoff_ms: millis,
+            queue_backoff_ms: scaled(PARTITIONS_PER_BACKOFF_MS, MAX_QUEUE_BACKOFF_MS),
             min_messages: prefetch.min_messages * factor,
             max_kbytes: (prefetch.max_kbytes * factor).min(MAX_QUEUED_KIB),
             ..prefetch
@@ -234,12 +236,14 @@ mod tests {
                 .unsampled_prefetch(topology(partitions, 1, 0))
                 .queue_backoff_ms
         };
-        assert_eq!([8, 200, 2_000, 50_000].map(backoff), [1, 5, 50, 50]);
+        assert_eq!([8, 200, 2_000, 50_000].map(backoff), [1, 20, 200, 200]);
         let many = PLAIN.prefetch(topology(2_000, 3, 0), 5);
         assert_eq!(
             (many.queue_backoff_ms, many.min_messages, many.max_kbytes),
-            (50, 80_000, 32 << 10)
+            (200, 80_000, 32 << 10)
         );
+        let some = PLAIN.prefetch(topology(200, 3, 0), 5);
+        assert_eq!((some.min_messages, some.max_kbytes), (25_000, 10 << 10));
     }
 
     #[test]

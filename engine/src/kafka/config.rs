@@ -160,7 +160,7 @@ impl Default for Prefetch {
             // Doubling this brings no more throughput, and a pause would discard more prefetched records.
             min_messages: 5_000,
             // Without a backoff, librdkafka's thread spins while its queue is full, which costs six times the CPU with
-            // slow handlers. With 100 ms or more, fast handlers run out of records.
+            // slow handlers. A longer one needs a larger prefetch, or fast handlers run out of records.
             queue_backoff_ms: 1,
             max_kbytes: 65_536,
             fetch_message_max_bytes: 1_048_576,
