@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use keyway_tests::checker::{Evidence, Rules, RunStats, held, split_at_pause, verify};
-use keyway_tests::cluster::{Cluster, Committed, Produced};
+use keyway_tests::cluster::{Cluster, Committed, Produced, set_session_timeout};
 use keyway_tests::command::Running;
 use keyway_tests::crash_point::CrashPoint;
 use keyway_tests::event_log::{EventLog, Kind, record_kill};
@@ -70,7 +70,7 @@ impl<'c> Fleet<'c> {
         cluster.create_topic(&topic, PARTITIONS, &[]);
         Fleet {
             cluster,
-            group: cluster.unique("group"),
+            group: new_group(cluster, protocol),
             topic,
             arguments: Vec::new(),
             protocol,
@@ -440,4 +440,13 @@ pub(crate) fn backlog() -> usize {
 /// Returns the protocol that `KEYWAY_GROUP_PROTOCOL` selects, with the `range` assignor if it is the classic one.
 pub(crate) fn default_protocol() -> Protocol {
     Protocol::selected()[0]
+}
+
+/// Returns the name of a new group for members that are killed or paused.
+pub(crate) fn new_group(cluster: &Cluster, protocol: Protocol) -> String {
+    let group = cluster.unique("group");
+    if protocol == Protocol::Consumer {
+        set_session_timeout(&cluster.client(), &group, Duration::from_secs(6));
+    }
+    group
 }

@@ -12,7 +12,7 @@ use keyway_tests::random::Random;
 use keyway_tests::wait;
 use keyway_tests::world::Protocol;
 
-use crate::fleet::WAIT_TIMEOUT;
+use crate::fleet::{WAIT_TIMEOUT, new_group};
 
 const PARTITIONS: i32 = 6;
 const OUTPUT_PARTITIONS: i32 = 4;
@@ -126,8 +126,8 @@ impl<'c> Pipeline<'c> {
         };
         Pipeline {
             cluster,
+            group: new_group(cluster, setup.protocol),
             setup,
-            group: cluster.unique("group"),
             input,
             output,
             feed,

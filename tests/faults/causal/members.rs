@@ -14,7 +14,7 @@ use keyway_tests::world::Protocol;
 
 use super::chains::{CONSUMED_TOPICS, Forum, PARTITIONS};
 use super::{Mode, RIDER};
-use crate::fleet::{WAIT_TIMEOUT, sleep_millis};
+use crate::fleet::{WAIT_TIMEOUT, new_group, sleep_millis};
 
 /// The number of partitions in all consumed topics.
 const ALL_PARTITIONS: usize = PARTITIONS as usize * CONSUMED_TOPICS;
@@ -55,7 +55,7 @@ impl<'f> Members<'f> {
     ) -> Self {
         Members {
             forum,
-            group: forum.cluster.unique("group"),
+            group: new_group(forum.cluster, protocol),
             protocol,
             mode,
             handler_millis: random.below(2..20),

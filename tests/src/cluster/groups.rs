@@ -98,13 +98,17 @@ impl Cluster {
 const MAX_SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sets a group's session timeout under the consumer protocol, capped at the broker's maximum of one minute.
+///
+/// The heartbeat interval becomes a third of it, from 1 s to Kafka's default of 5 s. It is also librdkafka's timeout for a
+/// heartbeat, and an assignment in a late response is lost: see `docs/brokers.md`.
 pub fn set_session_timeout(client: &ClientConfig, group: &str, timeout: Duration) {
-    set_group_timeouts(client, group, timeout, None);
+    let heartbeat_millis = (timeout.as_millis() / 3).clamp(1_000, 5_000).to_string();
+    set_group_timeouts(client, group, timeout, Some(&heartbeat_millis));
 }
 
 /// Gives a group Kafka's default timeouts under the consumer protocol, in place of the short ones of the tests' brokers.
 pub fn use_default_group_timeouts(client: &ClientConfig, group: &str) {
-    set_group_timeouts(client, group, Duration::from_secs(45), Some("5000"));
+    set_session_timeout(client, group, Duration::from_secs(45));
 }
 
 /// Sets a group's session timeout like [`set_session_timeout`], and its heartbeat interval in milliseconds.
