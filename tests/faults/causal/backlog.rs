@@ -2,16 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::time::Duration;
 
 use keyway::causality::{CausalClock, Channel, HEADER, Position, TopicId};
-use keyway_tests::cluster::{Cluster, Produced, Record, set_session_timeout};
+use keyway_tests::cluster::{Cluster, Produced, Record};
 use keyway_tests::command::Running;
 use keyway_tests::event_log::{Event, EventLog, Kind};
 use keyway_tests::wait;
-use keyway_tests::world::Protocol;
 
-use crate::fleet::{WAIT_TIMEOUT, backlog, default_protocol};
+use crate::fleet::{WAIT_TIMEOUT, backlog, default_protocol, new_group};
 
 const PARTITIONS: i32 = 3;
 
@@ -26,15 +24,12 @@ struct Shop {
 impl Shop {
     fn new() -> Self {
         let cluster = Cluster::start();
-        let group = cluster.unique("shop");
+        let group = new_group(cluster, default_protocol());
         let [orders, payments] = ["orders", "payments"].map(|name| {
             let topic = format!("{group}.{name}");
             cluster.create_topic(&topic, PARTITIONS, &[]);
             topic
         });
-        if Protocol::consumer_is_default() {
-            set_session_timeout(&cluster.client(), &group, Duration::from_secs(6));
-        }
         let directory = tempfile::tempdir().expect("a directory");
         Self {
             cluster,
