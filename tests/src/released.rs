@@ -26,8 +26,11 @@ pub static V0_1_1: Release = Release::new("0.1.1", "11a998830632");
 /// The last release without tenants, rider sections and the failure ledger.
 pub static V0_1_2: Release = Release::new("0.1.2", "9a7e50c03676");
 
-/// The previous release.
+/// The last release without pipelined outputs and lineages.
 pub static V0_1_3: Release = Release::new("0.1.3", "b67b03d29b9b");
+
+/// The previous release.
+pub static V0_1_4: Release = Release::new("0.1.4", "ed63c0446457");
 
 impl Release {
     const fn new(version: &'static str, commit: &'static str) -> Self {
