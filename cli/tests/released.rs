@@ -38,6 +38,9 @@ fn read_jsonl_fixture(name: &str) -> Vec<Value> {
 /// Fields whose values depend on the version of librdkafka's mock broker. Only their names are checked.
 const BROKER_DEPENDENT: [&str; 4] = ["state", "members", "live", "leader_epoch"];
 
+/// The field that says why a lineage is ignored. Only its name is checked, since the texts of errors are not promised.
+const ERROR_TEXT: &str = "ignored";
+
 /// Asserts recursively that `found` contains everything in `expected`. `path` locates the value in messages.
 #[track_caller]
 fn assert_contains(found: &Value, expected: &Value, path: &str) {
@@ -47,7 +50,7 @@ fn assert_contains(found: &Value, expected: &Value, path: &str) {
                 let found = found
                     .get(name)
                     .unwrap_or_else(|| panic!("{path}: the field `{name}` is missing"));
-                if !BROKER_DEPENDENT.contains(&name.as_str()) {
+                if !BROKER_DEPENDENT.contains(&name.as_str()) && name != ERROR_TEXT {
                     assert_contains(found, expected, &format!("{path}.{name}"));
                 }
             }
@@ -75,6 +78,7 @@ fn old_command_lines_parse() {
         "0.1.1/command-lines.txt",
         "0.1.2/command-lines.txt",
         "0.1.3/command-lines.txt",
+        "0.1.4/command-lines.txt",
     ]
     .map(|name| fs::read_to_string(fixture_path(name)).unwrap())
     .concat();
@@ -126,6 +130,8 @@ fn codec_responses_are_unchanged() {
         "0.1.1/compact.jsonl",
         "0.1.2/key-offsets.jsonl",
         "0.1.3/commits.jsonl",
+        "0.1.4/commits.jsonl",
+        "0.1.4/lineages.jsonl",
     ] {
         for line in read_jsonl_fixture(file) {
             let command = line["command"].as_str().unwrap().to_owned();

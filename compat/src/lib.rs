@@ -20,4 +20,5 @@ pub mod totals;
 pub mod v0_1_1;
 pub mod v0_1_2;
 pub mod v0_1_3;
+pub mod v0_1_4;
 pub mod watching;

@@ -14,4 +14,5 @@ mod stored;
 mod v0_1_1;
 mod v0_1_2;
 mod v0_1_3;
+mod v0_1_4;
 mod write;

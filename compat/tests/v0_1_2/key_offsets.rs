@@ -108,9 +108,13 @@ fn member_resumes_from_stored_key_offsets() {
 }
 
 pub fn decoded_by_the_command(line: &Value) -> Value {
+    decoded_as("metadata", line)
+}
+
+pub fn decoded_as(codec: &str, line: &Value) -> Value {
     let command = std::env::var("KEYWAY_COMMAND").expect("the command of the release");
     let mut child = Command::new(command)
-        .args(["metadata", "decode", "--lines"])
+        .args([codec, "decode", "--lines"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()

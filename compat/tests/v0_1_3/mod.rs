@@ -3,8 +3,8 @@
 //! Each ignored test `write_*` wrote one of those files: see README.md.
 
 mod commits;
-mod names;
-mod values;
+pub mod names;
+pub mod values;
 
 use std::time::Duration;
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use keyway::testing::TestEngine;
 use keyway_compat::v0_1_3::webhooks;
 use serde_json::{Value, json};
 
@@ -14,8 +15,12 @@ use crate::v0_1_2::names::documented;
 fn published() -> BTreeSet<String> {
     let builder = member().partition_buffer(50).log_keys(true);
     let builder = webhooks::configured(builder).expect("valid settings");
+    published_by([with_failing_tenant(builder, RECORDS), after_crashes(4)])
+}
+
+pub fn published_by(engines: impl IntoIterator<Item = TestEngine>) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    for mut engine in [with_failing_tenant(builder, RECORDS), after_crashes(4)] {
+    for mut engine in engines {
         add_fields(&mut names, "Status", &json!(*engine.status()));
         let status = serde_json::from_str(&engine.answer("GET", "/status").body);
         add_fields(&mut names, "/status", &status.expect("JSON"));
@@ -27,7 +32,7 @@ fn published() -> BTreeSet<String> {
     names
 }
 
-fn names() -> BTreeSet<String> {
+pub fn names() -> BTreeSet<String> {
     &published() | &documented()
 }
 

@@ -26,11 +26,17 @@ fn registry(line: &Value) -> Registry {
             let _ = stream.write_all(response.as_bytes());
         }
     });
+    if let Some(framing) = line["framing"].as_str() {
+        let mut config = keyway::ClientConfig::new();
+        config.set("schema.registry.url", &url);
+        config.set("schema.registry.avro.decimal.framing", framing);
+        return Registry::from_properties(&config).expect("valid properties");
+    }
     Registry::new(&url).expect("a valid URL")
 }
 
 /// Returns what the typed codec reads, and the JSON that a handler of the command gets.
-fn read(line: &Value, bytes: &[u8]) -> (Value, Value) {
+pub fn read(line: &Value, bytes: &[u8]) -> (Value, Value) {
     let registry = registry(line);
     let typed = match line["type"].as_str() {
         Some("AVRO") if line["written"].is_string() => {
@@ -103,7 +109,7 @@ fn values() -> Vec<Value> {
     ]
 }
 
-fn write(line: &Value) -> Vec<u8> {
+pub fn write(line: &Value) -> Vec<u8> {
     let (registry, value) = (registry(line), &line["written"]);
     let text = |name: &str| line[name].as_str().expect("a text").to_owned();
     let bytes = match line["type"].as_str() {
