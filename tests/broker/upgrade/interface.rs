@@ -36,7 +36,7 @@ fn field_paths(path: &str, value: &Value) -> BTreeSet<String> {
 
 #[track_caller]
 fn assert_backward_compatible(describe: impl Fn(&Path) -> BTreeSet<String>) {
-    let releases = [&released::V0_1_2, &released::V0_1_3];
+    let releases = [&released::V0_1_2, &released::V0_1_3, &released::V0_1_4];
     let earlier = releases.map(|release| (release, describe(release.keyway())));
     let after = describe(command::keyway());
     for (release, before) in earlier {
@@ -47,17 +47,12 @@ fn assert_backward_compatible(describe: impl Fn(&Path) -> BTreeSet<String>) {
 
 /// This test uses its own cluster, since `group list` shows every group.
 #[test]
-#[ignore = "release"]
+#[ignore = "upgrade"]
 fn tools_keep_their_json_and_metrics() {
     let cluster = Cluster::with(Config::default());
     let world = World::on(&cluster, 1, &[]);
     world.fill(10 * KEYS, KEYS);
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    run_stuck(
-        &world,
-        released::V0_1_2.keyway(),
-        &folder.path().join("events"),
-    );
+    run_stuck(&world, released::V0_1_2.keyway());
 
     let (brokers, group, topic) = (cluster.bootstrap(), &world.group, &world.topic);
     for name in ["parked", "dead"] {
@@ -114,7 +109,7 @@ fn status_of(served: &HttpProcess, method: minreq::Method, path: &str) -> u16 {
 const TOKEN: &str = "a-token-only-for-this-test";
 
 #[test]
-#[ignore = "release"]
+#[ignore = "upgrade"]
 fn member_keeps_its_routes() {
     let token = tempfile::NamedTempFile::new().expect("a temporary file");
     std::fs::write(&token, TOKEN).expect("a writable file");

@@ -2,13 +2,17 @@
 
 mod interface;
 // check: consumer-protocol
+mod lineages;
+// check: consumer-protocol
+mod pipelining;
+// check: consumer-protocol
 mod tenants;
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use keyway_tests::checker::{Evidence, verify};
-use keyway_tests::cluster::Produced;
+use keyway_tests::checker::{Evidence, Ordering, Rules, verify};
+use keyway_tests::cluster::{Produced, Received};
 use keyway_tests::command::{self, Running, run_json_with};
 use keyway_tests::event_log::{EventLog, Kind};
 use keyway_tests::world::{CLEAN, WAIT_TIMEOUT, World, progress};
@@ -19,6 +23,13 @@ const KEYS: usize = 20;
 const RECORDS_PER_TAKEOVER: usize = 10_000;
 const RIDER: &str = "7269646572";
 
+/// A pipelined record is `done` only at its output's ack, so a lane's records overlap in the event log. Their
+/// order is checked in the output topic instead.
+const PIPELINED: Rules = Rules {
+    ordering: Ordering::Unordered,
+    ..CLEAN
+};
+
 /// A handler that fails every attempt for one key.
 const STUCK_KEY_HANDLER: &str = r#"exec:while read -r line; do case $line in
     *'"key":"key-0"'*) echo retry;; *) echo ok;; esac; done"#;
@@ -26,10 +37,15 @@ const STUCK_KEY_HANDLER: &str = r#"exec:while read -r line; do case $line in
 /// `./check` runs this first, so that the binaries are built while cargo's lock is free.
 // check: builds
 #[test]
-#[ignore = "release"]
+#[ignore = "upgrade"]
 fn earlier_releases_build() {
     let decode = ["metadata", "decode", "--committed", "100", "bAAK5gMA"];
-    for release in [&released::V0_1_1, &released::V0_1_2, &released::V0_1_3] {
+    for release in [
+        &released::V0_1_1,
+        &released::V0_1_2,
+        &released::V0_1_3,
+        &released::V0_1_4,
+    ] {
         let decoded = run_json_with(release.keyway(), &decode);
         assert_eq!(decoded.json["highest_seen"], 109, "{decoded:?}");
     }
@@ -60,17 +76,47 @@ fn until_holes(world: &World<'_>, holes: usize) {
     });
 }
 
-/// Runs a member until it has committed all records except the stuck key's, then stops it.
-fn run_stuck(world: &World<'_>, program: &Path, events: &Path) -> EventLog {
+/// Runs a member until `wait` returns, and stops it. `wait` gets the path of the member's event log.
+fn run_until(program: &Path, arguments: &[&str], wait: impl FnOnce(&Path)) -> EventLog {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let events = folder.path().join("events");
     let path = events.to_str().expect("a UTF-8 path");
-    let member = Running::program(
-        program,
-        &run_arguments(world, &["--handler", STUCK_KEY_HANDLER, "--events", path]),
-    );
-    until_holes(world, world.produced().len() / KEYS);
+    let member = Running::program(program, &[arguments, &["--events", path]].concat());
+    wait(&events);
     member.signal("TERM");
     assert_eq!(member.join(WAIT_TIMEOUT).code(), Some(0), "{program:?}");
-    EventLog::read(events)
+    EventLog::read(&events)
+}
+
+/// Runs a member until it has committed all records except the stuck key's, then stops it.
+fn run_stuck(world: &World<'_>, program: &Path) -> EventLog {
+    let arguments = run_arguments(world, &["--handler", STUCK_KEY_HANDLER]);
+    run_until(program, &arguments, |_| {
+        until_holes(world, world.produced().len() / KEYS)
+    })
+}
+
+/// Produces ten more records for each key. A record's value is its offset, so that an output names its input.
+fn produce_numbered(world: &World<'_>) {
+    let first = world.produced().len();
+    let record = |n: usize| (Some(0), Some(format!("key-{}", n % KEYS)), n.to_string());
+    world.produce((first..first + 10 * KEYS).map(record));
+}
+
+/// Returns the offset of the record from [`produce_numbered`] that this output is a copy of.
+fn input_of(output: &Received) -> i64 {
+    let value = String::from_utf8_lossy(output.value.as_deref().expect("a value"));
+    value.parse().expect("a number")
+}
+
+/// Asserts that the topic has one copy of each record from [`produce_numbered`], in order for each key.
+fn assert_each_forwarded_once(world: &World<'_>, topic: &str) {
+    let mut found = Vec::from_iter(world.cluster.read(topic).iter().map(input_of));
+    let mut expected = Vec::from_iter(0..world.produced().len() as i64);
+    for offsets in [&mut found, &mut expected] {
+        offsets.sort_by_key(|offset| offset % KEYS as i64);
+    }
+    assert_eq!(found, expected);
 }
 
 fn started_offsets(log: &EventLog) -> BTreeSet<i64> {
@@ -82,7 +128,7 @@ fn started_offsets(log: &EventLog) -> BTreeSet<i64> {
 
 // check: consumer-protocol
 #[test]
-#[ignore = "release"]
+#[ignore = "upgrade"]
 fn rollback_and_upgrade_replay_nothing() {
     let (current, previous) = (command::keyway(), released::V0_1_1.keyway());
     let world = World::new(1);
@@ -96,7 +142,7 @@ fn rollback_and_upgrade_replay_nothing() {
         (current, previous),
     ] {
         let new = world.fill(10 * KEYS, KEYS);
-        let log = run_stuck(&world, program, &folder.path().join(logs.len().to_string()));
+        let log = run_stuck(&world, program);
         let runnable = new.iter().filter(|record| !is_stuck(record));
         let expected = runnable.map(|record| record.offset).chain([0]).collect();
         assert_eq!(started_offsets(&log), expected, "{program:?}");
@@ -151,20 +197,20 @@ fn assert_only_stuck_records_remain(
             .success()
     );
     logs.push(EventLog::read(events));
-    assert_each_finished_once(world, logs);
+    assert_each_finished_once(world, logs, &CLEAN);
 }
 
-fn assert_each_finished_once(world: &World<'_>, logs: Vec<EventLog>) {
+fn assert_each_finished_once(world: &World<'_>, logs: Vec<EventLog>, rules: &Rules) {
     let records = world.produced().len();
     let evidence = Evidence::of(logs, &world.topic, &world.produced());
     let evidence = evidence.after(&world.topic, &world.committed());
-    let stats = verify(&evidence, &CLEAN).unwrap_or_else(|violations| panic!("{violations}"));
+    let stats = verify(&evidence, rules).unwrap_or_else(|violations| panic!("{violations}"));
     assert_eq!((stats.finished, stats.repeated), (records, 0));
 }
 
 // check: consumer-protocol
 #[test]
-#[ignore = "release"]
+#[ignore = "upgrade"]
 fn release_0_1_2_shares_deferred_keys() {
     let (current, previous) = (command::keyway(), released::V0_1_2.keyway());
     let world = World::new(1);

@@ -1,4 +1,4 @@
-//! Takeovers between the current and the previous release, with a rider, a failure ledger and a deferred tenant.
+//! Takeovers between the current and an earlier release, with a rider, a failure ledger and a deferred tenant.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,12 +8,12 @@ use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway_rider::Sections;
 use keyway_rider::ledger::Ledger;
 use keyway_tests::cluster::Committed;
-use keyway_tests::command::{self, Running};
+use keyway_tests::command;
 use keyway_tests::event_log::{EventLog, Kind};
-use keyway_tests::world::{WAIT_TIMEOUT, World, progress};
+use keyway_tests::world::{CLEAN, WAIT_TIMEOUT, World, progress};
 use keyway_tests::{http_service, released, wait};
 
-use super::{KEYS, assert_each_finished_once, run_arguments, started_offsets};
+use super::{KEYS, assert_each_finished_once, run_arguments, run_until, started_offsets};
 
 /// Enough for the failing tenant to fill half of the smallest buffer, with values of 42 kB.
 const RECORDS_PER_TAKEOVER: usize = 2_000;
@@ -92,21 +92,24 @@ fn first_attempt(log: &EventLog, offset: i64) -> Option<u32> {
 
 /// Runs a member until `wait` returns, and stops it.
 fn run(world: &World<'_>, program: &Path, handler: &str, wait: impl FnOnce()) -> EventLog {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let events = folder.path().join("events");
-    let path = events.to_str().expect("a UTF-8 path");
-    let options = [&["--handler", handler, "--events", path][..], &OPTIONS].concat();
-    let member = Running::program(program, &run_arguments(world, &options));
-    wait();
-    member.signal("TERM");
-    assert_eq!(member.join(WAIT_TIMEOUT).code(), Some(0), "{program:?}");
-    EventLog::read(&events)
+    let options = [&["--handler", handler][..], &OPTIONS].concat();
+    run_until(program, &run_arguments(world, &options), |_| wait())
 }
 
 #[test]
-#[ignore = "release"]
-fn takeovers_keep_rider_ledger_and_tenants() {
-    let (current, previous) = (command::keyway(), released::V0_1_3.keyway());
+#[ignore = "upgrade"]
+fn release_0_1_3_shares_rider_ledger_and_tenants() {
+    assert_takeovers_keep_state(released::V0_1_3.keyway());
+}
+
+#[test]
+#[ignore = "upgrade"]
+fn release_0_1_4_shares_rider_ledger_and_tenants() {
+    assert_takeovers_keep_state(released::V0_1_4.keyway());
+}
+
+fn assert_takeovers_keep_state(previous: &Path) {
+    let current = command::keyway();
     let world = World::new(1);
     let url = http_service::start(|request| match request.body.contains("bad") {
         true => "500 Down",
@@ -137,5 +140,5 @@ fn takeovers_keep_rider_ledger_and_tenants() {
             world.committed().pop().filter(|it| it.offset == end)
         });
     }));
-    assert_each_finished_once(&world, logs);
+    assert_each_finished_once(&world, logs, &CLEAN);
 }
