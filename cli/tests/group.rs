@@ -2,12 +2,14 @@
 //! against a real broker.
 
 use std::io::{Read, Write};
-use std::time::{Duration, Instant};
+use std::process::Stdio;
 
 use keyway::testing::MockBroker;
 use serde_json::Value;
 
-use crate::common::{closed_port, keyway, output, run_json, temp_file, unresponsive_port};
+use crate::common::{
+    KillOnDrop, closed_port, keyway, output, poll_until, run_json, temp_file, unresponsive_port,
+};
 use crate::top::terminal;
 
 /// Returns the name of the command's error.
@@ -62,15 +64,10 @@ fn invalid_options_exit_with_2() {
     }
 }
 
+/// The client's own timeouts outlast the test, so only `--timeout` can end a command.
 #[test]
 fn unresponsive_broker_times_out() {
-    request_from_unresponsive_broker();
-}
-
-/// Returns how long the slowest command took.
-fn request_from_unresponsive_broker() -> Duration {
     let (_port, address) = unresponsive_port();
-    let mut longest = Duration::ZERO;
     for verb in [
         "inspect",
         "scrub --yes",
@@ -78,28 +75,24 @@ fn request_from_unresponsive_broker() -> Duration {
         "park --to t --yes",
         "complete --topic t --partition 0 --offset 1 --yes",
     ] {
-        let started_at = Instant::now();
-        let (code, response) = run_json(&mut keyway(&format!(
-            "group {verb} --brokers {address} --group g --timeout 500ms"
-        )));
+        let mut command = keyway(&format!(
+            "group {verb} --brokers {address} --group g --timeout 500ms -X socket.timeout.ms=300000 \
+             -X socket.connection.setup.timeout.ms=300000 -X api.version.request.timeout.ms=300000"
+        ));
+        command.stdin(Stdio::null()).stdout(Stdio::piped());
+        let mut child = KillOnDrop(command.spawn().unwrap());
+        let status = poll_until(&format!("the exit of `{verb}`"), || {
+            child.0.try_wait().unwrap()
+        });
+        let response: Value = serde_json::from_reader(child.0.stdout.take().unwrap()).unwrap();
         assert_eq!(
-            (code, error_name(&response)),
-            (1, "no_answer"),
+            (status.code(), error_name(&response)),
+            (Some(1), "no_answer"),
             "{response}"
         );
-        longest = longest.max(started_at.elapsed());
+        // The default timeout would end the command too.
+        assert!(response.to_string().contains("within 500ms"), "{response}");
     }
-    longest
-}
-
-#[test]
-#[ignore = "costs"]
-fn commands_meet_their_timeout() {
-    let took = request_from_unresponsive_broker();
-    assert!(
-        took < Duration::from_secs(5),
-        "request_from_unresponsive_broker: {took:?}"
-    );
 }
 
 #[test]
@@ -176,7 +169,7 @@ fn dead_letters_cannot_control_the_terminal() {
         let line = format!("dead-letters {command} -b {} -t dead", broker.bootstrap());
         assert!(keyway(&line).stdout(program).status().unwrap().success());
         let mut screen = Vec::new();
-        crate::common::poll_until("the end of the output", || {
+        poll_until("the end of the output", || {
             // Once the program's side is closed and drained, a read ends or fails with EIO.
             let read = user.read_to_end(&mut screen);
             (!read.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)).then_some(())

@@ -3,13 +3,8 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
-use std::time::{Duration, Instant};
 
-use crate::common::{Event, Run, assert_keys_in_order, count_events, keyway};
-
-/// The deadline for a shutdown: far shorter than the wait that must not happen, and far longer than a shutdown takes on
-/// a busy machine.
-const MAX_SHUTDOWN_TIME: Duration = Duration::from_secs(15);
+use crate::common::{Event, Run, assert_keys_in_order, count_events, keyway, temp_file};
 
 /// The default concurrency.
 const WORKERS: usize = 16;
@@ -98,23 +93,24 @@ fn drain_finishes_buffered_records() {
 /// `--grace` must bound the whole shutdown, and not only the wait for the stuck handler.
 #[test]
 fn grace_period_bounds_shutdown() {
-    shut_down_with_stuck_handlers();
-}
-
-/// Returns how long the slowest shutdown took.
-fn shut_down_with_stuck_handlers() -> Duration {
-    let mut longest = Duration::ZERO;
     for handler in ["sleep:1h", "spin:1h", "exec:read -r line; sleep 3600"] {
         for more in ["", "--drain"] {
             let words = ["--handler", handler];
-            let mut run = Run::with_args(&words, &format!("--grace 1s --generate 50,50,10 {more}"));
+            let log = temp_file("");
+            let mut command = keyway("");
+            command.env("RUST_LOG", "off,keyway=info");
+            command.stderr(log.reopen().unwrap());
+            let timeout = match handler.starts_with("exec:") {
+                true => "--handler-timeout 1h",
+                false => "",
+            };
+            let arguments = format!("--grace 1s --generate 50,50,10 {timeout} {more}");
+            let mut run = Run::from_command(&mut command, &words, &arguments);
             run.wait_until("some records are in flight", |events| {
                 count_events(events, "start") >= 2
             });
-            let began = Instant::now();
             run.signal("TERM");
             let (status, summary, events) = run.wait_for_exit();
-            longest = longest.max(began.elapsed());
             assert_eq!(
                 status.code(),
                 Some(1),
@@ -122,19 +118,11 @@ fn shut_down_with_stuck_handlers() -> Duration {
             );
             assert!(summary.is_some(), "{handler}");
             assert_eq!(count_events(&events, "done"), 0);
+            // The default grace period would end the run too.
+            let log = fs::read_to_string(log.path()).unwrap();
+            assert!(log.contains("records, within 1s;"), "{handler}: {log}");
         }
     }
-    longest
-}
-
-#[test]
-#[ignore = "costs"]
-fn shutdown_meets_grace_period() {
-    let took = shut_down_with_stuck_handlers();
-    assert!(
-        took < MAX_SHUTDOWN_TIME,
-        "shut_down_with_stuck_handlers: {took:?}"
-    );
 }
 
 #[test]

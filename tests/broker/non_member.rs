@@ -1,11 +1,13 @@
 //! Clients that are not group members: which of their commits a real coordinator accepts, and how `keyway group`
 //! handles open transactions, concurrent commits and unresponsive brokers.
 
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 use keyway::ClientError;
 use keyway::group::{Group, GroupError, OpenTransactions, Rewrite};
 use keyway_tests::cluster::{Cluster, Config};
+use keyway_tests::command::keyway;
 use keyway_tests::wait;
 use keyway_tests::world::{Protocol, WAIT_TIMEOUT, World};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
@@ -15,7 +17,8 @@ use rdkafka::{ClientConfig, TopicPartitionList};
 use serde_json::json;
 
 use crate::STEP_TIMEOUT;
-use crate::group::{group, group_of, live_with_a_hole, partitions, prebuild_binary};
+use crate::group::{group, live_with_a_hole, partitions, prebuild_binary};
+use crate::tls::run_to_exit;
 
 /// Returns a producer with an open transaction that contains `offset` for partition 0, sent without a member id.
 pub(crate) fn open_transaction(world: &World<'_>, offset: i64) -> BaseProducer {
@@ -175,13 +178,9 @@ fn open_transaction_blocks_scrub_but_not_inspect() {
     );
 }
 
+/// The client's own timeouts outlast the test, so only `--timeout` can end a command.
 #[test]
 fn paused_broker_times_out() {
-    request_from_paused_broker();
-}
-
-/// Returns how long the slowest command took.
-fn request_from_paused_broker() -> Duration {
     prebuild_binary();
     let cluster = Cluster::with(Config::default());
     let topic = cluster.unique("topic");
@@ -190,26 +189,21 @@ fn request_from_paused_broker() -> Duration {
         .commit_as_other_program("g", &topic, 0, 1, b"")
         .expect("the group has no members");
     cluster.pause_node(1);
-    let mut longest = Duration::ZERO;
     for verb in ["inspect", "scrub"] {
-        let begin = Instant::now();
-        let failed = group_of(&cluster, "g", verb, &["--timeout", "2s"]);
-        assert_eq!(failed.code, 1, "{failed:?}");
-        assert_eq!(failed.json["error"]["name"], "no_answer", "{failed:?}");
-        longest = longest.max(begin.elapsed());
+        let (code, json, stderr) = run_to_exit(
+            Command::new(keyway())
+                .args(["group", verb, "--brokers", cluster.bootstrap()])
+                .args(["--group", "g", "--timeout", "2s"])
+                .arg("-Xsocket.timeout.ms=300000")
+                .arg("-Xsocket.connection.setup.timeout.ms=300000")
+                .arg("-Xapi.version.request.timeout.ms=300000"),
+        );
+        assert_eq!(code, Some(1), "{json} {stderr}");
+        assert_eq!(json["error"]["name"], "no_answer", "{json}");
+        // The default timeout would end the command too.
+        assert!(json.to_string().contains("within 2s"), "{json}");
     }
     cluster.resume_node(1);
-    longest
-}
-
-#[test]
-#[ignore = "costs"]
-fn command_meets_its_timeout() {
-    let took = request_from_paused_broker();
-    assert!(
-        took < Duration::from_secs(10),
-        "request_from_paused_broker: {took:?}"
-    );
 }
 
 /// Dropping a client whose requests have timed out must not crash the process
@@ -265,7 +259,7 @@ fn drop_after_timeouts_does_not_crash() {
 }
 
 #[test]
-#[ignore = "long: three nodes; `cargo test -p keyway-tests -- --ignored long`"]
+#[ignore = "long"]
 fn long_describe_follows_the_coordinator() {
     let cluster = Cluster::with(Config {
         nodes: 3,

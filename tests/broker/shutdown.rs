@@ -1,12 +1,12 @@
 //! Stop and drop: their deadlines when a handler or the broker hangs, and that they never block the calling thread. These tests
-//! measure real time with librdkafka's own threads.
+//! need real time for librdkafka's own threads.
 
 use std::net::TcpListener;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-use keyway::CommitError;
+use keyway::{Builder, CommitError};
 use keyway_tests::cluster::{Cluster, RESTARTABLE};
 use keyway_tests::proxy::Proxy;
 use keyway_tests::wait;
@@ -14,35 +14,45 @@ use keyway_tests::world::{CLEAN, Member, WAIT_TIMEOUT, World};
 
 use crate::STEP_TIMEOUT;
 
-/// The limit for a call that must not block. A drop that waited for the engine would take at least 10 s.
-const MAX_DROP_TIME: Duration = Duration::from_secs(1);
-
 /// The deadline given to a stop. The final commit, leaving the group and joining threads may come on top.
 const DEADLINE: Duration = Duration::from_secs(2);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
-const MAX_STOP_TIME: Duration = Duration::from_secs(2 + 1 + 5 + 1 + 5);
+
+/// Keeps an engine that owns it from ending, until the channel's sender is dropped.
+struct BlockOnDrop(Mutex<mpsc::Receiver<()>>);
+
+impl Drop for BlockOnDrop {
+    fn drop(&mut self) {
+        let _ = self.0.get_mut().expect("an unpoisoned lock").recv();
+    }
+}
 
 #[test]
 fn drop_does_not_block() {
-    drop_with_running_handler();
-}
-
-/// Returns how long the slowest drop took.
-fn drop_with_running_handler() -> Duration {
     let world = World::new(1);
     world.fill(100, 100);
     world.hold(|_, offset| offset == 50);
-    let early = time_drop(world.member("early").short_session().start());
+    // An engine that has just started has no handler to wait for.
+    let (release, released) = mpsc::channel();
+    let blocker = BlockOnDrop(Mutex::new(released));
+    let with_blocker = |builder: Builder| {
+        builder.lane_by(move |record| {
+            let _owned = &blocker;
+            record.offset()
+        })
+    };
+    let early = world
+        .member("early")
+        .short_session()
+        .with(with_blocker)
+        .start();
+    wait::until_returned("the early drop", WAIT_TIMEOUT, move || drop(early));
+    drop(release);
+
     let stuck = world.member("stuck").start();
     world.until_finished(99);
     world.until("the blocked record starts", |seen| seen.starts(0, 50) > 0);
-    let limits = stuck.limits();
-    let late = time_drop(stuck);
-    assert_eq!(
-        limits.set_rate(None),
-        Ok(()),
-        "the engine still waits for the handler"
-    );
+    drop_before_end(stuck);
     wait::until("the dropped engine commits", WAIT_TIMEOUT, || {
         (world.committed_holes() == [(50, 1)]).then_some(())
     });
@@ -53,29 +63,28 @@ fn drop_with_running_handler() -> Duration {
     assert_eq!(world.committed_holes(), [(100, 0)]);
     next.end();
     world.verify(&CLEAN);
-    early.max(late)
 }
 
-fn time_drop(member: Member) -> Duration {
-    let begin = Instant::now();
-    drop(member);
-    begin.elapsed()
+/// Drops a member whose stop is blocked, and asserts that the drop returns before that stop times out.
+#[track_caller]
+fn drop_before_end(member: Member) {
+    let limits = member.limits();
+    let change = wait::until_returned("the drop", WAIT_TIMEOUT, move || {
+        drop(member);
+        limits.set_rate(None)
+    });
+    assert_eq!(change, Ok(()), "the engine is still stopping");
 }
 
 /// Tests stop, drain and drop together, so that the broker is killed only once.
 #[test]
 fn shutdown_is_bounded_without_a_broker() {
-    shut_down_without_a_broker();
-}
-
-/// Returns how long the drop took, and how long the stop and the drain took.
-fn shut_down_without_a_broker() -> (Duration, Duration) {
     let cluster = Cluster::with(RESTARTABLE);
     let world = World::on(&cluster, 1, &[]);
     world.fill(100, 100);
     let proxy = Proxy::start(&cluster);
-    let start = |world: &World<'_>, name: &str| {
-        let bounded = |builder: keyway::Builder| builder.commit_timeout(COMMIT_TIMEOUT);
+    let member = |world: &World<'_>, name: &str| {
+        let bounded = |builder: Builder| builder.commit_timeout(COMMIT_TIMEOUT);
         let one_hour = Duration::from_secs(3_600);
         world
             .member(name)
@@ -83,30 +92,37 @@ fn shut_down_without_a_broker() -> (Duration, Duration) {
             .short_session()
             .with(bounded)
             .with(move |builder| builder.commit_interval(one_hour))
-            .start()
     };
-    let others: Vec<_> = (0..2).map(|_| world.another_group()).collect();
-    let stopped = start(&world, "stopped");
-    let drained = start(&others[0], "drained");
-    let dropped = start(&others[1], "dropped");
-    for world in [&world, &others[0], &others[1]] {
+    // An expired session would end a shutdown too. Only under the classic protocol does the client have a timer for it.
+    let start_without_expiry =
+        |world: &World<'_>, name: &str| match world.client().get("group.protocol") {
+            Some("consumer") => member(world, name).start(),
+            _ => member(world, name)
+                .property("session.timeout.ms", "300000")
+                .start(),
+        };
+    let others: Vec<_> = (0..3).map(|_| world.another_group()).collect();
+    let replaced = member(&world, "replaced").start();
+    let stopped = start_without_expiry(&others[0], "stopped");
+    let drained = start_without_expiry(&others[1], "drained");
+    let dropped = start_without_expiry(&others[2], "dropped");
+    for world in others.iter().chain([&world]) {
         world.until_finished(100);
     }
     cluster.kill_node(1);
 
-    let drop_time = time_drop(dropped);
-    let begin = Instant::now();
+    drop_before_end(dropped);
+    replaced.stop(DEADLINE);
     stopped.stop(DEADLINE);
     drained.drain(DEADLINE);
     assert_eq!(
         stopped.commit(Duration::from_millis(100)),
         Err(CommitError::TimedOut)
     );
-    for member in [stopped, drained] {
+    for member in [replaced, stopped, drained] {
         let report = member.join();
         assert_eq!((report.records, report.all_committed), (100, false));
     }
-    let stop_time = begin.elapsed();
 
     // A client that is still closing would deliver its final commit, as `mock::shutdown::final_commit_may_arrive_late`
     // shows. Without that, all records run again.
@@ -118,17 +134,6 @@ fn shut_down_without_a_broker() -> (Duration, Duration) {
     });
     next.end();
     world.verify(&CLEAN);
-    (drop_time, stop_time)
-}
-
-#[test]
-#[ignore = "costs"]
-fn shutdowns_meet_their_deadlines() {
-    let (drop_time, stop_time) = shut_down_without_a_broker();
-    assert!(stop_time < MAX_STOP_TIME, "{stop_time:?}");
-    for took in [drop_time, drop_with_running_handler()] {
-        assert!(took < MAX_DROP_TIME, "{took:?}");
-    }
 }
 
 /// Makes the usual engine calls on a single-threaded runtime that has other work. If `start` made a broker request, the

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{Read as _, Seek as _, Write as _};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keyway::{Health, NotReady};
 use keyway_tests::cluster::{Authority, Backend, TlsCluster, USER};
@@ -118,7 +118,7 @@ fn command_works_over_tls() {
 }
 
 #[test]
-#[ignore = "long: the same with a broker outside Docker; `cargo test -p keyway-tests -- --ignored long`"]
+#[ignore = "long"]
 fn long_command_works_over_tls_without_docker() {
     assert_command_works(&TlsCluster::by(Backend::Process));
 }
@@ -231,11 +231,6 @@ impl BadClient<'_> {
 /// reachable.
 #[test]
 fn handshake_failures_are_reported_promptly() {
-    failed_handshakes();
-}
-
-/// Returns how long the slowest command took to fail.
-fn failed_handshakes() -> Duration {
     /// The deadline for the first error on a busy machine.
     const STEP_TIMEOUT: Duration = Duration::from_secs(30);
     let tls = tls();
@@ -268,9 +263,7 @@ fn failed_handshakes() -> Duration {
             ..user
         },
     ];
-    // Build the binary before any timer starts.
     let keyway = keyway();
-    let mut longest = Duration::ZERO;
     for client in &clients {
         let cause = client.cause;
         let set = |member: MemberBuilder, (name, value): (&str, &str)| member.property(name, value);
@@ -298,27 +291,16 @@ fn failed_handshakes() -> Duration {
         let given = client
             .properties()
             .map(|(name, value)| format!("-X{name}={value}"));
-        let began = Instant::now();
         let (code, json, stderr) = run_to_exit(
             Command::new(keyway)
                 .args(["--json", "group", "inspect", "--group", &world.group])
+                // Only the failed handshake can end the command.
+                .args(["--timeout", "1h"])
                 .args(given),
         );
-        longest = longest.max(began.elapsed());
         assert_eq!(code, Some(1), "{cause}: {json} {stderr}");
         assert!(stderr.contains(client.expected), "{cause}: {stderr}");
     }
-    longest
-}
-
-#[test]
-#[ignore = "costs"]
-fn command_fails_promptly_on_failed_handshake() {
-    let took = failed_handshakes();
-    assert!(
-        took < Duration::from_secs(30),
-        "failed_handshakes: {took:?}"
-    );
 }
 
 /// Without librdkafka's own text, the error would only report a transport failure.

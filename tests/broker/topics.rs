@@ -188,6 +188,7 @@ fn flapping_topic_does_not_stall_others() {
     flap_topic();
 }
 
+/// A restore's requests and the topic id check have fixed timers of 10 s. Only the duration shows a wait for one of them.
 #[test]
 #[ignore = "costs"]
 fn flapping_topic_costs_one_rebalance() {

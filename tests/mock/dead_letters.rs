@@ -13,7 +13,7 @@ use keyway_tests::cluster::{Received, read_topic};
 use keyway_tests::listeners::take_down;
 use keyway_tests::wait;
 
-use crate::world::{Event, MAX_STOP_WITHOUT_BROKER, Run, WAIT_TIMEOUT, World};
+use crate::world::{Event, Run, WAIT_TIMEOUT, World, without_timeouts};
 
 const DEAD_LETTER_TOPIC: &str = "t.dead";
 
@@ -178,18 +178,13 @@ fn stop_waits_for_in_flight_dead_letter() {
     world.until_committed(1);
 }
 
-#[test]
-fn stop_without_broker_is_bounded() {
-    stop_without_broker();
-}
-
-/// Returns how long the shutdown took.
-fn stop_without_broker() -> Duration {
+/// Stops an engine while a dead letter is in flight to a broker that stays down.
+fn stop_without_broker(configure: fn(Builder) -> Builder) -> World {
     let world = world(&["bad", "good"]).with_short_sessions();
     let gate = crate::world::Gate::default();
     let handler_gate = gate.clone();
     let run = world.start(|builder| {
-        with_dead_letters(builder).handler(move |record: &Record| {
+        with_dead_letters(configure(builder)).handler(move |record: &Record| {
             handler_gate.pass();
             fail_bad_keys(record)
         })
@@ -200,18 +195,22 @@ fn stop_without_broker() -> Duration {
     run.until_status("a dead letter in flight", |status| {
         status.dead_letters_being_written == 1
     });
-    let started_at = std::time::Instant::now();
     run.engine.stop(Duration::from_secs(2));
     let report = run.end().expect("a graceful shutdown");
-
-    let took = started_at.elapsed();
     assert_eq!(report.left_open, 1, "the record is incomplete");
+    world
+}
+
+#[test]
+fn stop_without_broker_is_bounded() {
+    stop_without_broker(without_timeouts);
+    // A successor needs the short session, whose expiry could end a stop that waits.
+    let world = stop_without_broker(|builder| builder);
     world.broker.broker_up(1).expect("a broker");
     let again = world.start(with_dead_letters);
     world.until_committed(2);
     again.stop();
     assert!(!read_dead_letters(&world).is_empty(), "nothing is lost");
-    took
 }
 
 #[test]
@@ -290,14 +289,4 @@ fn stops_with_unused_dead_letter_producer() {
     let engine: &Engine = &run.engine;
     engine.stop(Duration::from_secs(10));
     assert!(wait::try_until(WAIT_TIMEOUT, || engine.ended()).is_some());
-}
-
-#[test]
-#[ignore = "costs"]
-fn stop_meets_deadline() {
-    let took = stop_without_broker();
-    assert!(
-        took < MAX_STOP_WITHOUT_BROKER,
-        "stop_without_broker: {took:?}"
-    );
 }

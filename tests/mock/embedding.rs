@@ -1,60 +1,35 @@
 //! Runs the engine inside a single-threaded async program. No call blocks that thread, from start to shutdown.
 //!
-//! Needs the wall clock: it measures how long a real thread is blocked.
+//! Needs the wall clock: the engine runs on real threads beside that of the runtime.
 
 use std::net::TcpListener;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering as Atomic};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keyway::for_command::with_sample_timeout;
 use keyway::{ClientConfig, Keyway, Observer, Record, StartAt, TopicPartition};
+use keyway_tests::wait;
 
-use crate::world::World;
+use crate::world::{AN_HOUR, WAIT_TIMEOUT, World, without_timeouts};
 
-/// The maximum delay of a task that wakes every 10 ms. A call that blocks on a broker takes seconds; a busy machine
-/// delays the task by a fraction of a second.
-const MAX_GAP: Duration = Duration::from_millis(400);
-
-/// Runs `body` on a single-threaded runtime, next to a task that ticks every 10 ms. Returns the longest gap between two
-/// ticks.
-fn max_gap<F: Future<Output = ()>>(body: F) -> Duration {
+/// Runs `body` on a single-threaded runtime, and fails if that thread stays blocked.
+#[track_caller]
+fn on_async_thread(body: impl Future<Output = ()> + Send + 'static) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .expect("a runtime");
-    let longest = Arc::new(AtomicU64::new(0));
-    let (gap, over) = (Arc::clone(&longest), Arc::new(AtomicBool::new(false)));
-    let done = Arc::clone(&over);
-    runtime.block_on(async move {
-        // Start measuring now, so that blocking before the first tick counts too.
-        let mut last = Instant::now();
-        let ticker = tokio::spawn(async move {
-            while !done.load(Atomic::Relaxed) {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-                gap.fetch_max(last.elapsed().as_millis() as u64, Atomic::Relaxed);
-                last = Instant::now();
-            }
-        });
-        body.await;
-        over.store(true, Atomic::Relaxed);
-        ticker.await.expect("no panic");
+    wait::until_returned("the async thread", WAIT_TIMEOUT, move || {
+        runtime.block_on(body)
     });
-    Duration::from_millis(longest.load(Atomic::Relaxed))
 }
 
-/// Regression test: if `finished` blocked the thread on which the handlers run, the test would hang.
+/// Regression test: if `finished` blocked the thread on which the handlers run, they would never finish.
 #[test]
 fn lifecycle_never_blocks_async_thread() {
-    lifecycle();
-}
-
-/// Returns the longest time for which the runtime's thread was blocked.
-fn lifecycle() -> Duration {
     let world = World::of(1);
     world.produce(200, 200);
     let builder = world.builder();
-    let gap = max_gap(async move {
+    on_async_thread(async move {
         let engine = builder
             .record_limit(200)
             .async_handler(|_: Record| tokio::time::sleep(Duration::from_millis(1)))
@@ -65,24 +40,17 @@ fn lifecycle() -> Duration {
         let report = engine.finished().await.expect("a graceful shutdown");
         assert_eq!(report.records, 200);
         drop(engine);
-        tokio::time::sleep(Duration::from_millis(100)).await;
     });
     world.until_committed(200);
-    gap
 }
 
-/// Regression test: if dropping the engine waited for it to stop, the thread would block for 11 s.
+/// Regression test: if dropping the engine waited for it to stop, the engine would have ended when the drop returns.
 #[test]
 fn drop_never_blocks_async_thread() {
-    drop_while_running();
-}
-
-/// Returns the longest time for which the runtime's thread was blocked.
-fn drop_while_running() -> Duration {
     let world = World::of(1);
     world.produce(2_000, 200);
     let builder = world.builder();
-    max_gap(async move {
+    on_async_thread(async move {
         let engine = builder
             .async_handler(|_: Record| std::future::pending::<()>())
             .build()
@@ -99,18 +67,12 @@ fn drop_while_running() -> Duration {
             Ok(()),
             "the engine still waits for its handlers"
         );
-        tokio::time::sleep(Duration::from_millis(300)).await;
-    })
+    });
 }
 
-/// Regression test: if `start` waited for its sample of the topics, the test would hang.
+/// Regression test: if `start` waited for its sample of the topics, the test would time out.
 #[test]
 fn silent_broker_never_blocks_async_thread() {
-    start_with_silent_broker();
-}
-
-/// Returns the longest time for which the runtime's thread was blocked.
-fn start_with_silent_broker() -> Duration {
     // Accepts connections and never responds.
     let silent = TcpListener::bind("127.0.0.1:0").expect("a free loopback port");
     let address = silent
@@ -119,8 +81,8 @@ fn start_with_silent_broker() -> Duration {
         .to_string();
     let mut client = ClientConfig::new();
     client.set("bootstrap.servers", address);
-    max_gap(async move {
-        let engine = with_sample_timeout(Keyway::builder(client), Duration::from_secs(3_600))
+    on_async_thread(async move {
+        let engine = with_sample_timeout(without_timeouts(Keyway::builder(client)), AN_HOUR)
             .group("g")
             .topics(["t"])
             .start_at(StartAt::Earliest)
@@ -129,24 +91,14 @@ fn start_with_silent_broker() -> Duration {
             .expect("a valid configuration")
             .start()
             .expect("started");
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        // The engine ends only after the stop, so `finished` has to yield to the timer.
+        let end = tokio::time::timeout(Duration::from_millis(200), engine.finished()).await;
+        assert!(end.is_err(), "{end:?}");
         engine.stop(Duration::from_millis(200));
         let report = engine.finished().await.expect("a requested stop");
         assert_eq!(report.records, 0);
         drop(engine);
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    })
-}
-
-#[test]
-#[ignore = "costs"]
-fn calls_return_at_once() {
-    let took = lifecycle();
-    assert!(took < MAX_GAP, "lifecycle: {took:?}");
-    let took = drop_while_running();
-    assert!(took < MAX_GAP, "drop_while_running: {took:?}");
-    let took = start_with_silent_broker();
-    assert!(took < MAX_GAP, "start_with_silent_broker: {took:?}");
+    });
 }
 
 /// An observer that panics at each event of a partition or a commit.

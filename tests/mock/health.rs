@@ -3,7 +3,7 @@
 //! Needs the wall clock: only real worker pools replace calls, and the other tests inject broker errors.
 //! `engine/tests/behaviour/health.rs` tests consumer lag.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keyway::testing::{MockFault, MockRequest};
 use keyway::{DeniedWhat, Health, NotReady, Record, Route, TopicPartition};
@@ -80,11 +80,6 @@ fn member_without_partitions_is_ready() {
 /// would look alive.
 #[test]
 fn stalled_member_loop_is_not_alive() {
-    health_during_stall();
-}
-
-/// Returns how long the call of `health` took.
-fn health_during_stall() -> Duration {
     let (world, gate) = (World::filled(3), Gate::default());
     let _open = OpenOnDrop(gate.clone());
     let handler_gate = gate.clone();
@@ -94,11 +89,12 @@ fn health_during_stall() -> Duration {
             record.offset()
         })
     });
-    until_health(&run, "the stall to be detected", |health| !health.alive);
-    // The gate is still closed, so a call that waited for the member's thread would never return.
-    let began = Instant::now();
-    let health = run.engine.health();
-    let took = began.elapsed();
+    gate.until_blocking();
+    // The gate stays closed, so a call that waited for the member's thread would never return.
+    let (health, run) = wait::until_returned("`health`", 2 * WAIT_TIMEOUT, move || {
+        until_health(&run, "the stall to be detected", |health| !health.alive);
+        (run.engine.health(), run)
+    });
     assert!(
         !health.is_ready() && health.last_turn >= Duration::from_secs(10),
         "{health:?}"
@@ -107,7 +103,6 @@ fn health_during_stall() -> Duration {
     until_health(&run, "readiness", Health::is_ready);
     run.until_done(3);
     run.stop();
-    took
 }
 
 /// Regression test: if stuck calls were not detected or not replaced, only 3 of the other 19 records would complete.
@@ -360,16 +355,10 @@ fn broker_outage_shows_until_recovery() {
     run.stop();
 }
 
-/// Regression test: if a stop waited until the last commit is stored, it would take 55 s. In this test a revoke never
+/// Regression test: if a stop waited until the last commit is stored, it would time out. In this test a revoke never
 /// lasts longer than the session. `broker/topics.rs` tests longer revokes, with a topic that is deleted and recreated.
 #[test]
 fn commit_acl_error_delays_no_stop_or_revoke() {
-    release_with_denied_commits();
-}
-
-/// Returns how long the stop or the revoke took, whichever was slower.
-fn release_with_denied_commits() -> Duration {
-    let mut longest = Duration::ZERO;
     for revoke in [false, true] {
         let (world, gate) = (World::filled(10).with_short_sessions(), Gate::default());
         let handler_gate = gate.clone();
@@ -391,7 +380,6 @@ fn release_with_denied_commits() -> Duration {
                     partitions: vec![TopicPartition::new("t", 0)],
                 }]
         });
-        let began = Instant::now();
         if revoke {
             let other = world.start(|builder| builder.handler(|_: &Record| ()));
             wait::until("the revoke", WAIT_TIMEOUT, || {
@@ -400,28 +388,13 @@ fn release_with_denied_commits() -> Duration {
             wait::until("the next assignment", WAIT_TIMEOUT, || {
                 (run.seen.assigned() + other.seen.assigned() == 2).then_some(())
             });
+            let (offset, _) = wait::until("the commit", WAIT_TIMEOUT, || world.committed(0));
+            assert_eq!(offset, 0, "commits are still denied");
             drop(other);
         } else {
             run.engine.stop(5 * WAIT_TIMEOUT);
             let report = run.end().expect("a graceful shutdown");
             assert!(!report.all_committed, "{report:?}");
         }
-        longest = longest.max(began.elapsed());
     }
-    longest
-}
-
-#[test]
-#[ignore = "costs"]
-fn health_and_release_are_prompt() {
-    let took = health_during_stall();
-    assert!(
-        took < Duration::from_secs(1),
-        "health_during_stall: {took:?}"
-    );
-    let took = release_with_denied_commits();
-    assert!(
-        took < Duration::from_secs(25),
-        "release_with_denied_commits: {took:?}"
-    );
 }

@@ -2,13 +2,14 @@
 //!
 //! Needs the wall clock: librdkafka reconnects and times out in real time.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keyway::Record;
 use keyway::testing::{MockFault, MockRequest};
 use keyway_tests::listeners::take_down;
+use keyway_tests::wait;
 
-use crate::world::{Gate, OpenOnDrop, Run, World};
+use crate::world::{Gate, OpenOnDrop, Run, WAIT_TIMEOUT, World, without_timeouts};
 
 /// The length of an outage: longer than a fetch, shorter than any timeout.
 const OUTAGE: Duration = Duration::from_secs(1);
@@ -66,7 +67,8 @@ fn survives_coordinator_change() {
 fn start_and_take_broker_down(world: &World, gate: &Gate) -> Run {
     let handler_gate = gate.clone();
     let run = world.start(|builder| {
-        builder
+        without_timeouts(builder)
+            // A commit that times out is retried, so this ends no shutdown.
             .commit_timeout(Duration::from_secs(1))
             .commit_interval(Duration::from_secs(3600))
             .concurrency(1)
@@ -85,87 +87,56 @@ fn start_and_take_broker_down(world: &World, gate: &Gate) -> Run {
     run
 }
 
-/// Regression test: without a timeout on the final commit or on leaving the group, the stop would last a minute, until
-/// the session expires. Without its own timeout the stop would hang. If an unacknowledged commit counted as stored, the
-/// report would claim that everything is committed (mutant `AmbiguousIsStored`).
+/// Regression test: the handler stays blocked and the broker down, so a stop that waited for either would time the test
+/// out. If an unacknowledged commit counted as stored, the report would claim that everything is committed (mutant
+/// `AmbiguousIsStored`).
 #[test]
 fn stop_without_broker_is_bounded() {
-    stop_without_broker();
-}
-
-/// Returns how long the shutdown took.
-fn stop_without_broker() -> Duration {
     let (world, gate) = (World::filled(10), Gate::default());
     let run = start_and_take_broker_down(&world, &gate);
     let _open = OpenOnDrop(gate);
-    let began = Instant::now();
     run.engine.stop(Duration::from_secs(1));
     let report = run.end().expect("a requested stop");
-    let took = began.elapsed();
     assert!(!report.all_committed, "the report shows the failed commit");
     assert_eq!(report.left_running, 1);
-    took
 }
 
-/// Regression test: without a timeout on the final commit or on leaving the group, the drain would last a minute, until
-/// the session expires. If an unacknowledged commit counted as stored, the report would claim that everything is
-/// committed (mutant `AmbiguousIsStored`).
+/// Regression test: the broker stays down, so a drain that waited for its final commit would time the test out. If an
+/// unacknowledged commit counted as stored, the report would claim that everything is committed (mutant
+/// `AmbiguousIsStored`).
 #[test]
 fn drain_without_broker_is_bounded() {
-    drain_without_broker();
-}
-
-/// Returns how long the shutdown took.
-fn drain_without_broker() -> Duration {
     let (world, gate) = (World::filled(10), Gate::default());
     let run = start_and_take_broker_down(&world, &gate);
     // Gives the buffered records enough time even on a busy machine. The second drain then shortens the deadline.
     run.engine.drain(Duration::from_secs(3_600));
     gate.open();
     run.until_done(10);
-    let began = Instant::now();
     run.engine.drain(Duration::from_secs(2));
     let report = run.end().expect("a requested stop");
-    let took = began.elapsed();
     assert_eq!(
         (report.records, report.left_open, report.all_committed),
         (10, 0, false)
     );
-    took
 }
 
-/// Regression test: if dropping the engine waited for it to stop, the drop would block for 17 s.
+/// Regression test: if dropping the engine waited for it to stop, the engine would have ended when the drop returns.
 #[test]
 fn drop_without_broker_does_not_block() {
-    drop_without_broker();
-}
-
-/// Returns how long the drop took.
-fn drop_without_broker() -> Duration {
     let (world, gate) = (World::filled(10), Gate::default());
     let run = start_and_take_broker_down(&world, &gate);
     let _open = OpenOnDrop(gate);
     let limits = run.engine.limits();
-    let began = Instant::now();
-    drop(run.engine);
-    let took = began.elapsed();
-    assert_eq!(
-        limits.set_rate(None),
-        Ok(()),
-        "the engine is still stopping"
-    );
-    took
+    let change = wait::until_returned("the drop", WAIT_TIMEOUT, move || {
+        drop(run.engine);
+        limits.set_rate(None)
+    });
+    assert_eq!(change, Ok(()), "the engine is still stopping");
 }
 
 /// Every commit response is a retriable error, so the stop would hang if the final commit had no timeout.
 #[test]
 fn stop_with_rejected_commits_is_bounded() {
-    stop_with_rejected_commits();
-}
-
-/// Returns how long the slowest shutdown took.
-fn stop_with_rejected_commits() -> Duration {
-    let mut longest = Duration::ZERO;
     for fault in [
         MockFault::RebalanceInProgress,
         MockFault::NotCoordinator,
@@ -173,7 +144,8 @@ fn stop_with_rejected_commits() -> Duration {
     ] {
         let world = World::filled(10);
         let run = world.start(|builder| {
-            builder
+            without_timeouts(builder)
+                // A commit that times out is retried, so this ends no shutdown.
                 .commit_timeout(Duration::from_secs(1))
                 .commit_interval(Duration::from_secs(3600))
                 .handler(|_: &Record| ())
@@ -183,10 +155,8 @@ fn stop_with_rejected_commits() -> Duration {
         world
             .broker
             .fail_requests(MockRequest::OffsetCommit, &[fault; 1_000]);
-        let began = Instant::now();
         run.engine.stop(Duration::from_secs(1));
         let report = run.end().expect("a requested stop");
-        longest = longest.max(began.elapsed());
         assert_eq!(
             (report.left_running, report.all_committed),
             (0, false),
@@ -194,34 +164,4 @@ fn stop_with_rejected_commits() -> Duration {
         );
         world.broker.clear_faults(MockRequest::OffsetCommit);
     }
-    longest
-}
-
-/// How much a shutdown may exceed its timeout: the final commit, leaving the group, joining threads, and a busy
-/// machine.
-const SHUTDOWN_SLACK: Duration = Duration::from_secs(1 + 5 + 1 + 5);
-
-#[test]
-#[ignore = "costs"]
-fn shutdowns_meet_their_deadlines() {
-    let took = stop_without_broker();
-    assert!(
-        took < Duration::from_secs(1) + SHUTDOWN_SLACK,
-        "stop_without_broker: {took:?}"
-    );
-    let took = drain_without_broker();
-    assert!(
-        took < Duration::from_secs(2) + SHUTDOWN_SLACK,
-        "drain_without_broker: {took:?}"
-    );
-    let took = drop_without_broker();
-    assert!(
-        took < Duration::from_secs(1),
-        "drop_without_broker: {took:?}"
-    );
-    let took = stop_with_rejected_commits();
-    assert!(
-        took < Duration::from_secs(1) + SHUTDOWN_SLACK,
-        "stop_with_rejected_commits: {took:?}"
-    );
 }

@@ -14,7 +14,7 @@ use keyway_tests::cluster::{Received, read_topic};
 use keyway_tests::listeners::take_down;
 use keyway_tests::wait;
 
-use crate::world::{MAX_STOP_WITHOUT_BROKER, WAIT_TIMEOUT, World};
+use crate::world::{WAIT_TIMEOUT, World, without_timeouts};
 
 const OUTPUT_TOPIC: &str = "out";
 
@@ -367,18 +367,13 @@ fn partial_failure_resends_all_outputs() {
     assert_eq!(read_outputs(&world).len(), 1);
 }
 
-#[test]
-fn stop_without_broker_loses_no_output() {
-    stop_without_broker();
-}
-
-/// Returns how long the shutdown took.
-fn stop_without_broker() -> Duration {
+/// Stops an engine while outputs are in flight to a broker that stays down.
+fn stop_without_broker(configure: fn(Builder) -> Builder) -> World {
     let world = world(20, 20).with_short_sessions();
     let gate = crate::world::Gate::default();
     let handler_gate = gate.clone();
     let run = world.start(|builder| {
-        echoing(builder).handler(move |record: &Record| {
+        echoing(configure(builder)).handler(move |record: &Record| {
             handler_gate.pass();
             echo(record)
         })
@@ -387,12 +382,17 @@ fn stop_without_broker() -> Duration {
     take_down(&world.broker);
     gate.open();
     run.until_status("outputs in flight", |status| status.sending > 0);
-    let started_at = std::time::Instant::now();
     run.engine.stop(Duration::from_secs(2));
-    let report = run.engine.wait().expect("a graceful shutdown");
-
-    let took = started_at.elapsed();
+    let report = run.end().expect("a graceful shutdown");
     assert!(report.left_open > 0, "incomplete");
+    world
+}
+
+#[test]
+fn stop_without_broker_loses_no_output() {
+    stop_without_broker(without_timeouts);
+    // A successor needs the short session, whose expiry could end a stop that waits.
+    let world = stop_without_broker(|builder| builder);
     world.broker.broker_up(1).expect("a broker");
     let again = world.start(echoing);
     world.until_committed(20);
@@ -401,7 +401,6 @@ fn stop_without_broker() -> Duration {
     all.sort_unstable();
     all.dedup();
     assert_eq!(all.len(), 20, "nothing is lost");
-    took
 }
 
 // Regression test: without a limit on output bytes, all 400 outputs would be in flight at once.
@@ -471,15 +470,5 @@ fn replaced_producer_error_clears_on_send() {
     assert_eq!(
         report.failed, 0,
         "producer errors are not attributed to records"
-    );
-}
-
-#[test]
-#[ignore = "costs"]
-fn stop_meets_deadline() {
-    let took = stop_without_broker();
-    assert!(
-        took < MAX_STOP_WITHOUT_BROKER,
-        "stop_without_broker: {took:?}"
     );
 }

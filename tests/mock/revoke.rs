@@ -44,11 +44,6 @@ fn with_short_revoke_wait(builder: Builder) -> Builder {
 /// would never run again.
 #[test]
 fn revoke_times_out_and_ignores_late_result() {
-    revoke_with_stuck_handler();
-}
-
-/// Returns how long the rebalance took.
-fn revoke_with_stuck_handler() -> Duration {
     let (world, gate) = (World::filled(2).with_short_sessions(), Gate::default());
     let _open = OpenOnDrop(gate.clone());
     let handler_gate = gate.clone();
@@ -61,9 +56,8 @@ fn revoke_with_stuck_handler() -> Duration {
     });
     run.until_done(1);
     gate.until_blocking();
-    let began = Instant::now();
+    // The gate stays closed until the partition is assigned again.
     rebalance(&world, &run);
-    let took = began.elapsed();
     run.until_status("a lane that waits for the old attempt", |status| {
         status
             .partitions
@@ -86,7 +80,6 @@ fn revoke_with_stuck_handler() -> Duration {
         "the late result was ignored"
     );
     run.stop();
-    took
 }
 
 /// Regression test: offset 1 would never be committed if a revoke didn't wait for the handler, didn't commit
@@ -214,14 +207,4 @@ fn loss_reruns_uncommitted_records() {
     assert!(run.stop().all_committed);
     assert_eq!(seen.done().len(), 40, "a loss commits nothing");
     world.until_committed(20);
-}
-
-#[test]
-#[ignore = "costs"]
-fn revoke_meets_deadline() {
-    let took = revoke_with_stuck_handler();
-    assert!(
-        took < Duration::from_secs(15),
-        "revoke_with_stuck_handler: {took:?}"
-    );
 }

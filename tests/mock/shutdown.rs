@@ -7,21 +7,16 @@ use std::time::{Duration, Instant};
 use keyway::{Outcome, Record};
 use keyway_tests::wait;
 
-use crate::world::{Gate, OpenOnDrop, WAIT_TIMEOUT, World};
+use crate::world::{AN_HOUR, Gate, OpenOnDrop, WAIT_TIMEOUT, World, without_timeouts};
 
 /// Regression test: without a timeout, the stop would wait forever for the stuck handler.
 #[test]
 fn stop_abandons_and_reports_stuck_handler() {
-    stop_with_stuck_handler();
-}
-
-/// Returns how long the shutdown took.
-fn stop_with_stuck_handler() -> Duration {
     let (world, gate) = (World::filled(3), Gate::default());
     let _open = OpenOnDrop(gate.clone());
     let handler_gate = gate.clone();
     let run = world.start(|builder| {
-        builder.handler(move |record: &Record| {
+        without_timeouts(builder).handler(move |record: &Record| {
             if record.offset() == 1 {
                 handler_gate.pass();
             }
@@ -29,10 +24,8 @@ fn stop_with_stuck_handler() -> Duration {
     });
     run.until_done(2);
     gate.until_blocking();
-    let began = Instant::now();
     run.engine.stop(Duration::from_millis(500));
     let report = run.end().expect("a requested stop");
-    let took = began.elapsed();
     assert_eq!(
         (report.left_running, report.left_open, report.records),
         (1, 1, 2)
@@ -42,7 +35,6 @@ fn stop_with_stuck_handler() -> Duration {
         offset == 1 && !metadata.is_empty(),
         "the other records are committed"
     );
-    took
 }
 
 /// Regression test: without a timeout, the stop would wait forever for the stuck future.
@@ -132,26 +124,18 @@ fn drain_finishes_buffer_and_fetches_no_more() {
 /// Regression test: if a running drain ignored the stop, it would take 500 s to finish all records, and time the test out.
 #[test]
 fn stop_interrupts_drain() {
-    stop_during_drain();
-}
-
-/// Returns how long the shutdown took.
-fn stop_during_drain() -> Duration {
     let world = World::filled(2_000);
     let run = world.start(|builder| {
-        builder
+        without_timeouts(builder)
             .concurrency(2)
             .handler(|_: &Record| std::thread::sleep(Duration::from_millis(500)))
     });
     run.until_status("records in the buffers", |status| status.buffered > 500);
-    let began = Instant::now();
-    run.engine.drain(Duration::from_secs(600));
+    run.engine.drain(AN_HOUR);
     run.until_status("the drain", |status| status.stopping);
-    run.engine.stop(Duration::from_secs(10));
+    run.engine.stop(AN_HOUR);
     let report = run.end().expect("a graceful shutdown");
-    let took = began.elapsed();
     assert!(report.all_committed && report.left_open > 500, "{report:?}");
-    took
 }
 
 /// Near its deadline a drain becomes a stop. Otherwise handlers would keep running while the drain commits, so there
@@ -188,15 +172,10 @@ fn drain_with_large_buffer_meets_deadline() {
 /// Regression test: if `is_drained` ignored pending retries, two records would be left incomplete.
 #[test]
 fn drain_waits_only_for_near_retries() {
-    drain_with_retries();
-}
-
-/// Returns how long the shutdown took.
-fn drain_with_retries() -> Duration {
     let world = World::filled(10);
     let run = world.start(|builder| {
-        builder.handler(
-            |record: &Record| match (record.offset(), record.attempt()) {
+        without_timeouts(builder).handler(|record: &Record| {
+            match (record.offset(), record.attempt()) {
                 (3, _) => Outcome::Retry {
                     after: Some(Duration::from_secs(3600)),
                 },
@@ -204,21 +183,18 @@ fn drain_with_retries() -> Duration {
                     after: Some(Duration::from_millis(800)),
                 },
                 _ => Outcome::Done,
-            },
-        )
+            }
+        })
     });
     run.until_done(8);
     let seen = run.seen.clone();
-    let began = Instant::now();
     // Waiting for this deadline would time the test out.
     run.engine.drain(Duration::from_secs(1_800));
     let report = run.end().expect("a graceful shutdown");
-    let took = began.elapsed();
     assert_eq!((report.records, report.left_open), (9, 1));
     assert!(seen.done_offsets().contains(&5));
     let (offset, metadata) = world.committed(0).expect("a commit");
     assert!(offset == 3 && !metadata.is_empty());
-    took
 }
 
 #[test]
@@ -231,7 +207,8 @@ fn record_limit_is_exact() {
     assert!(report.all_committed);
 }
 
-/// The client outlives the engine until it has closed, and keeps trying to send what it has.
+/// The client outlives the engine until it has closed, and keeps trying to send what it has. If a stop waited until
+/// the client gives up on leaving the group, the commit would never arrive.
 #[test]
 fn final_commit_may_arrive_late() {
     let world = World::filled(3);
@@ -246,24 +223,4 @@ fn final_commit_may_arrive_late() {
     assert!(!run.end().expect("a requested stop").all_committed);
     world.broker.broker_up(1).expect("a broker 1");
     world.until_committed(3);
-}
-
-#[test]
-#[ignore = "costs"]
-fn shutdowns_meet_deadlines() {
-    let took = stop_with_stuck_handler();
-    assert!(
-        took < Duration::from_secs(8),
-        "stop_with_stuck_handler: {took:?}"
-    );
-    let took = stop_during_drain();
-    assert!(
-        took < Duration::from_secs(20),
-        "stop_during_drain: {took:?}"
-    );
-    let took = drain_with_retries();
-    assert!(
-        took < Duration::from_secs(15),
-        "drain_with_retries: {took:?}"
-    );
 }

@@ -10,9 +10,7 @@ use keyway::{
     Status,
 };
 
-use crate::world::World;
-
-const AN_HOUR: Duration = Duration::from_secs(3_600);
+use crate::world::{AN_HOUR, World, without_timeouts};
 
 /// A reason for records to wait.
 struct Blocker {
@@ -120,12 +118,8 @@ fn shutdown_meets_deadline_without_broker() {
     for drains in [false, true] {
         let world = World::filled(20);
         let run = world.start(|builder| {
-            builder
+            without_timeouts(builder)
                 .commit_interval(AN_HOUR)
-                .commit_timeout(AN_HOUR)
-                // After a session timeout the member would have nothing to commit.
-                .property("session.timeout.ms", "600000")
-                .property("max.poll.interval.ms", "600000")
                 .handler(|_: &Record| ())
         });
         run.until_done(20);

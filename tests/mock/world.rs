@@ -17,8 +17,8 @@ use keyway_tests::wait;
 /// The timeout for any single wait, generous enough for a busy machine.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// The bound of a stop within 2 s while the broker is down: that timeout, the final commit's, and the time to leave the group.
-pub(crate) const MAX_STOP_WITHOUT_BROKER: Duration = Duration::from_secs(2 + 10 + 8);
+/// A time that outlasts every wait of a test.
+pub(crate) const AN_HOUR: Duration = Duration::from_secs(3_600);
 
 /// The default session timeout, so long that a stalled machine doesn't get a member evicted.
 const LONG_SESSION_MILLIS: &str = "60000";
@@ -178,6 +178,22 @@ impl World {
             "timed out waiting for a commit at {offset}, last saw {last:?}"
         );
     }
+}
+
+/// Raises the timeouts that could end a blocked shutdown beyond the wait of [`Run::end`], so that only its deadline can.
+/// The member can't have a successor, since the mock broker delays that rebalance by the session timeout.
+pub(crate) fn without_timeouts(builder: Builder) -> Builder {
+    // The mock broker's timers overflow with a session timeout above 35 minutes.
+    let timeout = AN_HOUR / 2;
+    let millis = timeout.as_millis().to_string();
+    builder
+        .commit_timeout(timeout)
+        .revoke_wait(timeout / 3)
+        .property("session.timeout.ms", &millis)
+        .property("max.poll.interval.ms", &millis)
+        .property("message.timeout.ms", &millis)
+        // librdkafka's maximum.
+        .property("socket.timeout.ms", "300000")
 }
 
 /// An engine and the log of its events. Dropping it stops the engine.

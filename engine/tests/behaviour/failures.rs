@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering as Atomic};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keyway::testing::AttemptOutcome;
 use keyway::{
@@ -47,34 +47,24 @@ fn retry_runs_when_due_and_blocks_its_key() {
 #[cfg(not(on_broker))] // Test clock only: the test asserts exact times.
 #[test]
 fn handler_can_choose_retry_delay() {
-    retry_after_an_hour();
-}
-
-#[cfg(not(on_broker))] // Test clock only.
-#[test]
-#[ignore = "costs"]
-fn test_clock_skips_the_hour() {
-    let took = retry_after_an_hour();
-    assert!(took < 10 * SECOND, "retry_after_an_hour: {took:?}");
-}
-
-/// Returns how long the hour took on the wall clock.
-#[cfg(not(on_broker))] // Test clock only.
-fn retry_after_an_hour() -> Duration {
-    let mut engine = with_handler(|record: &Record| match record.attempt() {
-        1 => Outcome::Retry {
-            after: Some(Duration::from_secs(3600)),
-        },
-        _ => Outcome::Done,
+    // On another thread, so that the test fails if the test clock waits for the hour to pass.
+    let (finished, end) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let mut engine = with_handler(|record: &Record| match record.attempt() {
+            1 => Outcome::Retry {
+                after: Some(Duration::from_secs(3600)),
+            },
+            _ => Outcome::Done,
+        });
+        engine.feed("t", 0, "k", "v");
+        engine.advance(Duration::from_secs(3599));
+        assert_eq!(engine.order_of("k"), [0]);
+        engine.advance(SECOND);
+        assert_eq!(engine.order_of("k"), [0, 0]);
+        finished.send(())
     });
-    engine.feed("t", 0, "k", "v");
-    let real = Instant::now();
-    engine.advance(Duration::from_secs(3599));
-    assert_eq!(engine.order_of("k"), [0]);
-    engine.advance(SECOND);
-    assert_eq!(engine.order_of("k"), [0, 0]);
-
-    real.elapsed()
+    end.recv_timeout(60 * SECOND)
+        .expect("the retry runs without an hour of real time");
 }
 
 /// Regression test: without clamping, the retry would never be due, and the record would count as on hold.

@@ -7,8 +7,27 @@ use super::*;
 use crate::kafka::close::CloseState;
 use crate::kafka::{LeaveOutcome, StaticMember};
 
-/// A bound for calls that must not block: far below librdkafka's timeouts, and far above what a busy machine needs.
-const NON_BLOCKING_LIMIT: Duration = Duration::from_secs(2);
+/// Ends the source with `end`, which must return before the close has begun, and then waits for the close.
+///
+/// The closer thread gives up on a broker after a while. So this holds the group lock, for which it waits indefinitely.
+#[track_caller]
+fn end_before_close<T: Send + 'static>(member: Consumer, end: fn(Source) -> T) -> T {
+    let Consumer { source, group, .. } = member;
+    let watch = source.close_watch();
+    let mut result = None;
+    let guard = || {
+        result = Some(until_returned("ending the source", move || end(source)));
+        assert_eq!(watch.state(), CloseState::Closing);
+        false
+    };
+    assert!(group.under_lock(guard, |_| Ok(())).is_err());
+    assert_eq!(watch.wait(WAIT_TIMEOUT), CloseState::Closed);
+    result.expect("the guard ran under the lock")
+}
+
+fn leave_with_timeout(source: Source) -> LeaveOutcome {
+    source.leave(Duration::from_millis(100), StaticMember::Stays)
+}
 
 #[test]
 fn records_outlive_the_source() {
@@ -39,11 +58,6 @@ fn records_outlive_the_source() {
 
 #[test]
 fn last_record_drops_on_another_thread() {
-    drop_with_live_records();
-}
-
-/// Returns how long the drop took.
-fn drop_with_live_records() -> Duration {
     let broker = broker(1);
     broker
         .produce_numbered(TOPIC, 0, 0, 1_000)
@@ -65,16 +79,13 @@ fn drop_with_live_records() -> Duration {
         drop(records);
         bytes
     });
-    let began = Instant::now();
-    drop(source);
-    let took = began.elapsed();
+    until_returned("the drop", move || drop(source));
     // A drop that had waited for the records would have given up, and leaked the client.
     assert_eq!(watch.state(), CloseState::Closing);
     go.send(())
         .expect("the thread holding the records is running");
     assert_eq!(holder.join().expect("no panic"), 10 + 180 + 2_700);
     assert_eq!(watch.wait(WAIT_TIMEOUT), CloseState::Closed);
-    took
 }
 
 #[test]
@@ -99,31 +110,15 @@ fn records_stay_readable_after_leak() {
 
 #[test]
 fn drop_does_not_wait_for_dead_broker() {
-    drop_with_dead_broker();
-}
-
-/// Returns how long the drop took.
-fn drop_with_dead_broker() -> Duration {
     let broker = broker(1);
     let member = Consumer::reading(&broker);
-    let watch = member.source.close_watch();
     broker.broker_down(1).expect("down");
-    let began = Instant::now();
-    drop(member);
-    let took = began.elapsed();
-    assert_eq!(watch.wait(WAIT_TIMEOUT), CloseState::Closed);
-    took
+    end_before_close(member, drop);
 }
 
 #[test]
 fn drop_during_rebalance_does_not_hang() {
-    drop_during_rebalance();
-}
-
-/// Returns how long the slowest drop took.
-fn drop_during_rebalance() -> Duration {
     let broker = broker(1);
-    let mut longest = Duration::ZERO;
     for strategy in ["range", "cooperative-sticky"] {
         let mut config = properties(&broker);
         config
@@ -131,31 +126,16 @@ fn drop_during_rebalance() -> Duration {
             .set("group.id", strategy);
         let mut member = Consumer::open(&config);
         member.assignment();
-        let watch = member.source.close_watch();
-        let began = Instant::now();
-        drop(member);
-        longest = longest.max(began.elapsed());
-        assert_eq!(watch.wait(WAIT_TIMEOUT), CloseState::Closed, "{strategy}");
+        end_before_close(member, drop);
     }
-    longest
 }
 
 #[test]
 fn drop_before_connect_does_not_hang() {
-    drop_before_connect();
-}
-
-/// Returns how long the drop took.
-fn drop_before_connect() -> Duration {
     let broker = unreachable_broker();
     let mut member = Consumer::open(&properties(&broker));
     member.poll();
-    let watch = member.source.close_watch();
-    let began = Instant::now();
-    drop(member);
-    let took = began.elapsed();
-    assert_eq!(watch.wait(WAIT_TIMEOUT), CloseState::Closed);
-    took
+    end_before_close(member, drop);
 }
 
 #[test]
@@ -193,42 +173,11 @@ fn graceful_leave_releases_partitions() {
 
 #[test]
 fn leave_times_out_on_dead_broker() {
-    leave_with_dead_broker();
-}
-
-/// Returns how long the call took.
-fn leave_with_dead_broker() -> Duration {
     let broker = broker(1);
     let member = Consumer::reading(&broker);
     broker.broker_down(1).expect("down");
-    let Consumer { source, .. } = member;
-    let watch = source.close_watch();
-    let began = Instant::now();
-    source.leave(Duration::from_millis(200), StaticMember::Stays);
-    let took = began.elapsed();
-    assert_eq!(watch.wait(WAIT_TIMEOUT), CloseState::Closed);
-    took
-}
-
-#[test]
-#[ignore = "costs"]
-fn calls_return_at_once() {
-    let took = drop_with_live_records();
-    assert!(
-        took < NON_BLOCKING_LIMIT,
-        "drop_with_live_records: {took:?}"
-    );
-    let took = drop_with_dead_broker();
-    assert!(took < NON_BLOCKING_LIMIT, "drop_with_dead_broker: {took:?}");
-    let took = drop_during_rebalance();
-    assert!(took < NON_BLOCKING_LIMIT, "drop_during_rebalance: {took:?}");
-    let took = drop_before_connect();
-    assert!(took < NON_BLOCKING_LIMIT, "drop_before_connect: {took:?}");
-    let took = leave_with_dead_broker();
-    assert!(
-        took < NON_BLOCKING_LIMIT,
-        "leave_with_dead_broker: {took:?}"
-    );
+    let outcome = end_before_close(member, leave_with_timeout);
+    assert_eq!(outcome, LeaveOutcome::Unfinished);
 }
 
 #[test]
@@ -251,19 +200,6 @@ fn open_rejects_unknown_property() {
 #[test]
 fn leave_is_bounded_while_a_call_hangs() {
     let broker = broker(1);
-    let Consumer { source, group, .. } = Consumer::reading(&broker);
-    let watch = source.close_watch();
-    let (left, outcome) = mpsc::channel();
-    let guard = || {
-        thread::spawn(move || {
-            left.send(source.leave(Duration::from_millis(100), StaticMember::Stays))
-        });
-        assert_eq!(
-            outcome.recv_timeout(WAIT_TIMEOUT),
-            Ok(LeaveOutcome::Unfinished)
-        );
-        false
-    };
-    assert!(group.under_lock(guard, |_| Ok(())).is_err());
-    assert_eq!(watch.wait(WAIT_TIMEOUT), CloseState::Closed);
+    let outcome = end_before_close(Consumer::reading(&broker), leave_with_timeout);
+    assert_eq!(outcome, LeaveOutcome::Unfinished);
 }

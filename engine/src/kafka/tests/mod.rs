@@ -46,6 +46,16 @@ fn unreachable_broker() -> MockBroker {
     broker
 }
 
+/// Runs a call that must not block on another thread, and returns its result.
+#[track_caller]
+fn until_returned<T: Send + 'static>(what: &str, call: impl FnOnce() -> T + Send + 'static) -> T {
+    let (sender, result) = std::sync::mpsc::channel();
+    std::thread::spawn(move || _ = sender.send(call()));
+    result
+        .recv_timeout(WAIT_TIMEOUT)
+        .unwrap_or_else(|error| panic!("{what} did not return: {error}"))
+}
+
 fn tp(partition: i32) -> TopicPartition {
     TopicPartition::new(TOPIC, partition)
 }

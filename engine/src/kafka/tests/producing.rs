@@ -141,16 +141,13 @@ fn delivery_error_omits_payload() {
     assert!(message.contains("Message size too large"), "{message}");
 }
 
-/// An output waits for its broker indefinitely, so a close that waited for it would hang.
+/// The output waits an hour for its broker, so a close that waited for it would time the test out.
 #[test]
 fn close_returns_without_broker() {
-    close_without_broker();
-}
-
-/// Returns how long closing took.
-fn close_without_broker() -> Duration {
     let broker = broker(1);
-    let producer = producer(&broker);
+    let mut config = properties(&broker);
+    config.set("message.timeout.ms", "3600000");
+    let producer = Producer::open(&config, false).expect("a producer");
     producer
         .produce(&message(Some(b"1"), &[]), 1)
         .expect("accepted");
@@ -159,19 +156,7 @@ fn close_without_broker() -> Duration {
     producer
         .produce(&message(Some(b"2"), &[]), 2)
         .expect("accepted");
-    let start = Instant::now();
-    producer.close();
-    start.elapsed()
-}
-
-#[test]
-#[ignore = "costs"]
-fn close_is_prompt_without_broker() {
-    let took = close_without_broker();
-    assert!(
-        took < Duration::from_secs(20),
-        "close_without_broker: {took:?}"
-    );
+    until_returned("the close", move || producer.close());
 }
 
 #[test]
