@@ -68,29 +68,31 @@ fn build_target(what: &[&str], relative_path: &str) -> PathBuf {
     profile_dir().join(relative_path)
 }
 
-/// Returns `target/<profile>` of the running test.
+/// Returns `target/<profile>` of the running test or benchmark.
 pub(crate) fn profile_dir() -> PathBuf {
-    // target/<profile>/deps/<test>-..
-    let test = env::current_exe().expect("the test binary's path");
-    let profile = test.ancestors().nth(2);
-    profile
-        .expect("a test binary is inside its profile directory")
+    let program = env::current_exe().expect("the program's path");
+    let mut folders = program.ancestors().skip(1);
+    folders
+        .find(|folder| !folder.ends_with("deps") && !folder.ends_with("examples"))
+        .expect("a program is inside its profile directory")
         .to_owned()
+}
+
+/// Returns cargo's target directory.
+pub(crate) fn target_dir() -> PathBuf {
+    let mut folder = profile_dir();
+    folder.pop();
+    folder
 }
 
 /// Returns `cargo build --workspace` with the profile and the target directory of the running test.
 pub(crate) fn cargo() -> Command {
-    let profile = profile_dir();
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo
         .args(["build", "--quiet", "--workspace"])
-        .args(profile.ends_with("release").then_some("--release"))
+        .args(profile_dir().ends_with("release").then_some("--release"))
         .arg("--target-dir")
-        .arg(
-            profile
-                .parent()
-                .expect("a profile directory is inside the target directory"),
-        );
+        .arg(target_dir());
     // Inheriting cargo's variables for this package would rerun the build scripts that watch them, and rebuild half the
     // tree.
     remove_variables(&mut cargo, "CARGO_MANIFEST_");

@@ -14,7 +14,7 @@ fn sources() -> PathBuf {
 fn packages() -> &'static Path {
     static FOLDER: OnceLock<PathBuf> = OnceLock::new();
     FOLDER.get_or_init(|| {
-        let target = java::target_directory();
+        let target = crate::command::target_dir();
         let _one_at_a_time = java::lock::exclusive(&target.join("peers.lock"));
         let installed = Command::new(sources().join("install"))
             .arg(target.join("peers"))

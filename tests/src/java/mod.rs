@@ -104,7 +104,9 @@ pub(crate) fn built_broker(version: &str) -> PathBuf {
 }
 
 fn built_into(folder: &str, project: &Project, options: &[String]) -> PathBuf {
-    let out = target_directory().join("keyway-java").join(folder);
+    let out = crate::command::target_dir()
+        .join("keyway-java")
+        .join(folder);
     fs::create_dir_all(&out)
         .unwrap_or_else(|error| panic!("{} can't be created: {error}", out.display()));
     // One lock for all projects, since Maven's local repository doesn't support concurrent writers.
@@ -168,15 +170,4 @@ fn sources(project: &Project) -> String {
             .unwrap_or_else(|error| panic!("{} can't be read: {error}", file.display()))
     };
     project.sources.iter().map(read).collect()
-}
-
-/// Returns Cargo's target directory: the closest ancestor of this program that has a `CACHEDIR.TAG`.
-pub(crate) fn target_directory() -> PathBuf {
-    let program = env::current_exe().expect("the test binary's path");
-    let marked = |directory: &&Path| directory.join("CACHEDIR.TAG").is_file();
-    program
-        .ancestors()
-        .skip(1)
-        .find(marked)
-        .map_or_else(|| env::temp_dir().join("keyway"), Path::to_path_buf)
 }
