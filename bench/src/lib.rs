@@ -8,6 +8,7 @@ pub mod machine;
 pub mod markdown;
 pub mod plot;
 pub mod quartiles;
+pub mod regression;
 pub mod rounds;
 pub mod sweep;
 pub mod topics;

@@ -9,8 +9,9 @@ use keyway_bench::cases::{self, Case};
 use keyway_bench::contender::{Contender, Task, contend};
 use keyway_bench::rounds::{CaseResults, Plan};
 use keyway_bench::sweep::Sweep;
-use keyway_bench::{machine, markdown, plot};
+use keyway_bench::{machine, markdown, plot, regression};
 use keyway_tests::cluster::Cluster;
+use keyway_tests::released;
 
 /// Benchmarks Keyway against other consumers, or against another build of itself, on a real broker in one run.
 #[derive(Debug, Parser)]
@@ -25,8 +26,14 @@ struct Arguments {
     #[arg(long, value_delimiter = ',', value_name = "CONTENDER")]
     contenders: Vec<Contender>,
     /// Another build of this program to compare with: only Keyway's contenders run, in both builds.
-    #[arg(long, value_name = "PROGRAM", value_parser = program)]
+    #[arg(long, value_name = "PROGRAM", value_parser = program, group = "other")]
     beside: Option<PathBuf>,
+    /// Like --beside, with the last release, which is built from the git history.
+    #[arg(long, group = "other")]
+    beside_last_release: bool,
+    /// Fails if the median CPU time per record is more than this many times that of the other build.
+    #[arg(long, value_name = "RATIO", value_parser = ratio, requires = "other")]
+    max_cpu_ratio: Option<f64>,
     /// Rounds of each contender [default: 9, with --quick 3].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: Option<u32>,
@@ -62,6 +69,11 @@ fn program(path: &str) -> Result<PathBuf, String> {
     fs::canonicalize(path).map_err(|error| error.to_string())
 }
 
+fn ratio(text: &str) -> Result<f64, &'static str> {
+    let ratio = text.parse().ok().filter(|ratio| *ratio > 0.0);
+    ratio.ok_or("expected a positive number, such as 1.25")
+}
+
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if let Some(Command::Contend(task)) = &arguments.command {
@@ -90,8 +102,11 @@ fn measure(arguments: &Arguments) -> Result<(), String> {
         return Ok(());
     }
     if cfg!(debug_assertions) {
-        if arguments.write.is_some() {
-            return Err("--write needs an optimised build: use cargo run --release".to_owned());
+        if arguments.write.is_some() || arguments.max_cpu_ratio.is_some() {
+            return Err(
+                "--write and --max-cpu-ratio need an optimised build: use cargo run --release"
+                    .to_owned(),
+            );
         }
         eprintln!("keyway-bench: this is a debug build, so its results are not representative");
     }
@@ -102,6 +117,10 @@ fn measure(arguments: &Arguments) -> Result<(), String> {
         .java_rounds
         .map_or(rounds, |java| rounds.min(java as usize));
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
+    let beside = match arguments.beside_last_release {
+        true => Some(released::LAST.bench()),
+        false => arguments.beside.clone(),
+    };
     let cluster = Cluster::start();
     let environment = machine::describe(cluster);
     let plan = Plan {
@@ -109,7 +128,7 @@ fn measure(arguments: &Arguments) -> Result<(), String> {
         rounds,
         java_rounds,
         program,
-        beside: arguments.beside.clone(),
+        beside,
     };
     let compared = plan.run(cluster);
     println!("{}", markdown::tables(&compared));
@@ -118,9 +137,12 @@ fn measure(arguments: &Arguments) -> Result<(), String> {
         write(folder, "speed.md", &text)?;
         write(folder, "speed.svg", &plot::plot(&compared))?;
     }
-    match compared.iter().any(CaseResults::has_failures) {
-        true => Err("some benchmark runs failed: see the errors above".to_owned()),
-        false => Ok(()),
+    if compared.iter().any(CaseResults::has_failures) {
+        return Err("some benchmark runs failed: see the errors above".to_owned());
+    }
+    match arguments.max_cpu_ratio {
+        Some(max) => regression::check_cpu(&compared, max),
+        None => Ok(()),
     }
 }
 

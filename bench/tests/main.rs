@@ -1,4 +1,4 @@
-//! Tests the statistics and the report, and runs a measurement that is short enough for every `./check`.
+//! Tests the statistics, the report and the handling of failed runs.
 
-mod bounds;
 mod rules;
+mod runs;

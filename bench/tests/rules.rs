@@ -10,6 +10,7 @@ use keyway_bench::entrant::Entrant;
 use keyway_bench::markdown::tables;
 use keyway_bench::plot::plot;
 use keyway_bench::quartiles::Quartiles;
+use keyway_bench::regression::check_cpu;
 use keyway_bench::rounds::{CaseResults, order};
 
 #[test]
@@ -126,6 +127,18 @@ fn ratio_is_median_of_per_round_ratios() {
     let line = "| Keyway, key order | 250,000 (150,000 to 375,000) | 0.50 (0.50 to 0.50) \
                 | 4,000 (3,000 to 12,000) | 2.00 (2.00 to 2.00) |";
     assert!(table.contains(line), "{table}");
+}
+
+#[test]
+fn cpu_limit_applies_to_the_median() {
+    let check = |rounds| check_cpu(&[case_results([[1_000; 3], rounds])], 1.25);
+    assert_eq!(check([1_200, 9_000, 1_000]), Ok(()));
+    let error = check([1_300, 500, 1_400]).expect_err("a regression");
+    assert!(
+        error.starts_with("nothing: Keyway, key order: 1.30 times"),
+        "{error}"
+    );
+    assert!(check_cpu(&[], 1.25).is_err());
 }
 
 #[test]

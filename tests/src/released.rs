@@ -1,4 +1,4 @@
-//! The `keyway` commands of earlier releases, built from this repository's history.
+//! The commands and benchmarks of earlier releases, built from this repository's history.
 
 use std::env;
 use std::fs;
@@ -29,8 +29,11 @@ pub static V0_1_2: Release = Release::new("0.1.2", "9a7e50c03676");
 /// The last release without pipelined outputs and lineages.
 pub static V0_1_3: Release = Release::new("0.1.3", "b67b03d29b9b");
 
-/// The previous release.
+/// The first release with pipelined outputs and lineages.
 pub static V0_1_4: Release = Release::new("0.1.4", "ed63c0446457");
+
+/// The last release.
+pub static LAST: &Release = &V0_1_4;
 
 impl Release {
     const fn new(version: &'static str, commit: &'static str) -> Self {
@@ -50,18 +53,27 @@ impl Release {
             if let Some(folder) = env::var_os(COMMANDS_ENV_VAR) {
                 return Path::new(&folder).join(format!("keyway-{}", self.version));
             }
-            let name = format!("keyway-{}", self.commit);
-            let path = profile_dir().join("examples").join(&name);
-            if !path.exists() {
-                build(self, &name);
-            }
-            path
+            self.program("cli", "keyway")
         })
+    }
+
+    /// Returns the path of the release's `keyway-bench`, which is built like [`Self::keyway`].
+    pub fn bench(&self) -> PathBuf {
+        self.program("bench", "keyway-bench")
+    }
+
+    fn program(&self, package_dir: &str, name: &str) -> PathBuf {
+        let name = format!("{name}-{}", self.commit);
+        let path = profile_dir().join("examples").join(&name);
+        if !path.exists() {
+            build(self, package_dir, &name);
+        }
+        path
     }
 }
 
 /// Builds in the current target directory, so that only the release's own crates are compiled.
-fn build(release: &Release, name: &str) {
+fn build(release: &Release, package_dir: &str, name: &str) {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let tree = folder.path();
     extract_release(release, tree);
@@ -74,8 +86,8 @@ fn build(release: &Release, name: &str) {
         )
     });
     // Built as an example, the release gets the same dependency features as the tests, and doesn't overwrite the
-    // current `keyway`.
-    edit_file(&tree.join("cli/Cargo.toml"), |manifest| {
+    // current program.
+    edit_file(&tree.join(package_dir).join("Cargo.toml"), |manifest| {
         format!("{manifest}\n[[example]]\nname = \"{name}\"\npath = \"src/main.rs\"\n")
     });
     let unoptimised = ["offsets", "rider", "records", "causal", "core"]
@@ -100,8 +112,8 @@ fn extract_release(release: &Release, tree: &Path) {
         .expect("git is installed");
     assert!(
         git.status.success(),
-        "this tree lacks commit {commit}. Run `git fetch --unshallow`, or set {COMMANDS_ENV_VAR} to a folder with a \
-         build named keyway-{version}: {}",
+        "this tree lacks commit {commit}. Run `git fetch --unshallow`. For tests, {COMMANDS_ENV_VAR} can also name a \
+         folder with a build named keyway-{version}: {}",
         String::from_utf8_lossy(&git.stderr)
     );
     // With the commit's time on the files, cargo would reuse what it has built from later sources of the same version.
