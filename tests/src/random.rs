@@ -2,7 +2,7 @@
 
 use std::env;
 use std::ops::Range;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::thread;
 
 /// A SplitMix64 generator, for which every seed is good.
 #[derive(Debug, Clone)]
@@ -42,8 +42,33 @@ pub fn number(variable: &str) -> Option<u64> {
     Some(number.unwrap_or_else(|_| panic!("{variable}={text}: expected a number")))
 }
 
-/// Returns the seed in an environment variable, or a new one.
+/// Returns the seed in an environment variable, or else the fixed seed of the calling test.
+///
+/// The fixed seed is a hash of the test's name. With one seed for all, every test would draw the same group protocol.
+///
+/// # Panics
+/// If it is not called on the test's own thread.
 pub fn seed(variable: &str) -> u64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
-    number(variable).unwrap_or_else(|| since_epoch.unwrap_or_default().as_micros() as u64)
+    number(variable).unwrap_or_else(|| {
+        let thread = thread::current();
+        let test = thread.name().expect("libtest names a test's thread");
+        let hash = |seed, byte| Random::of(seed ^ u64::from(byte)).below(0..1 << 32);
+        test.bytes().fold(0, hash)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_test_has_a_fixed_seed() {
+        let seed_of = |test: &str| {
+            let thread = thread::Builder::new().name(test.to_owned());
+            let thread = thread.spawn(|| seed("KEYWAY_UNSET_SEED"));
+            thread.expect("a thread").join().expect("a seed")
+        };
+        assert_eq!(seed_of("kills"), seed_of("kills"));
+        assert_ne!(seed_of("kills"), seed_of("pauses"));
+    }
 }

@@ -5,7 +5,7 @@
 //! | variable | effect |
 //! |---|---|
 //! | `KEYWAY_STORM=full` | twelve members, 80 partitions, 500,000 records and 120 membership changes, in place of a small storm |
-//! | `KEYWAY_STORM_SEED` | the seed of a storm to repeat. Each storm prints its own |
+//! | `KEYWAY_STORM_SEED` | another seed than the test's fixed one. Each storm prints its seed |
 
 use keyway_tests::world::Protocol;
 
