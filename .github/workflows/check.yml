@@ -11,20 +11,33 @@ permissions:
 
 jobs:
   check:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [default, upgrade, faults, packaging, brokers, interop, simulations, long, smoke, costs]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
-          # The upgrade tests build the previous release from the history.
+          # `upgrade` and `costs` build earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
-      - run: .ci/run
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.part }}
+          cache-directories: ~/.m2/repository
+      # The cache keeps only what cargo has built, so these would be incomplete.
+      - run: rm -rf target/tools target/peers target/keyway-java
+      - run: ./check --install ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: logs
+          name: logs-${{ matrix.part }}
           path: target/check
+
+  dependencies:
+    uses: ./.github/workflows/deny.yml
 
   platforms:
     strategy:
@@ -37,6 +50,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: Swatinem/rust-cache@v2
       - run: ./check quick
 
   librdkafka:

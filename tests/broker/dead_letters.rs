@@ -319,7 +319,7 @@ fn assert_replayed_once(form: fn(String) -> DeadLetters) {
 
 // If the replay ignored its group's commits, the second run would send everything again.
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn killed_replay_resumes() {
     const DEAD_LETTER_COUNT: u64 = 30_000;
     let cluster = Cluster::start();

@@ -243,7 +243,7 @@ fn plain_consumer_takes_over_without_loss() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "upgrade"]
 fn release_without_key_offsets_takes_over_without_loss() {
     let world = stopped_with_deferred_key();
     let folder = tempfile::tempdir().expect("a temporary directory");

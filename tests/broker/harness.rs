@@ -63,13 +63,13 @@ fn cluster_retains_old_timestamps() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn cluster_starts_from_jars() {
     check_launch_method(Backend::Process, Backend::Docker, assert_node_restarts);
 }
 
 #[test]
-#[ignore = "long: all checks with both launch methods; `cargo test -p keyway-tests -- --ignored long`"]
+#[ignore = "long"]
 fn long_both_launch_methods_meet_assumptions() {
     let all = |cluster: &Cluster| {
         assert_records_round_trip(cluster);
@@ -84,7 +84,7 @@ fn long_both_launch_methods_meet_assumptions() {
 }
 
 #[test]
-#[ignore = "long: three nodes, half a minute; `cargo test -p keyway-tests -- --ignored long`"]
+#[ignore = "long"]
 fn long_three_nodes_survive_kill_and_pause() {
     let cluster = Cluster::with(Config {
         nodes: 3,
@@ -134,7 +134,7 @@ fn cluster_stops_when_its_owner_is_killed() {
 }
 
 #[test]
-#[ignore = "long: both launch methods; `cargo test -p keyway-tests -- --ignored long`"]
+#[ignore = "long"]
 fn long_both_launch_methods_stop_with_owner() {
     let check_available = |backend: &Backend| backend.check_available().is_ok();
     assert_stops_with_owner(

@@ -152,8 +152,9 @@ fn in_doubt_aborted_transaction_is_redone() {
     assert!(run_in_doubt_transaction(cluster, |id, _acting| cluster.take_over(id)) > 1);
 }
 
+/// The paused broker may or may not apply the commit. The state must match the log either way.
 #[test]
-#[ignore = "starts its own broker, which may or may not apply the commit"]
+#[ignore = "long"]
 fn in_doubt_committed_transaction_is_stored() {
     telemetry::keep();
     let cluster = Cluster::with(Config::default());

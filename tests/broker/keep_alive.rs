@@ -55,7 +55,7 @@ fn start(member: MemberBuilder, protocol: Protocol, mode: CommitMode) -> Member 
 
 /// The test sets each group protocol explicitly, so that one broker and one retention period serve all cases.
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn quiet_commit_outlives_offset_retention() {
     let properties = &[
         ("offsets.retention.minutes", "1"),

@@ -91,7 +91,7 @@ fn run_without(world: &World<'_>, node: usize) -> bool {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn each_broker_in_turn_is_unreachable() {
     let cluster = Cluster::with(Config {
         nodes: NODES,

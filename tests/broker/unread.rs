@@ -135,7 +135,7 @@ fn until_idle_waits_for_unowned_partitions() {
 }
 
 #[test]
-#[ignore = "release, large"]
+#[ignore = "brokers, large"]
 fn until_idle_fails_if_no_repair_helps() {
     let world = World::new(3);
     world.fill(100, 10);
@@ -152,7 +152,7 @@ fn until_idle_fails_if_no_repair_helps() {
 }
 
 #[test]
-#[ignore = "release, large"]
+#[ignore = "brokers, large"]
 fn unreachable_coordinator_is_named() {
     let cluster = three_brokers(Config::default());
     let (world, proxy) = (World::on(&cluster, 3, &[]), Proxy::start(&cluster));
@@ -226,7 +226,7 @@ fn hanging_transaction_is_named() {
 }
 
 #[test]
-#[ignore = "release, large"]
+#[ignore = "brokers, large"]
 fn partitions_of_an_unreachable_broker_are_named() {
     let cluster = three_brokers(Config::default());
     let (world, proxy) = (World::on(&cluster, 6, &[]), Proxy::start(&cluster));
@@ -261,7 +261,7 @@ fn partitions_of_an_unreachable_broker_are_named() {
 
 /// librdkafka fails a whole request for log end offsets if one of its partitions has no leader.
 #[test]
-#[ignore = "release, large"]
+#[ignore = "brokers, large"]
 fn leaderless_partitions_taint_no_others() {
     let cluster = Cluster::with(Config {
         nodes: NODES,

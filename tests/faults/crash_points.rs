@@ -10,19 +10,19 @@ use keyway_tests::world::Protocol;
 use crate::fleet::{Fleet, WAIT_TIMEOUT};
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn range() {
     killed_at_each_point(Protocol::Range);
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn cooperative() {
     killed_at_each_point(Protocol::Cooperative);
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn consumer_protocol() {
     killed_at_each_point(Protocol::Consumer);
 }

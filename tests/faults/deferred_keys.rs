@@ -43,25 +43,25 @@ fn run_rounds(name: &str, round: impl Fn(&mut Random, Protocol) + Sync) {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn plain_commits_survive_kills() {
     plain_rounds(Lanes::OfKeys);
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn tenants_survive_kills() {
     plain_rounds(Lanes::OfTenants);
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn transactions_write_each_output_once() {
     transactional_rounds(Lanes::OfKeys);
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn tenants_write_each_output_once() {
     transactional_rounds(Lanes::OfTenants);
 }
@@ -162,7 +162,7 @@ fn run_with_outage(
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn fold_matches_a_sequential_replay() {
     run_rounds("fold", |random, protocol| {
         let store = random.pick(&[StoreKind::Memory, StoreKind::Fjall]);

@@ -114,7 +114,7 @@ fn each_output_once_across_kill_and_pause() {
 }
 
 #[test]
-#[ignore = "long: three nodes, five minutes a round; `cargo test -p keyway-tests --test faults -- --ignored long_each_output`"]
+#[ignore = "long"]
 fn long_each_output_once_across_all_faults() {
     let scenario = Scenario {
         records: number("KEYWAY_FAULT_RECORDS").unwrap_or(200_000) as usize,

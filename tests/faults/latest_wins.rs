@@ -20,7 +20,7 @@ struct Store {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn newest_value_survives_kills() {
     let (seed, kills) = (
         seed("KEYWAY_FAULT_SEED"),

@@ -23,18 +23,23 @@
 //! |---|---|
 //! | `KEYWAY_FAULT_ROUNDS` | the number of rounds, and of kills in `kills`: 3 by default, 1 in `causal`, `deferred_keys`, `latest_wins` and `exactly_once` |
 //! | `KEYWAY_FAULT_RECORDS` | the records per round of `exactly_once`: 2,000 by default, 200,000 in the long test. The backlog of `recipes` and `causal`: 20,000 |
-//! | `KEYWAY_FAULT_SEED` | the seed of a run to repeat. Each run prints its own |
+//! | `KEYWAY_FAULT_SEED` | another seed than the test's fixed one. Each run prints its seed |
 //! | `KEYWAY_GROUP_PROTOCOL` | limits the protocols that a seed draws from, so repeat a run with the same value |
 
+// check: soak
 mod causal;
 mod crash_points;
+// check: soak
 mod deferred_keys;
 // check: consumer-protocol
+// check: soak
 mod exactly_once;
 mod fleet;
 mod folds;
 // check: consumer-protocol
+// check: soak
 mod kills;
+// check: soak
 mod latest_wins;
 mod nodes;
 mod paused;
@@ -45,6 +50,7 @@ mod recipes;
 // check: consumer-protocol
 mod riders;
 // check: consumer-protocol
+// check: soak
 mod rounds;
 // check: consumer-protocol
 mod sigterm;

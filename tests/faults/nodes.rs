@@ -39,7 +39,7 @@ impl Fault {
 }
 
 #[test]
-#[ignore = "long: three nodes, a minute a round; `cargo test -p keyway-tests --test faults -- --ignored long`"]
+#[ignore = "long"]
 fn long_brokers_crash_and_pause_under_load() {
     let rounds = number("KEYWAY_FAULT_ROUNDS").unwrap_or(3);
     let first = seed("KEYWAY_FAULT_SEED");

@@ -11,19 +11,19 @@ use keyway_tests::world::Protocol;
 use crate::fleet::{Fleet, WAIT_TIMEOUT};
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn zombie_cannot_commit_under_range() {
     assert_zombie_cannot_commit(Protocol::Range);
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn zombie_cannot_commit_under_cooperative() {
     assert_zombie_cannot_commit(Protocol::Cooperative);
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn zombie_cannot_commit_under_consumer_protocol() {
     assert_zombie_cannot_commit(Protocol::Consumer);
 }

@@ -52,7 +52,7 @@ fn outputs_by_key(cluster: &Cluster, topic: &str) -> BTreeMap<usize, Vec<i64>> {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn commits_follow_acks_and_last_outputs_are_in_order() {
     let cluster = Cluster::with(RESTARTABLE);
     let out = cluster.unique("out");

@@ -136,7 +136,7 @@ fn assert_only_poison_is_dead(members: usize, poison: &[usize], arguments: &[&st
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn stack_overflow_is_traced_to_its_record() {
     assert_only_poison_is_dead(
         1,
@@ -152,7 +152,7 @@ fn stack_overflow_is_traced_to_its_record() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn poison_moves_between_members() {
     assert_only_poison_is_dead(
         2,
@@ -162,7 +162,7 @@ fn poison_moves_between_members() {
 }
 
 #[test]
-#[ignore = "takes about five minutes"]
+#[ignore = "long"]
 fn poison_is_found_beside_each_feature() {
     let features = [
         "with=",
@@ -190,7 +190,7 @@ fn poison_is_found_beside_each_feature() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn inspect_names_the_record_while_no_member_stays_up() {
     let arguments = ["poison=kill", "protocol=range", "static=true", "work=2"];
     let mut group = Group::new(400, &[201], &arguments);
@@ -217,8 +217,9 @@ fn inspect_names_the_record_while_no_member_stays_up() {
     );
 }
 
+// check: soak
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn unrelated_kills_make_no_dead_letter() {
     let (kills, seed) = (
         number("KEYWAY_FAULT_ROUNDS").unwrap_or(5),

@@ -123,7 +123,7 @@ impl Fixture {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn rekeying_keeps_order_and_copying_keeps_metadata() {
     const POISON: usize = 5_000;
     let fixture = Fixture::new("rekey", &["source"], &["handler", "fold", "copy"]);
@@ -187,7 +187,7 @@ fn rekeying_keeps_order_and_copying_keeps_metadata() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn join_finds_each_orders_latest_earlier_customer() {
     let fixture = Fixture::new("join", &["customers", "orders"], &["merging", "joining"]);
     // Each customer exists from the start, and is renamed now and then. Names and orders are record numbers.
@@ -231,7 +231,7 @@ fn manual_has_the_tested_join() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn backlog_writes_at_most_two_records_per_wake() {
     let fixture = Fixture::new("wakes", &["source"], &["visits"]);
     let source = fixture.topic("source");
@@ -267,7 +267,7 @@ fn backlog_writes_at_most_two_records_per_wake() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn mixed_partitioners_give_a_warning_that_names_the_setting() {
     let fixture = Fixture::new("wakes", &["source"], &[]);
     let records = (0..backlog()).map(|number| {

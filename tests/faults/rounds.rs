@@ -70,7 +70,7 @@ struct Totals {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn rounds_of_faults() {
     let rounds = number("KEYWAY_FAULT_ROUNDS").unwrap_or(3);
     let first = seed("KEYWAY_FAULT_SEED");

@@ -30,7 +30,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A drain must keep committing. Otherwise all records that it finished before the kill would be repeated.
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn kill_during_drain_repeats_only_in_flight() {
     let cluster = Cluster::start();
     let (group, topic) = (cluster.unique("group"), cluster.unique("topic"));

@@ -54,7 +54,7 @@ fn restored_times(notes: &Path) -> BTreeMap<i32, i64> {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn stream_time_survives_kills_and_rebalances() {
     let cluster = Cluster::start();
     let directory = tempfile::tempdir().expect("a temporary directory");

@@ -117,7 +117,7 @@ fn sigkill_loses_and_repeats_nothing_committed() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn sigkill_with_a_deferred_key_repeats_nothing() {
     run_through_sigkill(1_000);
 }

@@ -5,6 +5,8 @@ mod architecture;
 pub mod benchmarks;
 mod blocking;
 pub mod browser;
+#[cfg(test)]
+mod check_scripts;
 pub mod checker;
 pub mod cluster;
 pub mod command;

@@ -216,7 +216,7 @@ fn play(seed: u64) -> bool {
 
 // check: soak
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn stalled_member_names_the_cause() {
     let first = std::env::var("KEYWAY_SIM_SEED").map_or(0, |seed| seed.parse().expect("a number"));
     let played = (first..first + 144).filter(|seed| play(*seed)).count();

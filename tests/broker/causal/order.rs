@@ -167,7 +167,7 @@ fn effect_waits_for_other_members_commit() {
 /// The engine must also rewind the other partitions to their commits. Otherwise the effect (the answer record) would
 /// stay complete and be committed before its cause.
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn log_loss_rewinds_all_partitions() {
     let cluster = Cluster::with(RESTARTABLE);
     let forum = ForumFixture::on(&cluster);

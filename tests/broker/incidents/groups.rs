@@ -43,7 +43,7 @@ fn until_cause(served: &HttpProcess, cause: &str) -> Value {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn outage_is_red_and_offers_no_command() {
     let world = World::new(3);
     let member = world.member("only").start();
@@ -73,7 +73,7 @@ fn outage_is_red_and_offers_no_command() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn growing_backlog_shows_its_trend() {
     let world = World::new(1);
     world.work(Duration::from_millis(200));
@@ -108,7 +108,7 @@ fn growing_backlog_shows_its_trend() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn stuck_key_is_traced_to_its_member() {
     let world = World::new(6);
     world.fail(|partition, offset| (partition, offset) == (4, 5));
@@ -169,7 +169,7 @@ fn stuck_key_is_traced_to_its_member() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn records_within_the_delay_are_not_due() {
     let world = World::new(1);
     let reset = group(
@@ -201,7 +201,7 @@ fn records_within_the_delay_are_not_due() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn left_topic_is_not_counted() {
     let world = World::new(1);
     let (cluster, left) = (world.cluster, world.cluster.unique("left"));
@@ -231,7 +231,7 @@ fn left_topic_is_not_counted() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn tools_read_the_file_of_the_service() {
     let world = World::new(1);
     let dead = world.cluster.unique("dead");
@@ -303,7 +303,7 @@ fn bytes_per_poll(cluster: &Cluster, groups: usize) -> usize {
 
 /// `KEYWAY_SERVE_SCALE=100` gives 100 groups and 5,000 other partitions.
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn cost_of_serve_follows_the_groups_partitions() {
     let groups = env::var("KEYWAY_SERVE_SCALE").map_or(4, |scale| scale.parse().expect("a number"));
     let cluster = Cluster::with(Config::default());

@@ -337,7 +337,7 @@ fn lost_rider_names_its_partition() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn hour_with_bursts_and_old_timestamps_raises_no_warning() {
     // The member completes up to 32 records a second, and 5 arrive. A burst takes it 45 s.
     let mut engine =

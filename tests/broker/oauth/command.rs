@@ -301,7 +301,7 @@ fn idle_admin_client(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn logins_outlast_their_tokens() {
     let cluster = &Cluster::with(OAUTH_CLUSTER_CONFIG);
     thread::scope(|scope| {
@@ -314,7 +314,7 @@ fn logins_outlast_their_tokens() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn providers_properties_file_works_as_downloaded() {
     let cluster = Cluster::with(OAUTH_CLUSTER_CONFIG);
     let file = NamedTempFile::new().expect("a temporary file");
@@ -351,7 +351,7 @@ fn providers_properties_file_works_as_downloaded() {
 
 /// Without a new token, an idle client's logins fail several times a second.
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn idle_catch_up_consumer_renews_its_token() {
     let cluster = Cluster::with(OAUTH_CLUSTER_CONFIG);
     let world = World::on(&cluster, 1, &[]);

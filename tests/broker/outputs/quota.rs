@@ -67,14 +67,14 @@ fn written_under_quota(mode: CommitMode) -> u64 {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn throttling_does_not_duplicate_outputs() {
     let mode = CommitMode::Periodic(Duration::from_secs(1));
     assert_eq!(written_under_quota(mode), RECORDS);
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn throttling_does_not_multiply_aborted_outputs() {
     let written = written_under_quota(CommitMode::Transactional(Duration::from_secs(1)));
     // Allows for one transaction that a busy machine times out.

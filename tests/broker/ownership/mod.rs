@@ -23,7 +23,7 @@ fn partitions_added() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn topic_created_deleted_or_matched() {
     run_matrix(
         1,
@@ -36,7 +36,7 @@ fn topic_created_deleted_or_matched() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "brokers"]
 fn coordinator_moved() {
     run_matrix(3, &[Change::CoordinatorMoved]);
 }

@@ -236,8 +236,9 @@ fn play(cluster: &Cluster, seed: u64) {
     }
 }
 
+// check: soak
 #[test]
-#[ignore = "release, large"]
+#[ignore = "brokers, large"]
 fn unread_records_are_named_and_recover() {
     let cluster = &three_brokers(PROTECTED);
     let first = seed("KEYWAY_FAULT_SEED");

@@ -102,7 +102,7 @@ fn restart_all(property: &'static str, is_static: bool) {
 }
 
 #[test]
-#[ignore = "release, large"]
+#[ignore = "upgrade, large"]
 fn rolling_restarts_cause_no_repair() {
     let cooperative = "partition.assignment.strategy=cooperative-sticky -X group.protocol=classic";
     thread::scope(|scope| {

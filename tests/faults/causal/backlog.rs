@@ -101,7 +101,7 @@ fn keys<'e>(
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn payment_never_overtakes_its_order() {
     let (shop, pairs) = (Shop::new(), backlog() / 2);
     let (mut clock, topic) = (CausalClock::new(), shop.cluster.topic_id(&shop.orders));
@@ -132,7 +132,7 @@ fn payment_never_overtakes_its_order() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn consumer_passes_headers_of_700_topics() {
     let (shop, mut clock) = (Shop::new(), CausalClock::new());
     for number in 1..=700_u128 {

@@ -345,13 +345,13 @@ fn run_rounds(is_transactional: bool) {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn no_effect_starts_before_an_ancestor() {
     run_rounds(false);
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn transactions_start_no_effect_before_an_ancestor() {
     run_rounds(true);
 }

@@ -129,13 +129,13 @@ impl Totals {
 
 // check: consumer-protocol
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn causal_order_survives_kills_and_rebalances() {
     run_rounds(Mode::default());
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn transactions_keep_order_and_rider() {
     run_rounds(Mode {
         is_copartitioned: false,
@@ -146,7 +146,7 @@ fn transactions_keep_order_and_rider() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn copartitioned_keeps_order_and_rider() {
     run_rounds(Mode {
         is_copartitioned: true,
@@ -158,7 +158,7 @@ fn copartitioned_keeps_order_and_rider() {
 
 // check: consumer-protocol
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn copartitioned_transactions_keep_order() {
     run_rounds(Mode {
         is_copartitioned: true,

@@ -25,13 +25,13 @@ fn run_small(
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn killed_at_each_point_with_state_in_memory() {
     run_small(killed_at_each_point, Protocol::Range, StoreKind::Memory);
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn killed_at_each_point_with_state_in_fjall() {
     let protocol = match Protocol::consumer_is_default() {
         true => Protocol::Consumer,
@@ -41,26 +41,26 @@ fn killed_at_each_point_with_state_in_fjall() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn rebalanced_under_range() {
     run_small(rebalanced, Protocol::Range, StoreKind::Fjall);
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn rebalanced_under_cooperative() {
     run_small(rebalanced, Protocol::Cooperative, StoreKind::Memory);
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "faults"]
 fn rebalanced_under_consumer_protocol() {
     run_small(rebalanced, Protocol::Consumer, StoreKind::Fjall);
 }
 
 /// One group goes through all faults, with each protocol and each store.
 #[test]
-#[ignore = "takes minutes"]
+#[ignore = "long"]
 fn a_million_records_over_ten_thousand_keys() {
     const PHASES: u64 = 12;
     let mut fixture = Fixture::new(10_000, 5_000);

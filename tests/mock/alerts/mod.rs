@@ -112,7 +112,7 @@ fn assert_incident(
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn dead_members_page() {
     play(
         service(),
@@ -124,7 +124,7 @@ fn dead_members_page() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn crash_loop_pages() {
     for (period, up, alert) in [
         (20, 20, "KeywayMemberRestarts"),
@@ -144,7 +144,7 @@ fn crash_loop_pages() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn failing_shard_pages() {
     assert_incident(service(), &Page(UNHEALTHY, 8), |call| {
         fails_if(call.key % 4 == 0)
@@ -152,7 +152,7 @@ fn failing_shard_pages() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn failing_share_of_records_pages() {
     for builder in [service(), builder()] {
         assert_incident(builder, &Page(UNHEALTHY, 8), |call| {
@@ -162,13 +162,13 @@ fn failing_share_of_records_pages() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn total_throttle_pages() {
     assert_incident(service(), &Page(UNHEALTHY, 7), |_| rejects_if(true));
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn total_outage_pages() {
     assert_incident(service(), &Page("KeywayDependencyDown", 4), |_| {
         fails_if(true)
@@ -176,7 +176,7 @@ fn total_outage_pages() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn flapping_breaker_pages() {
     assert_incident(service(), &Page(UNHEALTHY, 9), |call| {
         fails_if(call.second % 50 < 20)
@@ -184,7 +184,7 @@ fn flapping_breaker_pages() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn hung_calls_page() {
     assert_incident(service(), &Page(UNHEALTHY, 10), |_| {
         (3_600 * SECOND, Ok(()))
@@ -214,7 +214,7 @@ fn short_stall_is_silent() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn slow_minute_is_silent() {
     assert_incident(service(), &Silence, |call| {
         (if call.second < 60 { 100 * CALL } else { CALL }, Ok(()))
@@ -222,7 +222,7 @@ fn slow_minute_is_silent() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn shrinking_backlog_is_silent() {
     let burst =
         |member: &mut Recording| member.feed(if member.second == START { 6_000 } else { 0 });
@@ -230,7 +230,7 @@ fn shrinking_backlog_is_silent() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn healthy_hour_is_silent() {
     let traffic = |member: &mut Recording| {
         member.feed(if member.second % 700 == 300 { 1_500 } else { 0 });
@@ -261,7 +261,7 @@ mod partial_failure {
 
     /// Once they have had no success for a minute, their rejections count as failures.
     #[test]
-    #[ignore = "release"]
+    #[ignore = "simulations"]
     fn keys_that_stay_rejected_page() {
         assert_incident(service(), &Page(UNHEALTHY, 13), |call| {
             rejects_if(call.key % 10 == 0)
@@ -269,7 +269,7 @@ mod partial_failure {
     }
 
     #[test]
-    #[ignore = "release"]
+    #[ignore = "simulations"]
     fn tenant_over_its_quota_is_silent() {
         let tenants = service()
             .defaults(|route| route.tenants(Tenants::by(KeySelector::KeyPrefix("/".into()))));
@@ -279,7 +279,7 @@ mod partial_failure {
     }
 
     #[test]
-    #[ignore = "release"]
+    #[ignore = "simulations"]
     fn tenant_outage_pages() {
         let tenants = service()
             .defaults(|route| route.tenants(Tenants::by(KeySelector::KeyPrefix("/".into()))));
@@ -289,7 +289,7 @@ mod partial_failure {
     }
 
     #[test]
-    #[ignore = "release"]
+    #[ignore = "simulations"]
     fn hung_shard_pages() {
         assert_incident(service(), &Page(UNHEALTHY, 8), |call| {
             if call.key % 4 == 0 {
@@ -302,7 +302,7 @@ mod partial_failure {
 
     /// With one place, other members have taken the rest.
     #[test]
-    #[ignore = "release"]
+    #[ignore = "simulations"]
     fn load_shedding_is_silent_while_the_member_keeps_up() {
         for places in [1, 3] {
             assert_incident(service(), &Silence, move |call| {
@@ -312,7 +312,7 @@ mod partial_failure {
     }
 
     #[test]
-    #[ignore = "release"]
+    #[ignore = "simulations"]
     fn slow_tail_is_silent() {
         let adaptive = service().defaults(|route| route.adaptive(Adaptive::Enforce));
         assert_incident(adaptive, &Silence, |call| {
@@ -336,7 +336,7 @@ mod crashes {
 
     /// Each of its attempts takes the dependency down for ten seconds.
     #[test]
-    #[ignore = "release"]
+    #[ignore = "simulations"]
     fn record_that_crashes_the_dependency_is_a_ticket() {
         let back_at = AtomicU64::new(0);
         let service =
@@ -350,7 +350,7 @@ mod crashes {
     }
 
     #[test]
-    #[ignore = "release"]
+    #[ignore = "simulations"]
     fn record_that_crashes_the_member_pages_only_without_the_ledger() {
         for (builder, expected) in [
             (service().remember_failures(), Ticket("KeywayDeadLetter")),

@@ -187,7 +187,7 @@ async fn after_latency<T>(response: T) -> T {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn bad_keys_at_head_of_backlog() {
     let cases = [15, 300, 1_000].map(|bad| [(LIBRARY_DEFAULTS, bad), (CLI_DEFAULTS, bad)]);
     for (setup, bad) in cases
@@ -229,7 +229,7 @@ fn bad_keys_interleaved_with_good_ones() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn bad_keys_outnumber_good_tenfold() {
     for (setup, bad) in [(LIBRARY_DEFAULTS, 1_000), (CLI_DEFAULTS, 300)] {
         let mut service = Service::new(setup);

@@ -143,13 +143,13 @@ fn assert_only_poison_is_dead(setup: Setup, poison: &[&str]) {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn poison_is_the_only_dead_letter() {
     setups(true).for_each(|setup| assert_only_poison_is_dead(setup, &["poison"]));
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn poison_is_the_only_dead_letter_without_breaker() {
     setups(false).for_each(|setup| assert_only_poison_is_dead(setup, &["poison"]));
 }
@@ -162,7 +162,7 @@ fn two_poison_records_are_both_found() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn real_outages_in_a_row_cost_no_dead_letter() {
     for (setup, seconds_up) in setups(true).flat_map(|setup| [(setup, 0), (setup, 3)]) {
         let service = Service::default();

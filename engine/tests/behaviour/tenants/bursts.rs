@@ -8,7 +8,7 @@ use crate::status_helpers::{assert_json_contains, json_of, metric};
 use crate::world::{SECOND, engine};
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn quiet_tenants_pass_a_burst() {
     for (large, batch, rate) in [
         (&["big"][..], None, None),
@@ -95,7 +95,7 @@ fn backlog_of_many_tenants_is_reported() {
 
 /// With few keys in each lane, the lanes' lengths differ, and they drift apart.
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn burst_keeps_its_rate_in_one_more_pass() {
     const RECORDS: usize = 40_000;
     for (keys, restarts) in [(10_000, false), (2_000, false), (10_000, true)] {

@@ -47,25 +47,25 @@ fn assert_others_are_unaffected(large: &[&str], batch: Option<usize>, healthy_se
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn one_tenant_in_trouble() {
     assert_others_are_unaffected(&["big"], None, 5);
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn tenant_in_trouble_from_the_start() {
     assert_others_are_unaffected(&["big"], None, 0);
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn three_tenants_in_trouble() {
     assert_others_are_unaffected(&["big1", "big2", "big3"], None, 5);
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn tenants_in_trouble_with_batches() {
     assert_others_are_unaffected(&["big"], Some(10), 5);
     assert_others_are_unaffected(&["big1", "big2", "big3"], Some(50), 5);
@@ -99,7 +99,7 @@ fn real_outage_opens_the_routes_breaker() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn real_overload_lowers_the_routes_limit() {
     for tenants in [2, 3, 30] {
         let (service, calls) = (Service::default(), Arc::new(AtomicU32::new(0)));
@@ -133,7 +133,7 @@ fn real_overload_lowers_the_routes_limit() {
 
 /// The poison records block the tenant's lanes one after the other, until none is left.
 #[test]
-#[ignore = "release"]
+#[ignore = "simulations"]
 fn poison_records_reach_their_last_attempt() {
     for (fault, keys) in [
         (Fault::Fails, 1),
