@@ -15,6 +15,7 @@ mod deadlines;
 mod extra_concurrency;
 mod gate;
 mod keep_alive;
+mod ledger;
 mod lookahead;
 mod map_format;
 mod map_size;

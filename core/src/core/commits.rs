@@ -61,15 +61,8 @@ impl<P, G: Gate<P>> Core<P, G> {
         slots: Option<&[PartitionSlot]>,
         now: Timestamp,
     ) -> Option<PlanId> {
-        // Not earlier, since a call that the revoke waits for may still crash.
-        for partition in self
-            .partitions
-            .iter_mut()
-            .filter(|_| reason == CommitReason::Revoke)
-        {
-            if partition.must_close_ledger() {
-                partition.ledger.close();
-            }
+        if reason == CommitReason::Revoke {
+            self.close_revoked_ledgers(slots);
         }
         if self.commits.in_flight().is_some() {
             return None;

@@ -209,6 +209,16 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
+    /// Closes the ledgers for a revoke's final commit of `slots`, or of all partitions. The others stay open, since a call
+    /// that their revoke waits for may still crash.
+    pub(super) fn close_revoked_ledgers(&mut self, slots: Option<&[PartitionSlot]>) {
+        for (slot, partition) in (0..).map(PartitionSlot).zip(&mut self.partitions) {
+            if partition.must_close_ledger() && slots.is_none_or(|slots| slots.contains(&slot)) {
+                partition.ledger.close();
+            }
+        }
+    }
+
     /// Closes the ledgers at a shutdown. A deploy may have fixed the crash, so each blamed record gets another lone call.
     pub(super) fn close_ledgers(&mut self) {
         let Some(mut handler) = self.crash_handler() else {

@@ -95,11 +95,15 @@ impl Fixture {
     }
 
     pub(crate) fn with_setup(config: CoreConfig, setup: Setup<u64>) -> Self {
-        let leases = Arc::new(Leases::default());
-        let core = Core::with_setup(config, setup, Arc::clone(&leases), OpenGate);
-        let mut fixture = Self::with_core(core, leases, 1);
+        let mut fixture = Self::unassigned(config, setup, 1);
         fixture.assign(0, Some(0), None);
         fixture
+    }
+
+    pub(crate) fn unassigned(config: CoreConfig, setup: Setup<u64>, partitions: u32) -> Self {
+        let leases = Arc::new(Leases::default());
+        let core = Core::with_setup(config, setup, Arc::clone(&leases), OpenGate);
+        Self::with_core(core, leases, partitions)
     }
 
     /// Returns a member with one partition, assigned at offset 0.
@@ -181,7 +185,11 @@ impl<G: Gate<u64>> Fixture<G> {
             leader_epoch: None,
             rider: self.restored_rider.clone(),
         };
-        let epoch = self.core.assigned(PartitionSlot(slot), &restored, self.now);
+        self.restore(slot, &restored)
+    }
+
+    pub(crate) fn restore(&mut self, slot: u32, restored: &Restored) -> Epoch {
+        let epoch = self.core.assigned(PartitionSlot(slot), restored, self.now);
         self.epochs[slot as usize] = epoch;
         self.run_commands();
         epoch

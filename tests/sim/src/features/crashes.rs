@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use keyway_core::{CrashEvent, PartitionSlot, TaskRef, Timestamp};
+use keyway_core::{CrashEvent, PartitionSlot, Task, TaskRef, Timestamp};
 use keyway_offsets::Offset;
 use keyway_rider::ledger::{CrashMarks, Ledger};
 use keyway_rider::{Rider, Sections};
@@ -111,6 +111,16 @@ impl World {
         }
     }
 
+    /// Checks that a planned ledger is open, unless the partition's own final commit was requested.
+    fn check_open(&self, slot: PartitionSlot, ledger: Option<&Ledger>) -> Check {
+        let must_be_open =
+            self.scenario.remembers_failures && !self.member.assignments[slot.index()].is_closing;
+        let is_open = ledger.is_some_and(|its| its.marks.process == Some(self.member.process));
+        ensure(is_open || !must_be_open, "ledger", || {
+            format!("{slot:?} plans {ledger:?} before its final commit")
+        })
+    }
+
     /// Checks that a planned ledger still counts a crash whose cause is uncommitted.
     fn check_remembered(&self, slot: PartitionSlot, ledger: Option<&Ledger>) -> Check {
         let is_ahead = self.crashes.unexplained.is_some_and(|(id, at)| {
@@ -125,6 +135,7 @@ impl World {
 
     /// Checks that a planned ledger does not have a record as running alone after its call.
     pub(super) fn check_planned(&self, slot: PartitionSlot, ledger: Option<&Ledger>) -> Check {
+        self.check_open(slot, ledger)?;
         self.check_remembered(slot, ledger)?;
         let marks = ledger
             .map(|ledger| &ledger.marks)
@@ -220,12 +231,17 @@ impl World {
         Ok(())
     }
 
-    /// Crashes the member if this record is poison. Returns true if it did.
-    pub(super) fn crash_if_poison(&mut self, ids: &[u64]) -> bool {
-        let poison = ids.iter().find(|id| self.crashes.poison.contains(id));
-        if let Some(id) = poison {
+    /// Crashes the member if one of these records is poison. Returns true if it did.
+    pub(super) fn crash_if_poison(&mut self, tasks: &[Task<Record>]) -> bool {
+        let mut records = tasks.iter().map(|task| &task.payload);
+        let poison = records.find(|record| self.crashes.poison.contains(&record.id));
+        if let Some(record) = poison {
             self.crashes.count += 1;
-            self.crashes.unexplained = Some((*id, self.now));
+            // A call may outlive its revoke's final commit, and then leaves no trace. `check_open` allows no other closed ledger.
+            let marks = self.stored_marks(record.slot);
+            if marks.is_some_and(|marks| marks.process.is_some()) {
+                self.crashes.unexplained = Some((record.id, self.now));
+            }
             self.crash(Kind::Defers);
         }
         poison.is_some()

@@ -78,6 +78,7 @@ impl World {
             return self.restart(slot);
         }
         core.commit_now(CommitReason::Revoke, Some(&[slot]), self.now);
+        self.member.assignment(slot).is_closing = true;
         Ok(())
     }
 

@@ -53,6 +53,8 @@ pub(super) struct Assignment {
     pub(super) is_paused: bool,
     pub(super) is_paused_by_user: bool,
     pub(super) is_revoking: bool,
+    /// True once the revoke has stopped waiting for calls, and has requested its final commit.
+    pub(super) is_closing: bool,
     /// The id of the record that was last dispatched at each offset.
     pub(super) ids: BTreeMap<i64, u64>,
     /// The id of the record that was last fetched at each offset.

@@ -260,9 +260,7 @@ impl World {
         let Some(call) = self.member.runners[index].running.take() else {
             return;
         };
-        if self.crash_if_poison(&Vec::from_iter(
-            call.tasks.iter().map(|task| task.payload.id),
-        )) {
+        if self.crash_if_poison(&call.tasks) {
             return;
         }
         let is_transactional = self.scenario.is_transactional();

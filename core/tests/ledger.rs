@@ -1,0 +1,143 @@
+//! The failure ledger: which crashes the next process counts, and against which record.
+
+use std::time::Duration;
+
+use keyway_core::{
+    CommitAnswer, CommitReason, CrashEvent, LedgerSetup, PartitionSlot, Restored, Setup,
+};
+use keyway_rider::{Rider, Sections};
+
+use crate::support::{COMMIT_INTERVAL, Fixture, at, pool};
+
+const SLOTS: [PartitionSlot; 2] = [PartitionSlot(0), PartitionSlot(1)];
+
+/// A member with two partitions, and the commits that outlive it.
+struct Process {
+    id: u32,
+    fixture: Fixture,
+    stored: [Restored; 2],
+}
+
+impl Process {
+    fn first() -> Self {
+        let empty = SLOTS.map(|_| Restored {
+            committed: Some(at(0)),
+            start: at(0),
+            map: None,
+            leader_epoch: None,
+            rider: Rider::None,
+        });
+        Self::start(1, empty)
+    }
+
+    fn start(id: u32, stored: [Restored; 2]) -> Self {
+        let setup = Setup {
+            ledger: Some(LedgerSetup {
+                process: id,
+                mark_blamed: |payload, _| payload,
+            }),
+            ..Setup::default()
+        };
+        let mut fixture = Fixture::unassigned(pool(4), setup, 2);
+        for (slot, restored) in (0..).zip(&stored) {
+            fixture.restore(slot, restored);
+        }
+        let mut process = Self {
+            id,
+            fixture,
+            stored,
+        };
+        process.store_commits();
+        process
+    }
+
+    /// Returns the successor.
+    fn crash(self) -> Self {
+        Self::start(self.id + 1, self.stored)
+    }
+
+    /// Stores commits until the core plans no more.
+    fn store_commits(&mut self) {
+        let fixture = &mut self.fixture;
+        fixture.advance_clock(COMMIT_INTERVAL);
+        while fixture.core.commit_in_flight().is_some() {
+            for part in &fixture.last_plan().partitions {
+                let ledger = fixture.core.planned_ledger(part);
+                self.stored[part.slot.index()] = Restored {
+                    committed: Some(part.map.base()),
+                    start: part.map.base(),
+                    map: Some(part.map.clone()),
+                    leader_epoch: part.leader_epoch,
+                    rider: ledger.map_or(Rider::None, |ledger| {
+                        let mut sections = Sections::default();
+                        sections.ledger = Some(ledger.encode(usize::MAX));
+                        Rider::Present(sections.encode())
+                    }),
+                };
+            }
+            fixture.respond(CommitAnswer::Stored);
+            fixture.advance_clock(COMMIT_INTERVAL);
+        }
+    }
+
+    /// Starts a call in the second partition, begins to revoke both, and stores the final commit of `slots`.
+    fn revoke_during_a_call(&mut self, slots: Option<&[PartitionSlot]>) {
+        self.fixture.arrive_at(1, &[(0, "poison")]);
+        self.fixture.with(|core, now| {
+            SLOTS.into_iter().for_each(|slot| core.revoking(slot));
+            core.commit_now(CommitReason::Revoke, slots, now);
+        });
+        self.store_commits();
+        assert_eq!(self.fixture.running_of(1), [0]);
+    }
+
+    fn events(&mut self) -> Vec<CrashEvent> {
+        self.fixture.core.take_crash_events()
+    }
+}
+
+#[test]
+fn revoke_closes_only_its_own_ledgers() {
+    let mut process = Process::first();
+    process.revoke_during_a_call(Some(&SLOTS[..1]));
+    assert_eq!(process.crash().events(), [CrashEvent::Crashed(SLOTS[1], 1)]);
+}
+
+/// A ledger that stayed open would make a crash of each revoke that times out.
+#[test]
+fn crash_after_final_commit_is_not_counted() {
+    for slots in [Some(&SLOTS[..]), None] {
+        let mut process = Process::first();
+        process.revoke_during_a_call(slots);
+        let mut next = process.crash();
+        assert_eq!(next.events(), []);
+        next.fixture.arrive_at(1, &[(0, "poison")]);
+        assert_eq!(next.fixture.running_of(1), [0]);
+        assert!(
+            next.crash()
+                .events()
+                .contains(&CrashEvent::Crashed(SLOTS[1], 1))
+        );
+    }
+}
+
+#[test]
+fn crashes_count_until_log_is_committed() {
+    let mut process = Process::first().crash().crash();
+    let is_in_loop = |process: &Process| {
+        let loops = process.fixture.core.crash_loops();
+        loops.iter().any(|its| its.slot == SLOTS[0])
+    };
+    let epoch = process.fixture.epochs[0];
+    process.fixture.arrive(&[(0, "a")]);
+    process
+        .fixture
+        .with(|core, now| core.position_reached(SLOTS[0], epoch, at(1), now));
+    process.store_commits();
+    assert!(is_in_loop(&process), "the log is only fetched");
+    process.fixture.done(&[0]);
+    process.fixture.advance_clock(Duration::ZERO);
+    assert!(is_in_loop(&process), "the log is only complete");
+    process.store_commits();
+    assert!(!is_in_loop(&process));
+}
