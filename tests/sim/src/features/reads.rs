@@ -48,8 +48,9 @@ impl World {
             let assignment = member.assignment(slot);
             assignment.position = last.offset + 1;
             assignment.leader_epoch = assignment.leader_epoch.max(Some(last.leader_epoch));
-        } else if fetched.is_empty() && self.scenario.remembers_failures {
-            let (epoch, end) = (member.epoch(slot), offset_of(position));
+        }
+        if self.scenario.remembers_failures && member.assignment(slot).position == log.end {
+            let (epoch, end) = (member.epoch(slot), offset_of(log.end));
             member.core.position_reached(slot, epoch, end, self.now);
         }
         if self.rng.chance(100) {
