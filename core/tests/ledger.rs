@@ -7,7 +7,7 @@ use keyway_core::{
 };
 use keyway_rider::{Rider, Sections};
 
-use crate::support::{COMMIT_INTERVAL, Fixture, at, pool};
+use crate::support::{COMMIT_INTERVAL, Fixture, at, map, pool};
 
 const SLOTS: [PartitionSlot; 2] = [PartitionSlot(0), PartitionSlot(1)];
 
@@ -91,6 +91,28 @@ impl Process {
         assert_eq!(self.fixture.running_of(1), [0]);
     }
 
+    /// Delivers records of the first partition, and stores the commits that they wait for.
+    fn fetch(&mut self, leader_epoch: i32, records: &[(i64, &str)]) {
+        self.fixture.leader_epoch = Some(leader_epoch);
+        self.fixture.arrive(records);
+        self.store_commits();
+    }
+
+    fn run_until_poison(&mut self) {
+        self.fetch(0, &[(0, "failing"), (1, "poison")]);
+        if self.fixture.running() == [0] {
+            self.fixture.fail(&[0]);
+            self.store_commits();
+        }
+        assert!(self.fixture.running().contains(&1));
+    }
+
+    fn finish_only_call(&mut self, offset: i64) {
+        assert_eq!(self.fixture.running(), [offset]);
+        self.fixture.done(&[offset]);
+        self.store_commits();
+    }
+
     fn events(&mut self) -> Vec<CrashEvent> {
         self.fixture.core.take_crash_events()
     }
@@ -140,4 +162,56 @@ fn crashes_count_until_log_is_committed() {
     assert!(is_in_loop(&process), "the log is only complete");
     process.store_commits();
     assert!(!is_in_loop(&process));
+}
+
+/// Returns a process that has crashed on record 1 so often that its successor blames it. Record 0 keeps failing.
+fn last_crash_of_poison() -> Process {
+    let mut process = Process::first();
+    for _ in 0..5 {
+        process.run_until_poison();
+        process = process.crash();
+    }
+    process.run_until_poison();
+    assert!(
+        process
+            .events()
+            .contains(&CrashEvent::Alone(SLOTS[0], at(1), 2))
+    );
+    process
+}
+
+#[test]
+fn truncation_clears_suspects() {
+    for log_start in [0, 1] {
+        let mut process = last_crash_of_poison();
+        process.stored[0].start = at(log_start);
+        let mut next = process.crash();
+        next.fetch(1, &[(1, "healthy")]);
+        assert_eq!(next.fixture.running(), [1]);
+    }
+}
+
+/// A documented limit. Once retention has passed the committed offset, commits have no leader epoch until a record is
+/// fetched. After a crash in between, nothing shows that another record has the suspect's offset.
+#[test]
+fn truncation_can_misattribute_crashes() {
+    let mut process = last_crash_of_poison();
+    process.stored[0].start = at(1);
+    let mut next = process.crash().crash();
+    assert_eq!(next.stored[0].leader_epoch, None);
+    next.fetch(1, &[(1, "healthy"), (2, "other"), (3, "healthy")]);
+    assert!(next.events().contains(&CrashEvent::Blamed(SLOTS[0], at(1))));
+    assert_eq!(next.fixture.on_hold, [(1, false)]);
+
+    next.finish_only_call(2);
+    assert_eq!(next.stored[0].map, Some(map(1, 2, &[1])), "nothing is lost");
+
+    assert!(
+        next.fixture
+            .with(|core, now| core.retry_record(SLOTS[0], at(1), now))
+    );
+    next.store_commits();
+    next.finish_only_call(1);
+    next.finish_only_call(3);
+    assert_eq!(next.stored[0].committed, Some(at(4)));
 }

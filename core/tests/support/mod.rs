@@ -46,6 +46,8 @@ pub(crate) struct Fixture<G: Gate<u64> = OpenGate> {
     pub(crate) leases: Arc<Leases>,
     pub(crate) now: Timestamp,
     pub(crate) ordering: Ordering,
+    /// The leader epoch of the records that arrive.
+    pub(crate) leader_epoch: Option<i32>,
     /// Every dispatch since the start.
     pub(crate) dispatched: Vec<Dispatched>,
     /// Records at workers, by slot and offset.
@@ -136,6 +138,7 @@ impl<G: Gate<u64>> Fixture<G> {
             leases,
             now: Timestamp::from_nanos(1_000_000_000),
             ordering: Ordering::Key,
+            leader_epoch: None,
             dispatched: Vec::new(),
             at_workers: BTreeMap::new(),
             reopened: Vec::new(),
@@ -238,7 +241,7 @@ impl<G: Gate<u64>> Fixture<G> {
                 offset: at(*offset),
                 lane: self.names.lane(self.ordering, slot, at(*offset), *key),
                 bytes: 10,
-                leader_epoch: None,
+                leader_epoch: self.leader_epoch,
                 payload: *offset as u64,
             })
             .collect();
