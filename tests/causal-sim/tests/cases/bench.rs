@@ -15,7 +15,8 @@ use keyway_core::{
     Arrival, BufferConfig, Command, CommitAnswer, CommitConfig, CommitFinished, CommitPlan,
     CommitReason, Core, CoreConfig, Epoch, Finished, LaneId, Leases, PartitionAnswer,
     PartitionPlan, PartitionSlot, PlanId, PlannedRider, Report, Restored, RetryPolicy, RiderSource,
-    RouteConfig, RouteId, Sending, Sent, Shape, StopCause, Task, Timestamp, Verdict,
+    RouteConfig, RouteId, Sending, Sent, Shape, Staged, StopCause, Task, Timestamp, Transaction,
+    Verdict,
 };
 use keyway_offsets::{HoleMap, Limits, Offset};
 use keyway_rider::{CommitMap, CommitText, Offer, Rider, RiderBytes};
@@ -23,6 +24,8 @@ use keyway_rider::{CommitMap, CommitText, Offer, Rider, RiderBytes};
 pub(crate) const A0: u32 = 0;
 pub(crate) const A1: u32 = 1;
 pub(crate) const B0: u32 = 2;
+
+pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) fn id(number: u8) -> TopicId {
     TopicId::new([number; 16]).expect("a non-zero topic id")
@@ -141,6 +144,7 @@ pub(crate) struct Setup {
     pub(crate) cap_chars: usize,
     pub(crate) config: CausalConfig,
     pub(crate) follows_lineage: bool,
+    pub(crate) is_transactional: bool,
 }
 
 impl Default for Setup {
@@ -152,6 +156,7 @@ impl Default for Setup {
             cap_chars: 4_096,
             config: CausalConfig::default(),
             follows_lineage: false,
+            is_transactional: false,
         }
     }
 }
@@ -165,6 +170,8 @@ pub(crate) struct Bench {
     runs: Vec<VecDeque<Task<Payload>>>,
     pub(crate) sends: Vec<Sending<Payload>>,
     pub(crate) plan: Option<CommitPlan>,
+    /// The records of the plan, if it is a transaction.
+    staged: Option<Vec<Vec<Staged<Payload>>>>,
     pub(crate) core_stop: Option<StopCause>,
     pub(crate) stop: Option<CausalStop>,
 }
@@ -190,7 +197,7 @@ impl Bench {
                     concurrency: setup.concurrency,
                 },
                 batch: None,
-                retry: RetryPolicy::fixed(Duration::from_secs(1)),
+                retry: RetryPolicy::fixed(RETRY_DELAY),
                 circuit: None,
                 dead_letters: false,
             }],
@@ -203,6 +210,7 @@ impl Bench {
             // The member commits only when a test requests it.
             commit: CommitConfig {
                 interval: Duration::from_secs(1 << 30),
+                transactional: setup.is_transactional,
                 ..CommitConfig::default()
             },
             riders: RiderSource::None,
@@ -231,6 +239,7 @@ impl Bench {
             runs: Vec::new(),
             sends: Vec::new(),
             plan: None,
+            staged: None,
             core_stop: None,
             stop: None,
         }
@@ -350,12 +359,15 @@ impl Bench {
                     assert!(self.plan.is_none(), "two commit plans in flight");
                     self.plan = Some(plan);
                 }
+                Command::Transact(Transaction { plan, staged }) => {
+                    assert!(self.plan.is_none(), "two commit plans in flight");
+                    (self.plan, self.staged) = (Some(plan), Some(staged));
+                }
                 Command::Stop(cause) => self.core_stop = Some(cause),
                 // No test checks these commands.
                 Command::Reopen { .. }
                 | Command::TakeBack { .. }
                 | Command::Retire { .. }
-                | Command::Transact(_)
                 | Command::Pause(_)
                 | Command::Resume(_)
                 | Command::StateLost { .. }
@@ -446,6 +458,32 @@ impl Bench {
         );
     }
 
+    /// Finishes a record with one output for the next transaction.
+    pub(crate) fn stage(&mut self, slot: u32, offset: i64) {
+        self.report_result(slot, offset, |payload| Verdict::Staged {
+            payload,
+            update: None,
+            bytes: 1,
+        });
+    }
+
+    /// Rejects a record's output, which aborts the pending transaction.
+    pub(crate) fn reject_output(&mut self, slot: u32, offset: i64) {
+        let mut staged = self.staged.iter_mut().flatten().flatten();
+        let record = staged.find(|its| (its.at.slot.0, its.at.offset.get()) == (slot, offset));
+        record.expect("the transaction has the record").refused = true;
+        self.respond(&mut Committed::default(), |_| CommitAnswer::Repeat);
+    }
+
+    /// Gives up a failing record, as an operator does.
+    pub(crate) fn give_up(&mut self, slot: u32, offset: i64) {
+        let outcome = self
+            .core
+            .give_up_record(PartitionSlot(slot), at(offset), self.now);
+        assert!(outcome.is_some(), "{slot}@{offset} is not failing");
+        self.execute_commands();
+    }
+
     /// Acknowledges the oldest unacknowledged output.
     pub(crate) fn acknowledge(&mut self) {
         let sending = self.sends.remove(0);
@@ -512,7 +550,10 @@ impl Bench {
             partitions,
             took: Duration::ZERO,
         };
-        self.core.commit_finished(&finished, self.now);
+        match self.staged.take() {
+            Some(staged) => self.core.transaction_finished(&finished, staged, self.now),
+            None => self.core.commit_finished(&finished, self.now),
+        }
         self.execute_commands();
     }
 

@@ -5,7 +5,8 @@ use keyway_core::{Mutant, PartitionSlot};
 use keyway_offsets::{HoleMap, OffsetRange};
 
 use crate::bench::{
-    A0, A1, B0, Bench, Committed, Payload, Setup, a0, a1, at, causes, channel, id, position,
+    A0, A1, B0, Bench, Committed, Payload, RETRY_DELAY, Setup, a0, a1, at, causes, channel, id,
+    position,
 };
 use crate::case;
 
@@ -179,4 +180,55 @@ fn member_without_the_option_ignores_lineages() {
         bench.core.gate().blockers(PartitionSlot(B0), at(0))[0].channel,
         a0()
     );
+}
+
+/// Returns a member whose record `A0@0` keeps failing after its output was rejected. Its descendant `B0@0` and the
+/// unrelated `A1@1` have finished since, and `A1@0` before it.
+fn stalled_by_rollback() -> (Bench, Committed) {
+    let setup = Setup {
+        is_transactional: true,
+        ..Setup::default()
+    };
+    let (mut bench, mut committed) = follower(setup, &[A0, A1, B0]);
+    bench.deliver(A0, &[(0, &[])]);
+    bench.deliver(A1, &[(0, &[])]);
+    bench.deliver_payloads(B0, vec![(0, descendant(&[(a0(), 0)], &[]))]);
+    bench.stage(A1, 0);
+    bench.commit(&mut committed);
+    bench.stage(A0, 0);
+    bench.stage(B0, 0);
+    bench.plan(None);
+    bench.reject_output(A0, 0);
+    bench.deliver_payloads(A1, vec![(1, descendant(&[], &[(a0(), 0)]))]);
+    bench.stage(A1, 1);
+    for _ in 0..3 {
+        bench.wait(RETRY_DELAY);
+        bench.fail(A0, 0);
+        bench.commit(&mut committed);
+        assert_eq!(complete(&committed), [true, false, false, false]);
+    }
+    (bench, committed)
+}
+
+fn complete(committed: &Committed) -> [bool; 4] {
+    [(A1, 0), (A0, 0), (B0, 0), (A1, 1)].map(|(slot, offset)| committed.is_complete(slot, offset))
+}
+
+/// A documented limit: a lineage lets an unrelated record run, but the consistent cut keeps it out of the commits.
+#[test]
+fn rollback_stalls_commits_until_success() {
+    let (mut bench, mut committed) = stalled_by_rollback();
+    bench.wait(RETRY_DELAY);
+    bench.stage(A0, 0);
+    bench.commit(&mut committed);
+    assert_eq!(complete(&committed), [true; 4]);
+}
+
+#[test]
+fn rollback_stalls_commits_until_given_up() {
+    let (mut bench, mut committed) = stalled_by_rollback();
+    bench.give_up(A0, 0);
+    bench.wait(RETRY_DELAY);
+    bench.commit(&mut committed);
+    assert_eq!(complete(&committed), [true; 4]);
 }
