@@ -1,21 +1,50 @@
 //! The search for scenarios in which Keyway does worse than plain retries. `docs/failure-policy.md` lists what it finds.
 //!
-//! `KEYWAY_SCENARIOS=0..5000` selects the seeds. With `--nocapture`, each loss is printed.
+//! The default tests run fixed seeds, and list each loss. The soak runs fresh seeds, and compares their rate of losses with the
+//! manual's. `KEYWAY_SCENARIOS=0..5000` selects its seeds. With `--nocapture`, each loss is printed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use keyway_core::Timestamp;
 
+use self::Loss::{BadGivenUpLate, HealthyGivenUp, Latency, Throughput};
 use super::model::Model;
 use super::scenario::Scenario;
 use super::server::Response;
 
+/// The default tests run these, and the seeds of their known losses.
 const DEFAULT_SEEDS: Range<u64> = 0..300;
 
-/// The share of the scenarios that may be lost, without and with batches: a little above those in the manual.
-const MAX_LOST: f64 = 0.012;
-const MAX_LOST_WITH_BATCHES: f64 = 0.05;
+const KNOWN_LOSSES: &[(u64, Loss)] = &[(66, Throughput)];
+
+const KNOWN_LOSSES_WITH_BATCHES: &[(u64, Loss)] = &[
+    (22, Throughput),
+    (51, Throughput),
+    (68, Throughput),
+    (112, Throughput),
+    (160, Throughput),
+    (173, BadGivenUpLate),
+    (216, Throughput),
+    (266, Throughput),
+    (681, Latency),
+    (681, HealthyGivenUp),
+];
+
+/// The samples that the manual reports. Their seeds count from 0.
+const DOCUMENTED: Sample = Sample {
+    scenarios: 5_000,
+    lost: 50,
+    healthy_given_up: 0,
+};
+const DOCUMENTED_WITH_BATCHES: Sample = Sample {
+    scenarios: 1_000,
+    lost: 46,
+    healthy_given_up: 1,
+};
+
+/// The significance level of each of the soak's four comparisons. Fewer than one soak in a thousand then fails by chance.
+const SIGNIFICANCE: f64 = 0.001 / 4.0;
 
 /// A scenario whose first run comes close to a loss is decided by the sums of this many.
 const RUNS: u64 = 8;
@@ -23,7 +52,33 @@ const RUNS: u64 = 8;
 /// Healthy records are given up by chance, so thousands of scenarios would have a false alarm. One gets this many runs.
 const RUNS_IF_GIVEN_UP: u64 = 128;
 
-const GIVEN_UP: &str = "healthy records given up";
+/// How Keyway does worse than the plain consumer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Loss {
+    Throughput,
+    Latency,
+    HealthyGivenUp,
+    BadGivenUpLate,
+}
+
+impl Loss {
+    fn description(self) -> &'static str {
+        match self {
+            Throughput => "throughput",
+            Latency => "latency",
+            HealthyGivenUp => "healthy records given up",
+            BadGivenUpLate => "bad records given up late",
+        }
+    }
+}
+
+/// The number of scenarios that a search has run, has lost, and has lost by giving up healthy records.
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    scenarios: usize,
+    lost: usize,
+    healthy_given_up: usize,
+}
 
 /// What one consumer has achieved, as sums over runs.
 #[derive(Clone, Copy, Debug, Default)]
@@ -78,25 +133,25 @@ impl Results {
 
     /// Returns how these results lose against the plain consumer's. `strictness` scales the tolerances: 1 decides, and
     /// less finds what comes close.
-    fn losses(&self, plain: &Self, has_attempt_limit: bool, strictness: f64) -> Vec<&'static str> {
+    fn losses(&self, plain: &Self, has_attempt_limit: bool, strictness: f64) -> Vec<Loss> {
         let (own, other) = (self.healthy_given_up, plain.healthy_given_up);
         let p99_margin = plain.p99_seconds + 5.0 * self.runs;
         let kinds = [
             (
-                "throughput",
+                Throughput,
                 self.completed < (1.0 - 0.1 * strictness) * plain.completed,
             ),
             (
-                "latency",
+                Latency,
                 self.p99_seconds > plain.p99_seconds + strictness * p99_margin,
             ),
             // Two standard deviations of the difference of two counts.
             (
-                GIVEN_UP,
+                HealthyGivenUp,
                 own - other > (4.0 * strictness - 2.0) * (own + other).sqrt(),
             ),
             (
-                "bad records given up late",
+                BadGivenUpLate,
                 has_attempt_limit
                     && self.bad_seconds > plain.bad_seconds + strictness * 60.0 * self.runs,
             ),
@@ -110,11 +165,15 @@ impl Results {
 }
 
 /// Runs both consumers on the same records and faults. Returns how Keyway loses, and prints it.
-fn losses(scenario: &Scenario) -> Vec<&'static str> {
+fn losses(scenario: &Scenario) -> Vec<Loss> {
     let (mut keyway, mut plain) = (Results::default(), Results::default());
     let has_limit = scenario.settings.retry.attempts.is_some();
     for run in 0..RUNS_IF_GIVEN_UP {
-        if run == RUNS && !keyway.losses(&plain, has_limit, 1.0).contains(&GIVEN_UP) {
+        if run == RUNS
+            && !keyway
+                .losses(&plain, has_limit, 1.0)
+                .contains(&HealthyGivenUp)
+        {
             break;
         }
         keyway.add(&scenario.run(run, false), scenario.seconds);
@@ -125,61 +184,140 @@ fn losses(scenario: &Scenario) -> Vec<&'static str> {
     }
     let losses = keyway.losses(&plain, has_limit, 1.0);
     if !losses.is_empty() {
-        println!("{losses:?} {scenario}\n  Keyway {keyway:.0?}\n  plain  {plain:.0?}");
+        let kinds = Vec::from_iter(losses.iter().map(|loss| loss.description()));
+        println!("{kinds:?} {scenario}\n  Keyway {keyway:.0?}\n  plain  {plain:.0?}");
     }
     losses
 }
 
-fn seeds() -> Range<u64> {
-    let Ok(text) = std::env::var("KEYWAY_SCENARIOS") else {
-        return DEFAULT_SEEDS;
-    };
+fn selected_seeds() -> Option<Range<u64>> {
+    let text = std::env::var("KEYWAY_SCENARIOS").ok()?;
     let bounds = text.split_once("..");
     let seeds = bounds.and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
-    seeds.expect("KEYWAY_SCENARIOS has the form 0..5000")
+    Some(seeds.expect("KEYWAY_SCENARIOS has the form 0..5000"))
+}
+
+/// Returns each loss with its seed, and their counts.
+fn search(draw: fn(u64) -> Scenario, seeds: &BTreeSet<u64>) -> (Vec<(u64, Loss)>, Sample) {
+    let (mut found, mut lost, mut by_kind) = (Vec::new(), 0, BTreeMap::new());
+    for &seed in seeds {
+        let losses = losses(&draw(seed));
+        lost += usize::from(!losses.is_empty());
+        for loss in losses {
+            *by_kind.entry(loss).or_default() += 1;
+            found.push((seed, loss));
+        }
+    }
+    println!("lost {lost} of {} scenarios: {by_kind:?}", seeds.len());
+    let sample = Sample {
+        scenarios: seeds.len(),
+        lost,
+        healthy_given_up: by_kind.get(&HealthyGivenUp).copied().unwrap_or(0),
+    };
+    (found, sample)
+}
+
+/// Runs the fixed seeds. If some of them are selected, it runs only those.
+fn assert_known_losses(draw: fn(u64) -> Scenario, known: &[(u64, Loss)]) {
+    let mut seeds = BTreeSet::from_iter(DEFAULT_SEEDS.chain(known.iter().map(|(seed, _)| *seed)));
+    if let Some(selected) =
+        selected_seeds().filter(|range| seeds.iter().any(|seed| range.contains(seed)))
+    {
+        seeds.retain(|seed| selected.contains(seed));
+    }
+    let (found, _) = search(draw, &seeds);
+    let new = Vec::from_iter(found.iter().filter(|loss| !known.contains(loss)));
+    let expected = known.iter().filter(|(seed, _)| seeds.contains(seed));
+    let gone = Vec::from_iter(expected.filter(|loss| !found.contains(loss)));
+    assert!(
+        new.is_empty() && gone.is_empty(),
+        "new losses: {new:?}; listed, but no longer lost: {gone:?}"
+    );
 }
 
 #[test]
 fn never_worse_than_plain_retries() {
-    search(Scenario::draw, MAX_LOST);
+    assert_known_losses(Scenario::draw, KNOWN_LOSSES);
 }
 
 #[test]
 fn batches_are_never_worse_than_plain_retries() {
-    search(Scenario::draw_with_batches, MAX_LOST_WITH_BATCHES);
+    assert_known_losses(Scenario::draw_with_batches, KNOWN_LOSSES_WITH_BATCHES);
 }
 
-fn search(draw: fn(u64) -> Scenario, max_lost: f64) {
-    let (mut lost, mut by_kind) = (0.0, BTreeMap::<_, u32>::new());
-    for seed in seeds() {
-        let losses = losses(&draw(seed));
-        lost += f64::from(!losses.is_empty());
-        for kind in losses {
-            *by_kind.entry(kind).or_default() += 1;
+/// Returns the probability of at least `min` successes in `trials`, each of which has this `chance`.
+fn binomial_tail(trials: usize, chance: f64, min: usize) -> f64 {
+    let mut exactly = vec![0.0; trials + 1];
+    exactly[0] = 1.0;
+    for trial in 0..trials {
+        for count in (0..=trial).rev() {
+            exactly[count + 1] += exactly[count] * chance;
+            exactly[count] *= 1.0 - chance;
         }
     }
-    let count = seeds().count() as f64;
-    println!("lost {lost} of {count} scenarios: {by_kind:?}");
-    assert!(!by_kind.contains_key(GIVEN_UP));
-    // A small sample may exceed the share by two standard deviations.
-    let expected = max_lost * count;
-    assert!(lost <= expected + 2.0 * expected.sqrt());
+    exactly[min..].iter().sum()
+}
+
+impl Sample {
+    /// Returns true if a rate is significantly above the other sample's, by the conditional binomial test: with equal
+    /// rates, the losses fall into the two samples in proportion to their sizes. That allows for the luck of both.
+    fn is_worse_than(self, other: Self) -> bool {
+        let share = self.scenarios as f64 / (self.scenarios + other.scenarios) as f64;
+        let exceeds = |own, other| binomial_tail(own + other, share, own) < SIGNIFICANCE;
+        exceeds(self.lost, other.lost) || exceeds(self.healthy_given_up, other.healthy_given_up)
+    }
+}
+
+#[test]
+fn only_significant_rates_are_worse() {
+    let sample = |lost, healthy_given_up| Sample {
+        scenarios: 1_000,
+        lost,
+        healthy_given_up,
+    };
+    // The significance level lies between 2^-12 and 2^-11.
+    assert!(!sample(11, 11).is_worse_than(sample(0, 0)));
+    assert!(sample(12, 0).is_worse_than(sample(0, 0)));
+    assert!(sample(50, 12).is_worse_than(sample(50, 0)));
+    assert!(!sample(70, 0).is_worse_than(sample(50, 12)));
+    assert!(sample(100, 0).is_worse_than(sample(50, 0)));
+}
+
+fn assert_documented_rates(draw: fn(u64) -> Scenario, documented: Sample) {
+    let seeds = selected_seeds().unwrap_or(0..documented.scenarios as u64);
+    let (_, sample) = search(draw, &seeds.collect());
+    assert!(
+        !sample.is_worse_than(documented),
+        "{sample:?} is worse than the manual's {documented:?}"
+    );
+}
+
+#[test]
+#[ignore = "soak"]
+fn loss_rate_of_records() {
+    assert_documented_rates(Scenario::draw, DOCUMENTED);
+}
+
+#[test]
+#[ignore = "soak"]
+fn loss_rate_of_batches() {
+    assert_documented_rates(Scenario::draw_with_batches, DOCUMENTED_WITH_BATCHES);
 }
 
 /// Three quick restarts open the breakers of all tenants, on a route without one.
 #[test]
 pub(super) fn tenants_recover_with_their_service() {
-    assert_eq!(losses(&Scenario::draw(687)), [""; 0]);
+    assert_eq!(losses(&Scenario::draw(687)), []);
 }
 
 /// Each of twenty keys has failed when the breaker opens.
 #[test]
 pub(super) fn few_keys_recover_before_the_scheduled_probe() {
-    assert_eq!(losses(&Scenario::draw(1_211)), [""; 0]);
+    assert_eq!(losses(&Scenario::draw(1_211)), []);
 }
 
 /// A thousand keys are ready whenever a bad record's backoff ends.
 #[test]
 pub(super) fn retries_pass_a_backlog() {
-    assert_eq!(losses(&Scenario::draw(1_177)), [""; 0]);
+    assert_eq!(losses(&Scenario::draw(1_177)), []);
 }
