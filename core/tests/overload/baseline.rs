@@ -43,7 +43,7 @@ const DOCUMENTED_WITH_BATCHES: Sample = Sample {
     healthy_given_up: 1,
 };
 
-/// The significance level of each of the soak's four comparisons. Fewer than one soak in a thousand then fails by chance.
+/// The significance level of each of the soak's four comparisons. Together they fail one soak in a thousand by chance.
 const SIGNIFICANCE: f64 = 0.001 / 4.0;
 
 /// A scenario whose first run comes close to a loss is decided by the sums of this many.
@@ -286,6 +286,10 @@ fn only_significant_rates_are_worse() {
 fn assert_documented_rates(draw: fn(u64) -> Scenario, documented: Sample) {
     let seeds = selected_seeds().unwrap_or(0..documented.scenarios as u64);
     let (_, sample) = search(draw, &seeds.collect());
+    // Where the manual says "none", one is too many.
+    if documented.healthy_given_up == 0 {
+        assert_eq!(sample.healthy_given_up, 0, "{sample:?}");
+    }
     assert!(
         !sample.is_worse_than(documented),
         "{sample:?} is worse than the manual's {documented:?}"
