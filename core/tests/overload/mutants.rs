@@ -1,4 +1,5 @@
-//! Each mutant of the failure policy turns off one rule, and the test that is named here must then fail.
+//! Each mutant of the failure policy turns off one rule, and the test that is named here must then fail. The same check
+//! runs each of those tests without a mutant.
 
 use std::panic::catch_unwind;
 
@@ -59,7 +60,7 @@ fn test_of(mutant: Mutant) -> fn() {
 }
 
 #[test]
-#[ignore = "release"]
+#[ignore = "mutants"]
 fn every_policy_mutant_is_caught() {
     let mut survivors = Mutant::POLICY.to_vec();
     survivors.retain(|mutant| {

@@ -1,15 +1,14 @@
-//! Runs the seeds against mutants of the core and the causal gate. Each mutant breaks one rule of causal delivery, and a
-//! minimum number of seeds must catch it.
+//! Replays a seed against each mutant of the core and the causal gate that breaks a rule of causal delivery.
 
 #![cfg(feature = "mutants")]
 
 use keyway_causal_sim::CausalSim;
 use keyway_core::Mutant;
-use keyway_sim::driver::MutantHunt;
+use keyway_sim::driver::mutants::{assert_all_caught, catch};
 
-/// Returns how many seeds must catch a mutant. Each minimum is at most about half of the count measured when it was set, so
+/// Returns how many of 1,000 seeds must catch a mutant. Each minimum is at most about half of the count measured when it was set, so
 /// the test fails if a change to the scenarios stops exercising a rule.
-fn min_catches(mutant: Mutant) -> u64 {
+fn min_catches(mutant: Mutant) -> usize {
     match mutant {
         Mutant::SplitCut => 25,
         Mutant::TornCutStays => 100,
@@ -40,18 +39,24 @@ fn min_catches(mutant: Mutant) -> u64 {
         Mutant::LineageTruncated | Mutant::NarrowedNotStored => 8,
         Mutant::ForeignMapIgnored | Mutant::RolledBackAncestorCounts => 2,
         // The commits of other partitions also cover the causes of a skipped record, unless their causal state was
-        // lost. A scripted case tests the skipped record directly.
-        _ => 1,
+        // lost. A scripted case tests the skipped record directly. For rare mutants the table's seed is enough.
+        _ => 0,
     }
 }
 
 #[test]
+fn every_mutant_is_caught() {
+    assert_all_caught::<CausalSim>(Mutant::CAUSAL, "tests/mutants.txt");
+}
+
+#[test]
+#[ignore = "simulations"]
 fn every_mutant_is_caught_often_enough() {
-    let hunt = MutantHunt {
-        mutants: Mutant::CAUSAL,
-        min_catches,
-        seeds: 1_000,
-        max_seeds: 4_000,
-    };
-    hunt.assert_all_caught::<CausalSim>();
+    let too_rare = Mutant::CAUSAL.iter().filter_map(|&mutant| {
+        let min = min_catches(mutant);
+        let catches = (0..1_000).filter(|&seed| catch::<CausalSim>(mutant, seed).is_ok());
+        let catches = catches.take(min).count();
+        (catches < min).then_some((mutant, catches, min))
+    });
+    assert_eq!(Vec::from_iter(too_rare), [], "(mutant, catches, minimum)");
 }

@@ -1,74 +1,50 @@
-//! Runs the seeds against mutants of the core. Each mutant breaks one rule, and an invariant must catch it.
+//! Replays a seed against each mutant of the core. Each mutant breaks one rule, and an invariant must catch it.
 
 #![cfg(feature = "mutants")]
 
+use std::ops::Range;
+
 use keyway_core::Mutant;
-use keyway_sim::CoreSim;
-use keyway_sim::driver::MutantHunt;
+use keyway_sim::driver::mutants::{Miss, assert_all_caught, catch};
+use keyway_sim::driver::{Simulation, Summary, Violation};
 use keyway_sim::features::FeatureSim;
+use keyway_sim::{CoreSim, Event};
 
 #[test]
 fn every_mutant_is_caught() {
-    let hunt = MutantHunt {
-        mutants: Mutant::ALL,
-        min_catches: |_| 1,
-        seeds: 250,
-        max_seeds: 1_500,
-    };
-    hunt.assert_all_caught::<CoreSim>();
+    assert_all_caught::<CoreSim>(Mutant::ALL, "tests/mutants.txt");
+}
+
+/// Takes every list that has no test of its own, so that a new one can't be forgotten.
+#[test]
+fn every_feature_mutant_is_caught() {
+    let others = [Mutant::ALL, Mutant::POLICY, Mutant::CAUSAL, Mutant::LINEAGE].concat();
+    let mut mutants = Mutant::EVERY.to_vec();
+    mutants.retain(|mutant| !others.contains(mutant));
+    assert_all_caught::<FeatureSim>(&mutants, "tests/feature-mutants.txt");
+}
+
+/// This simulator has no causal gate, so the gate's mutants do nothing.
+#[test]
+fn mutant_without_effect_survives() {
+    assert_eq!(catch::<CoreSim>(Mutant::NoDemotion, 0), Err(Miss::Survived));
 }
 
 #[test]
-fn every_deferral_mutant_is_caught() {
-    let hunt = MutantHunt {
-        mutants: Mutant::DEFERRAL,
-        min_catches: |_| 1,
-        seeds: 250,
-        max_seeds: 3_000,
-    };
-    hunt.assert_all_caught::<FeatureSim>();
-}
+fn failing_seed_catches_nothing() {
+    struct Broken;
 
-#[test]
-fn every_overload_mutant_is_caught() {
-    let hunt = MutantHunt {
-        mutants: Mutant::OVERLOAD,
-        min_catches: |_| 1,
-        seeds: 250,
-        max_seeds: 3_000,
-    };
-    hunt.assert_all_caught::<FeatureSim>();
-}
+    impl Simulation for Broken {
+        type Event = Event;
+        const PACKAGE: &'static str = CoreSim::PACKAGE;
+        const DEFAULT_STEPS: usize = 1;
+        const DEFAULT_SEEDS: Range<u64> = 0..1;
 
-#[test]
-fn every_pipelining_mutant_is_caught() {
-    let hunt = MutantHunt {
-        mutants: Mutant::PIPELINING,
-        min_catches: |_| 1,
-        seeds: 100,
-        max_seeds: 1_000,
-    };
-    hunt.assert_all_caught::<FeatureSim>();
-}
+        fn simulate(_: u64, _: usize, _: bool) -> Result<Summary<Event>, Violation> {
+            panic!("with or without a mutant");
+        }
+    }
 
-#[test]
-fn every_tenant_mutant_is_caught() {
-    let hunt = MutantHunt {
-        mutants: Mutant::TENANTS,
-        min_catches: |_| 1,
-        seeds: 100,
-        max_seeds: 1_000,
-    };
-    hunt.assert_all_caught::<FeatureSim>();
-}
-
-#[test]
-fn every_ledger_mutant_is_caught() {
-    let hunt = MutantHunt {
-        mutants: Mutant::LEDGER,
-        min_catches: |_| 1,
-        seeds: 100,
-        max_seeds: 3_000,
-    };
-    hunt.assert_all_caught::<FeatureSim>();
+    let caught = catch::<Broken>(Mutant::HeldRuns, 0);
+    assert_eq!(caught, Err(Miss::FailsAnyway("panic")));
 }

@@ -232,3 +232,13 @@ fn rollback_stalls_commits_until_given_up() {
     bench.commit(&mut committed);
     assert_eq!(complete(&committed), [true; 4]);
 }
+
+/// No seed is replayed for these mutants, so a new one needs a case in this file.
+#[cfg(feature = "mutants")]
+#[test]
+fn each_lineage_mutant_has_a_case() {
+    for mutant in Mutant::LINEAGE {
+        let call = format!("case(&[Mutant::{mutant:?}]");
+        assert!(include_str!("lineages.rs").contains(&call), "{mutant:?}");
+    }
+}

@@ -7,7 +7,7 @@
 mod cli;
 mod coverage;
 #[cfg(feature = "mutants")]
-mod mutants;
+pub mod mutants;
 mod rng;
 
 use std::ops::Range;
@@ -15,8 +15,6 @@ use std::panic::catch_unwind;
 
 pub use cli::main;
 pub use coverage::{Coverage, EventKind};
-#[cfg(feature = "mutants")]
-pub use mutants::MutantHunt;
 pub use rng::Rng;
 
 /// The environment variable that sets the first seed of [`check_seeds`].
