@@ -35,7 +35,8 @@ pub trait Observer: Send + Sync + 'static {
     }
 
     /// The record is done. If it has outputs, the broker has acknowledged them; in transactional mode they are written later,
-    /// with the transaction. Called before the next record of the lane starts, and before a commit covers the record.
+    /// with the transaction. Called before a commit covers the record and, unless outputs are pipelined, before the next
+    /// record of the lane starts.
     fn done(&self, record: &Record) {
         let _ = record;
     }
