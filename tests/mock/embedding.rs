@@ -19,7 +19,7 @@ fn on_async_thread(body: impl Future<Output = ()> + Send + 'static) {
         .build()
         .expect("a runtime");
     wait::until_returned("the async thread", WAIT_TIMEOUT, move || {
-        runtime.block_on(body)
+        runtime.block_on(body);
     });
 }
 

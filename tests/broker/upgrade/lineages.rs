@@ -70,7 +70,7 @@ impl Saga {
         ];
         let arguments = run_arguments(&self.writer, &options.concat());
         let log = run_until(program, &arguments, |_| {
-            until_holes(&self.writer, remaining)
+            until_holes(&self.writer, remaining);
         });
         self.writer_logs.push(log);
         let new = self

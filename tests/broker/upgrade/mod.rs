@@ -92,7 +92,7 @@ fn run_until(program: &Path, arguments: &[&str], wait: impl FnOnce(&Path)) -> Ev
 fn run_stuck(world: &World<'_>, program: &Path) -> EventLog {
     let arguments = run_arguments(world, &["--handler", STUCK_KEY_HANDLER]);
     run_until(program, &arguments, |_| {
-        until_holes(world, world.produced().len() / KEYS)
+        until_holes(world, world.produced().len() / KEYS);
     })
 }
 

@@ -59,7 +59,7 @@ fn release_0_1_4_repeats_no_output() {
     }
 
     logs.push(run_until(previous, &arguments("noop"), |_| {
-        until_holes(&world, 0)
+        until_holes(&world, 0);
     }));
     assert_each_finished_once(&world, logs, &PIPELINED);
     assert_each_forwarded_once(&world, &out);
