@@ -6,51 +6,13 @@
 //!   a keep-alive yields --> end the assignment, pause --> backoff --> leave and rejoin --> start from the group's commit
 //! ```
 
-use std::time::Duration;
-
 use keyway_core::Timestamp;
 
 use super::Partitions;
 use crate::base::runbook;
-use crate::cluster::Cluster;
 use crate::cluster::kafka::commits::KeepAliveJob;
-use crate::member::context::{Context, warn_on_error};
+use crate::member::context::Context;
 use crate::member::slots::{SlottedPartition, without_slots};
-
-/// The backoff before the first rejoin. It doubles with each further one, since each rebalances the whole group.
-const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(300);
-
-/// The time without a rejoin after which the backoff is reset.
-const RESET_AFTER: Duration = Duration::from_secs(600);
-
-/// The schedule of rejoins.
-#[derive(Debug, Default)]
-pub(super) struct Rejoins {
-    due_at: Option<Timestamp>,
-    backoff: Duration,
-    resets_at: Timestamp,
-}
-
-impl Rejoins {
-    pub(super) fn deadline(&self) -> Option<Timestamp> {
-        self.due_at
-    }
-
-    /// Schedules a rejoin unless there is one, and returns the time until then.
-    fn schedule(&mut self, now: Timestamp) -> Duration {
-        if let Some(due_at) = self.due_at {
-            return due_at.since(now);
-        }
-        self.backoff = match now < self.resets_at {
-            true => MAX_BACKOFF.min(self.backoff * 2),
-            false => INITIAL_BACKOFF,
-        };
-        self.due_at = Some(now.after(self.backoff));
-        self.resets_at = now.after(self.backoff + RESET_AFTER);
-        self.backoff
-    }
-}
 
 impl Partitions {
     /// Reports the assignments whose keep-alive has yielded, schedules a rejoin, and returns them.
@@ -82,22 +44,5 @@ impl Partitions {
             cx.record_partition_event("contested", &without_slots(&contested));
         }
         contested
-    }
-
-    /// Rejoins the group after the backoff, unless a rebalance has revoked the contested partitions meanwhile.
-    pub(crate) fn rejoin_if_due(&mut self, cluster: &mut impl Cluster, now: Timestamp) {
-        // Under the consumer protocol, leaving would cut a revoke short.
-        if self.rebalances.is_revoking() {
-            return;
-        }
-        let is_due = self
-            .rejoins
-            .due_at
-            .take_if(|due_at| *due_at <= now)
-            .is_some();
-        if is_due && self.restores.has_contested() {
-            self.await_assignment();
-            warn_on_error(cluster.rejoin());
-        }
     }
 }
