@@ -67,6 +67,7 @@ mod shutdown;
 mod stages;
 // check: consumer-protocol
 mod start_offsets;
+mod static_members;
 mod status_page;
 mod tenants;
 mod testcontainers_example;

@@ -82,6 +82,8 @@ anchors! {
     CATCH_UP_FAILS = "catch-up-fails";
     /// Partitions have no owner in the group.
     UNOWNED = "unowned";
+    /// The assignment has partitions outside the subscription.
+    STALE_ASSIGNMENT = "stale-assignment";
     /// No leader serves a partition to this member.
     NOT_FETCHED = "not-fetched";
     /// A producer's transaction hides later records.

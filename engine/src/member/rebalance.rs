@@ -45,7 +45,8 @@ impl<C: Cluster> Member<C> {
             );
             return warn_on_error(self.cluster.assign(&[]));
         }
-        self.assign(partitions, now);
+        let subscribed = self.partitions.reject_stale(partitions, now);
+        self.assign(&subscribed, now);
     }
 
     pub(super) fn on_revoke(&mut self, partitions: &[TopicPartition], now: Timestamp) {
@@ -85,6 +86,7 @@ impl<C: Cluster> Member<C> {
         self.abort_revoke(now);
         if self.cluster.is_eager() {
             self.partitions.cancel_restores();
+            self.partitions.release_all_stale();
         } else {
             let is_stopping = self.shutdown.is_in_progress();
             self.partitions

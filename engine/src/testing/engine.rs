@@ -19,6 +19,8 @@ mod cluster;
 mod foreign_commit_tests;
 #[cfg(test)]
 mod rebalance_tests;
+#[cfg(test)]
+mod stale_assignment_tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

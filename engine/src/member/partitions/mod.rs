@@ -21,9 +21,11 @@ mod rebalance;
 mod rejoins;
 mod restores;
 mod retention;
+mod stale;
 mod topic_ids;
 mod topics;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,6 +76,8 @@ pub(crate) struct Partitions {
     rebalances: Rebalances,
     restores: Restores,
     rejoins: Rejoins,
+    /// Assigned partitions outside the subscription, which only a rejoin gives up.
+    stale: HashSet<TopicPartition>,
     audit: Audit,
     out_of_range: OutOfRangeMaps,
     causal: CausalRequests,
@@ -109,6 +113,7 @@ impl Partitions {
             rebalances: Rebalances::new(settings.revoke_wait),
             restores: Restores::default(),
             rejoins: Rejoins::default(),
+            stale: HashSet::new(),
             audit: Audit::new(settings.has_consumer_protocol(), settings.revoke_wait),
             out_of_range: OutOfRangeMaps::default(),
             causal: CausalRequests::default(),

@@ -163,6 +163,7 @@ impl Partitions {
     ) {
         tracing::info!(?partitions, "partitions are revoked");
         record_rebalance(cx, "revoked", partitions);
+        self.release_stale(partitions);
         self.audit.on_rebalance(now);
         let partitions = cx.slots.with_slots(partitions);
         for (slot, partition) in &partitions {
@@ -191,6 +192,7 @@ impl Partitions {
             "partitions are lost: their next owner will reprocess uncommitted records"
         );
         record_rebalance(cx, "lost", partitions);
+        self.release_stale(partitions);
         self.await_assignment();
         cx.slots.with_slots(partitions)
     }

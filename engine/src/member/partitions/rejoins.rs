@@ -44,7 +44,7 @@ impl Rejoins {
 }
 
 impl Partitions {
-    /// Rejoins the group after the backoff, unless a rebalance has revoked the contested partitions meanwhile.
+    /// Rejoins the group after the backoff, unless a rebalance has revoked the contested and stale partitions meanwhile.
     pub(crate) fn rejoin_if_due(&mut self, cluster: &mut impl Cluster, now: Timestamp) {
         // Under the consumer protocol, leaving would cut a revoke short.
         if self.rebalances.is_revoking() {
@@ -55,7 +55,7 @@ impl Partitions {
             .due_at
             .take_if(|due_at| *due_at <= now)
             .is_some();
-        if is_due && self.restores.has_contested() {
+        if is_due && (self.restores.has_contested() || !self.stale.is_empty()) {
             self.await_assignment();
             warn_on_error(cluster.rejoin());
         }

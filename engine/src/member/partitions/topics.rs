@@ -129,6 +129,10 @@ impl Topics {
         &self.subscription
     }
 
+    pub(super) fn has_consumer_protocol(&self) -> bool {
+        self.has_consumer_protocol
+    }
+
     /// Returns the topics that the user subscribed to by name.
     pub(super) fn names(&self) -> &[Arc<str>] {
         self.subscription.names()
