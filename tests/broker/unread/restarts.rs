@@ -1,4 +1,4 @@
-//! Rolling restarts of ten members, half of them of the previous release, are no gap in the group's assignment.
+//! Rolling restarts of ten members, half of them of release 0.1.3, are no gap in the group's assignment.
 
 use std::thread;
 use std::time::Duration;
