@@ -259,6 +259,8 @@ mutants! {
         SuccessorsNotRewound,
         /// The records behind one whose outputs were sent again don't run again.
         OvertakingIgnored,
+        /// A record that runs again behind such a one may expire or be superseded.
+        RerunShed,
         /// A record is skipped or dead-lettered while an earlier one of its lane waits for an acknowledgement.
         GiveUpPassesPipeline,
     }

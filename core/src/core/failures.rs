@@ -145,6 +145,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         payload: P,
         now: Timestamp,
     ) {
+        self.partitions[at.slot.index()].reruns.remove(&at.offset);
         self.stats.counters.exhausted += 1;
         if self.lanes.get(at.lane).is_given_up(at.offset) {
             // An operator's give-up request overrides the policy. It is applied when the lane has no records in flight.

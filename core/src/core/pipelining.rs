@@ -106,6 +106,7 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Applies what a record's handler has returned, just before the record completes.
     fn finish_pipelined(&mut self, at: TaskRef, update: Option<Update>, is_skipped: bool) {
+        self.partitions[at.slot.index()].reruns.remove(&at.offset);
         if is_skipped {
             self.stats.count_skipped(&at);
         }
@@ -161,6 +162,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             if is_first {
                 self.lane_queue().unqueue(index);
                 self.failure_handler().reset_before_rewind(index);
+            }
+            if matches!(stage, Stage::Done { .. }) && !mutated(Mutant::RerunShed) {
+                self.partitions[at.slot.index()].reruns.insert(at.offset);
             }
             match stage {
                 Stage::Rejected(payload) if is_first => {

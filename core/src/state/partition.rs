@@ -8,6 +8,8 @@ pub(crate) mod queue;
 pub(crate) mod rider;
 pub(crate) mod sequence;
 
+use std::collections::BTreeSet;
+
 use keyway_offsets::{Offset, Progress, Tracker};
 
 use self::attempts::Attempts;
@@ -74,6 +76,9 @@ pub(crate) struct Partition<P> {
     pub(crate) on_hold: usize,
     /// Records whose outputs are being sent.
     pub(crate) outputs_in_flight: usize,
+    /// Pipelined records that have succeeded, and run again because an older output of their key may follow theirs. They are
+    /// never shed, or the key would end on that output.
+    pub(crate) reruns: BTreeSet<Offset>,
     /// Dead letters that are being written.
     pub(crate) dead_letters_in_flight: usize,
     /// Dead letters that could not be written and wait for another try.
@@ -115,6 +120,7 @@ impl<P> Partition<P> {
             in_flight: 0,
             on_hold: 0,
             outputs_in_flight: 0,
+            reruns: BTreeSet::new(),
             dead_letters_in_flight: 0,
             dead_letters_waiting: 0,
             paused: false,

@@ -1,5 +1,6 @@
 //! Pipelined outputs, and the settings that they combine with.
 
+use keyway::testing::{TestCluster, TestRecord};
 use keyway::{BuildError, Builder, CommitMode, Exhausted, Outcome, Record, Retry, Route};
 
 use super::world::{SECOND, committed_offset, echo, engine, output_values};
@@ -71,6 +72,35 @@ fn rejected_output_reruns_its_successors() {
     assert_eq!(output_values(&engine), ["0", "3", "1", "3"]);
     let report = engine.stop(SECOND).expect("a graceful shutdown");
     assert_eq!((report.records, report.failed), (4, 1));
+}
+
+/// The rejected record expires as any retry does. So does a record that has never run.
+#[test]
+fn rerun_is_not_shed() {
+    let mut engine = engine(
+        base_builder()
+            .batch_handler(handle_all)
+            .batch_same_lane(true)
+            .batch_wait(SECOND / 10)
+            .expire_after(SECOND / 2, Exhausted::Skip),
+    );
+    engine.refuse_outputs_where(|output| output.value.as_deref() == Some(b"0"));
+    let record = |value| {
+        TestRecord::new("t", 0)
+            .key("a")
+            .value(value)
+            .timestamp(TestCluster::new().wall_millis())
+    };
+    for value in ["0", "1", "2"] {
+        engine.feed_record(record(value));
+    }
+    engine.advance(SECOND / 5);
+    assert_eq!(output_values(&engine), ["1", "2"]);
+    engine.feed_record(record("3")).advance(3 * SECOND).commit();
+    assert_eq!(
+        (output_values(&engine), committed_offset(&engine, 0)),
+        (vec!["1", "2", "1", "2"], Some(4))
+    );
 }
 
 #[test]

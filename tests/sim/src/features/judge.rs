@@ -134,6 +134,16 @@ impl Judge {
         self.writes.insert(record.id, self.write_count);
     }
 
+    /// Returns true if the record's last run, under this assignment, has written pipelined outputs.
+    pub(super) fn has_written(&self, record: &Record) -> bool {
+        self.handled.contains(&record.id) && self.writes.contains_key(&record.id)
+    }
+
+    /// Returns true if the record has succeeded before, under this assignment.
+    pub(super) fn is_rerun(&self, record: &Record) -> bool {
+        self.handled.contains(&record.id)
+    }
+
     /// Records that a record's earlier outputs no longer count, since it runs again or is given up.
     pub(super) fn forget_write(&mut self, record: &Record) {
         self.writes.remove(&record.id);

@@ -88,14 +88,19 @@ impl World {
         })
     }
 
-    /// Checks that a dispatched record is neither early nor expired.
+    /// Checks that a dispatched record is neither early nor expired. A pipelined record that runs again may be expired.
     pub(super) fn check_age(&self, record: &Record) -> Check {
         let Some((policy, _)) = self.scenario.overload else {
             return Ok(());
         };
+        let is_rerun = self.scenario.pipelines_outputs
+            && self.partitions[record.slot.index()].judge.is_rerun(record);
         let (age, max_age) = (
             self.age(record),
-            policy.expiry.map_or(Duration::MAX, |(max, _)| max),
+            policy
+                .expiry
+                .filter(|_| !is_rerun)
+                .map_or(Duration::MAX, |(max, _)| max),
         );
         ensure((policy.delay..=max_age).contains(&age), "age", || {
             format!("{record:?} starts at the age of {age:?}")
@@ -115,6 +120,12 @@ impl World {
             .and_then(|key| self.partitions[record.slot.index()].newest_ids.get(&key));
         let is_superseded = policy.latest_wins && newest > Some(&record.id);
         self.coverage.hit(Event::Shed);
+        let has_written = self.partitions[record.slot.index()]
+            .judge
+            .has_written(record);
+        ensure(!has_written, "last output", || {
+            format!("the rerun of {record:?} is shed")
+        })?;
         ensure(has_expired || is_superseded, "loss", || {
             format!("{record:?} is shed without a reason")
         })
