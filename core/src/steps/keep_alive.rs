@@ -15,7 +15,10 @@ impl<P> Partition<P> {
     fn can_keep_alive(&self) -> bool {
         let is_stored_commit_known =
             self.committed.is_stored_commit_known() || mutated(Mutant::KeepAliveWhileAmbiguous);
-        self.phase == Phase::Assigned
+        // The outputs of a call that ends late in a long revoke need the lease too.
+        let is_running =
+            self.phase == Phase::Assigned || (self.phase == Phase::Revoking && self.in_flight > 0);
+        is_running
             && self.committed_offset.is_some()
             && is_stored_commit_known
             && !self.committed.is_denied()

@@ -67,6 +67,22 @@ fn nothing_starts_while_lease_is_expired() {
 }
 
 #[test]
+fn long_revoke_keeps_the_lease() {
+    let mut engine = engine(
+        builder_with_lease()
+            .revoke_wait(3 * LEASE)
+            .async_handler(|_: Record| tokio::time::sleep(2 * LEASE)),
+    );
+    engine.feed("t", 0, "k", "").advance(SECOND).revoke("t", 0);
+    assert_eq!(super::world::committed_offset(&engine, 0), Some(1));
+    let status = engine.answer("GET", "/status").body;
+    assert!(
+        status.contains("revoked") && !status.contains("lease_expired"),
+        "{status}"
+    );
+}
+
+#[test]
 fn lease_counts_from_request_time() {
     let mut engine = engine(
         builder_with_lease()
