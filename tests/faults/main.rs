@@ -10,6 +10,7 @@
 //! | `rounds` | all of these at random, from a seed, while records keep arriving |
 //! | `exactly_once` | a `pipeline` of three members with an output for each record, under all of these faults (a short test, and a long one that is ignored by default) |
 //! | `pipelining` | `pipeline_outputs` under rejected outputs, timeouts, a broker's restart and SIGKILLs |
+//! | `outages` | members that can't write or are cut off, while others join and leave (short tests, and a long one on three brokers) |
 //! | `stream_time` | the README's rider supplier through SIGKILLs, rebalances and idle restarts |
 //! | `causal` | three members of `keyway run --causal` that process chains of records, and are killed and replaced, in both scopes and commit modes. One member on a backlog: two SIGKILLs |
 //! | `folds` | a fold of `keyway-stages`: killed at each crash point, and rebalanced during a restore (short tests, and a long one that is ignored by default) |
@@ -42,6 +43,8 @@ mod kills;
 // check: soak
 mod latest_wins;
 mod nodes;
+// check: consumer-protocol
+mod outages;
 mod paused;
 mod pipeline;
 mod pipelining;

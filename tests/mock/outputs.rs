@@ -3,12 +3,14 @@
 //! Needs the wall clock: the producer is librdkafka's, with its own threads and retries.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use keyway::testing::{MockFault, MockRequest};
 use keyway::{
-    Builder, ClientError, CommitMode, DeadLetters, DeniedWhat, Exhausted, NotReady, Outcome,
-    Output, Record, Retry, StartError, Status, StopReason,
+    Builder, ClientError, CommitMode, DeadLetters, DeniedWhat, Exhausted, NotReady, Observer,
+    Outcome, Output, Record, Retry, StartError, Status, StopReason, TopicPartition,
 };
 use keyway_tests::cluster::{Received, read_topic};
 use keyway_tests::listeners::take_down;
@@ -268,6 +270,47 @@ fn revoke_cancels_resends() {
     world.until_committed(5);
     run.stop();
     assert_once_and_in_order(&read_outputs(&world), 5);
+}
+
+/// Counts failed attempts, and keeps their number at the first release of a partition.
+#[derive(Clone, Default)]
+struct FailedAtRelease(Arc<(AtomicUsize, OnceLock<usize>)>);
+
+impl Observer for FailedAtRelease {
+    fn failed(&self, _: &Record, _: &str) {
+        self.0.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn left(&self, _: &TopicPartition) {
+        self.0.1.get_or_init(|| self.0.0.load(Ordering::Relaxed));
+    }
+}
+
+#[test]
+fn release_waits_for_purge() {
+    let world = world(5, 5).with_short_sessions();
+    let seen = FailedAtRelease::default();
+    // The outputs stay in librdkafka's queue.
+    let builder = echoing(world.builder()).property("linger.ms", "600000");
+    let builder = builder
+        .revoke_wait(Duration::from_secs(2))
+        .observer(seen.clone());
+    let engine = builder
+        .build()
+        .expect("a valid configuration")
+        .start()
+        .expect("started");
+    wait::until("queued outputs", WAIT_TIMEOUT, || {
+        (engine.status().sending == 5).then_some(())
+    });
+    world
+        .broker
+        .fail_requests(MockRequest::Heartbeat, &[MockFault::RebalanceInProgress]);
+    assert_eq!(
+        wait::until("the release", WAIT_TIMEOUT, || seen.0.1.get()),
+        &5
+    );
+    engine.abandon();
 }
 
 /// Regression test: if `start` did not try to create the producer, it would succeed and then every record would fail.

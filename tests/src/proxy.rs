@@ -41,6 +41,17 @@ const MAX_FRAMES_IN_FLIGHT: usize = 64;
 /// A larger Fetch response is one with records, which is not worth searching for addresses.
 const MAX_SEARCHED_FETCH_BYTES: usize = 16 << 10;
 
+/// Where the proxy closes a connection instead of forwarding a frame. Nothing is delivered late.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outage {
+    /// At each Produce request.
+    Writes,
+    /// At each Produce response, so the broker has the records.
+    Acks,
+    /// At each request and response.
+    Network,
+}
+
 /// Stops accepting connections on drop.
 pub struct Proxy(Arc<ProxyState>);
 
@@ -59,6 +70,7 @@ struct ProxyState {
 struct Traffic {
     /// The indices of the nodes that can't be reached.
     disconnected: Vec<usize>,
+    outage: Option<Outage>,
     /// The API key whose requests wait.
     held: Option<i16>,
     /// True once a request has waited.
@@ -132,6 +144,11 @@ impl Proxy {
         self.0.unblocked.notify_all();
     }
 
+    /// Begins an outage, or ends it.
+    pub fn set_outage(&self, outage: Option<Outage>) {
+        self.0.traffic().outage = outage;
+    }
+
     /// Holds back the requests with this API key, and those behind them on their connections. `None` releases them.
     pub fn hold(&self, api_key: Option<i16>) {
         self.0.traffic().held = api_key;
@@ -190,6 +207,12 @@ impl ProxyState {
         self.traffic.lock().expect("an unpoisoned lock")
     }
 
+    /// Returns true if the outage stops a frame. `direction` is the one that stops only Produce frames in its direction.
+    fn is_in_outage(&self, api_key: i16, direction: Outage) -> bool {
+        let outage = self.traffic().outage;
+        outage == Some(Outage::Network) || (api_key == PRODUCE && outage == Some(direction))
+    }
+
     fn wait_while_held(&self, api_key: i16) {
         let is_held = |traffic: &mut Traffic| traffic.held == Some(api_key);
         let mut traffic = self.traffic();
@@ -230,6 +253,7 @@ impl ProxyState {
                 let hidden = link.hide_topic(api_key, request);
                 let mut sent = sent.lock().expect("an unpoisoned lock");
                 sent.insert(request[4..8].to_vec(), (api_key, version, hidden));
+                !link.is_in_outage(api_key, Outage::Writes)
             },
         );
         let link = Arc::clone(self);
@@ -239,7 +263,7 @@ impl ProxyState {
                 .expect("an unpoisoned lock")
                 .remove(&response[..4]);
             let Some((api_key, version, hidden)) = request else {
-                return;
+                return true;
             };
             if let Some(topic) = hidden {
                 replace_all(response, topic.to_uppercase().as_bytes(), topic.as_bytes());
@@ -258,24 +282,24 @@ impl ProxyState {
                 assert!(matches!(version, 8 | 9), "OffsetFetch v{version}");
                 *response = without_metadata(response);
             }
+            !link.is_in_outage(api_key, Outage::Acks)
         });
         Ok(())
     }
 
-    /// Forwards frames until either side closes.
+    /// Forwards frames until either side closes, or `change` returns false.
     fn forward(
         self: &Arc<Self>,
         node: usize,
         mut from: TcpStream,
         mut to: TcpStream,
         delay: Duration,
-        change: impl Fn(&mut Vec<u8>) + Send + 'static,
+        change: impl Fn(&mut Vec<u8>) -> bool + Send + 'static,
     ) {
         let (sender, frames) = mpsc::sync_channel(MAX_FRAMES_IN_FLIGHT);
         thread::spawn(move || {
             while let Ok(mut frame) = read_frame(&mut from) {
-                change(&mut frame);
-                if sender.send((Instant::now() + delay, frame)).is_err() {
+                if !change(&mut frame) || sender.send((Instant::now() + delay, frame)).is_err() {
                     return;
                 }
             }

@@ -22,10 +22,14 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// flight.
     #[doc(alias = "in flight")]
     pub fn is_quiet(&self, slot: PartitionSlot) -> bool {
+        self.partitions[slot.index()].in_flight == 0 && !self.has_writes_in_flight(slot)
+    }
+
+    /// Returns true if the partition's current assignment has an output or a dead letter in flight.
+    #[doc(hidden)]
+    pub fn has_writes_in_flight(&self, slot: PartitionSlot) -> bool {
         let partition = &self.partitions[slot.index()];
-        partition.in_flight == 0
-            && partition.outputs_in_flight == 0
-            && partition.dead_letters_in_flight == 0
+        partition.outputs_in_flight > 0 || partition.dead_letters_in_flight > 0
     }
 
     /// Returns true if no record is at a worker, and no output or dead letter is in flight. A dead letter that waits

@@ -50,6 +50,8 @@ anchors! {
     DEAD_LETTERS_BLOCKED = "dead-letters-blocked";
     /// Outputs can't be sent, or only in smaller batches.
     OUTPUTS_REFUSED = "outputs-refused";
+    /// Writes got no response before their partitions were released, or after the lease had expired.
+    ABANDONED_WRITES = "abandoned-writes";
     /// A group or a member completes none of its remaining records.
     NO_PROGRESS = "no-progress";
     /// Consumer lag is growing.

@@ -38,11 +38,14 @@ pub(crate) struct OwnedPartitions {
     proved_at: AtomicU64,
     /// True if the broker returns other metadata than was committed.
     alters_metadata: AtomicBool,
+    write_cancellations: AtomicU64,
 }
 
 #[derive(Debug)]
 struct Assignment {
     epoch: Epoch,
+    /// False once its outputs and dead letters are cancelled. Transactions ignore this, since the coordinator fences them.
+    may_write: bool,
     /// The rider stored with the committed offset.
     rider: Rider,
     supplied: SuppliedRider,
@@ -70,6 +73,7 @@ impl OwnedPartitions {
     ) {
         let assignment = Assignment {
             epoch,
+            may_write: true,
             supplied: SuppliedRider::restored(sections_of(&rider).application),
             rider,
             sent: SentCommits::restored(stored.as_ref()),
@@ -84,7 +88,27 @@ impl OwnedPartitions {
         holds(&self.lock(), at.slot, at.epoch)
     }
 
+    /// Returns true if the record's outputs or dead letter may still be produced.
+    pub(crate) fn may_write(&self, at: &TaskRef) -> bool {
+        self.with_assignment((at.slot, at.epoch), |it| it.may_write) == Some(true)
+    }
+
+    /// Makes the writer drop the partition's outputs and dead letters for the rest of its assignment.
+    pub(crate) fn cancel_writes(&self, slot: PartitionSlot) {
+        if let Some(assignment) = self.lock().get_mut(&slot).filter(|it| it.may_write) {
+            assignment.may_write = false;
+            // Relaxed: the writer takes the lock after it has seen the new number.
+            self.write_cancellations.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the number of assignments whose writes were cancelled so far.
+    pub(crate) fn write_cancellations(&self) -> u64 {
+        self.write_cancellations.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn remove(&self, slot: PartitionSlot) {
+        self.cancel_writes(slot);
         self.lock().remove(&slot);
     }
 

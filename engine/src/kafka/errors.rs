@@ -129,7 +129,7 @@ impl ClientError {
     }
 
     /// Returns true if the error has one of these codes.
-    fn is_one_of(&self, codes: &[Rd]) -> bool {
+    pub(super) fn is_one_of(&self, codes: &[Rd]) -> bool {
         self.code()
             .is_some_and(|code| is_one_of(code.number, codes))
     }

@@ -87,7 +87,7 @@ pub(crate) use keyway_causal::TopicId;
 pub(crate) use native::prefetch::prefetch_value;
 #[cfg(feature = "serde")]
 pub(crate) use native::rotate_credentials;
-pub(crate) use native::{Description, NativeRecord, OffsetSpec, Outgoing, RawHeader};
+pub(crate) use native::{Description, NativeRecord, OffsetSpec, Outgoing, PurgeScope, RawHeader};
 pub(crate) use native::{Failure as NativeFailure, MockCluster};
 pub use native::{MemberAssignment, Rights, crc32_partition_of, partition_of};
 pub(crate) use producer::{DeliveryReport, NotWritten, OutputEnds, Producer, ProducerTokens};

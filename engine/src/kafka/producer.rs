@@ -14,12 +14,13 @@ use super::TopicPartition;
 use super::config::{producer_config, transactional_config};
 use super::errors::{BatchContext, ClientError, FailureCause, is_neighbour_error};
 use super::leaks::Leaks;
-use super::native::{Failure, NativeProducer, Outgoing, ProducerEvent};
+use super::native::{Failure, NativeProducer, Outgoing, ProducerEvent, PurgeScope};
 use super::statistics::producer_epoch;
 use super::token::OauthToken;
 use crate::base::metrics::{CLIENT_THROTTLED, series};
 use crate::base::runbook;
 use rdkafka::ClientConfig;
+use rdkafka_sys::rd_kafka_resp_err_t as Rd;
 
 /// One past the last offset written, for each partition.
 pub(crate) type OutputEnds = BTreeMap<TopicPartition, i64>;
@@ -86,6 +87,14 @@ impl NotWritten {
     /// Returns true if the message may be accepted in a smaller batch.
     pub(crate) fn is_batch_error(&self) -> bool {
         self.cause == FailureCause::Batch
+    }
+
+    /// Returns true if [`Producer::purge`] has removed the message.
+    pub(crate) fn is_purged(&self) -> bool {
+        self.error.is_one_of(&[
+            Rd::RD_KAFKA_RESP_ERR__PURGE_QUEUE,
+            Rd::RD_KAFKA_RESP_ERR__PURGE_INFLIGHT,
+        ])
     }
 
     /// Returns true if another message in the batch is the cause; that message has its own delivery report.
@@ -271,9 +280,15 @@ impl Producer {
         }
     }
 
-    /// Purges the queued messages. Their delivery reports follow as failures.
-    pub(crate) fn purge_queued(&self) {
-        self.native.purge_queued();
+    /// Returns the failure of a message to this topic that has timed out.
+    pub(crate) fn timeout_error(&self, topic: &str) -> NotWritten {
+        let failure = Failure::of_code(Rd::RD_KAFKA_RESP_ERR__MSG_TIMED_OUT as i32);
+        self.reason(failure, topic.to_owned(), BatchContext::None)
+    }
+
+    /// Purges messages. Their delivery reports follow as failures.
+    pub(crate) fn purge(&self, scope: PurgeScope) {
+        self.native.purge(scope);
     }
 
     /// Returns the end offsets of the messages acknowledged since the last call.

@@ -110,7 +110,12 @@ impl Shutdown {
         let timeout = self.min_commit_timeout();
         self.plan.into_iter().flat_map(move |plan| {
             let final_commit = plan.committing_since.map(|since| since.after(timeout));
-            let phases = [plan.starts_until, plan.runs_until, plan.deadline];
+            let phases = [
+                plan.starts_until,
+                plan.runs_until,
+                plan.purges_until(),
+                plan.deadline,
+            ];
             phases.into_iter().chain(final_commit)
         })
     }
@@ -186,6 +191,12 @@ impl ShutdownPlan {
             deadline: deadline.max(now),
             committing_since: None,
         }
+    }
+
+    /// Returns until when unacknowledged writes may delay leaving, which gets the other half of the reserve.
+    fn purges_until(&self) -> Timestamp {
+        self.runs_until
+            .after(self.deadline.since(self.runs_until) / 2)
     }
 
     /// Moves each deadline to that of `other`, if `other`'s is earlier.
@@ -298,7 +309,9 @@ impl<C: Cluster> Member<C> {
             self.shutdown.set_committing_since(None);
             return false;
         }
-        self.poll_final_commit(plan, now)
+        let is_purged =
+            now < plan.runs_until || self.partitions.purge_all_writes(&self.core, &self.cx);
+        self.poll_final_commit(plan, now) && (is_purged || now >= plan.purges_until())
     }
 
     /// Drives the final commit. Returns true when everything is committed, or the commit has timed out.

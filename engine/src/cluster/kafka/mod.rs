@@ -63,7 +63,7 @@ use crate::kafka::token_refresh::TokenRefresher;
 use crate::kafka::{
     AdminClient, ClientError, FetchStats, GroupClient, LeaveOutcome, Membership, NativeRecord,
     Source, SourceEvent, Start, StaticMember, TopicPartition, max_commit_lifetime,
-    pipelined_config, transaction_timeout,
+    transaction_timeout,
 };
 
 /// A Kafka cluster. Its threads run until this is dropped, so every job sent to them is received unless a thread
@@ -279,12 +279,8 @@ impl KafkaThreads<'_> {
     /// Starts the thread that sends outputs and writes dead letters.
     fn start_writer(&self) -> Result<Sender<Vec<Job>>, StartError> {
         let settings = self.settings;
-        let config = match settings.pipelines_outputs {
-            true => pipelined_config(&settings.client.client),
-            false => settings.client.client.clone(),
-        };
         let writer = Writer::new(
-            config,
+            settings.client.client.clone(),
             settings.token_provider.clone(),
             self.runtime.clone(),
             Arc::clone(&self.owned),

@@ -371,7 +371,7 @@ pub(crate) const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 const PIPELINED_LINGER_MS: f64 = 5.0;
 
 /// Returns the member's configuration for a producer whose outputs no record waits for.
-pub(crate) fn pipelined_config(member: &ClientConfig) -> ClientConfig {
+fn with_longer_linger(member: &ClientConfig) -> ClientConfig {
     let mut config = member.clone();
     let has_time = |millis: f64| millis == 0.0 || millis > PIPELINED_LINGER_MS;
     if numeric_property(member, MESSAGE_TIMEOUT).is_none_or(has_time) {
@@ -380,9 +380,28 @@ pub(crate) fn pipelined_config(member: &ClientConfig) -> ClientConfig {
     config
 }
 
+/// Returns the member's configuration for a producer of pipelined outputs, and the default message timeout if that is disabled.
+///
+/// A message that times out is resent behind newer ones, whereas librdkafka's own retries keep the order.
+pub(crate) fn pipelined_config(member: &ClientConfig) -> (ClientConfig, Option<Duration>) {
+    let mut config = with_longer_linger(member);
+    if numeric_property(member, MESSAGE_TIMEOUT).is_some() {
+        return (config, None);
+    }
+    let disabled = configured_duration(&producer_config(&config), MESSAGE_TIMEOUT[0]);
+    config.set(MESSAGE_TIMEOUT[0], "0");
+    // The message timeout also bounds each request, which would otherwise wait twice as long for a frozen leader.
+    set_default(
+        &mut config,
+        "socket.timeout.ms",
+        &DEFAULT_MESSAGE_TIMEOUT_MS.to_string(),
+    );
+    (config, disabled)
+}
+
 /// Derives the configuration of a transactional producer with this id.
 pub(in crate::kafka) fn transactional_config(member: &ClientConfig, id: &str) -> ClientConfig {
-    let mut config = producer_config(&pipelined_config(member));
+    let mut config = producer_config(&with_longer_linger(member));
     config.set("transactional.id", id);
     let timeout = transaction_timeout(member);
     config.set("transaction.timeout.ms", timeout.as_millis().to_string());

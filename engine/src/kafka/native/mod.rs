@@ -45,7 +45,7 @@ pub(crate) use message::HeaderSource;
 pub(crate) use message::NativeRecord;
 pub(crate) use mock::MockCluster;
 pub use partitioner::{crc32_partition_of, partition_of};
-pub(crate) use producer::{NativeProducer, Outgoing, ProducerEvent, RawHeader};
+pub(crate) use producer::{NativeProducer, Outgoing, ProducerEvent, PurgeScope, RawHeader};
 pub(crate) use properties::property_names;
 pub use queries::acls::Rights;
 pub(crate) use queries::describe::Description;

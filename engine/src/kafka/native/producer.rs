@@ -57,6 +57,15 @@ pub(crate) struct Outgoing<'m> {
 /// A header's name and value.
 pub(crate) type RawHeader<'h> = (&'h [u8], Option<&'h [u8]>);
 
+/// The messages that a purge removes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PurgeScope {
+    /// Those that wait to be sent or retried.
+    Queued,
+    /// Also those of requests in flight, which the broker may still write.
+    All,
+}
+
 /// An event of a producer.
 #[derive(Debug)]
 pub(crate) enum ProducerEvent {
@@ -238,9 +247,13 @@ impl NativeProducer {
         self.callbacks.take_throttles()
     }
 
-    /// Purges the queued messages. Their delivery reports follow as failures.
-    pub(crate) fn purge_queued(&self) {
-        let flags = sys::RD_KAFKA_PURGE_F_QUEUE | sys::RD_KAFKA_PURGE_F_NON_BLOCKING;
+    /// Purges messages. Their delivery reports follow as failures.
+    pub(crate) fn purge(&self, scope: PurgeScope) {
+        let in_flight = match scope {
+            PurgeScope::Queued => 0,
+            PurgeScope::All => sys::RD_KAFKA_PURGE_F_INFLIGHT,
+        };
+        let flags = sys::RD_KAFKA_PURGE_F_QUEUE | in_flight | sys::RD_KAFKA_PURGE_F_NON_BLOCKING;
         // SAFETY: a live producer, for which these flags are always valid.
         unsafe { sys::rd_kafka_purge(self.handle(), flags) };
     }

@@ -198,3 +198,20 @@ fn producer_config_derives_from_member() {
         assert_eq!(config.get(property), value, "{property}");
     }
 }
+
+#[test]
+fn pipelining_disables_only_the_default_timeout() {
+    let names = ["message.timeout.ms", "delivery.timeout.ms"];
+    for (property, timeouts, disabled_secs) in [
+        ("client.id", [Some("0"), None], Some(30)),
+        ("linger.ms", [Some("0"), None], Some(70)),
+        (names[0], [Some("40000"), None], None),
+        (names[1], [None, Some("40000")], None),
+    ] {
+        let (member, disabled) =
+            crate::kafka::pipelined_config(ClientConfig::new().set(property, "40000"));
+        let config = crate::kafka::config::producer_config(&member);
+        assert_eq!(names.map(|name| config.get(name)), timeouts, "{property}");
+        assert_eq!(disabled.map(|timeout| timeout.as_secs()), disabled_secs);
+    }
+}

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use keyway_core::{CommitReason, Timestamp};
+use keyway_core::{CommitReason, PartitionSlot, Timestamp};
 
 use super::Partitions;
 use crate::base::metrics;
 use crate::base::runbook;
+use crate::cluster::owned::OwnedPartitions;
 use crate::kafka::TopicPartition;
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
@@ -27,21 +28,22 @@ struct PendingRevoke {
     since: Timestamp,
     /// The deadline for running handlers.
     handler_deadline: Timestamp,
-    /// The deadline for the final commit, one more `revoke_wait` later.
+    /// The deadline for the purge of writes and the final commit, one more `revoke_wait` later.
     commit_deadline: Timestamp,
 }
 
 impl PendingRevoke {
-    /// Drives the final commit. Returns true once the handlers and that commit have finished or timed out.
-    fn poll(&self, core: &mut EngineCore, now: Timestamp) -> bool {
+    /// Drives the final commit. Returns true once the handlers, the writes and that commit have finished or timed out.
+    fn poll(&self, core: &mut EngineCore, owned: &OwnedPartitions, now: Timestamp) -> bool {
         let slots: Vec<_> = self.partitions.iter().map(|(slot, _)| *slot).collect();
         let is_quiet = slots.iter().all(|slot| core.is_quiet(*slot));
         if now < self.handler_deadline && !is_quiet {
             return false;
         }
+        let is_purged = now < self.handler_deadline || purge_writes(core, owned, &slots);
         // A partition whose commits are denied, as for a deleted topic, does not delay the others.
         if slots.iter().all(|slot| core.is_settled(*slot)) {
-            return true;
+            return is_purged || now >= self.commit_deadline;
         }
         if now >= self.commit_deadline {
             tracing::warn!(
@@ -53,6 +55,14 @@ impl PendingRevoke {
         core.commit_now(CommitReason::Revoke, Some(&slots), now);
         false
     }
+}
+
+/// Cancels the outputs and dead letters of partitions that are about to be released. Returns true once none is in flight.
+fn purge_writes(core: &EngineCore, owned: &OwnedPartitions, slots: &[PartitionSlot]) -> bool {
+    for slot in slots {
+        owned.cancel_writes(*slot);
+    }
+    !slots.iter().any(|slot| core.has_writes_in_flight(*slot))
 }
 
 impl Rebalances {
@@ -127,12 +137,18 @@ impl Partitions {
         let revoke = self
             .rebalances
             .revoke
-            .take_if(|revoke| revoke.poll(core, now))?;
+            .take_if(|revoke| revoke.poll(core, &self.owned, now))?;
         metrics::sample(
             metrics::REVOKE_DURATION,
             now.since(revoke.since).as_secs_f64(),
         );
         Some(revoke.partitions)
+    }
+
+    /// Cancels the outputs and dead letters of all partitions. Returns true once none is in flight.
+    pub(crate) fn purge_all_writes(&self, core: &EngineCore, cx: &Context) -> bool {
+        let slots = Vec::from_iter(cx.slots.assigned().map(|(slot, _)| slot));
+        purge_writes(core, &self.owned, &slots)
     }
 
     /// Stops waiting for the revoke in progress, and returns its partitions.

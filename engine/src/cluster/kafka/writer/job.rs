@@ -91,7 +91,7 @@ struct ActiveDeadLetter {
 /// Why the job currently sends no further message. The most severe reason is kept; on a tie, the earliest.
 #[derive(Debug)]
 enum Blocker {
-    /// A batch was rejected, and none of the job's messages is known to be the cause.
+    /// A batch was rejected or purged, and none of the job's messages is known to be the cause.
     Batch,
     /// A broker or the producer is temporarily unable to accept a message.
     Delay(NotWritten),
@@ -130,6 +130,13 @@ impl Job {
             stamp,
             sending,
         })
+    }
+
+    pub(super) fn at(&self) -> &TaskRef {
+        match self {
+            Job::Outputs(job) => &job.sending.at,
+            Job::DeadLetter(job) => &job.letter.at,
+        }
     }
 
     /// Returns the outputs; none for a dead letter.
@@ -269,7 +276,7 @@ impl ActiveJob {
     pub(super) fn fail(&mut self, failure: NotWritten) {
         let blocker = if failure.is_message_error() {
             Blocker::Rejected(failure)
-        } else if failure.is_batch_error() || failure.is_neighbour_error() {
+        } else if failure.is_batch_error() || failure.is_neighbour_error() || failure.is_purged() {
             Blocker::Batch
         } else {
             Blocker::Delay(failure)

@@ -16,8 +16,15 @@ pub(super) enum SendLanes {
     /// A lane's outputs are sent one record at a time. Holds the lanes whose outputs are being sent, each with the jobs that wait
     /// behind them. The core starts a lane's next record only after the acknowledgement, so those are of one handler batch.
     Serial(HashMap<LaneIndex, VecDeque<OutputsJob>>),
-    /// All outputs are sent at once. Holds, by lane, the highest number of a job that has sent a message.
-    Pipelined(Vec<u64>),
+    /// All outputs are sent at once. Indexed by lane.
+    Pipelined(Vec<NewestJobs>),
+}
+
+/// The highest numbers of a lane's jobs that have sent a message, and that had one acknowledged.
+#[derive(Clone, Copy, Default)]
+pub(super) struct NewestJobs {
+    sent: u64,
+    written: u64,
 }
 
 impl SendLanes {
@@ -52,11 +59,28 @@ impl SendLanes {
         };
         let lane = lane.0 as usize;
         if newest.len() <= lane {
-            newest.resize(lane + 1, 0);
+            newest.resize(lane + 1, NewestJobs::default());
         }
-        let newest = &mut newest[lane];
+        let newest = &mut newest[lane].sent;
         *newest = job.max(*newest);
         *newest > job
+    }
+
+    /// Records that a message of a job was acknowledged.
+    pub(super) fn record_written(&mut self, lane: LaneIndex, job: u64) {
+        if let Self::Pipelined(newest) = self {
+            let newest = &mut newest[lane.0 as usize].written;
+            *newest = job.max(*newest);
+        }
+    }
+
+    /// Forgets the sends without an acknowledgement, while none is in flight. They are all resent, so they overtake nothing.
+    pub(super) fn forget_unwritten(&mut self) {
+        if let Self::Pipelined(lanes) = self {
+            for newest in lanes {
+                newest.sent = newest.written;
+            }
+        }
     }
 
     /// Records that a record's outputs were acknowledged. Returns the lane's next job.
@@ -90,6 +114,18 @@ impl SendLanes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_written_jobs_overtake_after_purge() {
+        let (mut lanes, lane) = (SendLanes::new(true), LaneIndex(0));
+        for job in 1..=4 {
+            lanes.record_send(lane, job);
+        }
+        lanes.record_written(lane, 2);
+        lanes.forget_unwritten();
+        let overtaken = [1, 3, 4].map(|job| lanes.record_send(lane, job));
+        assert_eq!(overtaken, [true, false, false]);
+    }
 
     #[test]
     fn resend_behind_later_job_is_overtaken() {

@@ -18,6 +18,7 @@
 //!
 //! - `job`: the messages of one record, until the last delivery report; `outcomes`: what happens when a job ends
 //! - `queues`: waiting jobs; `lanes`: the order of each lane's outputs
+//! - `purge`: the messages of partitions that move; `overdue`: messages without a timeout
 //! - `window`: the limit on in-flight bytes, which adapts to a broker's quota
 //!
 //! The rest is shared with transactions (`commits/transactions/`):
@@ -34,7 +35,9 @@ mod lanes;
 mod messages;
 mod notify;
 mod outcomes;
+mod overdue;
 mod producers;
+mod purge;
 mod queues;
 mod topics;
 mod window;
@@ -58,6 +61,7 @@ pub(crate) use self::notify::{
     WriterReply, acknowledge, fail_attempt, notify_observer, record_failure, send_error_text,
 };
 pub(crate) use self::producers::{ProducerKind, Producers};
+use self::purge::{PURGE_INTERVAL, Purge};
 use self::queues::{JobId, Queues};
 pub(crate) use self::topics::FailingTopics;
 use self::window::Window;
@@ -67,7 +71,9 @@ use crate::api::output::Output;
 use crate::api::record::Message;
 use crate::base::replies::Replies;
 use crate::cluster::owned::OwnedPartitions;
-use crate::kafka::{ClientError, DeliveryReport, NotWritten, TokenProvider, prefetch_value};
+use crate::kafka::{
+    ClientError, DeliveryReport, NotWritten, TokenProvider, pipelined_config, prefetch_value,
+};
 
 /// The max wait for delivery reports before checking for new jobs.
 pub(crate) const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -96,15 +102,20 @@ const RESEND_BACKOFF: RetryPolicy = RetryPolicy {
     exhausted: Exhausted::Hold,
 };
 
-/// The interval between two reports that messages to a topic are delayed. The status drops such a report after 5
-/// minutes.
-const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-
 /// The error for outputs that were not sent because an earlier record failed.
 pub(crate) const HELD_BACK: &str = "an earlier record of its key is being retried, and outputs are sent in the order of their records";
 
 /// How many records ahead each level of their data is prefetched. Thousands are in flight, so they leave the cache.
 pub(crate) const PREFETCH_DISTANCE: usize = 4;
+
+/// A message that librdkafka has not reported yet.
+#[derive(Clone, Copy)]
+struct InFlight {
+    job: JobId,
+    /// Its index in the job.
+    index: usize,
+    sent_at: Instant,
+}
 
 /// The writer's thread.
 pub(crate) struct Writer {
@@ -117,8 +128,14 @@ pub(crate) struct Writer {
     new_jobs: VecDeque<Job>,
     jobs: Slab<ActiveJob>,
     last_job_number: u64,
-    /// The job and the index of each message in flight, by the number in its delivery report.
-    in_flight: Slab<(JobId, usize)>,
+    /// The messages in flight, by the number in their delivery reports.
+    in_flight: Slab<InFlight>,
+    /// Nothing is produced while this is set.
+    purge: Option<Purge>,
+    seen_cancellations: u64,
+    /// The age at which a message is reported, if it has no timeout.
+    overdue_after: Option<Duration>,
+    scanned_for_overdue_at: Instant,
     lanes: SendLanes,
     queues: Queues,
     batches: Batches,
@@ -142,6 +159,10 @@ impl Writer {
         observer: Option<Arc<dyn Observer>>,
         replies: Replies<WriterReply>,
     ) -> Self {
+        let (config, overdue_after) = match shared.pipelines_outputs() {
+            true => pipelined_config(&config),
+            false => (config, None),
+        };
         Self {
             producers: Producers::new(ProducerKind::Plain, config, provider, runtime),
             owned,
@@ -153,6 +174,10 @@ impl Writer {
             jobs: Slab::new(),
             last_job_number: 0,
             in_flight: Slab::new(),
+            purge: None,
+            seen_cancellations: 0,
+            overdue_after,
+            scanned_for_overdue_at: Instant::now(),
             queues: Queues::default(),
             batches: Batches::default(),
             window: Window::new(Instant::now()),
@@ -175,13 +200,11 @@ impl Writer {
     /// Runs the thread until the job sender is dropped.
     pub(crate) fn run(mut self, jobs: &Receiver<Vec<Job>>) {
         while self.receive_jobs(jobs) {
-            self.queues.promote_due_jobs();
-            self.resume_blocked_jobs();
-            while self.batches.has_capacity(&self.window) {
-                let Some(id) = self.queues.next().or_else(|| self.begin_new_job()) else {
-                    break;
-                };
-                self.write(id);
+            let now = Instant::now();
+            self.poll_purge(now);
+            self.report_overdue(now);
+            if self.purge.is_none() {
+                self.write_ready_jobs(now);
             }
             let until = self.producers.throttled_until();
             let is_throttled = until.is_some_and(|until| until.elapsed() < THROTTLE_GRACE);
@@ -207,11 +230,8 @@ impl Writer {
 
     /// Receives new jobs, blocking if there is nothing else to do. Returns false once the engine has stopped.
     fn receive_jobs(&mut self, jobs: &Receiver<Vec<Job>>) -> bool {
-        if let (true, Some(idle)) = (
-            self.batches.is_empty() && self.new_jobs.is_empty(),
-            self.queues.idle_time(),
-        ) {
-            match jobs.recv_timeout(idle.min(IDLE_POLL_INTERVAL)) {
+        if let Some(idle) = self.idle_time() {
+            match jobs.recv_timeout(idle) {
                 Ok(batch) => self.enter(batch),
                 Err(RecvTimeoutError::Timeout) => return true,
                 Err(RecvTimeoutError::Disconnected) => return false,
@@ -223,6 +243,37 @@ impl Writer {
                 Err(TryRecvError::Empty) => return true,
                 Err(TryRecvError::Disconnected) => return false,
             }
+        }
+    }
+
+    /// Returns how long the thread may wait for new jobs; `None` if it has work.
+    fn idle_time(&self) -> Option<Duration> {
+        if !self.batches.is_empty() {
+            return None;
+        }
+        if self.purge.is_some() {
+            return Some(PURGE_INTERVAL);
+        }
+        // A revoke waits for the jobs in backoff to be cancelled.
+        let max = match self.jobs.is_empty() {
+            true => IDLE_POLL_INTERVAL,
+            false => PURGE_INTERVAL,
+        };
+        let idle = self
+            .queues
+            .idle_time()
+            .filter(|_| self.new_jobs.is_empty())?;
+        Some(idle.min(max))
+    }
+
+    fn write_ready_jobs(&mut self, now: Instant) {
+        self.queues.promote_due_jobs();
+        self.resume_blocked_jobs(now);
+        while self.batches.has_capacity(&self.window) {
+            let Some(id) = self.queues.next().or_else(|| self.begin_new_job()) else {
+                break;
+            };
+            self.write(id, now);
         }
     }
 
@@ -239,23 +290,24 @@ impl Writer {
         };
         prefetch_value(outputs(2));
         outputs(1).first().map(Output::prefetch);
-        let key = self
-            .jobs
-            .insert(ActiveJob::of(self.new_jobs.pop_front()?, &self.shared));
+        self.new_jobs.pop_front().map(|job| self.begin(job))
+    }
+
+    fn begin(&mut self, job: Job) -> JobId {
         self.last_job_number += 1;
-        Some(JobId {
+        JobId {
             number: self.last_job_number,
-            key,
-        })
+            key: self.jobs.insert(ActiveJob::of(job, &self.shared)),
+        }
     }
 
     /// Prefetches the jobs of the next delivery reports, and the outputs that are dropped with them.
     fn prefetch_for(&self, reports: &[DeliveryReport]) {
         let job = |levels| {
-            let (id, _) = self
+            let message = self
                 .in_flight
                 .get(reports.get::<usize>(levels * PREFETCH_DISTANCE)?.number as usize)?;
-            self.jobs.get(id.key)
+            self.jobs.get(message.job.key)
         };
         job(3).map(prefetch_value);
         job(2).map(ActiveJob::output_list).map(prefetch_value);
@@ -265,7 +317,7 @@ impl Writer {
     }
 
     /// Resumes the jobs that wait for their topic's in-flight limit.
-    fn resume_blocked_jobs(&mut self) {
+    fn resume_blocked_jobs(&mut self, now: Instant) {
         for topic in self.queues.blocked_topics() {
             while self.batches.has_capacity(&self.window) {
                 let Some(id) = self.queues.first_blocked(&topic) else {
@@ -280,13 +332,13 @@ impl Writer {
                     break;
                 }
                 self.queues.remove_first_blocked(&topic);
-                self.write(id);
+                self.write(id, now);
             }
         }
     }
 
     /// Passes a job's messages to librdkafka, until one has to wait or is rejected.
-    fn write(&mut self, id: JobId) {
+    fn write(&mut self, id: JobId, now: Instant) {
         if let Some(reason) = self.producers.discard_if_fatal() {
             self.fail_all_in_flight(&reason);
         }
@@ -295,7 +347,7 @@ impl Writer {
             return;
         };
         active.is_queued = false;
-        if !self.owned.holds(active.at()) {
+        if !self.owned.may_write(active.at()) {
             active.mark_revoked();
         }
         if !self.topics.is_empty() {
@@ -325,7 +377,11 @@ impl Writer {
             match produced {
                 Ok(()) => {
                     self.batches.add(topic, bytes);
-                    entry.insert((id, index));
+                    entry.insert(InFlight {
+                        job: id,
+                        index,
+                        sent_at: now,
+                    });
                     active.is_overtaken |= self.lanes.record_send(active.at().lane, id.number);
                     active.record_produced();
                 }
@@ -338,7 +394,7 @@ impl Writer {
     /// Fails all in-flight messages of a discarded producer, since no delivery report will arrive for them.
     fn fail_all_in_flight(&mut self, reason: &ClientError) {
         self.batches.clear_in_flight(false);
-        let ids = BTreeSet::from_iter(self.in_flight.drain().map(|(id, _)| id));
+        let ids = BTreeSet::from_iter(self.in_flight.drain().map(|message| message.job));
         for id in ids {
             self.jobs[id.key].fail_in_flight(reason);
             self.end(id);
@@ -365,15 +421,23 @@ impl Writer {
     }
 
     fn handle_report(&mut self, number: u64, result: Result<(), NotWritten>) {
-        let Some((id, index)) = self.in_flight.try_remove(number as usize) else {
+        let Some(InFlight { job: id, index, .. }) = self.in_flight.try_remove(number as usize)
+        else {
             return;
         };
+        if result.as_ref().is_err_and(NotWritten::is_purged) {
+            // A broker thread may execute a purge after producing has resumed.
+            self.begin_purge(Instant::now());
+        }
         let active = &mut self.jobs[id.key];
         let Some((topic, bytes)) = active.message(index) else {
             return;
         };
         match &result {
-            Ok(()) => self.window.acknowledged(bytes),
+            Ok(()) => {
+                self.window.acknowledged(bytes);
+                self.lanes.record_written(active.at().lane, id.number);
+            }
             Err(failure) => self.batches.record_delivery_failure(topic, failure),
         }
         self.batches.reported(topic, bytes, result.is_ok());

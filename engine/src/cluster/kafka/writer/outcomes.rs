@@ -7,8 +7,8 @@ use keyway_core::{Sending, TaskRef};
 use super::job::{ActiveJob, JobOutcome, Written};
 use super::queues::JobId;
 use super::{
-    HELD_BACK, REPORT_INTERVAL, RESEND_BACKOFF, Unsent, Writer, WriterReply, acknowledge,
-    fail_attempt, notify_observer, send_error_text,
+    HELD_BACK, RESEND_BACKOFF, Unsent, Writer, WriterReply, acknowledge, fail_attempt,
+    notify_observer, send_error_text,
 };
 use crate::api::record::Message;
 use crate::kafka::{ClientError, NotWritten};
@@ -26,6 +26,9 @@ impl Writer {
             return;
         };
         match ended {
+            JobOutcome::Again | JobOutcome::Later(_) if !self.owned.may_write(active.at()) => {
+                self.revoked(id);
+            }
             JobOutcome::Again => {
                 active.is_queued = true;
                 let next = active.next().and_then(|next| active.message(next));
@@ -51,19 +54,23 @@ impl Writer {
         };
         active.is_queued = true;
         active.resends = active.resends.saturating_add(1);
-        let (at, is_dead_letter) = (*active.at(), active.is_dead_letter());
         let delay = RESEND_BACKOFF.delay(&TaskRef {
             attempt: active.resends,
-            ..at
+            ..*active.at()
         });
         self.queues.add_after(delay, id);
-        // One report is enough for all messages that wait for the same topic.
-        let time_since_failure = self.topics.time_since_failure(&failure.topic);
-        if time_since_failure.is_none_or(|since| since >= REPORT_INTERVAL) {
-            self.topics.record_failure(&failure.topic);
-            let sending = Unsent::Again { at, is_dead_letter };
-            self.replies.send(WriterReply::Failed { sending, failure });
+        if self.topics.is_report_due(&failure.topic) {
+            self.report_delay(id, failure);
         }
+    }
+
+    /// Reports that a job's messages are delayed, and are still being retried.
+    pub(super) fn report_delay(&mut self, id: JobId, failure: NotWritten) {
+        let active = &self.jobs[id.key];
+        let (at, is_dead_letter) = (*active.at(), active.is_dead_letter());
+        self.topics.record_failure(&failure.topic);
+        let sending = Unsent::Again { at, is_dead_letter };
+        self.replies.send(WriterReply::Failed { sending, failure });
     }
 
     fn written(&mut self, id: JobId) {

@@ -10,7 +10,9 @@ use tokio::runtime::Handle;
 use crate::base::runbook;
 use crate::config::resolved::Partitioners;
 use crate::kafka::token_refresh::TokenRefresher;
-use crate::kafka::{ClientError, DeliveryReport, OutputEnds, Producer, StepError, TokenProvider};
+use crate::kafka::{
+    ClientError, DeliveryReport, OutputEnds, Producer, PurgeScope, StepError, TokenProvider,
+};
 
 /// The max backoff before a producer is replaced.
 ///
@@ -226,9 +228,11 @@ impl Producers {
         reports
     }
 
-    /// Purges the queued messages. Their delivery reports follow as failures.
-    pub(crate) fn purge_queued(&self) {
-        self.current.iter().for_each(Producer::purge_queued);
+    /// Purges messages. Their delivery reports follow as failures.
+    pub(crate) fn purge(&self, scope: PurgeScope) {
+        if let Some(producer) = &self.current {
+            producer.purge(scope);
+        }
     }
 
     /// Returns the end offsets of the messages acknowledged since the last call.

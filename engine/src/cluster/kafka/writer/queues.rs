@@ -51,6 +51,29 @@ impl Queues {
         }
     }
 
+    /// Removes the jobs that are `wanted`, and returns them oldest first.
+    pub(super) fn take_if(&mut self, is_wanted: impl Fn(JobId) -> bool) -> Vec<JobId> {
+        let mut taken = Vec::new();
+        let mut keep = |job: &JobId| {
+            let is_taken = is_wanted(*job);
+            taken.extend(is_taken.then_some(*job));
+            !is_taken
+        };
+        self.ready.retain(&mut keep);
+        self.in_backoff.retain(|(_, job)| keep(job));
+        self.blocked.retain(|_, jobs| {
+            jobs.retain(&mut keep);
+            !jobs.is_empty()
+        });
+        taken.sort_unstable();
+        taken
+    }
+
+    /// Ends every wait, so that all jobs proceed oldest first.
+    pub(super) fn make_all_ready(&mut self) {
+        self.ready = self.take_if(|_| true).into();
+    }
+
     /// Returns the topics that jobs wait for.
     pub(super) fn blocked_topics(&self) -> Vec<Arc<str>> {
         self.blocked.keys().cloned().collect()

@@ -13,6 +13,10 @@ const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 /// line.
 const MAX_TOPICS: usize = 1_000;
 
+/// The interval between two reports that messages to a topic are delayed. The status drops such a report after 5
+/// minutes.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Topics that have rejected or delayed messages and accepted none since.
 #[derive(Debug, Default)]
 pub(crate) struct FailingTopics {
@@ -47,6 +51,12 @@ impl FailingTopics {
     /// Returns the time since the topic's last recorded failure.
     pub(crate) fn time_since_failure(&self, topic: &str) -> Option<Duration> {
         self.failed_at.get(topic).map(Instant::elapsed)
+    }
+
+    /// Returns true unless a failure of the topic was reported recently. One report is enough for all its messages.
+    pub(super) fn is_report_due(&self, topic: &str) -> bool {
+        self.time_since_failure(topic)
+            .is_none_or(|since| since >= REPORT_INTERVAL)
     }
 
     /// Records that the topic accepted a message. Returns true if it was failing.

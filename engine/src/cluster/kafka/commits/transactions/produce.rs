@@ -12,7 +12,7 @@ use crate::api::dead_letters::DeadLetters;
 use crate::api::record::Message;
 use crate::base::panics::guarded;
 use crate::cluster::kafka::writer::{Batches, Messages, Producers, send_error_text};
-use crate::kafka::{ClientError, DeliveryReport, DeniedWhat, NotWritten};
+use crate::kafka::{ClientError, DeliveryReport, DeniedWhat, NotWritten, PurgeScope};
 
 /// The number of records to produce between two polls for delivery reports.
 const RECORDS_PER_POLL: u64 = 1_000;
@@ -248,7 +248,7 @@ impl ProduceProgress {
         while self.in_flight > 0 {
             if self.is_halted {
                 // Batches behind a rejected one are requeued, and would only be reported when they time out.
-                producers.purge_queued();
+                producers.purge(PurgeScope::Queued);
             }
             self.poll_reports(producers, batches, POLL_INTERVAL);
             if Instant::now() >= self.deadline {

@@ -1,0 +1,34 @@
+//! Reports the messages that would have timed out, if librdkafka retries them without a timeout.
+
+use std::time::{Duration, Instant};
+
+use super::Writer;
+
+/// The time between two searches for overdue messages, as in librdkafka.
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Writer {
+    pub(super) fn report_overdue(&mut self, now: Instant) {
+        let is_due = now - self.scanned_for_overdue_at >= SCAN_INTERVAL;
+        let Some(max_age) = self.overdue_after.filter(|_| is_due) else {
+            return;
+        };
+        self.scanned_for_overdue_at = now;
+        let messages = self.in_flight.iter().map(|(_, message)| *message);
+        let overdue = Vec::from_iter(messages.filter(|message| now - message.sent_at >= max_age));
+        for message in overdue {
+            let job = &mut self.jobs[message.job.key];
+            let topic = job.message(message.index).map(|(topic, _)| topic);
+            let Some(topic) = topic.filter(|topic| self.topics.is_report_due(topic)) else {
+                continue;
+            };
+            if let Ok(producer) = self.producers.current() {
+                let failure = producer.timeout_error(topic);
+                if !job.failing_topics.contains(&failure.topic) {
+                    job.failing_topics.push(failure.topic.clone());
+                }
+                self.report_delay(message.job, failure);
+            }
+        }
+    }
+}
