@@ -1,5 +1,7 @@
 //! A static member that restarts with other topics gets the assignment of its previous process.
 
+mod routes;
+
 use std::sync::{Arc, Mutex};
 
 use keyway::Record;

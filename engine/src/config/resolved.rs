@@ -213,7 +213,7 @@ impl Settings {
         OutputTopics::with_loop_detection(
             Arc::clone(&self.subscription),
             self.by_topic(|route| route),
-            self.default_route.unwrap_or(0),
+            self.default_route,
             self.routes.iter().map(|route| route.output_loops).collect(),
         )
     }

@@ -1,6 +1,7 @@
 //! Maps partition slots, the indices by which the core identifies partitions, to topic partitions and routes.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use keyway_causal::{Channel, TopicId};
 use keyway_core::{Epoch, MAX_SLOTS, PartitionSlot, RouteId, StopCause};
@@ -8,7 +9,7 @@ use keyway_core::{Epoch, MAX_SLOTS, PartitionSlot, RouteId, StopCause};
 use super::gate::EngineCore;
 use crate::api::dead_letters::DeadLetters;
 use crate::api::errors::stop::StopReason;
-use crate::api::subscription::ByTopic;
+use crate::api::subscription::{ByTopic, Subscription};
 use crate::config::resolved::Settings;
 use crate::kafka::{NativeRecord, PartitionToken, TopicPartition};
 
@@ -32,6 +33,7 @@ pub(crate) struct Slots {
     by_token: HashMap<PartitionToken, PartitionSlot>,
     /// The dead-letter topic of each route that has one.
     dead_letters: Vec<Option<DeadLetters>>,
+    subscription: Arc<Subscription>,
     by_topic: ByTopic<RouteId>,
     default_route: Option<RouteId>,
 }
@@ -44,12 +46,15 @@ impl Slots {
             by_partition: HashMap::new(),
             by_token: HashMap::new(),
             dead_letters: routes.map(|route| route.dead_letters.clone()).collect(),
+            subscription: Arc::clone(&settings.subscription),
             by_topic: settings.by_topic(|route| RouteId(route as u16)),
             default_route: settings.default_route.map(|route| RouteId(route as u16)),
         }
     }
 
     /// Returns newly assigned partitions with their slots, after freeing the slots that are no longer needed.
+    ///
+    /// A partition without a route gets no slot, so its records can reach no handler.
     pub(crate) fn allocate(
         &mut self,
         core: &mut EngineCore,
@@ -60,10 +65,14 @@ impl Slots {
         if !partitions.is_empty() {
             self.free_unassigned(core, &[partitions, restoring].concat());
         }
-        let partitions = partitions.iter();
-        partitions
-            .map(|partition| Ok((self.get_or_allocate(core, partition)?, partition.clone())))
-            .collect()
+        let mut slotted = Vec::with_capacity(partitions.len());
+        for partition in partitions {
+            if let Some(route) = self.route_of(&partition.topic) {
+                let slot = self.get_or_allocate(core, partition, route)?;
+                slotted.push((slot, partition.clone()));
+            }
+        }
+        Ok(slotted)
     }
 
     /// Returns the slot of an assigned partition, and allocates one if necessary.
@@ -71,11 +80,11 @@ impl Slots {
         &mut self,
         core: &mut EngineCore,
         partition: &TopicPartition,
+        route: RouteId,
     ) -> Result<PartitionSlot, StopReason> {
         if let Some(slot) = self.by_partition.get(partition) {
             return Ok(*slot);
         }
-        let route = self.route_of(&partition.topic);
         let slot = core
             .add_partition(route)
             .ok_or(StopReason::TooManyPartitions { limit: MAX_SLOTS })?;
@@ -112,11 +121,10 @@ impl Slots {
         &self.entries[slot.index()].partition
     }
 
-    /// Returns the route of a topic's records.
-    pub(crate) fn route_of(&self, topic: &str) -> RouteId {
-        // Without a default route, every subscribed topic has its own route.
+    /// Returns the route of a topic's records; `None` outside the subscription, even with a default route.
+    pub(crate) fn route_of(&self, topic: &str) -> Option<RouteId> {
         let route = self.by_topic.get(topic).or(self.default_route);
-        route.unwrap_or(RouteId(0))
+        route.filter(|_| self.subscription.reads(topic))
     }
 
     pub(crate) fn route(&self, slot: PartitionSlot) -> RouteId {
@@ -252,4 +260,27 @@ pub(crate) fn without_slots(partitions: &[SlottedPartition]) -> Vec<TopicPartiti
         .iter()
         .map(|(_, partition)| partition.clone())
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Builder, Keyway, Record, Route};
+
+    #[test]
+    fn only_subscribed_topics_have_routes() {
+        let route = || Route::handler(|_: &Record| ());
+        let own = || {
+            Keyway::connect("localhost")
+                .group("g")
+                .topic("^own-", route())
+        };
+        let routes = |builder: Builder| {
+            let slots = Slots::new(&builder.build().expect("valid settings").settings);
+            ["own-1", "plain", "dropped"].map(|topic| slots.route_of(topic).map(|route| route.0))
+        };
+        assert_eq!(routes(own()), [Some(0), None, None]);
+        let with_default = own().topics(["plain"]).route(route());
+        assert_eq!(routes(with_default), [Some(1), Some(0), None]);
+    }
 }

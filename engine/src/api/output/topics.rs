@@ -50,7 +50,7 @@ struct TopicBackoff {
 struct LoopDetector {
     subscription: Arc<Subscription>,
     route_of: ByTopic<usize>,
-    default_route: usize,
+    default_route: Option<usize>,
     /// For each route, true if its outputs may loop.
     loops_allowed: Vec<bool>,
     /// For each topic seen, true if the group reads it.
@@ -69,7 +69,7 @@ impl OutputTopics {
     pub(crate) fn with_loop_detection(
         subscription: Arc<Subscription>,
         route_of: ByTopic<usize>,
-        default_route: usize,
+        default_route: Option<usize>,
         loops_allowed: Vec<bool>,
     ) -> Self {
         Self {
@@ -215,9 +215,9 @@ impl LoopDetector {
 
     /// Returns true if outputs of this topic's records may loop.
     fn allows_loops_from(&self, from: &str) -> bool {
-        let route = self.route_of.get(from).unwrap_or(self.default_route);
-        self.loops_allowed
-            .get(route)
+        let route = self.route_of.get(from).or(self.default_route);
+        route
+            .and_then(|route| self.loops_allowed.get(route))
             .is_some_and(|allowed| *allowed)
     }
 

@@ -123,9 +123,9 @@ impl HealthMonitor {
         let shared_status = Arc::new(SharedStatus::new(settings, cx.shared.clock().clone()));
         let mut metrics = MetricsPublisher::default();
         for topic in settings.subscription.names() {
-            metrics
-                .topics
-                .topic_entry(topic, cx.slots.route_of(topic), Timestamp::NEVER);
+            if let Some(route) = cx.slots.route_of(topic) {
+                metrics.topics.topic_entry(topic, route, Timestamp::NEVER);
+            }
         }
         Self {
             shared_status,

@@ -93,7 +93,7 @@ impl UnhandledShares {
             Some(Trouble {
                 topic: Some(Arc::clone(topic)),
                 error: writes
-                    .last_dead_letter_cause(slots.route_of(topic))
+                    .last_dead_letter_cause(slots.route_of(topic)?)
                     .filter(|_| *kind == TroubleKind::DeadLettering)
                     .map(|error| shown_error(error)),
                 ..Trouble::new(*kind, lasting)
