@@ -14,15 +14,18 @@ data:
     http-admin = "/run/secrets/keyway/token"
     defer-keys = true
     grace = "25s" # 5 s less than terminationGracePeriodSeconds
+    revoke-wait = "25s" # how long a partition that moves waits for its calls
 
     [kafka]
-    "session.timeout.ms" = 15000 # how long a killed pod's partitions stall
+    # KIP-848: a rebalance pauses only the partitions that move. For a running group, see docs/deployment.md first.
+    # Before Kafka 4.0, replace it with: "partition.assignment.strategy" = "cooperative-sticky"
+    "group.protocol" = "consumer"
 
     [handler]
     url = "http://billing-api:8080/orders"
     content-type = "application/json"
     concurrency = 64
-    timeout = "20s" # less than grace, so that a rollout cancels no call
+    timeout = "20s" # less than grace and revoke-wait, so that a rollout repeats no call
 
     [retry]
     attempts = 10
@@ -36,6 +39,7 @@ metadata:
   name: billing
 spec:
   replicas: 3
+  minReadySeconds: 30 # as terminationGracePeriodSeconds, so that only one pod at a time is stopping
   selector:
     matchLabels: { app: billing }
   strategy:
