@@ -86,6 +86,8 @@ anchors! {
     UNOWNED = "unowned";
     /// The assignment has partitions outside the subscription.
     STALE_ASSIGNMENT = "stale-assignment";
+    /// An eager rebalance paused all partitions for seconds.
+    EAGER_REBALANCE = "eager-rebalance";
     /// No leader serves a partition to this member.
     NOT_FETCHED = "not-fetched";
     /// A producer's transaction hides later records.

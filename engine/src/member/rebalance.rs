@@ -51,6 +51,9 @@ impl<C: Cluster> Member<C> {
 
     pub(super) fn on_revoke(&mut self, partitions: &[TopicPartition], now: Timestamp) {
         self.begin_rebalance_event(now);
+        if self.cluster.is_eager() && !partitions.is_empty() {
+            self.partitions.on_eager_revoke(now);
+        }
         self.partitions
             .begin_revoke(&mut self.core, &mut self.cx, partitions, now);
         self.reclaim_all_queued(now);

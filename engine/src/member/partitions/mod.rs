@@ -12,6 +12,7 @@ mod assignments;
 mod audit;
 mod causal;
 mod contested;
+mod eager_pause;
 mod keep_alive;
 mod lease;
 mod merges;
@@ -36,6 +37,7 @@ pub(super) use self::assignments::start_position;
 use self::audit::Audit;
 use self::causal::CausalRequests;
 pub(super) use self::causal::{CausalUpdate, check_unread_deleted};
+use self::eager_pause::EagerPause;
 use self::lease::Lease;
 pub(crate) use self::pauses::PauseTarget;
 use self::pauses::Pauses;
@@ -74,6 +76,7 @@ pub(crate) struct Partitions {
     topics: Topics,
     topic_ids: TopicIds,
     rebalances: Rebalances,
+    eager_pause: EagerPause,
     restores: Restores,
     rejoins: Rejoins,
     /// Assigned partitions outside the subscription, which only a rejoin gives up.
@@ -111,6 +114,7 @@ impl Partitions {
             topics: Topics::new(subscription, schedule, settings.has_consumer_protocol()),
             topic_ids: TopicIds::default(),
             rebalances: Rebalances::new(settings.revoke_wait),
+            eager_pause: EagerPause::default(),
             restores: Restores::default(),
             rejoins: Rejoins::default(),
             stale: HashSet::new(),

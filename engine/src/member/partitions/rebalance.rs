@@ -165,6 +165,7 @@ impl Partitions {
     ) {
         tracing::info!(?partitions, "partitions are assigned");
         record_rebalance(cx, "assigned", partitions);
+        self.eager_pause.end(now);
         self.topics.on_assigned(now);
         self.audit.on_rebalance(now);
     }
@@ -208,6 +209,7 @@ impl Partitions {
             "partitions are lost: their next owner will reprocess uncommitted records"
         );
         record_rebalance(cx, "lost", partitions);
+        self.eager_pause.cancel();
         self.release_stale(partitions);
         self.await_assignment();
         cx.slots.with_slots(partitions)
