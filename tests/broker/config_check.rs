@@ -1,9 +1,12 @@
 //! `keyway config check --connect` against a real cluster with authentication and ACLs.
 
+use std::time::Duration;
+
+use keyway::CommitMode;
 use keyway_tests::cluster::{READER, Resource};
 use keyway_tests::command::run_json;
 use keyway_tests::wait;
-use keyway_tests::world::WAIT_TIMEOUT;
+use keyway_tests::world::{WAIT_TIMEOUT, World};
 
 use crate::acls::cluster;
 
@@ -23,6 +26,22 @@ fn run_config_check(options: &str) -> (i32, String) {
         .filter_map(|check| check["result"].as_str())
         .collect();
     (result.code, results.join(" "))
+}
+
+/// Returns the details of the checks that fail for a member of the world's group.
+pub(crate) fn failures(world: &World<'_>, options: &[&str]) -> String {
+    let line = format!(
+        "config check --connect --json --timeout 60s --handler noop --brokers {} --group {} --topic {}",
+        world.cluster.bootstrap(),
+        world.group,
+        world.topic
+    );
+    let result = run_json(&[&Vec::from_iter(line.split(' ')), options].concat());
+    let checks = result.json["checks"].as_array().expect("checks").iter();
+    let failed = checks.filter(|check| check["result"] == "failed");
+    let details = String::from_iter(failed.filter_map(|check| check["detail"].as_str()));
+    assert_eq!(result.code, i32::from(!details.is_empty()), "{result:?}");
+    details
 }
 
 fn create_topic(max_message_bytes: &str) -> String {
@@ -97,4 +116,41 @@ fn finds_missing_topics_and_small_dlq() {
         ));
         assert_eq!(checked, (code, results.into()), "{options}");
     }
+}
+
+#[test]
+fn finds_metadata_that_stops_exactly_once() {
+    // franz-go commits its member id. The other commit is past the log end.
+    for (offset, metadata) in [(3, "kgo-5f0c1b9e-7d52-4c1a-9a55-0e6f3b1d2c47"), (99, "")] {
+        let world = World::new(2);
+        world.fill(20, 20);
+        world
+            .cluster
+            .commit_as_other_program(&world.group, &world.topic, 1, offset, metadata.as_bytes())
+            .expect("the group has no members");
+        let failed = failures(&world, &["--exactly-once"]);
+        assert!(failed.contains("keyway group scrub --all"), "{failed}");
+        assert_eq!(failed.contains("keyway group reset"), metadata.is_empty());
+        assert_eq!(failures(&world, &[]), "");
+        let mut other_topic = World::new(1);
+        other_topic.group.clone_from(&world.group);
+        assert_eq!(failures(&other_topic, &["--exactly-once"]), "");
+
+        let mode = CommitMode::Transactional(Duration::from_millis(100));
+        let member = world
+            .member("m")
+            .with(move |builder| builder.commit_mode(mode));
+        let reason = member.start().join_failed().to_string();
+        assert!(failed.contains(&reason), "{failed}\n{reason}");
+    }
+}
+
+#[test]
+fn own_hole_map_passes() {
+    let world = World::new(1);
+    world.fill(10, 10);
+    world.fail(|_, offset| offset == 3);
+    let _member = world.member("m").start();
+    world.until_committed(9);
+    assert_eq!(failures(&world, &["--exactly-once"]), "");
 }

@@ -15,7 +15,7 @@ use crate::{parse, supervisor};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct CheckArgs {
-    /// Also check against the cluster: brokers, credentials, topics, ACLs, and the size limit for dead letters
+    /// Also check against the cluster: brokers, credentials, topics, ACLs, the group's assignor and commits, and the size limit for dead letters
     #[arg(long)]
     connect: bool,
 
@@ -79,6 +79,7 @@ pub(super) fn execute(args: &CheckArgs, json: bool) -> Result<ExitCode, CommandE
     if args.connect && plan.mock.is_none() {
         connect::check(
             &resolved.options,
+            &keyway,
             &plan.connection,
             &plan.topics,
             args.timeout,

@@ -4,8 +4,11 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use keyway::for_command::{nearest, supports_fencing};
+use keyway::for_command::{
+    AssignorConflict, assignor_conflict, metadata_errors, nearest, supports_fencing,
+};
 use keyway::group::{Group, GroupError, OpenTransactions};
+use keyway::{Keyway, StopReason};
 
 use super::check::{CheckResult, Checks};
 use crate::cluster::compaction::is_compacted;
@@ -22,6 +25,7 @@ enum Acl {
 /// Checks that the cluster has everything that `keyway run` needs. Fails only if no client can be created.
 pub(super) fn check(
     options: &Options,
+    member: &Keyway,
     connection: &Connection,
     topics: &[String],
     timeout: Duration,
@@ -39,7 +43,7 @@ pub(super) fn check(
             existing_topics,
             checks,
         }
-        .check(options, topics)
+        .check(options, member, topics)
     });
     // Stop at the first error: each further request would wait for the full timeout too.
     if let Err(error) = result {
@@ -77,6 +81,7 @@ impl Cluster<'_> {
     fn check(
         &mut self,
         Options { args, .. }: &Options,
+        member: &Keyway,
         topics: &[String],
     ) -> Result<(), GroupError> {
         let sources = self.sources(topics)?;
@@ -94,7 +99,9 @@ impl Cluster<'_> {
             self.check_key_isolation(&sources)?;
         }
         let name = format!("group {}", self.group.id());
-        match self.group.rights() {
+        let rights = self.group.rights();
+        let is_group_visible = rights.is_ok();
+        match rights {
             Ok(rights) => self.acl(name, Acl::Read, rights.read),
             Err(error) => self.checks.add(name, CheckResult::Failed, error),
         }
@@ -109,6 +116,43 @@ impl Cluster<'_> {
                 that the brokers store it, and stops if they don't";
             self.checks
                 .add("commit metadata", CheckResult::Unsure, detail);
+        }
+        // These come last and report only findings, so that the other checks keep their indexes in the output.
+        if is_group_visible {
+            self.check_assignor(member)?;
+            self.check_stored_metadata(member)?;
+        }
+        Ok(())
+    }
+
+    fn check_assignor(&mut self, member: &Keyway) -> Result<(), GroupError> {
+        let (result, detail) = match assignor_conflict(member, &self.group)? {
+            Some(AssignorConflict::Found(detail)) => (CheckResult::Failed, detail),
+            Some(AssignorConflict::Possible(detail)) => (CheckResult::Unsure, detail),
+            None => return Ok(()),
+        };
+        self.checks.add("assignor", result, detail);
+        Ok(())
+    }
+
+    fn check_stored_metadata(&mut self, member: &Keyway) -> Result<(), GroupError> {
+        let errors = metadata_errors(member, &self.group)?;
+        if let Some(first) = errors.first() {
+            let hint = match first {
+                StopReason::BadMetadata {
+                    reason: "past_log_end",
+                    ..
+                } => {
+                    ". If the offset itself is past the log end, move it with `keyway group reset`"
+                }
+                _ => "",
+            };
+            let detail = format!(
+                "{} of the group's commits would stop --exactly-once: {first}{hint}",
+                errors.len()
+            );
+            self.checks
+                .add("stored metadata", CheckResult::Failed, detail);
         }
         Ok(())
     }

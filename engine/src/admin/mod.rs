@@ -311,6 +311,7 @@ mod tests {
             assignments: Vec::new(),
             state: name.to_owned(),
             members,
+            classic_assignor: None,
             rights: kafka::Rights::default(),
         })
     }

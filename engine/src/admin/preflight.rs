@@ -1,4 +1,4 @@
-//! Pre-flight queries: which topics a member would read, and which operations its ACLs allow.
+//! Pre-flight queries: which topics a member would read, which operations its ACLs allow, and whether it could join.
 
 use std::collections::BTreeSet;
 
@@ -6,6 +6,11 @@ use super::request::{CLUSTER, GROUP};
 use super::{Group, GroupError};
 use crate::api::subscription::Subscription;
 use crate::kafka::{AdminClient, Rights};
+#[cfg(feature = "serde")]
+use crate::kafka::{
+    ClientError, GroupClient, TopicPartition,
+    assignor::conflicts::{self, AssignorConflict},
+};
 
 impl Group {
     /// Returns this client's authorized operations (ACLs) on the group. A broker may not report them for a group that
@@ -80,5 +85,42 @@ impl Group {
         let topics = BTreeSet::from_iter(topics).into_iter();
         let read = topics.filter(|topic| subscription.reads(topic));
         Ok(read.map(str::to_owned).collect())
+    }
+}
+
+#[cfg(feature = "serde")]
+impl Group {
+    /// Returns why the live group may reject a member with these properties.
+    pub(crate) fn assignor_conflict(
+        &self,
+        member: &rdkafka::ClientConfig,
+    ) -> Result<Option<AssignorConflict>, GroupError> {
+        let described = self.query(GROUP, "the group's assignor", AdminClient::describe)?;
+        Ok(conflicts::find(member, &described))
+    }
+
+    /// Runs a query about the group's commits over all partitions of a subscription, in chunks.
+    pub(crate) fn query_commits<T: Send + 'static>(
+        &self,
+        subscription: &Subscription,
+        query: impl Fn(
+            &GroupClient,
+            &[TopicPartition],
+            std::time::Duration,
+        ) -> Result<Vec<T>, ClientError>
+        + Copy
+        + Send
+        + 'static,
+    ) -> Result<Vec<T>, GroupError> {
+        let mut partitions = self.all_partitions()?;
+        partitions.retain(|partition| subscription.reads(&partition.topic));
+        let mut results = Vec::new();
+        for chunk in partitions.chunks(super::MAX_PARTITIONS_PER_REQUEST) {
+            let chunk = chunk.to_vec();
+            let request =
+                move |admin: &AdminClient, remaining| query(&admin.group(), &chunk, remaining);
+            results.extend(self.query(GROUP, "the group's commits", request)?);
+        }
+        Ok(results)
     }
 }

@@ -7,8 +7,10 @@ pub use keyway_core::Symptom;
 use crate::admin::Group;
 use crate::api::errors::build::BuildError;
 use crate::api::errors::group::GroupError;
+use crate::api::errors::stop::StopReason;
 use crate::api::outcome::Reason;
 pub use crate::base::setting_names::show_settings_as_options;
+use crate::cluster::kafka::restore::dry_run;
 use crate::cluster::start_error::StartError;
 pub use crate::config::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
 use crate::config::limits::Rate;
@@ -17,6 +19,7 @@ pub use crate::config::units::numbers::{count, number, rate};
 pub use crate::config::units::sizes::bytes_per_second;
 pub use crate::config::units::{adaptive, key_selector};
 use crate::engine::builder::{Builder, Keyway};
+pub use crate::kafka::assignor::conflicts::AssignorConflict;
 use crate::status::http::Answer;
 pub use crate::status::lag_trend::{Lag, LagTrends, Trend};
 use crate::status::snapshot::{Status, Trouble, TroubleKind};
@@ -89,6 +92,19 @@ pub fn fetch_warning(keyway: &Keyway) -> Option<String> {
 /// requires; `None` if that is unknown. Writes nothing.
 pub fn supports_fencing(group: &Group) -> Result<Option<bool>, GroupError> {
     group.supports_fencing()
+}
+
+/// Returns why the live group may reject this member. Joins nothing.
+pub fn assignor_conflict(
+    keyway: &Keyway,
+    group: &Group,
+) -> Result<Option<AssignorConflict>, GroupError> {
+    group.assignor_conflict(&keyway.settings.client.client)
+}
+
+/// Returns a [`StopReason::BadMetadata`] for each of the group's commits that would stop this member.
+pub fn metadata_errors(keyway: &Keyway, group: &Group) -> Result<Vec<StopReason>, GroupError> {
+    dry_run::metadata_errors(&keyway.settings, group)
 }
 
 /// Parses a size such as `256MiB`.

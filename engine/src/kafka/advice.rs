@@ -6,6 +6,7 @@ use rdkafka::ClientConfig;
 use rdkafka_sys::rd_kafka_resp_err_t as Rd;
 
 use super::config::is_session_lowered;
+use super::native::Failure;
 
 /// Group errors that a property fixes, each with the hint to append.
 const PROPERTY_HINTS: &[(Rd, &str)] = &[
@@ -22,12 +23,41 @@ const PROPERTY_HINTS: &[(Rd, &str)] = &[
     ),
 ];
 
+/// The remedy for a live classic group that the brokers can't convert to KIP-848.
+pub(super) const NO_ONLINE_UPGRADE: &str = "the brokers can't convert a live group to `group.protocol=consumer` if it uses \
+    librdkafka's `cooperative-sticky`, or if their group.consumer.migration.policy forbids it: stop all members first, or keep the \
+    classic protocol";
+
+const NO_CONSUMER_PROTOCOL: &str = "`group.protocol=consumer` needs Kafka 4.0 or later, with that protocol enabled. Remove \
+    the property, and for a new group set `partition.assignment.strategy=cooperative-sticky`";
+
+/// Fatal errors of a KIP-848 heartbeat, each with the hint to append.
+const HEARTBEAT_HINTS: &[(Rd, &str)] = &[
+    (Rd::RD_KAFKA_RESP_ERR_GROUP_ID_NOT_FOUND, NO_ONLINE_UPGRADE),
+    (
+        Rd::RD_KAFKA_RESP_ERR_UNSUPPORTED_VERSION,
+        NO_CONSUMER_PROTOCOL,
+    ),
+    (
+        Rd::RD_KAFKA_RESP_ERR__UNSUPPORTED_FEATURE,
+        NO_CONSUMER_PROTOCOL,
+    ),
+];
+
+/// All fatal errors are reported with one code, so the cause is found by its description.
+fn heartbeat_hint(text: &str) -> Option<&'static (Rd, &'static str)> {
+    let (_, cause) = text.split_once("ConsumerGroupHeartbeat fatal error: ")?;
+    HEARTBEAT_HINTS
+        .iter()
+        .find(|(code, _)| cause == Failure::of_code(*code as i32).text)
+}
+
 /// Appends the property to set, if one fixes the error.
 pub(super) fn with_property_hint(code: i32, text: String) -> String {
     let known = PROPERTY_HINTS
         .iter()
         .find(|(known, _)| *known as i32 == code);
-    match known {
+    match known.or_else(|| heartbeat_hint(&text)) {
         Some((_, advice)) => format!("{text}: {advice}"),
         None => text,
     }

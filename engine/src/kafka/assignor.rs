@@ -1,5 +1,8 @@
 //! The partition assignor for co-partitioned topics.
 
+#[cfg(feature = "serde")]
+pub(crate) mod conflicts;
+
 use rdkafka::ClientConfig;
 
 /// The property that names the assignor under the classic group protocol.

@@ -241,12 +241,7 @@ impl KafkaThreads<'_> {
         let settings = self.settings;
         let restorer = Restorer {
             group: self.group.clone(),
-            policy: RestorePolicy {
-                start: settings.start,
-                bad_metadata: settings.bad_metadata,
-                maps_without_epoch: settings.maps_without_epoch,
-                max_window: settings.limits.max_window,
-            },
+            policy: RestorePolicy::of(settings),
             in_doubt_wait: max_commit_lifetime(&settings.client.client),
             responses: self.responses.clone(),
         };

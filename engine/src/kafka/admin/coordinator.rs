@@ -139,6 +139,7 @@ fn dead_group() -> Description {
         state: "Dead".to_owned(),
         members: 0,
         assignments: Vec::new(),
+        classic_assignor: None,
         rights: Rights::default(),
     }
 }

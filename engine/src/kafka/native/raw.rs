@@ -33,6 +33,8 @@ unsafe extern "C" {
     ) -> c_int;
     #[link_name = "rd_kafka_ConsumerGroupDescription_state"]
     pub(super) fn group_state(group: *const rd_kafka_ConsumerGroupDescription_t) -> c_int;
+    #[link_name = "rd_kafka_ConsumerGroupDescription_type"]
+    pub(super) fn group_type(group: *const rd_kafka_ConsumerGroupDescription_t) -> c_int;
     #[link_name = "rd_kafka_consumer_group_state_name"]
     pub(super) fn group_state_name(state: c_int) -> *const c_char;
     #[link_name = "rd_kafka_error_code"]

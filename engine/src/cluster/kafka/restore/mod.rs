@@ -9,6 +9,8 @@
 //! A failed request is retried for as long as the assignment lasts. A timeout is never treated as "nothing committed".
 //! The bad metadata policy applies only to metadata that can't be decoded, or a hole map that does not fit the log.
 
+#[cfg(feature = "serde")]
+pub(crate) mod dry_run;
 mod pending_job;
 mod pre_join;
 mod queries;
@@ -34,7 +36,7 @@ use crate::base::replies::Replies;
 use crate::base::runbook;
 use crate::cluster::Response;
 use crate::cluster::owned::StoredCommit;
-use crate::config::resolved::{MapsWithoutEpoch, StartAt};
+use crate::config::resolved::{MapsWithoutEpoch, Settings, StartAt};
 use crate::kafka::{ClientError, DeniedWhat, GroupClient, TopicPartition};
 
 /// Settings for choosing a partition's start offset.
@@ -44,6 +46,17 @@ pub(crate) struct RestorePolicy {
     pub(crate) bad_metadata: BadMetadata,
     pub(crate) maps_without_epoch: MapsWithoutEpoch,
     pub(crate) max_window: u64,
+}
+
+impl RestorePolicy {
+    pub(crate) fn of(settings: &Settings) -> Self {
+        Self {
+            start: settings.start,
+            bad_metadata: settings.bad_metadata,
+            maps_without_epoch: settings.maps_without_epoch,
+            max_window: settings.limits.max_window,
+        }
+    }
 }
 
 /// A job of the restorer.
@@ -300,12 +313,7 @@ impl Restorer {
         };
         let offset = offsets.committed.offset.unwrap_or_default();
         if self.policy.bad_metadata == BadMetadata::Fail {
-            return Some(Err(StopReason::BadMetadata {
-                partition: partition.clone(),
-                offset,
-                reason: discarded.reason,
-                detail: discarded.detail,
-            }));
+            return Some(Err(discarded.into_stop_reason(offsets)));
         }
         metrics::count_one(metrics::METADATA_DISCARDED, discarded.reason);
         metrics::count_metadata_loss(&partition.topic, partition.partition, "map_discarded");

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use keyway_offsets::Bound;
 use keyway_rider::bound_of;
@@ -11,7 +12,7 @@ use super::start_offset::PartitionOffsets;
 use super::{REQUEST_TIMEOUT, Restorer};
 use crate::admin::PerPartition;
 use crate::config::resolved::StartAt;
-use crate::kafka::{ClientError, Committed, TopicId, TopicPartition};
+use crate::kafka::{ClientError, Committed, GroupClient, TopicId, TopicPartition};
 
 /// The offsets of each partition, or the error of fetching them.
 pub(super) type OffsetsByPartition = HashMap<TopicPartition, Result<PartitionOffsets, ClientError>>;
@@ -25,65 +26,10 @@ impl Restorer {
         truncations: &HashMap<TopicPartition, i64>,
         pre_join: &PreJoinSnapshot,
     ) -> Result<OffsetsByPartition, ClientError> {
-        let committed = self.group.committed(names, REQUEST_TIMEOUT)?;
-        let ids = self.topic_ids_for_maps(&committed);
-        let extents: HashMap<_, _> = self
-            .group
-            .log_extent(names, REQUEST_TIMEOUT)?
-            .into_iter()
-            .collect();
-        let mut offsets = HashMap::new();
-        for (name, committed) in committed {
-            let id = ids.get(&name.topic).cloned().transpose();
-            let committed = committed.and_then(|committed| Ok((committed, id?.flatten())));
-            let entry = match (committed, extents.get(&name).cloned()) {
-                (Ok((committed, topic_id)), Some(Ok((range, leader_epoch)))) => {
-                    Ok(PartitionOffsets {
-                        name: name.clone(),
-                        topic_id,
-                        committed,
-                        range,
-                        leader_epoch,
-                        truncated_at: truncations.get(&name).copied(),
-                        is_new: pre_join.is_new(&name),
-                        offset_at_timestamp: None,
-                    })
-                }
-                (Err(error), _) | (_, Some(Err(error))) => Err(error),
-                (_, None) => continue,
-            };
-            offsets.insert(name, entry);
-        }
+        let mut offsets =
+            fetch_commits(&self.group, names, truncations, pre_join, REQUEST_TIMEOUT)?;
         self.lookup_timestamps(&mut offsets, pre_join)?;
         Ok(offsets)
-    }
-
-    /// Returns the ids of the topics that committed hole maps are bound to. Sends no request if there are none.
-    fn topic_ids_for_maps(
-        &self,
-        committed: &PerPartition<Committed>,
-    ) -> HashMap<Arc<str>, Result<Option<[u8; 16]>, ClientError>> {
-        let is_bound =
-            |committed: &Committed| bound_of(&committed.metadata) == Some(Bound::TopicId);
-        let topics: Vec<Arc<str>> = committed
-            .iter()
-            .filter(|(_, committed)| committed.as_ref().is_ok_and(is_bound))
-            .map(|(name, _)| Arc::clone(&name.topic))
-            .collect();
-        if topics.is_empty() {
-            return HashMap::new();
-        }
-        // A broker that can't return topic ids delays only the partitions that need one.
-        let ids = match self.group.topic_ids(&topics, REQUEST_TIMEOUT) {
-            Ok(ids) => ids,
-            Err(error) => {
-                let failed = topics.into_iter().map(|topic| (topic, Err(error.clone())));
-                return failed.collect();
-            }
-        };
-        ids.into_iter()
-            .map(|(topic, id)| (Arc::from(topic), id.map(|id| id.map(TopicId::bytes))))
-            .collect()
     }
 
     /// Looks up offsets by timestamp for partitions that the group seems to see for the first time: a log with only
@@ -145,4 +91,66 @@ impl Restorer {
         }
         Ok(())
     }
+}
+
+/// Fetches what is needed to resume these partitions from their commits. `timeout` applies to each request.
+pub(super) fn fetch_commits(
+    group: &GroupClient,
+    names: &[TopicPartition],
+    truncations: &HashMap<TopicPartition, i64>,
+    pre_join: &PreJoinSnapshot,
+    timeout: Duration,
+) -> Result<OffsetsByPartition, ClientError> {
+    let committed = group.committed(names, timeout)?;
+    let ids = topic_ids_for_maps(group, &committed, timeout);
+    let extents: HashMap<_, _> = group.log_extent(names, timeout)?.into_iter().collect();
+    let mut offsets = HashMap::new();
+    for (name, committed) in committed {
+        let id = ids.get(&name.topic).cloned().transpose();
+        let committed = committed.and_then(|committed| Ok((committed, id?.flatten())));
+        let entry = match (committed, extents.get(&name).cloned()) {
+            (Ok((committed, topic_id)), Some(Ok((range, leader_epoch)))) => Ok(PartitionOffsets {
+                name: name.clone(),
+                topic_id,
+                committed,
+                range,
+                leader_epoch,
+                truncated_at: truncations.get(&name).copied(),
+                is_new: pre_join.is_new(&name),
+                offset_at_timestamp: None,
+            }),
+            (Err(error), _) | (_, Some(Err(error))) => Err(error),
+            (_, None) => continue,
+        };
+        offsets.insert(name, entry);
+    }
+    Ok(offsets)
+}
+
+/// Returns the ids of the topics that committed hole maps are bound to. Sends no request if there are none.
+fn topic_ids_for_maps(
+    group: &GroupClient,
+    committed: &PerPartition<Committed>,
+    timeout: Duration,
+) -> HashMap<Arc<str>, Result<Option<[u8; 16]>, ClientError>> {
+    let is_bound = |committed: &Committed| bound_of(&committed.metadata) == Some(Bound::TopicId);
+    let topics: Vec<Arc<str>> = committed
+        .iter()
+        .filter(|(_, committed)| committed.as_ref().is_ok_and(is_bound))
+        .map(|(name, _)| Arc::clone(&name.topic))
+        .collect();
+    if topics.is_empty() {
+        return HashMap::new();
+    }
+    // A broker that can't return topic ids delays only the partitions that need one.
+    let ids = match group.topic_ids(&topics, timeout) {
+        Ok(ids) => ids,
+        Err(error) => {
+            let failed = topics.into_iter().map(|topic| (topic, Err(error.clone())));
+            return failed.collect();
+        }
+    };
+    ids.into_iter()
+        .map(|(topic, id)| (Arc::from(topic), id.map(|id| id.map(TopicId::bytes))))
+        .collect()
 }

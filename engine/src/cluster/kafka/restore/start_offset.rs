@@ -5,6 +5,7 @@ use keyway_offsets::{Encoding, HoleMap, Offset, Partition, Progress};
 use keyway_rider::{MetadataError, Rider};
 
 use super::RestorePolicy;
+use crate::api::errors::stop::StopReason;
 use crate::base::runbook;
 use crate::config::resolved::{MapsWithoutEpoch, StartAt};
 use crate::kafka::{Committed, LogRange, TopicPartition};
@@ -49,6 +50,18 @@ pub(super) struct Resolution {
 pub(super) struct Discarded {
     pub(super) reason: &'static str,
     pub(super) detail: String,
+}
+
+impl Discarded {
+    /// Returns the error of a member that must not discard metadata.
+    pub(super) fn into_stop_reason(self, offsets: &PartitionOffsets) -> StopReason {
+        StopReason::BadMetadata {
+            partition: offsets.name.clone(),
+            offset: offsets.committed.offset.unwrap_or_default(),
+            reason: self.reason,
+            detail: self.detail,
+        }
+    }
 }
 
 /// Decoded offset metadata.

@@ -26,6 +26,8 @@ pub(crate) struct Description {
     pub(crate) members: usize,
     /// Each member with its partitions.
     pub(crate) assignments: Vec<MemberAssignment>,
+    /// The assignor that a classic group has selected, which is empty unless it is stable. `None` under KIP-848.
+    pub(crate) classic_assignor: Option<String>,
     /// This client's authorized operations on the group.
     pub(crate) rights: Rights,
 }
@@ -170,11 +172,17 @@ fn read(event: &Event) -> Result<Description, Failure> {
         let members = sys::rd_kafka_ConsumerGroupDescription_member_count(group);
         let member =
             |index| read_member(sys::rd_kafka_ConsumerGroupDescription_member(group, index));
+        let is_classic = raw::group_type(group)
+            != sys::rd_kafka_consumer_group_type_t::RD_KAFKA_CONSUMER_GROUP_TYPE_CONSUMER as i32;
+        let assignor = raw::owned(sys::rd_kafka_ConsumerGroupDescription_partition_assignor(
+            group,
+        ));
         Ok(Description {
             state: raw::owned(raw::group_state_name(raw::group_state(group)))
                 .unwrap_or_else(|| "Unknown".to_owned()),
             members,
             assignments: (0..members).map(member).collect(),
+            classic_assignor: assignor.filter(|_| is_classic),
             rights: Rights::of(operations, count),
         })
     }

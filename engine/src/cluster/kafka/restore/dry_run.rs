@@ -1,0 +1,36 @@
+//! Resolves start offsets without joining the group, to find the commits that would stop a member.
+
+use std::collections::HashMap;
+
+use keyway_rider::BadMetadata;
+
+use super::RestorePolicy;
+use super::pre_join::PreJoinSnapshot;
+use super::queries::fetch_commits;
+use super::start_offset::resolve;
+use crate::admin::Group;
+use crate::api::errors::group::GroupError;
+use crate::api::errors::stop::StopReason;
+use crate::config::resolved::Settings;
+
+/// Returns the stop reason for each partition with unusable metadata. Sends no request if the member would ignore it.
+pub(crate) fn metadata_errors(
+    settings: &Settings,
+    group: &Group,
+) -> Result<Vec<StopReason>, GroupError> {
+    let policy = RestorePolicy::of(settings);
+    if policy.bad_metadata != BadMetadata::Fail {
+        return Ok(Vec::new());
+    }
+    group.query_commits(&settings.subscription, move |client, names, timeout| {
+        let pre_join = PreJoinSnapshot::default();
+        let mut fetched = fetch_commits(client, names, &HashMap::new(), &pre_join, timeout)?;
+        let mut errors = Vec::new();
+        for offsets in names.iter().filter_map(|name| fetched.remove(name)) {
+            let offsets = offsets?;
+            let discarded = resolve(&offsets, &policy).discarded;
+            errors.extend(discarded.map(|discarded| discarded.into_stop_reason(&offsets)));
+        }
+        Ok(errors)
+    })
+}
