@@ -62,6 +62,7 @@ mod reset;
 mod retention;
 // check: consumer-protocol
 mod riders;
+mod rollouts;
 // check: consumer-protocol
 mod shutdown;
 mod stages;
