@@ -1,7 +1,7 @@
 //! Outages on three brokers, with lengths on both sides of each timeout.
 
-use std::thread;
 use std::time::Duration;
+use std::{iter, thread};
 
 use keyway_tests::cluster::{Cluster, Config};
 use keyway_tests::proxy::Outage;
@@ -100,7 +100,9 @@ fn last_output_is_newest() {
     .map(|bound| bound.as_millis() as u64);
     let rounds = bounds.windows(2).map(|pair| (pair[0]..pair[1], None));
     let killed_node = random.below(1..4) as usize;
-    for (millis, killed_node) in rounds.chain([(bounds[2]..bounds[6], Some(killed_node))]) {
+    // The broker is killed first, while it has few logs to recover.
+    for (millis, killed_node) in iter::once((bounds[2]..bounds[6], Some(killed_node))).chain(rounds)
+    {
         let mut scenarios = Vec::new();
         for change in [Change::None, Change::Join, Change::Leave, Change::CutOff] {
             for is_pipelined in [false, true] {
