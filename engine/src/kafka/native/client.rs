@@ -312,6 +312,10 @@ impl Client {
     }
 }
 
+/// librdkafka 2.13.0. Before it, a failed `rd_kafka_new` may have freed the configuration's interceptors. Destroying the
+/// configuration would free them again, so its few kilobytes are leaked.
+const KEEPS_INTERCEPTORS_SINCE: i32 = 0x020d_0000;
+
 /// Creates a client from a configuration, which librdkafka owns on success. `properties` are the configuration's
 /// properties.
 pub(super) fn create(
@@ -327,8 +331,10 @@ pub(super) fn create(
     let handle =
         unsafe { sys::rd_kafka_new(kind, native.ptr(), text.as_mut_ptr(), text.capacity()) };
     NonNull::new(handle).ok_or_else(|| {
-        // librdkafka did not take ownership, so the configuration is freed here.
-        drop(ManuallyDrop::into_inner(native));
+        // librdkafka did not take ownership. The version is that at run time, since it may be linked dynamically.
+        if rdkafka::util::get_rdkafka_version().0 >= KEEPS_INTERCEPTORS_SINCE {
+            drop(ManuallyDrop::into_inner(native));
+        }
         diagnose::client_error(properties, text.read())
     })
 }

@@ -213,3 +213,20 @@ fn own_fetch_sizes_follow_the_applications() {
         assert_eq!(sizes, (partition, fetch), "{property}");
     }
 }
+
+/// librdkafka 2.12.1 frees the interceptors at this error. `tests/other-librdkafka oldest` runs this test with it.
+#[cfg(any(feature = "ssl", feature = "ssl-vendored"))]
+#[test]
+fn missing_ca_file_is_an_error() {
+    let config = config_with(&[
+        ("security.protocol", "ssl"),
+        ("ssl.ca.location", "missing.pem"),
+    ]);
+    let client = prepared(&config).expect("valid so far").client;
+    let producer = crate::kafka::Producer::open(&client, false).err();
+    let consumer = Source::open(&SourceConfig::new(client)).err();
+    for error in [producer, consumer] {
+        let error = error.expect("no client").to_string();
+        assert!(error.contains("ssl.ca.location"), "{error}");
+    }
+}
