@@ -133,6 +133,27 @@ fn handler_ca_is_trusted() {
 }
 
 #[test]
+fn handler_ca_follows_its_file() {
+    let server = tls_server();
+    let url = server
+        .address
+        .replace("http://127.0.0.1", "https://localhost");
+    let ca = tempfile::NamedTempFile::new().unwrap();
+    std::fs::copy(certificate("other.pem"), &ca).unwrap();
+    let run = ServerProcess::start(
+        keyway("run --generate 1,1,1")
+            .args(["--handler", &url, "--handler-ca"])
+            .arg(ca.path()),
+    );
+    run.wait_for_log("invalid peer certificate");
+    std::fs::copy(certificate("localhost.pem"), &ca).unwrap();
+    poll_until("a successful attempt", || {
+        let (_, metrics) = run.send_request("GET /metrics", &[], "");
+        metrics.contains(r#"outcome="done"} 1"#).then_some(())
+    });
+}
+
+#[test]
 fn tls_errors_name_the_option() {
     let pem = certificate("localhost.pem");
     for (handler, options, expected) in [

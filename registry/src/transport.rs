@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
@@ -127,8 +127,10 @@ fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String
 /// a self-signed certificate as a CA, and webpki rejects that for a server.
 #[derive(Debug)]
 struct Verifier {
-    webpki: Arc<WebPkiServerVerifier>,
-    trusted: Vec<CertificateDer<'static>>,
+    /// Read for each handshake, so that a renewed CA needs no restart. `None` for the system's store.
+    ca: Option<PathBuf>,
+    /// Used while the file is being replaced.
+    last_valid: Mutex<Arc<TrustStore>>,
 }
 
 impl Verifier {
@@ -137,6 +139,41 @@ impl Verifier {
             Some(path) => read_certificates(path).map_err(TlsError::Ca)?,
             None => rustls_native_certs::load_native_certs().certs,
         };
+        Ok(Self {
+            ca: ca.map(Path::to_owned),
+            last_valid: Mutex::new(Arc::new(TrustStore::new(trusted)?)),
+        })
+    }
+
+    fn last_valid(&self) -> MutexGuard<'_, Arc<TrustStore>> {
+        self.last_valid
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn store(&self) -> Arc<TrustStore> {
+        Arc::clone(&self.last_valid())
+    }
+
+    fn reload(&self) {
+        // A pipe can be read only once.
+        let file = self.ca.as_deref().filter(|path| path.is_file());
+        let current = file.and_then(|path| read_certificates(path).ok());
+        let renewed = current.filter(|current| *current != self.store().trusted);
+        if let Some(Ok(store)) = renewed.map(TrustStore::new) {
+            *self.last_valid() = Arc::new(store);
+        }
+    }
+}
+
+#[derive(Debug)]
+struct TrustStore {
+    webpki: Arc<WebPkiServerVerifier>,
+    trusted: Vec<CertificateDer<'static>>,
+}
+
+impl TrustStore {
+    fn new(trusted: Vec<CertificateDer<'static>>) -> Result<Self, TlsError> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
         let webpki = WebPkiServerVerifier::builder_with_provider(
@@ -163,7 +200,9 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self
+        self.reload();
+        let store = self.store();
+        match store
             .webpki
             .verify_server_cert(certificate, intermediates, name, ocsp, now)
         {
@@ -174,7 +213,7 @@ impl ServerCertVerifier for Verifier {
                     Some(webpki::Error::CaUsedAsEndEntity)
                 ) =>
             {
-                if !self.trusted.contains(certificate) {
+                if !store.trusted.contains(certificate) {
                     return Err(CertificateError::UnknownIssuer.into());
                 }
                 verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
@@ -190,7 +229,8 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki
+        self.store()
+            .webpki
             .verify_tls12_signature(message, certificate, signature)
     }
 
@@ -200,12 +240,13 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.webpki
+        self.store()
+            .webpki
             .verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.webpki.supported_verify_schemes()
+        self.store().webpki.supported_verify_schemes()
     }
 }
 

@@ -175,6 +175,24 @@ fn client_certificate_follows_its_file() {
 }
 
 #[test]
+fn ca_follows_its_file() {
+    let (authority, other) = (Identity::valid(), Identity::valid());
+    let url = authority.issue().serve(None);
+    for (loaded, renewed, is_trusted) in [
+        (&other, authority.pem(), true),
+        (&authority, other.pem(), false),
+        // A file that is being replaced changes nothing.
+        (&authority, String::new(), true),
+        (&other, String::new(), false),
+    ] {
+        let ca = loaded.file();
+        let registry = client(&url, &[("ca", &ca)]).unwrap();
+        fs::write(&ca, renewed).unwrap();
+        assert_eq!(read(&registry).ok(), is_trusted.then_some(21));
+    }
+}
+
+#[test]
 fn bad_file_names_its_property() {
     let (one, other, empty) = (
         Identity::valid().file(),

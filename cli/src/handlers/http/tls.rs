@@ -11,7 +11,7 @@ use crate::http::client::{Connector, TlsFiles, connector, is_https};
 pub(crate) struct TlsOptions {
     /// With an https URL: trust the certificates in this PEM file instead of the system's
     ///
-    /// It has the server's CA, or the server's own certificate if that is self-signed.
+    /// It has the server's CA, or the server's own certificate if that is self-signed. It is read for each new connection.
     #[arg(long, value_name = "FILE")]
     handler_ca: Option<PathBuf>,
 
