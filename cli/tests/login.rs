@@ -114,5 +114,5 @@ fn renewed_certificate_fails_the_liveness_probe() {
         code == 503 && response.contains("restart the process to load it"),
         "{response}"
     );
-    run.wait_for_log("the client certificate's file has changed");
+    run.wait_for_log("the file of a TLS certificate, key or CA has changed");
 }

@@ -10,6 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use keyway::Engine;
+use keyway::for_stages::adopt_client;
 use keyway::group::Group;
 
 use crate::error::{Fault, StageError};
@@ -37,6 +38,12 @@ pub(crate) fn start(
     if folding.is_empty() {
         return Ok(alive);
     }
+    // The engines own the client, so that it is closed when the last of them has ended.
+    let group = Arc::new(group);
+    for engine in folding.iter().filter_map(|(_, engine)| engine.upgrade()) {
+        adopt_client(&engine, Arc::clone(&group));
+    }
+    let group = Arc::downgrade(&group);
     let watch = move || {
         while !folding.is_empty()
             && dropped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout)
@@ -51,7 +58,7 @@ pub(crate) fn start(
 }
 
 /// Checks the sources of one stage. Returns `None` once the stage has ended or is stopping.
-fn poll(group: &Group, wiring: &Weak<Wiring>, engine: &Weak<Engine>) -> Option<()> {
+fn poll(group: &Weak<Group>, wiring: &Weak<Wiring>, engine: &Weak<Engine>) -> Option<()> {
     // Copy the source names: a metadata request may block, and must not keep the stage's stores open meanwhile.
     let sources: Vec<_> = wiring
         .upgrade()?
@@ -60,7 +67,7 @@ fn poll(group: &Group, wiring: &Weak<Wiring>, engine: &Weak<Engine>) -> Option<(
         .collect();
     for (source, count) in sources {
         // Ignore errors: the engine reports outages, and the next poll tries again.
-        let partitions = group.partitions_of(&source).unwrap_or_default();
+        let partitions = group.upgrade()?.partitions_of(&source).unwrap_or_default();
         if let Some(added) = partitions.into_iter().nth(count) {
             let wiring = wiring.upgrade()?;
             let error = StageError::new(&wiring.group, Fault::PartitionAdded(added));

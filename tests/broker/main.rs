@@ -22,6 +22,7 @@ mod dead_letters;
 mod deferred_keys;
 // check: consumer-protocol
 mod deploys;
+mod exit;
 mod fetch_size;
 mod foreign_metadata;
 // check: consumer-protocol

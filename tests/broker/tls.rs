@@ -1,7 +1,7 @@
 //! A real cluster that requires TLS and SASL passwords, as managed clusters do. The command connects using the system's
 //! CA store. If the cluster rejects a client, the engine and the command report why.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{Read as _, Seek as _, Write as _};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
@@ -11,12 +11,13 @@ use keyway::{Health, NotReady};
 use keyway_tests::cluster::{Authority, Backend, TlsCluster, USER};
 use keyway_tests::command::keyway;
 use keyway_tests::container::{Image, report_skipped};
+use keyway_tests::http_process::HttpProcess;
 use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, MemberBuilder, WAIT_TIMEOUT, World};
 use serde_json::Value;
 
 /// Returns the cluster that the tests of this file share. It stops when the process exits.
-fn tls() -> &'static TlsCluster {
+pub(crate) fn tls() -> &'static TlsCluster {
     static CLUSTER: OnceLock<TlsCluster> = OnceLock::new();
     CLUSTER.get_or_init(TlsCluster::start)
 }
@@ -313,4 +314,57 @@ fn plaintext_client_gets_tls_hint() {
         command.args(["--brokers", address]),
         "the port may require TLS",
     );
+}
+
+/// The broker changes its CA. The consumer's connections stay open, but the idle producer has to reconnect.
+#[test]
+#[ignore = "brokers"]
+fn renewed_ca_fails_the_liveness_probe() {
+    let (tls, renewed) = (TlsCluster::start(), Authority::new());
+    let cluster = &tls.cluster;
+    let (world, outputs) = (World::on(cluster, 1, &[]), cluster.unique("outputs"));
+    cluster.create_topic(&outputs, 1, &[]);
+    world.fill(1, 1);
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let write = |name: &str, text: &str| {
+        let path = folder.path().join(name);
+        fs::write(&path, text).expect("a temporary file");
+        path.display().to_string()
+    };
+    let [ca, unchanged] = ["ca", "unchanged"].map(|name| write(name, tls.authority.pem()));
+    let inline = format!("[kafka]\n'ssl.ca.pem' = {{ file = '{ca}' }}");
+    let start = |trust: String| {
+        let run = format!(
+            "run -b {} -G {} -t {} --handler noop --output {outputs} -Xconnections.max.idle.ms=5000",
+            cluster.bootstrap(),
+            cluster.unique("group"),
+            world.topic,
+        );
+        let user = USER.map(|(name, value)| format!("-X{name}={value}"));
+        let more = user.iter().chain([&trust]).map(String::as_str);
+        let member = HttpProcess::command(&Vec::from_iter(run.split(' ').chain(more)));
+        wait::until("an output", WAIT_TIMEOUT, || {
+            member
+                .get("/metrics")
+                .contains(r#"outcome="done"} 1"#)
+                .then_some(())
+        });
+        member
+    };
+    let control = start(format!("-Xssl.ca.location={unchanged}"));
+    let members = [
+        start(format!("-Xssl.ca.location={ca}")),
+        start(format!("--file={}", write("keyway.toml", &inline))),
+    ];
+    let is_live = |member: &HttpProcess| member.status()["live"] == true;
+    write("ca", renewed.pem());
+    tls.renew_certificate(&renewed);
+    for member in &members {
+        wait::until("a failed liveness probe", WAIT_TIMEOUT, || {
+            (!is_live(member)).then_some(())
+        });
+        assert!(member.get("/live").contains("CA has changed"));
+    }
+    assert!(is_live(&control), "a restart would not help");
+    assert!(is_live(&start(format!("-Xssl.ca.location={ca}"))));
 }

@@ -80,8 +80,9 @@ impl Login {
     }
 
     /// Takes the login properties out of `client`, since librdkafka is built without an HTTP client and rejects them.
-    /// Starts to follow the files of a user and a password.
+    /// Starts to follow the files of credentials.
     pub(crate) fn connection(&self, mut client: ClientConfig) -> Result<Connection, CliError> {
+        rotation::watch_tls_files(&client, &self.credential_files);
         if let Some(rotation) = Rotation::of(&client, &self.credential_files) {
             rotation.start().map_err(|error| {
                 CliError::Failed(format!(

@@ -1,6 +1,7 @@
 //! Follows PLAIN and SCRAM credentials that are given as `{ file = "PATH" }`, so that a rotation needs no restart.
 //!
 //! The files are polled, since a mounted secret changes through a symbolic link, and nothing signals that.
+//! librdkafka can't replace TLS credentials, so their files are only watched by the liveness probe.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,7 +9,7 @@ use std::time::Duration;
 use std::{fmt, io, thread};
 
 use keyway::ClientConfig;
-use keyway::for_command::{rotate_credentials, translate_jaas};
+use keyway::for_command::{rotate_credentials, translate_jaas, watch_tls_file};
 
 use crate::output::log;
 use crate::parse::text_file;
@@ -20,12 +21,15 @@ const PASSWORD: &str = "sasl.password";
 /// The properties that can hold credentials. The user is among them, since some secret stores rotate it too.
 const PROPERTIES: [&str; 3] = [USERNAME, PASSWORD, "sasl.jaas.config"];
 
+/// The prefix of the properties with certificates, keys and their passwords.
+const TLS_PREFIX: &str = "ssl.";
+
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The file of a property that holds credentials.
 #[derive(Clone)]
 pub(crate) struct CredentialFile {
-    property: &'static str,
+    property: String,
     path: PathBuf,
     /// The value at startup.
     initial: String,
@@ -43,20 +47,38 @@ impl fmt::Debug for CredentialFile {
 impl CredentialFile {
     /// Returns `None` for other properties, and for a pipe, which can be read only once.
     pub(crate) fn new(property: &str, path: PathBuf, initial: String) -> Option<Self> {
-        let property = PROPERTIES.into_iter().find(|known| *known == property)?;
-        path.is_file().then_some(Self {
-            property,
+        let is_credential = PROPERTIES.contains(&property) || property.starts_with(TLS_PREFIX);
+        (is_credential && path.is_file()).then(|| Self {
+            property: property.to_owned(),
             path,
             initial,
         })
     }
 
+    fn is_tls(&self) -> bool {
+        self.property.starts_with(TLS_PREFIX)
+    }
+
+    /// A tool's `-X` and `--config` override the service's file.
+    fn is_used_by(&self, client: &ClientConfig) -> bool {
+        client.get(&self.property) == Some(&self.initial)
+    }
+
     fn read(&self) -> Result<String, String> {
         let path = self.path.display();
         let text = text_file::text(&self.path).map_err(|error| format!("{path} {error}"))?;
-        match trimmed(self.property, &text) {
+        match trimmed(&self.property, &text) {
             "" => Err(format!("{path} is empty")),
             value => Ok(value.to_owned()),
+        }
+    }
+}
+
+/// Reports the files of the client's TLS properties to the liveness probe.
+pub(super) fn watch_tls_files(client: &ClientConfig, files: &[CredentialFile]) {
+    for file in files {
+        if file.is_tls() && file.is_used_by(client) {
+            watch_tls_file(&file.path);
         }
     }
 }
@@ -81,8 +103,7 @@ impl Rotation {
     /// Returns `None` unless the client has credentials that come from these files.
     pub(super) fn of(client: &ClientConfig, files: &[CredentialFile]) -> Option<Self> {
         let mut files = files.to_vec();
-        // A tool's `-X` and `--config` override the service's file.
-        files.retain(|file| client.get(file.property) == Some(&file.initial));
+        files.retain(|file| !file.is_tls() && file.is_used_by(client));
         let current = credentials_of(client.clone())?;
         (!files.is_empty()).then(|| Self {
             client: client.clone(),
@@ -129,7 +150,7 @@ impl Rotation {
     fn read(&self) -> Result<Credentials, String> {
         let mut client = self.client.clone();
         for file in &self.files {
-            client.set(file.property, file.read()?);
+            client.set(&file.property, file.read()?);
         }
         credentials_of(client).ok_or_else(|| {
             "`sasl.jaas.config` needs one login module with a username and a password".to_owned()

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::RecvTimeoutError;
 
 use super::{Group, GroupError};
-use crate::kafka::{AdminClient, ClientError};
+use crate::kafka::{AdminClient, ClientError, client_thread};
 
 /// What a request is about. A client without ACLs for the group can still query the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl Group {
             let _ = reply.send(retry(timeout, |remaining| request(&admin, remaining)));
         };
         let builder = thread::Builder::new().name("keyway-ask".to_owned());
-        if builder.spawn(run).is_err() {
+        if builder.spawn(client_thread(run)).is_err() {
             return Err(self.error_for(about, ClientError::timed_out()));
         }
         loop {

@@ -13,12 +13,12 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::admin::TokenSource;
 use crate::api::subscription::Subscription;
-use crate::base::metrics::inherited;
 use crate::config::budget::buffered_bytes;
 use crate::config::fetch_size::{FetchSizing, Topology};
 use crate::config::resolved::{Settings, StartAt};
 use crate::kafka::{
-    AdminClient, LogRange, Polled, Prefetch, Scan, TopicPartition, fetch_bytes, reader_config,
+    AdminClient, LogRange, Polled, Prefetch, Scan, TopicPartition, client_thread, fetch_bytes,
+    reader_config,
 };
 
 /// The interval at which the client is polled until a broker has responded.
@@ -66,7 +66,7 @@ pub(super) fn choose_fetch_size(settings: &mut Settings) {
     let (sender, chosen) = mpsc::channel();
     let thread = std::thread::Builder::new().name("keyway-sample".to_owned());
     let deadline = sampler.deadline;
-    let _ = thread.spawn(inherited(move || {
+    let _ = thread.spawn(client_thread(move || {
         let is_complete = sampler.run(|prefetch| _ = sender.send(Some(prefetch)));
         is_complete.map(|()| sender.send(None))
     }));

@@ -123,6 +123,12 @@ pub fn rotate_credentials(username: &str, password: &str) -> Result<(), String> 
     crate::kafka::rotate_credentials(username, password)
 }
 
+/// Declares that a TLS property of every client in this process was read from this file, so that the liveness probe
+/// notices its renewal.
+pub fn watch_tls_file(path: &std::path::Path) {
+    crate::kafka::watch_inlined_file(path);
+}
+
 /// Returns true if the bytes start like the wire format of a schema registry.
 pub fn looks_framed(bytes: &[u8]) -> bool {
     crate::api::decode::looks_framed(bytes)

@@ -1,11 +1,14 @@
 //! What `keyway-stages` needs of the engine beyond its public API. Not under semver.
 
+use std::sync::Arc;
+
 use crate::admin::Group;
 use crate::api::errors::group::GroupError;
 pub use crate::api::output::schema_ids::CopiedSchemaIds;
 use crate::api::record::Record;
 pub use crate::api::wake::WAKE_HEADER;
 pub use crate::config::sequencing::{Sequencing, UpstreamGroup};
+use crate::engine::Engine;
 use crate::engine::builder::Builder;
 use crate::kafka::assignor;
 pub use crate::kafka::crc32_partition_of;
@@ -74,4 +77,9 @@ pub fn create_topic(
     settings: &[(&'static str, &'static str)],
 ) -> Result<bool, GroupError> {
     group.create_topic(name, partitions, settings)
+}
+
+/// Keeps a client until the engine ends. If the engine is its last owner, it closes the client with its own.
+pub fn adopt_client(engine: &Engine, group: Arc<Group>) {
+    engine.clients.adopt(group);
 }

@@ -15,7 +15,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use keyway_core::{Leases, Timestamp};
 use tokio::runtime::Handle;
@@ -36,7 +36,7 @@ use crate::cluster::owned::OwnedPartitions;
 use crate::cluster::start_error::StartError;
 use crate::config::limits::Limits;
 use crate::config::resolved::Settings;
-use crate::kafka::{ClientError, Source, SourceConfig, TopicPartition, topic_refresh};
+use crate::kafka::{ClientError, ClientScope, Source, SourceConfig, TopicPartition, topic_refresh};
 use crate::member::{
     Inbound, InboxSender, Member, MemberParts, PauseTarget, RefreshSchedule, inbox,
 };
@@ -70,6 +70,7 @@ pub struct Engine {
     limits: Limits,
     shared_status: Arc<SharedStatus>,
     end: Arc<ExitResult>,
+    clients: Arc<ClientScope>,
     /// The user's runtime, if async handlers run on it.
     runtime: Option<Handle>,
 }
@@ -77,11 +78,21 @@ pub struct Engine {
 /// Timeout of the graceful stop when an `Engine` is dropped.
 const DROP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The max wait for the Kafka clients to be destroyed. That takes longer only while a request or a name lookup hangs.
+const MAX_CLOSE_WAIT: Duration = Duration::from_secs(2);
+
 /// The name of the member's thread.
 const MEMBER_THREAD_NAME: &str = "keyway-poll";
 
 impl Engine {
     pub(crate) fn start(settings: Settings) -> Result<Self, StartError> {
+        let clients = Arc::<ClientScope>::default();
+        let started = clients.enter(|| Self::start_in_scope(settings));
+        // Most programs exit at this error.
+        started.inspect_err(|_| close_clients(&clients, None))
+    }
+
+    fn start_in_scope(settings: Settings) -> Result<Self, StartError> {
         let mut settings = settings.of_new_member();
         fetch_sample::choose_fetch_size(&mut settings);
         let mut config = source_config(&settings);
@@ -136,16 +147,16 @@ impl Engine {
             seed: RandomState::new().hash_one(0_u8),
         };
         let member = Member::new(&settings, parts);
-        let end = Arc::new(ExitResult::default());
         let engine = Self {
             inbox: sender,
             clock,
             limits,
             shared_status: Arc::clone(member.shared_status()),
-            end: Arc::clone(&end),
+            end: Arc::default(),
+            clients: ClientScope::current(),
             runtime: handler_runtime,
         };
-        spawn_member_thread(member, LabelClaim::new(&settings.metric_labels), end)?;
+        spawn_member_thread(member, LabelClaim::new(&settings.metric_labels), &engine)?;
         Ok(engine)
     }
 
@@ -308,6 +319,9 @@ impl Engine {
     /// Waits until the engine has ended. Blocks the thread: use [`Engine::finished`] in async code. In a task of a
     /// tokio runtime with several threads another thread takes over the runtime's work.
     ///
+    /// The end includes closing the Kafka clients, for at most 2 s and within the timeout of the stop. A record that the
+    /// application still holds keeps its client open, and is not waited for.
+    ///
     /// # Errors
     /// The reason, if the engine ended without being asked to. [`StopReason::RuntimeBlocked`] in async code on a
     /// runtime with one thread, if the async handlers need that thread: without [`Engine::stop`] the wait would never
@@ -435,16 +449,18 @@ fn start_pools(
 fn spawn_member_thread(
     member: Member<KafkaCluster>,
     labels: LabelClaim,
-    end: Arc<ExitResult>,
+    engine: &Engine,
 ) -> Result<(), StartError> {
+    let (end, clients) = (Arc::clone(&engine.end), Arc::clone(&engine.clients));
+    let clock = engine.clock.clone();
     let body = move || {
         // The member is dropped after a panic, so its inconsistent state is never observed.
-        let panic_to_stop_reason = |panic| {
-            Err(StopReason::Defect(format!(
-                "`{MEMBER_THREAD_NAME}`: {panic}"
-            )))
-        };
-        let result = caught(|| member.run()).unwrap_or_else(panic_to_stop_reason);
+        let (result, deadline) =
+            caught(|| clients.enter(|| member.run())).unwrap_or_else(|panic| {
+                let reason = StopReason::Defect(format!("`{MEMBER_THREAD_NAME}`: {panic}"));
+                (Err(reason), None)
+            });
+        close_clients(&clients, deadline.map(|at| at.since(clock.now())));
         // Whoever sees the end may start the next engine with these labels.
         drop(labels);
         end.set(result);
@@ -452,6 +468,14 @@ fn spawn_member_thread(
     let thread = std::thread::Builder::new().name(MEMBER_THREAD_NAME.to_owned());
     let spawned = thread.spawn(inherited(body));
     spawned.map(drop).map_err(StartError::Threads)
+}
+
+/// Waits until an engine's clients are destroyed, so that the process can exit safely.
+fn close_clients(clients: &Arc<ClientScope>, time_left: Option<Duration>) {
+    let timeout = time_left.map_or(MAX_CLOSE_WAIT, |left| left.min(MAX_CLOSE_WAIT));
+    if !clients.close(Instant::now() + timeout) {
+        tracing::debug!("Kafka clients are still closing in the background");
+    }
 }
 
 /// Validates the producer's configuration at startup. Any handler may return outputs, and a property that librdkafka

@@ -6,7 +6,7 @@
 //!   Source::leave waits, up to its deadline <---'                 v
 //!                                                           leaked and logged
 //! ```
-//! Only the closer thread calls librdkafka once the close has begun, and it is never joined. librdkafka (2.16.0) waits for
+//! Only the closer thread calls librdkafka once the close has begun, and every wait for it is bounded. librdkafka (2.16.0) waits for
 //! its own thread without a timeout, and that drops a request unanswered if the close ends first
 //! (`rd_kafka_cgrp_op_serve`). It can also take long to destroy a client while a broker is unreachable.
 
@@ -21,6 +21,7 @@ use super::errors::ClientError;
 use super::group::SharedClient;
 use super::native::{Batch, CallbackEvent};
 use super::rebalance::Rebalance;
+use super::scope::ClientScope;
 use crate::base::runbook;
 
 /// Whether a static member (`group.instance.id`) keeps its membership or leaves when it stops.
@@ -208,9 +209,13 @@ pub(super) fn start(
     shared.closing().set(CloseState::Closing);
     shared.begin_leave();
     let kept = Arc::clone(&shared);
+    // The application may keep records for as long as it likes, so the engine's end does not wait for them.
+    let watched = Arc::clone(&shared);
+    let has_records = move || watched.client().live() > 0;
+    let body = move || close(shared, rebalance, timeout, leave_mode);
     let closer = thread::Builder::new()
         .name("keyway-close".to_owned())
-        .spawn(move || close(shared, rebalance, timeout, leave_mode));
+        .spawn(ClientScope::current().track(has_records, body));
     if let Err(error) = closer {
         leak(
             kept,

@@ -303,10 +303,11 @@ pub(crate) fn prepare(config: &ClientConfig, prefetch: Prefetch) -> Result<Prepa
 const IS_OPENSSL_VENDORED: bool = cfg!(feature = "ssl-vendored");
 
 /// Properties for the CA certificates to trust.
-const CA_PROPERTIES: &[&str] = &["ssl.ca.location", "ssl.ca.pem", "ssl.ca.certificate.stores"];
+pub(super) const CA_PROPERTIES: &[&str] =
+    &["ssl.ca.location", "ssl.ca.pem", "ssl.ca.certificate.stores"];
 
 /// Environment variables that locate CA certificates. OpenSSL would ignore them with `probe`.
-const SSL_CERT_ENV_VARS: &[&str] = &["SSL_CERT_FILE", "SSL_CERT_DIR"];
+pub(super) const SSL_CERT_ENV_VARS: &[&str] = &["SSL_CERT_FILE", "SSL_CERT_DIR"];
 
 fn reset_policy(config: &ClientConfig) -> Result<Option<OffsetResetPolicy>, ConfigError> {
     let Some(value) = config.get("auto.offset.reset") else {

@@ -27,6 +27,7 @@
 //! - `errors`: error classification; `advice`: hints in error messages; `statistics` and `log`: librdkafka's statistics
 //!   and log; `responses`: the sizes and round trips of responses
 //! - `assignor`: the assignor for co-partitioned topics; `close`: client shutdown
+//! - `scope`: the threads that use an engine's clients; `tls`: renewed certificates
 //!
 //! Four rules, each learned from a bug:
 //! 1. A callback queues its event and returns. Records returned by the same poll precede the event.
@@ -53,12 +54,14 @@ mod rebalance;
 mod record;
 mod responses;
 mod scan;
+mod scope;
 mod secrets;
 mod source;
 mod statistics;
 // check: wall-clock
 #[cfg(test)]
 pub(crate) mod tests;
+mod tls;
 mod token;
 pub(crate) mod token_refresh;
 mod transactions;
@@ -94,9 +97,12 @@ pub(crate) use producer::{DeliveryReport, NotWritten, OutputEnds, Producer, Prod
 pub(crate) use record::{PartitionToken, RecordParts, Timestamp};
 pub(crate) use responses::ResponseTotals;
 pub(crate) use scan::{Polled, Scan};
+pub(crate) use scope::{ClientScope, client_thread};
 #[cfg(feature = "serde")]
 pub(crate) use secrets::is_harmless;
 pub(crate) use source::{FetchStats, Source, SourceConfig, SourceEvent, Start};
+#[cfg(feature = "serde")]
+pub(crate) use tls::watch_inlined_file;
 pub use token::OauthToken;
 pub(crate) use token::{TokenProvider, token_provider};
 pub(crate) use transactions::{StepError, TransactionMember};

@@ -77,10 +77,11 @@ pub(crate) struct Member<C> {
 }
 
 impl<C: Cluster> Member<C> {
-    /// Runs the loop until the member has shut down.
-    pub(crate) fn run(mut self) -> Result<Report, StopReason> {
+    /// Runs the loop until the member has shut down. Also returns the deadline of that shutdown, if it has one.
+    pub(crate) fn run(mut self) -> (Result<Report, StopReason>, Option<Timestamp>) {
         while self.run_once() {}
-        self.finish()
+        let deadline = self.shutdown.deadline();
+        (self.finish(), deadline)
     }
 
     /// Runs one loop iteration: does all work that is ready, then waits for more. Returns false after the last iteration,

@@ -94,6 +94,10 @@ impl Shutdown {
         self.error.take()
     }
 
+    pub(super) fn deadline(&self) -> Option<Timestamp> {
+        self.plan.map(|plan| plan.deadline)
+    }
+
     /// Returns the time until the shutdown deadline, clamped to `min..=max`.
     pub(super) fn time_until_deadline(
         &self,

@@ -24,7 +24,7 @@ pub(crate) const LIVENESS_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Health {
     /// If false, restart the process. Either the engine has ended, or its loop has not iterated for 10 s and the other
     /// fields date from the last iteration, or it has logged a fault that only a restart fixes, such as a renewed
-    /// client certificate.
+    /// certificate or CA.
     #[doc(alias = "liveness")]
     pub alive: bool,
     /// Time since the member loop began its last iteration.
@@ -45,7 +45,7 @@ pub struct Health {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RestartReason {
     #[error(
-        "connections to the brokers fail, and the client certificate's file has changed: restart the process to load it"
+        "connections to the brokers fail, and the file of a TLS certificate, key or CA has changed: restart the process to load it"
     )]
     RenewedCertificate,
     #[error(

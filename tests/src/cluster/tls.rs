@@ -8,9 +8,10 @@ use std::ffi::{CStr, CString};
 use std::ptr;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use rdkafka::admin::{AdminOptions, AlterConfig, ResourceSpecifier};
 use rdkafka_sys as sys;
 
-use super::{Backend, Cluster, Config, backend};
+use super::{Backend, Cluster, Config, WAIT_TIMEOUT, backend};
 
 /// Client properties of the user that a [`TlsCluster`] knows. The client has to trust the cluster's certificate as
 /// well.
@@ -118,6 +119,23 @@ impl TlsCluster {
         let [_, _, (_, username), (_, password)] = USER;
         cluster.set_scram_password(username, password);
         TlsCluster { cluster, authority }
+    }
+
+    /// Gives the broker a certificate of another authority. Its connections stay open.
+    pub fn renew_certificate(&self, authority: &Authority) {
+        let [certificate, key] = authority.issue(&["127.0.0.1"]);
+        let config = AlterConfig::new(ResourceSpecifier::Broker(1))
+            .set(
+                "listener.name.plaintext.ssl.keystore.certificate.chain",
+                &certificate,
+            )
+            .set("listener.name.plaintext.ssl.keystore.key", &key);
+        let options = AdminOptions::new().request_timeout(Some(WAIT_TIMEOUT));
+        let results =
+            crate::blocking::wait_for(self.cluster.admin.alter_configs([&config], &options));
+        for result in results.expect("a response") {
+            result.expect("the broker accepts the certificate");
+        }
     }
 }
 

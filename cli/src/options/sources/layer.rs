@@ -63,7 +63,7 @@ impl Setting {
         }
     }
 
-    /// Returns the file of this property, if it holds credentials that are read again.
+    /// Returns the file of this property, if it holds credentials that may be renewed.
     pub(super) fn credential_file(&self, property: &str) -> Option<CredentialFile> {
         CredentialFile::new(property, self.file.clone()?, self.text())
     }

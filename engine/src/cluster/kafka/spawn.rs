@@ -4,10 +4,10 @@ use std::thread;
 
 use crossbeam_channel::{Receiver, Sender};
 
-use crate::base::metrics::inherited;
 use crate::base::panics::caught;
 use crate::base::replies::Replies;
 use crate::cluster::start_error::StartError;
+use crate::kafka::client_thread;
 
 /// The panic of a background thread. Its jobs get no response.
 #[derive(Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub(crate) fn start<J: Send + 'static>(
     };
     thread::Builder::new()
         .name(name.to_owned())
-        .spawn(inherited(body))
+        .spawn(client_thread(body))
         .map_err(StartError::Threads)?;
     Ok(sender)
 }

@@ -12,7 +12,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::ptr;
 use std::slice;
 use std::sync::atomic::{AtomicBool, AtomicPtr, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use rdkafka::ClientConfig;
@@ -27,7 +27,9 @@ use crate::kafka::advice::Advice;
 use crate::kafka::joins::Joins;
 use crate::kafka::log::{self, Log};
 use crate::kafka::responses::Responses;
+use crate::kafka::scope::ClientScope;
 use crate::kafka::secrets::Secrets;
+use crate::kafka::tls::LoadedTls;
 
 /// An event queued by a callback.
 #[derive(Debug)]
@@ -62,6 +64,7 @@ pub(super) struct Callbacks {
     pub(super) advice: Advice,
     pub(super) responses: Responses,
     pub(super) joins: Joins,
+    tls: Arc<LoadedTls>,
     /// Why the latest connection ended. If the broker closed it, as a TLS port does on plaintext, only the log says so.
     disconnected: Mutex<Option<String>>,
     throttles: Mutex<Vec<Throttled>>,
@@ -86,6 +89,7 @@ impl Callbacks {
             advice: Advice::of(properties),
             responses: Responses::new(properties),
             joins: Joins::default(),
+            tls: ClientScope::current().tls.register(properties),
             pending_events: Mutex::new(Vec::new()),
             disconnected: Mutex::new(None),
             throttles: Mutex::default(),
@@ -121,7 +125,7 @@ impl Callbacks {
         reason.take()
     }
 
-    /// Takes the throttled responses since the last call; see [`install_throttle`].
+    /// Takes the throttled responses since the last call; see [`install_producer`].
     pub(super) fn take_throttles(&self) -> Vec<Throttled> {
         std::mem::take(
             &mut *self
@@ -190,10 +194,10 @@ const INTERCEPTOR: &CStr = c"keyway";
 
 unsafe extern "C" fn on_new(
     rk: *mut rd_kafka_t,
-    _conf: *const rd_kafka_conf_t,
+    conf: *const rd_kafka_conf_t,
     opaque: *mut c_void,
-    _text: *mut c_char,
-    _capacity: usize,
+    text: *mut c_char,
+    capacity: usize,
 ) -> rd_kafka_resp_err_t {
     // SAFETY: the client being created, with the pointer from `install`.
     unsafe {
@@ -210,6 +214,19 @@ unsafe extern "C" fn on_new(
             Some(on_request),
             opaque,
         );
+        intercept_broker_states(rk, conf, opaque, text, capacity)
+    }
+}
+
+unsafe extern "C" fn intercept_broker_states(
+    rk: *mut rd_kafka_t,
+    _conf: *const rd_kafka_conf_t,
+    opaque: *mut c_void,
+    _text: *mut c_char,
+    _capacity: usize,
+) -> rd_kafka_resp_err_t {
+    // SAFETY: the client being created, with the pointer from `install` or `install_producer`.
+    unsafe {
         sys::rd_kafka_interceptor_add_on_broker_state_change(
             rk,
             INTERCEPTOR.as_ptr(),
@@ -264,25 +281,29 @@ unsafe extern "C" fn on_response(
     rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR
 }
 
-/// Records that a broker was reached. Runs on the broker's thread under the broker's lock, so it must not call
+/// Records a connection's new state. Runs on the broker's thread under the broker's lock, so it must not call
 /// librdkafka.
 unsafe extern "C" fn on_broker_state(
     _rk: *mut rd_kafka_t,
     broker: i32,
-    _protocol: *const c_char,
+    protocol: *const c_char,
     host: *const c_char,
     port: c_int,
     state: *const c_char,
     opaque: *mut c_void,
 ) -> rd_kafka_resp_err_t {
-    // SAFETY: the pointer of `install`, and two C strings that live during the call.
-    let (callbacks, host, state) = unsafe {
+    // SAFETY: the pointer of `install` or `install_producer`, and C strings that live during the call.
+    let (callbacks, protocol, host, state) = unsafe {
         (
             &*opaque.cast::<Callbacks>(),
+            raw::owned(protocol),
             raw::owned(host),
             raw::owned(state),
         )
     };
+    if let (Some(protocol), Some(state)) = (&protocol, &state) {
+        callbacks.tls.on_broker_state(protocol, state);
+    }
     // Bootstrap addresses have no broker id until the cluster reports one.
     if let (0.., Some(host), Some("UP")) = (broker, host, state.as_deref()) {
         callbacks.advice.record_reached(&host, port);
@@ -290,7 +311,7 @@ unsafe extern "C" fn on_broker_state(
     rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR
 }
 
-/// Sets only the log callback, for clients that are not consumers.
+/// Sets only the log callback.
 ///
 /// # Safety
 /// As for [`install`].
@@ -302,13 +323,22 @@ pub(super) unsafe fn install_log(conf: *mut rd_kafka_conf_t, callbacks: &Callbac
     }
 }
 
-/// Sets a producer's throttle callback, which runs inside a poll of the main queue. librdkafka has no event for it.
+/// Sets a producer's callbacks. That for throttling runs inside a poll of the main queue: librdkafka has no event for it.
 ///
 /// # Safety
-/// `conf` is a live configuration that went through [`install_log`].
-pub(super) unsafe fn install_throttle(conf: *mut rd_kafka_conf_t) {
+/// As for [`install`].
+pub(super) unsafe fn install_producer(conf: *mut rd_kafka_conf_t, callbacks: &Callbacks) {
     // SAFETY: guaranteed by the caller.
-    unsafe { sys::rd_kafka_conf_set_throttle_cb(conf, Some(on_throttle)) };
+    unsafe {
+        install_log(conf, callbacks);
+        sys::rd_kafka_conf_set_throttle_cb(conf, Some(on_throttle));
+        sys::rd_kafka_conf_interceptor_add_on_new(
+            conf,
+            INTERCEPTOR.as_ptr(),
+            Some(intercept_broker_states),
+            ptr::from_ref(callbacks).cast_mut().cast(),
+        );
+    }
 }
 
 unsafe extern "C" fn on_throttle(

@@ -38,6 +38,8 @@ pub(crate) use callbacks::CallbackEvent;
 pub(crate) use client::{Batch, Call, Client, MessageFailure};
 #[cfg(feature = "serde")]
 pub(crate) use credentials::rotate_credentials;
+#[cfg(any(feature = "ssl", feature = "ssl-vendored"))]
+pub(super) use exit::free_thread_state;
 pub(crate) use group::{CommitReply, PendingCommit, Protocol};
 pub(crate) use list::{Element, PartitionList};
 #[cfg(test)]
@@ -53,3 +55,7 @@ pub use queries::describe::MemberAssignment;
 pub(crate) use queries::{NativeTopic, OffsetSpec};
 pub(crate) use raw::{Failure, name_of};
 pub(crate) use transactions::{GroupMetadata, StepFailure};
+
+/// Without OpenSSL a thread has no such state.
+#[cfg(not(any(feature = "ssl", feature = "ssl-vendored")))]
+pub(super) fn free_thread_state() {}

@@ -1,6 +1,6 @@
 //! The native producer: messages in, delivery reports out, each with its message's sequence number.
 //!
-//! Its only callbacks are for the log and for throttling. Everything else comes as events of its main queue, which one thread takes with
+//! Its only callbacks are for the log, throttling and connection states. Everything else comes as events of its main queue, which one thread takes with
 //! [`NativeProducer::next`]. The last owner destroys it, on that thread.
 
 use std::ffi::{c_char, c_void};
@@ -97,8 +97,7 @@ impl NativeProducer {
         }
         // SAFETY: a live configuration; the box goes into the producer, which outlives the handle.
         unsafe {
-            callbacks::install_log(native.ptr(), &callbacks);
-            callbacks::install_throttle(native.ptr());
+            callbacks::install_producer(native.ptr(), &callbacks);
             sys::rd_kafka_conf_set_events(native.ptr(), events);
         }
         let handle = client::create(rd_kafka_type_t::RD_KAFKA_PRODUCER, native, config)?;

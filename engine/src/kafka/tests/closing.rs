@@ -1,11 +1,11 @@
 //! Client shutdown: records may outlive the source, and dropping never waits for them.
 
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread;
 
 use super::*;
 use crate::kafka::close::CloseState;
-use crate::kafka::{LeaveOutcome, StaticMember};
+use crate::kafka::{ClientScope, LeaveOutcome, StaticMember, client_thread};
 
 /// Ends the source with `end`, which must return before the close has begun, and then waits for the close.
 ///
@@ -202,4 +202,34 @@ fn leave_is_bounded_while_a_call_hangs() {
     let broker = broker(1);
     let outcome = end_before_close(Consumer::reading(&broker), leave_with_timeout);
     assert_eq!(outcome, LeaveOutcome::Unfinished);
+}
+
+#[test]
+fn scope_waits_for_its_own_clients() {
+    let broker = broker(1);
+    let source = Consumer::reading(&broker).source;
+    let (watch, (release, released)) = (source.close_watch(), mpsc::channel::<()>());
+    let [scope, other] = <[Arc<ClientScope>; 2]>::default();
+    let owner = move || drop((released.recv(), source));
+    scope.enter(|| thread::spawn(client_thread(owner)));
+    assert!(!scope.close(Instant::now()));
+    assert!(other.close(Instant::now()));
+    drop(release);
+    assert!(scope.close(Instant::now() + WAIT_TIMEOUT));
+    assert_eq!(watch.state(), CloseState::Closed);
+}
+
+#[test]
+fn scope_skips_client_with_records() {
+    let broker = broker(1);
+    broker.produce_numbered(TOPIC, 0, 0, 1).expect("produced");
+    let mut member = Consumer::reading(&broker);
+    member.until_records(1);
+    let (watch, scope) = (member.source.close_watch(), Arc::<ClientScope>::default());
+    scope.adopt(member.source);
+    assert!(scope.close(Instant::now()));
+    assert_eq!(watch.state(), CloseState::Closing);
+    drop(member.records);
+    assert!(scope.close(Instant::now() + WAIT_TIMEOUT));
+    assert_eq!(watch.state(), CloseState::Closed);
 }

@@ -142,7 +142,7 @@ impl HealthMonitor {
                 settings.fetch_sizing.budget,
                 now,
             ),
-            restart: RestartWatch::new(&settings.client.client),
+            restart: RestartWatch::new(),
             retention: RetentionWatch::default(),
             deferral: DeferralExplainer::new(settings.deferrals()),
             batch_limits: BatchLimitLog::default(),
@@ -355,7 +355,7 @@ impl HealthMonitor {
         self.fetch_states
             .update(&mut status, &cx.slots, &fetch_stats, now);
         status.idle_for = self.idle_for(view, &status, now);
-        status.health.restart = self.restart.check(&status.health.not_ready);
+        status.health.restart = self.restart.check();
         self.add_sample(&mut status, &lanes, queued, now);
         self.fetches.check(fetch_stats, &mut status, cx, now);
         let mut of_topics = lag::troubles(&self.lag_trends, &status, now.since(self.started_at));
