@@ -12,6 +12,7 @@ use crate::config::resolved::Partitioners;
 use crate::kafka::token_refresh::TokenRefresher;
 use crate::kafka::{
     ClientError, DeliveryReport, OutputEnds, Producer, PurgeScope, StepError, TokenProvider,
+    client_thread,
 };
 
 /// The max backoff before a producer is replaced.
@@ -286,7 +287,7 @@ impl Producers {
         if let Some(producer) = self.current.take() {
             self.backoff.record_discard(reason);
             let closer = std::thread::Builder::new().name("keyway-closer".to_owned());
-            if let Err(error) = closer.spawn(|| producer.close()) {
+            if let Err(error) = closer.spawn(client_thread(|| producer.close())) {
                 tracing::error!(
                     %error,
                     runbook = runbook::THREADS,
