@@ -4,6 +4,8 @@
 mod readme {}
 #[doc = include_str!("../../docs/batches.md")]
 mod batches {}
+#[doc = include_str!("../../docs/building.md")]
+mod building {}
 #[doc = include_str!("../../docs/causal.md")]
 mod causal {}
 #[doc = include_str!("../../docs/configuration.md")]
