@@ -66,6 +66,7 @@ mod riders;
 mod rollouts;
 // check: consumer-protocol
 mod shutdown;
+mod spare_members;
 mod stages;
 // check: consumer-protocol
 mod start_offsets;

@@ -63,6 +63,9 @@ impl<C: Cluster> Member<C> {
             Response::LogEndsFetched(ends) => self.health.on_log_ends(&self.cx, ends, now),
             Response::Audited(..) if self.shutdown.is_in_progress() => {}
             Response::Audited(round, result) => {
+                if self.partitions.accept_empty_assignment(round, &result, now) {
+                    self.health.on_assignment(&[]);
+                }
                 self.partitions
                     .on_audit(&mut self.cluster, &self.cx, (round, result), now);
             }

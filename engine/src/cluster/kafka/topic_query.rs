@@ -84,6 +84,8 @@ pub(crate) struct GroupOwners {
     pub(crate) rank: u32,
     /// The number of members, at least one.
     pub(crate) members: u32,
+    /// True if the topics have partitions, and the group has assigned none to this member.
+    pub(crate) is_spare: bool,
 }
 
 /// The response to [`TopicQuery::Ids`].
@@ -226,6 +228,9 @@ impl TopicFetcher {
         };
         let mut unowned =
             BTreeSet::from_iter(client.group().partitions_of(subscribed, REQUEST_TIMEOUT)?);
+        let mut members = group.assignments.iter();
+        let is_spare = !unowned.is_empty()
+            && members.any(|it| Some(&it.member_id) == own_id.as_ref() && it.partitions.is_empty());
         for partition in group
             .assignments
             .iter()
@@ -237,6 +242,7 @@ impl TopicFetcher {
             unowned,
             rank: rank as u32,
             members: ids.len() as u32,
+            is_spare,
         }))
     }
 

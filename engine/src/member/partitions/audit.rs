@@ -225,6 +225,26 @@ impl Partitions {
         }
     }
 
+    /// Takes an audit that lists this member without partitions as its assignment, and returns true if so. Under the
+    /// consumer protocol librdkafka reports no empty assignment after a join.
+    pub(crate) fn accept_empty_assignment(
+        &mut self,
+        round: u64,
+        result: &AuditResult,
+        now: Timestamp,
+    ) -> bool {
+        let is_accepted = round == self.audit.round
+            && self.topics.has_consumer_protocol()
+            && !self.has_assignment()
+            && !self.is_rebalancing()
+            && matches!(result, AuditResult::Stable(owners) if owners.is_spare);
+        if is_accepted {
+            tracing::info!("the group has no partition left for this member");
+            self.rebalances.complete_assignment(now);
+        }
+        is_accepted
+    }
+
     /// Handles the result of the audit that was requested in `round`, and starts a repair if one is due.
     pub(crate) fn on_audit(
         &mut self,
@@ -326,6 +346,7 @@ mod tests {
                     unowned,
                     rank,
                     members,
+                    is_spare: false,
                 };
                 audits.push(second);
                 repairs.extend(

@@ -38,6 +38,7 @@ impl MemoryCluster {
                         unowned,
                         rank: 0,
                         members: 1,
+                        is_spare: false,
                     }),
                 )
             }
