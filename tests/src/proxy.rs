@@ -1,6 +1,8 @@
 //! A proxy between one client and each node of a cluster. It can simulate distance, a network partition, slow
 //! requests, or a broker that drops offset metadata.
 
+pub mod simulated;
+
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
