@@ -11,6 +11,7 @@ mod acls;
 mod behaviour;
 mod causal;
 mod causal_backlog;
+mod cluster_switch;
 mod codecs;
 mod commit_sizes;
 // check: consumer-protocol

@@ -74,6 +74,9 @@ pub(crate) trait Cluster {
     /// Returns this member's id and generation; `None` while it is not in the group.
     fn member(&self) -> Option<Membership>;
 
+    /// Returns the cluster id of the latest metadata, if there is one. Sends no request.
+    fn cluster_id(&self) -> Option<String>;
+
     /// Returns true under an eager rebalance protocol, where a revoke covers all partitions and an assignment follows.
     fn is_eager(&self) -> bool;
 

@@ -199,6 +199,17 @@ impl ClientError {
         }
     }
 
+    /// Returns the error for a consumer whose brokers now belong to another cluster.
+    pub(crate) fn cluster_changed(old: &str, new: &str) -> Self {
+        Self::Fatal {
+            code: ErrorCode::of(Rd::RD_KAFKA_RESP_ERR__STATE as i32),
+            text: format!(
+                "the cluster id has changed from `{old}` to `{new}`: restart the member to continue from the offsets \
+                 committed there. If no failover was intended, check `bootstrap.servers`"
+            ),
+        }
+    }
+
     /// Returns the error for a consumer that would never rebalance again.
     pub(super) fn stuck_in_rebalance() -> Self {
         Self::Fatal {

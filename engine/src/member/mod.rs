@@ -221,6 +221,7 @@ impl<C: Cluster> Member<C> {
             wake_on_report,
             wake_at,
         );
+        self.stop_if_cluster_changed();
         if !batch.is_empty() {
             let now = self.drain_reports();
             self.records.begin_delivery(now);

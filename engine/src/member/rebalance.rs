@@ -123,6 +123,20 @@ impl<C: Cluster> Member<C> {
         }
     }
 
+    /// Drops all partitions and stops the member if its client has reached another cluster. Call it between receiving
+    /// records, start offsets or topic ids and using them: librdkafka has the new cluster id by then.
+    pub(super) fn stop_if_cluster_changed(&mut self) {
+        let Err(error) = self.partitions.check_cluster_id(&self.cluster) else {
+            return;
+        };
+        let now = self.cx.now();
+        self.abort_revoke(now);
+        self.partitions.cancel_restores();
+        let assigned = self.cx.slots.assigned_partitions();
+        self.end_without_commit(&assigned, now);
+        self.stop_with(error.into(), now);
+    }
+
     /// Finishes the revoke in progress once it has nothing more to wait for, and rejoins the group when that is due.
     pub(super) fn poll_rebalance(&mut self, now: Timestamp) {
         if let Some(revoked) = self.partitions.poll_revoke(&mut self.core, now) {

@@ -16,6 +16,15 @@ use crate::kafka::{ClientError, OutputEnds, TopicPartition};
 
 impl<C: Cluster> Member<C> {
     pub(super) fn on_response(&mut self, response: Response, now: Timestamp) {
+        if matches!(
+            response,
+            Response::Restored(_)
+                | Response::TopicIdsFetched(_)
+                | Response::Causal(_)
+                | Response::CatchUp(_)
+        ) {
+            self.stop_if_cluster_changed();
+        }
         match response {
             Response::Committed(finished) => self.on_commit_response(&finished, now),
             Response::Transacted(response) => self.on_transaction_response(*response, now),

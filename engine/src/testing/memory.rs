@@ -315,6 +315,10 @@ impl Cluster for MemoryCluster {
         })
     }
 
+    fn cluster_id(&self) -> Option<String> {
+        None
+    }
+
     fn is_eager(&self) -> bool {
         self.group.is_eager
     }

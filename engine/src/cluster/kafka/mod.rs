@@ -325,6 +325,10 @@ impl Cluster for KafkaCluster {
         self.group.membership()
     }
 
+    fn cluster_id(&self) -> Option<String> {
+        self.group.cluster_id()
+    }
+
     fn is_eager(&self) -> bool {
         self.source.is_eager()
     }

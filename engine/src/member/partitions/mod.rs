@@ -11,6 +11,7 @@
 mod assignments;
 mod audit;
 mod causal;
+mod cluster_id;
 mod contested;
 mod eager_pause;
 mod keep_alive;
@@ -73,6 +74,7 @@ use crate::status::health::NotReady;
 /// The member's subscription, group membership and assignments.
 pub(crate) struct Partitions {
     initial_metadata: InitialMetadata,
+    cluster_id: Option<String>,
     topics: Topics,
     topic_ids: TopicIds,
     rebalances: Rebalances,
@@ -111,6 +113,7 @@ impl Partitions {
         let subscription = Arc::clone(&settings.subscription);
         Self {
             initial_metadata: InitialMetadata::default(),
+            cluster_id: None,
             topics: Topics::new(subscription, schedule, settings.has_consumer_protocol()),
             topic_ids: TopicIds::default(),
             rebalances: Rebalances::new(settings.revoke_wait),
