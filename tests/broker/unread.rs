@@ -1,6 +1,7 @@
 //! A partition that a member does not read is named, whatever the reason, and one without an owner gets one.
 
 mod environment;
+mod repairs;
 mod restarts;
 
 use std::time::Duration;

@@ -25,7 +25,8 @@ pub const OFFSET_COMMIT: i16 = 8;
 pub const OFFSET_FETCH: i16 = 9;
 /// The API key of Metadata.
 pub const METADATA: i16 = 3;
-const JOIN_GROUP: i16 = 11;
+/// The API key of JoinGroup.
+pub const JOIN_GROUP: i16 = 11;
 /// The API key of SyncGroup.
 pub const SYNC_GROUP: i16 = 14;
 /// The API key of AddOffsetsToTxn.

@@ -369,7 +369,7 @@ impl<C: Cluster> Member<C> {
         if !self.shutdown.is_in_progress() {
             self.health.query_logs(&mut self.cluster, &self.cx, now);
             self.partitions
-                .audit_if_due(&mut self.cluster, self.core.is_idle(), now);
+                .audit_if_due(&self.core, &mut self.cluster, now);
         }
         self.cx.shared.log_limiter().log_due_summaries(now);
         self.publish_status(now);

@@ -40,7 +40,7 @@ pub(crate) enum TopicQuery {
     },
     /// Fetches the retention settings of a topic.
     Retention(Arc<str>),
-    /// Fetches the ids of these topics. A topic that was deleted and recreated has a new id.
+    /// Fetches the ids and partition counts of these topics. A topic that was deleted and recreated has a new id.
     Ids {
         topics: Vec<Arc<str>>,
         requested_at: Timestamp,
@@ -86,6 +86,8 @@ pub(crate) struct GroupOwners {
     pub(crate) members: u32,
     /// True if the topics have partitions, and the group has assigned none to this member.
     pub(crate) is_spare: bool,
+    /// The group's generation, which each rebalance increases under the classic protocol.
+    pub(crate) generation: i32,
 }
 
 /// The response to [`TopicQuery::Ids`].
@@ -94,6 +96,8 @@ pub(crate) struct TopicIdsFetched {
     pub(crate) requested_at: Timestamp,
     /// `None` if no broker responded.
     pub(crate) ids: Option<Vec<TopicIdentity>>,
+    /// The partition count of each of those topics that exists.
+    pub(crate) partition_counts: BTreeMap<String, usize>,
 }
 
 /// The request timeout. A healthy broker responds in milliseconds.
@@ -153,10 +157,18 @@ impl TopicFetcher {
                 TopicQuery::Ids {
                     topics,
                     requested_at,
-                } => Response::TopicIdsFetched(TopicIdsFetched {
-                    requested_at,
-                    ids: self.group.topic_ids(&topics, REQUEST_TIMEOUT).ok(),
-                }),
+                } => {
+                    let (ids, counts) = self
+                        .group
+                        .topic_ids_and_counts(&topics, REQUEST_TIMEOUT)
+                        .ok()
+                        .unzip();
+                    Response::TopicIdsFetched(TopicIdsFetched {
+                        requested_at,
+                        ids,
+                        partition_counts: counts.unwrap_or_default(),
+                    })
+                }
             };
             if !self.responses.send(response) {
                 return;
@@ -217,7 +229,11 @@ impl TopicFetcher {
     }
 
     fn audit(&mut self, subscribed: &[Arc<str>]) -> Result<AuditResult, ClientError> {
-        let own_id = self.group.membership().map(|member| member.id);
+        let (own_id, generation) = self
+            .group
+            .membership()
+            .map(|member| (member.id, member.generation))
+            .unzip();
         let client = self.second_client()?;
         let group = client.describe(REQUEST_TIMEOUT)?;
         let ids = BTreeSet::from_iter(group.assignments.iter().map(|member| &member.member_id));
@@ -243,6 +259,7 @@ impl TopicFetcher {
             rank: rank as u32,
             members: ids.len() as u32,
             is_spare,
+            generation: generation.unwrap_or_default(),
         }))
     }
 

@@ -266,11 +266,7 @@ impl GroupClient {
         if topics.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let counts = self.describe_topics(topics, timeout, |topic| topic.partitions)?;
-        Ok(counts
-            .into_iter()
-            .filter_map(|(name, count)| Some((name, count.ok()?)))
-            .collect())
+        Ok(self.topic_ids_and_counts(topics, timeout)?.1)
     }
 
     /// Lets the broker create a missing topic, if this client has `allow.auto.create.topics`.
@@ -294,7 +290,27 @@ impl GroupClient {
         topics: &[Arc<str>],
         timeout: Duration,
     ) -> Result<Vec<TopicIdentity>, ClientError> {
-        self.describe_topics(topics, timeout, |topic| topic_id_of(topic.id))
+        Ok(self.topic_ids_and_counts(topics, timeout)?.0)
+    }
+
+    /// Returns the results of [`topic_ids`](Self::topic_ids) and [`partition_counts`](Self::partition_counts) from one
+    /// request. Brokers without topic ids still report the counts.
+    ///
+    /// # Errors
+    /// When no broker responds in time.
+    pub(crate) fn topic_ids_and_counts(
+        &self,
+        topics: &[Arc<str>],
+        timeout: Duration,
+    ) -> Result<(Vec<TopicIdentity>, BTreeMap<String, usize>), ClientError> {
+        let (mut ids, mut counts) = (Vec::new(), BTreeMap::new());
+        for (name, topic) in self.describe_topics(topics, timeout, |topic| topic)? {
+            if let Ok(topic) = &topic {
+                counts.insert(name.clone(), topic.partitions);
+            }
+            ids.push((name, topic.map(|topic| topic_id_of(topic.id))));
+        }
+        Ok((ids, counts))
     }
 
     fn describe_topics<T>(

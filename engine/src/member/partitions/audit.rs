@@ -4,10 +4,13 @@
 //! without an owner, and nothing in Kafka notices. A member that waits for its assignment audits too, since the result says
 //! why: the group is still rebalancing, or its coordinator can't be reached.
 //!
+//! A description grows with the group, so a settled group is not audited. An audit follows an event: a rebalance, a changed
+//! partition count, a long wait for an assignment, or an expired lease.
+//!
 //! ```text
-//!   rebalance, or periodically --> audit --gap--> audit again 10 s later --gap--> trouble
-//!                                                                                   |  after a delay by rank
-//!                     resubscribe with fresh metadata; then rejoin, three times <---'  and one more audit
+//!   event --> audit --gap--> audit again 10 s later --gap--> trouble
+//!               |                                               |  after a delay by rank
+//!            settled        resubscribe; later on, rejoin <-----'  and one more audit
 //! ```
 
 use std::collections::BTreeSet;
@@ -22,17 +25,21 @@ use crate::cluster::Cluster;
 use crate::cluster::kafka::topic_query::{AuditResult, GroupOwners, TopicQuery};
 use crate::kafka::TopicPartition;
 use crate::member::context::{Context, warn_on_error};
+use crate::member::gate::EngineCore;
 use crate::status::snapshot::{Ownership, Trouble, TroubleKind};
 
 /// The delay from a rebalance to its audit, so that a series of rebalances has one. Also the delay of a retry.
 const SETTLE_DELAY: Duration = Duration::from_secs(2);
 
-/// The interval between one member's audits in a small group.
+/// The interval between one member's audits while a gap or an error lasts.
 const MIN_INTERVAL: Duration = Duration::from_secs(20);
 const MAX_INTERVAL: Duration = Duration::from_secs(300);
 
 /// A description grows with the group. So a large group's members take turns, one audit in this time between them.
 const TURN: Duration = Duration::from_secs(2);
+
+/// An idle member waits only this fraction of its turn, since `idle_for` needs the result.
+const IDLE_TURN_DIVISOR: u32 = 20;
 
 /// The time between the two audits that must find a gap.
 const CONFIRM_DELAY: Duration = Duration::from_secs(10);
@@ -43,8 +50,8 @@ const UNASSIGNED_DELAY: Duration = Duration::from_secs(10);
 /// The audit counts as unavailable if it has had no result for this long.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The max number of rejoins for one gap, since each rebalances the whole group.
-const MAX_REJOINS: u32 = 3;
+/// Repairs end once a gap has survived this many rebalances, whoever started them, since each disturbs the whole group.
+const MAX_REBALANCES: u32 = 3;
 
 #[derive(Debug)]
 pub(super) struct Audit {
@@ -52,13 +59,14 @@ pub(super) struct Audit {
     repairs: bool,
     /// In a cooperative rebalance, a moving partition has no owner until its revoke ends, which may take this long.
     max_revoke: Duration,
+    /// Another client's revoke may take up to its `max.poll.interval.ms`, for which this member's stands in.
+    rebalance_timeout: Duration,
     ownership: Ownership,
-    /// `None` while a request is in flight.
-    due_at: Option<Timestamp>,
+    schedule: Schedule,
     /// Since when the member has been waiting for an assignment.
     unassigned_since: Option<Timestamp>,
     rebalanced_at: Timestamp,
-    /// Counts the rebalances, to recognize a response from before the latest.
+    /// Counts the events, to recognize a response from before the latest.
     round: u64,
     has_requested: bool,
     /// Since when audits have been inconclusive.
@@ -66,6 +74,23 @@ pub(super) struct Audit {
     /// This member's position among the group's member ids, and their number.
     rank: (u32, u32),
     gap: Option<Gap>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Schedule {
+    DueAt(Timestamp),
+    InFlight,
+    /// The audit at this time found no gap, and there has been no event since.
+    SettledAt(Timestamp),
+}
+
+/// What the member is doing, as far as it affects when to audit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Activity {
+    Busy,
+    Idle,
+    Unassigned,
+    LeaseExpired,
 }
 
 /// Partitions that were without an owner in each audit since `since`.
@@ -76,7 +101,44 @@ struct Gap {
     /// When an audit that still finds the gap confirms it; `None` until one has found it since the last rebalance.
     confirms_at: Option<Timestamp>,
     is_confirmed: bool,
+    /// The group's generation at the latest audit.
+    generation: i32,
+    /// The rebalances that the gap has survived; `None` until one could have been a repair. Otherwise members that start
+    /// one after the other would use up the repairs.
+    rebalances: Option<u32>,
+    /// This member's repairs. A resubscription may start no rebalance.
     repairs: u32,
+}
+
+impl Gap {
+    fn update(&mut self, owners: GroupOwners) {
+        let generations = owners.generation.abs_diff(self.generation);
+        // A sole member's rejoin takes two generations, and the group is empty in the first.
+        let max = if owners.members > 1 {
+            MAX_REBALANCES
+        } else {
+            1
+        };
+        self.rebalances = self
+            .rebalances
+            .map(|count| count.saturating_add(generations.min(max)));
+        (self.partitions, self.generation) = (owners.unowned, owners.generation);
+    }
+
+    fn next_repair(&self, members: u32) -> Option<Repair> {
+        // A rejoin takes two rebalances if the other members finish one before this member is back.
+        let rejoin_cost = members.min(2);
+        match (self.rebalances.unwrap_or(0), self.repairs) {
+            (0, 0) => Some(Repair::Resubscribe),
+            (count @ ..MAX_REBALANCES, ..=MAX_REBALANCES) => {
+                Some(match count + rejoin_cost <= MAX_REBALANCES {
+                    true => Repair::Rejoin,
+                    false => Repair::Resubscribe,
+                })
+            }
+            _ => None,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,12 +148,17 @@ enum Repair {
 }
 
 impl Audit {
-    pub(super) fn new(has_consumer_protocol: bool, revoke_wait: Duration) -> Self {
+    pub(super) fn new(
+        has_consumer_protocol: bool,
+        revoke_wait: Duration,
+        rebalance_timeout: Duration,
+    ) -> Self {
         Self {
             repairs: !has_consumer_protocol,
             max_revoke: revoke_wait.saturating_mul(2),
+            rebalance_timeout,
             ownership: Ownership::Pending,
-            due_at: Some(Timestamp::ZERO),
+            schedule: Schedule::DueAt(Timestamp::ZERO),
             unassigned_since: None,
             rebalanced_at: Timestamp::ZERO,
             round: 0,
@@ -103,13 +170,25 @@ impl Audit {
     }
 
     pub(super) fn on_rebalance(&mut self, now: Timestamp) {
+        // No member repairs sooner after a rebalance, which each sees at a slightly different time.
+        let may_be_repair = now.since(self.rebalanced_at) >= CONFIRM_DELAY - SETTLE_DELAY;
         (self.rebalanced_at, self.round) = (now, self.round + 1);
         (self.has_requested, self.failing_since) = (false, None);
         self.ownership = Ownership::Pending;
-        self.due_at = Some(now.after(SETTLE_DELAY + self.turn()));
+        self.schedule = Schedule::DueAt(now.after(SETTLE_DELAY + self.turn()));
         if let Some(gap) = &mut self.gap {
             gap.confirms_at = None;
+            gap.rebalances = gap.rebalances.or(may_be_repair.then_some(0));
         }
+    }
+
+    pub(super) fn on_count_changed(&mut self, now: Timestamp) {
+        let at = now.after(SETTLE_DELAY + self.turn());
+        self.round += 1;
+        self.schedule = Schedule::DueAt(match self.schedule {
+            Schedule::DueAt(scheduled) => scheduled.min(at),
+            Schedule::InFlight | Schedule::SettledAt(_) => at,
+        });
     }
 
     fn interval(&self) -> Duration {
@@ -121,8 +200,9 @@ impl Audit {
         (TURN * self.rank.0).min(self.interval() * self.rank.0 / self.rank.1)
     }
 
-    /// Returns true if an audit is to be requested now. An idle member does not wait for its first one.
-    fn take_due(&mut self, is_unassigned: bool, is_idle: bool, now: Timestamp) -> bool {
+    /// Returns true if an audit is to be requested now.
+    fn take_due(&mut self, activity: Activity, now: Timestamp) -> bool {
+        let is_unassigned = activity == Activity::Unassigned;
         self.unassigned_since = is_unassigned.then(|| self.unassigned_since.unwrap_or(now));
         if self
             .unassigned_since
@@ -130,82 +210,98 @@ impl Audit {
         {
             return false;
         }
-        let is_awaited = is_idle && !self.has_requested;
-        let is_due = self.due_at.take_if(|at| *at <= now || is_awaited).is_some();
-        self.has_requested |= is_due;
+        let due_at = match (self.schedule, activity) {
+            (Schedule::DueAt(_), Activity::Idle) if !self.has_requested => {
+                self.rebalanced_at.after(self.turn() / IDLE_TURN_DIVISOR)
+            }
+            (Schedule::DueAt(at), _) => at,
+            (Schedule::SettledAt(_), Activity::Unassigned) => now,
+            (Schedule::SettledAt(at), Activity::LeaseExpired) => at.after(self.interval()),
+            (Schedule::SettledAt(_) | Schedule::InFlight, _) => return false,
+        };
+        let is_due = due_at <= now;
+        if is_due {
+            (self.schedule, self.has_requested) = (Schedule::InFlight, true);
+        }
         is_due
     }
 
-    fn on_result(&mut self, result: AuditResult, now: Timestamp) -> Option<Repair> {
-        self.due_at = Some(now.after(self.interval()));
-        let error = match result {
-            AuditResult::Stable(owners) => return self.on_owners(owners, now),
-            AuditResult::Unsettled(why) => {
-                if now.since(*self.failing_since.get_or_insert(now)) < RESULT_TIMEOUT {
-                    let delay = match self.unassigned_since {
-                        Some(_) => UNASSIGNED_DELAY,
-                        None => SETTLE_DELAY + self.turn(),
-                    };
-                    self.due_at = Some(now.after(delay));
-                    if let Some(gap) = &mut self.gap {
-                        gap.confirms_at = None;
-                    }
-                    return None;
-                }
-                why
-            }
-            AuditResult::Failed(why) => why,
+    fn on_result(&mut self, result: AuditResult, is_eager: bool, now: Timestamp) -> Option<Repair> {
+        let (error, tolerated) = match result {
+            AuditResult::Stable(owners) => return self.on_owners(owners, is_eager, now),
+            AuditResult::Unsettled(why) => (why, RESULT_TIMEOUT),
+            AuditResult::Failed(why) => (why, Duration::ZERO),
         };
-        tracing::debug!(error, "the group's assignment can't be audited");
-        (self.ownership, self.gap) = (Ownership::Unavailable(error.into()), None);
+        let failing_for = now.since(*self.failing_since.get_or_insert(now));
+        let is_unavailable = failing_for >= tolerated;
+        let delay = match (is_unavailable, self.unassigned_since) {
+            (false, Some(_)) => UNASSIGNED_DELAY,
+            (false, None) => SETTLE_DELAY + self.turn(),
+            // The readiness of a member without partitions waits for the result.
+            (true, Some(_)) => self.interval(),
+            // Waiting as long as the errors have lasted doubles the backoff each time.
+            (true, None) => failing_for.clamp(self.interval(), MAX_INTERVAL),
+        };
+        self.schedule = Schedule::DueAt(now.after(delay));
+        // The gap is kept, so that an error does not reset its count of rebalances.
+        if let Some(gap) = &mut self.gap {
+            gap.confirms_at = None;
+            gap.is_confirmed &= !is_unavailable;
+        }
+        if is_unavailable {
+            tracing::debug!(error, "the group's assignment can't be audited");
+            self.ownership = Ownership::Unavailable(error.into());
+        }
         None
     }
 
-    fn on_owners(&mut self, owners: GroupOwners, now: Timestamp) -> Option<Repair> {
+    fn on_owners(&mut self, owners: GroupOwners, is_eager: bool, now: Timestamp) -> Option<Repair> {
         (self.rank, self.failing_since) = ((owners.rank, owners.members), None);
         let known = self
             .gap
             .take()
             .filter(|gap| !gap.partitions.is_disjoint(&owners.unowned));
         if owners.unowned.is_empty() {
-            self.ownership = Ownership::Complete;
+            (self.ownership, self.schedule) = (Ownership::Complete, Schedule::SettledAt(now));
             return None;
         }
         self.ownership = Ownership::Incomplete;
+        // In a cooperative group the gap may be another member's slow revoke. A rebalance would wait for that member, and
+        // pause this one meanwhile. So the gap is reported, but repaired only after the rebalance timeout.
+        let [reports_from, repairs_from] = match (owners.members, is_eager) {
+            (1, _) => [Duration::ZERO; 2],
+            (_, true) => [self.max_revoke; 2],
+            (_, false) => [self.max_revoke, self.rebalance_timeout],
+        }
+        .map(|wait| self.rebalanced_at.after(wait + SETTLE_DELAY));
         let (turn, interval) = (self.turn(), self.interval());
         let gap = self.gap.insert(known.unwrap_or(Gap {
             partitions: BTreeSet::new(),
             since: now,
             confirms_at: None,
             is_confirmed: false,
+            generation: owners.generation,
+            rebalances: None,
             repairs: 0,
         }));
-        gap.partitions = owners.unowned;
-        let handover = if owners.members > 1 {
-            self.max_revoke + SETTLE_DELAY
-        } else {
-            Duration::ZERO
-        };
-        let earliest = now
-            .after(CONFIRM_DELAY)
-            .max(self.rebalanced_at.after(handover));
-        let confirms_at = *gap.confirms_at.get_or_insert(earliest);
+        gap.update(owners);
+        let confirms_at = *gap
+            .confirms_at
+            .get_or_insert(now.after(CONFIRM_DELAY).max(reports_from));
         gap.is_confirmed |= now >= confirms_at;
-        let next = [confirms_at, confirms_at.after(turn)]
-            .into_iter()
-            .find(|at| *at > now);
-        if next.is_some() || !self.repairs || gap.repairs > MAX_REJOINS {
-            self.due_at = Some(next.unwrap_or(Timestamp::NEVER).min(now.after(interval)));
-            return None;
-        }
-        // If the repair starts no rebalance, two more audits must confirm the gap.
-        (gap.repairs, gap.confirms_at) = (gap.repairs + 1, None);
-        self.due_at = Some(now.after(SETTLE_DELAY));
-        Some(if gap.repairs == 1 {
-            Repair::Resubscribe
+        let repairs_at = confirms_at.max(repairs_from).after(turn);
+        let repair = gap
+            .next_repair(self.rank.1)
+            .filter(|_| self.repairs && now >= repairs_at);
+        self.schedule = Schedule::DueAt(if repair.is_some() {
+            // If the repair starts no rebalance, two more audits must confirm the gap.
+            (gap.repairs, gap.confirms_at) = (gap.repairs + 1, None);
+            now.after(SETTLE_DELAY)
         } else {
-            Repair::Rejoin
-        })
+            let ahead = [confirms_at, repairs_at].into_iter().filter(|at| *at > now);
+            ahead.fold(now.after(interval), Timestamp::min)
+        });
+        repair
     }
 }
 
@@ -213,11 +309,20 @@ impl Partitions {
     /// Requests an audit of the group's assignment, if one is due.
     pub(crate) fn audit_if_due(
         &mut self,
+        core: &EngineCore,
         cluster: &mut impl Cluster,
-        is_idle: bool,
         now: Timestamp,
     ) {
-        if self.audit.take_due(self.expects_assignment(), is_idle, now) {
+        let activity = if self.expects_assignment() {
+            Activity::Unassigned
+        } else if core.lease_expired_at().is_some() {
+            Activity::LeaseExpired
+        } else if core.is_idle() {
+            Activity::Idle
+        } else {
+            Activity::Busy
+        };
+        if self.audit.take_due(activity, now) {
             cluster.topic_query(TopicQuery::Audit {
                 subscribed: self.topics.subscribed().cloned().collect(),
                 round: self.audit.round,
@@ -264,7 +369,7 @@ impl Partitions {
             );
         }
         let is_unexplained = self.ownership().error().is_none() && !self.has_assignment();
-        let repair = self.audit.on_result(result, now);
+        let repair = self.audit.on_result(result, cluster.is_eager(), now);
         if let Some(error) = self.ownership().error().filter(|_| is_unexplained) {
             tracing::warn!(
                 error,

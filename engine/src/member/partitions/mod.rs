@@ -68,7 +68,7 @@ use crate::cluster::kafka::topic_query::{FoundTopics, TopicIdsFetched, TopicQuer
 use crate::cluster::owned::OwnedPartitions;
 use crate::config::resolved::Settings;
 use crate::config::sequencing::Sequencing;
-use crate::kafka::{ClientError, TopicPartition};
+use crate::kafka::{ClientError, TopicPartition, max_poll_interval};
 use crate::status::health::NotReady;
 
 /// The member's subscription, group membership and assignments.
@@ -121,7 +121,11 @@ impl Partitions {
             restores: Restores::default(),
             rejoins: Rejoins::default(),
             stale: HashSet::new(),
-            audit: Audit::new(settings.has_consumer_protocol(), settings.revoke_wait),
+            audit: Audit::new(
+                settings.has_consumer_protocol(),
+                settings.revoke_wait,
+                max_poll_interval(&settings.client.client),
+            ),
             out_of_range: OutOfRangeMaps::default(),
             causal: CausalRequests::default(),
             pauses: Pauses::default(),
@@ -207,6 +211,13 @@ impl Partitions {
         is_stopping: bool,
         now: Timestamp,
     ) -> Result<(), StopReason> {
+        if response
+            .found
+            .as_ref()
+            .is_some_and(|found| self.topics.observe_counts(found.partition_counts.clone()))
+        {
+            self.audit.on_count_changed(now);
+        }
         let result = match &response.found {
             Some(found) if self.topics.could_join_at(response.requested_at) => {
                 self.subscribe(cluster, found, is_stopping, now)
@@ -241,7 +252,7 @@ impl Partitions {
 
 // Recreated topics and deleted records.
 impl Partitions {
-    /// Requests the topic ids periodically. A topic that was deleted and recreated has a new id.
+    /// Requests the topic ids and partition counts periodically. A topic that was deleted and recreated has a new id.
     pub(crate) fn refresh_topic_ids_if_due(&mut self, cluster: &mut impl Cluster, now: Timestamp) {
         if let Some(topics) = self.topic_ids.due_request(self.topics.names(), now) {
             cluster.topic_query(TopicQuery::Ids {
@@ -258,6 +269,9 @@ impl Partitions {
         response: &TopicIdsFetched,
         now: Timestamp,
     ) -> Vec<TopicPartition> {
+        if self.topics.on_topic_ids(response, now) {
+            self.audit.on_count_changed(now);
+        }
         self.causal.detect_deleted_topics(core, response, now);
         self.topic_ids.on_response(response, now)
     }

@@ -7,7 +7,7 @@
 //! To detect this, the topic ids are requested periodically. If a partition's topic id has changed since it was
 //! assigned, the partition restarts from the beginning of the log, regardless of the committed offset. The same applies
 //! to a partition that started without a commit, if this member has seen its topic with another id. The response also
-//! reveals missing topics, which librdkafka does not report under the consumer protocol.
+//! reveals missing topics, which librdkafka does not report under the consumer protocol, and has the partition counts.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::kafka::{TopicId, TopicPartition};
 
 /// The interval between requests. Detecting a recreated topic, and reading its first records, may be delayed by this
 /// much.
-const REQUEST_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const REQUEST_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The initial and the max backoff after a failed request. At startup there may be no connection yet, and older brokers
 /// never respond to this request.
@@ -210,6 +210,7 @@ mod tests {
     fn response(topic_ids: &mut TopicIds, requested_at: u64, id: u8) -> Vec<TopicPartition> {
         let response = TopicIdsFetched {
             requested_at: at(requested_at),
+            partition_counts: Default::default(),
             ids: Some(vec![("t".to_owned(), Ok(TopicId::new([id; 16])))]),
         };
         topic_ids.on_response(&response, at(requested_at))
@@ -313,6 +314,7 @@ mod tests {
                 request_times.push(second);
                 let failed = TopicIdsFetched {
                     requested_at: at(second),
+                    partition_counts: Default::default(),
                     ids: None,
                 };
                 assert!(topic_ids.on_response(&failed, at(second)).is_empty());

@@ -14,6 +14,8 @@
 //! of librdkafka's periodic refresh: that would rejoin the group even during a revoke, whereas a resubscription waits
 //! for the rebalance in progress. The first counts are read before the member joins, so no change goes unnoticed.
 //!
+//! Named topics need no schedule of their own. Their counts come with the topic ids, and a change triggers a refresh.
+//!
 //! A deleted topic leaves a classic subscription at once. The cooperative assignor returns unknown partitions to their
 //! owner, so only unsubscribing revokes them, and only if librdkafka has not dropped the topic from its own list before.
 //!
@@ -28,10 +30,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use keyway_core::Timestamp;
 
+use super::topic_ids;
 use crate::api::subscription::{Match, Subscription};
 use crate::base::runbook;
 use crate::cluster::Cluster;
-use crate::cluster::kafka::topic_query::{FoundTopics, TopicQuery};
+use crate::cluster::kafka::topic_query::{FoundTopics, TopicIdsFetched, TopicQuery};
 use crate::kafka::{ClientError, DeniedWhat};
 
 /// The delay from an assignment to the next refresh. When many members start at once, each refreshes a few times,
@@ -69,6 +72,15 @@ impl RefreshSchedule {
         Self { interval, phase }
     }
 
+    /// Returns the time from now until the next refresh.
+    fn wait(self) -> Duration {
+        self.until_next(
+            SystemTime::now()
+                .duration_since(UNIX_EPOCH)
+                .unwrap_or_default(),
+        )
+    }
+
     /// Returns the time until the next refresh. `since_epoch` is the current Unix time.
     fn until_next(self, since_epoch: Duration) -> Duration {
         let interval = self.interval.as_nanos().max(1);
@@ -91,6 +103,8 @@ pub(super) struct Topics {
     missing_since: BTreeMap<Arc<str>, Timestamp>,
     /// The partition counts at the last subscription.
     partition_counts: BTreeMap<String, usize>,
+    /// The partition counts as of the latest responses; `None` before the first.
+    observed_counts: Option<BTreeMap<String, usize>>,
     /// The topics that had a partition count at an earlier subscription, and now have none. Only under the classic protocol.
     deleted: BTreeSet<String>,
     has_consumer_protocol: bool,
@@ -116,6 +130,7 @@ impl Topics {
             subscribed: BTreeSet::new(),
             missing_since: BTreeMap::new(),
             partition_counts: BTreeMap::new(),
+            observed_counts: None,
             deleted: BTreeSet::new(),
             has_consumer_protocol,
             is_resubscription_forced: false,
@@ -281,15 +296,42 @@ impl Topics {
             (true, true) => Some(NO_MATCH_REFRESH_INTERVAL),
             (true, false) => None,
         };
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
-        let since_epoch = since_epoch.unwrap_or_default();
-        let next = self
-            .schedule
-            .map(|schedule| schedule.until_next(since_epoch));
+        let is_needed = |schedule: &RefreshSchedule| {
+            self.subscription.has_patterns() || schedule.interval < topic_ids::REQUEST_INTERVAL
+        };
+        let next = self.schedule.filter(is_needed).map(RefreshSchedule::wait);
         let waits = next.into_iter().chain(max_wait);
         if let Some(wait) = waits.min() {
             self.refresh_within(wait, now);
         }
+    }
+
+    /// Records the partition counts of all topics. Returns true if they have changed.
+    pub(super) fn observe_counts(&mut self, counts: BTreeMap<String, usize>) -> bool {
+        let previous = self.observed_counts.replace(counts);
+        previous.is_some() && previous != self.observed_counts
+    }
+
+    /// Records the partition counts that came with topic ids. If one has changed, schedules a refresh and returns true.
+    pub(super) fn on_topic_ids(&mut self, response: &TopicIdsFetched, now: Timestamp) -> bool {
+        let Some(ids) = &response.ids else {
+            return false;
+        };
+        let mut counts = self.observed_counts.clone().unwrap_or_default();
+        for (topic, _) in ids {
+            counts.remove(topic);
+        }
+        counts.extend(response.partition_counts.clone());
+        let has_changed = self.observe_counts(counts);
+        if has_changed && !self.has_consumer_protocol {
+            // Members notice the change at different times. Resubscribing together saves a rebalance for each.
+            let together = RefreshSchedule {
+                interval: topic_ids::REQUEST_INTERVAL,
+                phase: Duration::ZERO,
+            };
+            self.refresh_within(together.wait(), now);
+        }
+        has_changed
     }
 
     /// Schedules a refresh soon after an assignment, which a new topic found by another member may have caused.
@@ -457,6 +499,36 @@ mod tests {
             assert_eq!(
                 [Some(2), Some(2), Some(3), None, None, Some(3)].map(resubscribes),
                 [true, false, is_classic, is_classic, false, is_classic]
+            );
+        }
+    }
+
+    #[test]
+    fn changed_count_triggers_a_refresh_without_topic_ids() {
+        let mut topics = topics(&["t"], false);
+        for (count, is_change) in [
+            (Some(2), false),
+            (Some(2), false),
+            (Some(3), true),
+            (None, true),
+            (None, false),
+            (Some(3), true),
+        ] {
+            let id = count
+                .map(|_| None)
+                .ok_or_else(|| ClientError::missing_topic("t"));
+            let response = TopicIdsFetched {
+                requested_at: at(0),
+                ids: Some(vec![("t".to_owned(), id)]),
+                partition_counts: BTreeMap::from_iter(count.map(|count| ("t".to_owned(), count))),
+            };
+            assert_eq!(topics.on_topic_ids(&response, at(0)), is_change);
+            assert_eq!(
+                topics
+                    .next_refresh_at
+                    .take()
+                    .is_some_and(|due| due <= at(10)),
+                is_change
             );
         }
     }

@@ -63,8 +63,8 @@ fn begin(engine: &mut TestEngine, fault: Fault, partitions: &[TopicPartition]) {
                     .insert(partition.clone(), end);
             }
             Fault::Unowned => {
-                engine.revoke("t", partition.partition);
                 faults(engine).unowned.insert(partition.clone());
+                engine.revoke("t", partition.partition);
             }
             Fault::Throttled => engine.log.fetches_from = keyway_core::Timestamp::NEVER,
         }
@@ -236,7 +236,7 @@ fn only_a_gap_starts_rebalances() {
     faults(&mut engine)
         .unowned
         .insert(TopicPartition::new("t", 1));
-    ten_minutes(&mut engine);
+    ten_minutes(engine.assign("t", 1).revoke("t", 1));
     assert_eq!(faults(&mut engine).rebalance_requests, before + 4);
 }
 

@@ -39,6 +39,7 @@ impl MemoryCluster {
                         rank: 0,
                         members: 1,
                         is_spare: false,
+                        generation: self.log.generation,
                     }),
                 )
             }
@@ -80,6 +81,7 @@ impl MemoryCluster {
                 let id = |topic: &Arc<str>| (topic.to_string(), Ok(Some(topic_id(topic))));
                 Response::TopicIdsFetched(TopicIdsFetched {
                     requested_at,
+                    partition_counts: BTreeMap::new(),
                     ids: Some(topics.iter().map(id).collect()),
                 })
             }

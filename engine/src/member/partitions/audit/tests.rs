@@ -15,18 +15,19 @@ fn run(
     let (mut audits, mut repairs) = (Vec::new(), Vec::new());
     for second in 0..seconds {
         let now = Timestamp::ZERO.after(SECOND * second);
-        if audit.take_due(false, false, now) {
+        if audit.take_due(Activity::Busy, now) {
             let unowned = BTreeSet::from_iter(has_gap(second).then(|| TopicPartition::new("t", 0)));
             let owners = GroupOwners {
                 unowned,
                 rank,
                 members,
                 is_spare: false,
+                generation: 1,
             };
             audits.push(second);
             repairs.extend(
                 audit
-                    .on_result(AuditResult::Stable(owners), now)
+                    .on_result(AuditResult::Stable(owners), true, now)
                     .map(|it| (second, it)),
             );
         }
@@ -35,11 +36,11 @@ fn run(
 }
 
 fn classic() -> Audit {
-    Audit::new(false, 10 * SECOND)
+    Audit::new(false, 10 * SECOND, 300 * SECOND)
 }
 
 #[test]
-fn gap_gets_one_resubscription_and_three_rejoins() {
+fn repairs_without_a_rebalance_are_limited() {
     let (_, repairs) = run(&mut classic(), (0, 1), 3_600, |_| true);
     let rejoin = Repair::Rejoin;
     assert_eq!(
@@ -55,7 +56,7 @@ fn gap_gets_one_resubscription_and_three_rejoins() {
 
 #[test]
 fn consumer_protocol_only_reports() {
-    let mut audit = Audit::new(true, 10 * SECOND);
+    let mut audit = Audit::new(true, 10 * SECOND, 300 * SECOND);
     assert_eq!(run(&mut audit, (0, 1), 600, |_| true).1, []);
     assert!(audit.gap.is_some_and(|gap| gap.is_confirmed));
 }
@@ -88,15 +89,20 @@ fn members_repair_in_turn_after_another_audit() {
 }
 
 #[test]
-fn large_group_audits_about_every_two_seconds() {
+fn large_group_audits_a_gap_every_two_seconds() {
     for members in [10, 50, 200] {
         let of_member = |rank| {
-            run(&mut classic(), (rank, members), 3_000, |_| false)
-                .0
-                .len()
+            run(
+                &mut Audit::new(true, SECOND, SECOND),
+                (rank, members),
+                3_000,
+                |_| true,
+            )
+            .0
+            .len()
         };
         let total: usize = (0..members).map(of_member).sum();
-        assert!((1_500..=2_200).contains(&total), "{members}: {total}");
+        assert!((1_500..=2_600).contains(&total), "{members}: {total}");
     }
 }
 
@@ -108,9 +114,107 @@ fn inconclusive_audit_becomes_unavailable_and_repairs_nothing() {
         assert_eq!(audit.ownership, Ownership::Pending);
         let now = Timestamp::ZERO.after(SECOND * second);
         assert_eq!(
-            audit.on_result(AuditResult::Unsettled("timed out".to_owned()), now),
+            audit.on_result(AuditResult::Unsettled("timed out".to_owned()), true, now),
             None
         );
     }
     assert_eq!(audit.ownership.error(), Some("timed out"));
+}
+
+fn at(second: u32) -> Timestamp {
+    Timestamp::ZERO.after(SECOND * second)
+}
+
+/// Returns a gap as the first of three members sees it.
+fn gap_in(generation: i32) -> AuditResult {
+    AuditResult::Stable(GroupOwners {
+        unowned: BTreeSet::from([TopicPartition::new("t", 0)]),
+        rank: 0,
+        members: 3,
+        is_spare: false,
+        generation,
+    })
+}
+
+fn settled(rank: (u32, u32)) -> Audit {
+    let mut audit = classic();
+    assert_eq!(run(&mut audit, rank, 1_000, |_| false).0, [2]);
+    audit
+}
+
+/// Returns the seconds from the end of `settled` to the next audit.
+fn next_audit(mut audit: Audit, activity: Activity) -> Option<u32> {
+    (0..1_000).find(|second| audit.take_due(activity, at(1_000 + second)))
+}
+
+#[test]
+fn settled_group_is_audited_only_after_an_event() {
+    let activities = [
+        Activity::Busy,
+        Activity::Idle,
+        Activity::Unassigned,
+        Activity::LeaseExpired,
+    ];
+    assert_eq!(
+        activities.map(|it| next_audit(settled((0, 1)), it)),
+        [None, None, Some(10), Some(0)]
+    );
+    let mut audit = settled((0, 1));
+    audit.on_count_changed(at(1_000));
+    assert_eq!(next_audit(audit, Activity::Busy), Some(2));
+}
+
+#[test]
+fn audits_are_staggered() {
+    for (activity, expected) in [(Activity::Busy, [2, 62, 302]), (Activity::Idle, [0, 3, 15])] {
+        let delays = [0, 100, 499].map(|rank| {
+            let mut audit = settled((rank, 500));
+            audit.on_rebalance(at(1_000));
+            next_audit(audit, activity)
+        });
+        assert_eq!(delays, expected.map(Some));
+    }
+}
+
+#[test]
+fn errors_back_off() {
+    let (mut audit, mut audits) = (classic(), Vec::new());
+    for second in 0..1_000 {
+        if audit.take_due(Activity::Busy, at(second)) {
+            audit.on_result(AuditResult::Failed(String::new()), true, at(second));
+            audits.push(second);
+        }
+    }
+    assert_eq!(audits, [0, 20, 40, 80, 160, 320, 620, 920]);
+}
+
+#[test]
+fn cooperative_repair_waits_for_the_rebalance_timeout() {
+    for (is_eager, expected) in [(true, 22), (false, 302)] {
+        let mut audit = classic();
+        let repairs = |second: &u32| {
+            audit.take_due(Activity::Busy, at(*second))
+                && audit.on_result(gap_in(1), is_eager, at(*second)).is_some()
+        };
+        assert_eq!((0..1_000).find(repairs), Some(expected));
+    }
+}
+
+#[test]
+fn rebalances_of_other_members_count() {
+    for (rebalanced_at, generation, expected) in [
+        (10, 1, Some(Repair::Resubscribe)),
+        (10, 2, Some(Repair::Rejoin)),
+        (10, 3, Some(Repair::Resubscribe)),
+        (10, 4, None),
+        // Too early for a repair.
+        (5, 4, Some(Repair::Resubscribe)),
+    ] {
+        let mut audit = classic();
+        audit.on_result(gap_in(1), true, at(0));
+        audit.on_rebalance(at(rebalanced_at));
+        audit.on_result(AuditResult::Failed(String::new()), true, at(10));
+        audit.on_result(gap_in(generation), true, at(30));
+        assert_eq!(audit.on_result(gap_in(generation), true, at(40)), expected);
+    }
 }
