@@ -25,6 +25,7 @@ mod deferred_keys;
 mod deploys;
 mod exit;
 mod fetch_size;
+mod footprint;
 mod foreign_metadata;
 // check: consumer-protocol
 mod group;

@@ -43,6 +43,9 @@ fn backlog_of_a_stuck_key_stays_in_the_log() {
         2,
         "no third client while no key is deferred"
     );
+    wait::until("the idle client for audits closes", WAIT_TIMEOUT, || {
+        (member.clients() == 1).then_some(())
+    });
 
     for n in 0..POISONED_RECORDS {
         writer.append_value(&topic, 0, "poison", &vec![b'p'; 100_000]);
@@ -56,7 +59,7 @@ fn backlog_of_a_stuck_key_stays_in_the_log() {
     member.until("the stuck key", WAIT_TIMEOUT, |status| {
         status["completed"] == HEALTHY_RECORDS + 2 * POISONED_RECORDS
     });
-    assert_eq!(member.clients(), 3);
+    assert_eq!(member.clients(), 2);
     let peak = member.peak_resident() / MIB;
     println!("peak RSS {peak} MiB with a budget of {BUDGET_MIB} MiB");
     assert!(peak <= BUDGET_MIB + BASELINE_MIB, "{peak} MiB");

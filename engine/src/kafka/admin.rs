@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rdkafka::ClientConfig;
 use rdkafka::config::RDKafkaLogLevel;
 
-use self::coordinator::Coordinator;
+pub(crate) use self::coordinator::Coordinator;
 use super::TopicPartition;
 use super::close::{self, LeaveMode};
 use super::config::{Prefetch, check_brokers, prepare};
@@ -166,6 +166,11 @@ impl AdminClient {
         if let Some(topic) = topics.first() {
             self.client().set_own_topic(topic);
         }
+    }
+
+    /// Shares the cached coordinator with other clients of the group, so that only the first has to query every broker.
+    pub(crate) fn share_coordinator(&mut self, coordinator: &Coordinator) {
+        self.coordinator = coordinator.clone();
     }
 
     pub(crate) fn broker_ids(&self, timeout: Duration) -> Result<Vec<i32>, ClientError> {

@@ -69,7 +69,7 @@ mod transactions;
 use std::fmt;
 use std::sync::Arc;
 
-pub(crate) use admin::{AdminClient, TokenRequester};
+pub(crate) use admin::{AdminClient, Coordinator, TokenRequester};
 pub(crate) use close::{LeaveOutcome, StaticMember};
 pub use config::ConfigError;
 #[cfg(feature = "serde")]

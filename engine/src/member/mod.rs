@@ -349,7 +349,7 @@ impl<C: Cluster> Member<C> {
     /// Runs the periodic checks, which are due four times a second, and publishes a status snapshot.
     fn check_and_publish(&mut self, now: Timestamp) {
         if let Some(probe) = self.health.due_probe(&self.cx, now) {
-            if probe.lists_topics() {
+            if self.health.needs_topic_list(&probe, &self.partitions, now) {
                 self.partitions.refresh_topics(&mut self.cluster, now);
             }
             probe.run(&mut self.core, &mut self.cluster, &self.cx.slots, now);

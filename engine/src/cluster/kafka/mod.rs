@@ -122,6 +122,8 @@ impl KafkaThreads<'_> {
             config: self.settings.user_client.clone(),
             tokens: token_source.clone(),
             lister: None,
+            coordinator: Default::default(),
+            suggestions: Default::default(),
         };
         let topic_queries =
             self.start_thread("keyway-look", move |queries| fetcher.run(queries))?;

@@ -13,12 +13,12 @@ use rdkafka::ClientConfig;
 
 use super::idle::next_job;
 use crate::admin::TokenSource;
-use crate::api::subscription::{Match, Subscription};
+use crate::api::subscription::{Match, Subscription, nearest_topic};
 use crate::base::replies::Replies;
 use crate::cluster::Response;
 use crate::cluster::retention::Retention;
 use crate::kafka::{
-    AdminClient, ClientError, GroupClient, OffsetSpec, TopicIdentity, TopicPartition,
+    AdminClient, ClientError, Coordinator, GroupClient, OffsetSpec, TopicIdentity, TopicPartition,
 };
 
 /// A topic metadata query.
@@ -58,7 +58,7 @@ pub(crate) struct TopicsListed {
 /// The topics that a broker lists.
 #[derive(Debug, Default)]
 pub(crate) struct FoundTopics {
-    /// All topics if the subscription has a pattern or a missing topic, and otherwise its own.
+    /// All topics if the subscription has a pattern. Otherwise its own, and those that resemble a missing one.
     pub(crate) topics: Vec<String>,
     /// The partition count of each of the subscription's topics that exists.
     pub(crate) partition_counts: BTreeMap<String, usize>,
@@ -107,8 +107,20 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// connection may not be open yet.
 const PATTERN_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the second client stays open after its last use.
-const LISTER_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the second client stays open after its last use: long enough for the next audit of a gap in a small group.
+const LISTER_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The max number of attempts to list all topics, only to suggest a name for a missing one.
+const MAX_SUGGESTION_ATTEMPTS: u32 = 3;
+
+/// The existing topics whose names resemble those of missing ones.
+#[derive(Default)]
+pub(crate) struct Suggestions {
+    missing: Vec<Arc<str>>,
+    /// `None` until a listing succeeds.
+    similar: Option<Vec<String>>,
+    attempts: u32,
+}
 
 /// The thread that fetches topic metadata.
 pub(crate) struct TopicFetcher {
@@ -120,6 +132,8 @@ pub(crate) struct TopicFetcher {
     pub(crate) tokens: Option<TokenSource>,
     /// The client for listings and audits, and when it was last used.
     pub(crate) lister: Option<(AdminClient, Instant)>,
+    pub(crate) coordinator: Coordinator,
+    pub(crate) suggestions: Suggestions,
 }
 
 impl TopicFetcher {
@@ -199,8 +213,9 @@ impl TopicFetcher {
             Some((client, _)) => client,
             None => {
                 let tokens = self.tokens.clone().map(TokenSource::into_requester);
-                let client = AdminClient::with_tokens(&self.config, false, tokens)
+                let mut client = AdminClient::with_tokens(&self.config, false, tokens)
                     .map_err(|error| ClientError::unsupported(&error.to_string()))??;
+                client.share_coordinator(&self.coordinator);
                 client.avoid_full_listings(self.subscription.names());
                 client
             }
@@ -235,6 +250,11 @@ impl TopicFetcher {
             .map(|member| (member.id, member.generation))
             .unzip();
         let client = self.second_client()?;
+        // This request comes first, so that a new client is connected before it tries the cached coordinator.
+        let partitions = match subscribed {
+            [] => Ok(Vec::new()),
+            topics => client.group().partitions_of(topics, REQUEST_TIMEOUT),
+        };
         let group = client.describe(REQUEST_TIMEOUT)?;
         let ids = BTreeSet::from_iter(group.assignments.iter().map(|member| &member.member_id));
         let rank = ids.iter().position(|id| Some(*id) == own_id.as_ref());
@@ -242,8 +262,7 @@ impl TopicFetcher {
             let why = format!("the group is {}, or does not list this member", group.state);
             return Ok(AuditResult::Unsettled(why));
         };
-        let mut unowned =
-            BTreeSet::from_iter(client.group().partitions_of(subscribed, REQUEST_TIMEOUT)?);
+        let mut unowned = BTreeSet::from_iter(partitions?);
         let mut members = group.assignments.iter();
         let is_spare = !unowned.is_empty()
             && members.any(|it| Some(&it.member_id) == own_id.as_ref() && it.partitions.is_empty());
@@ -304,17 +323,39 @@ impl TopicFetcher {
             }
         }
         if !names.is_empty() {
-            // The listing only serves to suggest a similar name, so it may fail.
-            let listed = self
-                .lister()
-                .and_then(|lister| lister.topics(REQUEST_TIMEOUT));
-            topics.extend(listed.unwrap_or_default());
+            topics.extend(self.similar_topics(names));
         }
         Ok(FoundTopics {
             topics,
             partition_counts,
             matched: Vec::new(),
         })
+    }
+
+    /// Returns the topics that may have been meant. The cluster is listed once for the same missing topics.
+    fn similar_topics(&mut self, missing: Vec<Arc<str>>) -> Vec<String> {
+        if self.suggestions.missing != missing {
+            self.suggestions = Suggestions {
+                missing,
+                ..Suggestions::default()
+            };
+        }
+        if self.suggestions.similar.is_none() && self.suggestions.attempts < MAX_SUGGESTION_ATTEMPTS
+        {
+            self.suggestions.attempts += 1;
+            if let Ok(listed) = self
+                .lister()
+                .and_then(|lister| lister.topics(REQUEST_TIMEOUT))
+            {
+                let similar = self
+                    .suggestions
+                    .missing
+                    .iter()
+                    .filter_map(|name| nearest_topic(name, &listed));
+                self.suggestions.similar = Some(similar.map(str::to_owned).collect());
+            }
+        }
+        self.suggestions.similar.clone().unwrap_or_default()
     }
 }
 

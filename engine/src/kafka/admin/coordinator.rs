@@ -4,7 +4,7 @@
 //! `NOT_COORDINATOR`. The coordinator is cached and tried first on the next call.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use rdkafka_sys::rd_kafka_resp_err_t as Rd;
@@ -22,9 +22,9 @@ const UNSUPPORTED: [i32; 2] = [
     Rd::RD_KAFKA_RESP_ERR_UNSUPPORTED_VERSION as i32,
 ];
 
-/// The id of the broker that last described the group.
-#[derive(Default)]
-pub(super) struct Coordinator(Mutex<Option<i32>>);
+/// The id of the broker that last described the group. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct Coordinator(Arc<Mutex<Option<i32>>>);
 
 impl Coordinator {
     /// Returns the group's description. A transient error can come before the timeout, if every broker has replied with one.

@@ -231,6 +231,19 @@ impl HealthMonitor {
             .probe(|partition| cx.slots.is_assigned(partition), now)
     }
 
+    /// Returns true if this probe needs a topic refresh.
+    pub(crate) fn needs_topic_list(
+        &self,
+        probe: &Probe,
+        partitions: &Partitions,
+        now: Timestamp,
+    ) -> bool {
+        probe.lists_topics()
+            && !self
+                .latched
+                .is_listing_redundant(partitions.subscription(), now)
+    }
+
     /// Logs a state change of a circuit breaker, and adds it to the status history.
     pub(crate) fn on_circuit_change(
         &mut self,

@@ -1,16 +1,18 @@
 //! Requests that any broker can serve, such as for topic ids and topic configs.
 //!
 //! librdkafka (2.16.0) sends them to the controller, and waits for that one broker until the timeout. KRaft brokers name a
-//! random live broker as the controller, which the client may need for nothing else and be unable to reach. So a request
-//! without a prompt response is repeated at a broker that has just responded, and later ones go there first.
+//! random live broker as the controller in each response, so the client would connect to all of them in time. Instead, requests
+//! stay with the first controller. One without a prompt response is repeated at a broker that has just responded, and later
+//! ones go there.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use rdkafka_sys::{rd_kafka_admin_op_t, rd_kafka_metadata, rd_kafka_t};
+use rdkafka_sys::{rd_kafka_admin_op_t, rd_kafka_controllerid, rd_kafka_metadata, rd_kafka_t};
 
 use super::{Event, Failure, Options, Queue, event_result, read_metadata, wait_for_result};
 use crate::kafka::native::group::read_topic_metadata;
+use crate::kafka::native::raw;
 
 /// How long the first broker may take. Repeating a request costs a Metadata request.
 const FIRST_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -18,7 +20,7 @@ const FIRST_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Chooses the broker for a client's requests.
 #[derive(Debug, Default)]
 pub(in crate::kafka::native) struct AnyBroker {
-    /// The broker to use instead of the controller.
+    /// The broker to use for as long as it responds.
     preferred: Mutex<Option<i32>>,
     /// How long a request may wait behind a fetch on the same connection, which is added to each timeout.
     pub(in crate::kafka::native) fetch_wait: Duration,
@@ -58,10 +60,15 @@ impl AnyBroker {
             broker.map_or(Ok(()), |broker| options.set_broker(broker))?;
             send(&options)
         };
-        let preferred = *self.preferred();
-        send_to(preferred)?;
         let first_timeout = FIRST_BROKER_TIMEOUT.min(timeout / 4) + self.fetch_wait;
-        if let Some(event) = queue.next(first_timeout) {
+        let preferred = *self.preferred();
+        let first = preferred.or_else(|| {
+            // SAFETY: a live client. The call waits only for the client's first metadata.
+            let controller = unsafe { rd_kafka_controllerid(client, raw::millis(first_timeout)) };
+            (controller >= 0).then(|| *self.preferred().get_or_insert(controller))
+        });
+        send_to(first)?;
+        if let Some(event) = queue.next(first_timeout.saturating_sub(started.elapsed())) {
             return event_result(Some(event));
         }
         // SAFETY: a live client, and a field of the metadata while that lives.

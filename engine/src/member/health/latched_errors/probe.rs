@@ -6,7 +6,7 @@ use keyway_core::Timestamp;
 
 use super::LatchedErrors;
 use super::scope::Scope;
-use crate::api::subscription::Pattern;
+use crate::api::subscription::{Pattern, Subscription};
 use crate::cluster::Cluster;
 use crate::kafka::TopicPartition;
 use crate::member::context::warn_on_error;
@@ -67,6 +67,20 @@ impl Probe {
 }
 
 impl LatchedErrors {
+    /// Returns true if a probe would list the cluster in vain. With a pattern, each topic refresh lists all topics. A named topic
+    /// needs that once, for a suggestion, and afterwards the requests for topic ids show when it appears.
+    pub(crate) fn is_listing_redundant(&self, subscription: &Subscription, now: Timestamp) -> bool {
+        subscription.has_patterns()
+            && self.errors.iter().all(|known| match &known.scope {
+                Scope::Topic(topic) if subscription.is_named(topic) => {
+                    now.since(known.since) >= 2 * PROBE_INTERVAL
+                }
+                Scope::Topic(topic) => Pattern::is_pattern(topic),
+                Scope::Brokers => false,
+                Scope::Partition(_) | Scope::Group => true,
+            })
+    }
+
     /// Returns the probe that is due, if any. `is_assigned` returns true for partitions that are assigned to this member.
     pub(crate) fn probe(
         &mut self,
