@@ -3,6 +3,7 @@
 pub mod cases;
 pub mod contender;
 pub mod entrant;
+pub mod footprint;
 pub mod http;
 pub mod machine;
 pub mod markdown;

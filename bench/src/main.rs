@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use keyway_bench::cases::{self, Case};
 use keyway_bench::contender::{Contender, Task, contend};
+use keyway_bench::footprint::Footprint;
 use keyway_bench::rounds::{CaseResults, Plan};
 use keyway_bench::sweep::Sweep;
 use keyway_bench::{machine, markdown, plot, regression};
@@ -62,6 +63,8 @@ enum Command {
     Contend(Task),
     /// Measures the bytes downloaded, peak memory and CPU over whole backlogs, beside a plain consumer.
     Sweep(Sweep),
+    /// Counts an idle member's connections, requests and bytes on simulated brokers, beside a plain consumer.
+    Footprint(Footprint),
 }
 
 fn program(path: &str) -> Result<PathBuf, String> {
@@ -82,6 +85,9 @@ fn main() -> ExitCode {
     }
     let measured = match &arguments.command {
         Some(Command::Sweep(sweep)) => sweep.run(Cluster::start()),
+        Some(Command::Footprint(footprint)) => footprint
+            .run(Cluster::start())
+            .map_err(|error| error.to_string()),
         _ => measure(&arguments),
     };
     match measured {
