@@ -11,7 +11,8 @@ use keyway::{PartitionStatus, Status, TroubleKind};
 /// librdkafka's `socket.timeout.ms`, after which a fetch has failed. A fetch quota throttles for seconds at a time.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long partitions may be without an owner. By then the members have tried all their repairs.
+/// How long partitions may be without an owner. By then an eager group or a sole member has tried all its repairs. A cooperative
+/// group waits longer, but this member's exit starts a rebalance too.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The state of `--until-idle`.
