@@ -124,6 +124,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+// check: wall-clock
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -178,7 +179,6 @@ mod tests {
         fs::remove_file(file).unwrap();
     }
 
-    // check: wall-clock
     #[cfg(any(feature = "ssl", feature = "ssl-vendored"))]
     #[test]
     fn producer_is_watched() {
