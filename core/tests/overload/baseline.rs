@@ -12,6 +12,7 @@ use self::Loss::{BadGivenUpLate, HealthyGivenUp, Latency, Throughput};
 use super::model::Model;
 use super::scenario::Scenario;
 use super::server::Response;
+use crate::support::seeds::selected_seeds;
 
 /// The default tests run these, and the seeds of their known losses.
 const DEFAULT_SEEDS: Range<u64> = 0..300;
@@ -188,13 +189,6 @@ fn losses(scenario: &Scenario) -> Vec<Loss> {
         println!("{kinds:?} {scenario}\n  Keyway {keyway:.0?}\n  plain  {plain:.0?}");
     }
     losses
-}
-
-fn selected_seeds() -> Option<Range<u64>> {
-    let text = std::env::var("KEYWAY_SCENARIOS").ok()?;
-    let bounds = text.split_once("..");
-    let seeds = bounds.and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
-    Some(seeds.expect("KEYWAY_SCENARIOS has the form 0..5000"))
 }
 
 /// Returns each loss with its seed, and their counts.

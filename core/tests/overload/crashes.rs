@@ -8,10 +8,11 @@ use keyway_core::{CircuitPolicy, Timestamp};
 use super::baseline::Results;
 use super::faults::Proxy;
 use super::member::Settings;
-use super::model::{Model, SECOND, Spread, uniform};
+use super::model::{Model, SECOND, Spread};
 use super::scenario::{command_defaults, downtimes, with_attempts};
 use super::scenes::{Scenes, Target, at_least, below};
 use super::server::{Response, Trouble, UNLIMITED};
+use crate::support::seeds::uniform;
 
 const NO_VICTIM: Target = below("healthy given up", 0.01);
 

@@ -11,6 +11,7 @@ use super::faults::{Downtime, Faults};
 use super::member::{Action, Consumer, EndedCall, Keyway, Settings};
 use super::plain::PlainRetries;
 use super::server::{Dependency, Response, Server, TIMEOUT, Trouble};
+use crate::support::seeds::uniform;
 
 /// The number of tenants, among which the keys are divided.
 const TENANTS: u32 = 7;
@@ -119,14 +120,6 @@ pub(super) struct Model {
     calls: Vec<Call>,
     seed: u64,
     draws: u64,
-}
-
-/// Maps a number to a pseudo-random one above 0 and up to 1 (SplitMix64).
-pub(super) fn uniform(value: u64) -> f64 {
-    let mixed = value.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    (((mixed ^ (mixed >> 31)) >> 11) + 1) as f64 / (1_u64 << 53) as f64
 }
 
 pub(super) fn at_second(second: u32) -> Timestamp {

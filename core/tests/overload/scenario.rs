@@ -11,8 +11,9 @@ use keyway_core::{CircuitPolicy, Exhausted, RetryPolicy, Timestamp};
 
 use super::faults::{Downtime, Faults, Proxy};
 use super::member::{Handler, Settings};
-use super::model::{Model, SECOND, Spread, uniform};
+use super::model::{Model, SECOND, Spread};
 use super::server::{Response, TIMEOUT, Trouble, UNLIMITED};
+use crate::support::seeds::Dice;
 
 /// The engine's default.
 pub(super) const BACKOFF: RetryPolicy = RetryPolicy {
@@ -65,19 +66,6 @@ pub(super) fn downtimes(
 
 fn records_per_second(workers: u32, batch: Option<usize>, latency_millis: u64) -> f64 {
     f64::from(workers) * batch.unwrap_or(1) as f64 * 1e3 / latency_millis as f64
-}
-
-struct Dice(u64);
-
-impl Dice {
-    fn fraction(&mut self) -> f64 {
-        self.0 += 1;
-        uniform(self.0)
-    }
-
-    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[(self.fraction() * 1e9) as usize % choices.len()]
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
