@@ -13,6 +13,7 @@ mod dead_letters;
 mod dead_letters_in_transactions;
 mod deadlines;
 mod extra_concurrency;
+mod flow;
 mod gate;
 mod keep_alive;
 mod ledger;
