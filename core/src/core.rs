@@ -61,6 +61,7 @@ use crate::state::partition::Partition;
 use crate::state::route::Route;
 use crate::steps::admission::TurnLimits;
 use crate::steps::back_pressure::BackPressure;
+use crate::steps::back_pressure::review::Reviews;
 use crate::steps::breaker::BreakerHandler;
 use crate::steps::commits::CommitHandler;
 use crate::steps::deferral::{Deferral, DeferralHandler};
@@ -97,6 +98,7 @@ pub struct Core<P, G = OpenGate> {
     lease: MembershipLease,
     staging: Staging,
     buffers: Buffers,
+    flow_reviews: Reviews,
     outputs: Outputs,
 
     stats: Stats<P>,
@@ -148,6 +150,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             deferral: Deferral::default(),
             crash_guard: None,
 
+            flow_reviews: Reviews::default(),
             stats: Stats::default(),
             commands: VecDeque::new(),
             spare_vectors: TaskVectors::default(),
@@ -167,7 +170,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.resume_lease(now);
         }
         self.check_lease(now);
-        self.review_buffers(now);
+        self.review_buffers_if_due(now);
         self.dispatcher().picker.end_rate_limit_delays(now);
         loop {
             while let Some(index) = self.lane_queue().next_due_lane(now) {
@@ -274,6 +277,7 @@ impl<P, G> Core<P, G> {
 
     fn back_pressure(&mut self) -> BackPressure<'_, P> {
         BackPressure {
+            reviews: &mut self.flow_reviews,
             buffers: &mut self.buffers,
             partitions: &mut self.partitions,
             counters: &mut self.stats.counters,

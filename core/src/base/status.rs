@@ -95,6 +95,9 @@ pub struct PartitionStatus {
     pub letters_waiting: usize,
     /// True if fetching is paused.
     pub paused: bool,
+    /// True if fetching is paused only until the buffers are next refilled.
+    #[doc(hidden)]
+    pub awaits_refill: bool,
     /// True if fetching is paused because the next records are delayed.
     pub paused_by_delay: bool,
     /// True if the user paused the partition: nothing is fetched, and nothing starts.
@@ -184,7 +187,7 @@ pub struct Status {
     pub retries_due: usize,
     /// True if the buffers are full.
     pub full: bool,
-    /// True if the buffers have been full for so long that the reserve is open to partitions with few records.
+    /// True while the buffers drain from their high watermark, and the reserve is open to partitions with few records.
     pub reserve_open: bool,
     /// The bytes of outputs that are in flight or wait for their transaction.
     pub output_bytes: usize,

@@ -17,11 +17,13 @@ use crate::base::{
 };
 use crate::parts::backlog::backlog_threshold;
 use crate::parts::commits::staging::Staging;
-use crate::parts::flow_control::buffers::reserve::Consumption;
 use crate::state::lanes::{Awaits, Waiting};
+use crate::state::partition::fetch::Pause;
 use crate::state::partition::{Partition, Phase};
 use crate::state::route::Route;
 use crate::state::route::merge::Merge;
+use crate::steps::admission::is_metered;
+use crate::steps::back_pressure::review::{Consumption, RESUME_TIME};
 use crate::steps::deferral::arrival::Intercepted;
 
 /// Returns the gate's view of the trackers.
@@ -57,7 +59,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         let route = partition.route;
         let before = partition.version();
         self.partitions[slot.index()].check_failures_against(arrivals);
-        let was_at_threshold = self.buffers.are_at_pause_threshold();
         self.update_share_mode();
         if let Some((merge, first)) = self.routes[route.index()].merge().zip(arrivals.first()) {
             merge.record_arrival(&mut self.partitions[slot.index()], first.offset, now);
@@ -100,12 +101,12 @@ impl<P, G: Gate<P>> Core<P, G> {
         if has_grown {
             self.dispatch_all(now);
         }
-        self.back_pressure()
-            .pause_if_full(slot, was_at_threshold, now);
+        self.back_pressure().on_records(slot, now);
         if let Some(until) = fetch_pause {
-            self.back_pressure().pause_until(slot, until);
+            self.back_pressure().pause(slot, Pause::Delayed(until));
         }
-        if self.partitions[slot.index()].paused
+        self.review_buffers_if_due(now);
+        if self.partitions[slot.index()].is_paused_as_full()
             && self.routes[route.index()].batching.is_lingering()
         {
             self.dispatch_ready(route, now);
@@ -260,10 +261,21 @@ impl<P, G: Gate<P>> Core<P, G> {
             partition.tracker.complete_below(position);
             let is_merged = partition.record_log_end(position);
             self.record_takeover_end(slot, position);
+            self.back_pressure().on_served(slot, now);
             if self.handle_gaps(slot, before, now) || is_merged {
                 self.dispatch_ready(route, now);
             }
             self.pass_gate(now);
+        }
+    }
+
+    /// Event: the partition's last fetch has reported this log end offset. It tells a backlog from live traffic.
+    #[doc(hidden)]
+    pub fn log_end_fetched(&mut self, slot: PartitionSlot, log_end: Offset, now: Timestamp) {
+        let partition = &mut self.partitions[slot.index()];
+        partition.fetch.log_end = Some(log_end);
+        if log_end > partition.tracker.next() {
+            partition.fetch.unserved_since.get_or_insert(now);
         }
     }
 
@@ -380,31 +392,37 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.buffers.bytes_until_full()
     }
 
-    /// Opens or closes the buffer reserve, and resumes partitions that have capacity because others made progress.
-    pub(super) fn review_buffers(&mut self, now: Timestamp) {
-        let is_saturated = self
-            .routes
-            .iter()
-            .all(|route| !route.queue.is_empty() && !route.batching.is_lingering());
-        let mut routes = self.routes.iter();
-        let is_delayed = routes.all(|route| route.shedding.has_records_due_soon(now));
-        let consumption = match (is_delayed, is_saturated) {
-            (true, _) => Consumption::Delayed,
-            (_, true) => Consumption::Saturated,
-            _ => Consumption::Idle,
-        };
-        self.buffers.review_reserve(consumption, now);
-        self.update_share_mode();
-        self.back_pressure().resume_all_if_due(now);
+    /// Reviews back-pressure at the high watermark, and periodically from then on.
+    pub(super) fn review_buffers_if_due(&mut self, now: Timestamp) {
+        let has_filled = self.buffers.state.is_filling() && self.buffers.are_at_pause_threshold();
+        if has_filled || now >= self.buffer_deadline() {
+            self.update_share_mode();
+            let routes = Vec::from_iter(self.routes.iter().map(|route| self.consumption(route)));
+            self.back_pressure().review(&routes, now);
+        }
+    }
+
+    fn consumption(&self, route: &Route<P>) -> Consumption {
+        if !self.awaiting_causes.is_empty() {
+            return Consumption::Gated;
+        }
+        if route.batching.is_lingering() {
+            return Consumption::Lingering;
+        }
+        // Behind a rate limit, a circuit breaker or slow writes, the duration of calls says nothing about how long records last.
+        let is_unlimited = route.service.is_measured()
+            && !is_metered(route, &self.rate_limiter)
+            && !self.outputs.are_full();
+        let per_worker =
+            route.service.attempts_within(RESUME_TIME) as usize * usize::from(is_unlimited);
+        Consumption::Running {
+            min_records: per_worker.saturating_mul(route.concurrency() as usize),
+        }
     }
 
     /// Returns when [`Core::tick`] is next needed for the buffers.
     pub(super) fn buffer_deadline(&self) -> Timestamp {
-        let next_resume_check = self.buffers.next_resume_check();
-        match self.is_full() {
-            true => next_resume_check.min(self.buffers.reserve_opens_at()),
-            false => next_resume_check,
-        }
+        self.flow_reviews.deadline(self.buffers.state)
     }
 
     /// Pauses a partition for the user: none of its records is fetched or started until [`Core::resume_by_user`].

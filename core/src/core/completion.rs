@@ -421,7 +421,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         records
             .iter()
             .for_each(|at| self.release_record(at.slot, at.bytes));
-        self.back_pressure().resume(first.slot);
+        self.back_pressure().on_completed(first.slot, now);
     }
 
     /// Removes a record of the current assignment from the buffers.

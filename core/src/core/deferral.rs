@@ -142,7 +142,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     fn after_deferral_changes(&mut self, slot: PartitionSlot, now: Timestamp) {
         self.commit_if_dirty(slot);
         self.measure_map(slot, now);
-        self.back_pressure().resume(slot);
+        self.back_pressure().resume_if_due(slot, now);
     }
 
     fn commit_if_dirty(&mut self, slot: PartitionSlot) {

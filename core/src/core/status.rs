@@ -289,7 +289,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             delayed: counts.delayed,
             retries_due: counts.retries_due,
             paced: self.rate_limiter.delays_all(),
-            reserve_open: self.buffers.is_reserve_open(),
+            reserve_open: self.buffers.state.is_draining(),
             full: self.is_nearly_full(),
             output_bytes: self.outputs.bytes(),
             staged: self.staging.records(),

@@ -4,3 +4,4 @@ pub(crate) mod buffers;
 pub(crate) mod outputs;
 pub(crate) mod rate_limit;
 pub(crate) mod start_limit;
+pub(crate) mod watermarks;

@@ -2,6 +2,7 @@
 
 pub(crate) mod attempts;
 pub(crate) mod deferred;
+pub(crate) mod fetch;
 pub(crate) mod hole_map;
 pub(crate) mod ledger;
 pub(crate) mod queue;
@@ -13,6 +14,7 @@ use std::collections::BTreeSet;
 use keyway_offsets::{Offset, Progress, Tracker};
 
 use self::attempts::Attempts;
+use self::fetch::FetchState;
 use self::hole_map::HoleMapPressure;
 use self::queue::PartitionQueue;
 use self::sequence::SequenceState;
@@ -83,10 +85,7 @@ pub(crate) struct Partition<P> {
     pub(crate) dead_letters_in_flight: usize,
     /// Dead letters that could not be written and wait for another try.
     pub(crate) dead_letters_waiting: usize,
-    /// Paused by back-pressure: nothing is fetched.
-    pub(crate) paused: bool,
-    /// Set while the partition is paused because its next records are delayed.
-    pub(crate) delayed_until: Option<Timestamp>,
+    pub(crate) fetch: FetchState,
     /// Paused by the user: nothing is fetched, and nothing starts.
     pub(crate) paused_by_user: bool,
 }
@@ -123,8 +122,7 @@ impl<P> Partition<P> {
             reruns: BTreeSet::new(),
             dead_letters_in_flight: 0,
             dead_letters_waiting: 0,
-            paused: false,
-            delayed_until: None,
+            fetch: FetchState::default(),
             paused_by_user: false,
         }
     }

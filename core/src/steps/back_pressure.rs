@@ -1,86 +1,163 @@
 //! Back-pressure by record count and bytes, and user pauses: decides which partitions are fetched.
 //!
-//! A partition is paused when [`Buffers`] finds it full, or by the user. Fetching resumes when neither applies.
+//! A partition is paused at its own limit in [`Buffers`], at the [high watermark](crate::parts::flow_control::watermarks), or by
+//! the user. This file reacts to one partition's events, and [`review`] looks at all partitions together.
 //! The [hole map](crate::state::partition::hole_map) is a second kind of back-pressure, which delays the start of records instead of their fetch.
+
+pub(crate) mod review;
 
 use std::collections::VecDeque;
 
+use self::review::Reviews;
 use crate::base::{Command, Counters, Mutant, PartitionSlot, Timestamp, mutated};
 use crate::parts::flow_control::buffers::Buffers;
+use crate::parts::flow_control::watermarks::{Level, TURNOVER_TIME};
+use crate::state::partition::fetch::Pause;
 use crate::state::partition::{Partition, Phase};
+
+/// In a refill, each partition that is served lets this many more be resumed, as in TCP's slow start. librdkafka prefers the
+/// first partitions of its list, so resuming all at once would starve the last.
+const TURNS_PER_SERVED: usize = 2;
 
 /// Handler that pauses and resumes the fetching of partitions.
 pub(crate) struct BackPressure<'a, P> {
     pub(crate) buffers: &'a mut Buffers,
+    pub(crate) reviews: &'a mut Reviews,
     pub(crate) partitions: &'a mut [Partition<P>],
     pub(crate) counters: &'a mut Counters,
     pub(crate) commands: &'a mut VecDeque<Command<P>>,
 }
 
 impl<P> BackPressure<'_, P> {
-    /// Pauses the partition if new records have brought it to its limit. `was_at_threshold` is the state of the buffers
-    /// before they arrived.
-    pub(crate) fn pause_if_full(
-        &mut self,
-        slot: PartitionSlot,
-        was_at_threshold: bool,
-        now: Timestamp,
-    ) {
-        self.buffers.record_arrivals(slot, was_at_threshold, now);
-        if self
-            .buffers
-            .must_pause(self.partitions[slot.index()].buffered)
-        {
-            self.pause(slot);
-        }
-    }
-
-    /// Pauses a partition whose next records are delayed. The first periodic check after `until` may resume it.
-    pub(crate) fn pause_until(&mut self, slot: PartitionSlot, until: Timestamp) {
-        self.partitions[slot.index()].delayed_until = Some(until);
-        self.pause(slot);
-    }
-
-    fn pause(&mut self, slot: PartitionSlot) {
+    /// Pauses the partition if new records have brought it to its limit, or to its share while the buffers drain.
+    pub(crate) fn on_records(&mut self, slot: PartitionSlot, now: Timestamp) {
         let partition = &mut self.partitions[slot.index()];
-        if partition.phase == Phase::Assigned && !partition.paused {
-            partition.paused = true;
-            self.buffers.set_any_paused(true);
-            self.counters.pauses += 1;
-            if !partition.paused_by_user {
-                self.commands.push_back(Command::Pause(slot));
-            }
+        let (own, level) = (partition.buffered, self.buffers.level(partition.buffered));
+        if own.records() > 0 {
+            partition.fetch.record_level = Some(level / own.records() as Level);
+        }
+        let has_share = level - partition.fetch.level_at_resume > self.reviews.share;
+        if self.buffers.must_pause(own) {
+            self.pause(slot, Pause::Full);
+        } else if has_share && self.buffers.state.is_draining() {
+            self.pause(slot, Pause::AwaitsRefill);
+        }
+        self.on_served(slot, now);
+    }
+
+    /// Records that the partition has delivered records, or its log end.
+    pub(crate) fn on_served(&mut self, slot: PartitionSlot, now: Timestamp) {
+        let fetch = &mut self.partitions[slot.index()].fetch;
+        (fetch.served_at, fetch.unserved_since) = (now, None);
+        if std::mem::take(&mut fetch.has_turn) && !self.buffers.are_at_pause_threshold() {
+            self.give_turns(TURNS_PER_SERVED);
         }
     }
 
-    /// Resumes fetching a paused partition if it is well below its limits.
-    pub(crate) fn resume(&mut self, slot: PartitionSlot) {
-        if !self.partitions[slot.index()].paused || mutated(Mutant::NeverResumed) {
+    #[inline]
+    pub(crate) fn on_completed(&mut self, slot: PartitionSlot, now: Timestamp) {
+        (
+            self.partitions[slot.index()].fetch.completed_at,
+            self.reviews.completed_at,
+        ) = (now, now);
+        self.resume_if_due(slot, now);
+    }
+
+    /// Pauses a partition. A delay overrides the other reasons, and a full buffer the wait for a refill.
+    pub(crate) fn pause(&mut self, slot: PartitionSlot, reason: Pause) {
+        let partition = &mut self.partitions[slot.index()];
+        match (partition.fetch.pause, reason) {
+            _ if partition.phase != Phase::Assigned => return,
+            (None, _) => {
+                self.reviews.any_paused = true;
+                self.counters.pauses += 1;
+                if !partition.paused_by_user {
+                    self.commands.push_back(Command::Pause(slot));
+                }
+            }
+            (Some(Pause::AwaitsRefill), _) | (_, Pause::Delayed(_)) => {}
+            _ => return,
+        }
+        (partition.fetch.pause, partition.fetch.has_turn) = (Some(reason), false);
+    }
+
+    /// Resumes a paused partition that is well below its limits, unless it has to wait for its turn in a refill.
+    #[inline]
+    pub(crate) fn resume_if_due(&mut self, slot: PartitionSlot, now: Timestamp) {
+        let partition = &self.partitions[slot.index()];
+        if !self.may_resume(partition) {
             return;
         }
-        let partition = &mut self.partitions[slot.index()];
-        if partition.phase == Phase::Assigned
-            && partition.delayed_until.is_none()
+        let is_urgent =
+            self.reviews.is_short_of_work(partition.route) || !self.is_behind(partition);
+        let is_due = match self.buffers.state.is_draining() {
+            true => is_urgent && !self.is_supplied(partition, now),
+            false => is_urgent || partition.is_paused_as_full(),
+        };
+        match is_due {
+            true => self.resume(slot),
+            false => self.partitions[slot.index()].fetch.pause = Some(Pause::AwaitsRefill),
+        }
+    }
+
+    /// Resumes the partitions that have waited longest for a refill.
+    fn give_turns(&mut self, count: usize) {
+        for _ in 0..count {
+            let all = PartitionSlot::range(self.partitions.len()).zip(&*self.partitions);
+            let waiting = all.filter(|(_, its)| !its.paused_by_user && self.may_resume(its));
+            let Some((slot, _)) =
+                waiting.min_by_key(|(_, its)| (its.fetch.served_at, its.unfetched()))
+            else {
+                return;
+            };
+            self.resume(slot);
+            self.partitions[slot.index()].fetch.has_turn = true;
+        }
+    }
+
+    /// Returns true if the partition is paused, but neither by a delay nor by its own limit any more.
+    #[inline]
+    fn may_resume(&self, partition: &Partition<P>) -> bool {
+        matches!(
+            partition.fetch.pause,
+            Some(Pause::Full | Pause::AwaitsRefill)
+        ) && partition.phase == Phase::Assigned
             && self
                 .buffers
                 .may_resume(partition.buffered, partition.deferred.load())
-        {
-            partition.paused = false;
-            if !partition.paused_by_user {
-                self.commands.push_back(Command::Resume(slot));
-            }
-        }
+            && !mutated(Mutant::NeverResumed)
     }
 
-    /// Resumes the partitions that have capacity again, if a periodic check is due.
-    pub(crate) fn resume_all_if_due(&mut self, now: Timestamp) {
-        if self.buffers.take_due_resume_check(now) {
-            for partition in self.partitions.iter_mut() {
-                partition.delayed_until.take_if(|until| *until <= now);
-            }
-            PartitionSlot::range(self.partitions.len()).for_each(|slot| self.resume(slot));
-            let any_paused = self.partitions.iter().any(|partition| partition.paused);
-            self.buffers.set_any_paused(any_paused);
+    /// Returns true while the partition works through more than a quarter of its share. Resumed now, it would soon be paused again.
+    /// The records of deferred keys are replenished, so a partition with such keys never gets that low.
+    fn is_supplied(&self, partition: &Partition<P>, now: Timestamp) -> bool {
+        let is_moving =
+            partition.awaits_worker() || now.since(partition.fetch.completed_at) < TURNOVER_TIME;
+        is_moving
+            && partition.deferred.is_empty()
+            && 4.0 * self.buffers.level(partition.buffered) > self.reviews.share
+    }
+
+    /// Returns true if the partition has a backlog: more records than its share of the buffers.
+    fn is_behind(&self, partition: &Partition<P>) -> bool {
+        self.demand(partition) > self.reviews.share
+    }
+
+    /// Returns the level of a partition's buffered and unfetched records.
+    fn demand(&self, partition: &Partition<P>) -> Level {
+        let all = self.buffers.totals();
+        let mean = || self.buffers.level(all) / all.records().max(1) as Level;
+        let unfetched = partition.unfetched().unwrap_or(0) as Level;
+        self.buffers.level(partition.buffered)
+            + unfetched * partition.fetch.record_level.unwrap_or_else(mean)
+    }
+
+    fn resume(&mut self, slot: PartitionSlot) {
+        let partition = &mut self.partitions[slot.index()];
+        (partition.fetch.pause, partition.fetch.unserved_since) = (None, None);
+        partition.fetch.level_at_resume = self.buffers.level(partition.buffered);
+        if !partition.paused_by_user {
+            self.commands.push_back(Command::Resume(slot));
         }
     }
 
@@ -89,7 +166,7 @@ impl<P> BackPressure<'_, P> {
         let partition = &mut self.partitions[slot.index()];
         if partition.phase == Phase::Assigned && !partition.paused_by_user {
             partition.paused_by_user = true;
-            if !partition.paused {
+            if !partition.is_paused() {
                 self.commands.push_back(Command::Pause(slot));
             }
         }
@@ -103,7 +180,7 @@ impl<P> BackPressure<'_, P> {
         }
         partition.paused_by_user = false;
         partition.forget_log_end();
-        if !partition.paused {
+        if !partition.is_paused() {
             self.commands.push_back(Command::Resume(slot));
         }
         true

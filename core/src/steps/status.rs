@@ -2,6 +2,7 @@
 
 use crate::base::{PartitionSlot, PartitionStatus};
 use crate::state::lanes::{Blocker, Lane, LaneState, Waiting};
+use crate::state::partition::fetch::Pause;
 use crate::state::partition::{Partition, Phase};
 
 /// The numbers of lanes in the states that a [`Status`](crate::Status) reports.
@@ -66,8 +67,9 @@ impl PartitionStatus {
             sends_out: partition.outputs_in_flight,
             letters_out: partition.dead_letters_in_flight,
             letters_waiting: partition.dead_letters_waiting,
-            paused: partition.paused,
-            paused_by_delay: partition.delayed_until.is_some(),
+            paused: partition.is_paused(),
+            awaits_refill: partition.fetch.pause == Some(Pause::AwaitsRefill),
+            paused_by_delay: matches!(partition.fetch.pause, Some(Pause::Delayed(_))),
             paused_by_user: partition.paused_by_user,
             lanes_paced: counts.rate_limited[slot.index()],
             paced: partition.queue.is_rate_limited(),

@@ -22,6 +22,7 @@ use super::scenario::{
 const MAX_POLL_RECORDS: usize = 1_000;
 const MAX_SLEEP: u64 = 100 * MILLI;
 const RESULT_POLL_INTERVAL: u64 = 5 * MILLI;
+const STATUS_INTERVAL: u64 = 250 * MILLI;
 const WAKE_UP_TIME: u64 = MILLI / 10;
 const NANOS_PER_ITERATION: u64 = 10_000;
 const NANOS_PER_POLLED_RECORD: u64 = 1_000;
@@ -69,6 +70,7 @@ pub(super) struct Member<'s> {
     catch_up: Option<(u64, CatchUp<Record>)>,
     now: u64,
     polled_at: u64,
+    status_at: u64,
     completed_at: u64,
     remaining: usize,
     /// The number of backlog records received so far, and what it was when each partition was last served.
@@ -158,6 +160,7 @@ impl<'s> Member<'s> {
             catch_up: None,
             now: 0,
             polled_at: 0,
+            status_at: 0,
             completed_at: 0,
             remaining: logs
                 .iter()
@@ -211,6 +214,7 @@ impl<'s> Member<'s> {
             self.core.tick(self.time());
         }
         self.poll_catch_up();
+        self.report_log_ends();
         self.client.advance(self.now);
         self.execute_commands();
         let polled = self.poll();
@@ -261,6 +265,22 @@ impl<'s> Member<'s> {
         let now = self.time();
         for report in self.reports.drain(..) {
             self.core.completed(report, now);
+        }
+    }
+
+    fn report_log_ends(&mut self) {
+        if self.now < self.status_at {
+            return;
+        }
+        self.status_at = self.now + STATUS_INTERVAL;
+        for partition in 0..self.logs.len() {
+            if let Some(end) = self.client.log_end(partition) {
+                self.core.log_end_fetched(
+                    PartitionSlot(partition as u32),
+                    offset(end),
+                    self.time(),
+                );
+            }
         }
     }
 

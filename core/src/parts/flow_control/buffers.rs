@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   0 ................... 3/5 ................ 4/5 ................. 5/5    total of all partitions
-//!   shared                 | shared, but        | divided equally among
-//!                          | fetching pauses    | the partitions
+//!   shared                 | shared, above the  | divided equally among
+//!                          | high watermark     | the partitions
 //! ```
 //!
 //! A partition is paused at its own limit, or when it holds three times the free capacity of the shared part. It is never
@@ -16,12 +16,8 @@
 //! instead. Otherwise the partitions that are ahead would fill the buffers and leave no capacity for those
 //! dependencies.
 
-pub(crate) mod reserve;
-
-use std::time::Duration;
-
-use self::reserve::{Consumption, Reserve};
-use crate::base::{Arrival, BatchConfig, BufferConfig, Mutant, PartitionSlot, Timestamp, mutated};
+use super::watermarks::{FlowState, Level};
+use crate::base::{Arrival, BatchConfig, BufferConfig, Mutant, mutated};
 
 /// The denominator of `PAUSE_FIFTHS` and `SHARED_FIFTHS`.
 const FIFTHS: usize = 5;
@@ -38,13 +34,6 @@ const FREE_CAPACITY_MULTIPLIER: usize = 3;
 
 /// A limit is nearly reached if less than this part of it is free.
 const NEARLY_FULL_DIVISOR: usize = 16;
-
-/// Full buffers count as staying full while less than this part of them is replaced in a second: 7 MiB with the default budget.
-/// At that rate the fetches that an open reserve discards cost little.
-const TOP_UP_DIVISOR: usize = 4;
-
-/// The time between two checks of the paused partitions.
-const RESUME_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The count and bytes of received, incomplete records. Only [`Buffers`] changes these totals.
 #[derive(Clone, Copy, Debug, Default)]
@@ -125,7 +114,7 @@ impl Capacity {
     }
 }
 
-/// The records of all partitions, and how long the buffers have been full.
+/// The records of all partitions, and the state of back-pressure.
 #[derive(Debug)]
 pub(crate) struct Buffers {
     limits: BufferConfig,
@@ -135,11 +124,9 @@ pub(crate) struct Buffers {
     totals: Buffered,
     /// The number of records dispatched to workers.
     at_workers: usize,
-    reserve: Reserve,
-    /// True if back-pressure may have paused a partition.
-    any_paused: bool,
-    /// When the paused partitions were last checked.
-    resume_checked_at: Timestamp,
+    pub(crate) state: FlowState,
+    /// What has left the buffers in that state.
+    turnover: Buffered,
     /// True while most records wait for their causal dependencies.
     equal_shares: bool,
 }
@@ -151,9 +138,8 @@ impl Buffers {
             assigned_partitions: 0,
             totals: Buffered::default(),
             at_workers: 0,
-            reserve: Reserve::default(),
-            any_paused: false,
-            resume_checked_at: Timestamp::ZERO,
+            state: FlowState::Filling { was_slow: false },
+            turnover: Buffered::default(),
             equal_shares: false,
         }
     }
@@ -177,7 +163,6 @@ impl Buffers {
             sum.records += 1;
             sum.bytes += bytes as usize;
         }
-        self.reserve.record_received(bytes);
     }
 
     /// Releases `bytes` of a record that stays buffered.
@@ -189,7 +174,8 @@ impl Buffers {
     /// Removes a record of the current assignment.
     pub(crate) fn release_record(&mut self, own: &mut Buffered, bytes: u32) {
         own.remove(bytes);
-        self.reserve.record_completion();
+        self.turnover.records = self.turnover.records.wrapping_add(1);
+        self.turnover.bytes = self.turnover.bytes.wrapping_add(bytes as usize);
         self.totals.remove(bytes);
     }
 
@@ -364,12 +350,12 @@ impl Buffers {
     /// Returns true if the buffers are full, or only lack what was completed since the last poll.
     pub(crate) fn are_nearly_full(&self) -> bool {
         let is_near = self.bytes_until_full() < self.full_bytes() / NEARLY_FULL_DIVISOR;
-        self.are_full() || (is_near && !self.reserve.is_open())
+        self.are_full() || (is_near && !self.state.is_draining())
     }
 
     /// Returns true if the buffers are at the pause threshold and the reserve capacity may not be used.
     pub(crate) fn are_full(&self) -> bool {
-        (self.are_at_pause_threshold() && !self.reserve.is_open()) || self.are_overdrawn()
+        (self.are_at_pause_threshold() && !self.state.is_draining()) || self.are_overdrawn()
     }
 
     /// Returns true if the buffers hold twice their limit. That takes many partitions, since each may have one record of any size.
@@ -377,69 +363,41 @@ impl Buffers {
         self.totals.bytes / 2 >= self.limits.total_bytes
     }
 
-    pub(crate) fn is_reserve_open(&self) -> bool {
-        self.reserve.is_open()
+    pub(crate) fn level(&self, of: Buffered) -> Level {
+        let part = |used: usize, total: usize| used as Level / total.max(1) as Level;
+        part(of.records, self.limits.total_records).max(part(of.bytes, self.limits.total_bytes))
     }
 
-    /// Records that a partition received records. `was_at_threshold` is the state before they arrived.
-    pub(crate) fn record_arrivals(
-        &mut self,
-        slot: PartitionSlot,
-        was_at_threshold: bool,
-        now: Timestamp,
-    ) {
-        self.reserve.attribute_bytes_to(slot);
-        if !was_at_threshold && self.are_at_pause_threshold() {
-            self.reserve.record_full(self.max_top_up(), now);
-        }
+    pub(crate) fn high_watermark(&self) -> Level {
+        PAUSE_FIFTHS as Level / FIFTHS as Level
     }
 
-    /// Returns the turnover up to which the buffers count as staying full. A lone partition keeps no other one waiting.
-    fn max_top_up(&self) -> Capacity {
+    /// Returns what the buffers hold, as a fraction of the pause threshold.
+    pub(crate) fn fill(&self) -> f64 {
+        let records =
+            self.totals.records as f64 / pause_threshold(self.limits.total_records) as f64;
+        records.max(self.totals.bytes as f64 / self.full_bytes() as f64)
+    }
+
+    /// Returns the level that partitions divide by their demands; `None` if each has a fixed limit instead.
+    pub(crate) fn level_to_share(&self) -> Option<Level> {
+        (self.assigned_partitions > 1 && !self.equal_shares)
+            .then_some(SHARED_FIFTHS as Level / FIFTHS as Level)
+    }
+
+    /// Returns true unless the buffers were replaced once in the current state. A lone partition keeps no other one waiting, so
+    /// for it any progress is enough.
+    pub(crate) fn turn_over_slowly(&self) -> bool {
         match self.assigned_partitions {
-            1 => Capacity::default(),
-            _ => Capacity {
-                records: pause_threshold(self.limits.total_records) / TOP_UP_DIVISOR,
-                bytes: self.full_bytes() / TOP_UP_DIVISOR,
-            },
+            1 => self.turnover.records == 0,
+            _ => self.level(self.turnover) < self.high_watermark(),
         }
     }
 
-    /// Opens or closes the reserve when a review is due.
-    pub(crate) fn review_reserve(&mut self, consumption: Consumption, now: Timestamp) {
-        match self.are_at_pause_threshold() {
-            true => self
-                .reserve
-                .review(consumption, self.assigned_partitions, now),
-            false => self.reserve.close(),
+    pub(crate) fn enter(&mut self, state: FlowState) {
+        if std::mem::replace(&mut self.state, state) != state {
+            self.turnover = Buffered::default();
         }
-    }
-
-    /// Returns the earliest time at which the reserve capacity may be used, if the buffers stay full.
-    pub(crate) fn reserve_opens_at(&self) -> Timestamp {
-        self.reserve.next_review()
-    }
-
-    /// Records whether any partition is paused.
-    pub(crate) fn set_any_paused(&mut self, any_paused: bool) {
-        self.any_paused = any_paused;
-    }
-
-    /// Returns when paused partitions are next checked for capacity that other partitions have freed.
-    pub(crate) fn next_resume_check(&self) -> Timestamp {
-        match self.any_paused {
-            true => self.resume_checked_at.after(RESUME_CHECK_INTERVAL),
-            false => Timestamp::NEVER,
-        }
-    }
-
-    /// Returns true if a check of the paused partitions is due, and restarts the interval.
-    pub(crate) fn take_due_resume_check(&mut self, now: Timestamp) -> bool {
-        let is_due = self.any_paused && now.since(self.resume_checked_at) >= RESUME_CHECK_INTERVAL;
-        if is_due {
-            self.resume_checked_at = now;
-        }
-        is_due
     }
 
     /// Returns what a partition may receive before it reaches its buffer limit. An empty partition always accepts one

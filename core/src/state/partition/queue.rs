@@ -122,11 +122,6 @@ impl<P> Partition<P> {
         !self.paused_by_user && !self.queue.is_rate_limited() && !self.ledger.is_opening
     }
 
-    /// Returns true if the partition is not fetched because it has reached its buffer limit.
-    pub(crate) fn is_paused_as_full(&self) -> bool {
-        self.paused && self.delayed_until.is_none()
-    }
-
     /// Returns true if the partition belongs in its route's queue.
     #[inline]
     pub(crate) fn wants_turn(&self) -> bool {

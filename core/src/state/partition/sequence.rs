@@ -137,7 +137,7 @@ impl<P> Partition<P> {
         let end = input.and_then(|input| input.log_end);
         let barrier = input.and_then(|input| input.barrier);
         self.phase == Phase::Assigned
-            && !self.paused
+            && !self.is_paused()
             && (self.queue.lanes_behind_map() == 0 || mutated(Mutant::MergeIgnoresHoleMap))
             && end.is_some_and(|end| end >= self.tracker.next())
             && barrier.is_none_or(|barrier| barrier.end <= self.tracker.next())

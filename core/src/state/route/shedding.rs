@@ -23,8 +23,6 @@ const MAX_EARLY_FETCH: Duration = Duration::from_secs(10);
 pub(crate) struct Shedding<P> {
     policy: OverloadPolicy,
     is_enabled: bool,
-    /// When the latest fetch that was due soon after its arrival is due.
-    fetched_until: Timestamp,
     /// Records that have left their lanes, and that the core has yet to complete.
     pub(crate) skipped: Vec<(Task<P>, Shed)>,
     /// Lanes that have left the ready queue, because they are empty or begin with an expired dead letter.
@@ -38,7 +36,6 @@ impl<P> Shedding<P> {
         Self {
             policy,
             is_enabled: !policy.delay.is_zero() || policy.expiry.is_some() || policy.latest_wins,
-            fetched_until: Timestamp::ZERO,
             skipped: Vec::new(),
             unqueued: Vec::new(),
             dead_letters: Vec::new(),
@@ -103,7 +100,7 @@ impl<P> Shedding<P> {
 
     /// Returns until when a partition need not be fetched after these records, if that is worth a pause.
     pub(crate) fn fetch_pause(
-        &mut self,
+        &self,
         arrivals: &[Arrival<P>],
         stats: &Stats<P>,
         now: Timestamp,
@@ -115,15 +112,6 @@ impl<P> Shedding<P> {
             .iter()
             .map(|arrival| self.delayed_until(&arrival.payload, stats, now));
         let first_due = due.min().flatten()?;
-        if first_due.since(now) > MAX_EARLY_FETCH {
-            return Some(first_due.before(MAX_EARLY_FETCH / 2));
-        }
-        self.fetched_until = self.fetched_until.max(first_due);
-        None
-    }
-
-    /// Returns true if fetched records are due within seconds, and will then leave the buffers.
-    pub(crate) fn has_records_due_soon(&self, now: Timestamp) -> bool {
-        now < self.fetched_until
+        (first_due.since(now) > MAX_EARLY_FETCH).then(|| first_due.before(MAX_EARLY_FETCH / 2))
     }
 }

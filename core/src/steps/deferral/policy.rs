@@ -302,7 +302,8 @@ impl<P> DeferralHandler<'_, P> {
             return None;
         }
         let (route, max_keys) = (&self.routes[partition.route.index()], self.max_keys());
-        let is_blocked = partition.paused || partition.is_map_blocking() || self.buffers.are_full();
+        let is_blocked =
+            partition.is_paused_as_full() || partition.is_map_blocking() || self.buffers.are_full();
         let is_cautious = partition.deferred.rule == DeferralRule::IfBlocked
             && !mutated(Mutant::DefersHealthyKeys);
         let needs_failure = is_cautious
@@ -318,7 +319,8 @@ impl<P> DeferralHandler<'_, P> {
         }
         let is_map_half_full = partition.is_map_blocking()
             || 2 * partition.map.chars >= self.commits.limits().threshold_chars;
-        let is_buffer_half_full = partition.paused || self.buffers.is_half_full(partition.buffered);
+        let is_buffer_half_full =
+            partition.is_paused_as_full() || self.buffers.is_half_full(partition.buffered);
         if !is_map_half_full
             && !is_buffer_half_full
             && partition.tracker.span() < self.max_base_distance()
@@ -336,7 +338,7 @@ impl<P> DeferralHandler<'_, P> {
             min_holes: is_map_half_full.then_some(min_holes),
             min_records,
             is_buffer_half_full,
-            is_stalled: partition.paused
+            is_stalled: partition.is_paused_as_full()
                 && !partition.wants_turn()
                 && partition.queue.awaiting_turn == 0
                 && !self.buffers.is_half_full(partition.buffered)

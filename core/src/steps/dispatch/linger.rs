@@ -49,7 +49,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             }
         }
         ready.fills(&batch)
-            || (self.buffers.are_full()
+            || (self.buffers.are_at_pause_threshold()
                 && FULL_BUFFER_PARTS * ready.bytes >= self.buffers.totals().bytes())
     }
 
