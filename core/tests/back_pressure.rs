@@ -16,7 +16,7 @@ pub(crate) fn records(keys: &[String], first: i64) -> Vec<(i64, &str)> {
         .collect()
 }
 
-/// If `pause_if_full` did not pause the partition, it would keep being fetched at its limit.
+/// If `on_records` did not pause the partition, it would keep being fetched at its limit.
 #[test]
 fn full_partition_resumes_at_a_quarter() {
     let mut config = pool(100);
@@ -144,7 +144,7 @@ fn time_until_reserve_opens(concurrency: u32, keys_each: usize, done_per_step: u
         *offset += 1;
     };
     (0..600).for_each(|record| fetch_one(&mut fixture, record % 2));
-    for step in 1..=2_000 {
+    for step in 1..=100 {
         assert!(fixture.core.is_full() && fixture.paused.is_empty());
         for _ in 0..done_per_step {
             let slot = u32::from(fixture.running_of(0).is_empty());
@@ -170,16 +170,22 @@ fn slow_keys_do_not_starve_other_partitions() {
     }
 }
 
-/// Opening the reserve discards fetches. Behind busy workers or fast keys that gains only fairness, so it is rare.
 #[test]
-fn flowing_backlog_admits_others_after_three_minutes() {
+fn busy_workers_do_not_stop_polling() {
     for (concurrency, keys, done_per_step) in [(2, 300, 1), (2, 300, 30), (100, 2, 30)] {
         let waited = time_until_reserve_opens(concurrency, keys, done_per_step);
-        assert!(
-            (180..=181).contains(&waited.as_secs()),
-            "{concurrency} workers, {keys} keys, {done_per_step} per step: {waited:?}"
+        assert_eq!(
+            waited,
+            Duration::from_secs(1),
+            "{concurrency} workers, {keys} keys"
         );
     }
+}
+
+/// A drain discards fetches, and nobody waits long for buffers that turn over in a second.
+#[test]
+fn quick_turnover_pauses_nothing() {
+    assert_eq!(time_until_reserve_opens(2, 300, 70), Duration::MAX);
 }
 
 #[test]
@@ -265,7 +271,7 @@ fn stuck_partitions_never_starve_others() {
     }
 }
 
-/// If `review_buffers` did not check the paused partitions, they would wait for their own completions, which never
+/// If the review did not check the paused partitions, they would wait for their own completions, which never
 /// come.
 #[test]
 fn partition_resumes_when_others_drain() {

@@ -36,3 +36,4 @@ mod shutdown;
 mod slots;
 mod support;
 mod transactions;
+mod watermarks;

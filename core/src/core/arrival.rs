@@ -259,6 +259,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             let before = partition.version();
             let route = partition.route;
             partition.tracker.complete_below(position);
+            partition.fetch.was_caught_up = true;
             let is_merged = partition.record_log_end(position);
             self.record_takeover_end(slot, position);
             self.back_pressure().on_served(slot, now);

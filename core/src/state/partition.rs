@@ -18,7 +18,7 @@ use self::fetch::FetchState;
 use self::hole_map::HoleMapPressure;
 use self::queue::PartitionQueue;
 use self::sequence::SequenceState;
-use crate::base::{Epoch, Mutant, Restored, RouteId, Timestamp, WriteKind, mutated};
+use crate::base::{Epoch, Mutant, Restored, RouteId, WriteKind, mutated};
 use crate::parts::backlog::Backlog;
 use crate::parts::commits::keep_alive::KeepAliveState;
 use crate::parts::commits::overflow::OverflowWatch;

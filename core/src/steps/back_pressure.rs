@@ -78,7 +78,8 @@ impl<P> BackPressure<'_, P> {
             (Some(Pause::AwaitsRefill), _) | (_, Pause::Delayed(_)) => {}
             _ => return,
         }
-        (partition.fetch.pause, partition.fetch.has_turn) = (Some(reason), false);
+        let fetch = &mut partition.fetch;
+        (fetch.pause, fetch.has_turn, fetch.was_caught_up) = (Some(reason), false, false);
     }
 
     /// Resumes a paused partition that is well below its limits, unless it has to wait for its turn in a refill.

@@ -32,7 +32,7 @@ const STALL_TIME: u64 = 3_600 * SECOND;
 
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
-    /// When the backlog was done.
+    /// When all records were done, except those of an overloaded key.
     pub(super) drain_time: u64,
     /// How long each live record waited for its start.
     pub(super) live_waits: Vec<u64>,
@@ -199,6 +199,7 @@ impl<'s> Member<'s> {
                 self.scenario
             );
         }
+        self.outcome.drain_time = self.now;
         self.outcome.downloaded += self.client.downloaded;
         self.outcome
     }
@@ -447,9 +448,6 @@ impl<'s> Member<'s> {
         for Task { at, payload } in &tasks {
             self.served_at[at.slot.index()] = self.received;
             self.remaining -= usize::from(payload.class != Class::Excess);
-            if payload.class == Class::Backlog {
-                self.outcome.drain_time = self.now;
-            }
         }
         self.completed_at = self.now;
         let busy = Duration::from_nanos(tasks[0].payload.call_time);

@@ -4,18 +4,18 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
 
 use super::client::Client;
-use super::scenario::{Class, HIGH_WATERMARK, Record, Scenario};
+use super::scenario::{HIGH_WATERMARK, Record, Scenario};
 
 type Key = (usize, u64);
 
-/// Returns when the backlog is done.
+/// Returns when all records are done.
 pub(super) fn drain_time(scenario: &Scenario, logs: &[Vec<Record>]) -> u64 {
     let mut client = Client::new(scenario, logs);
     let mut queues = HashMap::<Key, VecDeque<Record>>::default();
     let (mut ready, mut idle) = ([VecDeque::new(), VecDeque::new()], [scenario.workers; 2]);
     let mut calls = BinaryHeap::<Reverse<(u64, usize, Vec<Key>)>>::new();
     let mut free = HIGH_WATERMARK / scenario.buffered_bytes();
-    let mut remaining: usize = logs[..scenario.backlogged].iter().map(Vec::len).sum();
+    let mut remaining: usize = logs.iter().map(Vec::len).sum();
     let mut now = 0;
     while remaining > 0 {
         client.advance(now);
@@ -47,11 +47,8 @@ pub(super) fn drain_time(scenario: &Scenario, logs: &[Vec<Record>]) -> u64 {
             (now, idle[route], free) = (end, idle[route] + 1, free + keys.len());
             for key in keys {
                 let queue = queues.get_mut(&key).expect("a queue");
-                remaining -= usize::from(
-                    queue
-                        .pop_front()
-                        .is_some_and(|its| its.class == Class::Backlog),
-                );
+                queue.pop_front();
+                remaining -= 1;
                 ready[route].extend((!queue.is_empty()).then_some(key));
             }
         }

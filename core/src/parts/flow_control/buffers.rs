@@ -25,6 +25,9 @@ const FIFTHS: usize = 5;
 /// The fill level, in fifths, at which fetching pauses.
 const PAUSE_FIFTHS: usize = 3;
 
+/// The same as a level.
+pub(crate) const HIGH_WATERMARK: Level = PAUSE_FIFTHS as Level / FIFTHS as Level;
+
 /// The size of the part of the buffers that all partitions share, in fifths. The rest is divided equally among them.
 const SHARED_FIFTHS: usize = 4;
 
@@ -368,10 +371,6 @@ impl Buffers {
         part(of.records, self.limits.total_records).max(part(of.bytes, self.limits.total_bytes))
     }
 
-    pub(crate) fn high_watermark(&self) -> Level {
-        PAUSE_FIFTHS as Level / FIFTHS as Level
-    }
-
     /// Returns what the buffers hold, as a fraction of the pause threshold.
     pub(crate) fn fill(&self) -> f64 {
         let records =
@@ -381,16 +380,15 @@ impl Buffers {
 
     /// Returns the level that partitions divide by their demands; `None` if each has a fixed limit instead.
     pub(crate) fn level_to_share(&self) -> Option<Level> {
-        (self.assigned_partitions > 1 && !self.equal_shares)
-            .then_some(SHARED_FIFTHS as Level / FIFTHS as Level)
+        (self.assigned_partitions > 1 && !self.equal_shares).then_some(HIGH_WATERMARK)
     }
 
-    /// Returns true unless the buffers were replaced once in the current state. A lone partition keeps no other one waiting, so
-    /// for it any progress is enough.
-    pub(crate) fn turn_over_slowly(&self) -> bool {
+    /// Returns how often the buffered records were replaced in the current state. A lone partition keeps no other one waiting, so
+    /// for it any progress is fast enough.
+    pub(crate) fn turnover(&self) -> f64 {
         match self.assigned_partitions {
-            1 => self.turnover.records == 0,
-            _ => self.level(self.turnover) < self.high_watermark(),
+            1 if self.turnover.records > 0 => f64::INFINITY,
+            _ => self.level(self.turnover) / HIGH_WATERMARK,
         }
     }
 

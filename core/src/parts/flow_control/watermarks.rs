@@ -11,7 +11,7 @@
 //!   '---------'  <----------------  '------'                               '----------'
 //!     ^     |      no longer full                                            ^     |
 //!     |     '------------- high watermark, after a slow drain ---------------'     |
-//!     '--------------------------------- low watermark ----------------------------'
+//!     '------------------- low watermark, or a quick turnover ---------------------'
 //! ```
 //!
 //! | state | the member polls | partitions with a backlog |
@@ -49,14 +49,20 @@ pub(crate) struct Observation {
     pub(crate) draining: f64,
     /// True if a partition waits for the next refill.
     pub(crate) is_refill_awaited: bool,
-    /// True if the last [`TURNOVER_TIME`] without polling has kept records waiting.
-    pub(crate) is_blocking: bool,
+    /// How often the buffered records were replaced in the current state.
+    pub(crate) turnover: f64,
+    pub(crate) is_any_starving: bool,
 }
 
 impl Observation {
     /// Returns false if the records that don't drain leave no capacity for a refill.
     pub(crate) fn allows_refill(self) -> bool {
         self.fill - self.draining <= 1.0 - MIN_REFILL
+    }
+
+    /// Returns true if records would wait long for a member that stops polling. `elapsed` is the time in the current state.
+    fn needs_polling(self, elapsed: Duration) -> bool {
+        self.is_any_starving || self.turnover < elapsed.div_duration_f64(TURNOVER_TIME).max(1.0)
     }
 
     /// The low watermark is a third of the high one, not counting the records that don't drain.
@@ -92,8 +98,15 @@ impl FlowState {
             Self::Filling { was_slow: false } => Self::Full { since: now },
             Self::Full { .. } if now < self.deadline() => self,
             Self::Full { .. } if seen.fill < 1.0 - MIN_REFILL => Self::Filling { was_slow: false },
-            Self::Full { .. } if seen.is_blocking => Self::Draining { since: now },
+            Self::Full { since } if seen.needs_polling(now.since(since)) => {
+                Self::Draining { since: now }
+            }
             Self::Full { .. } => Self::Full { since: now },
+            Self::Draining { since }
+                if seen.allows_refill() && !seen.needs_polling(now.since(since)) =>
+            {
+                Self::Filling { was_slow: false }
+            }
             Self::Draining { since } if seen.is_low() => Self::Filling {
                 // A drain covers two thirds of the buffered records.
                 was_slow: now.since(since) > TURNOVER_TIME * 2 / 3,

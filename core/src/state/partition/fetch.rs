@@ -26,6 +26,8 @@ pub(crate) struct FetchState {
     pub(crate) served_at: Timestamp,
     /// Since when it is known to have unfetched records, and has delivered none.
     pub(crate) unserved_since: Option<Timestamp>,
+    /// True if it has reached its log end since it was last paused.
+    pub(crate) was_caught_up: bool,
     pub(crate) completed_at: Timestamp,
     /// What it held when it was last resumed.
     pub(crate) level_at_resume: Level,

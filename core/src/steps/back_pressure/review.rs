@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::BackPressure;
 use crate::base::{PartitionSlot, RouteId, Timestamp};
+use crate::parts::flow_control::buffers::HIGH_WATERMARK;
 use crate::parts::flow_control::watermarks::{
     FlowState, Level, Observation, TURNOVER_TIME, fair_share,
 };
@@ -17,8 +18,8 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a resumed partition may take to deliver: a review, the broker's wait in the fetch in flight, and its own fetch.
 pub(crate) const RESUME_TIME: Duration = Duration::from_millis(200);
 
-/// How long a partition with a backlog may deliver nothing while the buffers turn over quickly. A drain that rare costs nothing.
-const MAX_BACKLOG_WAIT: Duration = Duration::from_secs(30);
+/// How long a live partition may be passed over while the buffers are full. It is known only some time after it has begun.
+const MAX_LIVE_WAIT: Duration = Duration::from_millis(500);
 
 /// What the last review has found, and when the next is due.
 #[derive(Debug, Default)]
@@ -142,18 +143,19 @@ impl<P> BackPressure<'_, P> {
             |its: &Partition<P>| self.may_resume(its) && !self.reviews.is_short_of_work(its.route);
         Observation {
             fill: self.buffers.fill(),
-            draining: draining / self.buffers.high_watermark(),
+            draining: draining / HIGH_WATERMARK,
             is_refill_awaited: self.partitions.iter().any(awaits_refill),
-            is_blocking: self.buffers.turn_over_slowly()
-                || self.partitions.iter().any(|its| self.is_starving(its, now)),
+            turnover: self.buffers.turnover(),
+            is_any_starving: self.partitions.iter().any(|its| self.is_starving(its, now)),
         }
     }
 
     /// Returns true if librdkafka has passed a partition over for too long, as it does with the last of its list while its queue is full.
     fn is_starving(&self, partition: &Partition<P>, now: Timestamp) -> bool {
-        let max_wait = match self.is_behind(partition) {
-            true => MAX_BACKLOG_WAIT,
-            false => TURNOVER_TIME / 2,
+        let max_wait = match self.is_behind(partition) && !partition.fetch.was_caught_up {
+            // Backlogs take turns, so each waits for all others.
+            true => MAX_LIVE_WAIT * self.partitions.len() as u32,
+            false => MAX_LIVE_WAIT,
         };
         partition.phase == Phase::Assigned
             && !partition.is_paused()

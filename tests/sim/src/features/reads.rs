@@ -28,6 +28,9 @@ impl World {
         }
         let member = &mut self.member;
         let selector = self.scenario.selector();
+        member
+            .core
+            .log_end_fetched(slot, offset_of(log.end), self.now);
         let fetched = log.from(position);
         let fetched = &fetched[..fetched.len().min(self.rng.between(1, 8))];
         let arrivals = fetched.iter().map(|record| {

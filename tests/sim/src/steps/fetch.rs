@@ -101,6 +101,9 @@ pub(super) fn fetch(world: &mut World, index: usize, partition: usize) -> Check 
         }
         position += 1;
     }
+    member
+        .core
+        .log_end_fetched(slot, offset_of(log.end()), world.now);
     state.position = position;
     state.inbox.push_back(Fetched {
         slot,
