@@ -44,6 +44,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::Sender;
 use keyway_core::{CommitReason, RouteId, Timestamp};
+use keyway_offsets::Offset;
 
 use self::context::Context;
 use self::gate::EngineCore;
@@ -359,6 +360,9 @@ impl<C: Cluster> Member<C> {
         for (slot, partition) in self.cx.slots.assigned() {
             let is_permitted = self.health.is_uncompacted(&partition.topic);
             self.core.permit_deferral(slot, is_permitted);
+            if let Some(log_end) = self.cluster.log_end(partition).and_then(Offset::new) {
+                self.core.log_end_fetched(slot, log_end, now);
+            }
         }
         let deferred = self.records.deferred_mut();
         for (slot, deleted) in deferred.check(&mut self.core, &self.cluster, &self.cx, now) {

@@ -51,7 +51,7 @@ pub struct Status {
     pub paced: bool,
     /// True if the buffers are full, so that nothing more is fetched.
     pub full: bool,
-    /// True if the buffers have been full for so long that partitions with few buffered records are fetched anyway.
+    /// True while the buffers drain from their high watermark: backlogs are paused, and the other partitions are still fetched.
     pub reserve_open: bool,
     /// Records that were received and are not complete.
     pub buffered: usize,
@@ -262,7 +262,7 @@ pub struct PartitionStatus {
     pub sending: usize,
     /// Records whose dead letter is in flight or waiting for a retry. Their keys wait.
     pub dead_letters: usize,
-    /// True if fetching is paused because the buffers are full, or the next records are not due yet.
+    /// True if fetching is paused because the buffers are full, the partition's backlog waits for its turn, or the next records are not due yet.
     pub paused: bool,
     /// True if the user has paused it with [`Engine::pause`](crate::Engine::pause).
     pub paused_by_user: bool,
@@ -312,6 +312,8 @@ pub struct PartitionStatus {
     /// The log end offset as of the last fetch.
     pub(crate) fetched_end: Option<i64>,
     pub(crate) paused_by_delay: bool,
+    /// True if it is paused only until the buffers are next refilled.
+    pub(crate) awaits_refill: bool,
     /// The number of its records that are not due yet.
     pub(crate) delayed: u64,
     /// How much of the retention the oldest incomplete record has used, if that record is stuck or loses ground.
@@ -355,7 +357,7 @@ impl PartitionStatus {
     /// complete offset starts.
     pub(crate) fn pause_reasons(&self, reserve_open: bool) -> impl Iterator<Item = &'static str> {
         let [user, partition_buffer, total_buffer, map, delay] = PAUSE_REASONS;
-        let by_buffers = match reserve_open {
+        let by_buffers = match reserve_open || self.awaits_refill {
             _ if self.paused_by_delay => delay,
             true => total_buffer,
             false => partition_buffer,

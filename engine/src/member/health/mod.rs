@@ -432,8 +432,10 @@ impl HealthMonitor {
         status: &Status,
         now: Timestamp,
     ) -> Option<Duration> {
-        let is_lagging =
-            |part: &PartitionStatus| !part.caught_up && part.fetch != FetchState::Paused;
+        let is_lagging = |part: &PartitionStatus| {
+            (part.awaits_refill && !part.paused_by_user)
+                || (!part.caught_up && part.fetch != FetchState::Paused)
+        };
         if !is_idle(view.core, view.partitions) || status.partitions.iter().any(is_lagging) {
             self.active_at = now;
             return None;

@@ -27,7 +27,8 @@ impl DeferralExplainer {
     /// Fills in the reason for each partition that is blocked by its hole map, or by buffers full of waiting records.
     pub(super) fn explain(&mut self, status: &mut Status, retention: &RetentionWatch) {
         for part in &mut status.partitions {
-            let is_full = (part.paused || status.full) && !part.paused_by_delay;
+            let is_full =
+                (part.paused || status.full) && !part.paused_by_delay && !part.awaits_refill;
             let is_waiting = part.keys_failing > 0 || (part.running == 0 && part.buffered > 0);
             let is_blocked = part.is_map_full() || (is_full && is_waiting);
             if !is_blocked || part.paused_by_user {

@@ -107,6 +107,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
             dead_letters: part.letters_out + part.letters_waiting,
             paused: part.paused,
             paused_by_delay: part.paused_by_delay,
+            awaits_refill: part.awaits_refill,
             // The core also shows a partition as paused by the user while it is being prepared.
             paused_by_user: part.paused_by_user
                 && self.view.partitions.is_paused_by_user(partition),
