@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use super::scenario::{BUDGET, HIGH_WATERMARK, MILLI, Record, Scenario};
+use super::scenario::{BUDGET, BUFFER_BYTES, MILLI, Record, Scenario};
 
 const FETCH_WAIT: u64 = 100 * MILLI;
 const ROUND_TRIP: u64 = MILLI / 2;
@@ -27,7 +27,7 @@ impl Sizes {
         let wire_bytes = bytes / scenario.compression;
         let allowed = BUDGET / 8 / (scenario.buffered_bytes() / wire_bytes);
         let fetch = (partitions << 13).min(allowed).max(512 << 10);
-        let by_share = (HIGH_WATERMARK / partitions / 4).max(partitions << 11);
+        let by_share = (BUFFER_BYTES / partitions / 8).max(partitions << 11);
         let part = fetch.min(1 << 20).min(by_share);
         Self {
             prefetch: (BUDGET / 128 / bytes).min(5_000) * (partitions / 40).clamp(1, 16),

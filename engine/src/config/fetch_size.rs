@@ -42,6 +42,12 @@ const MAX_FETCH_BYTES: u64 = 50 << 20;
 const MIN_PARTITION_BYTES: u64 = 64 << 10;
 const MAX_PARTITION_BYTES: u64 = 1 << 20;
 
+/// An equal share of the buffers holds this many parts, of which about half are fetched between two pauses.
+const PARTS_PER_SHARE: u64 = 8;
+
+/// A part is never so small that an efficient fetch needs more than this many.
+const MAX_PARTS_PER_FETCH: u64 = 4;
+
 /// With causal delivery, at least this many partitions share one fetch response.
 const MIN_CAUSAL_PARTITIONS_PER_FETCH: u64 = 2;
 
@@ -98,6 +104,8 @@ impl Topology {
 pub(crate) struct FetchSizing {
     pub(crate) budget: MemoryBudget,
     pub(crate) is_causal: bool,
+    /// True if every route has a delay.
+    pub(crate) is_delayed: bool,
 }
 
 impl FetchSizing {
@@ -108,7 +116,7 @@ impl FetchSizing {
 
     /// Returns the settings for records whose compression is unknown.
     pub(crate) fn unsampled_prefetch(self, topology: Topology) -> Prefetch {
-        topology.with_backoff(self.default_prefetch())
+        topology.with_backoff(self.with_part_limit(topology, self.default_prefetch()))
     }
 
     /// Returns a warning if the application's fetch size can exceed the budget at an ordinary compression ratio.
@@ -137,7 +145,30 @@ impl FetchSizing {
         let with_margin = (fitting / SAMPLE_MARGIN).min(share / MIN_EXPANSION);
         let allowed = with_margin.max(fitting.min(self.default_bytes()));
         let bytes = self.wanted_bytes(topology).min(allowed);
-        topology.with_backoff(self.prefetch_of(bytes, topology.partitions_per_leader()))
+        let prefetch = self.prefetch_of(bytes, topology.partitions_per_leader());
+        topology.with_backoff(self.with_part_limit(topology, prefetch))
+    }
+
+    /// Limits a partition's part of a fetch by its share of the buffers, since each pause discards one or two parts. A delay pauses a
+    /// partition long before that share is full.
+    fn with_part_limit(self, topology: Topology, prefetch: Prefetch) -> Prefetch {
+        let by_share = match (self.is_causal, self.is_delayed) {
+            (true, _) => return prefetch,
+            (_, true) => 0,
+            _ => {
+                (self.budget.buffers().total_bytes / topology.partitions.max(1)) as u64
+                    / PARTS_PER_SHARE
+            }
+        };
+        // If only one partition is busy, or batches are larger than a part, a fetch brings no more than one part or batch.
+        let min = (self.efficient_bytes(topology) / MAX_PARTS_PER_FETCH).max(MIN_PARTITION_BYTES);
+        Prefetch {
+            fetch_message_max_bytes: by_share
+                .max(min)
+                .min(prefetch.fetch_message_max_bytes.into())
+                as u32,
+            ..prefetch
+        }
     }
 
     /// Returns the size that is safe for one broker without knowing the compression.
@@ -148,6 +179,11 @@ impl FetchSizing {
     /// Returns the size beyond which nothing is gained. Smaller fetches stay in the CPU's cache, and delay a quiet
     /// partition less.
     fn wanted_bytes(self, topology: Topology) -> u64 {
+        self.efficient_bytes(topology).max(self.default_bytes())
+    }
+
+    /// Returns the size at which a fetch's round trip and its list of partitions cost little.
+    fn efficient_bytes(self, topology: Topology) -> u64 {
         let per_partition = match self.is_causal {
             // One fetch should cover all partitions, or those that it includes wait for the others.
             true => MAX_CAUSAL_PARTITION_BYTES,
@@ -156,7 +192,7 @@ impl FetchSizing {
         let by_distance =
             BYTES_PER_ROUND_TRIP_MS.saturating_mul(topology.round_trip.as_millis() as u64);
         let by_partitions = per_partition.saturating_mul(topology.partitions_per_leader());
-        by_distance.max(by_partitions).max(self.default_bytes())
+        by_distance.max(by_partitions)
     }
 
     fn prefetch_of(self, bytes: u64, partitions_per_leader: u64) -> Prefetch {
@@ -191,6 +227,7 @@ mod tests {
     const PLAIN: FetchSizing = FetchSizing {
         budget: MemoryBudget(DEFAULT_MEMORY_BUDGET),
         is_causal: false,
+        is_delayed: false,
     };
 
     fn topology(partitions: usize, leaders: usize, millis: u64) -> Topology {
@@ -221,12 +258,29 @@ mod tests {
     #[test]
     fn size_grows_with_distance_and_partitions() {
         assert_eq!(kib(PLAIN.prefetch(topology(8, 3, 0), 5)), (512, 512));
-        assert_eq!(kib(PLAIN.prefetch(topology(8, 1, 2), 5)), (1_024, 1_024));
+        assert_eq!(kib(PLAIN.prefetch(topology(8, 1, 2), 5)), (1_024, 768));
         assert_eq!(kib(PLAIN.prefetch(topology(8, 1, 40), 1)), (4_096, 1_024));
         assert_eq!(
             kib(PLAIN.prefetch(topology(1_000, 1, 0), 5)),
             (4_096, 1_024)
         );
+    }
+
+    #[test]
+    fn part_follows_share_of_buffers() {
+        let part = |sizing: FetchSizing, partitions, millis| {
+            kib(sizing.prefetch(topology(partitions, 1, millis), 5)).1
+        };
+        assert_eq!(
+            [12, 48, 200].map(|partitions| part(PLAIN, partitions, 0)),
+            [512, 128, 400]
+        );
+        assert_eq!(part(PLAIN, 48, 10), 1_024);
+        let delayed = FetchSizing {
+            is_delayed: true,
+            ..PLAIN
+        };
+        assert_eq!([0, 2].map(|millis| part(delayed, 8, millis)), [64, 256]);
     }
 
     #[test]

@@ -310,6 +310,7 @@ mod tests {
         let sizing = FetchSizing {
             budget: MemoryBudget(DEFAULT_MEMORY_BUDGET),
             is_causal: false,
+            is_delayed: false,
         };
         for start in [0, 1_000, 1_999] {
             let client = AdminClient::open(&sampler_config(&user, sizing), true).expect("valid");

@@ -151,6 +151,7 @@ impl Builder {
         let fetch_sizing = FetchSizing {
             budget,
             is_causal: self.causal.is_some(),
+            is_delayed: routes.iter().all(|route| !route.overload.delay.is_zero()),
         };
         checked_properties(&self.client, self.auto_commit_error)?;
         let mut client = prepare(&self.client, fetch_sizing.default_prefetch())?;

@@ -186,6 +186,7 @@ fn engine_sizes_fit_application_limits() {
             let sizing = crate::config::fetch_size::FetchSizing {
                 budget,
                 is_causal: false,
+                is_delayed: false,
             };
             let client = prepare(&config, sizing.default_prefetch())
                 .expect("valid")
