@@ -51,7 +51,7 @@ pub struct Entrant {
 }
 
 /// A process that is killed when dropped.
-struct Process(Child);
+pub(crate) struct Process(pub(crate) Child);
 
 impl Drop for Process {
     fn drop(&mut self) {

@@ -11,5 +11,6 @@ pub mod plot;
 pub mod quartiles;
 pub mod regression;
 pub mod rounds;
+pub mod scheduling;
 pub mod sweep;
 pub mod topics;

@@ -9,6 +9,7 @@ use keyway_bench::cases::{self, Case};
 use keyway_bench::contender::{Contender, Task, contend};
 use keyway_bench::footprint::Footprint;
 use keyway_bench::rounds::{CaseResults, Plan};
+use keyway_bench::scheduling::{Consumer, Scheduling};
 use keyway_bench::sweep::Sweep;
 use keyway_bench::{machine, markdown, plot, regression};
 use keyway_tests::cluster::Cluster;
@@ -61,6 +62,11 @@ enum Command {
     /// Runs one contender. The benchmark spawns itself with this subcommand.
     #[command(hide = true)]
     Contend(Task),
+    /// Runs one contender of `scheduling`.
+    #[command(hide = true)]
+    Consume(Consumer),
+    /// Measures how backlogs and busy keys delay other records, beside plain per-key queues.
+    Scheduling(Scheduling),
     /// Measures the bytes downloaded, peak memory and CPU over whole backlogs, beside a plain consumer.
     Sweep(Sweep),
     /// Counts an idle member's connections, requests and bytes on simulated brokers, beside a plain consumer.
@@ -84,6 +90,8 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let measured = match &arguments.command {
+        Some(Command::Consume(consumer)) => consumer.run(),
+        Some(Command::Scheduling(scheduling)) => scheduling.run(),
         Some(Command::Sweep(sweep)) => sweep.run(Cluster::start()),
         Some(Command::Footprint(footprint)) => footprint
             .run(Cluster::start())

@@ -15,7 +15,7 @@ use crate::contender::{Contender, Measurement, Task, Work};
 use crate::entrant::Entrant;
 
 /// What a record takes in Keyway's buffers beside its value.
-const RECORD_OVERHEAD: u64 = 512;
+pub(crate) const RECORD_OVERHEAD: u64 = 512;
 
 /// The number of values that a compressed record has for each random one, which gives a ratio a little below it.
 const COMPRESSION: usize = 10;
@@ -76,7 +76,7 @@ struct Backlog {
     began: u64,
 }
 
-fn unix_millis() -> u64 {
+pub(crate) fn unix_millis() -> u64 {
     SystemTime::UNIX_EPOCH
         .elapsed()
         .unwrap_or_default()

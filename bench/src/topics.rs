@@ -214,7 +214,7 @@ fn fill_random_keys(cluster: &Cluster, records: u64) -> String {
 
 /// Returns a function that draws one of 10,000 keys. The key of rank r has the weight 1 / r, so the hottest has a tenth
 /// of the records.
-fn zipf_keys() -> impl Fn(&mut fastrand::Rng) -> String {
+pub(crate) fn zipf_keys() -> impl Fn(&mut fastrand::Rng) -> String {
     let cumulative = (1..=10_000).scan(0.0, |sum, rank| {
         *sum += 1.0 / f64::from(rank);
         Some(*sum)
@@ -308,7 +308,7 @@ fn value_of(number: u64) -> [u8; VALUE_BYTES] {
     value
 }
 
-fn flush(producer: &BaseProducer) {
+pub(crate) fn flush(producer: &BaseProducer) {
     // The first write to a thousand partitions takes a broker a while.
     let within = Duration::from_secs(600);
     producer.flush(within).expect("delivered");

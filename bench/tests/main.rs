@@ -2,3 +2,4 @@
 
 mod rules;
 mod runs;
+mod scheduling;

@@ -148,7 +148,7 @@ fn measure_since(first: &Clocks, handled: u64) -> Measurement {
 }
 
 /// Returns the 50th, 99th and 99.9th percentile; `None` without values.
-pub(super) fn percentiles(values: impl Iterator<Item = f64>) -> Option<[f64; 3]> {
+pub(crate) fn percentiles(values: impl Iterator<Item = f64>) -> Option<[f64; 3]> {
     let mut values: Vec<f64> = values.collect();
     values.sort_by(f64::total_cmp);
     let last = values.len().checked_sub(1)?;

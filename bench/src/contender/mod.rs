@@ -30,6 +30,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::loops::tune_fetching;
+pub(crate) use self::meter::percentiles;
 pub use self::stages::STAGE;
 pub use self::work::Work;
 
@@ -331,7 +332,7 @@ pub fn contend(task: &Task) {
 }
 
 /// Exits at the end of stdin, so that this process never outlives its parent.
-fn exit_at_eof() {
+pub(crate) fn exit_at_eof() {
     io::stdin()
         .lock()
         .lines()
