@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use keyway::for_command::hidden_by_transaction;
 use keyway::{PartitionStatus, Status, TroubleKind};
 
 /// How long to wait, on top of the idle time, for a partition that delivers neither a record nor EOF. This is
@@ -85,9 +86,8 @@ impl UntilIdle {
 
 /// Warns of offsets beyond the last stable offset, where a log ends for a `read_committed` consumer.
 pub(super) fn warn_of_open_transactions(status: &Status) {
-    let is_read = |part: &&PartitionStatus| part.caught_up && part.buffered == 0;
-    for part in status.partitions.iter().filter(is_read) {
-        if let Some(offsets @ 1..) = part.lag() {
+    for part in &status.partitions {
+        if let Some(offsets) = hidden_by_transaction(part) {
             tracing::warn!(
                 partition = %part.partition,
                 offsets,

@@ -29,7 +29,9 @@ use self::kafka::commits::{CommitJob, KeepAliveJob, Transacted, TransactionJob};
 use self::kafka::restore::{RestoreJob, RestoreResponse};
 use self::kafka::sends::SendJob;
 use self::kafka::spawn::Defect;
-use self::kafka::topic_query::{AuditResult, TopicIdsFetched, TopicQuery, TopicsListed};
+use self::kafka::topic_query::{
+    AuditResult, EndOffsets, TopicIdsFetched, TopicQuery, TopicsListed,
+};
 use self::kafka::writer::{Job, WriterReply};
 use self::retention::Retention;
 use crate::api::hooks::Preparers;
@@ -211,7 +213,7 @@ pub(crate) enum Response {
     /// The number of partitions of all subscribed topics; `None` if no broker responded.
     PartitionsCounted(Option<usize>),
     /// The log end offsets of the partitions whose leaders responded.
-    LogEndsFetched(Vec<(TopicPartition, i64)>),
+    LogEndsFetched(Vec<(TopicPartition, EndOffsets)>),
     /// The round of an audit of the group's assignment, and its result.
     Audited(u64, AuditResult),
     /// The result of writing outputs or a dead letter.

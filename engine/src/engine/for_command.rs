@@ -22,7 +22,7 @@ use crate::engine::builder::{Builder, Keyway};
 pub use crate::kafka::assignor::conflicts::AssignorConflict;
 use crate::status::http::Answer;
 pub use crate::status::lag_trend::{Lag, LagTrends, Trend};
-use crate::status::snapshot::{Status, Trouble, TroubleKind};
+use crate::status::snapshot::{FetchState, PartitionStatus, Status, Trouble, TroubleKind};
 pub use crate::status::verdict::{Level, Observation, Subject, Verdict, number as with_separators};
 
 /// Returns the error of a call that the command has timed out itself.
@@ -39,6 +39,14 @@ pub fn with_symptom(mut reason: Reason, symptom: Symptom) -> Reason {
 /// Returns true if every call of some route has been rejected as overloaded for long.
 pub fn is_fully_rejected(status: &Status) -> bool {
     status.routes.iter().any(|route| route.is_fully_rejected)
+}
+
+/// Returns how many offsets an open transaction hides, if the partition was read up to one.
+pub fn hidden_by_transaction(part: &PartitionStatus) -> Option<i64> {
+    let end = part
+        .log_end
+        .filter(|_| part.fetch == FetchState::OpenTransaction)?;
+    Some(end.saturating_sub(part.window.next))
 }
 
 /// Lets a tenant that is down use up its attempts, instead of opening a circuit breaker of its own.

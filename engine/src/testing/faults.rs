@@ -15,6 +15,8 @@ pub(crate) struct FetchFaults {
     pub(super) answers_probes: BTreeSet<TopicPartition>,
     /// The first offset of each partition's open transaction.
     pub(super) open_transactions: BTreeMap<TopicPartition, Offset>,
+    /// The offset from which each partition's fetched records stay in the client's queue.
+    pub(super) queued: BTreeMap<TopicPartition, Offset>,
     pub(super) unowned: BTreeSet<TopicPartition>,
     /// The number of times that the member has tried to start a rebalance.
     pub(super) rebalance_requests: u32,
@@ -30,8 +32,18 @@ impl FetchFaults {
 
     /// Returns the offset below which records can be read, given the true log end offset.
     pub(super) fn readable_end(&self, partition: &TopicPartition, end: Offset) -> Offset {
-        let stable = self.open_transactions.get(partition).copied();
-        self.fetched_end(partition, end).min(stable.unwrap_or(end))
+        let queued = self.queued.get(partition).copied();
+        self.fetched_end(partition, end)
+            .min(self.last_stable(partition, end))
+            .min(queued.unwrap_or(end))
+    }
+
+    /// Returns the last stable offset, given the true log end offset.
+    pub(super) fn last_stable(&self, partition: &TopicPartition, end: Offset) -> Offset {
+        self.open_transactions
+            .get(partition)
+            .copied()
+            .unwrap_or(end)
     }
 
     pub(super) fn answers_probe(&self, partition: &TopicPartition) -> bool {

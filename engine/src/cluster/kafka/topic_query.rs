@@ -31,8 +31,11 @@ pub(crate) enum TopicQuery {
     },
     /// Counts the partitions of the subscribed topics. Unless records wait for the count, it has a short timeout.
     PartitionCount { is_awaited: bool },
-    /// Fetches the log end offsets of these partitions.
-    LogEnds(Vec<TopicPartition>),
+    /// Fetches the log end offsets of `partitions`, and the last stable offsets of those that are also in `with_stable`.
+    LogEnds {
+        partitions: Vec<TopicPartition>,
+        with_stable: BTreeSet<TopicPartition>,
+    },
     /// Finds the partitions of the `subscribed` topics that no member of the group owns. The response repeats `round`.
     Audit {
         subscribed: Vec<Arc<str>>,
@@ -64,6 +67,14 @@ pub(crate) struct FoundTopics {
     pub(crate) partition_counts: BTreeMap<String, usize>,
     /// The topics that each pattern of the subscription matches.
     pub(crate) matched: Vec<Match>,
+}
+
+/// One partition of the response to [`TopicQuery::LogEnds`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EndOffsets {
+    pub(crate) high_watermark: i64,
+    /// `None` unless it was requested. It is read after the high watermark, so only a transaction makes it the lower one.
+    pub(crate) last_stable: Option<i64>,
 }
 
 /// The response to [`TopicQuery::Audit`].
@@ -151,9 +162,10 @@ impl TopicFetcher {
                 TopicQuery::PartitionCount { is_awaited } => {
                     Response::PartitionsCounted(self.partition_count(is_awaited))
                 }
-                TopicQuery::LogEnds(partitions) => {
-                    Response::LogEndsFetched(self.log_ends(&partitions))
-                }
+                TopicQuery::LogEnds {
+                    partitions,
+                    with_stable,
+                } => Response::LogEndsFetched(self.log_ends(&partitions, &with_stable)),
                 TopicQuery::Audit { subscribed, round } => {
                     let result = self.audit(&subscribed).unwrap_or_else(|error| {
                         match error.is_transient() {
@@ -224,11 +236,38 @@ impl TopicFetcher {
         Ok(&self.lister.insert((client, Instant::now())).0)
     }
 
-    fn log_ends(&self, partitions: &[TopicPartition]) -> Vec<(TopicPartition, i64)> {
-        let request = |partitions: &[_]| {
-            self.group
-                .log_positions(partitions, OffsetSpec::Latest, REQUEST_TIMEOUT)
+    /// Leaves out the partitions for which a requested offset is missing.
+    fn log_ends(
+        &self,
+        partitions: &[TopicPartition],
+        with_stable: &BTreeSet<TopicPartition>,
+    ) -> Vec<(TopicPartition, EndOffsets)> {
+        let ends = self.offsets(partitions, OffsetSpec::Latest);
+        let reachable = with_stable.iter().filter(|it| ends.contains_key(it));
+        let stable = self.offsets(&Vec::from_iter(reachable.cloned()), OffsetSpec::LastStable);
+        let complete = |(partition, high_watermark)| {
+            let last_stable = match with_stable.contains(&partition) {
+                true => Some(*stable.get(&partition)?),
+                false => None,
+            };
+            Some((
+                partition,
+                EndOffsets {
+                    high_watermark,
+                    last_stable,
+                },
+            ))
         };
+        ends.into_iter().filter_map(complete).collect()
+    }
+
+    fn offsets(
+        &self,
+        partitions: &[TopicPartition],
+        spec: OffsetSpec,
+    ) -> BTreeMap<TopicPartition, i64> {
+        let request =
+            |partitions: &[_]| self.group.log_positions(partitions, spec, REQUEST_TIMEOUT);
         // librdkafka sends nothing until it knows every leader, so one partition without a leader fails the whole request.
         let ends = request(partitions).or_else(|error| {
             let led = self.group.with_leaders(partitions, REQUEST_TIMEOUT)?;

@@ -36,6 +36,8 @@ pub(crate) enum OffsetSpec {
     Earliest,
     /// The log end offset, including records of open transactions.
     Latest,
+    /// The last stable offset: the first of an open transaction, or else the log end offset.
+    LastStable,
     /// The first record at or after a timestamp, in milliseconds since the Unix epoch.
     Time(i64),
 }
@@ -45,7 +47,9 @@ impl OffsetSpec {
     pub(crate) fn as_offset(self) -> i64 {
         match self {
             Self::Earliest => rd_kafka_OffsetSpec_t::RD_KAFKA_OFFSET_SPEC_EARLIEST as i64,
-            Self::Latest => rd_kafka_OffsetSpec_t::RD_KAFKA_OFFSET_SPEC_LATEST as i64,
+            Self::Latest | Self::LastStable => {
+                rd_kafka_OffsetSpec_t::RD_KAFKA_OFFSET_SPEC_LATEST as i64
+            }
             Self::Time(millis) => millis,
         }
     }
@@ -317,6 +321,7 @@ impl Client {
     pub(crate) fn log_offsets<T>(
         &self,
         partitions: &PartitionList,
+        spec: OffsetSpec,
         timeout: Duration,
         mut read: impl FnMut(Element<'_>) -> T,
     ) -> Result<Vec<T>, Failure> {
@@ -326,9 +331,19 @@ impl Client {
             rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_LISTOFFSETS,
             timeout,
         )?;
+        // The request's default is read_uncommitted, whatever the client's `isolation.level`.
+        if spec == OffsetSpec::LastStable {
+            let level = sys::rd_kafka_IsolationLevel_t::RD_KAFKA_ISOLATION_LEVEL_READ_COMMITTED;
+            // SAFETY: live options; the caller owns the returned error.
+            unsafe {
+                raw::take_error(sys::rd_kafka_AdminOptions_set_isolation_level(
+                    options.0.as_ptr(),
+                    level,
+                ))?;
+            }
+        }
         let queue = Queue::new(self);
-        // SAFETY: live client, list, options and queue; the list is copied. The isolation level is
-        // left at its default, read_uncommitted.
+        // SAFETY: live client, list, options and queue; the list is copied.
         unsafe {
             sys::rd_kafka_ListOffsets(
                 self.handle(),

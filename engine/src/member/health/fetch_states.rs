@@ -4,15 +4,18 @@
 //! learns a log's end only from fetch responses, so the lag of a paused partition would freeze. A *probe* asks the leaders
 //! for their log end offsets instead. A partition that misses several probes in a row, and is not fetched either, is no
 //! longer known to be caught up.
+//!
+//! A partition whose last event is EOF may have a higher log end. Either an open transaction hides the later records, or they
+//! wait in the client's queue. The probe then asks for the last stable offset too, which alone tells the two apart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{Epoch, PartitionSlot, Timestamp};
 
 use crate::cluster::Cluster;
-use crate::cluster::kafka::topic_query::TopicQuery;
+use crate::cluster::kafka::topic_query::{EndOffsets, TopicQuery};
 use crate::kafka::{FetchStats, TopicPartition};
 use crate::member::slots::Slots;
 use crate::status::health::NotReady;
@@ -59,6 +62,10 @@ struct Evidence {
     fetched: (Option<i64>, i64),
     /// The response to a probe. It is valid until a fetch reports another end.
     probed_end: Option<i64>,
+    /// True if the partition's last event is an EOF below the log end offset of the latest fetch.
+    has_early_eof: bool,
+    /// The response to the latest probe, whatever was fetched since.
+    probed: Option<EndOffsets>,
     /// True if the partition was in the probe in flight, and has made no progress since.
     awaits_probe: bool,
     missed_probes: u32,
@@ -73,7 +80,7 @@ impl FetchStates {
             return;
         }
         (self.probed_at, self.probed_all) = (now, !self.probed_all);
-        let mut probed = Vec::new();
+        let (mut probed, mut with_stable) = (Vec::new(), BTreeSet::new());
         for (slot, partition) in slots.assigned() {
             let Some(Some(evidence)) = self.partitions.get_mut(slot.index()) else {
                 continue;
@@ -81,11 +88,16 @@ impl FetchStates {
             let is_lag_stale = !evidence.state.is_at_end()
                 && now.since(evidence.confirmed_at) >= PROBE_INTERVAL / 2;
             evidence.awaits_probe = self.probed_all;
-            probed.extend((self.probed_all || is_lag_stale).then(|| partition.clone()));
+            let is_due = self.probed_all || is_lag_stale || evidence.has_early_eof;
+            probed.extend(is_due.then(|| partition.clone()));
+            with_stable.extend(evidence.has_early_eof.then(|| partition.clone()));
         }
         if !probed.is_empty() {
             self.is_probe_in_flight = true;
-            cluster.topic_query(TopicQuery::LogEnds(probed));
+            cluster.topic_query(TopicQuery::LogEnds {
+                partitions: probed,
+                with_stable,
+            });
         }
     }
 
@@ -93,16 +105,17 @@ impl FetchStates {
     pub(super) fn on_response(
         &mut self,
         slots: &Slots,
-        ends: Vec<(TopicPartition, i64)>,
+        ends: Vec<(TopicPartition, EndOffsets)>,
         now: Timestamp,
     ) {
         self.is_probe_in_flight = false;
-        for (partition, end) in ends {
+        for (partition, offsets) in ends {
             let slot = slots.find(&partition);
             if let Some(Some(evidence)) =
                 slot.and_then(|slot| self.partitions.get_mut(slot.index()))
             {
-                evidence.probed_end = Some(end);
+                let end = offsets.high_watermark;
+                (evidence.probed_end, evidence.probed) = (Some(end), Some(offsets));
                 // A leader that answers probes may still fail to serve fetches.
                 if !evidence.expects_fetches || Some(end) <= evidence.fetched.0 {
                     evidence.confirm(now);
@@ -164,6 +177,12 @@ impl FetchStates {
             }
             self.partitions[index] = Some(evidence);
         }
+    }
+
+    /// Returns true if a partition counts as caught up only until the next probe explains its early EOF.
+    pub(super) fn awaits_stable_offset(&self) -> bool {
+        let mut all = self.partitions.iter().flatten();
+        all.any(|it| it.has_early_eof && it.state == FetchState::CaughtUp)
     }
 
     fn is_throttled(&self, now: Timestamp) -> bool {
@@ -233,6 +252,8 @@ impl Evidence {
             confirmed_at: now,
             fetched: (None, -1),
             probed_end: None,
+            has_early_eof: false,
+            probed: None,
             awaits_probe: false,
             missed_probes: 0,
             expects_fetches: false,
@@ -259,18 +280,37 @@ impl Evidence {
         if end != end_before || next != next_before {
             self.confirm(now);
         }
-        let state = match part.caught_up {
+        self.has_early_eof = part.caught_up && end > Some(next);
+        let at_end = match self.has_early_eof {
+            true => self.classify_early_eof(next),
+            false => part.caught_up.then_some(FetchState::CaughtUp),
+        };
+        let state = match at_end {
             _ if self.missed_probes >= MAX_MISSED_PROBES && !part.paused_by_user => {
                 FetchState::Unknown
             }
-            true if end > Some(next) => FetchState::OpenTransaction,
-            true => FetchState::CaughtUp,
-            false if is_paused => FetchState::Paused,
-            false if is_throttled => FetchState::Throttled,
-            false => FetchState::Behind,
+            Some(state) => state,
+            None if is_paused => FetchState::Paused,
+            None if is_throttled => FetchState::Throttled,
+            None => FetchState::Behind,
         };
         if state != self.state || (state == FetchState::OpenTransaction && next != next_before) {
             (self.state, self.since) = (state, now);
+        }
+    }
+
+    /// Returns the state of a partition with an early EOF, or `None` if it has readable records from `next` on.
+    fn classify_early_eof(&self, next: i64) -> Option<FetchState> {
+        match self
+            .probed
+            .and_then(|it| Some((it.last_stable?, it.high_watermark)))
+        {
+            Some((stable, end)) if stable == next && stable < end => {
+                Some(FetchState::OpenTransaction)
+            }
+            Some((stable, _)) if stable > next => None,
+            // Most transactions end before a probe sees them. Until then the EOF holds, unless records may be queued.
+            _ => self.expects_fetches.then_some(FetchState::CaughtUp),
         }
     }
 

@@ -62,7 +62,7 @@ use crate::api::causal_status::CausalStatus;
 use crate::api::subscription::Match;
 use crate::base::metrics;
 use crate::cluster::Cluster;
-use crate::cluster::kafka::topic_query::{FoundTopics, TopicIdsFetched};
+use crate::cluster::kafka::topic_query::{EndOffsets, FoundTopics, TopicIdsFetched};
 use crate::cluster::retention::Retention;
 use crate::config::resolved::Settings;
 use crate::kafka::{ClientError, TopicPartition, fetch_bytes};
@@ -281,7 +281,7 @@ impl HealthMonitor {
     pub(crate) fn on_log_ends(
         &mut self,
         cx: &Context,
-        ends: Vec<(TopicPartition, i64)>,
+        ends: Vec<(TopicPartition, EndOffsets)>,
         now: Timestamp,
     ) {
         self.fetch_states.on_response(&cx.slots, ends, now);
@@ -440,7 +440,9 @@ impl HealthMonitor {
             self.active_at = now;
             return None;
         }
-        if matches!(status.ownership, Ownership::Pending | Ownership::Incomplete) {
+        if matches!(status.ownership, Ownership::Pending | Ownership::Incomplete)
+            || self.fetch_states.awaits_stable_offset()
+        {
             return None;
         }
         let completed_at = view.records.last_completed_at().unwrap_or(Timestamp::ZERO);

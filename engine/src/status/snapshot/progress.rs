@@ -11,7 +11,7 @@ pub(crate) enum FetchState {
     Behind,
     /// Back-pressure or the user keeps it from being fetched.
     Paused,
-    /// Everything before an open transaction was fetched.
+    /// Everything below the leader's last stable offset was read, and the high watermark is higher.
     OpenTransaction,
     /// It is behind, and a broker enforces a quota.
     Throttled,

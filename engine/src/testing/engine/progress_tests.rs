@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::TestEngine;
+use crate::engine::for_command::hidden_by_transaction;
 use crate::testing::TestRecord;
 use crate::testing::faults::FetchFaults;
 use crate::{Builder, Causal, ClientConfig, CommitMode, Keyway, Record, TopicPartition};
@@ -101,6 +102,11 @@ fn write(engine: &mut TestEngine, partitions: i32, seconds: u32, written: &mut u
         faults(engine).throttle_time += SECOND * seconds;
     }
     engine.advance(SECOND * seconds);
+}
+
+/// Lets `seconds` pass, with a snapshot after each. Probes depend on the latest one.
+fn watch(engine: &mut TestEngine, seconds: u32) {
+    (0..seconds).for_each(|_| _ = engine.advance(SECOND).status());
 }
 
 fn play(seed: u64) {
@@ -215,11 +221,61 @@ fn consecutive_transactions_are_no_trouble() {
             Fault::OpenTransaction,
             &[TopicPartition::new("t", 0)],
         );
-        write(&mut engine, 1, 59, &mut written);
+        write(&mut engine, 1, 1, &mut written);
+        watch(&mut engine, 58);
         let status = status(&mut engine);
         assert_eq!(status["partitions"][0]["fetch"], "open_transaction");
         assert_eq!(status["verdict"]["level"], "good");
     }
+}
+
+/// Returns a member that has read its only partition to the end.
+fn caught_up_member() -> (TestEngine, TopicPartition) {
+    let mut engine =
+        TestEngine::new(builder().handler(|_: &Record| ())).expect("a valid configuration");
+    write(&mut engine, 1, 1, &mut 0);
+    (engine, TopicPartition::new("t", 0))
+}
+
+#[test]
+fn queued_records_are_no_transaction() {
+    for follows_transaction in [false, true] {
+        let (mut engine, partition) = caught_up_member();
+        let end = engine.log.end_offset(&partition);
+        faults(&mut engine).queued.insert(partition.clone(), end);
+        if follows_transaction {
+            begin(&mut engine, Fault::OpenTransaction, &[partition]);
+            write(&mut engine, 1, 1, &mut 0);
+            watch(&mut engine, 10);
+            assert_eq!(
+                hidden_by_transaction(&engine.status().partitions[0]),
+                Some(1)
+            );
+            faults(&mut engine).open_transactions.clear();
+            watch(&mut engine, 10);
+        }
+        for _ in 0..90 {
+            write(&mut engine, 1, 1, &mut 0);
+            assert_ne!(
+                status(&mut engine)["partitions"][0]["fetch"],
+                "open_transaction"
+            );
+            assert_eq!(engine.status().idle_for, None);
+        }
+        let status = status(&mut engine);
+        assert_eq!(status["partitions"][0]["fetch"], "behind");
+        assert_ne!(status["verdict"]["level"], "good");
+    }
+}
+
+#[test]
+fn unfetched_records_are_no_transaction() {
+    let (mut engine, partition) = caught_up_member();
+    begin(&mut engine, Fault::UnservedFetches, &[partition]);
+    write(&mut engine, 1, 15, &mut 0);
+    let part = &engine.status().partitions[0];
+    assert_eq!((part.caught_up, part.lag()), (true, Some(1)));
+    assert_eq!(hidden_by_transaction(part), None);
 }
 
 #[test]

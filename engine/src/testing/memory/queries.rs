@@ -12,7 +12,7 @@ use crate::cluster::kafka::causal::reader::{
     CausalQuery, CausalResponse, GroupSnapshot, foreign_map,
 };
 use crate::cluster::kafka::topic_query::{
-    AuditResult, FoundTopics, GroupOwners, TopicIdsFetched, TopicQuery, TopicsListed,
+    AuditResult, EndOffsets, FoundTopics, GroupOwners, TopicIdsFetched, TopicQuery, TopicsListed,
 };
 use crate::cluster::retention::Retention;
 use crate::kafka::TopicPartition;
@@ -20,9 +20,18 @@ use crate::kafka::TopicPartition;
 impl MemoryCluster {
     pub(super) fn respond_to_topic_query(&mut self, query: TopicQuery) {
         let response = match query {
-            TopicQuery::LogEnds(partitions) => {
+            TopicQuery::LogEnds {
+                partitions,
+                with_stable,
+            } => {
                 let end = |partition: &TopicPartition| {
-                    (partition.clone(), self.log.end_offset(partition).get())
+                    let end = self.log.end_offset(partition);
+                    let stable = self.log.faults.last_stable(partition, end);
+                    let offsets = EndOffsets {
+                        high_watermark: end.get(),
+                        last_stable: with_stable.contains(partition).then_some(stable.get()),
+                    };
+                    (partition.clone(), offsets)
                 };
                 let answered = partitions
                     .iter()
