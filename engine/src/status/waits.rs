@@ -19,6 +19,8 @@ pub(crate) struct Waiting {
     pub(crate) overload_error: Option<String>,
     /// True if outputs are acknowledged as usual, and each key waits for that.
     pub(crate) awaits_round_trips: bool,
+    /// True if workers are idle while a few keys fill the buffers, and `defer_keys` would read past them.
+    pub(crate) suggests_deferral: bool,
 }
 
 impl Waiting {
@@ -28,6 +30,11 @@ impl Waiting {
             WaitReason::Writes if self.awaits_round_trips => {
                 "Each key waits a round trip to the broker for each record. It does not with `pipeline_outputs` \
                  (--pipeline-outputs), or with transactions (--exactly-once)."
+            }
+            WaitReason::KeyOrder if self.suggests_deferral => {
+                "A few keys fill the buffers while workers are idle. If other keys follow them, as in an import that is sorted by \
+                 key, set `defer_keys` (--defer-keys) or raise `memory_budget` (--memory-budget). Otherwise speed up the handler, \
+                 or use batches."
             }
             _ => WaitWords::of(reason).remedy,
         }
@@ -42,7 +49,8 @@ pub(crate) struct WaitWords {
     pub(crate) runbook: &'static str,
     /// Completes "they wait for".
     pub(crate) awaited: &'static str,
-    pub(crate) remedy: &'static str,
+    /// The default of [`Waiting::remedy`].
+    remedy: &'static str,
 }
 
 impl WaitWords {

@@ -48,7 +48,7 @@ impl DeferralExplainer {
                     "the topic's settings can't be read, and `defer_keys` is not set".to_owned()
                 }
                 (Deferral::IfBlocked, _) if part.is_map_full() && part.keys_failing == 0 => {
-                    "no key is failing, and `defer_keys` is not set".to_owned()
+                    "no key is failing or overloaded, and `defer_keys` is not set".to_owned()
                 }
                 _ => continue,
             };

@@ -9,6 +9,7 @@ use std::time::Duration;
 use keyway_core::{PartitionSlot, PartitionSurvey, Survey, Timestamp, WaitReason, Waits};
 
 use crate::base::error_text::shown_error;
+use crate::config::key_isolation::Deferral;
 use crate::config::resolved::Settings;
 use crate::status::snapshot::{PartitionStatus, SAMPLE_INTERVAL, Status};
 use crate::status::verdict::{EVIDENCE_GRACE, REPORTED_BACKLOG};
@@ -31,6 +32,8 @@ pub(super) struct WaitWatch {
     commit_interval: Duration,
     /// True if a lane waits for the acknowledgement of each record's outputs.
     awaits_acks: bool,
+    /// By route: true if `defer_keys(true)` would defer more keys.
+    can_opt_in: Vec<bool>,
     /// The number of completed records, and since when due records have waited without another completion.
     stall: Option<(u64, Timestamp)>,
     unproven_since: Option<Timestamp>,
@@ -44,6 +47,7 @@ impl WaitWatch {
         Self {
             commit_interval: settings.commit.interval,
             awaits_acks: !settings.commit.transactional && !settings.pipelines_outputs,
+            can_opt_in: settings.deferrals().into_iter().map(can_opt_in).collect(),
             ..Self::default()
         }
     }
@@ -64,10 +68,15 @@ impl WaitWatch {
         }
         let (mut records, mut oldest) = (buffered, Duration::ZERO);
         let mut marks = std::mem::take(&mut self.marks);
+        let mut suggests_deferral = false;
         for part in &mut status.partitions {
             let found = &lanes.partitions[part.slot.index()];
-            let (reason, unfetched) =
-                unfetched(part, &found.waits, status.full.then_some(&buffered));
+            let (reason, unfetched) = unfetched(part, &found.waits, &buffered, status.full);
+            let route = &status.routes[part.route.index()];
+            suggests_deferral |= reason == WaitReason::KeyOrder
+                && unfetched > 0
+                && route.calls < route.limit as usize
+                && self.can_opt_in[part.route.index()];
             records.add(reason, unfetched);
             part.delayed = found.waits.of(WaitReason::Delay)
                 + if reason == WaitReason::Delay {
@@ -96,6 +105,7 @@ impl WaitWatch {
                 .unproven_since
                 .map(|since| now.since(since).max(stalled_for)),
             overload_error: self.overload_error(lanes, now),
+            suggests_deferral,
             awaits_round_trips: self.awaits_acks
                 && status.sending > 0
                 && status.send_error.is_none()
@@ -134,26 +144,34 @@ impl WaitWatch {
     }
 }
 
+fn can_opt_in(deferral: Deferral) -> bool {
+    match deferral {
+        Deferral::IfUseful => false,
+        Deferral::IfBlocked => true,
+        Deferral::Never(reason) => reason.contains("`defer_keys`"),
+    }
+}
+
 /// Returns how many of a partition's records are not fetched, and why. While the buffers are full, they wait for the same as most
-/// buffered records. `of_full_member` has the member's buffered records if it fetches nothing at all.
-fn unfetched(
-    part: &PartitionStatus,
-    own: &Waits,
-    of_full_member: Option<&Waits>,
-) -> (WaitReason, u64) {
+/// buffered records. `all` has those of the whole member, which fetches nothing if it `is_full`.
+fn unfetched(part: &PartitionStatus, own: &Waits, all: &Waits, is_full: bool) -> (WaitReason, u64) {
     let largest = |waits: &Waits| {
         waits
             .iter()
             .max_by_key(|(_, records)| *records)
             .map(|(reason, _)| reason)
     };
-    let reason = match of_full_member {
+    // A partition that has drained awaits a refill, which comes when the other partitions' records are done.
+    let of_others = all
+        .largest_due()
+        .filter(|reason| part.buffered == 0 || *reason == WaitReason::Workers);
+    let reason = match is_full {
         _ if part.paused_by_user => Some(WaitReason::Paused),
         _ if part.paused_by_delay => Some(WaitReason::Delay),
         // If all buffered records are running, the buffers themselves are the limit.
-        _ if part.paused => largest(own).or(Some(WaitReason::Buffers)),
-        Some(all) => largest(all).or(Some(WaitReason::Buffers)),
-        None => None,
+        _ if part.paused => largest(own).or(of_others).or(Some(WaitReason::Buffers)),
+        true => largest(all).or(Some(WaitReason::Buffers)),
+        false => None,
     };
     let above = part
         .log_end

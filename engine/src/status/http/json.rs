@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use keyway_core::{Exhausted, MAX_TENANTS_IN_TROUBLE, TenantHealth, WaitReason, Waits};
+use keyway_core::{Exhausted, MAX_TENANTS_IN_TROUBLE, TenantHealth, WaitReason};
 use serde_json::{Value, json};
 
 use crate::config::circuit_breaker::CircuitStatus;
@@ -14,7 +14,7 @@ use crate::status::snapshot::{
     Status, TenantStatus, Trouble, batch_setting,
 };
 use crate::status::verdict::{Level, Verdict};
-use crate::status::waits::WaitWords;
+use crate::status::waits::{WaitWords, Waiting};
 
 /// Number of values in each history series: ten minutes.
 const HISTORY_VALUES: usize = 60;
@@ -53,7 +53,7 @@ pub(super) fn status(status: &Status, health: &Health, detailed: Option<&TopicPa
         "history": history_json(&status.history),
     });
     all["verdict"] = Verdict::of_member(status, health).to_json();
-    all["waits"] = waits_json(&status.waiting.records);
+    all["waits"] = waits_json(&status.waiting);
     all["admin_api"] = member_info.admin_api.into();
     all["group_partitions"] = status.group_partitions.into();
     all["ownership"] = json!({"state": status.ownership.name(), "error": status.ownership.error()});
@@ -86,16 +86,17 @@ pub(super) fn reason(why: &NotReady) -> Value {
 }
 
 /// Lists the reasons for which records wait, the largest share first.
-fn waits_json(waits: &Waits) -> Value {
-    let mut all = Vec::from_iter(waits.iter());
+fn waits_json(waiting: &Waiting) -> Value {
+    let mut all = Vec::from_iter(waiting.records.iter());
     all.sort_by_key(|(_, records)| Reverse(*records));
     let entry = |(reason, records): (WaitReason, u64)| {
         let WaitWords {
             name,
             runbook,
             awaited,
-            remedy,
+            ..
         } = WaitWords::of(reason);
+        let remedy = waiting.remedy(reason);
         json!({"reason": name, "records": records, "due": reason.is_due(), "text": awaited, "remedy": remedy, "runbook": runbook})
     };
     all.into_iter().map(entry).collect()
@@ -311,4 +312,22 @@ fn event_json(event: &Event) -> Value {
         time % 60
     );
     json!({"at": at, "at_ms": event.at, "what": event.kind, "text": event.text, "count": event.count})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn round_trips_name_pipelining() {
+        for awaits_round_trips in [false, true] {
+            let mut waiting = Waiting {
+                awaits_round_trips,
+                ..Waiting::default()
+            };
+            waiting.records.add(WaitReason::Writes, 1);
+            let remedy = waits_json(&waiting)[0]["remedy"].to_string();
+            assert_eq!(remedy.contains("pipeline_outputs"), awaits_round_trips);
+        }
+    }
 }

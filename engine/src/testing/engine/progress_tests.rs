@@ -9,7 +9,7 @@ use super::TestEngine;
 use crate::engine::for_command::hidden_by_transaction;
 use crate::testing::TestRecord;
 use crate::testing::faults::FetchFaults;
-use crate::{Builder, Causal, ClientConfig, CommitMode, Keyway, Record, TopicPartition};
+use crate::{Builder, Causal, ClientConfig, CommitMode, Keyway, Ordering, Record, TopicPartition};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -335,6 +335,50 @@ fn saturated_member_names_its_workers() {
         }
         let is_paused = engine.status().partitions.iter().any(|it| it.paused);
         assert!(partitions > 1 || !is_paused);
+    }
+}
+
+#[test]
+fn drained_partition_waits_for_workers() {
+    let mut engine = slow_member(builder().concurrency(4).partition_buffer(4));
+    for (partition, records) in [(0, 100), (1, 2)] {
+        engine.feed_all(
+            "t",
+            partition,
+            (0..records).map(|key| (key.to_string(), "v")),
+        );
+        engine.advance(SECOND / 3);
+    }
+    let part = &engine.status().partitions[0];
+    assert!(part.paused && part.buffered == part.running, "{part:?}");
+    assert_eq!(status(&mut engine)["waits"][0]["reason"], "workers");
+}
+
+#[test]
+fn sorted_import_names_deferral() {
+    let small = || builder().partition_buffer(100);
+    for (case, builder, is_named) in [
+        ("default", small(), true),
+        ("off", small().defer_keys(false), true),
+        ("all buffered", builder(), false),
+        ("busy workers", small().concurrency(1), false),
+        (
+            "partition order",
+            small().ordering(Ordering::Partition),
+            false,
+        ),
+    ] {
+        let mut engine = slow_member(builder);
+        engine.feed_all("t", 0, (0..2_000).map(|n| ((n / 500).to_string(), "v")));
+        let status = status(engine.advance(SECOND * 5 / 2));
+        for text in [
+            &status["waits"][0]["remedy"],
+            &status["verdict"]["explanation"],
+        ] {
+            let text = text.as_str().expect("a text");
+            let named = ["defer_keys", "memory_budget"].map(|name| text.contains(name));
+            assert_eq!(named, [is_named; 2], "{case}: {text}");
+        }
     }
 }
 
