@@ -84,7 +84,7 @@ fn blocked_by_cause(status: &Status) -> BTreeMap<Place, (u64, Duration)> {
             continue;
         };
         // The unread records of a partition whose buffer is full wait too.
-        let with_unread = part.lag().filter(|_| part.paused);
+        let with_unread = part.lag().filter(|_| part.paused && !part.awaits_refill);
         let (waiting, longest_wait) = blocked.entry(cause).or_insert((0, Duration::ZERO));
         *waiting += with_unread.unwrap_or(head.held_in_partition as u64);
         *longest_wait = head.waits_for.max(*longest_wait);
