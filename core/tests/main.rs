@@ -25,6 +25,7 @@ mod outputs;
 mod overload;
 mod pauses;
 mod pipelining;
+mod priority;
 mod rate_limit;
 mod rebalance;
 mod restore;

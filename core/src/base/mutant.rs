@@ -264,7 +264,7 @@ mutants! {
         /// A record is skipped or dead-lettered while an earlier one of its lane waits for an acknowledgement.
         GiveUpPassesPipeline,
     }
-    /// The mutants of the failure policy. Each costs throughput or attempts, which a test of the core measures.
+    /// The mutants of the failure policy and of priority scheduling. Each costs throughput or attempts, which a test of the core measures.
     POLICY {
         /// The parts of a split batch wait for as long as new records are ready.
         SplitBatchStarves,
@@ -274,6 +274,14 @@ mutants! {
         SplitsAtOnce,
         /// A batch ends at the first lane whose tenant may not join it.
         TenantCutsBatches,
+        /// A hot lane waits for its turn between two calls.
+        HotLaneWaits,
+        /// A live partition takes turns with the backlogs.
+        LivePartitionWaits,
+        /// Hot lanes always go before live partitions.
+        HotLanesTakeLiveShare,
+        /// Any number of lanes may pass the ready queue in a row.
+        PriorityStarvesQueue,
         /// Each ambiguous rejection lowers the limit.
         NoiseLowersLimit,
         /// A full server's ambiguous rejections are ignored as often as random ones.

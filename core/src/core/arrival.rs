@@ -69,6 +69,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 .shedding
                 .fetch_pause(arrivals, &self.stats, now);
         let (mut waits, mut has_grown) = (false, false);
+        let received = self.stats.counters.received;
         loop {
             // Records that are already complete use no capacity, so later ones may still fit.
             let admitted = self.admitted(slot, arrivals);
@@ -89,6 +90,10 @@ impl<P, G: Gate<P>> Core<P, G> {
         waits |= self.handle_gaps(slot, before, now);
         if waits {
             self.lane_queue().queue_partition(slot);
+            let records = (self.stats.counters.received - received) as usize;
+            self.dispatcher()
+                .picker
+                .prioritize_arrivals(slot, records, now);
             self.fill_workers(route, now);
             self.dispatcher().serve_quiet_partition(route, slot, now);
         }

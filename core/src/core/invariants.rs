@@ -73,6 +73,11 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
     check_split_lanes(core);
     check_tenant_turns(core);
     for route in &core.routes {
+        let mut hot = route.priorities.hot.running();
+        assert!(
+            hot.all(|index| core.lanes.get(index).in_flight > 0),
+            "a hot lane counts as running after its return"
+        );
         route
             .resilience
             .check_invariants(|slot| core.partitions[slot.index()].in_flight > 0);

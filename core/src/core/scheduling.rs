@@ -30,6 +30,11 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Requeues a lane once all its in-flight records have returned. Until then, waiting records may be dispatched to
     /// the same worker.
     pub(super) fn advance_lane(&mut self, route: RouteId, index: LaneIndex, now: Timestamp) {
+        if self.lanes.get(index).in_flight == 0 {
+            self.dispatcher()
+                .picker
+                .prioritize_returned(route, index, now);
+        }
         let lane = self.lanes.get(index);
         if lane.is_empty() && !lane.is_closed() {
             if lane.in_flight == 0 {

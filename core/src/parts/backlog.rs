@@ -11,7 +11,11 @@
 //!
 //! A blocked lane still blocks only itself, since the backlog advances past its records.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap, VecDeque};
+
+use foldhash::fast::FixedState;
+use keyway_offsets::Offset;
 
 use crate::base::{BufferConfig, LaneId, Task};
 
@@ -27,18 +31,30 @@ pub(crate) fn backlog_threshold(buffers: &BufferConfig) -> usize {
     buffers.partition_records / THRESHOLD_DIVISOR
 }
 
+/// For each lane, the number of its records and the offset of the last.
+type Counts = HashMap<LaneId, (usize, Offset), FixedState>;
+
+fn count(counts: &mut Counts, lane: LaneId, offset: Offset) {
+    let entry = counts.entry(lane).or_insert((0, offset));
+    *entry = (entry.0 + 1, offset);
+}
+
 /// The records of a partition that are not in their lanes yet. They are newer than all that are, except those of
 /// deferred keys.
 #[derive(Debug)]
 pub(crate) struct Backlog<P> {
     /// Each record with the id of its lane. The task's lane index is not valid yet.
     records: VecDeque<(LaneId, Task<P>)>,
+    /// Kept from the first query on. Fast handlers make none, and so don't pay for it.
+    counts: Option<Counts>,
 }
 
 impl<P> Default for Backlog<P> {
     fn default() -> Self {
-        let records = VecDeque::new();
-        Self { records }
+        Self {
+            records: VecDeque::new(),
+            counts: None,
+        }
     }
 }
 
@@ -57,6 +73,9 @@ impl<P> Backlog<P> {
 
     #[inline]
     pub(crate) fn push(&mut self, lane: LaneId, task: Task<P>) {
+        if let Some(counts) = &mut self.counts {
+            count(counts, lane, task.at.offset);
+        }
         self.records.push_back((lane, task));
     }
 
@@ -65,8 +84,40 @@ impl<P> Backlog<P> {
         let oldest = self.records.pop_front()?;
         if self.records.is_empty() {
             self.records.shrink_to(KEPT_CAPACITY);
+            self.stop_counting();
+        } else if self.counts.is_some() {
+            self.uncount(oldest.0);
         }
         Some(oldest)
+    }
+
+    /// Returns the number of a lane's records.
+    pub(crate) fn records_of(&mut self, lane: LaneId) -> usize {
+        self.counts().get(&lane).map_or(0, |(records, _)| *records)
+    }
+
+    pub(crate) fn counts(&mut self) -> &Counts {
+        self.counts.get_or_insert_with(|| {
+            let mut counts = HashMap::default();
+            for (lane, task) in &self.records {
+                count(&mut counts, *lane, task.at.offset);
+            }
+            counts
+        })
+    }
+
+    fn uncount(&mut self, lane: LaneId) {
+        if let Some(Entry::Occupied(mut count)) = self.counts.as_mut().map(|its| its.entry(lane)) {
+            count.get_mut().0 -= 1;
+            if count.get().0 == 0 {
+                count.remove();
+            }
+        }
+    }
+
+    /// Frees the counts behind [`Self::records_of`], until its next call.
+    pub(crate) fn stop_counting(&mut self) {
+        self.counts = None;
     }
 
     /// Removes and returns the records of these lanes, the oldest first.
@@ -77,6 +128,7 @@ impl<P> Backlog<P> {
             .drain(..)
             .partition(|(lane, _)| lanes.contains(lane));
         self.records = kept;
+        self.stop_counting();
         taken
     }
 

@@ -88,6 +88,12 @@ impl ServiceTime {
         self.depth == 1 || self.mean_nanos >= WAKE_UP_THRESHOLD_NANOS
     }
 
+    /// Returns true if the mean attempt is known to take at least `time`.
+    #[inline]
+    pub(crate) fn takes_at_least(&self, time: Duration) -> bool {
+        self.is_measured && self.mean_nanos >= time.as_nanos() as u64 as f64
+    }
+
     pub(crate) fn mean(&self) -> Duration {
         Duration::from_nanos(self.mean_nanos as u64)
     }

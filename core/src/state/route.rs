@@ -3,6 +3,7 @@
 pub(crate) mod batching;
 pub(crate) mod merge;
 pub(crate) mod pool;
+pub(crate) mod priority;
 pub(crate) mod queue;
 pub(crate) mod shedding;
 pub(crate) mod tenants;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use self::batching::Batching;
 use self::merge::{Merge, Sequencing};
 use self::pool::PoolLoad;
+use self::priority::Priorities;
 use self::queue::RouteQueue;
 use self::shedding::Shedding;
 use self::tenants::TenantNames;
@@ -26,6 +28,12 @@ use crate::base::{
 use crate::parts::run_length::RunLength;
 use crate::parts::service_time::ServiceTime;
 use crate::resilience::{Resilience, WaitList};
+
+/// The duration from which the order of calls matters more than the cost of choosing it. Shorter calls form runs.
+const SLOW_CALL: Duration = Duration::from_millis(3);
+
+/// The same for each record of a batch.
+const SLOW_BATCH_RECORD: Duration = Duration::from_micros(40);
 
 #[derive(Debug)]
 pub(crate) struct Route<P> {
@@ -51,6 +59,7 @@ pub(crate) struct Route<P> {
     /// Extra concurrency that replaces hanging calls.
     extra_concurrency: u32,
     pub(crate) queue: RouteQueue,
+    pub(crate) priorities: Priorities,
     /// Set if the records of a partition start one after the other.
     pub(crate) sequencing: Option<Sequencing>,
     pub(crate) batching: Batching,
@@ -79,6 +88,7 @@ impl<P> Route<P> {
             configured_concurrency: calls,
             extra_concurrency: 0,
             queue: RouteQueue::default(),
+            priorities: Priorities::default(),
             sequencing: None,
             batching: Batching::default(),
         }
@@ -110,6 +120,25 @@ impl<P> Route<P> {
             .batch
             .map_or(1, |batch| batch.max_records.max(1));
         per_call.saturating_mul(self.concurrency() as usize)
+    }
+
+    /// Returns how many long lanes can be in calls at once.
+    pub(crate) fn max_running_lanes(&self) -> usize {
+        match self.config.batch {
+            Some(batch) if !batch.same_lane => self.max_running_records(),
+            _ => self.concurrency() as usize,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_slow_calls(&self) -> bool {
+        match &self.config.batch {
+            None => self.service.takes_at_least(SLOW_CALL),
+            Some(batch) => {
+                self.service.takes_at_least(SLOW_BATCH_RECORD)
+                    && (self.service.attempts_within(SLOW_CALL) as usize) < batch.max_records
+            }
+        }
     }
 
     /// Returns true if lanes wait for their turn, in the ready queue or in a wait list.

@@ -124,6 +124,9 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
 
     fn fill_pinned(&mut self, route: RouteId, now: Timestamp) {
         while self.may_start_call(route) {
+            if !self.route(route).priorities.is_empty() && self.start_priority_lane(route, now) {
+                continue;
+            }
             if let Some(task) = self.picker.pop_backlog(route) {
                 let may_queue = self.may_queue_outputs();
                 match may_queue.then(|| self.worker_for_new(route, task.at)) {
@@ -143,6 +146,16 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             };
             self.dispatch_lane(route, index, worker, now);
         }
+    }
+
+    /// Starts a lane that passes the ready queue at an idle worker. Returns false if either is missing.
+    fn start_priority_lane(&mut self, route: RouteId, now: Timestamp) -> bool {
+        let Some(worker) = self.route(route).peek_idle() else {
+            return false;
+        };
+        let next = self.picker.next_priority_lane(route, |_| true, now);
+        next.map(|index| self.dispatch_lane(route, index, worker, now))
+            .is_some()
     }
 
     /// Returns a pinned worker for this many records. Without capacity for their outputs, it is an idle one.

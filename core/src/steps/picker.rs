@@ -6,7 +6,8 @@
 //! | backlog | a partition's oldest record that is in no lane, once it has no ready lane |
 //! | tenants | [tenants in turn](crate::state::route::turns), and within each its partitions |
 //! | retries | a failed lane ahead of a long queue, but for each, eight other lanes get a turn |
-//! | hot lanes | a lane behind its own in-flight records, once per turn of the ready queue |
+//! | [`priority`] | with slow calls, the lanes of live partitions and then hot lanes, ahead of the queue |
+//! | continued lanes | a lane behind its own in-flight records, once per turn of the ready queue |
 //! | [`suspects`] | a lane that was rejected or has failed slowly, ahead of the queue but within a bulkhead |
 //! | split batches | the lanes of one part, ahead of the queue, but in turn with batches of new records |
 //! | [`probes`] | a sample of the ready lanes, while the circuit breaker is half-open |
@@ -15,6 +16,7 @@
 //! A chosen record starts unless [admission](super::admission) finds a blocker. Its lane then makes way for the next.
 
 pub(crate) mod merge;
+pub(crate) mod priority;
 pub(crate) mod probes;
 pub(crate) mod sequence;
 pub(crate) mod suspects;

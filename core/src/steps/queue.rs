@@ -18,6 +18,8 @@
 //! | `StartLimit` | its partition's wait list | a raised or refunded start limit |
 //! | `Causes`, `OnHold` | no list | the causal gate; an operator |
 
+mod out_of_turn;
+
 use std::collections::VecDeque;
 
 use keyway_offsets::Offset;
@@ -364,6 +366,9 @@ impl<P> LaneQueue<'_, P> {
             turns.clear_partition(slot);
         }
         partition.queue.clear_lanes();
+        self.routes[partition.route.index()]
+            .priorities
+            .clear_partition(slot);
         let split_lanes = &mut self.routes[partition.route.index()].batching.split_lanes;
         split_lanes.retain(|index| self.lanes.get(*index).slot != slot);
         for list in WaitList::ALL {

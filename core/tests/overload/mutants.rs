@@ -6,7 +6,7 @@ use std::panic::catch_unwind;
 use keyway_core::{Mutant, mutate, mutated};
 
 use super::{baseline, batches, crashes, noise, partial_failure};
-use crate::circuit;
+use crate::{circuit, priority};
 
 pub(super) fn is_active() -> bool {
     Mutant::POLICY.iter().copied().any(mutated)
@@ -19,6 +19,11 @@ fn test_of(mutant: Mutant) -> fn() {
         Mutant::SplitsAtOnce | Mutant::TenantCutsBatches => {
             batches::noise_and_tenants_cost_few_calls
         }
+        Mutant::HotLaneWaits => priority::hot_backlog_drains_at_the_limit,
+        Mutant::LivePartitionWaits | Mutant::HotLanesTakeLiveShare => {
+            priority::live_partitions_keep_their_share
+        }
+        Mutant::PriorityStarvesQueue => priority::hot_lane_starves_nobody,
         Mutant::NoiseLowersLimit => noise::random_503s_cost_no_throughput,
         Mutant::NoiseNotMeasured => noise::full_server_keeps_its_capacity,
         Mutant::LimitOutlastsRestart => noise::deploys_cost_no_throughput,

@@ -53,6 +53,8 @@ pub(crate) struct Fixture<G: Gate<u64> = OpenGate> {
     pub(crate) dispatched: Vec<Dispatched>,
     /// Records at workers, by slot and offset.
     pub(crate) at_workers: BTreeMap<(u32, i64), (Option<WorkerIndex>, Task<u64>)>,
+    /// The slots and offsets of each dispatch since the last [`Self::finish_calls`].
+    calls: Vec<Vec<(u32, i64)>>,
     pub(crate) reopened: Vec<(WorkerIndex, LaneIndex)>,
     pub(crate) plans: Vec<CommitPlan>,
     /// The records of the transaction in flight, grouped by partition.
@@ -142,6 +144,7 @@ impl<G: Gate<u64>> Fixture<G> {
             leader_epoch: None,
             dispatched: Vec::new(),
             at_workers: BTreeMap::new(),
+            calls: Vec::new(),
             reopened: Vec::new(),
             plans: Vec::new(),
             open_transaction: None,
@@ -260,6 +263,10 @@ impl<G: Gate<u64>> Fixture<G> {
                     let batch = matches!(work, Work::Batch(_));
                     let (Work::Records(tasks) | Work::Batch(tasks)) = work;
                     let offsets = tasks.iter().map(|task| task.at.offset.get()).collect();
+                    let ids = tasks
+                        .iter()
+                        .map(|task| (task.at.slot.0, task.at.offset.get()));
+                    self.calls.push(ids.collect());
                     self.dispatched.push(Dispatched {
                         worker,
                         offsets,

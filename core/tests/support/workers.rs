@@ -48,6 +48,28 @@ impl<G: Gate<u64>> Fixture<G> {
         }
     }
 
+    /// Lets the time of one attempt pass, and completes each dispatch from before. Returns their slots and offsets. It can't
+    /// be mixed with other reports.
+    pub(crate) fn finish_calls(&mut self) -> Vec<(u32, i64)> {
+        let calls = std::mem::take(&mut self.calls);
+        self.advance_clock(self.attempt_duration);
+        let is_batch = self.dispatched.last().is_some_and(|its| its.batch);
+        for call in &calls {
+            let reports = call
+                .iter()
+                .map(|(slot, offset)| self.report_of(*slot, &[*offset], false, |_| Verdict::Done));
+            let report = reports.reduce(|mut all, next| {
+                all.finished.extend(next.finished);
+                if !is_batch {
+                    (all.busy, all.slow) = (all.busy + next.busy, all.slow + next.slow);
+                }
+                all
+            });
+            self.with(|core, now| core.completed(report.expect("a record"), now));
+        }
+        calls.concat()
+    }
+
     /// Returns records of slot 0 unstarted, while the rest of their batch keeps running.
     pub(crate) fn return_early(&mut self, offsets: &[i64]) {
         let report = self.report_of(0, offsets, false, |payload| Verdict::Returned { payload });

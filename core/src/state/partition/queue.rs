@@ -7,6 +7,7 @@ use keyway_offsets::Offset;
 use super::Partition;
 use crate::base::{LaneIndex, Timestamp};
 use crate::parts::flow_control::buffers::Capacity;
+use crate::parts::flow_control::fair_share::FairShare;
 
 /// The number of lanes that get a turn for each retry. Failing lanes may be ready again and again, and this limits them to a
 /// ninth of the calls while other records wait.
@@ -40,6 +41,9 @@ pub(crate) struct PartitionQueue {
     pub(crate) ready_load: Capacity,
     /// True if the partition is in its route's queue.
     pub(crate) in_route_queue: bool,
+    pub(crate) fair_share: FairShare,
+    /// The number of lanes that may still pass the route's queue, for records that arrived within the fair share.
+    pub(crate) priority_turns: usize,
     /// Lanes blocked by the hole map, by the offset of their first record.
     pub(crate) blocked_by_map: BTreeMap<Offset, LaneIndex>,
     /// Lanes that the crash guard does not admit, by the offset of their first record.

@@ -14,6 +14,10 @@ pub(crate) struct RouteQueue {
     pub(crate) tenants: TenantTurns,
     /// The number of turns so far, in which a ready lane or a backlog was served.
     turns: u64,
+    /// The number of lanes that have passed the queue since the last turn.
+    passed: usize,
+    /// The records of the queued partitions, and for how many more updates that sum is kept.
+    cached_records: (usize, usize),
     /// The lane that was last put at the head from a wait list, and where its partition was before.
     released: Option<(LaneIndex, usize)>,
 }
@@ -38,7 +42,30 @@ impl RouteQueue {
     /// Begins the first partition's turn.
     pub(crate) fn pop(&mut self) -> Option<PartitionSlot> {
         self.turns += 1;
+        self.passed = 0;
         self.slots.pop_front()
+    }
+
+    pub(crate) fn passed(&self) -> usize {
+        self.passed
+    }
+
+    pub(crate) fn record_passed(&mut self) {
+        self.passed += 1;
+    }
+
+    /// Returns about how many records the queued partitions have.
+    pub(crate) fn records(&self) -> usize {
+        self.cached_records.0
+    }
+
+    /// Updates [`Self::records`], in amortized constant time.
+    pub(crate) fn update_records<P>(&mut self, partitions: &[Partition<P>]) {
+        let of_slot = |slot: PartitionSlot| partitions[slot.index()].buffered.records();
+        self.cached_records = match self.cached_records {
+            (_, 0) => (self.slots().map(of_slot).sum(), self.len()),
+            (records, updates) => (records, updates - 1),
+        };
     }
 
     /// Queues a partition again after the turn of its lane `index`. A released lane has not used its partition's turn.

@@ -102,6 +102,20 @@ impl<P> Route<P> {
         Some(WorkerIndex(index as u32))
     }
 
+    /// Returns the most recently used idle worker, and leaves it on the stack.
+    #[inline]
+    pub(crate) fn peek_idle(&mut self) -> Option<WorkerIndex> {
+        loop {
+            let worker = *self.idle.last()?;
+            // An entry of the idle stack is stale if the worker has been given records since it was pushed.
+            let state = &self.workers[worker.index()];
+            if state.in_flight.is_empty() && state.accepts_more() {
+                return Some(worker);
+            }
+            self.idle.pop();
+        }
+    }
+
     /// Returns the worker for the next lane, or `None` while all are full.
     pub(crate) fn choose_worker(&mut self) -> Option<WorkerIndex> {
         self.choose_worker_for(1)
@@ -121,12 +135,8 @@ impl<P> Route<P> {
                 return Some(worker);
             }
         }
-        while let Some(worker) = self.idle.pop() {
-            // An entry of the idle stack is stale if the worker has been given records since it was pushed.
-            let state = &self.workers[worker.index()];
-            if state.in_flight.is_empty() && state.accepts_more() {
-                return Some(worker);
-            }
+        if self.peek_idle().is_some() {
+            return self.idle.pop();
         }
         if self.has_capacity(self.preferred) {
             return Some(self.preferred);

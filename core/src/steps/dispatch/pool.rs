@@ -45,7 +45,9 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             && (self.route(route).pool_has_capacity()
                 || (misses < MAX_LOOKAHEAD_MISSES && self.may_queue(route, allowance.records)))
         {
-            if let Some(task) = self.picker.pop_backlog(route) {
+            if let Some(index) = self.picker.next_priority_lane(route, |_| true, now) {
+                self.add_run(route, index, allowance.run_length, &mut tasks, now);
+            } else if let Some(task) = self.picker.pop_backlog(route) {
                 let is_added = self.add_single_run(route, task, &mut tasks, now);
                 misses = if is_added { 0 } else { misses + 1 };
             } else if let Some(index) = self.picker.next_lane(route, now) {
@@ -112,7 +114,11 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let concurrency = state.concurrency();
         let calls_within = |time| state.service.attempts_within(time).min(MAX_LOOKAHEAD);
         Allowance {
-            records: concurrency.saturating_add(calls_within(LOOKAHEAD_TIME * concurrency)),
+            records: match self.picker.has_critical_lane(route) {
+                false => concurrency.saturating_add(calls_within(LOOKAHEAD_TIME * concurrency)),
+                // That lane would wait behind the lookahead after each run.
+                true => 0,
+            },
             run_length: calls_within(MAX_RUN_TIME).clamp(1, state.run_length.max()),
         }
     }

@@ -118,9 +118,20 @@ impl<P> Picker<'_, P> {
         &mut self,
         route: RouteId,
         (first, limit): (LaneIndex, u32),
-        fits: impl FnOnce(&Waiting<P>) -> bool,
+        mut fits: impl FnMut(&Waiting<P>) -> bool,
         now: Timestamp,
     ) -> Option<LaneIndex> {
+        let (state, lane) = (&self.routes[route.index()], self.lanes.get(first));
+        if !state.priorities.is_empty()
+            && limit == UNSPLIT
+            && !state
+                .resilience
+                .is_crash_suspect((lane.slot, lane.first_in_flight))
+        {
+            if let Some(index) = self.next_priority_lane(route, &mut fits, now) {
+                return Some(index);
+            }
+        }
         let state = &self.routes[route.index()];
         let policy = &state.resilience;
         let runs_alone = |policy: &Resilience, lane: &Lane<P>| {
