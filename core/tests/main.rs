@@ -17,6 +17,7 @@ mod flow;
 mod gate;
 mod keep_alive;
 mod ledger;
+mod linger;
 mod lookahead;
 mod map_format;
 mod map_size;

@@ -48,6 +48,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.dispatcher().reopen_lane(route, index);
         self.give_up_if_requested(index, now);
         self.queue_lane(index, now);
+        self.dispatcher().end_linger_if_busy(route, index, now);
     }
 
     pub(super) fn dispatch_all(&mut self, now: Timestamp) {

@@ -348,6 +348,9 @@ impl Route {
 
     /// Sets how long a record may wait for others to fill its batch, like `linger.ms`. Default: zero, so that a free
     /// worker takes whatever is available.
+    ///
+    /// A batch has one record of each key, so a key with three more records waiting ends the wait, and batches get smaller.
+    /// [`batch_same_lane`](Self::batch_same_lane) avoids that.
     #[doc(alias = "linger")]
     pub fn batch_wait(mut self, wait: Duration) -> Self {
         self.own_settings.batch_wait = Some(wait);

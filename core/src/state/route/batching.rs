@@ -32,12 +32,21 @@ const LIMIT_TTL: Duration = Duration::from_secs(60);
 /// The max of [`Batching::noise`]. Each two allow a whole retry.
 const MAX_NOISE: u8 = 4;
 
+/// A lane that returns with this many records ends the linger time, since each needs a batch of its own. So no record waits
+/// for more linger times than this. Keys that are not busy often have fewer by chance.
+const BUSY_LANE_RECORDS: usize = 3;
+
+/// A lane that returns with this many records has a backlog, whose last records don't linger either.
+const BACKLOG_RECORDS: usize = 8;
+
 #[derive(Debug, Default)]
 pub(crate) struct Batching {
     /// The deadline of the batch that is filling up.
     pub(crate) due: Option<Timestamp>,
     /// True if a batch is ready but no worker has capacity. It then waits for a report instead of a deadline.
     pub(crate) waits_for_capacity: bool,
+    /// The number of batches that the longest backlog of a lane still needs.
+    backlog_batches: usize,
     /// The lanes of split batches whose backoff has ended.
     pub(crate) split_lanes: VecDeque<LaneIndex>,
     /// The number of batches of new records that go before the next part, if they are ready.
@@ -66,6 +75,16 @@ impl Batching {
             .unwrap_or(Timestamp::NEVER)
     }
 
+    /// Records that a lane has returned from a batch and is ready, with `records` that each need another.
+    pub(crate) fn record_returned_lane(&mut self, records: usize, now: Timestamp) {
+        if records >= BACKLOG_RECORDS {
+            self.backlog_batches = self.backlog_batches.max(records);
+        }
+        if records >= BUSY_LANE_RECORDS || (1..=records).contains(&self.backlog_batches) {
+            self.due = Some(now);
+        }
+    }
+
     /// Returns true if a part of a split batch goes before a batch of new records. They take turns.
     pub(crate) fn is_turn_of_part(&self) -> bool {
         self.turns_of_new == 0 && !mutated(Mutant::SplitBatchStarves)
@@ -77,6 +96,7 @@ impl Batching {
 
     pub(crate) fn record_new(&mut self, records: usize, limit: Option<BatchLimit>, now: Timestamp) {
         self.turns_of_new = self.turns_of_new.saturating_sub(1);
+        self.backlog_batches = self.backlog_batches.saturating_sub(1);
         self.limits.truncate(RECENT_BATCHES - 1);
         self.limits.push_front(limit);
         self.last = (records, now);

@@ -1,11 +1,12 @@
-//! Whether a batch waits for more records. It does only while waiting can make it larger.
+//! Whether a batch waits for more records. It does only while waiting can make it larger, and no key falls behind by it.
 //!
 //! Each partition keeps an upper bound on the records in its ready lanes, which only grows. The lanes are counted when
 //! the bounds say that the batch may go, and not each time that a record arrives.
 
 use super::Dispatcher;
-use crate::base::{BatchConfig, Gate, RouteId, Timestamp};
+use crate::base::{BatchConfig, Gate, LaneIndex, RouteId, Timestamp};
 use crate::parts::flow_control::buffers::Capacity;
+use crate::state::lanes::{Blocker, LaneState};
 use crate::state::partition::Partition;
 
 /// While the buffers are full, a route with one in this many of their bytes ready to run stops waiting.
@@ -34,6 +35,32 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             .assign_lanes_of_route(route, batch.max_records);
         self.is_wait_futile(route, batch)
             && (self.recount_ready(route, batch) || self.is_wait_futile(route, batch))
+    }
+
+    /// Ends the linger time if a lane that has just been requeued is busy. It would get one record through for each wait.
+    #[inline]
+    pub(crate) fn end_linger_if_busy(&mut self, route: RouteId, index: LaneIndex, now: Timestamp) {
+        let state = &mut self.picker.routes[route.index()];
+        if state
+            .config
+            .batch
+            .is_none_or(|batch| batch.same_lane || batch.wait.is_zero())
+        {
+            return;
+        }
+        let lane = self.picker.lanes.get(index);
+        let is_ready = matches!(
+            lane.state,
+            LaneState::Ready | LaneState::Blocked(Blocker::TenantTurn)
+        );
+        // With latest-wins, the lane's records need only one call. An overloaded dependency should get no more calls.
+        if is_ready
+            && self.picker.partitions[lane.slot.index()].may_start()
+            && !state.shedding.policy().latest_wins
+            && !state.resilience.limits_concurrency()
+        {
+            state.batching.record_returned_lane(lane.waiting.len(), now);
+        }
     }
 
     fn is_wait_futile(&self, route: RouteId, batch: BatchConfig) -> bool {
