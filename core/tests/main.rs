@@ -24,6 +24,7 @@ mod map_size;
 mod order;
 mod outputs;
 mod overload;
+mod overloaded_keys;
 mod pauses;
 mod pipelining;
 mod priority;

@@ -48,7 +48,7 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
     ("Ordering", &[
         ("ordering", "What runs sequentially"),
         ("order-by", "Order by header:NAME or prefix:DELIMITER"),
-        ("defer-keys", "Leave a slow key's backlog in Kafka too"),
+        ("defer-keys", "Leave a key's burst in Kafka too"),
         ("catch-up-rate", "Rate limit for reading that backlog"),
     ]),
     ("Tenants", &[

@@ -231,7 +231,7 @@ mutants! {
         SlowKeysTakeAllEntries,
         /// No key is deferred while the circuit breaker is open or a rate limit is reached.
         BreakerStopsDeferral,
-        /// A route that should defer only failing keys defers slow ones too.
+        /// A route that should wait until a partition is blocked defers slow keys earlier.
         DefersHealthyKeys,
     }
     /// The mutants of overload control and fairness.

@@ -31,7 +31,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.deferral.add_route(route, selector, rule);
     }
 
-    /// Like [`Core::order_by`], for a route that defers only keys which fail and block their partition. Each
+    /// Like [`Core::order_by`], for a route that defers only failing or overloaded keys which block their partition. Each
     /// assignment needs a [permit](Core::permit_deferral).
     #[doc(hidden)]
     pub fn defer_if_blocked(&mut self, route: RouteId, selector: KeySelector) {

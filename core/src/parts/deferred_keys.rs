@@ -35,7 +35,7 @@ pub(crate) enum DeferralRule {
     Never,
     /// Like `IfBlocked`, once the caller has permitted it.
     AwaitsPermit,
-    /// If they fail and block the partition.
+    /// If they block the partition, and fail or are overloaded.
     IfBlocked,
     /// Whenever other keys gain.
     IfUseful,

@@ -40,7 +40,7 @@ pub(crate) enum KeyOffsetSupport {
 pub(crate) enum Deferral {
     /// Whenever other keys gain.
     IfUseful,
-    /// If they fail and block their partition, and its topic is not compacted. This is the default.
+    /// If they fail or are overloaded, block their partition, and its topic is not compacted. This is the default.
     IfBlocked,
     /// Never, for this reason: the end of "this member ...".
     Never(&'static str),

@@ -15,8 +15,11 @@
 //! breaker and a rate limit are the exceptions. Stuck keys may open the one or use up the other, while all healthy records
 //! lie behind their backlog. So once the partition is blocked, keys that have failed are deferred.
 //!
-//! That is all that [`DeferralRule::IfBlocked`] ever does. A key that is repeatedly rejected, or finds its dependency
-//! unavailable, counts as failing. So does a lane whose tenant's breaker is open.
+//! [`DeferralRule::IfBlocked`] always waits until the partition is blocked. It defers a healthy key only if others have
+//! overtaken it and workers are idle, and never as a burst: a backlog of few keys would be read many times.
+//!
+//! A key that is repeatedly rejected, or finds its dependency unavailable, counts as failing. So does a lane whose tenant's
+//! breaker is open.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -138,6 +141,8 @@ struct Pressure {
     needs_failure: bool,
     /// True if they must be stuck.
     needs_stuck: bool,
+    /// True if a healthy key may be deferred although no other has overtaken it.
+    allows_bursts: bool,
     /// The records that wait in each tenant's lanes which are not deferred. Short lanes add too little to be counted.
     tenant_records: BTreeMap<TenantId, usize>,
 }
@@ -302,11 +307,18 @@ impl<P> DeferralHandler<'_, P> {
             return None;
         }
         let (route, max_keys) = (&self.routes[partition.route.index()], self.max_keys());
-        let is_blocked =
-            partition.is_paused_as_full() || partition.is_map_blocking() || self.buffers.are_full();
+        let is_paused = partition.is_paused_as_full();
+        let is_blocked = is_paused || partition.is_map_blocking() || self.buffers.are_full();
         let is_cautious = partition.deferred.rule == DeferralRule::IfBlocked
             && !mutated(Mutant::DefersHealthyKeys);
-        let needs_failure = is_cautious
+        let has_idle_workers =
+            route.queue.is_empty() && route.accepts_more() && !self.outputs.are_full();
+        // Only fetches report the log end, so that of a paused partition is stale.
+        let has_more = partition.is_paused()
+            || partition.unfetched() != Some(0)
+            || partition.queue.lanes_behind_map() > 0;
+        let withholds_work = is_blocked && has_more && has_idle_workers;
+        let needs_failure = (is_cautious && !withholds_work)
             || route.resilience.is_breaker_tripped()
             || partition.queue.is_rate_limited()
             || self.rate_limiter.delays_all();
@@ -319,8 +331,7 @@ impl<P> DeferralHandler<'_, P> {
         }
         let is_map_half_full = partition.is_map_blocking()
             || 2 * partition.map.chars >= self.commits.limits().threshold_chars;
-        let is_buffer_half_full =
-            partition.is_paused_as_full() || self.buffers.is_half_full(partition.buffered);
+        let is_buffer_half_full = is_paused || self.buffers.is_half_full(partition.buffered);
         if !is_map_half_full
             && !is_buffer_half_full
             && partition.tracker.span() < self.max_base_distance()
@@ -338,7 +349,7 @@ impl<P> DeferralHandler<'_, P> {
             min_holes: is_map_half_full.then_some(min_holes),
             min_records,
             is_buffer_half_full,
-            is_stalled: partition.is_paused_as_full()
+            is_stalled: is_paused
                 && !partition.wants_turn()
                 && partition.queue.awaiting_turn == 0
                 && !self.buffers.is_half_full(partition.buffered)
@@ -349,9 +360,8 @@ impl<P> DeferralHandler<'_, P> {
             tenant_records: BTreeMap::new(),
             // Full buffers are normal with a backlog, in which a key may fail for a moment.
             needs_stuck: is_cautious && !partition.is_map_blocking() && partition.wants_turn(),
-            has_idle_workers: route.queue.is_empty()
-                && route.accepts_more()
-                && !self.outputs.are_full(),
+            allows_bursts: !is_cautious,
+            has_idle_workers,
         })
     }
 
@@ -467,6 +477,7 @@ impl<P> DeferralHandler<'_, P> {
             || (service.is_measured() && records > service.attempts_within(LONG_RUN.0) as usize);
         // Deferring a large tenant frees no worker, but lets the group consumer reach the other tenants.
         let is_burst = is_long
+            && (failure.is_some() || pressure.allows_bursts)
             && takes_long
             && (is_large_tenants || (blocks_others && pressure.has_idle_workers));
         let distance = u64::try_from(highest - first).unwrap_or(0);

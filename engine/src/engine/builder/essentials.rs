@@ -80,11 +80,12 @@ impl Builder {
         self.change_default_route(move |route| route.dead_letters(letters))
     }
 
-    /// Turns key isolation on for slow keys too, or off. A deferred key does not stall its partition: its backlog stays in
+    /// Extends key isolation to bursts, or turns it off. A deferred key does not stall its partition: its backlog stays in
     /// Kafka, the commit stores an offset for that key, and a second consumer reads the backlog when the key can continue.
     ///
-    /// By default a key is deferred only if it fails and blocks its partition, the topic is not compacted, and the
-    /// application has no [`prepare`](Self::prepare), [`commit_outputs`](Self::commit_outputs) or observer.
+    /// By default a key is deferred only once it blocks its partition: if it fails, or if other keys have overtaken it while
+    /// workers are idle. That needs a topic that is not compacted, and an application that has
+    /// no [`prepare`](Self::prepare), [`commit_outputs`](Self::commit_outputs) or observer.
     ///
     /// Turn it off while the group has members older than 0.1.2: they discard such commits and reprocess
     /// records, or stop if they use transactions. It applies to routes that order by key or with

@@ -1,4 +1,4 @@
-//! Without `defer_keys`, only keys that fail and block their partition are deferred.
+//! Without `defer_keys`, only failing or overloaded keys that block their partition are deferred.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -64,12 +64,22 @@ fn failing_key_with_spare_capacity_stays() {
     assert_eq!(deferred(&mut engine), None);
 }
 
-#[test]
-fn slow_key_stays() {
-    let mut engine = engine(unset().async_handler(|record: Record| {
+fn with_slow_key(builder: Builder) -> TestEngine {
+    let mut engine = engine(builder.async_handler(|record: Record| {
         tokio::time::sleep(SECOND * u32::from(record.key() == Some(b"bad")))
     }));
     feed(&mut engine);
+    engine
+}
+
+#[test]
+fn overloaded_key_is_deferred() {
+    assert!(deferred(with_slow_key(unset()).advance(MINUTE)).is_some());
+}
+
+#[test]
+fn slow_key_with_spare_capacity_stays() {
+    let mut engine = with_slow_key(unset().partition_buffer(5_000));
     for _ in 0..120 {
         assert_eq!(deferred(engine.advance(SECOND / 2)), None);
     }

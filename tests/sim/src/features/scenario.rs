@@ -53,7 +53,7 @@ pub(super) struct Scenario {
     pub(super) rejects_bad_keys: bool,
     /// The probability per mille that a call which does not succeed takes seconds.
     pub(super) hang_rate: u32,
-    /// True if a member that defers keys does so only if they fail and block their partition, as by default.
+    /// True if a member that defers keys does so only if they block their partition, as by default.
     pub(super) defers_if_blocked: bool,
     pub(super) lease: Option<Duration>,
     pub(super) rate_limits: RateLimitIntervals,

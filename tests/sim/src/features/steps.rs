@@ -186,6 +186,7 @@ impl World {
 
     fn tick(&mut self) -> Check {
         let before = self.member.deferred_keys();
+        let may_defer = self.partitions_that_may_defer();
         let was_member = self.member.core.lease_expired_at().is_none();
         self.member.core.tick(self.now);
         let has_expired = was_member && self.member.core.lease_expired_at().is_some();
@@ -210,8 +211,33 @@ impl World {
             let is_down = tenants.iter().any(|its| its.health == TenantHealth::Outage);
             self.coverage.hit_many(Event::TenantOutage, is_down.into());
         }
+        for ((now, before), may_defer) in self
+            .member
+            .deferred_keys()
+            .iter()
+            .zip(&before)
+            .zip(may_defer)
+        {
+            ensure(now <= before || may_defer, "needless deferral", || {
+                format!("a healthy key of an unblocked partition is deferred: {status:?}")
+            })?;
+        }
         let mut partitions = status.partitions.into_iter().zip(before);
         partitions.try_for_each(|(status, before)| self.check_limits(status, before))
+    }
+
+    /// Returns for each partition whether the next tick may defer a key. By default, a healthy one must block its partition.
+    fn partitions_that_may_defer(&self) -> Vec<bool> {
+        let (scenario, core) = (&self.scenario, &self.member.core);
+        if !(scenario.is_only_slow && scenario.defers_if_blocked && self.has_faults)
+            || core.is_nearly_full()
+        {
+            return vec![true; scenario.partitions];
+        }
+        let partitions = core.status().partitions.into_iter();
+        partitions
+            .map(|its| its.paused || its.blocked_by_map || its.lanes_behind_map > 0)
+            .collect()
     }
 
     /// Checks a partition after a tick, before which it had this many deferred keys.
@@ -239,10 +265,9 @@ impl World {
             u64::from(deferred.keys == deferred.max_keys),
         );
         let is_only_slow = self.scenario.is_only_slow && self.has_faults;
-        let max = match (is_only_slow, self.scenario.defers_if_blocked) {
-            (true, true) => 0,
-            (true, false) => deferred.max_keys / 2,
-            (false, _) => deferred.max_keys,
+        let max = match is_only_slow {
+            true => deferred.max_keys / 2,
+            false => deferred.max_keys,
         };
         ensure(deferred.keys <= max, "key limit", || {
             format!("{deferred:?} exceeds {max} keys")
