@@ -18,6 +18,9 @@ type TurnsByTenant = BTreeMap<Option<Vec<u8>>, usize>;
 /// After a record has failed alone, eight batches of new records go before the next part.
 const BATCHES_PER_PART: usize = 9;
 
+/// The number of lanes that may pass the ready queue in a row, however few workers there are.
+const MIN_PASSING_LANES: usize = 8;
+
 #[derive(Debug, Default)]
 pub(super) struct Fairness {
     turns: usize,
@@ -84,6 +87,14 @@ impl World {
         }
         // Partitions are served round-robin, and between two turns of the queue each worker may continue a lane.
         let mut round = self.scenario.partitions * (core.concurrency(ROUTE) as usize + 1);
+        // With slow calls, as many lanes as can run at once may pass the queue before each turn.
+        if self.scenario.has_slow_calls || self.scenario.hang_rate > 0 {
+            let per_call = self.scenario.core.routes[0]
+                .batch
+                .map_or(1, |batch| batch.max_records);
+            round += self.scenario.partitions
+                * MIN_PASSING_LANES.max(core.concurrency(ROUTE) as usize * per_call);
+        }
         // A suspect and two first retries may go before each turn.
         let has_suspects = self.scenario.overload.is_some() || self.scenario.hang_rate > 0;
         let suspects = if has_suspects { 4 } else { 1 };

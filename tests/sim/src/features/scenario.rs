@@ -67,6 +67,8 @@ pub(super) struct Scenario {
     pub(super) pipelines_outputs: bool,
     /// True if a record that fails takes its whole batch with it.
     pub(super) fails_batches: bool,
+    /// True if calls report durations at which hot lanes and live partitions pass the ready queue.
+    pub(super) has_slow_calls: bool,
 }
 
 impl Scenario {
@@ -200,6 +202,8 @@ impl Scenario {
             remembers_failures: rng.chance(300),
             pipelines_outputs: rng.chance(500) && !transactional,
             fails_batches: rng.chance(600),
+            // A copy, so that seeds without this feature do not depend on its draw.
+            has_slow_calls: rng.clone().chance(200),
         }
     }
 

@@ -18,6 +18,9 @@ use crate::runner::Runner;
 /// The duration of a call that makes its lane a suspect.
 const HANG_TIME: Duration = Duration::from_millis(1_100);
 
+/// The duration of a call whose route has priority scheduling.
+const SLOW_CALL_TIME: Duration = Duration::from_millis(50);
+
 impl World {
     pub(super) fn execute_commands(&mut self) -> Check {
         let mut take_backs = Vec::new();
@@ -294,6 +297,9 @@ impl World {
             results.push(Finished { at, verdict });
         }
         let mut took = Duration::from_micros(self.rng.pick(&[5, 5, 200]));
+        if self.scenario.has_slow_calls {
+            took += SLOW_CALL_TIME;
+        }
         let has_failed = |result: &Finished<_>| matches!(result.verdict, Verdict::Failed { .. });
         let hangs = results.iter().any(has_failed) && self.rng.chance(self.scenario.hang_rate);
         // The clock jumps as in a suspended process. Without faults, a waiting transaction would begin meanwhile, and
