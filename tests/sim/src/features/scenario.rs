@@ -112,6 +112,25 @@ impl Scenario {
                 .faults
                 .retain(|(fault, _)| !matches!(fault, Fault::Toggle));
         }
+        // A rerun is shed only if its lane's writes are reordered, and it expires or is superseded meanwhile.
+        let sheds = scenario
+            .overload
+            .is_some_and(|(its, _)| its.latest_wins || its.expiry.is_some());
+        if sheds && scenario.pipelines_outputs {
+            (scenario.send_weight, scenario.output_rate) = (1, 900);
+            scenario.core.buffers.output_bytes = 1 << 20;
+            scenario.fetch_weight = scenario.fetch_weight.max(40);
+            for (fault, weight) in &mut scenario.faults {
+                // These end a pipeline before it is long enough.
+                if matches!(
+                    fault,
+                    Fault::Crash | Fault::Revoke | Fault::Truncate | Fault::PassTime
+                ) {
+                    *weight = weight.div_ceil(8);
+                }
+            }
+            scenario.faults.push((Fault::Resend, 20));
+        }
         scenario
     }
 

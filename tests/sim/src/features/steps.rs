@@ -31,6 +31,8 @@ pub(super) enum Fault {
     /// Lets only a few more records start, or lifts that limit.
     LimitStarts,
     PassTime,
+    /// Delays a pipelined output until the later ones of its lane are written.
+    Resend,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -335,6 +337,7 @@ impl World {
                 let records = self.rng.pick(&[0, 3, 20, 1_000]);
                 self.limit_starts(records)?;
             }
+            Fault::Resend => self.resend(),
             Fault::PassTime => {
                 self.now = self
                     .now

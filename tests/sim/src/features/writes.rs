@@ -1,10 +1,18 @@
 //! Outputs and dead letters that are written outside transactions.
 
+use std::time::Duration;
+
 use keyway_core::{Acknowledged, Sending, TaskRef};
 
 use super::Event;
 use super::log::Record;
 use super::world::World;
+
+/// The min sends of a lane in a resend: one is overtaken, the next runs again, and the third supersedes that.
+const RESENT_SENDS: usize = 3;
+
+/// Longer than the shortest expiry.
+const RESEND_TIME: Duration = Duration::from_millis(250);
 
 /// A record's outputs on their way to the broker.
 pub(super) struct Send {
@@ -46,41 +54,73 @@ impl World {
             } else {
                 0
             };
-            let Send {
-                sending,
-                is_overtaken,
-            } = self.member.sends.remove(index);
-            let is_alike = |other: &Send| other.sending.at.lane == sending.at.lane;
-            if sending.held_back {
-                self.member.core.outputs_not_sent(sending, self.now);
-            } else if self.fails_write(&sending.payload, 1) {
-                let has_successor = self.scenario.pipelines_outputs
-                    && self.member.sends[index..].iter().any(is_alike);
-                self.coverage
-                    .hit_many(Event::PipelineRewound, has_successor.into());
-                self.member.core.outputs_failed(sending, self.now);
-            } else {
-                for earlier in self.member.sends[..index]
-                    .iter_mut()
-                    .filter(|other| is_alike(other))
-                {
-                    earlier.is_overtaken = true;
-                }
-                self.coverage
-                    .hit_many(Event::OutputOvertaken, is_overtaken.into());
-                match self.scenario.pipelines_outputs {
-                    true => self.partitions[sending.at.slot.index()]
-                        .judge
-                        .write_pipelined(&sending.payload),
-                    false => self.written(&sending.at, &sending.payload),
-                }
-                acks.push(Acknowledged {
-                    sending,
-                    is_overtaken,
-                });
-            }
+            self.respond(index, &mut acks);
         }
         self.member.core.all_outputs_acknowledged(acks, self.now);
+    }
+
+    /// Responds to all sends of a lane that has several, the newest first, after the time that a resend takes. The oldest
+    /// send's key gets another record, which lengthens its pipeline or supersedes a rerun.
+    pub(super) fn resend(&mut self) {
+        if let Some(record) = self.member.sends.first().map(|send| send.sending.payload) {
+            self.append(record.slot, record.key);
+        }
+        let lanes = Vec::from_iter(self.member.sends.iter().map(|send| send.sending.at.lane));
+        let Some(first) = (0..lanes.len()).find(|at| {
+            lanes[*at..]
+                .iter()
+                .filter(|lane| **lane == lanes[*at])
+                .count()
+                >= RESENT_SENDS
+        }) else {
+            return;
+        };
+        self.now = self.now.after(RESEND_TIME);
+        let mut acks = Vec::new();
+        for index in (0..lanes.len())
+            .rev()
+            .filter(|at| lanes[*at] == lanes[first])
+        {
+            self.respond(index, &mut acks);
+        }
+        self.member.core.all_outputs_acknowledged(acks, self.now);
+    }
+
+    /// Reports the failure of a send, or adds it to `acks`.
+    fn respond(&mut self, index: usize, acks: &mut Vec<Acknowledged<Record>>) {
+        let Send {
+            sending,
+            is_overtaken,
+        } = self.member.sends.remove(index);
+        let is_alike = |other: &Send| other.sending.at.lane == sending.at.lane;
+        if sending.held_back {
+            self.member.core.outputs_not_sent(sending, self.now);
+        } else if self.fails_write(&sending.payload, 1) {
+            let has_successor =
+                self.scenario.pipelines_outputs && self.member.sends[index..].iter().any(is_alike);
+            self.coverage
+                .hit_many(Event::PipelineRewound, has_successor.into());
+            self.member.core.outputs_failed(sending, self.now);
+        } else {
+            for earlier in self.member.sends[..index]
+                .iter_mut()
+                .filter(|other| is_alike(other))
+            {
+                earlier.is_overtaken = true;
+            }
+            self.coverage
+                .hit_many(Event::OutputOvertaken, is_overtaken.into());
+            match self.scenario.pipelines_outputs {
+                true => self.partitions[sending.at.slot.index()]
+                    .judge
+                    .write_pipelined(&sending.payload),
+                false => self.written(&sending.at, &sending.payload),
+            }
+            acks.push(Acknowledged {
+                sending,
+                is_overtaken,
+            });
+        }
     }
 
     pub(super) fn write_dead_letter(&mut self) {
