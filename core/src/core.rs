@@ -184,6 +184,8 @@ impl<P, G: Gate<P>> Core<P, G> {
                 break;
             }
         }
+        // Records that were shed just now may have made a review due.
+        self.review_buffers_if_due(now);
         self.plan_if_due(now);
         self.refresh_if_due(now);
     }
