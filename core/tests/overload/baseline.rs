@@ -20,13 +20,13 @@ const DEFAULT_SEEDS: Range<u64> = 0..300;
 const KNOWN_LOSSES: &[(u64, Loss)] = &[(66, Throughput)];
 
 const KNOWN_LOSSES_WITH_BATCHES: &[(u64, Loss)] = &[
-    (22, Throughput),
     (51, Throughput),
     (68, Throughput),
     (112, Throughput),
     (160, Throughput),
     (173, BadGivenUpLate),
     (216, Throughput),
+    (224, Throughput),
     (266, Throughput),
     (681, Latency),
     (681, HealthyGivenUp),
