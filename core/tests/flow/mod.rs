@@ -108,6 +108,20 @@ fn losses(scenario: &Scenario) -> Vec<Bound> {
     missed.into_iter().map(|(bound, _)| bound).collect()
 }
 
+/// The losses have few keys on 200 partitions, where one part of a fetch is larger than a partition's share of the buffers.
+#[test]
+fn only_known_losses() {
+    let found = (0..100).flat_map(|seed| {
+        losses(&Scenario::draw(seed))
+            .into_iter()
+            .map(move |bound| (seed, bound))
+    });
+    assert_eq!(
+        Vec::from_iter(found),
+        [4, 89, 98].map(|seed| (seed, Bound::Downloads))
+    );
+}
+
 #[test]
 #[ignore = "soak"]
 fn loss_rate() {
