@@ -110,7 +110,7 @@ fn lasting_gap_causes_at_most_three_rebalances() {
         let before = proxy.responses(SYNC_GROUP)[0];
         let rebalances = || proxy.responses(SYNC_GROUP)[0] - before;
         until_gap_lasts(member, Duration::from_secs(120), || {
-            assert!(rebalances() <= 3)
+            assert!(rebalances() <= 3);
         });
         assert!(rebalances() > 0);
     });

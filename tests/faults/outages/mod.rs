@@ -23,7 +23,7 @@ fn in_each_mode(test: impl Fn(Case<'_>, Protocol) + Sync) {
                     test(
                         Case::new(Cluster::start(), protocol, is_pipelined),
                         protocol,
-                    )
+                    );
                 });
             }
         }
