@@ -15,7 +15,7 @@ use crate::state::lanes::{Blocker, Lane, Shed};
 /// A timestamp further ahead of the member's clock is taken for an error, and causes no delay. In milliseconds.
 const MAX_CLOCK_SKEW_MILLIS: i64 = 60_000;
 
-/// A partition is paused when all records of a fetch are due later than this, until half of it before they are.
+/// A partition is paused when all records of a fetch are due later than this, until a quarter of it before they are.
 const MAX_EARLY_FETCH: Duration = Duration::from_secs(10);
 
 /// A route's policies, and what the current dispatch has shed.
@@ -112,6 +112,6 @@ impl<P> Shedding<P> {
             .iter()
             .map(|arrival| self.delayed_until(&arrival.payload, stats, now));
         let first_due = due.min().flatten()?;
-        (first_due.since(now) > MAX_EARLY_FETCH).then(|| first_due.before(MAX_EARLY_FETCH / 2))
+        (first_due.since(now) > MAX_EARLY_FETCH).then(|| first_due.before(MAX_EARLY_FETCH / 4))
     }
 }
