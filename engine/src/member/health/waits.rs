@@ -161,13 +161,16 @@ fn unfetched(part: &PartitionStatus, own: &Waits, all: &Waits, is_full: bool) ->
             .max_by_key(|(_, records)| *records)
             .map(|(reason, _)| reason)
     };
+    let workers = all
+        .largest_due()
+        .filter(|reason| *reason == WaitReason::Workers);
     let reason = match is_full {
         _ if part.paused_by_user => Some(WaitReason::Paused),
         _ if part.paused_by_delay => Some(WaitReason::Delay),
         // The next refill comes when the buffered records of all partitions are done.
         _ if part.awaits_refill => all.largest_due().or(Some(WaitReason::Buffers)),
-        // If all buffered records are running, the buffers themselves are the limit.
-        _ if part.paused => largest(own).or(Some(WaitReason::Buffers)),
+        // If all buffered records are running and workers are free, the buffers themselves are the limit.
+        _ if part.paused => largest(own).or(workers).or(Some(WaitReason::Buffers)),
         true => largest(all).or(Some(WaitReason::Buffers)),
         false => None,
     };
