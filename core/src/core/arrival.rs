@@ -18,7 +18,6 @@ use crate::base::{
 use crate::parts::backlog::backlog_threshold;
 use crate::parts::commits::staging::Staging;
 use crate::state::lanes::{Awaits, Waiting};
-use crate::state::partition::fetch::Pause;
 use crate::state::partition::{Partition, Phase};
 use crate::state::route::Route;
 use crate::state::route::merge::Merge;
@@ -64,10 +63,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             merge.record_arrival(&mut self.partitions[slot.index()], first.offset, now);
         }
         let mut fast_path = self.dispatcher().has_fast_path(route);
-        let fetch_pause =
-            self.routes[route.index()]
-                .shedding
-                .fetch_pause(arrivals, &self.stats, now);
+        let first_due = self.routes[route.index()]
+            .shedding
+            .first_due(arrivals, &self.stats, now);
         let (mut waits, mut has_grown) = (false, false);
         let received = self.stats.counters.received;
         loop {
@@ -107,8 +105,8 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.dispatch_all(now);
         }
         self.back_pressure().on_records(slot, now);
-        if let Some(until) = fetch_pause {
-            self.back_pressure().pause(slot, Pause::Delayed(until));
+        if let Some(due) = first_due {
+            self.back_pressure().on_delayed(slot, due, now);
         }
         self.review_buffers_if_due(now);
         if self.partitions[slot.index()].is_paused_as_full()

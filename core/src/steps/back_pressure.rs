@@ -7,6 +7,7 @@
 pub(crate) mod review;
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use self::review::Reviews;
 use crate::base::{Command, Counters, Mutant, PartitionSlot, Timestamp, mutated};
@@ -18,6 +19,9 @@ use crate::state::partition::{Partition, Phase};
 /// In a refill, each partition that is served lets this many more be resumed, as in TCP's slow start. librdkafka prefers the
 /// first partitions of its list, so resuming all at once would starve the last.
 const TURNS_PER_SERVED: usize = 2;
+
+/// A partition is paused when all records of a fetch are due later than this, until a quarter of it before they are.
+const MAX_EARLY_FETCH: Duration = Duration::from_secs(10);
 
 /// Handler that pauses and resumes the fetching of partitions.
 pub(crate) struct BackPressure<'a, P> {
@@ -45,6 +49,14 @@ impl<P> BackPressure<'_, P> {
         self.on_served(slot, now);
     }
 
+    /// Handles new records of which none is due before `due`.
+    pub(crate) fn on_delayed(&mut self, slot: PartitionSlot, due: Timestamp, now: Timestamp) {
+        match due.since(now) > MAX_EARLY_FETCH {
+            true => self.pause(slot, Pause::Delayed(due.before(MAX_EARLY_FETCH / 4))),
+            false => self.partitions[slot.index()].fetch.due_at = due,
+        }
+    }
+
     /// Records that the partition has delivered records, or its log end.
     pub(crate) fn on_served(&mut self, slot: PartitionSlot, now: Timestamp) {
         let fetch = &mut self.partitions[slot.index()].fetch;
@@ -64,7 +76,7 @@ impl<P> BackPressure<'_, P> {
     }
 
     /// Pauses a partition. A delay overrides the other reasons, and a full buffer the wait for a refill.
-    pub(crate) fn pause(&mut self, slot: PartitionSlot, reason: Pause) {
+    fn pause(&mut self, slot: PartitionSlot, reason: Pause) {
         let partition = &mut self.partitions[slot.index()];
         match (partition.fetch.pause, reason) {
             _ if partition.phase != Phase::Assigned => return,

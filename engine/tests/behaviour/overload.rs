@@ -415,3 +415,31 @@ fn lone_rejected_batch_is_split_to_its_bad_keys() {
         assert_eq!(status.completed as usize, 16 - bad.len(), "{bad:?}");
     }
 }
+
+/// Idle workers would resume each partition for its share, and each pause discards a prefetch.
+#[test]
+fn delayed_backlogs_await_their_refill() {
+    const PARTITIONS: i32 = 4;
+    const RECORDS: usize = 300;
+    let mut engine = engine(noop().delay(8 * SECOND).memory_budget(16 << 20));
+    let timestamp = TestCluster::new().wall_millis();
+    for partition in 0..PARTITIONS {
+        for key in 0..RECORDS {
+            let record = TestRecord::new("t", partition).key(key.to_string());
+            engine.feed_record(record.value(vec![0; 10_000]).timestamp(timestamp));
+        }
+    }
+    let status = engine.advance(2 * SECOND).status();
+    assert!(
+        status.partitions.iter().all(|part| part.paused),
+        "{status:?}"
+    );
+    assert!(
+        status.partitions.iter().any(|part| part.buffered == 0),
+        "{status:?}"
+    );
+    assert_eq!(
+        engine.advance(8 * SECOND).attempts().len(),
+        PARTITIONS as usize * RECORDS
+    );
+}

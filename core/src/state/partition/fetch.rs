@@ -29,6 +29,8 @@ pub(crate) struct FetchState {
     /// True if it has reached its log end since it was last paused.
     pub(crate) was_caught_up: bool,
     pub(crate) completed_at: Timestamp,
+    /// When the delay of its latest records ends, if that was soon after their arrival.
+    pub(crate) due_at: Timestamp,
     /// What it held when it was last resumed.
     pub(crate) level_at_resume: Level,
     /// The mean level of one of its records, once it has had any.

@@ -15,9 +15,6 @@ use crate::state::lanes::{Blocker, Lane, Shed};
 /// A timestamp further ahead of the member's clock is taken for an error, and causes no delay. In milliseconds.
 const MAX_CLOCK_SKEW_MILLIS: i64 = 60_000;
 
-/// A partition is paused when all records of a fetch are due later than this, until a quarter of it before they are.
-const MAX_EARLY_FETCH: Duration = Duration::from_secs(10);
-
 /// A route's policies, and what the current dispatch has shed.
 #[derive(Debug)]
 pub(crate) struct Shedding<P> {
@@ -98,8 +95,8 @@ impl<P> Shedding<P> {
         (age > max_age).then_some(Blocker::Shed(Shed::Expired { is_dead_letter }))
     }
 
-    /// Returns until when a partition need not be fetched after these records, if that is worth a pause.
-    pub(crate) fn fetch_pause(
+    /// Returns when the first of these records is due, if all of them are delayed.
+    pub(crate) fn first_due(
         &self,
         arrivals: &[Arrival<P>],
         stats: &Stats<P>,
@@ -111,7 +108,6 @@ impl<P> Shedding<P> {
         let due = arrivals
             .iter()
             .map(|arrival| self.delayed_until(&arrival.payload, stats, now));
-        let first_due = due.min().flatten()?;
-        (first_due.since(now) > MAX_EARLY_FETCH).then(|| first_due.before(MAX_EARLY_FETCH / 4))
+        due.min().flatten()
     }
 }

@@ -122,15 +122,19 @@ impl<P> BackPressure<'_, P> {
     fn observe(&mut self, routes: &[Consumption], now: Timestamp) -> Observation {
         let has_progress = now.since(self.reviews.completed_at) < TURNOVER_TIME;
         let (mut waiting, mut draining) = (vec![0; routes.len()], 0.0);
-        for partition in self.partitions.iter().filter(|its| its.awaits_worker()) {
-            let route = partition.route.index();
-            waiting[route] += partition
-                .buffered
-                .records()
-                .saturating_sub(partition.in_flight);
-            if has_progress && routes[route] != Consumption::Lingering && self.is_behind(partition)
-            {
-                draining += self.buffers.level(partition.buffered);
+        for partition in self.partitions.iter() {
+            let (route, own) = (partition.route.index(), partition.buffered);
+            let is_due_soon = now < partition.fetch.due_at;
+            let is_running = partition.awaits_worker()
+                && has_progress
+                && routes[route] != Consumption::Lingering;
+            let is_draining = (is_running || is_due_soon) && self.is_behind(partition);
+            if is_draining {
+                draining += self.buffers.level(own);
+            }
+            // A route with a delayed backlog is not short of work, although its workers are idle.
+            if partition.awaits_worker() || is_draining {
+                waiting[route] += own.records().saturating_sub(partition.in_flight);
             }
         }
         let is_short = |(route, waiting): (&Consumption, usize)| match *route {
