@@ -17,6 +17,9 @@ use crate::support::seeds::selected_seeds;
 /// The time for the first fetches, which no limit on the throughput includes.
 const STARTUP_TIME: u64 = 200 * MILLI;
 
+/// The share of scenarios that may miss a bound.
+const MAX_LOSS_RATE: f64 = 0.01;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Bound {
     /// The buffers keep their size, apart from one record for each partition. With the prefetch they keep the budget.
@@ -125,7 +128,7 @@ fn only_known_losses() {
 #[test]
 #[ignore = "soak"]
 fn loss_rate() {
-    let seeds = selected_seeds().unwrap_or(0..500);
+    let seeds = selected_seeds().unwrap_or(0..2_000);
     let (count, mut lost, mut by_bound) = (seeds.end - seeds.start, 0, BTreeMap::<_, u64>::new());
     for seed in seeds {
         let losses = losses(&Scenario::draw(seed));
@@ -136,4 +139,7 @@ fn loss_rate() {
     }
     println!("lost {lost} of {count} scenarios: {by_bound:?}");
     assert_eq!(by_bound.get(&Bound::Memory), None);
+    // Chance exceeds four standard deviations in fewer than one of a thousand runs.
+    let expected = count as f64 * MAX_LOSS_RATE;
+    assert!(lost as f64 <= expected + 4.0 * expected.sqrt());
 }

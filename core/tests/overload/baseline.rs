@@ -35,12 +35,12 @@ const KNOWN_LOSSES_WITH_BATCHES: &[(u64, Loss)] = &[
 /// The samples that the manual reports. Their seeds count from 0.
 const DOCUMENTED: Sample = Sample {
     scenarios: 5_000,
-    lost: 50,
+    lost: 47,
     healthy_given_up: 0,
 };
 const DOCUMENTED_WITH_BATCHES: Sample = Sample {
     scenarios: 1_000,
-    lost: 46,
+    lost: 33,
     healthy_given_up: 1,
 };
 
