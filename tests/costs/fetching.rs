@@ -50,7 +50,8 @@ fn back_pressure_causes_little_refetching() {
     );
     assert!(pressure_samples.get() > 0, "there was no back-pressure");
     assert!(processed >= records * 1_000, "{report}");
-    assert!(ratio <= 1.1, "{report}");
+    // Each refill brings about 13 MB of these records, and may discard a prefetch of 2 MiB and a fetch of 512 KiB.
+    assert!(ratio <= 1.2, "{report}");
 }
 
 /// The memory budget bounds how much is fetched beyond the completed records, however long those took.
