@@ -12,6 +12,7 @@
 //! The five parts are private, and [`Resilience`] is their only entry point. It knows lanes by their ids alone.
 
 mod attempts;
+mod call;
 mod circuit;
 mod limit;
 mod onsets;
@@ -27,13 +28,14 @@ use std::time::Duration;
 use keyway_offsets::Offset;
 
 pub(crate) use self::attempts::Charge;
+pub(crate) use self::call::{Call, Calls, LastFailure};
 use self::circuit::Circuit;
 use self::circuit::dead_letter_limits::{DeadLetterLimiter, DeadLetterStreak};
 pub(crate) use self::circuit::detector::SuccessCounters;
 pub(crate) use self::circuit::sampler::ProbeCandidates;
 use self::limit::ConcurrencyLimit;
 use self::onsets::Onsets;
-pub(crate) use self::report::{BreakerChange, Call, Calls, Effects, LastFailure};
+pub(crate) use self::report::{BreakerChange, Effects};
 use self::suspects::Suspects;
 pub(crate) use self::suspects::WaitList;
 pub(crate) use self::suspects::history::SLOW_FAILURE;

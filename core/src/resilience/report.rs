@@ -2,56 +2,13 @@
 
 use std::time::Duration;
 
-use keyway_offsets::Offset;
-
-use super::Resilience;
-use super::circuit::detector::{Attempt, FailureKind, SuccessCounters};
+use super::circuit::detector::{Attempt, FailureKind};
 use super::circuit::{Circuit, FailureEffect};
 use super::suspects::{CallResult, LaneResult, RejectionScope};
 use super::tenants::TenantId;
 use super::tenants::state::TenantResult;
-use crate::base::{
-    CircuitState, Exhausted, LaneId, PartitionSlot, Pushback, ResultKind, RouteConfig, Symptom,
-    TaskRef, Timestamp,
-};
-
-/// One record's part in a call that has ended.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Call {
-    pub(crate) at: TaskRef,
-    pub(crate) kind: ResultKind,
-    pub(crate) symptom: Option<Symptom>,
-    /// False if the record's assignment has ended.
-    pub(crate) is_current: bool,
-    pub(crate) lane: LaneId,
-    pub(crate) tenant: Option<TenantId>,
-    /// A lower bound on the start of the call: the record may have waited at its worker.
-    pub(crate) dispatched_at: Timestamp,
-    pub(crate) last_failure: Option<LastFailure>,
-}
-
-/// What is known about a record that has failed before.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct LastFailure {
-    pub(crate) first_failed_at: Timestamp,
-    /// The route's success counters at the latest failure.
-    pub(crate) successes: SuccessCounters,
-}
-
-/// The calls of one report.
-pub(crate) struct Calls<'a> {
-    pub(crate) each: &'a [Call],
-    /// The time of all calls together.
-    pub(crate) busy: Duration,
-    pub(crate) batch_failed: bool,
-    /// True if that batch is retried as it is, since its failure may have been random.
-    pub(crate) may_be_noise: bool,
-    /// The route's concurrency, and how many records can be in calls at once.
-    pub(crate) concurrency: u32,
-    pub(crate) max_running: usize,
-    pub(crate) wall_millis: i64,
-    pub(crate) now: Timestamp,
-}
+use super::{Call, Calls, Resilience};
+use crate::base::{CircuitState, Pushback, ResultKind, Timestamp};
 
 /// What the caller has to do after a report.
 #[derive(Debug, Default)]
@@ -75,58 +32,6 @@ impl BreakerChange {
             CircuitState::Closed => Self::Opened(after),
             _ => Self::Other(after),
         })
-    }
-}
-
-impl Call {
-    pub(super) fn record(&self) -> (PartitionSlot, Offset) {
-        (self.at.slot, self.at.offset)
-    }
-
-    /// Returns true for a rejection that may also mean that the dependency, or a replica, is down.
-    pub(super) fn is_ambiguous(&self) -> bool {
-        self.is_rejection() && self.symptom.is_some()
-    }
-
-    pub(super) fn is_rejection(&self) -> bool {
-        matches!(self.kind, ResultKind::Pushback(Pushback::Overloaded, _))
-    }
-
-    /// Returns a result as a circuit breaker sees it. `kind` classifies a failure.
-    fn attempt(&self, config: &RouteConfig, kind: FailureKind) -> Attempt {
-        let retry = &config.retry;
-        let is_dead_letter = match self.kind {
-            ResultKind::Succeeded | ResultKind::Skipped => return Attempt::Succeeded,
-            // After a pushback the dependency is up, but has not shown that it works.
-            ResultKind::NotStarted | ResultKind::Pushback(..) => return Attempt::NotStarted,
-            ResultKind::Failed | ResultKind::OutputsFailed => {
-                let is_last = retry.is_last(self.at.attempt);
-                return Attempt::Failed { kind, is_last };
-            }
-            ResultKind::GivenUp => retry.exhausted == Exhausted::DeadLetter,
-            ResultKind::DeadLetter => true,
-            ResultKind::Stop => false,
-        };
-        Attempt::Rejected {
-            kind,
-            is_dead_letter: is_dead_letter && config.dead_letters,
-        }
-    }
-
-    /// Classifies a failure by the route's successes since the record's previous one.
-    pub(super) fn failure_kind(&self, successes: SuccessCounters) -> FailureKind {
-        successes.classify(self.last_failure.map(|last| last.successes))
-    }
-}
-
-impl Calls<'_> {
-    /// Returns an upper bound on a call's duration. A report may have several, and a record may have waited at its worker.
-    fn duration(&self, call: &Call) -> Duration {
-        self.busy.min(self.now.since(call.dispatched_at))
-    }
-
-    fn of_kind(&self, kind: ResultKind) -> impl Iterator<Item = &Call> + Clone {
-        self.each.iter().filter(move |call| call.kind == kind)
     }
 }
 
