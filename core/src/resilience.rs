@@ -16,6 +16,7 @@ mod call;
 mod circuit;
 mod limit;
 mod onsets;
+mod outage;
 mod probes;
 mod report;
 mod starts;
@@ -35,6 +36,7 @@ pub(crate) use self::circuit::detector::SuccessCounters;
 pub(crate) use self::circuit::sampler::ProbeCandidates;
 use self::limit::ConcurrencyLimit;
 use self::onsets::Onsets;
+use self::outage::Outage;
 pub(crate) use self::report::{BreakerChange, Effects};
 use self::suspects::Suspects;
 pub(crate) use self::suspects::WaitList;
@@ -52,6 +54,7 @@ use crate::base::{
 #[derive(Debug)]
 pub(crate) struct Resilience {
     config: RouteConfig,
+    outage: Outage,
     circuit: Option<Circuit>,
     limit: ConcurrencyLimit,
     suspects: Suspects,
@@ -77,6 +80,7 @@ impl Resilience {
         Self {
             circuit: config.circuit.map(Circuit::new),
             config,
+            outage: Outage::default(),
             limit: ConcurrencyLimit::default(),
             suspects: Suspects::default(),
             onsets: None,
@@ -147,7 +151,7 @@ impl Resilience {
 
     /// Returns true if every call has been rejected for long.
     pub(crate) fn is_fully_rejected(&self) -> bool {
-        self.limit.outage().is_some()
+        self.outage.is_fully_rejected()
     }
 
     /// Returns a tenant's health, unless only its lanes can tell.
@@ -162,7 +166,10 @@ impl Resilience {
 
     pub(crate) fn status(&self, concurrency: u32) -> PolicyStatus {
         let (limit, limit_reason) = self.limit.in_force(concurrency);
-        let outage = self.limit.outage().filter(|_| !self.is_breaker_tripped());
+        let outage = self
+            .limit
+            .as_breaker(&self.outage)
+            .filter(|_| !self.is_breaker_tripped());
         PolicyStatus {
             limit,
             limit_reason,

@@ -9,10 +9,8 @@ use std::time::Duration;
 use self::latency::LatencyLimit;
 use self::noise::{Noise, Phase};
 use self::rejections::{RecentSuccesses, RejectionLimit};
+use super::outage::Outage;
 use crate::base::{Adaptive, CircuitState, LimitReason, Mutant, Timestamp, mutated};
-
-/// The route is reported like an open circuit breaker after this many rejections over this long, without a success.
-const OUTAGE: (u32, Duration) = (20, Duration::from_secs(30));
 
 /// A failure shows that the dependency is down if it has only rejected calls for this long. That is more than the usual window
 /// of a rate limit.
@@ -24,14 +22,6 @@ const MIN_RESTART: (Duration, f64) = (Duration::from_secs(1), 1.2);
 
 /// Rejections are forgotten this long after the last one, plus its retry delay.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
-
-/// The rejections since the last success.
-#[derive(Clone, Copy, Debug)]
-struct Outage {
-    since: Timestamp,
-    rejections: u32,
-    is_confirmed: bool,
-}
 
 /// The rejections without a retry delay since a call was accepted.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +38,6 @@ pub(crate) struct ConcurrencyLimit {
     by_rejections: Option<RejectionLimit>,
     by_latency: Option<LatencyLimit>,
     noise: Noise,
-    outage: Option<Outage>,
     gap: Option<Gap>,
     /// When the latest gap was taken for a restart, and until when that is known to be wrong.
     lifted_at: Option<Timestamp>,
@@ -56,7 +45,7 @@ pub(crate) struct ConcurrencyLimit {
     forget_at: Option<Timestamp>,
     /// Cached, since the path of every record reads it.
     is_in_force: bool,
-    is_outage_reported: bool,
+    is_reported_open: bool,
 }
 
 impl ConcurrencyLimit {
@@ -116,7 +105,6 @@ impl ConcurrencyLimit {
         wall_millis: i64,
         now: Timestamp,
     ) {
-        self.outage = None;
         self.recent.add(calls, now);
         if self.forget_at.is_some() {
             self.noise.record_successes(calls, self.phase());
@@ -187,13 +175,6 @@ impl ConcurrencyLimit {
             .after(FORGET_AFTER)
             .after(retry_after.unwrap_or_default());
         self.forget_at = Some(forget_at);
-        let outage = self.outage.get_or_insert(Outage {
-            since: now,
-            rejections: 0,
-            is_confirmed: false,
-        });
-        outage.rejections = outage.rejections.saturating_add(1);
-        outage.is_confirmed = outage.rejections >= OUTAGE.0 && now.since(outage.since) >= OUTAGE.1;
         if retry_after.is_none() {
             self.gap = Some(Gap {
                 first: self.gap.map_or(now, |gap| gap.first),
@@ -211,9 +192,12 @@ impl ConcurrencyLimit {
 
     /// Records a failed attempt. After nothing but rejections for a while it lifts their limit: the dependency is down
     /// rather than overloaded, and the circuit breaker needs enough calls to see that.
-    pub(crate) fn record_failure(&mut self, now: Timestamp) {
-        let is_long = |outage: &mut Outage| now.since(outage.since) >= DOWN_AFTER;
-        if self.outage.take_if(is_long).is_some() {
+    pub(super) fn record_failure(&mut self, outage: &mut Outage, now: Timestamp) {
+        if outage
+            .rejected_since()
+            .is_some_and(|since| now.since(since) >= DOWN_AFTER)
+        {
+            outage.forget_rejections();
             self.by_rejections = None;
         }
     }
@@ -226,9 +210,16 @@ impl ConcurrencyLimit {
     }
 
     /// Updates the limit before a dispatch.
-    pub(crate) fn advance(&mut self, calls: u32, ceiling: u32, now: Timestamp) {
+    pub(super) fn advance(
+        &mut self,
+        outage: &mut Outage,
+        calls: u32,
+        ceiling: u32,
+        now: Timestamp,
+    ) {
         if self.forget_at.take_if(|at| *at <= now).is_some() {
-            (self.by_rejections, self.outage, self.gap) = (None, None, None);
+            outage.forget_rejections();
+            (self.by_rejections, self.gap) = (None, None);
             self.noise = Noise::default();
         }
         self.recent.add(0, now);
@@ -252,29 +243,26 @@ impl ConcurrencyLimit {
     }
 
     /// Returns the state of an open circuit breaker if every call has been rejected for long.
-    pub(crate) fn outage(&self) -> Option<CircuitState> {
-        self.outage.filter(|outage| outage.is_confirmed)?;
-        let until = self
-            .by_rejections
-            .as_ref()
-            .map_or(Timestamp::ZERO, RejectionLimit::next_start);
-        Some(CircuitState::Open { until })
+    pub(super) fn as_breaker(&self, outage: &Outage) -> Option<CircuitState> {
+        let limit = self.by_rejections.as_ref();
+        let until = limit.map_or(Timestamp::ZERO, RejectionLimit::next_start);
+        outage
+            .is_fully_rejected()
+            .then_some(CircuitState::Open { until })
     }
 
-    /// Lets a call start at once if the route is reported like an open circuit breaker. Returns false if it is not.
-    pub(crate) fn expedite_probe(&mut self, now: Timestamp) -> bool {
-        let is_out = self.outage().is_some();
-        if let Some(limit) = self.by_rejections.as_mut().filter(|_| is_out) {
+    /// Lets a call start at once.
+    pub(super) fn end_pause(&mut self, now: Timestamp) {
+        if let Some(limit) = &mut self.by_rejections {
             limit.end_pause(now);
         }
-        is_out
     }
 
-    /// Returns the state to report if an outage has begun or ended.
-    pub(crate) fn take_outage_change(&mut self) -> Option<CircuitState> {
-        let outage = self.outage();
-        let was_out = std::mem::replace(&mut self.is_outage_reported, outage.is_some());
-        (was_out != outage.is_some()).then(|| outage.unwrap_or(CircuitState::Closed))
+    /// Returns the state to report if every call has begun or ceased to be rejected.
+    pub(super) fn take_breaker_change(&mut self, outage: &Outage) -> Option<CircuitState> {
+        let state = self.as_breaker(outage);
+        let was_open = std::mem::replace(&mut self.is_reported_open, state.is_some());
+        (was_open != state.is_some()).then(|| state.unwrap_or(CircuitState::Closed))
     }
 
     /// Returns the limit in force, and its reason.

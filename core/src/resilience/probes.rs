@@ -81,7 +81,10 @@ impl Resilience {
 
     /// Lets a call start at once if [every call is rejected](Self::is_fully_rejected). Returns false otherwise.
     pub(crate) fn expedite_rejected_call(&mut self, now: Timestamp) -> bool {
-        self.limit.expedite_probe(now)
+        if self.is_fully_rejected() {
+            self.limit.end_pause(now);
+        }
+        self.is_fully_rejected()
     }
 
     /// Makes each tenant's next probe due now. Returns the number of their open breakers.

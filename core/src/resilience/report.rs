@@ -103,7 +103,8 @@ impl Resilience {
             calls.wall_millis,
             calls.now,
         );
-        self.suspects.record_any_success(latency, calls.now);
+        self.suspects.record_any_success(latency);
+        self.outage.record_success(calls.now);
     }
 
     /// Records that a record was taken back. If it was a probe, another may start. `is_lane_idle` is false while the lane's
@@ -120,7 +121,7 @@ impl Resilience {
         }
         if is_lane_idle {
             let result = LaneResult::single(call.lane, CallResult::NoCall);
-            self.suspects.record_result(result, now);
+            self.suspects.record_result(result, &self.outage, now);
         }
     }
 
@@ -256,7 +257,7 @@ impl Resilience {
                 },
                 ..LaneResult::single(call.lane, result)
             };
-            let is_routes = self.suspects.record_result(result, now);
+            let is_routes = self.suspects.record_result(result, &self.outage, now);
             match call.kind {
                 ResultKind::Pushback(Pushback::Overloaded, after) if is_calls => {
                     let is_noise =
@@ -264,6 +265,7 @@ impl Resilience {
                     if is_noise {
                         self.suspects.refund_rejection();
                     }
+                    self.outage.record_rejection(now);
                     let counts = is_routes && !is_noise;
                     self.limit.record_rejection(
                         counts,
@@ -273,7 +275,7 @@ impl Resilience {
                         now,
                     );
                 }
-                ResultKind::Failed => self.limit.record_failure(now),
+                ResultKind::Failed => self.limit.record_failure(&mut self.outage, now),
                 _ => {}
             }
         }

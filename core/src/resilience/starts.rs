@@ -109,8 +109,9 @@ impl Resilience {
     ) -> (bool, Option<CircuitState>) {
         let mut changes = (false, None);
         if !self.limit.is_unused() {
-            self.limit.advance(calls, concurrency, now);
-            let outage = self.limit.take_outage_change();
+            self.limit
+                .advance(&mut self.outage, calls, concurrency, now);
+            let outage = self.limit.take_breaker_change(&self.outage);
             changes = (
                 self.limit.update_force(concurrency),
                 outage.filter(|_| !self.is_breaker_tripped()),

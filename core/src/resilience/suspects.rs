@@ -21,6 +21,7 @@ use self::attribution::Attribution;
 use self::bulkhead::Bulkhead;
 use self::history::{Histories, History, MEMORY, SLOW_FAILURE};
 use self::paired_comparison::Side;
+use super::outage::Outage;
 use crate::base::{LaneId, LaneIndex, Timestamp};
 
 /// How a call has ended for one lane.
@@ -127,7 +128,6 @@ pub(crate) struct Suspects {
     lists: [VecDeque<LaneIndex>; WaitList::ALL.len()],
     /// The time of the latest rejection or slow failure, until it is forgotten.
     troubled_at: Option<Timestamp>,
-    succeeded_at: Timestamp,
     /// The duration of the latest successful call that was timed.
     success_time: Duration,
 }
@@ -246,8 +246,8 @@ impl Suspects {
 
     /// Records that some call has succeeded. This is all that a route without trouble does.
     #[inline]
-    pub(crate) fn record_any_success(&mut self, took: Option<Duration>, now: Timestamp) {
-        (self.succeeded_at, self.success_time) = (now, took.unwrap_or(self.success_time));
+    pub(crate) fn record_any_success(&mut self, took: Option<Duration>) {
+        self.success_time = took.unwrap_or(self.success_time);
     }
 
     /// See [`LaneResult::is_worth_singles`]. `took` is the duration of the failure.
@@ -257,7 +257,12 @@ impl Suspects {
     }
 
     /// Records a result. Returns true for a rejection that counts against the route's limit.
-    pub(crate) fn record_result(&mut self, of: LaneResult, now: Timestamp) -> bool {
+    pub(super) fn record_result(
+        &mut self,
+        of: LaneResult,
+        outage: &Outage,
+        now: Timestamp,
+    ) -> bool {
         let LaneResult { lane, result, .. } = of;
         let wasted = result.wasted_time();
         if result.is_rejection() || wasted.is_some() {
@@ -265,7 +270,7 @@ impl Suspects {
         } else if !self.is_active() {
             return false;
         }
-        let is_outage = wasted.is_some_and(|took| now.since(self.succeeded_at) >= took);
+        let is_outage = wasted.is_some_and(|took| !outage.has_success_within(took, now));
         self.bulkhead.record_result(lane, result, is_outage);
         let before = self.history(lane);
         let cause =

@@ -11,6 +11,7 @@ use super::TenantId;
 use crate::base::{CircuitState, LaneId, Mutant, TaskRef, TenantHealth, Timestamp, mutated};
 use crate::resilience::circuit::Circuit;
 use crate::resilience::circuit::detector::Attempt;
+use crate::resilience::outage::Outage;
 use crate::resilience::suspects::history::{MEMORY, SLOW_FAILURE};
 
 /// The number of lanes that show that trouble is the tenant's, and not a key's.
@@ -61,8 +62,8 @@ impl RecentLanes {
 #[derive(Debug)]
 pub(crate) struct TenantState {
     circuit: Circuit,
-    /// The failed calls since the last success.
-    failures: u32,
+    /// Batches with other tenants count as one failure together.
+    outage: Outage,
     /// The lanes whose first attempt has failed since the last success began.
     failed_lanes: RecentLanes,
     rejected_lanes: RecentLanes,
@@ -71,7 +72,6 @@ pub(crate) struct TenantState {
     /// True from an ambiguous rejection, or a batch with other tenants that failed or was rejected as a whole, until the next
     /// success.
     was_in_failed_batch: bool,
-    succeeded_at: Option<Timestamp>,
     troubled_at: Timestamp,
     /// The lanes that have been probes. The others go first, so that a poison record can't keep the breaker open.
     probed: BTreeSet<LaneId>,
@@ -84,12 +84,11 @@ impl TenantState {
     pub(super) fn new(circuit: Circuit) -> Self {
         Self {
             circuit,
-            failures: 0,
+            outage: Outage::default(),
             failed_lanes: RecentLanes::default(),
             rejected_lanes: RecentLanes::default(),
             over_quota_at: None,
             was_in_failed_batch: false,
-            succeeded_at: None,
             troubled_at: Timestamp::ZERO,
             probed: BTreeSet::new(),
             hang_time: Duration::ZERO,
@@ -102,11 +101,11 @@ impl TenantState {
     }
 
     pub(crate) fn succeeded_at(&self) -> Option<Timestamp> {
-        self.succeeded_at
+        self.outage.succeeded_at()
     }
 
     pub(super) fn is_failing(&self) -> bool {
-        self.failures > 0
+        self.outage.failures() > 0
     }
 
     /// Returns true if the latest call has failed slowly, so that the tenant's other lanes will probably hang too.
@@ -131,7 +130,7 @@ impl TenantState {
 
     /// Returns true if a call of this tenant alone has failed since its last success.
     pub(super) fn has_failed_alone(&self) -> bool {
-        self.failures > 1
+        self.outage.failures() > 1
     }
 
     /// Lets the tenant share batches again, since its failures were probably those of the whole route.
@@ -227,7 +226,8 @@ impl TenantState {
     }
 
     pub(super) fn record_success(&mut self, result: &TenantResult, now: Timestamp) {
-        (self.failures, self.was_in_failed_batch, self.succeeded_at) = (0, false, Some(now));
+        self.outage.record_success(now);
+        self.was_in_failed_batch = false;
         // A slow call that began before an outage says nothing about it.
         self.failed_lanes
             .0
@@ -249,14 +249,17 @@ impl TenantState {
         (self.was_in_failed_batch, self.troubled_at) = (true, now);
         let failed = results.filter(|result| !result.is_rejection);
         for result in failed {
-            self.failures = self.failures.max(1);
+            self.record_noise(true, now);
             self.record_failed_lane(result, now);
         }
     }
 
     /// Like [`Self::record_shared_batch`], if that may have been random. The tenant still shares batches.
     pub(super) fn record_noise(&mut self, is_failure: bool, now: Timestamp) {
-        (self.failures, self.troubled_at) = (self.failures.max(is_failure.into()), now);
+        if is_failure && !self.is_failing() {
+            self.outage.record_failure();
+        }
+        self.troubled_at = now;
     }
 
     fn record_failed_lane(&mut self, result: &TenantResult, now: Timestamp) {
@@ -297,8 +300,10 @@ impl TenantState {
                 self.troubled_at = now;
             }
         }
-        self.failures = self.failures.saturating_add(has_failed.into());
-        let has_enough = is_urgent || self.failures >= self.circuit.policy().at_least;
+        if has_failed {
+            self.outage.record_failure();
+        }
+        let has_enough = is_urgent || self.outage.failures() >= self.circuit.policy().at_least;
         has_failed && has_enough && self.has_failed_lanes()
     }
 

@@ -1,0 +1,87 @@
+//! What has happened since the last success, on a route or for a tenant. Any success that is reported ends it.
+//!
+//! Four parts of the policy keep something similar, because they ask a different question:
+//!
+//! | part | asks | so it differs in that |
+//! |---|---|---|
+//! | the breaker's detector | how many calls have failed within the policy's window? | failures expire |
+//! | `onsets::Streak` | which calls were in flight when the dependency went down? | a second crash begins a new one, even without a success |
+//! | `limit::Gap` | for how long was no call *accepted*? | the success of an earlier call does not end it |
+//! | `tenants::spread` | how many *tenants* are in trouble? | only a healthy tenant's success ends rejections |
+
+use std::time::Duration;
+
+use crate::base::{Streak, Timestamp};
+
+/// Every call counts as rejected after this many rejections over this long.
+const FULLY_REJECTED: (u32, Duration) = (20, Duration::from_secs(30));
+
+#[derive(Clone, Copy, Debug)]
+struct Rejections {
+    first: Timestamp,
+    last: Timestamp,
+    calls: u32,
+}
+
+/// The calls since the last success. There may be none.
+#[derive(Debug, Default)]
+pub(super) struct Outage {
+    succeeded_at: Option<Timestamp>,
+    streak: Streak,
+    failures: u32,
+    rejections: Option<Rejections>,
+}
+
+impl Outage {
+    #[inline]
+    pub(super) fn record_success(&mut self, now: Timestamp) {
+        *self = Self {
+            succeeded_at: Some(now),
+            streak: Streak(self.streak.0.wrapping_add(1)),
+            failures: 0,
+            rejections: None,
+        };
+    }
+
+    pub(super) fn record_failure(&mut self) {
+        self.failures = self.failures.saturating_add(1);
+    }
+
+    pub(super) fn record_rejection(&mut self, now: Timestamp) {
+        let (first, calls) = self
+            .rejections
+            .map_or((now, 0), |its| (its.first, its.calls));
+        self.rejections = Some(Rejections {
+            first,
+            last: now,
+            calls: calls.saturating_add(1),
+        });
+    }
+
+    /// Forgets the rejections, which are outdated or were no overload.
+    pub(super) fn forget_rejections(&mut self) {
+        self.rejections = None;
+    }
+
+    pub(super) fn succeeded_at(&self) -> Option<Timestamp> {
+        self.succeeded_at
+    }
+
+    pub(super) fn has_success_within(&self, time: Duration, now: Timestamp) -> bool {
+        self.succeeded_at.is_some_and(|at| now.since(at) < time)
+    }
+
+    pub(super) fn failures(&self) -> u32 {
+        self.failures
+    }
+
+    pub(super) fn rejected_since(&self) -> Option<Timestamp> {
+        Some(self.rejections?.first)
+    }
+
+    pub(super) fn is_fully_rejected(&self) -> bool {
+        let (calls, time) = FULLY_REJECTED;
+        self.rejections
+            .is_some_and(|its| its.calls >= calls && its.last.since(its.first) >= time)
+    }
+}
