@@ -12,6 +12,7 @@
 //! The five parts are private, and [`Resilience`] is their only entry point. It knows lanes by their ids alone.
 
 mod attempts;
+mod batches;
 mod call;
 mod circuit;
 mod limit;
@@ -28,7 +29,8 @@ use std::time::Duration;
 
 use keyway_offsets::Offset;
 
-pub(crate) use self::attempts::Charge;
+pub(crate) use self::attempts::{Charge, NextCall, discount_cancelled};
+use self::batches::Splits;
 pub(crate) use self::call::{Call, Calls, LastFailure};
 use self::circuit::Circuit;
 use self::circuit::dead_letter_limits::{DeadLetterLimiter, DeadLetterStreak};
@@ -58,6 +60,7 @@ pub(crate) struct Resilience {
     circuit: Option<Circuit>,
     limit: ConcurrencyLimit,
     suspects: Suspects,
+    splits: Splits,
     onsets: Option<Box<Onsets>>,
     tenants: Option<Box<Tenants>>,
     /// True if the circuit breaker was not closed at some point of the latest report.
@@ -83,6 +86,7 @@ impl Resilience {
             outage: Outage::default(),
             limit: ConcurrencyLimit::default(),
             suspects: Suspects::default(),
+            splits: Splits::default(),
             onsets: None,
             tenants: None,
             was_tripped_in_report: false,

@@ -1,10 +1,10 @@
-//! The results of batches: which failure splits one, and when [its parts are merged](crate::state::route::batching).
+//! The results of batches: reports them to the [failure policy](crate::resilience), and merges their parts when it says so.
 
 use std::time::Duration;
 
 use super::Core;
 use crate::base::{
-    BatchLimit, EndedBatch, Gate, Report, RouteId, Split, Streak, TaskRef, Timestamp, Verdict,
+    BatchLimit, EndedBatch, Gate, Report, RouteId, Streak, TaskRef, Timestamp, Verdict,
 };
 use crate::state::lanes::{Blocker, LaneState};
 
@@ -26,56 +26,37 @@ impl<P, G: Gate<P>> Core<P, G> {
             .copied()
             .or(started.clone().next().map(|its| its.at))?;
         let failed_size = report.batch_failed.then(|| started.clone().count() as u32);
-        let (split, mut whole_retries) = (self.lanes.get(first.lane).split, 0);
-        if let Some(size) = failed_size {
-            whole_retries = route.batching.record_failure(size, split);
-            // A retry without delay means that a record is known to be bad.
-            if started.any(|its| {
-                matches!(
-                    its.verdict,
-                    Verdict::Failed {
-                        after: Some(Duration::ZERO),
-                        ..
-                    }
-                )
-            }) {
-                whole_retries = 0;
-            }
-        } else if !done.is_empty() || started.any(|its| its.verdict.is_success()) {
-            if let Some(streak) = route.batching.record_success(split) {
+        let mut batch = EndedBatch {
+            first,
+            failed_size,
+            whole_retries: 0,
+        };
+        if failed_size == Some(1) {
+            route.batching.record_single_failure();
+        }
+        if report.batch_failed
+            || !done.is_empty()
+            || started.clone().any(|its| its.verdict.is_success())
+        {
+            let split = self.lanes.get(first.lane).split;
+            if let Some(streak) = route.resilience.on_batch_end(&mut batch, split) {
                 self.merge_split_batches(report.route, streak, now);
             }
         }
-        Some(EndedBatch {
-            first,
-            failed_size,
-            whole_retries,
-        })
-    }
-
-    /// Records which failure has split a record's batch. One without delay is no outage.
-    pub(super) fn record_split(
-        &mut self,
-        at: &TaskRef,
-        batch: EndedBatch,
-        after: Option<Duration>,
-    ) {
-        let streak = self.routes[self.partitions[at.slot.index()].route.index()]
-            .batching
-            .streak();
-        let earlier = self
-            .lanes
-            .get(at.lane)
-            .split
-            .filter(|split| split.streak == streak);
-        let failures = earlier.map_or(1, |split| split.failures.saturating_add(1));
-        let split = Split {
-            streak,
-            failures,
-            keeps_delay: after.is_some(),
-            whole_retries: batch.whole_retries,
+        // A retry without delay means that a record is known to be bad.
+        let is_bad = |verdict: &Verdict<P>| {
+            matches!(
+                verdict,
+                Verdict::Failed {
+                    after: Some(Duration::ZERO),
+                    ..
+                }
+            )
         };
-        self.lanes.get_mut(at.lane).split = (after != Some(Duration::ZERO)).then_some(split);
+        if report.batch_failed && started.any(|its| is_bad(&its.verdict)) {
+            batch.whole_retries = 0;
+        }
+        Some(batch)
     }
 
     /// Lets the records that were split in a streak share batches again, and ends their backoff.

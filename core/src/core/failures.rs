@@ -9,7 +9,7 @@ use crate::base::{
     Command, DeadLetter, EndedBatch, Exhausted, Gate, LaneIndex, LetterBound, Mutant,
     PartitionSlot, Pushback, RouteId, StopCause, TaskRef, Timestamp, mutated,
 };
-use crate::resilience::{Call, Charge};
+use crate::resilience::{Call, Charge, NextCall};
 use crate::steps::failures::intervention::GivenUp;
 
 impl<P, G: Gate<P>> Core<P, G> {
@@ -23,55 +23,30 @@ impl<P, G: Gate<P>> Core<P, G> {
         now: Timestamp,
     ) {
         let at = call.at;
-        // A merge ends only the backoff of a failed batch, and `record_split` replaces this for one.
-        if let Some(split) = &mut self.lanes.get_mut(at.lane).split {
-            split.keeps_delay = true;
-        }
         let route = &self.routes[self.partitions[at.slot.index()].route.index()];
-        let (charge, policy) = (route.resilience.uses_attempt(call, now), route.config.retry);
+        let split = &mut self.lanes.get_mut(at.lane).split;
+        let next = route.resilience.on_failure(call, after, batch, split, now);
+        let (
+            NextCall {
+                charge,
+                delay,
+                batch_size,
+            },
+            policy,
+        ) = (next, route.config.retry);
         if let Charge::Pushback(pushback) = charge {
-            let backoff = route.resilience.backoff(call, after);
-            return self.apply_pushback(at, payload, pushback, backoff, now);
+            return self.apply_pushback(at, payload, pushback, (delay, batch_size), now);
         }
         self.failure_handler()
             .count_failed(&at, &payload, charge, now);
-        let failed_batch_size = batch.and_then(|batch| batch.failed_size);
-        if let Some(batch) = batch.filter(|_| failed_batch_size.is_some()) {
-            self.record_split(&at, batch, after);
-        }
-        let delay = after.unwrap_or_else(|| self.backoff(&at, batch));
-        let retry_size = batch.and_then(EndedBatch::retry_size);
-        // The failures of its batches leave a record two attempts of its own, so that one random failure does not give it up.
-        let keeps_attempt =
-            failed_batch_size > Some(1) && policy.is_last(at.attempt.saturating_add(1));
-        if charge == Charge::Spared || keeps_attempt {
-            self.retry_uncounted(at, payload, delay, retry_size, now);
+        if !charge.uses_attempt() {
+            self.retry_uncounted(at, payload, delay, batch_size, now);
         } else if policy.is_last(at.attempt) {
             self.give_up(policy.exhausted, at, payload, now);
         } else {
             self.failure_handler()
-                .schedule_retry(at, payload, delay, retry_size, now);
+                .schedule_retry(at, payload, delay, batch_size, now);
         }
-    }
-
-    /// Returns the backoff after a failed attempt.
-    fn backoff(&self, at: &TaskRef, batch: Option<EndedBatch>) -> Duration {
-        let route = &self.routes[self.partitions[at.slot.index()].route.index()];
-        let Some(EndedBatch {
-            first, failed_size, ..
-        }) = batch
-        else {
-            return route.config.retry.delay(at);
-        };
-        // A part that fails again although calls have succeeded in between has a bad record. Longer backoffs would only
-        // delay the others in it, so only the failures since the last success count.
-        let split = self
-            .lanes
-            .get(at.lane)
-            .split
-            .filter(|_| failed_size > Some(1));
-        let attempt = split.map_or(at.attempt, |split| split.failures.min(at.attempt));
-        route.config.retry.delay(&TaskRef { attempt, ..first })
     }
 
     /// Schedules a retry after a failure that does not count: the next attempt has the same number.

@@ -21,7 +21,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             each: &[],
             busy: report.busy,
             batch_failed: report.batch_failed,
-            may_be_noise: is_retried_whole && route.batching.may_be_noise(),
+            is_retried_whole,
             concurrency: route.concurrency(),
             max_running: route.max_running_records(),
             wall_millis: self.stats.wall().millis(now),

@@ -1,4 +1,4 @@
-//! Decides whether a failure uses one of its record's attempts.
+//! Decides whether a failure uses one of its record's attempts, and when the record runs again.
 
 use std::time::Duration;
 
@@ -6,7 +6,10 @@ use super::circuit::detector::{FailureKind, SuccessCounters};
 use super::onsets::Attribution;
 use super::tenants::TenantId;
 use super::{Call, Resilience};
-use crate::base::{Mutant, Pushback, ResultKind, Symptom, Timestamp, mutated};
+use crate::base::{
+    EndedBatch, Finished, Mutant, Pushback, Report, ResultKind, Split, Symptom, TaskRef, Timestamp,
+    Verdict, mutated,
+};
 
 /// What a call that did not succeed costs its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,14 +18,85 @@ pub(crate) enum Charge {
     Pushback(Pushback),
     /// No attempt: the next one has the same number.
     Spared,
+    /// No attempt either, since the whole batch has failed and the record has few left.
+    Batch,
     /// An attempt, which is refunded if a circuit breaker opens before the retry.
     Refundable,
     Attempt,
 }
 
+impl Charge {
+    pub(crate) fn uses_attempt(self) -> bool {
+        matches!(self, Self::Refundable | Self::Attempt)
+    }
+}
+
+/// What follows a call that did not succeed, unless it has used its record's last attempt.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NextCall {
+    pub(crate) charge: Charge,
+    pub(crate) delay: Duration,
+    /// The max size of its batch.
+    pub(crate) batch_size: Option<u32>,
+}
+
+/// Turns the failures of calls that an expired lease has cancelled into unstarted records. They use no attempt, and no other
+/// part of the policy sees them. `is_cancelled` is called once for each failure.
+pub(crate) fn discount_cancelled<P>(
+    report: &mut Report<P>,
+    mut is_cancelled: impl FnMut(&TaskRef) -> bool,
+) {
+    let discount = |result: Finished<P>| match result.verdict {
+        Verdict::Failed { payload, .. }
+        | Verdict::GiveUp { payload }
+        | Verdict::DeadLetter { payload }
+            if !mutated(Mutant::ExpiryUsesAttempt) && is_cancelled(&result.at) =>
+        {
+            report.batch_failed = false;
+            let (at, verdict) = (result.at, Verdict::Returned { payload });
+            Finished { at, verdict }
+        }
+        _ => result,
+    };
+    report.finished = report.finished.drain(..).map(discount).collect();
+}
+
 impl Resilience {
-    /// Decides about a call of the latest report, or about outputs that have failed.
-    pub(crate) fn uses_attempt(&self, call: &Call, now: Timestamp) -> Charge {
+    /// Decides about a call of the latest report, or about outputs that have failed, and updates the `split` of its lane.
+    /// `after` is the delay that the handler has chosen.
+    pub(crate) fn on_failure(
+        &self,
+        call: &Call,
+        after: Option<Duration>,
+        batch: Option<EndedBatch>,
+        split: &mut Option<Split>,
+        now: Timestamp,
+    ) -> NextCall {
+        let (retry, mut charge) = (self.config.retry, self.charge(call, now));
+        if let Charge::Pushback(pushback) = charge {
+            *split = self.next_split(*split, None, after);
+            return self.after_pushback(call, pushback, after);
+        }
+        *split = self.next_split(*split, batch, after);
+        let mut attempt = call.at.attempt;
+        if batch.is_some_and(|its| its.failed_size > Some(1)) {
+            // A record keeps two attempts of its own, so that one random failure does not give it up.
+            if charge.uses_attempt() && retry.is_last(attempt.saturating_add(1)) {
+                charge = Charge::Batch;
+            }
+            // A part that fails again although calls have succeeded in between has a bad record. Longer backoffs would only
+            // delay the others in it, so only the failures since the last success count.
+            attempt = split.map_or(attempt, |split| split.failures.min(attempt));
+        }
+        let first = batch.map_or(call.at, |its| its.first);
+        NextCall {
+            charge,
+            delay: after.unwrap_or_else(|| retry.delay(&TaskRef { attempt, ..first })),
+            batch_size: batch.and_then(EndedBatch::retry_size),
+        }
+    }
+
+    fn charge(&self, call: &Call, now: Timestamp) -> Charge {
         let is_last = self.config.retry.is_last(call.at.attempt);
         let attribution = match &self.onsets {
             Some(onsets) if call.kind == ResultKind::Failed || call.is_ambiguous() => {
@@ -64,16 +138,17 @@ impl Resilience {
         self.is_breaker_tripped() || self.is_tenant_tripped(tenant)
     }
 
-    /// Returns the delay after a [`Charge::Pushback`], and the size of the halves if its batch is split.
-    pub(crate) fn backoff(&self, call: &Call, after: Option<Duration>) -> (Duration, Option<u32>) {
-        if !call.is_rejection() {
-            return (after.unwrap_or_default(), None);
+    fn after_pushback(&self, call: &Call, pushback: Pushback, after: Option<Duration>) -> NextCall {
+        let history = call
+            .is_rejection()
+            .then(|| self.suspects.history(call.lane));
+        NextCall {
+            charge: Charge::Pushback(pushback),
+            delay: history.map_or(after.unwrap_or_default(), |its| {
+                its.backoff(&call.at, after)
+            }),
+            batch_size: history.and_then(|its| Some(its.split_batch_size()?.div_ceil(2))),
         }
-        let history = self.suspects.history(call.lane);
-        (
-            history.backoff(&call.at, after),
-            history.split_batch_size().map(|size| size.div_ceil(2)),
-        )
     }
 
     /// Returns the counters that a failure keeps for [`Call::last_failure`].

@@ -40,8 +40,8 @@ pub(crate) struct Calls<'a> {
     /// The time of all calls together.
     pub(crate) busy: Duration,
     pub(crate) batch_failed: bool,
-    /// True if that batch is retried as it is, since its failure may have been random.
-    pub(crate) may_be_noise: bool,
+    /// True if that batch is retried as it is.
+    pub(crate) is_retried_whole: bool,
     /// The route's concurrency, and how many records can be in calls at once.
     pub(crate) concurrency: u32,
     pub(crate) max_running: usize,

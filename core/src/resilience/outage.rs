@@ -28,6 +28,7 @@ struct Rejections {
 pub(super) struct Outage {
     succeeded_at: Option<Timestamp>,
     streak: Streak,
+    /// A route counts only the batches that have failed as a whole.
     failures: u32,
     rejections: Option<Rejections>,
 }
@@ -69,6 +70,10 @@ impl Outage {
 
     pub(super) fn has_success_within(&self, time: Duration, now: Timestamp) -> bool {
         self.succeeded_at.is_some_and(|at| now.since(at) < time)
+    }
+
+    pub(super) fn streak(&self) -> Streak {
+        self.streak
     }
 
     pub(super) fn failures(&self) -> u32 {

@@ -158,13 +158,18 @@ impl Resilience {
             })
     }
 
+    /// Returns true if a batch's failure may have been random.
+    fn may_be_noise(&self, calls: &Calls<'_>) -> bool {
+        calls.is_retried_whole && self.splits.may_be_noise(&self.outage)
+    }
+
     /// Returns the tenants whose breakers have opened.
     fn report_to_tenants(
         &mut self,
         calls: &Calls<'_>,
         with_records: &mut dyn Iterator<Item = TenantId>,
     ) -> Vec<TenantId> {
-        let is_whole_batch = self.is_whole_batch(calls);
+        let (is_whole_batch, may_be_noise) = (self.is_whole_batch(calls), self.may_be_noise(calls));
         let Some(tenants) = &mut self.tenants else {
             return Vec::new();
         };
@@ -199,7 +204,7 @@ impl Resilience {
                 && self.limit.has_noise_budget()
                 && !self.suspects.history(call.lane).is_split()
         };
-        let may_be_noise = calls.may_be_noise || calls.each.iter().all(is_noisy);
+        let may_be_noise = may_be_noise || calls.each.iter().all(is_noisy);
         let mut opened = Vec::new();
         for call in each.chunks(lanes_per_call) {
             if call[0].attempt != Attempt::Succeeded {
@@ -244,7 +249,7 @@ impl Resilience {
             let is_calls = !is_batch || next.is_none();
             let result = LaneResult {
                 batch_size,
-                may_be_noise: calls.may_be_noise,
+                may_be_noise: self.may_be_noise(calls),
                 is_worth_singles: self.suspects.is_worth_singles(started, calls.busy),
                 has_retry_after: matches!(call.kind, ResultKind::Pushback(_, Some(_))),
                 is_ambiguous: call.is_ambiguous(),

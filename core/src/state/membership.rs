@@ -16,7 +16,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::lanes::LaneTable;
-use crate::base::{Finished, LaneIndex, Mutant, Report, Timestamp, Verdict, mutated};
+use crate::base::{LaneIndex, Mutant, Report, Timestamp, mutated};
+use crate::resilience::discount_cancelled;
 
 /// The core's side of the membership lease.
 #[derive(Debug, Default)]
@@ -110,28 +111,17 @@ impl MembershipLease {
         }
     }
 
-    /// Treats failures of attempts that a lease expiry cancelled as unstarted records, which use no attempt and are
-    /// hidden from the circuit breaker. Every worker report passes through this first.
+    /// Hides the failures of attempts that an expiry has cancelled. Every worker report passes through this first.
     pub(crate) fn discount_cancelled<P>(&self, report: &mut Report<P>, lanes: &mut LaneTable<P>) {
-        if self.interrupted.is_empty() || mutated(Mutant::ExpiryUsesAttempt) {
+        if self.interrupted.is_empty() {
             return;
         }
-
-        let mut is_discounted = false;
-        let discount = |Finished { at, verdict }| match verdict {
-            Verdict::Failed { payload, .. }
-            | Verdict::GiveUp { payload }
-            | Verdict::DeadLetter { payload }
-                if self.interrupted.contains(&at.lane) =>
-            {
-                is_discounted = true;
+        discount_cancelled(report, |at| {
+            let is_cancelled = self.interrupted.contains(&at.lane);
+            if is_cancelled {
                 lanes.get_mut(at.lane).mark_failed(at.offset);
-                let verdict = Verdict::Returned { payload };
-                Finished { at, verdict }
             }
-            verdict => Finished { at, verdict },
-        };
-        report.finished = report.finished.drain(..).map(discount).collect();
-        report.batch_failed &= !is_discounted;
+            is_cancelled
+        });
     }
 }
