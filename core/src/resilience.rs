@@ -39,6 +39,7 @@ pub(crate) use self::circuit::sampler::ProbeCandidates;
 use self::limit::ConcurrencyLimit;
 use self::onsets::Onsets;
 use self::outage::Outage;
+pub(crate) use self::probes::ProbeQuery;
 pub(crate) use self::report::{BreakerChange, Effects};
 use self::suspects::Suspects;
 pub(crate) use self::suspects::WaitList;
@@ -48,7 +49,7 @@ pub(crate) use self::tenants::TenantId;
 use self::tenants::Tenants;
 pub(crate) use self::wait_lists::BatchPartner;
 use crate::base::{
-    Adaptive, CircuitState, LetterBound, LimitReason, PartitionSlot, RouteConfig, TaskRef,
+    Adaptive, CircuitState, LaneId, LetterBound, LimitReason, PartitionSlot, RouteConfig, TaskRef,
     TenantHealth, Timestamp,
 };
 
@@ -65,6 +66,27 @@ pub(crate) struct Resilience {
     tenants: Option<Box<Tenants>>,
     /// True if the circuit breaker was not closed at some point of the latest report.
     was_tripped_in_report: bool,
+}
+
+/// A setting beyond the route's [`RouteConfig`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Setting {
+    Adaptive {
+        mode: Adaptive,
+        concurrency: u32,
+    },
+    /// Isolates records that crash the dependency. They wait up to this long for each other's calls.
+    CrashIsolation {
+        max_call_time: Duration,
+    },
+    /// Tracks trouble by tenant, optionally with a circuit breaker for each.
+    Tenants {
+        has_breakers: bool,
+    },
+    /// Exceeding either limit opens the circuit breaker.
+    DeadLetterRate(LetterBound),
+    DeadLetterStreak(u32),
+    EarlyProbes,
 }
 
 /// The policy's part of a route's status.
@@ -93,45 +115,29 @@ impl Resilience {
         }
     }
 
-    pub(crate) fn set_adaptive(&mut self, mode: Adaptive, concurrency: u32) {
-        self.limit.set_adaptive(mode);
-        self.limit.update_force(concurrency);
-    }
-
-    /// Isolates records that crash the dependency. They wait up to `max_call_time` for each other's calls.
-    pub(crate) fn find_crashes(&mut self, max_call_time: Duration) {
-        self.onsets = Some(Box::new(Onsets::new(&self.config, max_call_time)));
-    }
-
-    /// Tracks trouble by tenant. With `has_breakers`, each tenant's failures open a circuit breaker of its own.
-    pub(crate) fn track_tenants(&mut self, has_breakers: bool) {
-        self.tenants = Some(Box::new(Tenants::new(has_breakers)));
-    }
-
-    /// Limits the dead letters to `bound`. Exceeding the limit opens the circuit breaker.
-    pub(crate) fn limit_dead_letters(&mut self, bound: LetterBound) {
-        self.circuit
-            .get_or_insert_with(Circuit::for_dead_letters_only)
-            .dead_letter_limiter = Some(DeadLetterLimiter::new(bound));
-    }
-
-    /// Limits the dead letters in a row. Exceeding the limit opens the circuit breaker.
-    pub(crate) fn limit_dead_letter_streak(&mut self, max: u32) {
-        self.circuit
-            .get_or_insert_with(Circuit::for_dead_letters_only)
-            .dead_letter_streak = Some(DeadLetterStreak::new(max));
-    }
-
-    pub(crate) fn enable_early_probes(&mut self) {
-        if let Some(circuit) = &mut self.circuit {
-            circuit.enable_early_probes();
+    pub(crate) fn configure(&mut self, setting: Setting) {
+        let circuit = &mut self.circuit;
+        match setting {
+            Setting::Adaptive { mode, concurrency } => {
+                self.limit.set_adaptive(mode);
+                self.limit.update_force(concurrency);
+            }
+            Setting::CrashIsolation { max_call_time } => {
+                self.onsets = Some(Box::new(Onsets::new(&self.config, max_call_time)));
+            }
+            Setting::Tenants { has_breakers } => {
+                self.tenants = Some(Box::new(Tenants::new(has_breakers)))
+            }
+            Setting::DeadLetterRate(bound) => {
+                let circuit = circuit.get_or_insert_with(Circuit::for_dead_letters_only);
+                circuit.dead_letter_limiter = Some(DeadLetterLimiter::new(bound));
+            }
+            Setting::DeadLetterStreak(max) => {
+                let circuit = circuit.get_or_insert_with(Circuit::for_dead_letters_only);
+                circuit.dead_letter_streak = Some(DeadLetterStreak::new(max));
+            }
+            Setting::EarlyProbes => circuit.iter_mut().for_each(Circuit::enable_early_probes),
         }
-    }
-
-    /// Returns true if there is a circuit breaker, even one only for dead letters. It counts the successes of retries apart.
-    #[inline]
-    pub(crate) fn has_breaker(&self) -> bool {
-        self.circuit.is_some()
     }
 
     /// Returns true if the circuit breaker is open or half-open.
@@ -202,8 +208,16 @@ impl Resilience {
         }
     }
 
-    /// Recounts the cached counters. `is_in_flight` returns whether a partition has records at workers.
-    pub(crate) fn check_invariants(&self, is_in_flight: impl Fn(PartitionSlot) -> bool) {
+    /// Recounts the cached counters. The arguments return whether a partition, or a lane, has records at workers.
+    pub(crate) fn check_invariants(
+        &self,
+        is_in_flight: impl Fn(PartitionSlot) -> bool,
+        is_lane_in_flight: impl Fn(LaneId) -> bool,
+    ) {
+        assert!(
+            self.suspects.in_flight().all(is_lane_in_flight),
+            "the bulkhead counts a call that has ended"
+        );
         if let Some(onsets) = &self.onsets {
             onsets.check_invariants();
             let mut calls = onsets.in_flight();

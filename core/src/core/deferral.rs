@@ -7,6 +7,7 @@ use crate::base::{Gate, LaneId, PartitionSlot, RouteId, TenantFn, Timestamp};
 use crate::parts::catch_up::CatchUp;
 use crate::parts::deferred_keys::DeferralRule;
 use crate::parts::ordering::LaneNames;
+use crate::resilience::Setting;
 use crate::state::route::tenants::TenantNames;
 use crate::steps::deferral::KeyHashFn;
 use crate::steps::deferral::reads::DeletedRecords;
@@ -56,7 +57,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             selector,
             tenant_of,
         }));
-        state.resilience.track_tenants(has_breakers);
+        state
+            .resilience
+            .configure(Setting::Tenants { has_breakers });
     }
 
     /// Grants or withdraws an assignment's permit to defer keys, if its route needs one.

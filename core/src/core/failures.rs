@@ -9,7 +9,7 @@ use crate::base::{
     Command, DeadLetter, EndedBatch, Exhausted, Gate, LaneIndex, LetterBound, Mutant,
     PartitionSlot, Pushback, RouteId, StopCause, TaskRef, Timestamp, mutated,
 };
-use crate::resilience::{Call, Charge, NextCall};
+use crate::resilience::{Call, Charge, NextCall, Setting};
 use crate::steps::failures::intervention::GivenUp;
 
 impl<P, G: Gate<P>> Core<P, G> {
@@ -175,20 +175,22 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub fn bound_letters(&mut self, route: RouteId, bound: LetterBound) {
         self.routes[route.index()]
             .resilience
-            .limit_dead_letters(bound);
+            .configure(Setting::DeadLetterRate(bound));
     }
 
     /// Limits the route's dead letters without a success between them. Exceeding the limit opens its circuit breaker.
     pub fn limit_dead_letter_streak(&mut self, route: RouteId, max: u32) {
         self.routes[route.index()]
             .resilience
-            .limit_dead_letter_streak(max);
+            .configure(Setting::DeadLetterStreak(max));
     }
 
     /// Enables early probes: between the scheduled probes, the route's open circuit breaker also probes lanes, first
     /// those that have never failed.
     pub fn enable_early_probes(&mut self, route: RouteId) {
-        self.routes[route.index()].resilience.enable_early_probes();
+        self.routes[route.index()]
+            .resilience
+            .configure(Setting::EarlyProbes);
     }
 
     /// Checks the dead-letter rate limit for this record. Returns `None` if its dead letter may be written, or else the
@@ -244,16 +246,14 @@ impl<P, G: Gate<P>> Core<P, G> {
         let mut count = 0;
         for route in (0..self.routes.len()).map(|index| RouteId(index as u16)) {
             let resilience = &mut self.routes[route.index()].resilience;
-            if resilience.expedite_probe(now) {
-                self.after_results(route, now);
-                count += 1;
-            } else if resilience.expedite_rejected_call(now) {
+            let breakers = resilience.expedite_probes(now);
+            if resilience.is_fully_rejected() && !resilience.is_breaker_tripped() {
                 self.resume_rejected_lane(route, now);
-                self.after_results(route, now);
-                count += 1;
             }
-            let resilience = &mut self.routes[route.index()].resilience;
-            count += resilience.expedite_tenant_probes(now);
+            if breakers > 0 {
+                self.after_results(route, now);
+            }
+            count += breakers;
         }
         count
     }

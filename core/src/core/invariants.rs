@@ -78,9 +78,14 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
             hot.all(|index| core.lanes.get(index).in_flight > 0),
             "a hot lane counts as running after its return"
         );
-        route
-            .resilience
-            .check_invariants(|slot| core.partitions[slot.index()].in_flight > 0);
+        route.resilience.check_invariants(
+            |slot| core.partitions[slot.index()].in_flight > 0,
+            |id| {
+                core.lanes
+                    .find(id)
+                    .is_some_and(|index| core.lanes.get(index).in_flight > 0)
+            },
+        );
     }
     for (route, at_workers) in core.routes.iter().zip(&by_route) {
         let counted = match route.is_pinned() {
@@ -111,7 +116,7 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
     );
 }
 
-/// Checks that the wait lists hold exactly the lanes that wait there, and that the bulkhead counts only calls in flight.
+/// Checks that the wait lists hold exactly the lanes that wait there.
 fn check_suspects<P, G>(core: &Core<P, G>) {
     let mut listed = 0;
     for Route { resilience, .. } in &core.routes {
@@ -124,11 +129,6 @@ fn check_suspects<P, G>(core: &Core<P, G>) {
                 "a lane in a wait list is elsewhere"
             );
         }
-        let mut calls = resilience.lanes_in_bulkhead().map(|id| core.lanes.find(id));
-        assert!(
-            calls.all(|index| index.is_some_and(|index| core.lanes.get(index).in_flight > 0)),
-            "the bulkhead counts a call that has ended"
-        );
     }
     let is_listed = |lane: &&Lane<P>| matches!(lane.state, LaneState::Blocked(Blocker::Suspect(_)));
     let waiting = core.lanes.iter().filter(is_listed).count();

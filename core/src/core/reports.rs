@@ -29,15 +29,16 @@ impl<P, G: Gate<P>> Core<P, G> {
         };
         let is_guarded = self.crash_guard.as_ref().is_some_and(|its| its.is_active);
         let finished = report.finished.iter();
-        if route.resilience.is_quiet()
-            && !is_guarded
+        let mut all = done.iter().chain(finished.clone().map(|its| &its.at));
+        let has_retries = || all.any(|at| !self.lanes.get(at.lane).failures.is_empty());
+        let records = done.len() + finished.len();
+        if !is_guarded
             && finished.clone().all(|its| its.verdict.is_success())
-            && (!route.resilience.has_breaker()
-                || (done.iter().chain(finished.clone().map(|its| &its.at)))
-                    .all(|at| self.lanes.get(at.lane).failures.is_empty()))
+            && route
+                .resilience
+                .on_successes(records, &summary, has_retries)
         {
-            let records = done.len() + finished.len();
-            return route.resilience.on_successes(records, &summary);
+            return;
         }
         let done = done.iter().map(|at| (*at, (ResultKind::Succeeded, None)));
         let finished = finished.map(|its| (its.at, route.hooks.classify(&its.verdict)));

@@ -9,6 +9,7 @@ use super::Core;
 use crate::base::{CoreConfig, Gate, LetterBound, OverloadHooks, OverloadPolicy};
 use crate::parts::crashes::guard::CrashGuard;
 use crate::parts::stats::Lens;
+use crate::resilience::Setting;
 use crate::shared::leases::Leases;
 use crate::state::route::shedding::Shedding;
 
@@ -118,16 +119,21 @@ impl<P, G: Gate<P>> Core<P, G> {
             route.shedding = Shedding::new(own.overload);
             route.max_call_time = Some(own.max_call_time);
             let (concurrency, policy) = (route.concurrency(), &mut route.resilience);
-            policy.set_adaptive(own.overload.adaptive, concurrency);
-            policy.find_crashes(own.max_call_time);
+            policy.configure(Setting::Adaptive {
+                mode: own.overload.adaptive,
+                concurrency,
+            });
+            policy.configure(Setting::CrashIsolation {
+                max_call_time: own.max_call_time,
+            });
             if let Some(bound) = own.dead_letter_rate {
-                policy.limit_dead_letters(bound);
+                policy.configure(Setting::DeadLetterRate(bound));
             }
             if let Some(max) = own.dead_letter_streak {
-                policy.limit_dead_letter_streak(max);
+                policy.configure(Setting::DeadLetterStreak(max));
             }
             if own.has_early_probes {
-                policy.enable_early_probes();
+                policy.configure(Setting::EarlyProbes);
             }
         }
         core

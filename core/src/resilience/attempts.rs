@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::circuit::detector::{FailureKind, SuccessCounters};
 use super::onsets::Attribution;
-use super::tenants::TenantId;
 use super::{Call, Resilience};
 use crate::base::{
     EndedBatch, Finished, Mutant, Pushback, Report, ResultKind, Split, Symptom, TaskRef, Timestamp,
@@ -131,11 +130,6 @@ impl Resilience {
             _ if is_isolated => Charge::Attempt,
             _ => Charge::Refundable,
         }
-    }
-
-    /// Returns true while this tenant's records wait for a circuit breaker, and use no attempts.
-    pub(crate) fn awaits_breaker(&self, tenant: Option<TenantId>) -> bool {
-        self.is_breaker_tripped() || self.is_tenant_tripped(tenant)
     }
 
     fn after_pushback(&self, call: &Call, pushback: Pushback, after: Option<Duration>) -> NextCall {

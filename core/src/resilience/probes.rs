@@ -2,37 +2,44 @@
 
 use keyway_offsets::Offset;
 
-use super::circuit::{Circuit, EARLY_PROBE_INTERVAL};
+use super::circuit::EARLY_PROBE_INTERVAL;
+use super::onsets::Onsets;
 use super::{ProbeCandidates, Resilience};
 use crate::base::{CircuitState, Mutant, PartitionSlot, Timestamp, mutated};
 
+/// The request for a probe's record. Whoever gets it lets one of the candidates start next, or returns false if there is none.
+pub(crate) struct ProbeQuery<'a> {
+    pub(crate) candidates: ProbeCandidates,
+    /// How many probes were chosen from these candidates before.
+    pub(crate) count: u32,
+    onsets: Option<&'a Onsets>,
+}
+
+impl ProbeQuery<'_> {
+    /// Returns in the onsets of how many outages a record was. Each makes it a worse probe.
+    pub(crate) fn strikes(&self, slot: PartitionSlot, offset: Offset) -> u8 {
+        self.onsets.map_or(0, |its| its.strikes((slot, offset)))
+    }
+}
+
 impl Resilience {
-    /// Half-opens the breaker if a scheduled probe is due. Returns true if an early probe is due instead.
+    /// Half-opens the breaker if a probe is due. Returns its new state if that is an early probe.
     #[inline]
-    pub(crate) fn begin_due_probes(&mut self, now: Timestamp) -> bool {
-        let Some(circuit) = self.circuit.as_mut().filter(|its| its.next() <= now) else {
-            return false;
-        };
-        let is_scheduled = circuit.next_scheduled_probe() <= now;
-        if is_scheduled {
-            circuit.begin_scheduled_probes(now);
-        }
-        !is_scheduled
-    }
-
-    /// Returns true if an early probe may be a retry. With few keys, all have failed when the breaker opens, and a short
-    /// restart would stop the route until the scheduled probe. In a long outage, retries would only add calls.
-    pub(crate) fn probes_failed_lanes_early(&self) -> bool {
-        self.circuit.as_ref().is_some_and(Circuit::has_just_opened)
-            && !mutated(Mutant::NoEarlyRetry)
-    }
-
-    /// Half-opens the breaker for an early probe, and returns its new state. Without a record the probe is postponed.
-    pub(crate) fn begin_early_probe(
+    pub(crate) fn begin_due_probes(
         &mut self,
-        has_record: bool,
+        mut promote: impl FnMut(&ProbeQuery<'_>) -> bool,
         now: Timestamp,
     ) -> Option<CircuitState> {
+        let circuit = self.circuit.as_mut().filter(|its| its.next() <= now)?;
+        if circuit.next_scheduled_probe() <= now {
+            circuit.begin_scheduled_probes(now);
+            return None;
+        }
+        // With few keys, all have failed when the breaker opens, and a short restart would stop the route until the scheduled
+        // probe. In a long outage, retries would only add calls.
+        let may_be_retry = circuit.has_just_opened() && !mutated(Mutant::NoEarlyRetry);
+        let has_record = self.choose_among(ProbeCandidates::NeverFailed, &mut promote)
+            || (may_be_retry && self.choose_among(ProbeCandidates::WithoutStrikes, &mut promote));
         let circuit = self.circuit.as_mut()?;
         match has_record {
             true => circuit.begin_early_probe(now),
@@ -41,29 +48,32 @@ impl Resilience {
         has_record.then(|| circuit.state())
     }
 
-    /// Returns which lanes the next probe is chosen from; `None` if no probe may begin, or its record is already chosen.
+    /// Has the record of the next probe chosen, if one may begin.
     #[inline]
-    pub(crate) fn probe_candidates(&self) -> Option<ProbeCandidates> {
-        self.circuit.as_ref()?.probe_candidates()
-    }
-
-    /// Returns how many probes were chosen from these candidates.
-    pub(crate) fn probe_count(&self, candidates: ProbeCandidates) -> u32 {
-        let circuit = self.circuit.as_ref();
-        circuit.map_or(0, |its| its.sampler.count(candidates))
-    }
-
-    /// Records that the next probe was chosen from these candidates.
-    pub(crate) fn on_probe_chosen(&mut self, candidates: ProbeCandidates) {
-        if let Some(circuit) = &mut self.circuit {
-            circuit.record_chosen_probe(candidates);
+    pub(crate) fn choose_probe(&mut self, mut promote: impl FnMut(&ProbeQuery<'_>) -> bool) {
+        let candidates = self.circuit.as_ref().and_then(|its| its.probe_candidates());
+        if candidates.is_some_and(|candidates| !self.choose_among(candidates, &mut promote)) {
+            self.choose_among(ProbeCandidates::All, &mut promote);
         }
     }
 
-    /// Returns in the onsets of how many outages a record was. Each makes it a worse probe.
-    pub(crate) fn strikes(&self, slot: PartitionSlot, offset: Offset) -> u8 {
-        let onsets = self.onsets.as_ref();
-        onsets.map_or(0, |its| its.strikes((slot, offset)))
+    fn choose_among(
+        &mut self,
+        candidates: ProbeCandidates,
+        promote: &mut dyn FnMut(&ProbeQuery<'_>) -> bool,
+    ) -> bool {
+        let Some(circuit) = &mut self.circuit else {
+            return false;
+        };
+        let is_chosen = promote(&ProbeQuery {
+            candidates,
+            count: circuit.sampler.count(candidates),
+            onsets: self.onsets.as_deref(),
+        });
+        if is_chosen {
+            circuit.record_chosen_probe(candidates);
+        }
+        is_chosen
     }
 
     /// Allows an early probe for each key that was deferred, since each uncovers records that may be healthy.
@@ -73,23 +83,21 @@ impl Resilience {
         }
     }
 
-    /// Makes the route's next probe due now. Returns false if its breaker is closed.
-    pub(crate) fn expedite_probe(&mut self, now: Timestamp) -> bool {
-        let circuit = self.circuit.as_mut();
-        circuit.is_some_and(|circuit| circuit.expedite_probe(now))
-    }
-
-    /// Lets a call start at once if [every call is rejected](Self::is_fully_rejected). Returns false otherwise.
-    pub(crate) fn expedite_rejected_call(&mut self, now: Timestamp) -> bool {
-        if self.is_fully_rejected() {
+    /// Makes the next probe of each open breaker due now, and returns their number. A route on which every call is rejected
+    /// counts as one.
+    pub(crate) fn expedite_probes(&mut self, now: Timestamp) -> usize {
+        let mut is_open = self
+            .circuit
+            .as_mut()
+            .is_some_and(|its| its.expedite_probe(now));
+        if !is_open && self.is_fully_rejected() {
             self.limit.end_pause(now);
+            is_open = true;
         }
-        self.is_fully_rejected()
-    }
-
-    /// Makes each tenant's next probe due now. Returns the number of their open breakers.
-    pub(crate) fn expedite_tenant_probes(&mut self, now: Timestamp) -> usize {
-        let tenants = self.tenants.as_mut();
-        tenants.map_or(0, |tenants| tenants.expedite_probes(now))
+        usize::from(is_open)
+            + self
+                .tenants
+                .as_mut()
+                .map_or(0, |its| its.expedite_probes(now))
     }
 }

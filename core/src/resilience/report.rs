@@ -36,15 +36,6 @@ impl BreakerChange {
 }
 
 impl Resilience {
-    /// Returns true if a report of nothing but successes at their first call needs only [`Self::on_successes`].
-    #[inline]
-    pub(crate) fn is_quiet(&self) -> bool {
-        !self.is_breaker_tripped()
-            && self.tenants.is_none()
-            && !self.suspects.is_active()
-            && !self.onsets.as_ref().is_some_and(|its| its.is_active())
-    }
-
     /// Returns true if the circuit breaker must see each result individually.
     pub(crate) fn needs_each_result(&self) -> bool {
         self.circuit
@@ -79,13 +70,29 @@ impl Resilience {
         }
     }
 
-    /// Applies the report of a [quiet](Self::is_quiet) route, without a [`Call`] for each record.
+    /// Applies a report of nothing but successes, without a [`Call`] for each record. Returns false if the report needs
+    /// [`Self::on_report`] instead. `has_retries` returns true if any of its lanes has failed before.
     #[inline]
-    pub(crate) fn on_successes(&mut self, records: usize, calls: &Calls<'_>) {
-        self.count_successes(records, calls);
-        if let Some(circuit) = &mut self.circuit {
-            circuit.record_first_successes(records, calls.now);
+    pub(crate) fn on_successes(
+        &mut self,
+        records: usize,
+        calls: &Calls<'_>,
+        has_retries: impl FnOnce() -> bool,
+    ) -> bool {
+        let is_quiet = self.tenants.is_none()
+            && !self.suspects.is_active()
+            && !self.onsets.as_ref().is_some_and(|its| its.is_active())
+            && self
+                .circuit
+                .as_ref()
+                .is_none_or(|its| its.is_closed() && !has_retries());
+        if is_quiet {
+            self.count_successes(records, calls);
+            if let Some(circuit) = &mut self.circuit {
+                circuit.record_first_successes(records, calls.now);
+            }
         }
+        is_quiet
     }
 
     /// Counts successful records, whose calls took all of `calls.busy`.

@@ -9,18 +9,14 @@ impl Resilience {
     /// Returns how many calls may start beside those that `calls` counts. Under a concurrency limit they start one by one.
     #[inline]
     pub(crate) fn allowed_calls(&self, calls: impl FnOnce() -> u32, concurrency: u32) -> u32 {
-        let by_breaker = self.allowed_by_breaker();
+        let by_breaker = self
+            .circuit
+            .as_ref()
+            .map_or(u32::MAX, Circuit::allowed_calls);
         match self.limit.is_in_force() {
             true => by_breaker.min(self.limit.allows(calls(), concurrency).into()),
             false => by_breaker,
         }
-    }
-
-    #[inline]
-    fn allowed_by_breaker(&self) -> u32 {
-        self.circuit
-            .as_ref()
-            .map_or(u32::MAX, Circuit::allowed_calls)
     }
 
     /// Returns true if the circuit breaker lets a call start by `until`.
@@ -78,19 +74,22 @@ impl Resilience {
         }
     }
 
-    /// Counts a call that begins with these records.
+    /// Counts a call that begins with these records. `lane` returns the lane whose result will stand for it, and where that
+    /// has waited.
     #[inline]
-    pub(crate) fn on_call<'t>(&mut self, records: impl IntoIterator<Item = &'t TaskRef>) {
+    pub(crate) fn on_call<'t>(
+        &mut self,
+        records: impl IntoIterator<Item = &'t TaskRef>,
+        lane: impl FnOnce(&Self) -> Option<(LaneId, Option<WaitList>)>,
+        now: Timestamp,
+    ) {
         if let Some(circuit) = &mut self.circuit {
             circuit.record_start(records);
         }
         self.limit.record_start();
-    }
-
-    /// Counts a call for the lane whose result will stand for it, while [lanes are tracked](Self::tracks_lanes). `list` is
-    /// where it has waited.
-    pub(crate) fn on_lane_call(&mut self, lane: LaneId, list: Option<WaitList>, now: Timestamp) {
-        self.suspects.record_start(lane, list, now);
+        if let Some((lane, list)) = self.suspects.is_active().then(|| lane(self)).flatten() {
+            self.suspects.record_start(lane, list, now);
+        }
     }
 
     /// Returns true if dispatches need [`Self::before_dispatch`] and [`Self::after_dispatch`].

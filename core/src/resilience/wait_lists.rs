@@ -16,24 +16,25 @@ pub(crate) enum BatchPartner {
 }
 
 impl Resilience {
-    /// Returns true if each lane's results are tracked. Most routes never get there.
-    #[inline]
-    pub(crate) fn tracks_lanes(&self) -> bool {
-        self.suspects.is_active()
-    }
-
     /// Returns true if lanes with a bad history wait apart. Probes are chosen among all lanes.
     #[inline]
     pub(crate) fn separates_suspects(&self) -> bool {
         self.suspects.is_active() && !self.is_breaker_tripped()
     }
 
-    /// Returns where a lane waits; `None` for the ready queue.
-    pub(crate) fn wait_list(&self, lane: LaneId, tenant: Option<TenantId>) -> Option<WaitList> {
-        self.suspects.history(lane).wait_list().or_else(|| {
+    /// Returns where a lane waits; `None` for the ready queue. A sequence's order allows no pairs of calls, so there only slow
+    /// lanes wait apart.
+    pub(crate) fn wait_list(
+        &self,
+        lane: LaneId,
+        tenant: Option<TenantId>,
+        is_sequential: bool,
+    ) -> Option<WaitList> {
+        let list = self.suspects.history(lane).wait_list().or_else(|| {
             let tenant = self.tenants.as_ref()?.state(tenant)?;
             tenant.is_hanging().then_some(WaitList::Slow)
-        })
+        });
+        list.filter(|list| !is_sequential || matches!(list, WaitList::Slow | WaitList::Hanging))
     }
 
     /// Lets a lane start like any other.
@@ -53,11 +54,6 @@ impl Resilience {
     #[inline]
     pub(crate) fn waiting_lanes(&self) -> usize {
         self.suspects.waiting_lanes()
-    }
-
-    /// Returns the lanes whose calls count against the bulkhead.
-    pub(crate) fn lanes_in_bulkhead(&self) -> impl Iterator<Item = LaneId> {
-        self.suspects.in_flight()
     }
 
     /// Returns the wait list whose first lane starts next; `None` if it is the ready queue's turn.

@@ -22,7 +22,7 @@ use self::tenants::TenantNames;
 use self::workers::Worker;
 use super::lanes::Lane;
 use crate::base::{
-    BatchConfig, OverloadHooks, OverloadPolicy, RouteConfig, RouteId, RouteStatus, Shape,
+    BatchConfig, OverloadHooks, OverloadPolicy, RouteConfig, RouteId, RouteStatus, Shape, Task,
     Timestamp, WorkerIndex,
 };
 use crate::parts::run_length::RunLength;
@@ -153,12 +153,26 @@ impl<P> Route<P> {
         !self.queue.is_empty() && self.resilience.wants_batch_test(now)
     }
 
-    /// Returns where a lane waits apart. A sequence's order allows no pairs of calls, so there only slow lanes do.
+    /// Returns where a lane waits apart.
     pub(crate) fn wait_list(&self, lane: &Lane<P>) -> Option<WaitList> {
-        let list = self.resilience.wait_list(lane.id, lane.tenant);
-        list.filter(|list| {
-            !self.is_sequential() || matches!(list, WaitList::Slow | WaitList::Hanging)
-        })
+        self.resilience
+            .wait_list(lane.id, lane.tenant, self.is_sequential())
+    }
+
+    /// Counts a call for the failure policy. `lane` returns the lane whose result will stand for it.
+    #[inline]
+    pub(crate) fn record_call<'l>(
+        &mut self,
+        tasks: &'l [Task<P>],
+        lane: impl FnOnce() -> Option<&'l Lane<P>>,
+        now: Timestamp,
+    ) {
+        let is_sequential = self.is_sequential();
+        let lane = |policy: &Resilience| {
+            lane().map(|its| (its.id, policy.wait_list(its.id, its.tenant, is_sequential)))
+        };
+        self.resilience
+            .on_call(tasks.iter().map(|task| &task.at), lane, now);
     }
 
     /// Returns true if the circuit breaker and a merge let a ready lane be dispatched by `until`.

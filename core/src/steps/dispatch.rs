@@ -89,15 +89,9 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     ) {
         self.mark_in_flight(worker, &task.at, now);
         let state = &mut self.picker.routes[route.index()];
-        state.resilience.on_call([&task.at]);
-        if state.resilience.tracks_lanes() {
-            let lane = self.picker.lanes.get(task.at.lane);
-            // Later records of the lane run only if the first succeeds.
-            if lane.in_flight == 1 {
-                let list = state.wait_list(lane);
-                state.resilience.on_lane_call(lane.id, list, now);
-            }
-        }
+        // Later records of the lane run only if the first succeeds.
+        let lane = || Some(self.picker.lanes.get(task.at.lane)).filter(|lane| lane.in_flight == 1);
+        state.record_call(std::slice::from_ref(task), lane, now);
     }
 
     #[inline]

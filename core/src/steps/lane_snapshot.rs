@@ -244,7 +244,8 @@ impl<P> LaneScanner<'_, P> {
             found.record_failing(failure, behind);
             sums.failing.push(index);
             let will_retry = !lane.is_on_hold();
-            let awaits_breaker = route.resilience.awaits_breaker(lane.tenant);
+            let awaits_breaker = route.resilience.is_breaker_tripped()
+                || route.resilience.is_tenant_tripped(lane.tenant);
             if !(will_retry && (failure.is_dead_letter || awaits_breaker)) {
                 sums.survey.more_failing += 1;
                 keep_smallest(

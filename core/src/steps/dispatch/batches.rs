@@ -74,12 +74,11 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     pub(crate) fn dispatch_batch(&mut self, route: RouteId, batch: Batch<P>, now: Timestamp) {
         let Batch { worker, tasks } = batch;
         let state = &mut self.picker.routes[route.index()];
-        state.resilience.on_call(tasks.iter().map(|task| &task.at));
-        if let Some(last) = tasks.last().filter(|_| state.resilience.tracks_lanes()) {
-            let lane = self.picker.lanes.get(last.at.lane);
-            let list = state.wait_list(lane);
-            state.resilience.on_lane_call(lane.id, list, now);
-        }
+        state.record_call(
+            &tasks,
+            || Some(self.picker.lanes.get(tasks.last()?.at.lane)),
+            now,
+        );
         match worker {
             Some(worker) => {
                 let in_flight = state.in_flight_mut(worker);

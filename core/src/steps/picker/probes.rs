@@ -11,8 +11,9 @@
 
 use super::Picker;
 use crate::base::{CircuitState, LaneIndex, Mutant, RouteId, Timestamp, mutated};
-use crate::resilience::ProbeCandidates;
-use crate::state::lanes::Lane;
+use crate::resilience::{ProbeCandidates, ProbeQuery, Resilience};
+use crate::state::lanes::{Lane, LaneTable};
+use crate::state::route::Route;
 use crate::state::route::queue::QueuePosition;
 
 /// 2^32 divided by the golden ratio. Its multiples modulo 2^32 are evenly spread, however many are taken (a
@@ -22,81 +23,69 @@ const GOLDEN_RATIO_STEP: u32 = 0x9e37_79b9;
 impl<P> Picker<'_, P> {
     /// Half-opens the route's breaker if a probe is due. Returns its new state if that is an early probe.
     pub(crate) fn probe_if_due(&mut self, route: RouteId, now: Timestamp) -> Option<CircuitState> {
-        if !self.routes[route.index()].resilience.begin_due_probes(now) {
-            return None;
-        }
-        let has_record = self.promote_probe(route, ProbeCandidates::NeverFailed)
-            || (self.routes[route.index()]
-                .resilience
-                .probes_failed_lanes_early()
-                && self.promote_probe(route, ProbeCandidates::WithoutStrikes));
-        let resilience = &mut self.routes[route.index()].resilience;
-        resilience.begin_early_probe(has_record, now)
+        let (policy, promote) = self.prober(route);
+        policy.begin_due_probes(promote, now)
     }
 
     /// Chooses the record of the route's next probe, if one may begin.
     #[inline]
     pub(crate) fn choose_probe(&mut self, route: RouteId) {
-        let Some(candidates) = self.routes[route.index()].resilience.probe_candidates() else {
-            return;
-        };
-        if !self.promote_probe(route, candidates) {
-            self.promote_probe(route, ProbeCandidates::All);
-        }
+        let (policy, promote) = self.prober(route);
+        policy.choose_probe(promote);
     }
 
-    /// Moves a candidate to the head of the route's queue, where dispatch takes it next. Returns false if there is
-    /// none.
-    ///
-    /// The cost is linear in the route's ready lanes.
-    fn promote_probe(&mut self, route: RouteId, candidates: ProbeCandidates) -> bool {
-        let count = self.routes[route.index()]
-            .resilience
-            .probe_count(candidates);
-        let Some((position, lane)) = self.sample(route, candidates, count) else {
-            return false;
-        };
-        let state = &mut self.routes[route.index()];
-        match &mut state.sequencing {
-            Some(sequencing) if !mutated(Mutant::ProbeOvertakesSequence) => {
-                sequencing.probe = Some(lane);
+    /// Returns the route's policy, and a function that moves a candidate to the head of its queue, where dispatch takes it next.
+    #[inline]
+    fn prober(&mut self, route: RouteId) -> (&mut Resilience, impl FnMut(&ProbeQuery<'_>) -> bool) {
+        let Route {
+            resilience,
+            queue,
+            sequencing,
+            ..
+        } = &mut self.routes[route.index()];
+        let (partitions, lanes) = (&mut *self.partitions, &*self.lanes);
+        let promote = move |query: &ProbeQuery<'_>| {
+            let ready = queue.ready_lanes(partitions, |partition| !partition.paused_by_user);
+            let Some((position, lane)) = sample(ready, lanes, query) else {
+                return false;
+            };
+            match sequencing {
+                Some(sequencing) if !mutated(Mutant::ProbeOvertakesSequence) => {
+                    sequencing.probe = Some(lane)
+                }
+                _ => queue.promote(partitions, position),
             }
-            _ => state.queue.promote(self.partitions, position),
-        }
-        state.resilience.on_probe_chosen(candidates);
-        true
-    }
-
-    /// Returns the lane to use for probe number `count`, and its queue position.
-    fn sample(
-        &self,
-        route: RouteId,
-        candidates: ProbeCandidates,
-        count: u32,
-    ) -> Option<(QueuePosition, LaneIndex)> {
-        let queue = &self.routes[route.index()].queue;
-        let ready = queue.ready_lanes(self.partitions, |partition| !partition.paused_by_user);
-        let ready = ready.map(|(position, index)| ((position, index), self.lanes.get(index)));
-        let ready = ready.filter(|(_, lane)| {
-            candidates != ProbeCandidates::NeverFailed || lane.failures.is_empty()
-        });
-        let resilience = &self.routes[route.index()].resilience;
-        let strikes = |lane: &Lane<P>| lane.front().map(|at| resilience.strikes(lane.slot, at));
-        let fewest = ready.clone().map(|(_, lane)| strikes(lane)).min()?;
-        if candidates == ProbeCandidates::WithoutStrikes && fewest > Some(0) {
-            return None;
-        }
-        let mut ready = ready.filter(|(_, lane)| strikes(lane) == fewest);
-        // The newest is the same each time, and may be the one that crashes the dependency.
-        let prefers_newest = fewest <= Some(0);
-        let chosen = if prefers_newest && count % 2 == 0 {
-            ready.max_by_key(|(_, lane)| lane.last_arrival)
-        } else {
-            let round = if prefers_newest { count / 2 } else { count };
-            let fraction = u64::from(round.wrapping_add(1).wrapping_mul(GOLDEN_RATIO_STEP));
-            let position = (ready.clone().count() as u64 * fraction) >> 32;
-            ready.nth(position as usize)
+            true
         };
-        chosen.map(|(found, _)| found)
+        (resilience, promote)
     }
+}
+
+/// Returns the lane to use for a probe, and its queue position. The cost is linear in the ready lanes.
+fn sample<P>(
+    ready: impl Iterator<Item = (QueuePosition, LaneIndex)> + Clone,
+    lanes: &LaneTable<P>,
+    query: &ProbeQuery<'_>,
+) -> Option<(QueuePosition, LaneIndex)> {
+    let (candidates, count) = (query.candidates, query.count);
+    let ready = ready.map(|(position, index)| ((position, index), lanes.get(index)));
+    let ready = ready
+        .filter(|(_, lane)| candidates != ProbeCandidates::NeverFailed || lane.failures.is_empty());
+    let strikes = |lane: &Lane<P>| lane.front().map(|at| query.strikes(lane.slot, at));
+    let fewest = ready.clone().map(|(_, lane)| strikes(lane)).min()?;
+    if candidates == ProbeCandidates::WithoutStrikes && fewest > Some(0) {
+        return None;
+    }
+    let mut ready = ready.filter(|(_, lane)| strikes(lane) == fewest);
+    // The newest is the same each time, and may be the one that crashes the dependency.
+    let prefers_newest = fewest <= Some(0);
+    let chosen = if prefers_newest && count % 2 == 0 {
+        ready.max_by_key(|(_, lane)| lane.last_arrival)
+    } else {
+        let round = if prefers_newest { count / 2 } else { count };
+        let fraction = u64::from(round.wrapping_add(1).wrapping_mul(GOLDEN_RATIO_STEP));
+        let position = (ready.clone().count() as u64 * fraction) >> 32;
+        ready.nth(position as usize)
+    };
+    chosen.map(|(found, _)| found)
 }
