@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use keyway_core::{
     Arrival, BufferConfig, Command, CommitAnswer, CommitConfig, CommitFinished, Core, CoreConfig,
-    LaneId, LaneNames, Leases, Lens, Ordering, PartitionAnswer, PartitionSlot, Report, Restored,
-    RouteConfig, RouteId, Running, Shape, TaskRef, Timestamp, Work, WorkerIndex,
+    LaneId, LaneNames, Leases, Lens, Ordering, PartitionAnswer, PartitionSlot, Restored,
+    RouteConfig, RouteId, Running, Shape, TaskRef, Timestamp, Work, WorkerIndex, WorkerReport,
 };
 use keyway_offsets::{Limits, Offset};
 
@@ -27,7 +27,7 @@ struct Bench {
     core: Core<u64>,
     epochs: Vec<keyway_core::Epoch>,
     /// Pending worker reports, each with the number of successes to report as a count before its listed results.
-    reports: Vec<(usize, Report<u64>)>,
+    reports: Vec<(usize, WorkerReport<u64>)>,
     commit_responses: Vec<CommitFinished>,
 }
 
@@ -125,7 +125,7 @@ impl Bench {
         let (Work::Records(tasks) | Work::Batch(tasks)) = work;
         let done = tasks.len();
         self.core.recycle(tasks);
-        let report = Report {
+        let report = WorkerReport {
             route,
             worker,
             finished: Vec::new(),
@@ -141,7 +141,7 @@ impl Bench {
             .records(slot, self.epochs[slot.index()], arrivals, now);
         self.run_commands();
         while let Some((done, report)) = self.reports.pop() {
-            self.core.completed_after(done, report, now);
+            self.core.reported(done, report, now);
             self.run_commands();
         }
         while let Some(finished) = self.commit_responses.pop() {

@@ -46,8 +46,9 @@ mod steps;
 pub use base::mutate;
 #[doc(hidden)]
 pub use base::{
-    Acknowledged, BatchLimit, CrashEvent, CrashLoop, Mutant, OverloadHooks, OverloadPolicy,
-    Pushback, Symptom, TenantFn, TenantHealth, TenantStatus, WaitReason, Waits, mutated,
+    Acknowledged, BatchLimit, CrashEvent, CrashLoop, FailureCause, Mutant, OverloadHooks,
+    OverloadPolicy, Pushback, Symptom, TaskResult, TenantFn, TenantHealth, TenantStatus,
+    WaitReason, Waits, WorkerReport, mutated,
 };
 pub use base::{
     Adaptive, Admission, Arrival, BatchConfig, BufferConfig, Carried, CircuitPolicy, CircuitState,

@@ -126,7 +126,7 @@ impl Resilience {
                 self.onsets = Some(Box::new(Onsets::new(&self.config, max_call_time)));
             }
             Setting::Tenants { has_breakers } => {
-                self.tenants = Some(Box::new(Tenants::new(has_breakers)))
+                self.tenants = Some(Box::new(Tenants::new(has_breakers)));
             }
             Setting::DeadLetterRate(bound) => {
                 let circuit = circuit.get_or_insert_with(Circuit::for_dead_letters_only);

@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use keyway_core::{
-    Epoch, Finished, Item, LaneIndex, Leases, Next, PartitionSlot, Prefetch, QueueWorker,
-    ReadyQueue, Task, TaskRef, Verdict, Work, WorkQueue,
+    Epoch, Item, LaneIndex, Leases, Next, PartitionSlot, Prefetch, QueueWorker, ReadyQueue, Task,
+    TaskRef, TaskResult, Verdict, Work, WorkQueue,
 };
 use keyway_offsets::Offset;
 use loom::sync::Arc;
@@ -209,13 +209,7 @@ impl Pool {
             assert!(self.calls.fetch_add(1, Ordering::Relaxed) < concurrency);
             ran.push(at.offset.get());
             self.calls.fetch_sub(1, Ordering::Relaxed);
-            result = Some((
-                Finished {
-                    at,
-                    verdict: Verdict::Done,
-                },
-                Duration::ZERO,
-            ));
+            result = Some((TaskResult::new(at, Verdict::Done), Duration::ZERO));
         }
     }
 

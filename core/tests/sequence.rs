@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use keyway_core::{
-    CircuitPolicy, CircuitState, CoreConfig, MAX_MERGE_WAIT, MergePlace, OverloadHooks,
-    PartitionSlot, Pushback, RouteId,
+    CircuitPolicy, CircuitState, CoreConfig, MAX_MERGE_WAIT, MergePlace, PartitionSlot, RouteId,
+    Setup,
 };
 
 use crate::support::{Fixture, RETRY_DELAY, pinned};
@@ -164,17 +164,15 @@ fn rejected_keys_do_not_starve_the_sequence() {
     let mut config = pinned(1);
     config.routes[0].circuit = Some(CircuitPolicy::default());
     config.commit.transactional = true;
-    let hooks = OverloadHooks {
-        pushback: |_| Some(Pushback::Overloaded),
-        ..OverloadHooks::default()
-    };
-    let mut fixture = Fixture::with_hooks(config, hooks);
+    let mut fixture = Fixture::with_setup(config, Setup::default());
     fixture.core.dispatch_sequentially(RouteId(0));
     fixture.arrive(&[(0, "a"), (1, "b"), (2, "c"), (3, "d")]);
     let starts_healthy_record = |fixture: &mut Fixture| {
         (0..3_000).any(|_| {
             let running = fixture.running();
-            fixture.fail(&running);
+            running
+                .iter()
+                .for_each(|offset| fixture.reject_call(*offset));
             fixture.advance_clock(Duration::from_millis(100));
             running.contains(&4)
         })

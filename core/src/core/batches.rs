@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Core;
 use crate::base::{
-    BatchLimit, EndedBatch, Gate, Report, RouteId, Streak, TaskRef, Timestamp, Verdict,
+    BatchLimit, EndedBatch, Gate, RouteId, Streak, TaskRef, Timestamp, Verdict, WorkerReport,
 };
 use crate::state::lanes::{Blocker, LaneState};
 
@@ -13,13 +13,16 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// `report`. Returns `None` if the report is of no batch.
     pub(super) fn end_batch(
         &mut self,
-        report: &Report<P>,
+        report: &mut WorkerReport<P>,
         done: &[TaskRef],
         now: Timestamp,
     ) -> Option<EndedBatch> {
         let route = &mut self.routes[report.route.index()];
         route.config.batch?;
         let finished = report.finished.iter();
+        // Only the policy knows whether a bare 503 is a rejection, which splits no batch.
+        let is_rejection = |its| route.resilience.classify(its, now).0.is_rejection();
+        report.batch_failed = report.batch_failed && !finished.clone().any(is_rejection);
         let mut started = finished.filter(|its| !matches!(its.verdict, Verdict::Returned { .. }));
         let first = done
             .first()

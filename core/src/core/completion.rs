@@ -12,8 +12,8 @@ use keyway_rider::Update;
 use super::Core;
 use crate::base::{
     Carried, Command, EndedBatch, Exhausted, Finished, Gate, LaneIndex, Mutant, PartitionSlot,
-    Pushback, Report, ResultKind, RouteId, Sending, StopCause, Task, TaskRef, Timestamp, Verdict,
-    WorkerIndex, mutated,
+    Pushback, Report, ResultKind, RouteId, Sending, StopCause, Task, TaskRef, TaskResult,
+    Timestamp, Verdict, WorkerIndex, WorkerReport, mutated,
 };
 use crate::parts::flow_control::rate_limit::ADMITTED;
 use crate::resilience::{Call, Charge};
@@ -31,30 +31,53 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub fn completed_after(
         &mut self,
         done: usize,
-        report: Report<P>,
+        mut report: Report<P>,
         now: Timestamp,
     ) -> Vec<Finished<P>> {
+        self.reported(done, report.take(), now);
+        report.finished
+    }
+
+    /// Event: a batch call returns some of its records and continues with the others. Returns the emptied vector for
+    /// reuse.
+    pub fn returned_early(&mut self, mut report: Report<P>, now: Timestamp) -> Vec<Finished<P>> {
+        self.reported_early(report.take(), now);
+        report.finished
+    }
+
+    /// Like [`Self::completed_after`], with the causes of failures.
+    #[doc(hidden)]
+    pub fn reported(
+        &mut self,
+        done: usize,
+        report: WorkerReport<P>,
+        now: Timestamp,
+    ) -> Vec<TaskResult<P>> {
         if report.worker.is_none() {
             self.routes[report.route.index()].end_batch();
         }
         self.apply_report(done, report, now)
     }
 
-    /// Event: a batch call returns some of its records and continues with the others. Returns the emptied vector for
-    /// reuse.
-    pub fn returned_early(&mut self, report: Report<P>, now: Timestamp) -> Vec<Finished<P>> {
+    /// Like [`Self::returned_early`], with the causes of failures.
+    #[doc(hidden)]
+    pub fn reported_early(
+        &mut self,
+        report: WorkerReport<P>,
+        now: Timestamp,
+    ) -> Vec<TaskResult<P>> {
         self.apply_report(0, report, now)
     }
 
     fn apply_report(
         &mut self,
         done: usize,
-        mut report: Report<P>,
+        mut report: WorkerReport<P>,
         now: Timestamp,
-    ) -> Vec<Finished<P>> {
+    ) -> Vec<TaskResult<P>> {
         self.check_lease(now);
         self.lease.discount_cancelled(&mut report, &mut self.lanes);
-        let Report {
+        let WorkerReport {
             route,
             worker,
             busy,
@@ -68,15 +91,12 @@ impl<P, G: Gate<P>> Core<P, G> {
             in_flight.remove(report.finished.iter().map(|result| result.at));
         }
         let mut calls = std::mem::take(&mut self.call_buffer);
-        let batch = self.end_batch(&report, &run, now);
+        let batch = self.end_batch(&mut report, &run, now);
         let is_retried_whole = batch.is_some_and(|batch| batch.whole_retries > 0);
         self.report_to_policy(&report, &run, is_retried_whole, &mut calls, now);
         let mut finished = report.finished;
         if self.is_transactional() || self.routes[route.index()].resilience.needs_each_result() {
-            let verdict = |at| Finished {
-                at,
-                verdict: Verdict::Done,
-            };
+            let verdict = |at| TaskResult::new(at, Verdict::Done);
             finished.splice(0..0, run.drain(..).map(verdict));
         }
         let state = &mut self.routes[route.index()];
@@ -86,7 +106,8 @@ impl<P, G: Gate<P>> Core<P, G> {
             .count();
         let all = run.len() + attempts;
         state.service.observe(all as u32, busy, slow);
-        let closes_lane = |result: &&Finished<P>| matches!(result.verdict, Verdict::Outputs { .. });
+        let closes_lane =
+            |result: &&TaskResult<P>| matches!(result.verdict, Verdict::Outputs { .. });
         state
             .run_length
             .observe(all, finished.iter().filter(closes_lane).count());
@@ -142,7 +163,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             let resilience = &mut self.routes[route.index()].resilience;
             resilience.on_taken_back(&call, lane.in_flight == 1, now);
             let verdict = Verdict::Returned { payload };
-            self.apply_result(route, Finished { at, verdict }, None, None, now);
+            self.apply_result(route, TaskResult::new(at, verdict), None, None, now);
         }
         self.after_results(route, now);
     }
@@ -208,12 +229,12 @@ impl<P, G: Gate<P>> Core<P, G> {
     fn apply_result(
         &mut self,
         route: RouteId,
-        result: Finished<P>,
+        result: TaskResult<P>,
         failure: Option<&Call>,
         batch: Option<EndedBatch>,
         now: Timestamp,
     ) {
-        let Finished { at, verdict } = result;
+        let TaskResult { at, verdict, .. } = result;
         self.buffers.take_back(1);
         self.lanes.get_mut(at.lane).in_flight -= 1;
         if at.attempt == 1 && matches!(verdict, Verdict::Returned { .. }) {
@@ -433,7 +454,7 @@ impl<P, G: Gate<P>> Core<P, G> {
 
 /// Moves the plain successes of a pool or a batch to `successes`, grouped by partition, so that each partition is updated once. Within a
 /// lane they precede any result that closes it.
-fn group_successes<P>(finished: &mut Vec<Finished<P>>, successes: &mut Vec<TaskRef>) {
+fn group_successes<P>(finished: &mut Vec<TaskResult<P>>, successes: &mut Vec<TaskRef>) {
     finished.retain(|result| {
         let is_plain = matches!(result.verdict, Verdict::Done);
         successes.extend(is_plain.then_some(result.at));

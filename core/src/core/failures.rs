@@ -85,6 +85,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             Pushback::Postponed => lane.mark_postponed(),
             Pushback::Overloaded | Pushback::Unavailable => lane.record_pushback(at.offset, now),
         }
+        lane.set_latest_pushback(at.offset, Some(pushback));
     }
 
     /// Reruns a record that did not fail. The retry policy is bypassed, and no attempt is used.

@@ -1,7 +1,9 @@
 //! Passes a worker's report to its route's [failure policy](crate::resilience), and executes the effects.
 
 use super::Core;
-use crate::base::{CircuitState, Command, Gate, Report, ResultKind, RouteId, TaskRef, Timestamp};
+use crate::base::{
+    CircuitState, Command, Gate, ResultKind, RouteId, TaskRef, Timestamp, WorkerReport,
+};
 use crate::resilience::{BreakerChange, Call, Calls, Effects};
 
 impl<P, G: Gate<P>> Core<P, G> {
@@ -10,7 +12,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     #[inline]
     pub(super) fn report_to_policy(
         &mut self,
-        report: &Report<P>,
+        report: &WorkerReport<P>,
         done: &[TaskRef],
         is_retried_whole: bool,
         calls: &mut Vec<Call>,
@@ -41,7 +43,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             return;
         }
         let done = done.iter().map(|at| (*at, (ResultKind::Succeeded, None)));
-        let finished = finished.map(|its| (its.at, route.hooks.classify(&its.verdict)));
+        let finished = finished.map(|its| (its.at, route.resilience.classify(its, now)));
         let call = |(at, (kind, symptom)): (TaskRef, _)| {
             let is_current = self.partitions[at.slot.index()].is_current(at.epoch);
             let call = self.lanes.get(at.lane).call(at, kind, is_current);

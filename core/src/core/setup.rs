@@ -20,7 +20,7 @@ pub struct Setup<P> {
     pub map_format: MapFormat,
     /// See [`Core::set_lens`].
     pub lens: Lens<P>,
-    /// Without them, every failure is an error.
+    /// Without them, no record supersedes another.
     pub hooks: OverloadHooks<P>,
     /// See [`Core::chain_lanes`].
     pub chains_lanes: bool,

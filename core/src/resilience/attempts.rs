@@ -6,8 +6,8 @@ use super::circuit::detector::{FailureKind, SuccessCounters};
 use super::onsets::Attribution;
 use super::{Call, Resilience};
 use crate::base::{
-    EndedBatch, Finished, Mutant, Pushback, Report, ResultKind, Split, Symptom, TaskRef, Timestamp,
-    Verdict, mutated,
+    EndedBatch, Mutant, Pushback, ResultKind, Split, Symptom, TaskRef, TaskResult, Timestamp,
+    Verdict, WorkerReport, mutated,
 };
 
 /// What a call that did not succeed costs its record.
@@ -42,18 +42,17 @@ pub(crate) struct NextCall {
 /// Turns the failures of calls that an expired lease has cancelled into unstarted records. They use no attempt, and no other
 /// part of the policy sees them. `is_cancelled` is called once for each failure.
 pub(crate) fn discount_cancelled<P>(
-    report: &mut Report<P>,
+    report: &mut WorkerReport<P>,
     mut is_cancelled: impl FnMut(&TaskRef) -> bool,
 ) {
-    let discount = |result: Finished<P>| match result.verdict {
+    let discount = |result: TaskResult<P>| match result.verdict {
         Verdict::Failed { payload, .. }
         | Verdict::GiveUp { payload }
         | Verdict::DeadLetter { payload }
             if !mutated(Mutant::ExpiryUsesAttempt) && is_cancelled(&result.at) =>
         {
             report.batch_failed = false;
-            let (at, verdict) = (result.at, Verdict::Returned { payload });
-            Finished { at, verdict }
+            TaskResult::new(result.at, Verdict::Returned { payload })
         }
         _ => result,
     };

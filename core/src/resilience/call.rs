@@ -4,12 +4,16 @@ use std::time::Duration;
 
 use keyway_offsets::Offset;
 
+use super::Resilience;
 use super::circuit::detector::{Attempt, FailureKind, SuccessCounters};
 use super::tenants::TenantId;
 use crate::base::{
-    Exhausted, LaneId, PartitionSlot, Pushback, ResultKind, RouteConfig, Symptom, TaskRef,
-    Timestamp,
+    Exhausted, FailureCause, LaneId, PartitionSlot, Pushback, ResultKind, RouteConfig, Symptom,
+    TaskRef, TaskResult, Timestamp, Verdict,
 };
+
+/// For this long after a success, a bare 503 is a rejection. That is longer than the pauses of the lowest concurrency limit.
+const SERVER_UP_FOR: Duration = Duration::from_secs(5);
 
 /// One record's part in a call that has ended.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +53,50 @@ pub(crate) struct Calls<'a> {
     pub(crate) now: Timestamp,
 }
 
+impl Resilience {
+    /// Classifies a result for all parts of the policy.
+    #[inline]
+    pub(crate) fn classify<P>(
+        &self,
+        result: &TaskResult<P>,
+        now: Timestamp,
+    ) -> (ResultKind, Option<Symptom>) {
+        let kind = match result.verdict {
+            Verdict::Done
+            | Verdict::DoneWith(_)
+            | Verdict::Outputs { .. }
+            | Verdict::Staged { .. } => ResultKind::Succeeded,
+            Verdict::Skipped => ResultKind::Skipped,
+            Verdict::Returned { .. } => ResultKind::NotStarted,
+            Verdict::Failed { after, .. } => {
+                return self.classify_failure(result.cause, after, now);
+            }
+            Verdict::GiveUp { .. } => ResultKind::GivenUp,
+            Verdict::DeadLetter { .. } => ResultKind::DeadLetter,
+            Verdict::Stop { .. } => ResultKind::Stop,
+        };
+        (kind, None)
+    }
+
+    fn classify_failure(
+        &self,
+        cause: FailureCause,
+        after: Option<Duration>,
+        now: Timestamp,
+    ) -> (ResultKind, Option<Symptom>) {
+        let is_up = self.outage.has_success_within(SERVER_UP_FOR, now);
+        match cause {
+            FailureCause::Unknown => (ResultKind::Failed, None),
+            FailureCause::Pushback(pushback) => (ResultKind::Pushback(pushback, after), None),
+            FailureCause::Symptom(symptom @ Symptom::Bare503) if is_up => (
+                ResultKind::Pushback(Pushback::Overloaded, after),
+                Some(symptom),
+            ),
+            FailureCause::Symptom(symptom) => (ResultKind::Failed, Some(symptom)),
+        }
+    }
+}
+
 impl Call {
     pub(super) fn record(&self) -> (PartitionSlot, Offset) {
         (self.at.slot, self.at.offset)
@@ -60,7 +108,7 @@ impl Call {
     }
 
     pub(super) fn is_rejection(&self) -> bool {
-        matches!(self.kind, ResultKind::Pushback(Pushback::Overloaded, _))
+        self.kind.is_rejection()
     }
 
     /// Returns a result as a circuit breaker sees it. `kind` classifies a failure.

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use self::runs::Runs;
 use crate::base::{
-    Finished, Mutant, PartitionSlot, SLOW_ATTEMPT, Task, TaskRef, Verdict, Work, mutated,
+    Mutant, PartitionSlot, SLOW_ATTEMPT, Task, TaskRef, TaskResult, Verdict, Work, mutated,
 };
 use crate::shared::sync::{Mutex, MutexGuard};
 
@@ -85,7 +85,7 @@ pub trait Prefetch {
 }
 
 /// A result, and the duration of its handler call.
-pub type TimedResult<P> = (Finished<P>, Duration);
+pub type TimedResult<P> = (TaskResult<P>, Duration);
 
 #[derive(Debug)]
 struct State<P> {
@@ -98,7 +98,7 @@ struct State<P> {
     /// How many of the `workers` are in [`Phase::Starting`].
     starting: u32,
     recalls: u64,
-    results: Vec<Finished<P>>,
+    results: Vec<TaskResult<P>>,
     /// The partition and duration of each call among the results.
     calls: Vec<(PartitionSlot, Duration)>,
     /// The number of queued records at which the core should refill the queue.
@@ -199,7 +199,7 @@ impl<P> ReadyQueue<P> {
     /// Swaps two empty vectors for the results, in completion order, and the partition and duration of their calls.
     pub fn take_results(
         &self,
-        results: &mut Vec<Finished<P>>,
+        results: &mut Vec<TaskResult<P>>,
         calls: &mut Vec<(PartitionSlot, Duration)>,
     ) {
         let mut state = self.lock();
@@ -364,7 +364,7 @@ impl<P> State<P> {
 
     fn return_unstarted(&mut self, Task { at, payload }: Task<P>) {
         let verdict = Verdict::Returned { payload };
-        self.results.push(Finished { at, verdict });
+        self.results.push(TaskResult::new(at, verdict));
         self.request_signal();
     }
 

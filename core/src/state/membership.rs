@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::lanes::LaneTable;
-use crate::base::{LaneIndex, Mutant, Report, Timestamp, mutated};
+use crate::base::{LaneIndex, Mutant, Timestamp, WorkerReport, mutated};
 use crate::resilience::discount_cancelled;
 
 /// The core's side of the membership lease.
@@ -112,7 +112,11 @@ impl MembershipLease {
     }
 
     /// Hides the failures of attempts that an expiry has cancelled. Every worker report passes through this first.
-    pub(crate) fn discount_cancelled<P>(&self, report: &mut Report<P>, lanes: &mut LaneTable<P>) {
+    pub(crate) fn discount_cancelled<P>(
+        &self,
+        report: &mut WorkerReport<P>,
+        lanes: &mut LaneTable<P>,
+    ) {
         if self.interrupted.is_empty() {
             return;
         }

@@ -227,7 +227,7 @@ impl<P> LaneScanner<'_, P> {
         if matches!(lane.state, LaneState::Blocked(Blocker::Backoff(_)))
             && found.unavailable.is_none()
         {
-            found.unavailable = self.unavailable_error(lane, partition);
+            found.unavailable = self.unavailable_error(lane);
         }
         let (failure, behind) = (
             partition.first_failure(lane),
@@ -317,9 +317,9 @@ impl<P> LaneScanner<'_, P> {
     }
 
     /// Returns the error of the lane's next record, if that waits for an unavailable dependency.
-    fn unavailable_error(&self, lane: &Lane<P>, partition: &Partition<P>) -> Option<Arc<str>> {
+    fn unavailable_error(&self, lane: &Lane<P>) -> Option<Arc<str>> {
         let payload = &lane.waiting.front()?.task.payload;
-        let pushback = (self.routes[partition.route.index()].hooks.pushback)(payload)?;
+        let pushback = lane.front_pushback()?;
         let error = (self.lens.error)(payload).filter(|_| pushback == Pushback::Unavailable)?;
         Some(error.text)
     }

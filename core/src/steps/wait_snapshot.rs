@@ -47,9 +47,7 @@ impl<P> WaitScanner<'_, P> {
         found
             .waits
             .add(self.reason_of(lane, partition, turn), records);
-        if found.overloaded.is_none()
-            && self.pushback(lane, partition) == Some(Pushback::Overloaded)
-        {
+        if found.overloaded.is_none() && lane.front_pushback() == Some(Pushback::Overloaded) {
             let error = lane
                 .waiting
                 .front()
@@ -211,17 +209,12 @@ impl<P> WaitScanner<'_, P> {
     }
 
     fn reason_of_last_call(&self, lane: &Lane<P>, partition: &Partition<P>) -> Option<WaitReason> {
-        match self.pushback(lane, partition) {
+        match lane.front_pushback() {
             Some(Pushback::Overloaded) => Some(WaitReason::Overload),
             Some(Pushback::Unavailable) => Some(WaitReason::Dependency),
             Some(Pushback::Postponed) | None => {
                 partition.first_failure(lane).map(|_| WaitReason::Retry)
             }
         }
-    }
-
-    fn pushback(&self, lane: &Lane<P>, partition: &Partition<P>) -> Option<Pushback> {
-        lane.pushbacks.as_ref()?;
-        (self.route_of(partition).hooks.pushback)(&lane.waiting.front()?.task.payload)
     }
 }

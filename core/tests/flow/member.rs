@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use keyway_core::{
     Arrival, BatchConfig, BufferConfig, CatchUp, Command, CommitAnswer, CommitConfig,
-    CommitFinished, CommitPlan, Core, CoreConfig, Epoch, Finished, LaneNames, Next, OpenGate,
-    PartitionAnswer, PartitionSlot, QueueWorker, ReadyQueue, Report, Restored, RetryPolicy,
-    RiderSource, RouteConfig, RouteId, SLOW_ATTEMPT, Setup, Shape, Task, TimedResult, Timestamp,
-    Verdict, Work, WorkerIndex,
+    CommitFinished, CommitPlan, Core, CoreConfig, Epoch, LaneNames, Next, OpenGate,
+    PartitionAnswer, PartitionSlot, QueueWorker, ReadyQueue, Restored, RetryPolicy, RiderSource,
+    RouteConfig, RouteId, SLOW_ATTEMPT, Setup, Shape, Task, TaskResult, TimedResult, Timestamp,
+    Verdict, Work, WorkerIndex, WorkerReport,
 };
 use keyway_offsets::{KeySelector, Limits, Offset};
 use keyway_rider::{CommitMap, MapFormat, Offer, Rider};
@@ -66,7 +66,7 @@ pub(super) struct Member<'s> {
     /// By their end, and their first record.
     calls: BTreeMap<(u64, PartitionSlot, Offset), Call>,
     is_busy: [Vec<bool>; 2],
-    reports: Vec<Report<Record>>,
+    reports: Vec<WorkerReport<Record>>,
     catch_up: Option<(u64, CatchUp<Record>)>,
     now: u64,
     polled_at: u64,
@@ -250,7 +250,7 @@ impl<'s> Member<'s> {
             let (mut finished, mut times) = (Vec::new(), Vec::new());
             queue.take_results(&mut finished, &mut times);
             self.reports.extend((!finished.is_empty()).then(|| {
-                Report {
+                WorkerReport {
                     route,
                     worker: None,
                     finished,
@@ -265,7 +265,7 @@ impl<'s> Member<'s> {
         }
         let now = self.time();
         for report in self.reports.drain(..) {
-            self.core.completed(report, now);
+            self.core.reported(0, report, now);
         }
     }
 
@@ -451,17 +451,16 @@ impl<'s> Member<'s> {
         }
         self.completed_at = self.now;
         let busy = Duration::from_nanos(tasks[0].payload.call_time);
-        let mut finished = tasks.iter().map(|task| Finished {
-            at: task.at,
-            verdict: Verdict::Done,
-        });
+        let mut finished = tasks
+            .iter()
+            .map(|task| TaskResult::new(task.at, Verdict::Done));
         match runner {
             Runner::Queue(worker) => self.take_next(route, worker, finished.next().zip(Some(busy))),
             Runner::Direct(worker) => {
                 if let Some(index) = worker {
                     self.is_busy[route.index()][index.0 as usize] = false;
                 }
-                self.reports.push(Report {
+                self.reports.push(WorkerReport {
                     route,
                     worker,
                     finished: finished.collect(),

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use keyway_core::{
     Adaptive, Arrival, BatchConfig, BufferConfig, CircuitPolicy, Command, CommitConfig, Core,
-    CoreConfig, Epoch, Finished, LaneNames, OpenGate, OverloadHooks, OverloadPolicy, PartitionSlot,
-    Pushback, Report, Restored, RetryPolicy, RiderSource, RouteConfig, RouteId, RouteSetup,
-    RouteStatus, Setup, Shape, Symptom, Task, Timestamp, Verdict, Work, WorkerIndex,
+    CoreConfig, Epoch, FailureCause, LaneNames, OpenGate, OverloadPolicy, PartitionSlot, Pushback,
+    Restored, RetryPolicy, RiderSource, RouteConfig, RouteId, RouteSetup, RouteStatus, Setup,
+    Shape, Symptom, Task, TaskResult, Timestamp, Verdict, Work, WorkerIndex, WorkerReport,
 };
 use keyway_offsets::{KeySelector, Limits, Offset, ThresholdRatio};
 use keyway_rider::Rider;
@@ -16,9 +16,6 @@ use super::model::{Record, SECOND};
 use super::server::Response;
 
 const ROUTE: RouteId = RouteId(0);
-
-/// For this long after a success, the command takes a bare 503 for overload.
-const SERVER_UP_FOR: Duration = Duration::from_secs(5);
 
 /// How long a batch waits for more records.
 pub(super) const LINGER: Duration = Duration::from_millis(200);
@@ -53,6 +50,10 @@ pub(super) enum Handler {
     Library,
     /// The command's `http:`.
     Command,
+}
+
+impl Handler {
+    pub(super) const ALL: [Self; 2] = [Self::Library, Self::Command];
 }
 
 /// The settings of the members that join.
@@ -117,7 +118,6 @@ pub(super) struct Keyway {
     settings: Settings,
     /// The epoch and the next offset of each partition.
     partitions: Vec<(Epoch, i64)>,
-    succeeded_at: Option<Timestamp>,
 }
 
 impl Keyway {
@@ -134,12 +134,7 @@ impl Keyway {
             },
             ..RouteSetup::default()
         };
-        let setup = Setup {
-            hooks: OverloadHooks {
-                pushback: |record: &Record| record.pushback,
-                symptom: |record| record.symptom,
-                ..OverloadHooks::default()
-            },
+        let setup = Setup::<Record> {
             routes: vec![route],
             ..Setup::default()
         };
@@ -167,29 +162,19 @@ impl Keyway {
             core,
             settings,
             partitions,
-            succeeded_at: None,
         }
     }
 
-    fn symptom(&self, response: Response) -> Option<Symptom> {
-        match response {
-            _ if self.settings.handler == Handler::Library => None,
-            Response::Refused => Some(Symptom::NotSent),
-            Response::Reset => Some(Symptom::CutOff),
-            Response::Bare503 | Response::BadGateway => Some(Symptom::Gateway),
-            Response::Done | Response::Rejected | Response::TimedOut | Response::Error => None,
-        }
-    }
-
-    fn pushback(&self, response: Response, now: Timestamp) -> Option<Pushback> {
-        let is_up = self
-            .succeeded_at
-            .is_some_and(|at| now.since(at) < SERVER_UP_FOR);
-        match (response, self.settings.handler) {
-            (Response::Rejected, _) => Some(Pushback::Overloaded),
-            (Response::Bare503, Handler::Command) if is_up => Some(Pushback::Overloaded),
-            _ => None,
-        }
+    fn cause(&self, response: Response) -> FailureCause {
+        FailureCause::Symptom(match response {
+            Response::Rejected => return FailureCause::Pushback(Pushback::Overloaded),
+            Response::Done | Response::TimedOut | Response::Error => return FailureCause::Unknown,
+            _ if self.settings.handler == Handler::Library => return FailureCause::Unknown,
+            Response::Refused => Symptom::NotSent,
+            Response::Reset => Symptom::CutOff,
+            Response::BadGateway => Symptom::Gateway,
+            Response::Bare503 => Symptom::Bare503,
+        })
     }
 }
 
@@ -218,26 +203,16 @@ impl Consumer for Keyway {
 
     fn finish(&mut self, call: EndedCall, now: Timestamp) {
         let response = call.tasks[0].payload.response;
-        let pushback = self.pushback(response, now);
-        if response == Response::Done {
-            self.succeeded_at = Some(now);
-        }
+        let (cause, after) = (self.cause(response), call.retry_after);
         let result = |Task { at, payload }: Task<Record>| {
             let verdict = match response {
                 Response::Done => Verdict::Done,
-                _ => Verdict::Failed {
-                    payload: Record {
-                        pushback,
-                        symptom: self.symptom(response),
-                        ..payload
-                    },
-                    after: call.retry_after,
-                },
+                _ => Verdict::Failed { payload, after },
             };
-            Finished { at, verdict }
+            TaskResult { at, verdict, cause }
         };
-        let is_error = response != Response::Done && pushback != Some(Pushback::Overloaded);
-        let report = Report {
+        let is_error = !matches!(response, Response::Done | Response::Rejected);
+        let report = WorkerReport {
             route: ROUTE,
             worker: call.worker,
             finished: call.tasks.into_iter().map(result).collect(),
@@ -245,7 +220,7 @@ impl Consumer for Keyway {
             slow: 1,
             batch_failed: self.settings.batch.is_some() && is_error,
         };
-        self.core.completed(report, now);
+        self.core.reported(0, report, now);
     }
 
     fn tick(&mut self, now: Timestamp) {

@@ -5,7 +5,7 @@ use std::collections::{BinaryHeap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use keyway_core::{Adaptive, Pushback, RouteStatus, Shape, Symptom, Task, Timestamp, WorkerIndex};
+use keyway_core::{Adaptive, RouteStatus, Shape, Task, Timestamp, WorkerIndex};
 
 use super::faults::{Downtime, Faults};
 use super::member::{Action, Consumer, EndedCall, Keyway, Settings};
@@ -57,10 +57,8 @@ pub(super) struct Record {
     pub(super) is_bad: bool,
     pub(super) arrived_at: Timestamp,
     pub(super) calls: u32,
-    /// The response to its latest call, and how the handler has reported that.
+    /// The response to its latest call.
     pub(super) response: Response,
-    pub(super) pushback: Option<Pushback>,
-    pub(super) symptom: Option<Symptom>,
 }
 
 /// One record's part in a finished call.
@@ -299,8 +297,6 @@ impl Model {
                 arrived_at: self.now,
                 calls: 0,
                 response: Response::Done,
-                pushback: None,
-                symptom: None,
             });
         }
         member.consumer.arrive(&self.arrived[first..], self.now);

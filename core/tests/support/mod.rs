@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use keyway_core::{
     Arrival, CircuitState, Command, CommitPlan, Core, CoreConfig, DeadLetter, Epoch, Gate,
-    LaneIndex, LaneNames, Leases, OpenGate, Ordering, OverloadHooks, PartitionSlot, Restored,
-    RouteId, Sending, Setup, Staged, StopCause, Task, Timestamp, Transaction, Work, WorkerIndex,
+    LaneIndex, LaneNames, Leases, OpenGate, Ordering, PartitionSlot, Restored, RouteId, Sending,
+    Setup, Staged, StopCause, Task, Timestamp, Transaction, Work, WorkerIndex,
 };
 use keyway_offsets::{HoleMap, Offset, OffsetRange};
 use keyway_rider::{Rider, StateFault};
@@ -89,16 +89,6 @@ pub(crate) struct Fixture<G: Gate<u64> = OpenGate> {
 
 impl Fixture {
     /// Returns a fixture with one partition, and a core that is set up as the engine's.
-    pub(crate) fn with_hooks(config: CoreConfig, hooks: OverloadHooks<u64>) -> Self {
-        Self::with_setup(
-            config,
-            Setup {
-                hooks,
-                ..Setup::default()
-            },
-        )
-    }
-
     pub(crate) fn with_setup(config: CoreConfig, setup: Setup<u64>) -> Self {
         let mut fixture = Self::unassigned(config, setup, 1);
         fixture.assign(0, Some(0), None);

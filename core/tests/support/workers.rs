@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use keyway_core::{Finished, Gate, Report, RouteId, Task, Verdict, WorkerIndex};
+use keyway_core::{
+    FailureCause, Finished, Gate, Pushback, Report, RouteId, Task, TaskResult, Verdict,
+    WorkerIndex, WorkerReport,
+};
 
 use super::Fixture;
 
@@ -186,6 +189,25 @@ impl<G: Gate<u64>> Fixture<G> {
             payload,
             after: None,
         });
+    }
+
+    /// Reports that the call of a record of slot 0 was rejected as overloaded.
+    pub(crate) fn reject_call(&mut self, offset: i64) {
+        let (worker, Task { at, payload }) = self
+            .at_workers
+            .remove(&(0, offset))
+            .expect("the record is at a worker");
+        let (after, cause) = (None, FailureCause::Pushback(Pushback::Overloaded));
+        let verdict = Verdict::Failed { payload, after };
+        let report = WorkerReport {
+            route: RouteId(0),
+            worker,
+            finished: vec![TaskResult { at, verdict, cause }],
+            busy: self.attempt_duration,
+            slow: 0,
+            batch_failed: false,
+        };
+        self.with(|core, now| core.reported(0, report, now));
     }
 
     pub(crate) fn fail_batch(&mut self, offsets: &[i64]) {

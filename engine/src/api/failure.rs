@@ -4,8 +4,17 @@ use std::error::Error;
 use std::fmt::{self, Display};
 use std::time::Duration;
 
+use keyway_core::Symptom;
+
 use crate::api::decode::Undecodable;
 use crate::api::outcome::{BatchOutcome, Outcome, Reason};
+
+/// The 4xx statuses that the record does not cause. An ingress responds 404 during a deployment, a gateway 401 while a token is
+/// rotated, and a server 409 while it still processes the first request with the same idempotency key.
+const TRANSIENT_STATUSES: [u16; 7] = [401, 403, 404, 405, 408, 409, 425];
+
+/// The max delay that an HTTP server can request.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 
 /// A handler's error, plus the action to take. `?` converts any error into one. The attempt has then failed, and the
 /// reason is the error's text with its source chain (`can't reach the bank: connection refused`).
@@ -13,6 +22,8 @@ use crate::api::outcome::{BatchOutcome, Outcome, Reason};
 /// | created by | effect |
 /// |---|---|
 /// | `?`, `Failure::from` | a retry, with the backoff of the route's [`Retry`](crate::Retry) policy |
+/// | [`Failure::http_status`] | what the status and its `Retry-After` call for |
+/// | [`Failure::connection`] | a retry that uses no attempt while the dependency restarts |
 /// | [`Failure::retry_after`] | a retry, after a delay that the handler chooses |
 /// | [`Failure::overloaded`], [`Failure::overloaded_for`] | a retry that uses no attempt, and a lower concurrency |
 /// | [`Failure::unavailable`] | a retry that uses no attempt, for an outage that no record can cause |
@@ -74,6 +85,72 @@ enum Action {
 }
 
 impl Failure {
+    /// Returns the failure for an HTTP error response, as `keyway run` does. A `retry_after` of zero is ignored, and one
+    /// above five minutes is cut to that.
+    ///
+    /// | status | effect |
+    /// |---|---|
+    /// | 429, or 503 with `retry_after` | as [`Failure::overloaded`] |
+    /// | 503 without it | overload while other calls succeed, unless it is rare. Otherwise as 502 |
+    /// | 502 or 504 without it | as a lost [connection](Failure::connection) |
+    /// | 401, 403, 404, 405, 408, 409, 425, and any other 2xx, 3xx or 5xx | a retry |
+    /// | any other, such as 400 or 422 | as [`Failure::give_up`] |
+    ///
+    /// ```
+    /// use keyway::Failure;
+    ///
+    /// assert_eq!(Failure::http_status(422, None, "no such account"), Failure::give_up("no such account"));
+    /// ```
+    #[doc(alias("StatusCode", "error_for_status"))]
+    pub fn http_status(
+        status: u16,
+        retry_after: Option<Duration>,
+        error: impl Into<Failure>,
+    ) -> Self {
+        // An overloaded server can't want an immediate retry.
+        let delay = retry_after.filter(|delay| !delay.is_zero());
+        let (delay, failure) = (delay.map(|delay| delay.min(MAX_RETRY_AFTER)), error.into());
+        match (status, delay) {
+            (429, _) | (503, Some(_)) => failure.with_action(Action::Overloaded(delay)),
+            (503, None) => failure.with_symptom(Symptom::Bare503),
+            (502 | 504, None) => failure.with_symptom(Symptom::Gateway),
+            _ if matches!(status, 200..=399 | 500..=599)
+                || TRANSIENT_STATUSES.contains(&status) =>
+            {
+                failure.with_action(Action::Retry(delay))
+            }
+            _ => failure.with_action(Action::GiveUp),
+        }
+    }
+
+    /// Returns the failure for a connection that was refused or lost, with any protocol. `is_refused` is true if connecting
+    /// has failed, so that nothing was sent. Don't use it for a timeout of the response.
+    ///
+    /// The record is retried. With a [circuit breaker](crate::Route::circuit), even one that stays closed, this saves its
+    /// attempts during a restart of the dependency:
+    ///
+    /// - A refusal uses no attempt, unless other calls keep succeeding on a route without [tenants](crate::Tenants). Only this
+    ///   record's host is down then.
+    /// - A lost connection uses none for up to two minutes, while other records fail too and none succeeds.
+    ///
+    /// ```
+    /// use std::io::Write;
+    /// use std::net::TcpStream;
+    /// use keyway::{Failure, Record};
+    ///
+    /// fn forward(record: &Record) -> Result<(), Failure> {
+    ///     let mut stream = TcpStream::connect("localhost:2003").map_err(|error| Failure::connection(true, error))?;
+    ///     stream.write_all(record.value().unwrap_or_default()).map_err(|error| Failure::connection(false, error))
+    /// }
+    /// ```
+    #[doc(alias("ConnectionRefused", "ConnectionReset", "is_connect"))]
+    pub fn connection(is_refused: bool, error: impl Into<Failure>) -> Self {
+        error.into().with_symptom(match is_refused {
+            true => Symptom::NotSent,
+            false => Symptom::CutOff,
+        })
+    }
+
     /// Returns a failure that is retried after `delay`. See [`Outcome::retry_after`].
     pub fn retry_after(delay: Duration, error: impl Into<Failure>) -> Self {
         error.into().with_action(Action::Retry(Some(delay)))
@@ -154,6 +231,11 @@ impl Failure {
             Action::GiveUp | Action::DeadLetter | Action::Stop => Some(Duration::ZERO),
         };
         (delay, self.reason)
+    }
+
+    fn with_symptom(mut self, symptom: Symptom) -> Self {
+        self.reason.symptom = Some(symptom);
+        self.with_action(Action::Retry(None))
     }
 
     fn with_action(self, action: Action) -> Self {
@@ -349,6 +431,69 @@ mod tests {
         }
     }
 
+    #[test]
+    fn http_statuses_map_to_actions() {
+        let seconds = |count| Some(Duration::from_secs(count));
+        let retried = [301, 307, 401, 403, 404, 405, 408, 409, 425, 500, 599];
+        let cases: [(&[u16], _, _, _); 9] = [
+            (&retried, None, Action::Retry(None), None),
+            (
+                &[408, 500, 502],
+                seconds(7),
+                Action::Retry(seconds(7)),
+                None,
+            ),
+            (
+                &[502, 504],
+                None,
+                Action::Retry(None),
+                Some(Symptom::Gateway),
+            ),
+            (&[503], None, Action::Retry(None), Some(Symptom::Bare503)),
+            (
+                &[503],
+                seconds(0),
+                Action::Retry(None),
+                Some(Symptom::Bare503),
+            ),
+            (&[429], None, Action::Overloaded(None), None),
+            (
+                &[429, 503],
+                seconds(7),
+                Action::Overloaded(seconds(7)),
+                None,
+            ),
+            (
+                &[429],
+                Some(Duration::MAX),
+                Action::Overloaded(seconds(300)),
+                None,
+            ),
+            (
+                &[0, 101, 400, 410, 413, 422, 999],
+                seconds(7),
+                Action::GiveUp,
+                None,
+            ),
+        ];
+        for (statuses, retry_after, action, symptom) in cases {
+            for &status in statuses {
+                let failure = Failure::http_status(status, retry_after, "e");
+                assert_eq!(
+                    (failure.action, failure.reason.symptom),
+                    (action, symptom),
+                    "{status}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn plain_errors_have_no_symptom() {
+        let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
+        assert_eq!(Failure::from(refused).reason.symptom, None);
+    }
+
     /// The error of a middleware.
     #[derive(Debug, thiserror::Error)]
     #[error("layer")]
@@ -357,7 +502,9 @@ mod tests {
     #[test]
     fn boxed_failure_keeps_its_action() {
         let delay = Duration::from_secs(3);
-        let constructors: [&dyn Fn(&'static str) -> Failure; 7] = [
+        let constructors: [&dyn Fn(&'static str) -> Failure; 9] = [
+            &|text| Failure::connection(true, text),
+            &|text| Failure::http_status(503, None, text),
             &Failure::from,
             &|text| Failure::retry_after(delay, text),
             &|text| Failure::overloaded_for(delay, text),

@@ -19,7 +19,7 @@ use crate::base::panics::panic_text;
 pub struct Reason {
     text: Box<str>,
     is_unavailable: bool,
-    /// How the call has ended. Only the engine and the command set these.
+    /// How the call has ended.
     pub(crate) kind: ErrorKind,
     pub(crate) symptom: Option<Symptom>,
 }

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-pub use keyway_core::Symptom;
-
 use crate::admin::Group;
 use crate::api::errors::build::BuildError;
 use crate::api::errors::group::GroupError;
@@ -28,12 +26,6 @@ pub use crate::status::verdict::{Level, Observation, Subject, Verdict, number as
 /// Returns the error of a call that the command has timed out itself.
 pub fn timed_out(text: String) -> Reason {
     Reason::timed_out(text)
-}
-
-/// Marks an error as a sign that the handler's dependency is down.
-pub fn with_symptom(mut reason: Reason, symptom: Symptom) -> Reason {
-    reason.symptom = Some(symptom);
-    reason
 }
 
 /// Returns true if every call of some route has been rejected as overloaded for long.

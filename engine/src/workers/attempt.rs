@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::slice;
 use std::sync::Arc;
 
-use keyway_core::{Finished, Task, TaskRef};
+use keyway_core::{Task, TaskRef, TaskResult};
 
 use super::attempt_result::{AttemptResult, done_verdict};
 use crate::api::context::Shared;
@@ -37,7 +37,7 @@ pub(super) fn run_each(
     task: Task<Message>,
     fence: u64,
     shared: Arc<Shared>,
-) -> (Finished<Message>, Arc<Shared>) {
+) -> (TaskResult<Message>, Arc<Shared>) {
     let at = task.at;
     let message = match shared.tracer() {
         // Only a shared message can hold a trace span.
@@ -90,13 +90,10 @@ impl RetainedRecord {
         result: AttemptResult,
         observer: Option<&dyn Observer>,
         shared: &Arc<Shared>,
-    ) -> Finished<Message> {
+    ) -> TaskResult<Message> {
         if result.is_plain_success() && observer.is_none() && shared.tracer().is_none() {
             let verdict = done_verdict(Message::Shared(self.native), None, shared);
-            return Finished {
-                at: self.at,
-                verdict,
-            };
+            return TaskResult::new(self.at, verdict);
         }
         self.finish(result, observer, Arc::clone(shared)).0
     }
@@ -107,7 +104,7 @@ impl RetainedRecord {
         result: AttemptResult,
         observer: Option<&dyn Observer>,
         shared: Arc<Shared>,
-    ) -> (Finished<Message>, Arc<Shared>) {
+    ) -> (TaskResult<Message>, Arc<Shared>) {
         let record = Record::new(Message::Shared(self.native), &self.at, self.fence, shared);
         result.finish(self.at, record, observer)
     }

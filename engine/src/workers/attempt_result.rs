@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{ErrorKind, Finished, Pushback, TaskRef, Verdict};
+use keyway_core::{ErrorKind, FailureCause, Pushback, TaskRef, TaskResult, Verdict};
 use keyway_rider::Update;
 
 use crate::api::context::Shared;
@@ -97,13 +97,13 @@ impl AttemptResult {
         at: TaskRef,
         record: Record,
         observer: Option<&dyn Observer>,
-    ) -> (Finished<Message>, Arc<Shared>) {
+    ) -> (TaskResult<Message>, Arc<Shared>) {
         let is_traced = record.is_traced();
         if self.is_plain_success() && observer.is_none() && !is_traced {
             // Fast path: there is no observer and no span. Most records of a fast handler end here.
             let (payload, shared) = record.into_parts();
             let verdict = done_verdict(payload, None, &shared);
-            return (Finished { at, verdict }, shared);
+            return (TaskResult::new(at, verdict), shared);
         }
         let mut result = self.stop_if_output_loop(&record);
         result.explain_wake(&record);
@@ -114,8 +114,7 @@ impl AttemptResult {
             _ => result.log_and_notify(observer, &record),
         }
         let (payload, shared) = record.into_parts();
-        let verdict = result.into_verdict(payload, &shared);
-        (Finished { at, verdict }, shared)
+        (result.into_result(at, payload, &shared), shared)
     }
 
     /// Names the setting that helps, if the handler has failed on a stage's timer record.
@@ -255,6 +254,26 @@ impl AttemptResult {
         }
     }
 
+    /// Converts this into the result for the core, without logging it.
+    pub(super) fn into_result(
+        self,
+        at: TaskRef,
+        payload: Message,
+        shared: &Shared,
+    ) -> TaskResult<Message> {
+        let cause = match &self.outcome {
+            Outcome::Failed(reason) | Outcome::RetryAfter(_, reason) => reason
+                .symptom
+                .map_or(FailureCause::Unknown, FailureCause::Symptom),
+            Outcome::Overloaded(..) => FailureCause::Pushback(Pushback::Overloaded),
+            Outcome::Postpone(_) => FailureCause::Pushback(Pushback::Postponed),
+            Outcome::Unavailable(_) => FailureCause::Pushback(Pushback::Unavailable),
+            _ => FailureCause::Unknown,
+        };
+        let verdict = self.into_verdict(payload, shared);
+        TaskResult { at, verdict, cause }
+    }
+
     /// Converts this into a `Verdict` for the core. The payload of a finished record is dropped here, on the worker
     /// thread.
     fn into_verdict(self, payload: Message, shared: &Shared) -> Verdict<Message> {
@@ -285,14 +304,12 @@ impl AttemptResult {
             Outcome::Retry { after } => retry(with_error(payload, &RETRY_REQUESTED.into()), after),
             Outcome::Failed(error) => retry(with_error(payload, &error), None),
             Outcome::RetryAfter(delay, error) => retry(with_error(payload, &error), Some(delay)),
-            Outcome::Overloaded(after, error) => retry(
-                with_error(payload, &error).with_pushback(Pushback::Overloaded),
-                after,
+            Outcome::Overloaded(after, error) => retry(with_error(payload, &error), after),
+            Outcome::Postpone(delay) => retry(payload, Some(delay)),
+            Outcome::Unavailable(error) => retry(
+                payload.with_failure(error.as_str(), ErrorKind::Failed, shared),
+                Some(UNAVAILABLE_BACKOFF),
             ),
-            Outcome::Postpone(delay) => {
-                retry(payload.with_pushback(Pushback::Postponed), Some(delay))
-            }
-            Outcome::Unavailable(error) => unavailable_verdict(payload, error.as_str(), shared),
             Outcome::GiveUp(error) => Verdict::GiveUp {
                 payload: with_error(payload, &error),
             },
@@ -304,19 +321,6 @@ impl AttemptResult {
                 reason: reason.into(),
             },
         }
-    }
-}
-
-/// Returns the `Verdict` for a record that runs again after a backoff, and uses no attempt.
-pub(super) fn unavailable_verdict(
-    payload: Message,
-    error: &str,
-    shared: &Shared,
-) -> Verdict<Message> {
-    let payload = payload.with_failure(error, ErrorKind::Failed, shared);
-    Verdict::Failed {
-        payload: payload.with_pushback(Pushback::Unavailable),
-        after: Some(UNAVAILABLE_BACKOFF),
     }
 }
 

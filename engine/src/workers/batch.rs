@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{Finished, Task, TaskRef};
+use keyway_core::{Task, TaskRef, TaskResult};
 
 use super::attempt::{RetainedRecord, notify_started};
 use super::attempt_result::AttemptResult;
@@ -38,7 +38,7 @@ pub(super) fn admit_batch(
 /// The results of a batch.
 #[derive(Debug)]
 pub(super) struct BatchResult {
-    pub(super) finished: Vec<Finished<Message>>,
+    pub(super) finished: Vec<TaskResult<Message>>,
     /// True if the batch failed as a whole, so that the core splits it.
     pub(super) failed: bool,
 }

@@ -36,14 +36,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ::tokio::sync::Notify;
-use keyway_core::{Finished, RunningCall, Task, TaskRef, Work};
 use keyway_core::{LaneIndex, RouteId, Timestamp, WorkerIndex};
+use keyway_core::{RunningCall, Task, TaskRef, Work};
 
-use self::attempt_result::unavailable_verdict;
+use self::attempt_result::AttemptResult;
 use self::inline::InlineThreads;
 pub(crate) use self::report::{ReportSender, Reports, Results, reports};
 pub(crate) use self::timings::Timings;
 pub(crate) use self::wake::Wake;
+use crate::api::outcome::Outcome;
 
 use self::pool::{Executor, Pool};
 use self::report::ReportBuffer;
@@ -131,11 +132,8 @@ impl RouteContext {
         let mut lanes = HashSet::new();
         for task in into_tasks(work) {
             if lanes.insert(task.at.lane) {
-                let verdict = unavailable_verdict(task.payload, error, &self.shared);
-                buffer.push(Finished {
-                    at: task.at,
-                    verdict,
-                });
+                let result = AttemptResult::from(Outcome::Unavailable(error.into()));
+                buffer.push(result.into_result(task.at, task.payload, &self.shared));
             } else {
                 buffer.push_returned(task);
             }

@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Select, Sender};
-use keyway_core::{Finished, ReadyQueue, Report, SLOW_ATTEMPT, Task, Verdict};
 use keyway_core::{PartitionSlot, RouteId, Timestamp, WorkerIndex};
+use keyway_core::{ReadyQueue, SLOW_ATTEMPT, Task, TaskResult, Verdict, WorkerReport};
 
 use super::batch::BatchResult;
 use super::timings::{Timing, Timings};
@@ -61,7 +61,7 @@ pub(crate) struct Results {
     /// records dispatched to the worker.
     pub(crate) done: usize,
     /// The individual results that follow the `done` records, and the statistics for all records.
-    pub(crate) report: Report<Message>,
+    pub(crate) report: WorkerReport<Message>,
     /// True if the report only returns records that were excluded from a batch, while the batch's handler call is still
     /// in flight.
     pub(crate) early: bool,
@@ -81,7 +81,7 @@ enum Envelope {
 pub(crate) struct ReportSender {
     reports: Sender<Envelope>,
     recycled_timings: Receiver<Vec<Timing>>,
-    recycled: Receiver<Vec<Finished<Message>>>,
+    recycled: Receiver<Vec<TaskResult<Message>>>,
     wake: Arc<Wake>,
 }
 
@@ -104,8 +104,8 @@ impl ReportSender {
 pub(crate) struct Reports {
     incoming: Receiver<Envelope>,
     recycle_timings: Sender<Vec<Timing>>,
-    recycle: Sender<Vec<Finished<Message>>>,
-    recycled: Receiver<Vec<Finished<Message>>>,
+    recycle: Sender<Vec<TaskResult<Message>>>,
+    recycled: Receiver<Vec<TaskResult<Message>>>,
     recycled_timings: Receiver<Vec<Timing>>,
     /// A buffer for the call durations from a ready queue.
     calls: RefCell<Vec<(PartitionSlot, Duration)>>,
@@ -157,7 +157,7 @@ impl Reports {
             busy += took;
             slow += u32::from(took > SLOW_ATTEMPT);
         }
-        let report = Report {
+        let report = WorkerReport {
             route,
             worker: None,
             finished,
@@ -174,7 +174,7 @@ impl Reports {
     }
 
     /// Returns a vector to the workers for reuse.
-    pub(crate) fn recycle(&self, mut finished: Vec<Finished<Message>>) {
+    pub(crate) fn recycle(&self, mut finished: Vec<TaskResult<Message>>) {
         if finished.capacity() > 0 {
             finished.clear();
             // If enough vectors are kept already, this one is freed.
@@ -210,7 +210,7 @@ pub(super) struct ReportBuffer {
     worker: Option<WorkerIndex>,
     /// The number of records that completed before the first entry of `finished`.
     done: usize,
-    finished: Vec<Finished<Message>>,
+    finished: Vec<TaskResult<Message>>,
     busy: Duration,
     slow: u32,
     timings: Timings,
@@ -240,7 +240,7 @@ impl ReportBuffer {
     }
 
     /// Adds a result, and returns the number of buffered results. Call [`ReportBuffer::add_duration`] afterwards.
-    pub(super) fn push(&mut self, finished: Finished<Message>) -> usize {
+    pub(super) fn push(&mut self, finished: TaskResult<Message>) -> usize {
         if !matches!(finished.verdict, Verdict::Returned { .. }) {
             self.count_call(finished.at.slot);
         }
@@ -301,12 +301,12 @@ impl ReportBuffer {
     }
 
     pub(super) fn push_returned(&mut self, task: Task<Message>) {
-        self.push(Finished {
-            at: task.at,
-            verdict: Verdict::Returned {
+        self.push(TaskResult::new(
+            task.at,
+            Verdict::Returned {
                 payload: task.payload,
             },
-        });
+        ));
     }
 
     pub(super) fn push_all_returned(&mut self, tasks: impl IntoIterator<Item = Task<Message>>) {
@@ -329,7 +329,7 @@ impl ReportBuffer {
         if self.done == 0 && self.finished.is_empty() && self.timings.iter().next().is_none() {
             return;
         }
-        let report = Report {
+        let report = WorkerReport {
             route: self.route,
             worker: self.worker,
             finished: std::mem::take(&mut self.finished),
@@ -414,10 +414,10 @@ mod tests {
     use super::*;
     use crate::workers::testing::Fixture;
 
-    fn failed_result(at: TaskRef, payload: Message) -> Finished<Message> {
+    fn failed_result(at: TaskRef, payload: Message) -> TaskResult<Message> {
         let after = None;
         let verdict = Verdict::Failed { payload, after };
-        Finished { at, verdict }
+        TaskResult::new(at, verdict)
     }
 
     fn buffer(fixture: &Fixture) -> ReportBuffer {

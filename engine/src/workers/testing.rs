@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use keyway_core::{
-    Epoch, Finished, LaneIndex, Leases, PartitionSlot, Pushback, Report, RouteId, Task, TaskRef,
-    Verdict, Work, WorkerIndex,
+    Epoch, FailureCause, LaneIndex, Leases, PartitionSlot, Pushback, RouteId, Task, TaskRef,
+    TaskResult, Verdict, Work, WorkerIndex, WorkerReport,
 };
 use keyway_offsets::Offset;
 
@@ -191,7 +191,7 @@ impl Fixture {
     }
 
     /// Returns the next report, which must list every result individually.
-    pub(super) fn report(&self) -> Report<Message> {
+    pub(super) fn report(&self) -> WorkerReport<Message> {
         let results = self
             .reports
             .next_within(LONG_TIMEOUT)
@@ -201,13 +201,13 @@ impl Fixture {
     }
 
     /// Returns the next report, and its results as text.
-    pub(super) fn described_report(&self) -> (Report<Message>, Vec<String>) {
+    pub(super) fn described_report(&self) -> (WorkerReport<Message>, Vec<String>) {
         let Results { done, report, .. } = self
             .reports
             .next_within(LONG_TIMEOUT)
             .expect("a report arrives");
         // The journal has a `done` line for each of these results, including skipped records.
-        let is_done = |result: &&Finished<Message>| {
+        let is_done = |result: &&TaskResult<Message>| {
             matches!(
                 result.verdict,
                 Verdict::Done | Verdict::DoneWith(_) | Verdict::Skipped
@@ -261,15 +261,14 @@ impl Fixture {
     }
 }
 
-pub(super) fn describe_result(finished: &Finished<Message>) -> String {
+pub(super) fn describe_result(finished: &TaskResult<Message>) -> String {
     let offset = finished.at.offset.get();
     match &finished.verdict {
         Verdict::Done | Verdict::DoneWith(_) => format!("{offset} done"),
         Verdict::Skipped => format!("{offset} skipped"),
         Verdict::Failed {
-            payload,
-            after: Some(after),
-        } if (Message::overload_hooks().pushback)(payload) == Some(Pushback::Unavailable) => {
+            after: Some(after), ..
+        } if finished.cause == FailureCause::Pushback(Pushback::Unavailable) => {
             format!("{offset} unavailable for {after:?}")
         }
         Verdict::Failed { after: None, .. } => format!("{offset} failed"),

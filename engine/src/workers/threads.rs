@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use foldhash::HashMap;
 use keyway_core::{Epoch, LaneIndex, Timestamp, WorkerIndex};
-use keyway_core::{Finished, RunningCall, Task, TaskRef, Work};
 use keyway_core::{Item, SLOW_ATTEMPT, WorkQueue};
+use keyway_core::{RunningCall, Task, TaskRef, TaskResult, Work};
 
 use super::RouteContext;
 use super::attempt::run_each;
@@ -311,7 +311,7 @@ impl Worker {
         shared.admit(at.slot, at.epoch)
     }
 
-    fn close_lane_if_failed(&mut self, finished: &Finished<Message>) {
+    fn close_lane_if_failed(&mut self, finished: &TaskResult<Message>) {
         if finished.verdict.closes_lane() {
             self.closed_lanes
                 .insert(finished.at.lane, finished.at.epoch);

@@ -1,6 +1,6 @@
 use std::time::Instant;
 
-use keyway_core::{Report, Verdict};
+use keyway_core::{Verdict, WorkerReport};
 
 use super::*;
 use crate::api::context::Fence;
@@ -333,7 +333,7 @@ fn slow_attempt_is_reported_immediately() {
     barrier.open();
 }
 
-fn batch_report(handler: Handler, lanes: &[(i64, u32)]) -> (Fixture, Report<Message>) {
+fn batch_report(handler: Handler, lanes: &[(i64, u32)]) -> (Fixture, WorkerReport<Message>) {
     let fixture = Fixture::new();
     let mut pool = fixture.pool(handler);
     pool.dispatch(Some(FIRST_WORKER), fixture.batch(lanes));

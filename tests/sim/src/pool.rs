@@ -1,6 +1,6 @@
 //! A route's pool: the real [`ReadyQueue`], and what its member knows about it.
 
-use keyway_core::{Prefetch, ReadyQueue, Report, RouteId, SLOW_ATTEMPT};
+use keyway_core::{Prefetch, ReadyQueue, RouteId, SLOW_ATTEMPT, WorkerReport};
 
 use crate::record::Payload;
 
@@ -32,12 +32,12 @@ impl<P: Prefetch> Pool<P> {
     }
 
     /// Takes the stored results as a report.
-    pub(crate) fn collect(&mut self, route: RouteId) -> Report<P> {
+    pub(crate) fn collect(&mut self, route: RouteId) -> WorkerReport<P> {
         self.is_signalled = false;
         let (mut finished, mut calls) = (Vec::new(), Vec::new());
         self.queue.take_results(&mut finished, &mut calls);
         let durations = || calls.iter().map(|(_, took)| *took);
-        Report {
+        WorkerReport {
             route,
             worker: None,
             finished,

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use keyway_core::{
-    Epoch, Finished, Item, LaneIndex, Leases, Next, Prefetch, QueueWorker, Report, RouteId,
-    SLOW_ATTEMPT, Task, TaskRef, Timestamp, Verdict, WorkQueue, WorkerIndex,
+    Epoch, Item, LaneIndex, Leases, Next, Prefetch, QueueWorker, RouteId, SLOW_ATTEMPT, Task,
+    TaskRef, TaskResult, Timestamp, Verdict, WorkQueue, WorkerIndex, WorkerReport,
 };
 
 use crate::pool::Pool;
@@ -38,7 +38,7 @@ pub(crate) struct Runner<P = Payload> {
     reopens: usize,
     closed: BTreeMap<LaneIndex, Epoch>,
     pub(crate) running: Option<Call<P>>,
-    pending: Vec<Finished<P>>,
+    pending: Vec<TaskResult<P>>,
     busy: Duration,
     slow: u32,
     batch_failed: bool,
@@ -47,7 +47,7 @@ pub(crate) struct Runner<P = Payload> {
     /// The number of records returned because their assignment had ended or the member was stopping.
     pub(crate) returned_lease_ended: u64,
     /// Reports not yet delivered to the core, in order.
-    pub(crate) outbox: VecDeque<Report<P>>,
+    pub(crate) outbox: VecDeque<WorkerReport<P>>,
 }
 
 impl<P: Prefetch> Runner<P> {
@@ -164,17 +164,15 @@ impl<P: Prefetch> Runner<P> {
     }
 
     fn return_task(&mut self, Task { at, payload }: Task<P>) {
-        self.pending.push(Finished {
-            at,
-            verdict: Verdict::Returned { payload },
-        });
+        self.pending
+            .push(TaskResult::new(at, Verdict::Returned { payload }));
     }
 
     /// Ends the running call with these results.
     pub(crate) fn finish(
         &mut self,
         pool: &mut Pool<P>,
-        results: Vec<Finished<P>>,
+        results: Vec<TaskResult<P>>,
         batch_failed: Option<bool>,
         took: Duration,
     ) {
@@ -227,7 +225,7 @@ impl<P: Prefetch> Runner<P> {
 
     /// Sends a report with the pending results.
     pub(crate) fn send(&mut self) {
-        self.outbox.push_back(Report {
+        self.outbox.push_back(WorkerReport {
             route: self.route,
             worker: self.worker,
             finished: std::mem::take(&mut self.pending),

@@ -15,7 +15,7 @@ mod template;
 mod tls;
 mod unanswered;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use http_body_util::BodyExt;
@@ -23,12 +23,10 @@ use hyper::body::Incoming;
 use hyper::header::LOCATION;
 use hyper::http::response::Parts;
 use hyper::{HeaderMap, Response, StatusCode, Uri};
-use keyway::for_command::{Symptom, with_symptom};
 use keyway::{BatchOutcome, Failure, Outcome, Record};
 use tokio::time::{Instant, timeout_at};
 
 use self::pool::{Pool, PostError};
-use self::statuses::StatusClass;
 pub(crate) use self::statuses::Statuses;
 use self::template::ExtraHeaders;
 pub(super) use self::template::HeaderTemplate;
@@ -45,9 +43,6 @@ const MAX_BODY_BYTES: usize = 64 * 1024;
 /// Max bytes quoted from an error response. Quoting is opt-in, since a server may echo the record that it rejects.
 const MAX_QUOTED_BYTES: usize = 200;
 
-/// For this long after a success, a 503 counts as overload. That is longer than the pauses of the lowest concurrency limit.
-const SERVER_UP_FOR: Duration = Duration::from_secs(5);
-
 /// Posts records to a server.
 #[derive(Debug)]
 pub(super) struct HttpHandler {
@@ -60,7 +55,6 @@ pub(super) struct HttpHandler {
     extra_headers: ExtraHeaders,
     statuses: Statuses,
     max_quoted_bytes: usize,
-    succeeded_at: Mutex<Option<Instant>>,
 }
 
 impl HttpHandler {
@@ -76,7 +70,6 @@ impl HttpHandler {
             requests: Requests::new(settings),
             extra_headers: ExtraHeaders::new(&settings.requests.header)?,
             statuses: settings.statuses.clone(),
-            succeeded_at: Mutex::default(),
             max_quoted_bytes: if settings.quote_responses {
                 MAX_QUOTED_BYTES
             } else {
@@ -143,32 +136,13 @@ impl HttpHandler {
         let (head, body) = response.into_parts();
         // The status determines the outcome, so an error while reading the body is ignored.
         let quoted = drain_body(body, deadline, self.max_quoted_bytes).await;
+        let status = self.statuses.equivalent(head.status);
+        if status.is_success() {
+            return Ok(());
+        }
         let delay = retry_after::delay(&head.headers, SystemTime::now());
-        let reason = || {
-            let reason = format!("http: {}{}{quoted}", head.status, advice(&head)).into();
-            match delay.is_none() && self.statuses.may_mean_down(head.status) {
-                true => with_symptom(reason, Symptom::Gateway),
-                false => reason,
-            }
-        };
-        let mut succeeded_at = self
-            .succeeded_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let is_server_up =
-            delay.is_some() || succeeded_at.is_some_and(|at| at.elapsed() < SERVER_UP_FOR);
-        Err(match self.statuses.classify(head.status, is_server_up) {
-            StatusClass::Done => {
-                *succeeded_at = Some(Instant::now());
-                return Ok(());
-            }
-            StatusClass::Overloaded => Outcome::Overloaded(delay, reason()),
-            StatusClass::Retry => match delay {
-                Some(delay) => Outcome::RetryAfter(delay, reason()),
-                None => Outcome::Failed(reason()),
-            },
-            StatusClass::Reject => Outcome::GiveUp(reason()),
-        })
+        let error = format!("http: {}{}{quoted}", head.status, advice(&head));
+        Err(Failure::http_status(status.as_u16(), delay, error).into())
     }
 
     async fn request_of(&self, record: &Record) -> Result<(HeaderMap, Vec<u8>), Outcome> {

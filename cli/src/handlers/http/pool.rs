@@ -13,8 +13,7 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
-use keyway::Reason;
-use keyway::for_command::{Symptom, with_symptom};
+use keyway::{Failure, Reason};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::io::InspectReader;
 use tower::ServiceExt;
@@ -76,11 +75,13 @@ impl PostError {
         }
     }
 
-    fn with_symptom(self, symptom: Symptom) -> Self {
+    /// See [`Failure::connection`].
+    fn of_connection(self, is_refused: bool) -> Self {
+        let mark = |reason| Failure::connection(is_refused, reason).reason().clone();
         match self {
             Self::Exhausted(..) => self,
-            Self::NotConnected(reason) => Self::NotConnected(with_symptom(reason, symptom)),
-            Self::Failed(reason) => Self::Failed(with_symptom(reason, symptom)),
+            Self::NotConnected(reason) => Self::NotConnected(mark(reason)),
+            Self::Failed(reason) => Self::Failed(mark(reason)),
         }
     }
 }
@@ -117,10 +118,10 @@ impl Pool {
         body: Bytes,
         deadline: Instant,
     ) -> Result<(Response<Incoming>, Connection), PostError> {
-        let mut if_unconnected = Symptom::NotSent;
+        let mut was_sent = false;
         if let Some(mut connection) = self.take_idle() {
             // The first request may have crashed the server.
-            if_unconnected = Symptom::CutOff;
+            was_sent = true;
             let request = self.request(headers.clone(), body.clone());
             let sent = timeout_at(deadline, connection.send(request)).await;
             match sent.map_err(|_| PostError::Failed(self.timeout_error()))? {
@@ -129,8 +130,7 @@ impl Pool {
                 Err(_) => self.idle().clear(),
             }
         }
-        self.post_on_new(headers, body, deadline, if_unconnected)
-            .await
+        self.post_on_new(headers, body, deadline, was_sent).await
     }
 
     /// Posts on a new connection, and never resends.
@@ -140,8 +140,7 @@ impl Pool {
         body: Bytes,
         deadline: Instant,
     ) -> Result<(Response<Incoming>, Connection), PostError> {
-        self.post_on_new(headers, body, deadline, Symptom::NotSent)
-            .await
+        self.post_on_new(headers, body, deadline, false).await
     }
 
     async fn post_on_new(
@@ -149,14 +148,14 @@ impl Pool {
         headers: HeaderMap,
         body: Bytes,
         deadline: Instant,
-        if_unconnected: Symptom,
+        was_sent: bool,
     ) -> Result<(Response<Incoming>, Connection), PostError> {
         // The new one replaces an idle one, so that there are never more connections than concurrent calls.
         drop(self.take_idle());
         let connected = timeout_at(deadline, self.connect()).await;
         let mut connection = connected
             .unwrap_or_else(|_| Err(PostError::NotConnected(self.timeout_error())))
-            .map_err(|error| error.with_symptom(if_unconnected))?;
+            .map_err(|error| error.of_connection(!was_sent))?;
         let sent = timeout_at(deadline, connection.send(self.request(headers, body))).await;
         let response = sent.map_err(|_| PostError::Failed(self.timeout_error()))??;
         Ok((response, connection))
@@ -237,7 +236,7 @@ impl Connection {
         let response = self.sender.send_request(request).await;
         response.map_err(|error| match self.has_response.load(Ordering::Relaxed) {
             true => PostError::of(&error),
-            false => PostError::of(&error).with_symptom(Symptom::CutOff),
+            false => PostError::of(&error).of_connection(false),
         })
     }
 }

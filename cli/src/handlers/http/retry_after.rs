@@ -6,29 +6,27 @@ use httpdate::parse_http_date;
 use hyper::HeaderMap;
 use hyper::header::{DATE, RETRY_AFTER};
 
-/// The max delay that a server can request.
-const MAX_DELAY: Duration = Duration::from_secs(300);
-
 /// Returns the delay that a response requests, or `None` to use the retry policy.
 pub(super) fn delay(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let header = |name| Some(headers.get(name)?.to_str().ok()?.trim());
     let text = header(RETRY_AFTER).filter(|text| !text.is_empty())?;
-    let delay = if text.bytes().all(|byte| byte.is_ascii_digit()) {
+    if text.bytes().all(|byte| byte.is_ascii_digit()) {
         // Parsing only fails on overflow.
-        text.parse().map_or(MAX_DELAY, Duration::from_secs)
-    } else {
-        // The date is on the server's clock, which may differ from ours.
-        let sent = header(DATE).and_then(|date| parse_http_date(date).ok());
-        let date = parse_http_date(text).ok()?;
-        date.duration_since(sent.unwrap_or(now)).ok()?
-    };
-    // Ignore a zero delay: an overloaded server can't want an immediate retry.
-    (!delay.is_zero()).then(|| delay.min(MAX_DELAY))
+        return Some(text.parse().map_or(Duration::MAX, Duration::from_secs));
+    }
+    // The date is on the server's clock, which may differ from ours.
+    let sent = header(DATE).and_then(|date| parse_http_date(date).ok());
+    parse_http_date(text)
+        .ok()?
+        .duration_since(sent.unwrap_or(now))
+        .ok()
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use keyway::{Failure, Outcome};
+
     use super::*;
 
     const NOW: &str = "Wed, 21 Oct 2026 07:28:00 GMT";
@@ -37,7 +35,11 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert(RETRY_AFTER, retry_after.parse().unwrap());
         headers.extend(date.map(|date| (DATE, date.parse().unwrap())));
-        delay(&headers, parse_http_date(NOW).unwrap()).map(|delay| delay.as_secs())
+        let delay = delay(&headers, parse_http_date(NOW).unwrap());
+        match Failure::http_status(429, delay, "").into() {
+            Outcome::Overloaded(delay, _) => delay.map(|delay| delay.as_secs()),
+            other => panic!("{other:?}"),
+        }
     }
 
     #[test]

@@ -1,19 +1,12 @@
-//! Classifies the status of a response: done, a failed attempt, overload, or a rejection of the record.
-//!
-//! A rejection is final, so by default only statuses about the record itself reject it. An ingress responds 404 during
-//! a deployment, a gateway 401 while a token is rotated, and a server 409 while it still processes the first request
-//! with our `idempotency-key`. All of these are transient, and the circuit breaker has to see them.
+//! The options that give a status another meaning than it has for [`keyway::Failure::http_status`].
 
 use std::fmt;
 
 use hyper::StatusCode;
 
-/// The 4xx statuses that are not caused by the record.
-const TRANSIENT_STATUSES: [u16; 7] = [401, 403, 404, 405, 408, 409, 425];
-
 /// The meaning of a status for the record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StatusClass {
+enum StatusClass {
     Done,
     Retry,
     Overloaded,
@@ -71,29 +64,24 @@ impl Statuses {
         Ok(())
     }
 
-    /// Returns true for the statuses of a proxy whose upstream is down, unless an option gives them another meaning.
-    pub(super) fn may_mean_down(&self, status: StatusCode) -> bool {
-        matches!(status.as_u16(), 502..=504) && self.classify(status, false) == StatusClass::Retry
-    }
-
-    /// `is_server_up` is true if the response has `Retry-After`, or other requests succeed. A 503 then sheds load.
-    pub(super) fn classify(&self, status: StatusCode, is_server_up: bool) -> StatusClass {
+    /// Returns a status that means by default what the options make this one mean.
+    pub(super) fn equivalent(&self, status: StatusCode) -> StatusCode {
         let code = status.as_u16();
         let class_of = |pattern| {
             let mut overrides = self.overrides().into_iter();
             overrides.find_map(|(class, _, patterns)| patterns.contains(&pattern).then_some(class))
         };
-        let default = match code {
-            200..=299 => StatusClass::Done,
-            429 => StatusClass::Overloaded,
-            503 if is_server_up => StatusClass::Overloaded,
-            300..=399 | 500..=599 => StatusClass::Retry,
-            _ if TRANSIENT_STATUSES.contains(&code) => StatusClass::Retry,
-            _ => StatusClass::Reject,
-        };
-        class_of(StatusPattern::Code(code))
+        match class_of(StatusPattern::Code(code))
             .or_else(|| class_of(StatusPattern::Hundreds(code / 100)))
-            .unwrap_or(default)
+        {
+            None => status,
+            Some(StatusClass::Done) => StatusCode::OK,
+            // These remain a sign that the server is down.
+            Some(StatusClass::Retry) if matches!(code, 502..=504) => StatusCode::BAD_GATEWAY,
+            Some(StatusClass::Retry) => StatusCode::INTERNAL_SERVER_ERROR,
+            Some(StatusClass::Overloaded) => StatusCode::TOO_MANY_REQUESTS,
+            Some(StatusClass::Reject) => StatusCode::BAD_REQUEST,
+        }
     }
 }
 
@@ -131,6 +119,8 @@ impl fmt::Display for StatusPattern {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use keyway::{Failure, Outcome};
+
     use super::*;
 
     fn statuses(done: &str, retry: &str, reject: &str) -> Statuses {
@@ -150,26 +140,15 @@ mod tests {
     #[track_caller]
     fn assert_class(statuses: &Statuses, class: StatusClass, codes: impl IntoIterator<Item = u16>) {
         for code in codes {
-            let status = StatusCode::from_u16(code).unwrap();
-            assert_eq!(statuses.classify(status, false), class, "{code}");
+            let status = statuses.equivalent(StatusCode::from_u16(code).unwrap());
+            let found = match Failure::http_status(status.as_u16(), None, "").into() {
+                _ if status.is_success() => StatusClass::Done,
+                Outcome::Overloaded(..) => StatusClass::Overloaded,
+                Outcome::GiveUp(_) => StatusClass::Reject,
+                _ => StatusClass::Retry,
+            };
+            assert_eq!(found, class, "{code}");
         }
-    }
-
-    #[test]
-    fn default_classes() {
-        let default = Statuses::default();
-        assert_class(&default, StatusClass::Done, [200, 204]);
-        assert_class(
-            &default,
-            StatusClass::Retry,
-            [301, 307, 401, 403, 404, 405, 408, 409, 425, 500, 503, 599],
-        );
-        assert_class(&default, StatusClass::Overloaded, [429]);
-        assert_eq!(
-            default.classify(StatusCode::SERVICE_UNAVAILABLE, true),
-            StatusClass::Overloaded
-        );
-        assert_class(&default, StatusClass::Reject, [400, 410, 413, 422]);
     }
 
     #[test]

@@ -9,7 +9,7 @@
 //! outputs that have to be sent again would come after those of a later record. With
 //! [pipelining](crate::state::lanes::pipeline) they may, and that record then runs again.
 
-use crate::base::{Finished, Verdict};
+use crate::base::{TaskResult, Verdict};
 #[cfg(doc)]
 use crate::core::Core;
 
@@ -111,7 +111,7 @@ impl Outputs {
     }
 
     /// Updates the mean output size from a report with this many attempts.
-    pub(crate) fn record_output_bytes<P>(&mut self, finished: &[Finished<P>], attempts: usize) {
+    pub(crate) fn record_output_bytes<P>(&mut self, finished: &[TaskResult<P>], attempts: usize) {
         let bytes = finished.iter().map(|finished| match finished.verdict {
             Verdict::Outputs { bytes, .. } | Verdict::Staged { bytes, .. } => bytes as usize,
             _ => 0,

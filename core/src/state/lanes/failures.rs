@@ -7,7 +7,7 @@ use std::sync::Arc;
 use keyway_offsets::Offset;
 
 use super::Lane;
-use crate::base::{ResultKind, TaskRef, Timestamp};
+use crate::base::{Pushback, ResultKind, TaskRef, Timestamp};
 use crate::resilience::{Call, LastFailure, SuccessCounters};
 
 /// The last failure of a record.
@@ -37,6 +37,8 @@ pub(crate) struct Pushbacks {
     pub(crate) offset: Offset,
     pub(crate) since: Timestamp,
     pub(crate) is_repeated: bool,
+    /// `None` if the latest call has ended otherwise.
+    latest: Option<Pushback>,
 }
 
 impl<P> Lane<P> {
@@ -50,10 +52,26 @@ impl<P> Lane<P> {
                     offset,
                     since: now,
                     is_repeated: false,
+                    latest: None,
                 }));
             }
             _ => {}
         }
+    }
+
+    /// Records how a record's latest call has ended, for [`Self::front_pushback`].
+    pub(crate) fn set_latest_pushback(&mut self, offset: Offset, latest: Option<Pushback>) {
+        if let Some(pushbacks) = self.pushbacks.as_mut().filter(|its| its.offset == offset) {
+            pushbacks.latest = latest;
+        }
+    }
+
+    /// Returns the pushback of the latest call of the lane's first waiting record.
+    pub(crate) fn front_pushback(&self) -> Option<Pushback> {
+        self.pushbacks
+            .as_ref()
+            .filter(|_| self.has_pushed_back_front())?
+            .latest
     }
 
     pub(crate) fn failure_index(&self, offset: Offset) -> Result<usize, usize> {

@@ -35,6 +35,7 @@ impl<P> FailureHandler<'_, P> {
         let route = &self.routes[self.partitions[at.slot.index()].route.index()];
         let successes = route.resilience.successes();
         let lane = self.lanes.get_mut(at.lane);
+        lane.set_latest_pushback(at.offset, None);
         if lane.failures.len() == lane.failures.capacity() {
             let (partition, id) = (&self.partitions[at.slot.index()], lane.id);
             lane.failures

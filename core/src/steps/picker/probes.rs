@@ -51,7 +51,7 @@ impl<P> Picker<'_, P> {
             };
             match sequencing {
                 Some(sequencing) if !mutated(Mutant::ProbeOvertakesSequence) => {
-                    sequencing.probe = Some(lane)
+                    sequencing.probe = Some(lane);
                 }
                 _ => queue.promote(partitions, position),
             }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use keyway_core::{AttemptError, ErrorKind, Lens, OverloadHooks, Prefetch, Pushback, Symptom};
+use keyway_core::{AttemptError, ErrorKind, Lens, OverloadHooks, Prefetch};
 use keyway_offsets::KeySelector;
 
 use crate::api::context::Shared;
@@ -32,10 +32,6 @@ pub(crate) struct SharedRecord {
 #[derive(Default)]
 struct Attachments {
     failures: Option<Box<FailureSummary>>,
-    /// Set if the last call was rejected as overloaded, or postponed the record.
-    pushback: Option<Pushback>,
-    /// Set if the last call has failed as it does when the dependency is down.
-    symptom: Option<Symptom>,
     /// Set if the handler has skipped the record while outputs are pipelined.
     is_skipped: bool,
     /// The handler's outputs, on their way to the writer.
@@ -88,17 +84,9 @@ impl Message {
         }
     }
 
-    /// Returns the accessors for the core's overload control.
+    /// Returns the accessors for the core's shedding.
     pub(crate) fn overload_hooks() -> OverloadHooks<Self> {
         OverloadHooks {
-            pushback: |message| match message {
-                Message::Owned(_) => None,
-                Message::Shared(shared) => lock(&shared.attachments).pushback,
-            },
-            symptom: |message| match message {
-                Message::Owned(_) => None,
-                Message::Shared(shared) => lock(&shared.attachments).symptom,
-            },
             same_key: |one, other| one.key().is_some() && one.key() == other.key(),
             mark_expired: |message, at| {
                 message.with_failure_at(EXPIRED.into(), ErrorKind::Failed, at)
@@ -218,22 +206,13 @@ impl Message {
 
     /// Records a call that has failed for this reason.
     pub(crate) fn with_reason(self, reason: &Reason, member: &Shared) -> Self {
-        let message = self.with_failure(reason.as_str(), reason.kind, member);
-        let shared = message.into_shared();
-        lock(&shared.attachments).symptom = reason.symptom;
-        Message::Shared(shared)
+        self.with_failure(reason.as_str(), reason.kind, member)
     }
 
     fn with_failure_at(self, error: Arc<str>, kind: ErrorKind, at: i64) -> Self {
         let shared = self.into_shared();
         {
-            let Attachments {
-                failures,
-                pushback,
-                symptom,
-                ..
-            } = &mut *lock(&shared.attachments);
-            (*pushback, *symptom) = (None, None);
+            let failures = &mut lock(&shared.attachments).failures;
             let first_at = failures.as_ref().map_or(at, |failures| failures.first_at);
             *failures = Some(Box::new(FailureSummary {
                 first_at,
@@ -242,13 +221,6 @@ impl Message {
                 kind,
             }));
         }
-        Message::Shared(shared)
-    }
-
-    /// Marks the last call as no error of the record. The next failure clears the mark.
-    pub(crate) fn with_pushback(self, pushback: Pushback) -> Self {
-        let shared = self.into_shared();
-        lock(&shared.attachments).pushback = Some(pushback);
         Message::Shared(shared)
     }
 

@@ -81,8 +81,8 @@ impl Records {
         self.progress.record_timings(&timings);
         self.reports.recycle_timings(timings);
         let spent = match early {
-            true => core.returned_early(report, now),
-            false => core.completed_after(done, report, now),
+            true => core.reported_early(report, now),
+            false => core.reported(done, report, now),
         };
         self.reports.recycle(spent);
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::{Finished, Report, Task, TaskRef, Verdict};
+use keyway_core::{Task, TaskRef, TaskResult, Verdict, WorkerReport};
 
 use super::Step;
 use super::commands::execute_commands;
@@ -104,22 +104,27 @@ pub(super) fn finish(world: &mut World, m: usize, r: usize) -> Check {
         Verdict::Done
     };
     match verdict.closes_lane() {
-        true => return_task(world, m, r, vec![Finished { at, verdict }]),
-        false => report(world, m, r, vec![Finished { at, verdict }]),
+        true => return_task(world, m, r, vec![TaskResult::new(at, verdict)]),
+        false => report(world, m, r, vec![TaskResult::new(at, verdict)]),
     }
 }
 
 /// Ends a pool task, and returns its unstarted records to the core.
-fn return_task(world: &mut World, m: usize, r: usize, mut ended: Vec<Finished<Payload>>) -> Check {
+fn return_task(
+    world: &mut World,
+    m: usize,
+    r: usize,
+    mut ended: Vec<TaskResult<Payload>>,
+) -> Check {
     let rest = std::mem::take(&mut world.members[m].runs[r].queue);
-    ended.extend(rest.into_iter().map(|Task { at, payload }| Finished {
-        at,
-        verdict: Verdict::Returned { payload },
-    }));
+    ended.extend(
+        rest.into_iter()
+            .map(|Task { at, payload }| TaskResult::new(at, Verdict::Returned { payload })),
+    );
     report(world, m, r, ended)
 }
 
-fn report(world: &mut World, m: usize, r: usize, finished: Vec<Finished<Payload>>) -> Check {
+fn report(world: &mut World, m: usize, r: usize, finished: Vec<TaskResult<Payload>>) -> Check {
     let now = world.now;
     let done: Vec<TaskRef> = finished
         .iter()
@@ -131,7 +136,7 @@ fn report(world: &mut World, m: usize, r: usize, finished: Vec<Finished<Payload>
     if member.runs[r].queue.is_empty() {
         member.runs.remove(r);
     }
-    let report = Report {
+    let report = WorkerReport {
         route,
         worker: None,
         finished,
@@ -139,7 +144,7 @@ fn report(world: &mut World, m: usize, r: usize, finished: Vec<Finished<Payload>
         slow: 0,
         batch_failed: false,
     };
-    member.core.completed(report, now);
+    member.core.reported(0, report, now);
     for at in done {
         complete(world, m, &at);
     }

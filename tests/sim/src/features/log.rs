@@ -1,6 +1,6 @@
 //! One partition's log, which may be compacted, deleted from its start, and truncated by an unclean election.
 
-use keyway_core::{Arrival, LaneId, PartitionSlot, Prefetch, Pushback, Symptom};
+use keyway_core::{Arrival, LaneId, PartitionSlot, Prefetch};
 use keyway_offsets::{KeySelector, Offset};
 
 use crate::steps::fetch::offset_of;
@@ -22,8 +22,6 @@ pub(super) struct Record {
     /// In milliseconds.
     pub(super) timestamp: i64,
     /// Set while the record returns from a call that was rejected, or postponed it.
-    pub(super) pushback: Option<Pushback>,
-    pub(super) symptom: Option<Symptom>,
     /// When the record first ran, in milliseconds.
     pub(super) first_run_at: Option<i64>,
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::{Adaptive, Exhausted, OverloadHooks, OverloadPolicy, Pushback, Task, Verdict};
+use keyway_core::{Adaptive, Exhausted, OverloadHooks, OverloadPolicy, Pushback, Task};
 
 use super::Event;
 use super::log::Record;
@@ -29,8 +29,6 @@ pub(super) fn draw_overload(rng: &mut Rng, is_transactional: bool) -> (OverloadP
 }
 
 pub(super) const HOOKS: OverloadHooks<Record> = OverloadHooks {
-    pushback: |record| record.pushback,
-    symptom: |record| record.symptom,
     same_key: |one, other| one.key.is_some() && one.key == other.key,
     mark_expired: |record, _| record,
 };
@@ -63,28 +61,20 @@ impl World {
     }
 
     /// Rejects a record of a rejected call, and sometimes rejects or postpones another.
-    pub(super) fn push_back(
-        &mut self,
-        mut payload: Record,
-        is_rejected: bool,
-    ) -> Option<Verdict<Record>> {
+    pub(super) fn pushback(&mut self, is_rejected: bool) -> Option<(Pushback, Option<Duration>)> {
         let (_, rate) = self.scenario.overload?;
         if is_rejected {
-            payload.pushback = Some(Pushback::Overloaded);
-            let after = None;
-            return Some(Verdict::Failed { payload, after });
+            return Some((Pushback::Overloaded, None));
         }
         (self.has_faults && self.rng.chance(rate)).then(|| {
-            payload.pushback = Some(self.rng.pick(&[
+            let pushback = self.rng.pick(&[
                 Pushback::Overloaded,
                 Pushback::Overloaded,
                 Pushback::Postponed,
                 Pushback::Unavailable,
-            ]));
-            let after = self
-                .rng
-                .pick(&[None, Some(Duration::ZERO), Some(Duration::from_secs(1))]);
-            Verdict::Failed { payload, after }
+            ]);
+            let delays = [None, Some(Duration::ZERO), Some(Duration::from_secs(1))];
+            (pushback, self.rng.pick(&delays))
         })
     }
 

@@ -376,8 +376,6 @@ impl World {
             has_causes: self.rng.chance(self.scenario.gate_rate),
             first_run_at: None,
             timestamp,
-            pushback: None,
-            symptom: None,
         });
         log.end += after_marker + 1;
     }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use keyway_core::{
-    CircuitState, Command, Finished, Report, Shape, Symptom, Task, TaskRef, Transaction, Verdict,
-    Work, WorkerIndex,
+    CircuitState, Command, FailureCause, Shape, Symptom, Task, TaskRef, TaskResult, Transaction,
+    Verdict, Work, WorkerIndex, WorkerReport,
 };
 
 use super::Event;
@@ -197,13 +197,34 @@ impl World {
         record.is_in(&self.bad) && record.class.is_some_and(|[class]| class % 2 == 0)
     }
 
-    fn verdict(&mut self, mut payload: Record, is_rejected: bool) -> Verdict<Record> {
-        let symptoms = [Symptom::NotSent, Symptom::CutOff, Symptom::Gateway];
-        let has_symptom = self.has_faults && self.rng.chance(300);
-        payload.symptom = has_symptom.then(|| self.rng.pick(&symptoms));
-        if let Some(verdict) = self.push_back(payload, is_rejected) {
-            return verdict;
+    /// Returns a record's result. `batch_failed` is true if its batch has failed as a whole.
+    fn result(
+        &mut self,
+        payload: Record,
+        is_rejected: bool,
+        batch_failed: bool,
+    ) -> (Verdict<Record>, FailureCause) {
+        let symptoms = [
+            Symptom::NotSent,
+            Symptom::CutOff,
+            Symptom::Gateway,
+            Symptom::Bare503,
+        ];
+        let failed = |after| Verdict::Failed { payload, after };
+        if batch_failed {
+            return (failed(None), FailureCause::Unknown);
         }
+        let cause = match self.has_faults && self.rng.chance(300) {
+            true => FailureCause::Symptom(self.rng.pick(&symptoms)),
+            false => FailureCause::Unknown,
+        };
+        match self.pushback(is_rejected) {
+            Some((pushback, after)) => (failed(after), FailureCause::Pushback(pushback)),
+            None => (self.verdict(payload), cause),
+        }
+    }
+
+    fn verdict(&mut self, payload: Record) -> Verdict<Record> {
         let is_transactional = self.scenario.is_transactional();
         let (update, bytes) = (None, 10);
         let is_pipelined = self.scenario.pipelines_outputs;
@@ -272,15 +293,8 @@ impl World {
         let batch_failed = call
             .batch
             .then(|| !is_rejected && self.fails_batch(&call.tasks));
-        for Task { at, mut payload } in call.tasks {
-            (payload.pushback, payload.symptom) = (None, None);
-            let verdict = match batch_failed {
-                Some(true) => Verdict::Failed {
-                    payload,
-                    after: None,
-                },
-                _ => self.verdict(payload, is_rejected),
-            };
+        for Task { at, payload } in call.tasks {
+            let (verdict, cause) = self.result(payload, is_rejected, batch_failed == Some(true));
             let is_current = self.is_current(&at);
             let judge = &mut self.partitions[at.slot.index()].judge;
             judge.end(&payload);
@@ -294,13 +308,13 @@ impl World {
                 let is_pipelined = matches!(verdict, Verdict::Staged { bytes: 1.., .. });
                 judge.handle(&payload, is_current, !is_transactional && !is_pipelined);
             }
-            results.push(Finished { at, verdict });
+            results.push(TaskResult { at, verdict, cause });
         }
         let mut took = Duration::from_micros(self.rng.pick(&[5, 5, 200]));
         if self.scenario.has_slow_calls {
             took += SLOW_CALL_TIME;
         }
-        let has_failed = |result: &Finished<_>| matches!(result.verdict, Verdict::Failed { .. });
+        let has_failed = |result: &TaskResult<_>| matches!(result.verdict, Verdict::Failed { .. });
         let hangs = results.iter().any(has_failed) && self.rng.chance(self.scenario.hang_rate);
         // The clock jumps as in a suspended process. Without faults, a waiting transaction would begin meanwhile, and
         // other lanes would get the rate limit's permits.
@@ -327,8 +341,8 @@ impl World {
         self.deliver(report);
     }
 
-    fn deliver(&mut self, report: Report<Record>) {
-        for Finished { at, verdict } in &report.finished {
+    fn deliver(&mut self, report: WorkerReport<Record>) {
+        for TaskResult { at, verdict, .. } in &report.finished {
             if !matches!(verdict, Verdict::Returned { .. }) && self.is_current(at) {
                 self.note_return(at);
             }
@@ -337,6 +351,6 @@ impl World {
                 self.partitions[at.slot.index()].judge.report(id);
             }
         }
-        self.member.core.completed(report, self.now);
+        self.member.core.reported(0, report, self.now);
     }
 }

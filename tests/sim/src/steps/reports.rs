@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use keyway_core::{
-    CircuitState, Exhausted, PartitionSlot, Report, RouteId, TaskRef, Timestamp, Verdict,
+    CircuitState, Exhausted, PartitionSlot, RouteId, TaskRef, Timestamp, Verdict, WorkerReport,
 };
 use keyway_offsets::Offset;
 
@@ -70,7 +70,11 @@ pub(super) fn report(world: &mut World, m: usize, r: usize) -> Check {
 }
 
 /// Delivers a report to the core.
-pub(super) fn deliver_report(world: &mut World, m: usize, mut report: Report<Payload>) -> Check {
+pub(super) fn deliver_report(
+    world: &mut World,
+    m: usize,
+    mut report: WorkerReport<Payload>,
+) -> Check {
     let now = world.now;
     let member = &mut world.members[m];
     let (route, mut batch_failed) = (report.route, report.batch_failed);
@@ -103,7 +107,7 @@ pub(super) fn deliver_report(world: &mut World, m: usize, mut report: Report<Pay
     let opened = member.core.counters().circuits_opened;
     let was_stopped = member.circuits[route.index()] != CircuitState::Closed;
     let done = take_done_prefix(&mut report);
-    member.core.completed_after(done, report, now);
+    member.core.reported(done, report, now);
     let opens = member.core.counters().circuits_opened > opened;
     if opens {
         world.refund_waiting_attempts(m, route);
@@ -134,7 +138,7 @@ pub(super) fn deliver_report(world: &mut World, m: usize, mut report: Report<Pay
 
 /// Removes the leading run of successful records from a pinned worker's report. Returns their number, which is all that
 /// the engine's workers report about them.
-fn take_done_prefix(report: &mut Report<Payload>) -> usize {
+fn take_done_prefix(report: &mut WorkerReport<Payload>) -> usize {
     let results = report.finished.iter();
     let done = match report.worker {
         Some(_) => results

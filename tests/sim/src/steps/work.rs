@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::{Finished, PartitionSlot, RiderSource, RouteId, Task, Verdict};
+use keyway_core::{PartitionSlot, RiderSource, RouteId, Task, TaskResult, Verdict};
 use keyway_rider::Update;
 
 use super::Step;
@@ -284,7 +284,7 @@ fn result(
     Task { at, payload }: Task<Payload>,
     end: Outcome,
     scenario: &Scenario,
-) -> Finished<Payload> {
+) -> TaskResult<Payload> {
     let riders = scenario.core.riders;
     let verdict = match end {
         Outcome::Done if riders == RiderSource::State => {
@@ -310,7 +310,7 @@ fn result(
             reason: "requested by the handler".to_owned(),
         },
     };
-    Finished { at, verdict }
+    TaskResult::new(at, verdict)
 }
 
 /// Reclaims the records that a busy worker has not started.

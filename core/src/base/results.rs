@@ -1,0 +1,122 @@
+//! Results with the cause of each failure. The released [`Finished`] and [`Report`] can't gain fields, and convert into these.
+
+use std::time::Duration;
+
+use super::ids::{RouteId, WorkerIndex};
+use super::work::{Finished, Report, TaskRef, Verdict};
+
+/// What the handler knows about a [`Verdict::Failed`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FailureCause {
+    /// Nothing.
+    #[default]
+    Unknown,
+    /// The dependency may be down.
+    Symptom(Symptom),
+    /// Nothing is wrong with the record.
+    Pushback(Pushback),
+}
+
+/// Why a record runs again although nothing is wrong with it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pushback {
+    /// The dependency rejected the call because of its load.
+    Overloaded,
+    /// The handler wants the record later.
+    Postponed,
+    /// Something that the handler needs is down. The record is late, so it counts as time lag.
+    Unavailable,
+}
+
+/// A sign that a call has failed because its dependency is down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Symptom {
+    /// The request was never sent, since there was no connection.
+    NotSent,
+    /// The connection was closed before the response.
+    CutOff,
+    /// A proxy has responded in its place.
+    Gateway,
+    /// A 503 without `Retry-After`, which may also mean overload.
+    Bare503,
+}
+
+/// A task with its result.
+#[derive(Debug, PartialEq, Eq)]
+pub struct TaskResult<P> {
+    /// The task.
+    pub at: TaskRef,
+    /// The task's result.
+    pub verdict: Verdict<P>,
+    /// It is ignored unless the result is [`Verdict::Failed`].
+    pub cause: FailureCause,
+}
+
+impl<P> TaskResult<P> {
+    /// Returns a result without a known cause.
+    #[inline]
+    pub fn new(at: TaskRef, verdict: Verdict<P>) -> Self {
+        Self {
+            at,
+            verdict,
+            cause: FailureCause::Unknown,
+        }
+    }
+}
+
+/// The results that a worker reports at once, with the fields of [`Report`].
+#[derive(Debug)]
+#[allow(missing_docs)]
+pub struct WorkerReport<P> {
+    pub route: RouteId,
+    pub worker: Option<WorkerIndex>,
+    pub finished: Vec<TaskResult<P>>,
+    pub busy: Duration,
+    pub slow: u32,
+    pub batch_failed: bool,
+}
+
+impl<P> Report<P> {
+    /// Moves the results into a [`WorkerReport`].
+    pub(crate) fn take(&mut self) -> WorkerReport<P> {
+        let results = self.finished.drain(..);
+        WorkerReport {
+            route: self.route,
+            worker: self.worker,
+            finished: results
+                .map(|Finished { at, verdict }| TaskResult::new(at, verdict))
+                .collect(),
+            busy: self.busy,
+            slow: self.slow,
+            batch_failed: self.batch_failed,
+        }
+    }
+}
+
+/// What a result says about the route's dependency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ResultKind {
+    Succeeded,
+    Skipped,
+    NotStarted,
+    /// The call was no error of the record. The handler may have chosen a delay.
+    Pushback(Pushback, Option<Duration>),
+    Failed,
+    /// The call has succeeded, but the broker has rejected its outputs.
+    OutputsFailed,
+    /// The handler wants no retry.
+    GivenUp,
+    DeadLetter,
+    Stop,
+}
+
+impl ResultKind {
+    pub(crate) fn is_rejection(self) -> bool {
+        matches!(self, Self::Pushback(Pushback::Overloaded, _))
+    }
+
+    /// Returns true for the kinds of a [`Verdict::Failed`].
+    pub(crate) fn is_retried(self) -> bool {
+        matches!(self, Self::Failed | Self::Pushback(..))
+    }
+}
