@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use keyway_causal::{CausalConfig, CausalGate};
 use keyway_core::{
-    CommitFinished, CommitPlan, Core, Epoch, Leases, PartitionSlot, RouteId, Sending, Staged, Task,
+    CommitFinished, CommitPlan, Core, Epoch, Leases, PartitionSlot, RouteId, Sending, Setup,
+    Staged, Task,
 };
 use keyway_offsets::{HoleMap, Offset};
 
@@ -150,7 +151,12 @@ impl Member {
         } else {
             gate
         };
-        let mut core = Core::with_gate(scenario.core.clone(), Arc::clone(&leases), gate);
+        let mut core = Core::with_setup(
+            scenario.core.clone(),
+            Setup::default(),
+            Arc::clone(&leases),
+            gate,
+        );
         for _ in 0..slots {
             core.add_partition(RouteId(0))
                 .expect("the core has capacity for all partitions");

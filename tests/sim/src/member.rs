@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use keyway_core::{
     Admission, CircuitState, Command, CommitPlan, Core, DeadLetter, Gate, LaneNames, Leases, Lens,
-    PartitionSlot, RouteId, Sending, Shape, Staged, Timestamp, WorkerIndex,
+    PartitionSlot, RouteId, RouteSetup, Sending, Setup, Shape, Staged, Timestamp, WorkerIndex,
 };
 use keyway_offsets::Offset;
 
@@ -158,17 +158,25 @@ impl Member {
 
     pub(crate) fn start(scenario: &Scenario, incarnation: u64, seed: u64) -> Self {
         let leases = Arc::new(Leases::default());
-        let mut core = Core::with_gate(scenario.core.clone(), Arc::clone(&leases), HoldMarkedGate);
-        core.set_map_format(scenario.map_format());
+        let route = RouteSetup {
+            dead_letter_rate: scenario.dead_letter_limit,
+            has_early_probes: seed % 2 == 0,
+            ..RouteSetup::default()
+        };
+        let setup = Setup {
+            map_format: scenario.map_format(),
+            routes: vec![route; scenario.core.routes.len()],
+            ..Setup::default()
+        };
+        let mut core = Core::with_setup(
+            scenario.core.clone(),
+            setup,
+            Arc::clone(&leases),
+            HoldMarkedGate,
+        );
         for route in 0..scenario.core.routes.len() {
-            if let Some(bound) = scenario.dead_letter_limit {
-                core.bound_letters(RouteId(route as u16), bound);
-            }
             if matches!(scenario.core.routes[route].shape, Shape::Pool { .. }) {
                 core.use_ready_queue(RouteId(route as u16));
-            }
-            if seed % 2 == 0 {
-                core.enable_early_probes(RouteId(route as u16));
             }
             if scenario.sequencing != Sequencing::None {
                 core.dispatch_sequentially(RouteId(route as u16));

@@ -221,7 +221,12 @@ impl Bench {
         } else {
             gate
         };
-        let mut core = Core::with_gate(config, Arc::new(Leases::default()), gate);
+        let mut core = Core::with_setup(
+            config,
+            keyway_core::Setup::default(),
+            Arc::new(Leases::default()),
+            gate,
+        );
         let slots: u32 = setup
             .topics
             .iter()
