@@ -2,14 +2,30 @@
 //! `docs/failure-policy.md` describes it for users.
 //!
 //! ```text
-//!                        .--> `tenants`   is one tenant down, or over its quota?   --.
-//!                        +--> `suspects`  is one key rejected, or slow?              +--> `attempts`: does it use one?
-//!   `report`: each call -+--> `limit`     is the dependency overloaded?              |
-//!   is classified once   +--> `onsets`    does one record crash it?                  +--> `starts`, `probes`, `wait_lists`:
-//!                        '--> `circuit`   is it down?                              --'    what may start?
+//!   a call ends. The first line that applies decides:        attempt   its key waits     the route
+//!    |
+//!    +- postponed, unavailable, or cancelled by the lease    none      that delay        .
+//!    +- rejected: a 429, or a bare 503 soon after a success
+//!    |   +- only this key, again and again      `suspects`   one       backoff           .
+//!    |   +- some keys, or one tenant            `suspects`   none      0.1 to 5 s        a retry budget for them
+//!    |   '- any key                             `limit`      none      0.1 to 5 s        fewer calls, unless 503s are rare
+//!    +- given up by the handler                              all       .                 stops at a dead-letter limit
+//!    '- failed
+//!        +- refused, on a route with a breaker, unless
+//!        |  others succeed that may have another host        none      same backoff      -.
+//!        +- outages keep beginning with it      `onsets`     one       growing backoff    |
+//!        +- a breaker is open        `circuit`, `tenants`    none      for a probe        +- many failures, or many in a
+//!        +- others fail too, with signs of an                                             |  row, open the breaker
+//!        |  outage, for up to two minutes       `onsets`     none      growing, to 15 s   |
+//!        +- with its whole batch                `batches`    one (*)   halves run apart   |
+//!        '- otherwise                                        one (**)  growing backoff   -'
+//!
+//!   (*) but never the last two         (**) refunded if a breaker opens, unless others have succeeded meanwhile
+//!   After a failure that took a second or more, the key's calls share a bulkhead (`suspects`).
 //! ```
 //!
-//! The five parts are private, and [`Resilience`] is their only entry point. It knows lanes by their ids alone.
+//! `call` classifies a result, `report` passes it to the parts above and to `outage`, and `attempts` decides its line. `starts`,
+//! `probes` and `wait_lists` say what may start. All are private behind [`Resilience`], which knows lanes by their ids alone.
 
 mod attempts;
 mod batches;
@@ -66,6 +82,9 @@ pub(crate) struct Resilience {
     tenants: Option<Box<Tenants>>,
     /// True if the circuit breaker was not closed at some point of the latest report.
     was_tripped_in_report: bool,
+    /// When the last backoff of a [`Charge::Victim`] ends.
+    victims_due_at: Timestamp,
+    has_one_host: bool,
 }
 
 /// A setting beyond the route's [`RouteConfig`].
@@ -87,6 +106,8 @@ pub(crate) enum Setting {
     DeadLetterRate(LetterBound),
     DeadLetterStreak(u32),
     EarlyProbes,
+    /// All calls go to the same host, so no record can cause a refused connection.
+    OneHost,
 }
 
 /// The policy's part of a route's status.
@@ -112,6 +133,8 @@ impl Resilience {
             onsets: None,
             tenants: None,
             was_tripped_in_report: false,
+            victims_due_at: Timestamp::ZERO,
+            has_one_host: false,
         }
     }
 
@@ -136,6 +159,7 @@ impl Resilience {
                 let circuit = circuit.get_or_insert_with(Circuit::for_dead_letters_only);
                 circuit.dead_letter_streak = Some(DeadLetterStreak::new(max));
             }
+            Setting::OneHost => self.has_one_host = true,
             Setting::EarlyProbes => circuit.iter_mut().for_each(Circuit::enable_early_probes),
         }
     }

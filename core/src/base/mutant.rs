@@ -288,6 +288,54 @@ mutants! {
         NoiseNotMeasured,
         /// The limit that a restart has caused stays after it.
         LimitOutlastsRestart,
+        /// The limit that a short outage has caused stays after it.
+        LimitOutlastsReload,
+        /// Spared failures do not lengthen the backoff.
+        SparedRetryAtOnce,
+        /// The retries that sparing adds count toward the breaker.
+        SparedOpenBreaker,
+        /// A backoff that an outage has lengthened stays after it.
+        BackoffOutlastsOutage,
+        /// A refusal uses no attempt, although other calls succeed.
+        DeadHostSpared,
+        /// A rejection that was noise uses the retry budget.
+        NoiseNotRefunded,
+        /// The retry budget keeps the debt of a higher limit.
+        DebtNotClamped,
+        /// The limit by rejections stays when the dependency goes down.
+        LimitOutlastsFailure,
+        /// A paced round does not wait for results.
+        FewResultsEndRound,
+        /// The limit grows slowly after a rough estimate.
+        RoughEstimateTrusted,
+        /// A retry's control is always a whole batch.
+        ControlIsBatch,
+        /// A key over its quota shares batches.
+        OverQuotaShares,
+        /// A streak without symptoms is an outage as soon as one with them.
+        ShortStreakIsOutage,
+        /// One victim makes a streak an outage.
+        OneVictimIsOutage,
+        /// Any streak that one of its records ends is an outage.
+        FewRecordsAreOutage,
+        /// One record that recovers confirms an outage.
+        OneRecoveryConfirms,
+        /// An outage remains evidence although no record recovers.
+        EvidenceOutlastsRecoveries,
+        /// The success of an earlier call ends a streak at once.
+        LateSuccessEndsStreak,
+        /// Outages without symptoms spare attempts as long as others.
+        AnyRestartIsLong,
+        /// A record with strikes waits for the others, however long their backoff.
+        SuspectWaitsForAnyRetry,
+        /// A low attempt limit needs as many strikes as a high one.
+        AllStrikesNeeded,
+        /// Each streak spares a bad record for another two minutes.
+        SparedInEachStreak,
+        /// After a breaker has closed, the suspects of split batches wait with the other parts.
+        SuspectsLeaveTheirList,
+        /// An outage without symptoms needs as much evidence with batches as without.
+        BatchesNeedFullEvidence,
         /// A request that was never sent uses an attempt.
         UnsentCharged,
         /// Any series of failures is taken for an outage.

@@ -6,7 +6,7 @@ use super::Core;
 use crate::base::{
     BatchLimit, EndedBatch, Gate, RouteId, Streak, TaskRef, Timestamp, Verdict, WorkerReport,
 };
-use crate::state::lanes::{Blocker, LaneState};
+use crate::state::lanes::Lane;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Records the end of a batch's call, before its results are applied. `done` has its successes that are not in
@@ -64,34 +64,12 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Lets the records that were split in a streak share batches again, and ends their backoff.
     fn merge_split_batches(&mut self, route: RouteId, streak: Streak, now: Timestamp) {
-        let mut due = Vec::new();
-        for index in Vec::from_iter(self.lanes.with_records().map(|(index, _)| index)) {
-            let lane = self.lanes.get_mut(index);
-            let is_own = self.partitions[lane.slot.index()].route == route;
-            let Some(split) = lane.split.filter(|split| is_own && split.streak == streak) else {
-                continue;
-            };
+        let merge = |lane: &mut Lane<P>| {
+            let split = lane.split.filter(|split| split.streak == streak)?;
             lane.merge_split();
-            let is_call = lane
-                .waiting
-                .front()
-                .is_some_and(|its| !its.is_dead_letter());
-            if matches!(lane.state, LaneState::Blocked(Blocker::Backoff(_)))
-                && is_call
-                && !split.keeps_delay
-            {
-                lane.end_backoff();
-                lane.state = LaneState::Unqueued;
-                due.push(index);
-            }
-        }
-        let is_queued = |index| self.lanes.get(index).state != LaneState::Unqueued;
-        // Otherwise a drain would wait for their timers.
-        self.retries.retain(is_queued);
-        due.sort_unstable_by_key(|index| self.lanes.get(*index).front());
-        for index in due {
-            self.queue_lane(index, now);
-        }
+            (!split.keeps_delay).then_some(now)
+        };
+        self.shorten_backoffs(route, merge, now);
     }
 
     /// Returns what has cut most of a route's recent batches, and the size of the last one.

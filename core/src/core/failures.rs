@@ -10,6 +10,7 @@ use crate::base::{
     PartitionSlot, Pushback, RouteId, StopCause, TaskRef, Timestamp, mutated,
 };
 use crate::resilience::{Call, Charge, NextCall, Setting};
+use crate::state::lanes::{Blocker, Lane, LaneState};
 use crate::steps::failures::intervention::GivenUp;
 
 impl<P, G: Gate<P>> Core<P, G> {
@@ -23,29 +24,65 @@ impl<P, G: Gate<P>> Core<P, G> {
         now: Timestamp,
     ) {
         let at = call.at;
-        let route = &self.routes[self.partitions[at.slot.index()].route.index()];
-        let split = &mut self.lanes.get_mut(at.lane).split;
-        let next = route.resilience.on_failure(call, after, batch, split, now);
-        let (
-            NextCall {
-                charge,
-                delay,
-                batch_size,
-            },
-            policy,
-        ) = (next, route.config.retry);
+        let route = &mut self.routes[self.partitions[at.slot.index()].route.index()];
+        let (split, policy) = (&mut self.lanes.get_mut(at.lane).split, route.config.retry);
+        let NextCall {
+            charge,
+            delay,
+            extra_delay,
+            batch_size,
+        } = route.resilience.on_failure(call, after, batch, split, now);
         if let Charge::Pushback(pushback) = charge {
             return self.apply_pushback(at, payload, pushback, (delay, batch_size), now);
         }
         self.failure_handler()
             .count_failed(&at, &payload, charge, now);
         if !charge.uses_attempt() {
+            let usual = (!extra_delay.is_zero()).then(|| now.after(delay - extra_delay));
+            let lane = self.lanes.get_mut(at.lane);
+            lane.update_failure(at.offset, |failure| failure.usual_retry_at = usual);
             self.retry_uncounted(at, payload, delay, batch_size, now);
         } else if policy.is_last(at.attempt) {
             self.give_up(policy.exhausted, at, payload, now);
         } else {
             self.failure_handler()
                 .schedule_retry(at, payload, delay, batch_size, now);
+        }
+    }
+
+    /// Ends backoffs early. `due_at` is called for each of the route's lanes, and returns the new end of its backoff.
+    pub(super) fn shorten_backoffs(
+        &mut self,
+        route: RouteId,
+        mut due_at: impl FnMut(&mut Lane<P>) -> Option<Timestamp>,
+        now: Timestamp,
+    ) {
+        let mut shortened = Vec::new();
+        for index in Vec::from_iter(self.lanes.with_records().map(|(index, _)| index)) {
+            let lane = self.lanes.get_mut(index);
+            let is_own = self.partitions[lane.slot.index()].route == route;
+            let Some(due_at) = is_own.then(|| due_at(lane)).flatten() else {
+                continue;
+            };
+            let is_call = lane
+                .waiting
+                .front()
+                .is_some_and(|its| !its.is_dead_letter());
+            if is_call && matches!(lane.state, LaneState::Blocked(Blocker::Backoff(_))) {
+                lane.end_backoff();
+                if due_at > now {
+                    lane.back_off(due_at);
+                }
+                lane.state = LaneState::Unqueued;
+                shortened.push(index);
+            }
+        }
+        let is_queued = |index| self.lanes.get(index).state != LaneState::Unqueued;
+        // Otherwise a drain would wait for their timers.
+        self.retries.retain(is_queued);
+        shortened.sort_unstable_by_key(|index| self.lanes.get(*index).front());
+        for index in shortened {
+            self.queue_lane(index, now);
         }
     }
 
@@ -86,6 +123,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             Pushback::Overloaded | Pushback::Unavailable => lane.record_pushback(at.offset, now),
         }
         lane.set_latest_pushback(at.offset, Some(pushback));
+        lane.update_failure(at.offset, |failure| failure.usual_retry_at = None);
     }
 
     /// Reruns a record that did not fail. The retry policy is bypassed, and no attempt is used.

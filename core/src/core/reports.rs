@@ -5,6 +5,7 @@ use crate::base::{
     CircuitState, Command, Gate, ResultKind, RouteId, TaskRef, Timestamp, WorkerReport,
 };
 use crate::resilience::{BreakerChange, Call, Calls, Effects};
+use crate::state::lanes::Lane;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Classifies the results into `calls`, unless all are successes that need only be counted. `done` has the successes
@@ -70,6 +71,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.refund_starts(unstarted, now);
         }
         self.apply_breaker_change(route, effects.breaker, now);
+        if effects.has_recovered {
+            self.shorten_backoffs(route, Lane::forget_outage, now);
+        }
     }
 
     pub(super) fn apply_breaker_change(

@@ -1,4 +1,4 @@
-//! The constructor that the engine, the simulation of all features and the overload model share, so that they test the core as it ships.
+//! The constructor that the engine and all simulators share, so that they test the core as it ships.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,6 +84,8 @@ pub struct RouteSetup {
     pub dead_letter_streak: Option<u32>,
     /// See [`Core::enable_early_probes`].
     pub has_early_probes: bool,
+    /// True if all calls go to the same host.
+    pub has_one_host: bool,
 }
 
 impl Default for RouteSetup {
@@ -95,6 +97,7 @@ impl Default for RouteSetup {
             dead_letter_rate: None,
             dead_letter_streak: None,
             has_early_probes: true,
+            has_one_host: false,
         }
     }
 }
@@ -131,6 +134,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
             if let Some(max) = own.dead_letter_streak {
                 policy.configure(Setting::DeadLetterStreak(max));
+            }
+            if own.has_one_host {
+                policy.configure(Setting::OneHost);
             }
             if own.has_early_probes {
                 policy.configure(Setting::EarlyProbes);

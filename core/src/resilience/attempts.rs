@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::circuit::detector::{FailureKind, SuccessCounters};
-use super::onsets::Attribution;
-use super::{Call, Resilience};
+use super::onsets::{Attribution, MAX_VICTIM_BACKOFF};
+use super::{Call, Calls, Resilience};
 use crate::base::{
     EndedBatch, Mutant, Pushback, ResultKind, Split, Symptom, TaskRef, TaskResult, Timestamp,
     Verdict, WorkerReport, mutated,
@@ -17,6 +17,8 @@ pub(crate) enum Charge {
     Pushback(Pushback),
     /// No attempt: the next one has the same number.
     Spared,
+    /// No attempt either, since another record may have caused an outage. The backoff grows, as this may be a bad record.
+    Victim,
     /// No attempt either, since the whole batch has failed and the record has few left.
     Batch,
     /// An attempt, which is refunded if a circuit breaker opens before the retry.
@@ -35,6 +37,8 @@ impl Charge {
 pub(crate) struct NextCall {
     pub(crate) charge: Charge,
     pub(crate) delay: Duration,
+    /// The part of the delay that is dropped when the outage ends.
+    pub(crate) extra_delay: Duration,
     /// The max size of its batch.
     pub(crate) batch_size: Option<u32>,
 }
@@ -63,7 +67,7 @@ impl Resilience {
     /// Decides about a call of the latest report, or about outputs that have failed, and updates the `split` of its lane.
     /// `after` is the delay that the handler has chosen.
     pub(crate) fn on_failure(
-        &self,
+        &mut self,
         call: &Call,
         after: Option<Duration>,
         batch: Option<EndedBatch>,
@@ -76,7 +80,7 @@ impl Resilience {
             return self.after_pushback(call, pushback, after);
         }
         *split = self.next_split(*split, batch, after);
-        let mut attempt = call.at.attempt;
+        let (attempt, mut max_steps) = (call.at.attempt, u32::MAX);
         if batch.is_some_and(|its| its.failed_size > Some(1)) {
             // A record keeps two attempts of its own, so that one random failure does not give it up.
             if charge.uses_attempt() && retry.is_last(attempt.saturating_add(1)) {
@@ -84,12 +88,22 @@ impl Resilience {
             }
             // A part that fails again although calls have succeeded in between has a bad record. Longer backoffs would only
             // delay the others in it, so only the failures since the last success count.
-            attempt = split.map_or(attempt, |split| split.failures.min(attempt));
+            max_steps = split.map_or(max_steps, |split| split.failures);
         }
         let first = batch.map_or(call.at, |its| its.first);
+        let backoff = |steps: u32| {
+            let attempt = steps.min(max_steps);
+            after.unwrap_or_else(|| retry.delay(&TaskRef { attempt, ..first }))
+        };
+        let (usual, mut delay) = (backoff(attempt), Duration::ZERO);
+        if charge == Charge::Victim && !mutated(Mutant::SparedRetryAtOnce) {
+            delay = backoff(call.unspared_attempt()).min(MAX_VICTIM_BACKOFF);
+            self.victims_due_at = self.victims_due_at.max(now.after(delay));
+        }
         NextCall {
             charge,
-            delay: after.unwrap_or_else(|| retry.delay(&TaskRef { attempt, ..first })),
+            delay: delay.max(usual),
+            extra_delay: delay.saturating_sub(usual),
             batch_size: batch.and_then(EndedBatch::retry_size),
         }
     }
@@ -120,15 +134,28 @@ impl Resilience {
         // Other tenants' successes don't show that the record is at fault.
         let is_isolated =
             call.tenant.is_none() && call.failure_kind(self.successes()) == FailureKind::Isolated;
+        let is_dead_host = is_isolated && !self.has_one_host && !mutated(Mutant::DeadHostSpared);
         match attribution {
-            _ if is_unsent && has_breaker => Charge::Spared,
+            _ if is_unsent && has_breaker && !is_dead_host => Charge::Spared,
             Attribution::Own if !self.is_tenant_tripped(call.tenant) => Charge::Attempt,
             _ if is_tenants_outage || is_breaker_open => Charge::Spared,
             // Without a limit there is nothing to spare, and the backoff should grow.
-            Attribution::Other if self.config.retry.attempts.is_some() => Charge::Spared,
+            Attribution::Other if self.config.retry.attempts.is_some() => Charge::Victim,
             _ if is_isolated => Charge::Attempt,
             _ => Charge::Refundable,
         }
+    }
+
+    /// Returns true if the outage that has lengthened backoffs is over: a record that had failed has succeeded. A new record's
+    /// success does not show that, since the others may be bad.
+    pub(super) fn take_recovery(&mut self, calls: &Calls<'_>) -> bool {
+        let mut successes = calls.of_kind(ResultKind::Succeeded);
+        let has_recovered =
+            calls.now < self.victims_due_at && successes.any(|call| call.last_failure.is_some());
+        if has_recovered {
+            self.victims_due_at = Timestamp::ZERO;
+        }
+        has_recovered && !mutated(Mutant::BackoffOutlastsOutage)
     }
 
     fn after_pushback(&self, call: &Call, pushback: Pushback, after: Option<Duration>) -> NextCall {
@@ -137,6 +164,7 @@ impl Resilience {
             .then(|| self.suspects.history(call.lane));
         NextCall {
             charge: Charge::Pushback(pushback),
+            extra_delay: Duration::ZERO,
             delay: history.map_or(after.unwrap_or_default(), |its| {
                 its.backoff(&call.at, after)
             }),

@@ -8,8 +8,8 @@ use super::Resilience;
 use super::circuit::detector::{Attempt, FailureKind, SuccessCounters};
 use super::tenants::TenantId;
 use crate::base::{
-    Exhausted, FailureCause, LaneId, PartitionSlot, Pushback, ResultKind, RouteConfig, Symptom,
-    TaskRef, TaskResult, Timestamp, Verdict,
+    Exhausted, FailureCause, LaneId, Mutant, PartitionSlot, Pushback, ResultKind, RouteConfig,
+    Symptom, TaskRef, TaskResult, Timestamp, Verdict, mutated,
 };
 
 /// For this long after a success, a bare 503 is a rejection. That is longer than the pauses of the lowest concurrency limit.
@@ -36,6 +36,8 @@ pub(crate) struct LastFailure {
     pub(crate) first_failed_at: Timestamp,
     /// The route's success counters at the latest failure.
     pub(crate) successes: SuccessCounters,
+    /// How often it was [a victim](super::Charge::Victim) in this outage.
+    pub(crate) spared: u32,
 }
 
 /// The calls of one report.
@@ -130,6 +132,21 @@ impl Call {
             kind,
             is_dead_letter: is_dead_letter && config.dead_letters,
         }
+    }
+
+    /// Returns the number that this attempt would have if the record had been no victim.
+    pub(super) fn unspared_attempt(&self) -> u32 {
+        self.at
+            .attempt
+            .saturating_add(self.last_failure.map_or(0, |last| last.spared))
+    }
+
+    /// Returns true if the record would have been given up by now, had it been no victim.
+    pub(super) fn is_extra_retry(&self, config: &RouteConfig) -> bool {
+        let attempt = self.unspared_attempt();
+        attempt > self.at.attempt
+            && config.retry.is_last(attempt - 1)
+            && !mutated(Mutant::SparedOpenBreaker)
     }
 
     /// Classifies a failure by the route's successes since the record's previous one.

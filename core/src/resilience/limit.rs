@@ -30,6 +30,8 @@ struct Gap {
     last: Timestamp,
     /// True if each may also mean that the dependency is down.
     is_ambiguous: bool,
+    /// True if nothing had lowered the limit before them.
+    was_unlimited: bool,
 }
 
 #[derive(Debug, Default)]
@@ -127,9 +129,14 @@ impl ConcurrencyLimit {
         // A full server rejects all new calls until its first ones end.
         let is_long =
             gap.last.since(gap.first) >= MIN_RESTART.0.max(latency.mul_f64(MIN_RESTART.1));
-        // The falling limit may have allowed no call near the end of a restart. But the window of a rate limit looks the
-        // same, and shows in rejections right after the limit was lifted.
-        let may_be_restart = gap.is_ambiguous && began.since(gap.first) >= MIN_RESTART.0;
+        // The falling limit may have allowed no call near the end of a restart, and a proxy reloads within a moment. But the
+        // window of a rate limit looks the same, and shows in rejections right after the limit was lifted.
+        let is_over = gap.was_unlimited
+            && self.by_rejections.is_some()
+            && began >= gap.last
+            && !mutated(Mutant::LimitOutlastsReload);
+        let may_be_restart =
+            gap.is_ambiguous && (is_over || began.since(gap.first) >= MIN_RESTART.0);
         if self
             .lifted_at
             .take()
@@ -179,6 +186,14 @@ impl ConcurrencyLimit {
             self.gap = Some(Gap {
                 first: self.gap.map_or(now, |gap| gap.first),
                 last: now,
+                was_unlimited: self.gap.map_or_else(
+                    || {
+                        self.by_rejections
+                            .as_ref()
+                            .is_none_or(|its| its.limit() >= ceiling.into())
+                    },
+                    |gap| gap.was_unlimited,
+                ),
                 is_ambiguous: is_ambiguous && self.gap.is_none_or(|gap| gap.is_ambiguous),
             });
         }
@@ -196,6 +211,7 @@ impl ConcurrencyLimit {
         if outage
             .rejected_since()
             .is_some_and(|since| now.since(since) >= DOWN_AFTER)
+            && !mutated(Mutant::LimitOutlastsFailure)
         {
             outage.forget_rejections();
             self.by_rejections = None;

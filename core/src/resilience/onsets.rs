@@ -37,6 +37,10 @@ const MIN_VICTIMS: usize = 2;
 const MIN_RECORDS: usize = 5;
 const MIN_RECOVERIES: u8 = 2;
 
+/// The min records and recoveries with batches. The parts of a split batch need more calls than a plain retry, and so are more
+/// likely to meet the next restart, with few attempts left.
+const MIN_WITH_BATCHES: (usize, u8) = (2, 1);
+
 /// After more long streaks than this without a record that recovers, only bad records are left to fail. Two can be a
 /// dependency's, which crashes again before any victim's retry.
 const MAX_STREAKS_WITHOUT_RECOVERY: u8 = 2;
@@ -50,8 +54,12 @@ const MAX_RESTART: Duration = Duration::from_secs(120);
 /// Without symptoms, a restart may take twice as long as the last outage, but at least this long.
 const MIN_RESTART: Duration = Duration::from_secs(30);
 
+/// The longest that spared failures make a backoff. With few lanes only their retries find the end of an outage, and they
+/// must do so about as soon as a circuit breaker would.
+pub(super) const MAX_VICTIM_BACKOFF: Duration = Duration::from_secs(15);
+
 /// A record lets those with fewer strikes go first only while one of them has failed within this time.
-const MAX_FAILURE_GAP: Duration = Duration::from_secs(10);
+const MAX_FAILURE_GAP: Duration = MAX_VICTIM_BACKOFF.saturating_add(Duration::from_secs(1));
 
 /// How often a waiting record is checked again.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -117,11 +125,15 @@ impl Streak {
 
     /// Returns true if it is too long for the dependency to have stayed up.
     fn is_long(&self, until: Timestamp) -> bool {
-        let min = match self.has_symptoms {
+        let min = match self.has_symptoms || mutated(Mutant::ShortStreakIsOutage) {
             true => MIN_OUTAGE.0,
             false => MIN_OUTAGE.1,
         };
         until.since(self.since) >= min
+    }
+
+    fn has_victims(&self) -> bool {
+        self.victims + usize::from(mutated(Mutant::OneVictimIsOutage)) >= MIN_VICTIMS
     }
 
     fn may_be_restart(&self, now: Timestamp) -> bool {
@@ -134,14 +146,14 @@ struct EndedOutage {
     at: Timestamp,
     length: Duration,
     had_symptoms: bool,
-    recoveries: u8,
+    missing_recoveries: u8,
     /// Without symptoms, its records until enough of them have succeeded. It may have been a burst of bad records.
     unconfirmed: BTreeSet<RecordId>,
 }
 
 impl EndedOutage {
     fn is_confirmed(&self) -> bool {
-        self.recoveries >= MIN_RECOVERIES
+        self.missing_recoveries == 0
     }
 }
 
@@ -149,12 +161,16 @@ impl EndedOutage {
 #[derive(Debug)]
 pub(super) struct Onsets {
     has_breaker: bool,
+    min_records: usize,
+    min_recoveries: u8,
     /// The strike at which a last attempt counts.
     last_strike: u8,
     /// How long a record waits for another's call.
     max_call_time: Duration,
     streak: Option<Streak>,
     last_outage: Option<EndedOutage>,
+    /// The latest success of a record that had failed.
+    recovered_at: Timestamp,
     streaks_without_recovery: u8,
     strikes: BTreeMap<RecordId, u8>,
     /// How many of those are crash suspects.
@@ -168,13 +184,25 @@ pub(super) struct Onsets {
 impl Onsets {
     pub(super) fn new(config: &RouteConfig, max_call_time: Duration) -> Self {
         let attempts = config.retry.attempts.map_or(u32::MAX, |max| max.get());
-        let last_strike = attempts.saturating_add(SPARE_STRIKES);
+        let last_strike = match mutated(Mutant::AllStrikesNeeded) {
+            true => u32::MAX,
+            false => attempts.saturating_add(SPARE_STRIKES),
+        };
+        let (min_records, min_recoveries) = match config.batch {
+            Some(_) if !mutated(Mutant::BatchesNeedFullEvidence) => MIN_WITH_BATCHES,
+            _ if mutated(Mutant::FewRecordsAreOutage) => (MIN_WITH_BATCHES.0, MIN_RECOVERIES),
+            _ if mutated(Mutant::OneRecoveryConfirms) => (MIN_RECORDS, MIN_WITH_BATCHES.1),
+            _ => (MIN_RECORDS, MIN_RECOVERIES),
+        };
         Self {
+            min_records,
+            min_recoveries,
             has_breaker: config.circuit.is_some(),
             last_strike: last_strike.min(MAX_STRIKES.into()) as u8,
             max_call_time,
             streak: None,
             last_outage: None,
+            recovered_at: Timestamp::ZERO,
             streaks_without_recovery: 0,
             strikes: BTreeMap::new(),
             suspects: 0,
@@ -232,8 +260,9 @@ impl Onsets {
             // fewest strikes go first, and those with any run one at a time.
             Some(streak) => {
                 let mut fewer = streak.failed_at[..own.into()].iter().flatten();
-                (fewer.any(|at| now.since(*at) < MAX_FAILURE_GAP)
-                    && !mutated(Mutant::SuspectGoesFirst))
+                (fewer.any(|at| {
+                    now.since(*at) < MAX_FAILURE_GAP || mutated(Mutant::SuspectWaitsForAnyRetry)
+                }) && !mutated(Mutant::SuspectGoesFirst))
                     || (others.next().is_some() && !mutated(Mutant::OnsetRetriesTogether))
             }
             None if own < SUSPECT_STRIKES || mutated(Mutant::SuspectsRunTogether) => false,
@@ -265,11 +294,18 @@ impl Onsets {
 
     pub(super) fn record_success(&mut self, call: &Call, now: Timestamp) {
         let began = call.dispatched_at;
-        let is_over = |its: &mut Streak| began >= its.since || now.since(its.since) > REPORT_SKEW;
+        let is_over = |its: &mut Streak| {
+            began >= its.since
+                || now.since(its.since) > REPORT_SKEW
+                || mutated(Mutant::LateSuccessEndsStreak)
+        };
         let ended = self.streak.take_if(is_over);
         let was_long = ended.as_ref().is_some_and(|its| its.is_long(began));
         self.streaks_without_recovery = match call.last_failure {
-            Some(_) => 0,
+            Some(_) => {
+                self.recovered_at = now;
+                0
+            }
             None => self
                 .streaks_without_recovery
                 .saturating_add(was_long.into()),
@@ -285,8 +321,8 @@ impl Onsets {
             }
             Some(streak)
                 if streak.has_symptoms
-                    || streak.victims >= MIN_VICTIMS
-                    || (streak.failing.len() >= MIN_RECORDS
+                    || streak.has_victims()
+                    || (streak.failing.len() >= self.min_records
                         && streak.failing.contains(&call.record())) =>
             {
                 self.end_outage(streak, now);
@@ -294,7 +330,7 @@ impl Onsets {
             _ => {}
         }
         if let Some(last) = &mut self.last_outage {
-            last.recoveries += u8::from(last.unconfirmed.remove(&call.record()));
+            last.missing_recoveries -= u8::from(last.unconfirmed.remove(&call.record()));
             if last.is_confirmed() {
                 last.unconfirmed.clear();
             }
@@ -308,7 +344,7 @@ impl Onsets {
             at: now,
             length: now.since(streak.since),
             had_symptoms: streak.has_symptoms,
-            recoveries: if is_confirmed { MIN_RECOVERIES } else { 0 },
+            missing_recoveries: if is_confirmed { 0 } else { self.min_recoveries },
             unconfirmed: if is_confirmed {
                 BTreeSet::new()
             } else {
@@ -342,7 +378,7 @@ impl Onsets {
             streak.victims += usize::from(call.last_failure.is_none());
         }
         let max_restart = self.max_restart(call, now);
-        if max_restart.is_some() || (streak.victims >= MIN_VICTIMS && streak.is_long(now)) {
+        if max_restart.is_some() || (streak.has_victims() && streak.is_long(now)) {
             self.strike_onset(&mut streak);
         }
         if !self.known_bad.contains(&record) {
@@ -364,10 +400,19 @@ impl Onsets {
             _ if mutated(Mutant::SparesWithoutEvidence) => Some(MAX_RESTART),
             // A route without a circuit breaker is meant to use its attempts in a single outage.
             (Some(_), _) if self.has_breaker || last.is_some() => Some(MAX_RESTART),
-            _ if self.streaks_without_recovery > MAX_STREAKS_WITHOUT_RECOVERY => None,
+            _ if self.streaks_without_recovery > MAX_STREAKS_WITHOUT_RECOVERY
+                && !mutated(Mutant::EvidenceOutlastsRecoveries) =>
+            {
+                None
+            }
             // If outages have symptoms on this route, a failure without one is the record's.
             (None, Some(last)) if !last.had_symptoms && !mutated(Mutant::LastOutageForgotten) => {
-                Some((2 * last.length).clamp(MIN_RESTART, MAX_RESTART))
+                let min = if mutated(Mutant::AnyRestartIsLong) {
+                    MAX_RESTART
+                } else {
+                    MIN_RESTART
+                };
+                Some((2 * last.length).clamp(min, MAX_RESTART))
             }
             _ => None,
         }
@@ -404,8 +449,14 @@ impl Onsets {
                 false => Attribution::Unknown,
             };
         }
+        // Bad records begin a new streak after each new record's success, so a restart's time counts for each of them.
+        let failing_since = call
+            .last_failure
+            .map_or(now, |last| last.first_failed_at)
+            .max(self.recovered_at);
         // A streak that is still short may be none of the dependency.
         let is_victim = streak.may_be_restart(now)
+            && (now.since(failing_since) < MAX_RESTART || mutated(Mutant::SparedInEachStreak))
             && (streak.is_long(now) || (is_last && streak.failing.contains(&record)));
         match is_victim && !mutated(Mutant::VictimsCharged) {
             true => Attribution::Other,

@@ -8,7 +8,7 @@ use super::suspects::{CallResult, LaneResult, RejectionScope};
 use super::tenants::TenantId;
 use super::tenants::state::TenantResult;
 use super::{Call, Calls, Resilience};
-use crate::base::{CircuitState, Pushback, ResultKind, Timestamp};
+use crate::base::{CircuitState, Mutant, Pushback, ResultKind, Timestamp, mutated};
 
 /// What the caller has to do after a report.
 #[derive(Debug, Default)]
@@ -16,6 +16,8 @@ pub(crate) struct Effects {
     /// The tenants whose breakers have opened. Their attempts are refunded.
     pub(crate) opened_tenants: Vec<TenantId>,
     pub(crate) breaker: Option<BreakerChange>,
+    /// True if an outage is over, and the backoffs that it has lengthened return to their usual length.
+    pub(crate) has_recovered: bool,
 }
 
 /// A new state of the route's circuit breaker.
@@ -67,6 +69,7 @@ impl Resilience {
         Effects {
             opened_tenants,
             breaker: self.report_to_breaker(calls),
+            has_recovered: self.take_recovery(calls),
         }
     }
 
@@ -80,6 +83,7 @@ impl Resilience {
         has_retries: impl FnOnce() -> bool,
     ) -> bool {
         let is_quiet = self.tenants.is_none()
+            && calls.now >= self.victims_due_at
             && !self.suspects.is_active()
             && !self.onsets.as_ref().is_some_and(|its| its.is_active())
             && self
@@ -274,7 +278,7 @@ impl Resilience {
                 ResultKind::Pushback(Pushback::Overloaded, after) if is_calls => {
                     let is_noise =
                         is_routes && call.is_ambiguous() && self.limit.absorbs_as_noise();
-                    if is_noise {
+                    if is_noise && !mutated(Mutant::NoiseNotRefunded) {
                         self.suspects.refund_rejection();
                     }
                     self.outage.record_rejection(now);
@@ -329,8 +333,10 @@ impl Resilience {
         let tenants = self.tenants.as_ref().filter(|_| circuit.is_closed());
         let attempts = calls.each.iter().map(|call| {
             let is_routes = tenants.is_none_or(|its| its.is_failure_routes(call.tenant));
+            // Otherwise two bad records could open the breaker, which would then spare them for ever.
+            let is_extra = before == CircuitState::Closed && call.is_extra_retry(&self.config);
             match call.attempt(&self.config, call.failure_kind(successes)) {
-                Attempt::Failed { .. } if !is_routes => (call.at, Attempt::NotStarted),
+                Attempt::Failed { .. } if !is_routes || is_extra => (call.at, Attempt::NotStarted),
                 attempt => (call.at, attempt),
             }
         });

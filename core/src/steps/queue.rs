@@ -223,16 +223,24 @@ impl<P> LaneQueue<'_, P> {
     /// and may be behind a whole backlog.
     pub(crate) fn set_split_lanes_apart(&mut self, route: RouteId) {
         let state = &mut self.routes[route.index()];
-        for slot in state.queue.slots().filter(|_| state.config.batch.is_some()) {
+        for slot in Vec::from_iter(state.queue.slots().filter(|_| state.config.batch.is_some())) {
             self.partitions[slot.index()].queue.ready.retain(|index| {
                 let lane = self.lanes.get_mut(*index);
                 let is_split = lane
                     .waiting
                     .front()
                     .is_some_and(|first| first.batch_limit != UNSPLIT);
+                // A suspect looks for the rest of its batch only in its wait list.
+                let list = state.wait_list(lane).filter(|_| {
+                    state.resilience.separates_suspects()
+                        && !mutated(Mutant::SuspectsLeaveTheirList)
+                });
                 if is_split {
-                    lane.state = LaneState::Blocked(Blocker::Split);
-                    state.batching.split_lanes.push_back(*index);
+                    lane.state = LaneState::Blocked(list.map_or(Blocker::Split, Blocker::Suspect));
+                    match list {
+                        Some(list) => state.resilience.waiting_mut(list).push_back(*index),
+                        None => state.batching.split_lanes.push_back(*index),
+                    }
                 }
                 !is_split
             });

@@ -9,8 +9,9 @@ use std::ops::Range;
 use keyway_core::Timestamp;
 
 use self::Loss::{BadGivenUpLate, HealthyGivenUp, Latency, Throughput};
+use super::member::Handler;
 use super::model::Model;
-use super::scenario::Scenario;
+use super::scenario::{Scenario, with_attempts};
 use super::server::Response;
 use crate::support::seeds::selected_seeds;
 
@@ -28,8 +29,6 @@ const KNOWN_LOSSES_WITH_BATCHES: &[(u64, Loss)] = &[
     (216, Throughput),
     (224, Throughput),
     (266, Throughput),
-    (681, Latency),
-    (681, HealthyGivenUp),
 ];
 
 /// The samples that the manual reports. Their seeds count from 0.
@@ -300,6 +299,46 @@ fn loss_rate_of_records() {
 #[ignore = "soak"]
 fn loss_rate_of_batches() {
     assert_documented_rates(Scenario::draw_with_batches, DOCUMENTED_WITH_BATCHES);
+}
+
+/// Three keys share a batch, and three restarts fall in step with their backoffs.
+#[test]
+pub(super) fn split_batch_outlasts_three_restarts() {
+    let mut scenario = Scenario::draw_with_batches(681);
+    for attempts in [3, 4, 5, 6] {
+        scenario.settings.retry = with_attempts(attempts);
+        let [own, plain] = [false, true].map(|is_plain| {
+            let mut results = Results::default();
+            (0..RUNS_IF_GIVEN_UP)
+                .for_each(|run| results.add(&scenario.run(run, is_plain), scenario.seconds));
+            results.healthy_given_up
+        });
+        assert!(
+            own <= plain,
+            "{own} against {plain} with {attempts} attempts"
+        );
+    }
+}
+
+#[test]
+fn constructors_match_the_command() {
+    let (mut given_up, mut scenarios) = ([0.0; Handler::ALL.len()], 0);
+    for mut scenario in selected_seeds().unwrap_or(0..1_000).map(Scenario::draw) {
+        let settings = scenario.settings;
+        if scenario.has_only_restarts() && settings.circuit.and(settings.retry.attempts).is_some() {
+            scenarios += 1;
+            for (sum, handler) in given_up.iter_mut().zip(Handler::ALL) {
+                scenario.settings.handler = handler;
+                *sum += Results::of(&scenario.run(0, false), scenario.seconds).healthy_given_up;
+            }
+        }
+    }
+    println!(
+        "healthy records given up in {scenarios} scenarios, by {:?}: {given_up:?}",
+        Handler::ALL
+    );
+    let [plain_errors, constructors, command] = given_up;
+    assert!(constructors <= command && command < plain_errors);
 }
 
 /// Three quick restarts open the breakers of all tenants, on a route without one.

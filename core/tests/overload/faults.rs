@@ -49,6 +49,10 @@ pub(super) struct Faults {
     pub(super) noise: Option<(f64, Response)>,
     pub(super) downtimes: Vec<Downtime>,
     pub(super) proxy: Proxy,
+    /// True if the calls in flight finish during a downtime.
+    pub(super) is_graceful: bool,
+    /// Calls that end this soon after a crash still succeed: their responses were on the way.
+    pub(super) report_skew: Duration,
 }
 
 impl Faults {
@@ -66,7 +70,11 @@ impl Faults {
     pub(super) fn cut_off(&self, luck: f64, took: Duration, now: Timestamp) -> Option<Duration> {
         let call = now..now.after(took);
         let cuts = |down: &&Downtime| call.contains(&down.during.start) && luck <= down.share;
-        let first = self.downtimes.iter().find(cuts)?;
+        let first = self
+            .downtimes
+            .iter()
+            .find(cuts)
+            .filter(|_| !self.is_graceful)?;
         Some(first.during.start.since(now))
     }
 }

@@ -48,12 +48,14 @@ pub(super) trait Consumer {
 pub(super) enum Handler {
     /// A typical one of the library's users: it returns every error but an explicit rejection with `?`.
     Library,
+    /// One that uses `Failure::http_status` and `Failure::connection`.
+    Constructors,
     /// The command's `http:`.
     Command,
 }
 
 impl Handler {
-    pub(super) const ALL: [Self; 2] = [Self::Library, Self::Command];
+    pub(super) const ALL: [Self; 3] = [Self::Library, Self::Constructors, Self::Command];
 }
 
 /// The settings of the members that join.
@@ -132,6 +134,7 @@ impl Keyway {
                 adaptive,
                 ..OverloadPolicy::default()
             },
+            has_one_host: settings.handler == Handler::Command,
             ..RouteSetup::default()
         };
         let setup = Setup::<Record> {

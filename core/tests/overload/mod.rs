@@ -2,13 +2,16 @@
 
 mod baseline;
 mod batches;
+mod corner_cases;
 mod crashes;
 mod faults;
+mod liveness;
 mod member;
 mod model;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod noise;
+mod outages;
 mod partial_failure;
 mod plain;
 mod scenario;

@@ -426,6 +426,10 @@ impl Model {
             self.now.after(REJECTION_TIME),
         );
         for Reverse((due, index)) in std::mem::take(&mut self.pending) {
+            if due < self.now.after(self.faults.report_skew) {
+                self.pending.push(Reverse((due, index)));
+                continue;
+            }
             let call = self.in_flight[index].as_mut().expect("a call in flight");
             for task in call.tasks.iter_mut().filter(|_| due > ends_at) {
                 task.payload.response = response;

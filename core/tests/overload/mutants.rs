@@ -5,7 +5,7 @@ use std::panic::catch_unwind;
 
 use keyway_core::{Mutant, mutate, mutated};
 
-use super::{baseline, batches, crashes, noise, partial_failure};
+use super::{baseline, batches, corner_cases, crashes, liveness, noise, outages, partial_failure};
 use crate::{circuit, priority};
 
 pub(super) fn is_active() -> bool {
@@ -60,6 +60,34 @@ fn test_of(mutant: Mutant) -> fn() {
             partial_failure::hanging_keys_leave_workers_for_the_others
         }
         Mutant::HangingNotSpaced => partial_failure::hanging_keys_barely_slow_a_backlog,
+        Mutant::LimitOutlastsReload => outages::short_outage_leaves_no_limit,
+        Mutant::SuspectsLeaveTheirList => outages::suspects_are_cleared_as_batches,
+        Mutant::BackoffOutlastsOutage => outages::few_lanes_recover_quickly,
+        Mutant::SparedRetryAtOnce => liveness::spared_failures_back_off,
+        Mutant::SparedOpenBreaker | Mutant::SparedInEachStreak => {
+            liveness::gateway_errors_on_all_lanes_end
+        }
+        Mutant::DeadHostSpared => liveness::dead_host_uses_its_attempts,
+        Mutant::BatchesNeedFullEvidence => baseline::split_batch_outlasts_three_restarts,
+        Mutant::NoiseNotRefunded => corner_cases::noise_leaves_the_retry_budget,
+        Mutant::DebtNotClamped => corner_cases::few_keys_resume_after_rejections,
+        Mutant::LimitOutlastsFailure => corner_cases::breaker_opens_after_rejections,
+        Mutant::FewResultsEndRound | Mutant::RoughEstimateTrusted => {
+            corner_cases::low_rate_limits_are_used
+        }
+        Mutant::ControlIsBatch => corner_cases::rejected_keys_in_most_batches,
+        Mutant::OverQuotaShares => corner_cases::keys_over_their_quota_run_alone,
+        Mutant::ShortStreakIsOutage
+        | Mutant::OneVictimIsOutage
+        | Mutant::FewRecordsAreOutage
+        | Mutant::OneRecoveryConfirms => corner_cases::noise_beside_bad_records_is_no_outage,
+        Mutant::EvidenceOutlastsRecoveries | Mutant::AnyRestartIsLong => {
+            corner_cases::one_restart_spares_bad_records_briefly
+        }
+        Mutant::LateSuccessEndsStreak | Mutant::AllStrikesNeeded => {
+            corner_cases::poison_is_found_despite_late_reports
+        }
+        Mutant::SuspectWaitsForAnyRetry => corner_cases::onset_does_not_wait_for_a_long_backoff,
         other => panic!("{other:?} has no test"),
     }
 }

@@ -132,7 +132,7 @@ impl Scenario {
         let members = dice.pick(&[1, 1, 2, 3]);
         let defaults = match dice.pick(&[Handler::Library, Handler::Command]) {
             Handler::Command => command_defaults(concurrency),
-            Handler::Library => Settings {
+            _ => Settings {
                 circuit: dice.pick(&[None, Some(CircuitPolicy::default())]),
                 ..Settings::default()
             },
@@ -198,6 +198,11 @@ impl Scenario {
         }
     }
 
+    /// Returns true if the whole service restarts, and has no other fault.
+    pub(super) fn has_only_restarts(&self) -> bool {
+        self.noise.is_none() && !matches!(self.incident, Incident::None | Incident::RollingDeploys)
+    }
+
     /// Plays one run of the scenario. Both kinds of consumer get the same records, and the same luck in each call.
     pub(super) fn run(&self, run: u64, is_plain: bool) -> Model {
         let seed = 1 + self.seed * 16 + run;
@@ -222,6 +227,7 @@ impl Scenario {
                 }
                 Incident::RestartEachMinute(seconds) => downtimes((first, 60.0, 4), seconds, 1.0),
             },
+            ..Faults::default()
         };
         model.script(self.records(dice));
         for _ in 0..self.members {

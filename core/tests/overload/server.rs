@@ -30,6 +30,7 @@ pub(super) enum Trouble {
     Rejected,
     Hangs,
     Fails,
+    Gets(Response),
     /// The server goes down with all its calls, for this long.
     Crashes(Duration),
     /// All bad keys share this limit on their records.
@@ -111,8 +112,11 @@ impl Dependency {
     ) -> (Response, Option<Duration>) {
         let is_admitted = match trouble.filter(|_| bad_records > 0) {
             None => true,
-            Some(Trouble::Hangs) => return (Response::TimedOut, Some(TIMEOUT)),
+            Some(Trouble::Hangs | Trouble::Gets(Response::TimedOut)) => {
+                return (Response::TimedOut, Some(TIMEOUT));
+            }
             Some(Trouble::Fails | Trouble::Crashes(_)) => return (Response::Error, Some(latency)),
+            Some(Trouble::Gets(response)) => return (response, Some(latency)),
             Some(Trouble::Rejected) => false,
             Some(Trouble::Quota(quota)) => {
                 let quota = (quota, bad_records as f64);

@@ -125,7 +125,11 @@ fn new_core(settings: &Settings, leases: Arc<Leases>) -> EngineCore {
             process: RandomState::new().hash_one(()) as u32,
             mark_blamed: Message::with_crashes,
         }),
-        routes: settings.routes.iter().map(route_setup).collect(),
+        routes: settings
+            .routes
+            .iter()
+            .map(|route| route_setup(route, settings))
+            .collect(),
     };
     let mut core = Core::with_setup(config, setup, leases, gate.unwrap_or_default());
     if let Some(limit) = settings.record_limit {
@@ -148,7 +152,7 @@ fn new_core(settings: &Settings, leases: Arc<Leases>) -> EngineCore {
     core
 }
 
-fn route_setup(route: &RoutePlan) -> RouteSetup {
+fn route_setup(route: &RoutePlan, settings: &Settings) -> RouteSetup {
     let dead_letters = route.dead_letters.as_ref();
     RouteSetup {
         overload: route.overload,
@@ -156,6 +160,8 @@ fn route_setup(route: &RoutePlan) -> RouteSetup {
         dead_letter_rate: dead_letters.and_then(DeadLetters::bound),
         dead_letter_streak: dead_letters.and_then(DeadLetters::max_in_a_row),
         has_early_probes: route.circuit.is_some_and(|its| its.has_early_probes()),
+        // Only the command sets this, and it has one URL.
+        has_one_host: settings.admin_api.is_some(),
     }
 }
 

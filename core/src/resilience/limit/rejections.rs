@@ -315,7 +315,12 @@ impl RejectionLimit {
         let mut length = MIN_ROUND
             .max(self.latency().saturating_mul(2))
             .max(self.window().min(max_hint));
-        if self.is_paced() && self.results() < MIN_RESULTS.0 && self.held == 0 && !is_doubling {
+        if self.is_paced()
+            && self.results() < MIN_RESULTS.0
+            && self.held == 0
+            && !is_doubling
+            && !mutated(Mutant::FewResultsEndRound)
+        {
             length = length.max(MIN_RESULTS.1);
         }
         self.round.started_at.after(length)
@@ -422,7 +427,9 @@ impl RejectionLimit {
         let accepted = accepted.min(used);
         // After an outage, nothing is known about the capacity, and the search starts at full speed.
         (self.limit, self.growth_rounds) = match accepted > 0.0 {
-            true if self.held > 0 && calls == 0 => (accepted, ROUGH_ESTIMATE_ROUNDS),
+            true if self.held > 0 && calls == 0 && !mutated(Mutant::RoughEstimateTrusted) => {
+                (accepted, ROUGH_ESTIMATE_ROUNDS)
+            }
             true if accepted >= FAIR_DECREASE.0
                 && (self.window().is_zero() || (!self.has_bursts && self.held == 0))
                 && !mutated(Mutant::UnfairDecrease) =>

@@ -71,7 +71,9 @@ impl Attribution {
 
     /// Returns true if the next fresh call is a control, and the latest one gave no evidence since it was rejected too.
     pub(super) fn wants_single_control(&self, has_retry: bool, now: Timestamp) -> bool {
-        self.wants_control(has_retry, now) && self.retries.were_both_rejected()
+        self.wants_control(has_retry, now)
+            && self.retries.were_both_rejected()
+            && !mutated(Mutant::ControlIsBatch)
     }
 
     pub(super) fn record_start(

@@ -63,7 +63,9 @@ impl Bulkhead {
         self.refill(RETRY_BUDGET.1 * now.since(self.refilled_at).as_secs_f64());
         (self.workers, self.refilled_at) = (workers, now);
         // After the limit has fallen, the debt of more workers would stop a route with few keys for up to a minute.
-        self.spent = self.spent.min(workers.into());
+        if !mutated(Mutant::DebtNotClamped) {
+            self.spent = self.spent.min(workers.into());
+        }
     }
 
     pub(super) fn refill(&mut self, rejections: f64) {

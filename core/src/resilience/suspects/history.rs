@@ -111,7 +111,7 @@ impl History {
 
     /// Returns true if the lane has been a suspect recently, and has succeeded since.
     fn is_over_quota(self, now: Timestamp) -> bool {
-        self.was_suspect && is_recent(self.rejected_at, now)
+        self.was_suspect && is_recent(self.rejected_at, now) && !mutated(Mutant::OverQuotaShares)
     }
 
     /// Returns true if the latest result was that of a whole batch, and may well be another key's fault.

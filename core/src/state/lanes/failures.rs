@@ -29,6 +29,10 @@ pub(crate) struct Failure {
     pub(crate) successes: SuccessCounters,
     /// True if the failure used an attempt, which is refunded if the circuit breaker opens.
     pub(crate) is_refundable: bool,
+    /// See [`LastFailure::spared`].
+    pub(crate) spared: u32,
+    /// If that has lengthened the current backoff, when it would have ended.
+    pub(crate) usual_retry_at: Option<Timestamp>,
 }
 
 /// The calls of one record that were rejected or found the dependency unavailable. They are no failed attempts.
@@ -106,8 +110,16 @@ impl<P> Lane<P> {
             last_failure: failure.map(|index| LastFailure {
                 first_failed_at: self.failures[index].first_failed_at,
                 successes: self.failures[index].successes,
+                spared: self.failures[index].spared,
             }),
         }
+    }
+
+    /// Forgets that the lane's records were victims of an outage. Returns the usual end of a backoff that this has lengthened.
+    pub(crate) fn forget_outage(&mut self) -> Option<Timestamp> {
+        self.failures.iter_mut().for_each(|its| its.spared = 0);
+        let first = self.failure_index(self.front()?).ok()?;
+        self.failures[first].usual_retry_at.take()
     }
 
     /// Applies `mark` to the record's failure entry, if it has one.

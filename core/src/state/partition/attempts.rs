@@ -190,6 +190,8 @@ impl Used {
                 is_dead_letter: false,
                 is_given_up: false,
                 successes: SuccessCounters::default(),
+                spared: 0,
+                usual_retry_at: None,
                 is_refundable: false,
             },
         }

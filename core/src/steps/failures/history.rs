@@ -16,10 +16,14 @@ impl<P> FailureHandler<'_, P> {
         now: Timestamp,
     ) {
         let kind = self.record_failure(at, payload, now);
-        self.stats.count_failed(at, kind, charge == Charge::Spared);
+        self.stats
+            .count_failed(at, kind, matches!(charge, Charge::Spared | Charge::Victim));
         let is_refundable = charge == Charge::Refundable;
         let lane = self.lanes.get_mut(at.lane);
-        lane.update_failure(at.offset, |failure| failure.is_refundable = is_refundable);
+        lane.update_failure(at.offset, |failure| {
+            failure.is_refundable = is_refundable;
+            failure.spared += u32::from(charge == Charge::Victim);
+        });
     }
 
     /// Marks the record as waiting for its dead letter to be written.
@@ -59,6 +63,8 @@ impl<P> FailureHandler<'_, P> {
                 is_given_up: false,
                 successes,
                 is_refundable: false,
+                spared: 0,
+                usual_retry_at: None,
             };
             // Reserve exactly one entry: several records of a lane fail together only in a batch.
             lane.failures
@@ -71,6 +77,7 @@ impl<P> FailureHandler<'_, P> {
             failure.attempt = at.attempt;
             failure.key = failure.key.take().or_else(|| key(payload));
             failure.successes = successes;
+            failure.usual_retry_at = None;
             failure.error = error.map(|error| error.text);
         });
         kind
