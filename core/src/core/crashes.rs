@@ -152,12 +152,13 @@ impl<P, G: Gate<P>> Core<P, G> {
             guard.needs_review = false;
             if let (Wave::Running { busy_until }, true) = (&mut guard.wave, is_halted) {
                 (*busy_until, guard.probe_at) = (None, None);
+                guard.slices.reset();
             }
         }
         self.schedule_ledger_commit(now);
     }
 
-    /// Returns true if lanes were queued.
+    /// Returns true if lanes were queued, or another step is due.
     fn advance_waves(&mut self, now: Timestamp) -> bool {
         let is_quiet = self.is_all_quiet();
         let Some(mut handler) = self.crash_handler() else {
@@ -170,10 +171,17 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         handler.advance(is_quiet, now);
         let admitted = handler.take_admitted();
+        // The waves' slice may have ended while their commit was in flight.
+        let is_due = handler.guard.wave != Wave::Storing
+            && handler
+                .guard
+                .slices
+                .waves_until()
+                .is_some_and(|until| until <= now);
         for index in &admitted {
             self.queue_lane(*index, now);
         }
-        !admitted.is_empty()
+        is_due || !admitted.is_empty()
     }
 
     /// Treats a lane's first record as if its last attempt had failed.

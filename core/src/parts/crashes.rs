@@ -2,3 +2,4 @@
 
 pub(crate) mod guard;
 pub(crate) mod ledger;
+pub(crate) mod time_slices;

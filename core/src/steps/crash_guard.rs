@@ -12,7 +12,9 @@ use keyway_rider::ledger::CrashMarks;
 
 use crate::base::{CrashEvent, LaneIndex, Mutant, PartitionSlot, TaskRef, Timestamp, mutated};
 use crate::parts::crashes::guard::{CrashGuard, RECOVERY_TIME, Wave};
-use crate::parts::crashes::ledger::{Admits, CRASHES_OF_CULPRIT, PartitionLedger};
+use crate::parts::crashes::ledger::{
+    Admits, CRASHES_OF_CULPRIT, CRASHES_OF_SEARCH, PartitionLedger,
+};
 use crate::state::lanes::LaneTable;
 use crate::state::partition::{Partition, Phase};
 use crate::state::route::Route;
@@ -96,6 +98,7 @@ impl<P> CrashHandler<'_, P> {
     /// Ends the waves once no stored ledger lists one. A crash would otherwise be put down to that wave.
     fn end_waves(&mut self) {
         self.ledgers().for_each(PartitionLedger::clear_running);
+        self.guard.slices.reset();
         self.guard.wave = Wave::Storing;
         if !self.has_barrier() {
             self.guard.wave = Wave::Off;
@@ -113,6 +116,13 @@ impl<P> CrashHandler<'_, P> {
         {
             self.guard.has_culprit.get_or_insert(false);
             self.guard.calls = None;
+            self.guard.slices.end_lone_call(now);
+        } else if self.guard.slices.delays_suspects() {
+            // This is no sign of recovery, since the culprit may be waiting. Another listed record starts now, so the drain's
+            // timeout restarts.
+            if let Wave::Running { busy_until } = &mut self.guard.wave {
+                *busy_until = None;
+            }
         } else {
             self.guard.calls.get_or_insert((now, now)).1 = now;
         }
@@ -154,7 +164,8 @@ impl<P> CrashHandler<'_, P> {
         self.reset_if_over(is_quiet);
         self.reset_where_finished();
         self.update();
-        if let Wave::Running { busy_until } = self.guard.wave {
+        let is_in_slice = self.advance_slice(now);
+        if let (Wave::Running { busy_until }, false) = (self.guard.wave, is_in_slice) {
             let busy_until = self
                 .drain_until(busy_until, now)
                 .filter(|until| !is_quiet && now < *until);
@@ -169,6 +180,47 @@ impl<P> CrashHandler<'_, P> {
             self.guard.wave = Wave::Running { busy_until: None };
         }
         self.update();
+    }
+
+    /// Rolls the wave between two lone calls. Returns false once its time is up, or if it has no records.
+    fn advance_slice(&mut self, now: Timestamp) -> bool {
+        if !self.guard.slices.delays_suspects() || self.guard.wave == Wave::Storing {
+            return false;
+        }
+        if self.next_suspect(false, |_| true).is_none() || self.keeps_crashing() {
+            self.guard.slices.reset();
+            return false;
+        }
+        if self
+            .guard
+            .slices
+            .waves_until()
+            .is_some_and(|until| now < until)
+        {
+            self.refill_waves(|_| true);
+            if self
+                .ledgers()
+                .any(|ledger| ledger.listed().next().is_some())
+            {
+                self.guard.probe_at = None;
+                self.guard.wave = match self.has_barrier() {
+                    true => Wave::Storing,
+                    false => Wave::Running { busy_until: None },
+                };
+                return true;
+            }
+        }
+        self.guard.slices.drain_waves(now);
+        false
+    }
+
+    /// Returns true if there were enough crashes to blame a record, and none was. The waves themselves may be the cause, as
+    /// through their memory. They get no more slices then, since each crash would add suspects and the search would never end.
+    fn keeps_crashing(&mut self) -> bool {
+        self.guard.has_culprit != Some(true)
+            && self
+                .ledgers()
+                .any(|ledger| ledger.marks.crashes >= CRASHES_OF_SEARCH)
     }
 
     /// Returns until when the calls in flight are waited for; `None` if the wave rolls on. It stops around each lone call.
@@ -233,6 +285,7 @@ impl<P> CrashHandler<'_, P> {
         {
             self.ledgers().for_each(PartitionLedger::clear_running);
             self.partitions[slot.index()].ledger.list_alone(offset);
+            self.guard.slices.begin_lone_call(now);
             self.guard
                 .events
                 .push(CrashEvent::Alone(slot, offset, crashes));

@@ -5,13 +5,14 @@
 //! |---|---|
 //! | the first | runs normally |
 //! | the second in a row | starts records in *waves*: it stores the offsets of the next records before they run |
-//! | in a wave | runs each record of that wave, a *suspect*, alone |
+//! | in a wave | runs each record of that wave, a *suspect*, alone. Waves of other records get [equal time](super::time_slices) |
 //! | during a lone call | runs that suspect alone again. After the third such crash it is *blamed*: given up without a call |
 //!
 //! This module has the state that all partitions share.
 
 use std::time::Duration;
 
+use super::time_slices::TimeSlices;
 use crate::base::{CrashEvent, Timestamp};
 
 /// After calls for this long without a crash, the earlier crashes are forgotten.
@@ -35,6 +36,7 @@ pub(crate) struct CrashGuard<P> {
     /// Stores in a payload, for its dead letter, that it was blamed at this Unix time in milliseconds.
     pub(crate) mark_blamed: fn(P, i64) -> P,
     pub(crate) wave: Wave,
+    pub(crate) slices: TimeSlices,
     /// True while some partition has crashes or suspects.
     pub(crate) is_active: bool,
     /// True if the next tick should check whether a wave can begin or end.
@@ -58,6 +60,7 @@ impl<P> CrashGuard<P> {
             process,
             mark_blamed,
             wave: Wave::Off,
+            slices: TimeSlices::default(),
             is_active: false,
             needs_review: false,
             awaits_success: false,
@@ -73,9 +76,10 @@ impl<P> CrashGuard<P> {
     pub(crate) fn deadline(&self) -> Timestamp {
         match self.wave {
             _ if self.needs_review => Timestamp::ZERO,
-            Wave::Running { busy_until } => {
-                busy_until.or(self.probe_at).unwrap_or(Timestamp::NEVER)
-            }
+            Wave::Running { busy_until } => busy_until
+                .or(self.slices.waves_until())
+                .or(self.probe_at)
+                .unwrap_or(Timestamp::NEVER),
             Wave::Off | Wave::Storing => Timestamp::NEVER,
         }
     }

@@ -15,8 +15,15 @@ const CRASHES_OF_LOOP: u32 = 2;
 /// two lone calls of one record too often.
 pub(crate) const CRASHES_OF_CULPRIT: u8 = 3;
 
-/// The max number of suspects, so that the marks fit into the rider. A crash makes each running record one, so they count too.
-const MAX_SUSPECTS: usize = 128;
+/// The number of crashes that it takes to blame a record: those before the waves, one in a wave, and those alone.
+pub(crate) const CRASHES_OF_SEARCH: u32 = CRASHES_OF_LOOP + 1 + CRASHES_OF_CULPRIT as u32;
+
+/// The max number of records in a wave.
+const MAX_WAVE: usize = 128;
+
+/// The max number of suspects. At three bytes each, they fit into the rider that is guaranteed by default. A crash makes each
+/// running record one, so they count too.
+const MAX_SUSPECTS: usize = 224;
 
 /// Which records of a partition may start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -146,7 +153,12 @@ impl PartitionLedger {
     pub(crate) fn places(&self) -> usize {
         MAX_SUSPECTS
             .saturating_sub(self.marks.suspects.len())
-            .max(1)
+            .clamp(1, MAX_WAVE)
+    }
+
+    /// Returns true if a crash in a wave could add no suspect.
+    pub(crate) fn is_full(&self) -> bool {
+        self.marks.suspects.len() >= MAX_SUSPECTS
     }
 
     pub(crate) fn free_places(&self) -> usize {

@@ -10,6 +10,7 @@ use keyway_offsets::Offset;
 
 use super::CrashHandler;
 use crate::base::{CrashEvent, LaneId, Mutant, PartitionSlot, RouteId, mutated};
+use crate::parts::crashes::time_slices::TimeSlices;
 use crate::state::lanes::{Blocker, Lane, LaneState};
 use crate::state::partition::Partition;
 use crate::state::route::Route;
@@ -18,11 +19,15 @@ use crate::state::route::Route;
 const LOOKAHEAD_TIME: Duration = Duration::from_millis(100);
 
 /// Returns the size of a route's wave at which it is refilled, and the size to which it is.
-fn watermarks<P>(route: &Route<P>) -> (usize, usize) {
+fn watermarks<P>(route: &Route<P>, slices: &TimeSlices) -> (usize, usize) {
     let running = route.max_running_records();
-    let calls = route
-        .service
-        .attempts_within(LOOKAHEAD_TIME * route.concurrency());
+    // A new process underestimates its call time, and lone calls correct that slowly. It would fill the ledger with suspects.
+    let calls = match route.service.is_measured() && !slices.delays_suspects() {
+        true => route
+            .service
+            .attempts_within(LOOKAHEAD_TIME * route.concurrency()),
+        false => 0,
+    };
     let lookahead = (calls as usize).max(running.div_ceil(2));
     (
         running.saturating_add(lookahead / 2),
@@ -83,11 +88,26 @@ impl<P> CrashHandler<'_, P> {
     /// Returns the route's partitions whose records could start. A different one comes first each time.
     fn slots_of(&self, route: RouteId) -> Vec<PartitionSlot> {
         let partitions = PartitionSlot::range(self.partitions.len()).zip(&*self.partitions);
-        let own = partitions.filter(|(_, its)| its.route == route && its.may_start());
+        let own = partitions.filter(|(_, its)| {
+            its.route == route && its.may_start() && !self.yields_to_suspects(its)
+        });
         let mut slots = Vec::from_iter(own.map(|(slot, _)| slot));
         let first = self.guard.waves % slots.len().max(1);
         slots.rotate_left(first);
         slots
+    }
+
+    /// Returns true if a partition lists no more records before the next lone call.
+    fn yields_to_suspects(&self, partition: &Partition<P>) -> bool {
+        let (slices, ledger) = (&self.guard.slices, &partition.ledger);
+        if slices.waves_until().is_some() {
+            // No record of a sequence may overtake a suspect.
+            let is_sequential = self.routes[partition.route.index()].is_sequential();
+            return ledger.is_full() || (is_sequential && ledger.open_suspects().next().is_some());
+        }
+        // A route under a rate limit is quiet between its calls, and would never drain if it were refilled then.
+        let is_own = |its: &Route<P>| std::ptr::eq(its, &self.routes[partition.route.index()]);
+        slices.delays_suspects() && self.next_suspect(false, is_own).is_some()
     }
 
     fn listed_lanes(&self, slots: &[PartitionSlot]) -> BTreeSet<(PartitionSlot, LaneId)> {
@@ -101,7 +121,7 @@ impl<P> CrashHandler<'_, P> {
     /// Lists the first records of waiting lanes: the lowest offsets of the partitions, in turn.
     fn list_first_records(&mut self, route: RouteId) -> bool {
         let (state, slots) = (&self.routes[route.index()], self.slots_of(route));
-        let (low, high) = watermarks(state);
+        let (low, high) = watermarks(state, &self.guard.slices);
         let lanes = self.listed_lanes(&slots).len();
         if lanes > low {
             return false;
@@ -131,7 +151,7 @@ impl<P> CrashHandler<'_, P> {
     /// With few keys, lists the records behind the listed ones. Otherwise each would wait for a commit of its own.
     fn list_later_records(&mut self, route: RouteId) -> bool {
         let (state, slots) = (&self.routes[route.index()], self.slots_of(route));
-        let (low, high) = watermarks(state);
+        let (low, high) = watermarks(state, &self.guard.slices);
         let listed: usize = slots
             .iter()
             .map(|slot| self.partitions[slot.index()].ledger.listed().count())

@@ -1,5 +1,7 @@
 //! A record that crashes the member.
 
+mod time_slices;
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -19,6 +21,8 @@ const MAX_CRASHES: usize = 6;
 struct State {
     /// Returns true if these values, in flight together, crash the process.
     is_fatal: Option<fn(&[String]) -> bool>,
+    /// How long a call takes, if not two steps.
+    call_time: Option<Duration>,
     in_flight: Vec<String>,
     has_crashed: bool,
     crashes: usize,
@@ -55,7 +59,8 @@ impl Process {
                 .is_fatal
                 .is_some_and(|is_fatal| is_fatal(&state.in_flight));
         }
-        tokio::time::sleep(2 * STEP).await;
+        let call_time = self.state().call_time.unwrap_or(2 * STEP);
+        tokio::time::sleep(call_time).await;
         if self.state().has_crashed {
             return std::future::pending().await;
         }
