@@ -115,3 +115,21 @@ fn drop_does_not_block() {
     drop(admin);
     assert!(started.elapsed() < WAIT_TIMEOUT, "{:?}", started.elapsed());
 }
+
+/// The mock's controller does not exist. While the first metadata is slow, only the bootstrap connection responds.
+#[test]
+fn topic_id_arrives_after_a_slow_bootstrap() {
+    for millis in [600, 1_100] {
+        let broker = broker(1);
+        broker
+            .set_round_trip(1, Duration::from_millis(millis))
+            .expect("set");
+        let ids = admin(&properties(&broker))
+            .group()
+            .topic_ids(&[TOPIC.into()], WAIT_TIMEOUT);
+        assert!(
+            matches!(ids.as_deref(), Ok([(_, Ok(Some(_)))])),
+            "{millis} ms: {ids:?}"
+        );
+    }
+}

@@ -68,21 +68,26 @@ impl AnyBroker {
             (controller >= 0).then(|| *self.preferred().get_or_insert(controller))
         });
         send_to(first)?;
-        if let Some(event) = queue.next(first_timeout.saturating_sub(started.elapsed())) {
-            return event_result(Some(event));
-        }
-        // SAFETY: a live client, and a field of the metadata while that lives.
-        let responder = unsafe {
-            let read = |metadata: *const rd_kafka_metadata| (*metadata).orig_broker_id;
-            match self.is_member {
-                true => read_topic_metadata(client, topic, remaining(), read),
-                false => self.read_brokers(client, remaining(), read),
+        let mut wait = first_timeout.saturating_sub(started.elapsed());
+        while !remaining().is_zero() {
+            if let Some(event) = queue.next(wait) {
+                return event_result(Some(event));
             }
-        };
-        // A bootstrap connection has no id.
-        if let Some(broker) = responder.ok().filter(|broker| *broker >= 0) {
-            *self.preferred() = Some(broker);
-            send_to(Some(broker))?;
+            // SAFETY: a live client, and a field of the metadata while that lives.
+            let responder = unsafe {
+                let read = |metadata: *const rd_kafka_metadata| (*metadata).orig_broker_id;
+                match self.is_member {
+                    true => read_topic_metadata(client, topic, remaining(), read),
+                    false => self.read_brokers(client, remaining(), read),
+                }
+            };
+            // A bootstrap connection has no id. librdkafka closes it once it knows the brokers, so the next response has one.
+            if let Some(broker) = responder.ok().filter(|broker| *broker >= 0) {
+                *self.preferred() = Some(broker);
+                send_to(Some(broker))?;
+                break;
+            }
+            wait = first_timeout.min(remaining());
         }
         wait_for_result(queue, remaining())
     }
