@@ -84,13 +84,14 @@ const TROUBLES = {
       : "Circuit breaker open: attempts fail, so no more records start",
     facts: `Waiting: ${count(trouble.behind, "record")}. They use no attempts meanwhile.`,
     next: `One record runs as a probe${trouble.next_attempt_s ? ` in ${time(trouble.next_attempt_s)}` : ""}. If it succeeds, the breaker closes.`,
-    advice: "Check the service that the handler calls.",
+    advice: "Check the service that the handler calls. If it works, only bad records are left: give up those that the log names.",
     actions: [action(status, "Once it works, you can probe at once", "probe", "Engine::probe_now")],
     note: "circuit breaker open",
     ...status.routes.some(route => route.topic === trouble.topic && route.all_rejected) && {
       title: "Every call is rejected as overloaded",
       next: "Single calls keep trying. The concurrency grows again when they succeed.",
-      advice: "Raise the dependency's capacity or this client's quota. More members won't help.",
+      advice: "Raise the dependency's capacity or this client's quota. More members won't help. "
+        + `If it only rejects these records, let them expire with ${setting(status, "--expire-after", "expire_after")}.`,
       note: "calls are rejected",
     },
   }),
