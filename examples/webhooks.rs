@@ -13,8 +13,9 @@
 //! | response | the event |
 //! |---|---|
 //! | 2xx | is delivered |
-//! | 408, 429, 5xx with `Retry-After` | is posted again after that time. The later events of its lane wait for it, but no other customer's |
-//! | 408, 429, 5xx, no response | is retried with exponential backoff and jitter. After the last attempt it becomes a dead letter, unless all of the customer's events fail: they then wait for a probe to succeed, and become dead letters after a day |
+//! | 429, or 503 with `Retry-After` | is posted again later, and uses no attempt. The later events of its lane wait for it |
+//! | a refused connection | is posted again, and uses no attempt. It becomes a dead letter after a day |
+//! | no response, 3xx, 5xx, or a 4xx that may pass, such as 401 or 404 | is retried with exponential backoff and jitter. After the last attempt it becomes a dead letter, unless all of the customer's events fail: they then wait for a probe to succeed, and become dead letters after a day |
 //! | anything else | becomes a dead letter at once, because the same request would get the same response |
 //!
 //! An event may be posted twice: a response can be lost, and a process can die before its commit. Each attempt has the
@@ -34,13 +35,13 @@ use std::time::{Duration, Instant};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER};
-use hyper::{Request, Response, StatusCode, Uri};
+use hyper::{Request, Response, Uri};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use keyway::{
-    Builder, Circuit, ClientConfig, DeadLetters, Exhausted, Failure, KeySelector, Keyway, Outcome,
-    Rate, Record, Retry, StartAt, Tenants, TroubleKind,
+    Builder, Circuit, ClientConfig, DeadLetters, Exhausted, Failure, KeySelector, Keyway, Rate,
+    Record, Retry, StartAt, Tenants, TroubleKind,
 };
 use keyway_examples::{Cluster, Delivery, Receiver, Reply};
 use tokio::time::sleep;
@@ -62,9 +63,6 @@ const RETRY: Retry = Retry::exponential(Duration::from_millis(500))
     .up_to(Duration::from_secs(300))
     .jitter(0.5)
     .attempts(12, Exhausted::DeadLetter);
-
-/// The max `Retry-After` delay that a customer's server may request. The later events of the lane wait too.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 
 /// The age at which an event becomes a dead letter. It bounds the backlog of a customer that is gone.
 const MAX_AGE: Duration = Duration::from_secs(86_400);
@@ -106,7 +104,7 @@ struct WebhookSender {
 }
 
 impl WebhookSender {
-    async fn deliver(self: Arc<Self>, record: Record) -> Result<Outcome, Failure> {
+    async fn deliver(self: Arc<Self>, record: Record) -> Result<(), Failure> {
         let customer = customer_of(record.key());
         let Some(url) = self.customers.get(&customer) else {
             return Err(Failure::dead_letter(format!("no customer {customer:?}")));
@@ -118,7 +116,8 @@ impl WebhookSender {
             .header("idempotency-key", record.id().to_string())
             .body(Full::new(event))
             .map_err(Failure::give_up)?;
-        Ok(outcome(self.client.request(request).await?).await)
+        let response = self.client.request(request).await;
+        check(response.map_err(|error| Failure::connection(error.is_connect(), error))?).await
     }
 }
 
@@ -127,31 +126,25 @@ fn customer_of(key: Option<&[u8]>) -> String {
     key.split('/').next().unwrap_or_default().to_owned()
 }
 
-async fn outcome(response: Response<Incoming>) -> Outcome {
+async fn check(response: Response<Incoming>) -> Result<(), Failure> {
     let (head, body) = response.into_parts();
     // The status determines the outcome. The body is only read so that the connection can be reused.
     let _ = Limited::new(body, MAX_BODY_BYTES).collect().await;
-    let is_transient = matches!(
-        head.status,
-        StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS
-    );
     if head.status.is_success() {
-        return Outcome::Done;
+        return Ok(());
     }
-    let reason = format!("the customer's server: {}", head.status).into();
-    match retry_after(&head.headers) {
-        _ if !is_transient && !head.status.is_server_error() => Outcome::DeadLetter(reason),
-        Some(after) => Outcome::RetryAfter(after, reason),
-        None => Outcome::Failed(reason),
-    }
+    let error = format!("the customer's server: {}", head.status);
+    Err(Failure::http_status(
+        head.status.as_u16(),
+        retry_after(&head.headers),
+        error,
+    ))
 }
 
-/// Returns the delay of `Retry-After`. Dates are not supported, and 0 is ignored: an overloaded server can't want an
-/// immediate retry.
+/// Returns the delay of `Retry-After`. Dates are not supported.
 fn retry_after(headers: &HeaderMap) -> Option<Duration> {
-    let seconds: u64 = headers.get(RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
-    let after = (seconds > 0).then(|| Duration::from_secs(seconds));
-    after.map(|after| after.min(MAX_RETRY_AFTER))
+    let seconds = headers.get(RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
+    Some(Duration::from_secs(seconds))
 }
 
 // ---- the demonstration ----

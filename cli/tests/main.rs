@@ -21,6 +21,7 @@ mod handler_errors;
 mod headers;
 mod http;
 mod http_connections;
+mod http_library;
 mod http_outages;
 mod http_server;
 mod http_statuses;

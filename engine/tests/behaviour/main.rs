@@ -15,6 +15,7 @@ mod causal_status;
 mod circuits;
 mod cluster;
 mod combinations;
+mod connections;
 mod convenience;
 mod crashes;
 mod dead_letters;
