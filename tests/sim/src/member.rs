@@ -1,11 +1,12 @@
 //! One member: the real core, inside a simulated engine.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use keyway_core::{
     Admission, CircuitState, Command, CommitPlan, Core, DeadLetter, Gate, LaneNames, Leases, Lens,
-    PartitionSlot, RouteId, RouteSetup, Sending, Setup, Shape, Staged, Timestamp, WorkerIndex,
+    PartitionSlot, RouteId, RouteSetup, Sending, Setup, Shape, Staged, TaskRef, Timestamp,
+    WorkerIndex,
 };
 use keyway_offsets::Offset;
 
@@ -57,6 +58,25 @@ pub(crate) struct Partition {
     pub(crate) inbox: VecDeque<Fetched>,
     /// The deadline of the revoke wait.
     pub(crate) revoke_until: Option<Timestamp>,
+    /// The records that have failed in earlier assignments, and may still be in their backoff.
+    pub(crate) failed: BTreeSet<i64>,
+    /// The latest dispatch of each record in this process.
+    dispatched: BTreeMap<i64, TaskRef>,
+}
+
+impl Partition {
+    /// Records a dispatch. A record's first one in an assignment may continue the attempts of an earlier assignment.
+    pub(crate) fn restore_attempts(&mut self, at: TaskRef) {
+        let earlier = self.dispatched.insert(at.offset.get(), at);
+        let is_restored = earlier.is_some_and(|its| {
+            its.epoch != at.epoch && (2..=its.attempt + 1).contains(&at.attempt)
+        });
+        if let Some(assignment) = self.assignment.as_mut().filter(|_| is_restored) {
+            assignment
+                .retries
+                .insert(at.offset.get(), (at.attempt - 1, Timestamp::ZERO));
+        }
+    }
 }
 
 /// One partition's commit in a request.
@@ -348,7 +368,7 @@ impl Member {
     }
 
     /// Records that a worker returned a record, started or not.
-    pub(crate) fn on_record_returned(&mut self, at: &keyway_core::TaskRef, unstarted: bool) {
+    pub(crate) fn on_record_returned(&mut self, at: &TaskRef, unstarted: bool) {
         self.in_flight -= 1;
         self.recalled.remove(&(at.slot, at.offset.get()));
         self.membership.take_back(at);

@@ -25,7 +25,7 @@ pub(crate) struct SequenceModel {
     /// The worker of the last dispatched record.
     pub(crate) worker: Option<WorkerIndex>,
     /// Records with an attempt that did not succeed, and those that were in flight behind them.
-    failed: BTreeSet<i64>,
+    pub(crate) failed: BTreeSet<i64>,
     /// For each dispatched record, the lanes that were blocked at its dispatch or since.
     may_pass: BTreeMap<i64, BTreeSet<Lane>>,
     pub(crate) arrived_at: BTreeMap<i64, Timestamp>,

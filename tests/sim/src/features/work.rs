@@ -208,7 +208,10 @@ impl World {
             Symptom::NotSent,
             Symptom::CutOff,
             Symptom::Gateway,
-            Symptom::Bare503,
+            // It may count as a rejection.
+            self.scenario
+                .overload
+                .map_or(Symptom::Gateway, |_| Symptom::Bare503),
         ];
         let failed = |after| Verdict::Failed { payload, after };
         if batch_failed {

@@ -179,6 +179,7 @@ fn dispatch(
         Work::Batch(tasks) => (tasks, true),
     };
     for task in tasks {
+        world.members[index].partitions[task.payload.partition].restore_attempts(task.at);
         dispatch::check_task(&world.members[index], task, world.now)?;
         if let Some(worker) = worker {
             dispatch_in_sequence(world, index, task, worker)?;

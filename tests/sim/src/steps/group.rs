@@ -201,10 +201,11 @@ pub(super) fn assign(world: &mut World, partition: usize) -> Check {
         stripped: false,
         commit_count: 0,
     });
-    state.assignment = Some(Assignment {
+    let assignment = state.assignment.insert(Assignment {
         stored,
         ..Assignment::new(id, epoch, map, start, rider_state)
     });
+    assignment.sequence.failed = std::mem::take(&mut state.failed);
     state.position = start;
     state.paused = false;
     state.paused_by_user = false;
@@ -326,6 +327,8 @@ impl World {
         let Some(assignment) = slot.assignment.take() else {
             return;
         };
+        slot.failed.clone_from(&assignment.sequence.failed);
+        slot.failed.extend(assignment.retries.keys());
         if !assignment.in_flight.is_empty() {
             self.history.outlived_assignments.insert(assignment.id);
             if !lost {
