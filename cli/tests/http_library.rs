@@ -39,7 +39,7 @@ async fn send(request: reqwest::RequestBuilder) -> Result<(), Failure> {
 #[test]
 fn manual_shows_this_handler() {
     let (_, rest) = include_str!("../../docs/failures.md")
-        .split_once("```rust,ignore\n")
+        .split_once("async fn send")
         .unwrap();
     assert!(include_str!("http_library.rs").contains(rest.split_once("```").unwrap().0));
 }

@@ -52,3 +52,8 @@ mod pages {
     #[doc = include_str!("../../docs/schema-registry.md")]
     mod schema_registry {}
 }
+
+// Unlike the pages of `examples/src/book.rs` it needs reqwest, which would lengthen the quickstart's build.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/failures.md")]
+mod failures_page {}
