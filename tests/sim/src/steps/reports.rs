@@ -1,6 +1,6 @@
 //! The step that delivers a worker's report to the core, and its effect on the reference model.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use keyway_core::{
@@ -107,7 +107,12 @@ pub(super) fn deliver_report(
     let opened = member.core.counters().circuits_opened;
     let was_stopped = member.circuits[route.index()] != CircuitState::Closed;
     let done = take_done_prefix(&mut report);
+    member.core.take_tallies().for_each(drop);
     member.core.reported(done, report, now);
+    let tallies = member.core.take_tallies();
+    let spared = tallies
+        .map(|(slot, tally)| (slot, tally.forgiven))
+        .collect();
     let opens = member.core.counters().circuits_opened > opened;
     if opens {
         world.refund_waiting_attempts(m, route);
@@ -123,6 +128,7 @@ pub(super) fn deliver_report(
     let circuit = CircuitChange {
         dead_letter_requests,
         opens,
+        spared,
         was_already_tripped: was_stopped || by_failures,
     };
     if reported.iter().any(|(_, reported)| reported.is_success()) {
@@ -158,6 +164,8 @@ struct CircuitChange {
     opens: bool,
     /// True if the circuit breaker was not closed when the report arrived.
     was_already_tripped: bool,
+    /// How many failures of each partition the core has spared. After an outage it may do so while the breaker is closed.
+    spared: BTreeMap<PartitionSlot, u64>,
 }
 
 impl World {
@@ -227,6 +235,11 @@ impl World {
                 (lowest..=at.attempt).map(|attempt| policy.delay(&TaskRef { attempt, ..first }));
             delays.min().unwrap_or_default()
         };
+        let failures_of = |at: &TaskRef| {
+            let own = reported.iter().filter(|(other, _)| other.epoch == at.epoch);
+            own.filter(|(_, result)| matches!(result, Reported::Failed { .. }))
+                .count() as u64
+        };
         for (at, reported) in reported {
             let is_failure = matches!(
                 reported,
@@ -238,13 +251,20 @@ impl World {
             member.on_record_returned(at, matches!(reported, Reported::Unstarted));
             let offset = at.offset.get();
             let partition = member.partition_of(at.slot);
-            let is_refunded =
-                circuit.opens && member.core.next_attempt(at.slot, at.offset) == Some(at.attempt);
+            let is_repeated = || member.core.next_attempt(at.slot, at.offset) == Some(at.attempt);
+            let is_refunded = circuit.opens && is_repeated();
+            let spared = circuit
+                .spared
+                .get(&at.slot)
+                .copied()
+                .filter(|count| *count > 0 && !circuit.opens);
+            let is_spared = spared.is_some_and(|count| count == failures_of(at) || is_repeated());
             let Some(assignment) = member.current(at.slot, at.epoch) else {
                 continue;
             };
             assignment.split.remove(&offset);
-            let is_last = is_attributable && policy.is_last(at.attempt) && !is_stopped;
+            let is_last =
+                is_attributable && policy.is_last(at.attempt) && !is_stopped && !is_spared;
             // The failures of a batch never use a record's last two attempts.
             let keeps_attempt = !is_attributable && policy.is_last(at.attempt + 1);
             let needs_dead_letter = match reported {
@@ -314,7 +334,8 @@ impl World {
                 .map_or(0, |(spent, _)| *spent);
             // Attempts that failed before a dead letter opened the circuit breaker may be refunded, like those of all
             // waiting records.
-            let is_not_counted = is_stopped || (is_refunded && !is_last) || keeps_attempt;
+            let is_not_counted =
+                is_stopped || is_spared || (is_refunded && !is_last) || keeps_attempt;
             if is_deferred || (is_not_counted && matches!(reported, Reported::Failed { .. })) {
                 assignment.retries.insert(offset, (spent, due));
                 if spent == 0 {
