@@ -46,7 +46,7 @@ mod steps;
 pub use base::mutate;
 #[doc(hidden)]
 pub use base::{
-    Acknowledged, BatchLimit, CrashEvent, CrashLoop, FailureCause, Mutant, OverloadHooks,
+    Acknowledged, BatchLimit, CrashEvent, CrashLoop, FailureCause, Filter, Mutant, OverloadHooks,
     OverloadPolicy, Pushback, Symptom, TaskResult, TenantFn, TenantHealth, TenantStatus,
     WaitReason, Waits, WorkerReport, mutated,
 };

@@ -4,11 +4,13 @@
 //!   reports --> `suspects`: whose rejection? -----> `rejections` --.
 //!          '--> `latency` (on request) ----------------------------+--> `limit`: may another call start?
 //!
-//!   a lane's first record --> `shedding`: delayed, expired or superseded?
+//!   a lane's first record --> `shedding`: delayed, filtered, expired or superseded?
 //! ```
 //!
 //! A route without rejections, slow failures or a policy only counts its successes.
 
+use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::retry::Exhausted;
@@ -36,6 +38,32 @@ impl<P> Default for OverloadHooks<P> {
             same_key: |_, _| false,
             mark_expired: |payload, _| payload,
         }
+    }
+}
+
+/// Selects records that are completed without a call, in their lane's order and after their causes.
+pub struct Filter<P>(Arc<dyn Fn(&P) -> bool + Send + Sync>);
+
+impl<P> Filter<P> {
+    /// `excludes` must always give the same result for a record.
+    pub fn excluding(excludes: impl Fn(&P) -> bool + Send + Sync + 'static) -> Self {
+        Self(Arc::new(excludes))
+    }
+
+    pub(crate) fn excludes(&self, payload: &P) -> bool {
+        (self.0)(payload)
+    }
+}
+
+impl<P> Clone for Filter<P> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<P> fmt::Debug for Filter<P> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Filter")
     }
 }
 

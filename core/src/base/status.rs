@@ -32,6 +32,9 @@ pub struct Counters {
     pub expired: u64,
     /// Records that were shed because a newer one of their key was waiting.
     pub superseded: u64,
+    /// Records that a filter has excluded.
+    #[doc(hidden)]
+    pub filtered: u64,
     /// Records whose last attempt failed.
     pub exhausted: u64,
     /// Times that a circuit breaker opened.

@@ -309,15 +309,20 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Releases the records that the gate has unblocked.
     #[doc(alias = "poll_gate")]
     pub fn pass_gate(&mut self, now: Timestamp) {
+        if self.release_unblocked(now) {
+            self.dispatch_all(now);
+        }
+    }
+
+    /// Like [`Self::pass_gate`], without a dispatch. Returns true if a record was released.
+    pub(super) fn release_unblocked(&mut self, now: Timestamp) -> bool {
         let mut freed = self.measure_maps_beside_grown_riders(now);
         self.gate
             .recheck(&completions(&self.partitions, &self.staging));
         while let Some((slot, offset)) = self.gate.next_freed() {
             freed |= self.release_from_gate(slot, offset, now);
         }
-        if freed {
-            self.dispatch_all(now);
-        }
+        freed
     }
 
     /// Releases one record that waits for its causes.

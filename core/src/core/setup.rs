@@ -6,7 +6,7 @@ use std::time::Duration;
 use keyway_rider::MapFormat;
 
 use super::Core;
-use crate::base::{CoreConfig, Gate, LetterBound, OverloadHooks, OverloadPolicy};
+use crate::base::{CoreConfig, Filter, Gate, LetterBound, OverloadHooks, OverloadPolicy};
 use crate::parts::crashes::guard::CrashGuard;
 use crate::parts::stats::Lens;
 use crate::resilience::Setting;
@@ -22,6 +22,8 @@ pub struct Setup<P> {
     pub lens: Lens<P>,
     /// Without them, no record supersedes another.
     pub hooks: OverloadHooks<P>,
+    /// Without it, every record is for the handler.
+    pub filter: Option<Filter<P>>,
     /// See [`Core::chain_lanes`].
     pub chains_lanes: bool,
     /// Set to pipeline outputs. It has no effect with transactions, in which a lane never waits for its outputs.
@@ -38,6 +40,7 @@ impl<P> Default for Setup<P> {
             map_format: MapFormat::Compact,
             lens: Lens::empty(),
             hooks: OverloadHooks::default(),
+            filter: None,
             chains_lanes: false,
             pipelining: None,
             ledger: None,
@@ -119,7 +122,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         for (index, route) in core.routes.iter_mut().enumerate() {
             let own = setup.routes.get(index).copied().unwrap_or_default();
             route.hooks = setup.hooks;
-            route.shedding = Shedding::new(own.overload);
+            route.shedding = Shedding::new(own.overload, setup.filter.clone());
             route.max_call_time = Some(own.max_call_time);
             let (concurrency, policy) = (route.concurrency(), &mut route.resilience);
             policy.configure(Setting::Adaptive {

@@ -20,7 +20,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             match reason {
                 Shed::Expired { .. } => self.stats.count_expired(&at),
                 Shed::Superseded => self.stats.counters.superseded += 1,
+                Shed::Filtered => self.stats.count_filtered(&at),
             }
+            self.gate.started(at.slot, at.offset);
             if !mutated(Mutant::ShedNotCompleted) {
                 self.skip_record(TaskRef { attempt: 0, ..at }, payload, now);
             }
@@ -33,6 +35,10 @@ impl<P, G: Gate<P>> Core<P, G> {
             if lane.state == LaneState::Unqueued && lane.in_flight == 0 {
                 self.queue_lane(index, now);
             }
+        }
+        if has_shed {
+            // The caller's loop dispatches their effects. `pass_gate` would recurse along a chain of filtered records.
+            self.release_unblocked(now);
         }
         has_shed
     }

@@ -190,6 +190,11 @@ impl<P> Stats<P> {
         self.partition_stats(at).expired += 1;
     }
 
+    pub(crate) fn count_filtered(&mut self, at: &TaskRef) {
+        self.counters.filtered += 1;
+        self.partition_stats(at).filtered += 1;
+    }
+
     /// Counts a failed attempt.
     pub(crate) fn count_failed(&mut self, at: &TaskRef, kind: ErrorKind, uncounted: bool) {
         self.counters.failed += 1;
@@ -243,6 +248,9 @@ pub struct Tally {
     /// Records that expired.
     #[doc(hidden)]
     pub expired: u64,
+    /// Records that a filter has excluded.
+    #[doc(hidden)]
+    pub filtered: u64,
     /// Attempts that ended with an error.
     pub failed: u64,
     /// Attempts that timed out.
@@ -267,6 +275,7 @@ impl Tally {
         self.skipped += other.skipped;
         self.passed_over += other.passed_over;
         self.expired += other.expired;
+        self.filtered += other.filtered;
         self.failed += other.failed;
         self.timed_out += other.timed_out;
         self.panicked += other.panicked;

@@ -23,6 +23,10 @@ impl ProbeQuery<'_> {
 }
 
 impl Resilience {
+    pub(crate) fn is_probe_due(&self, now: Timestamp) -> bool {
+        self.circuit.as_ref().is_some_and(|its| its.next() <= now)
+    }
+
     /// Half-opens the breaker if a probe is due. Returns its new state if that is an early probe.
     #[inline]
     pub(crate) fn begin_due_probes(

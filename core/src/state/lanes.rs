@@ -143,7 +143,7 @@ pub(crate) enum Blocker {
     Metered,
     /// It is younger than the route's delay.
     Delay(Timestamp),
-    /// It is expired or superseded, and is completed without a call.
+    /// It is filtered, expired or superseded, and is completed without a call.
     Shed(Shed),
     /// Its tenant's circuit breaker is open, and it is not the probe. It is checked again at this time.
     TenantOutage(Timestamp),
@@ -581,6 +581,7 @@ impl<P> LaneTable<P> {
 pub(crate) enum Shed {
     Expired { is_dead_letter: bool },
     Superseded,
+    Filtered,
 }
 
 #[cfg(test)]

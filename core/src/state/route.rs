@@ -78,7 +78,7 @@ impl<P> Route<P> {
             run_length: RunLength::default(),
             max_call_time: None,
             tenants: None,
-            shedding: Shedding::new(OverloadPolicy::default()),
+            shedding: Shedding::new(OverloadPolicy::default(), None),
             hooks: OverloadHooks::default(),
             workers: (0..count).map(|_| Worker::new()).collect(),
             idle: (0..count).rev().map(WorkerIndex).collect(),

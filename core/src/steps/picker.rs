@@ -15,7 +15,8 @@
 //!
 //! A chosen record starts unless [admission](super::admission) finds a blocker. Its lane then makes way for the next.
 
-pub(crate) mod merge;
+pub(crate) mod filter;
+mod merge;
 pub(crate) mod priority;
 pub(crate) mod probes;
 pub(crate) mod sequence;
@@ -164,7 +165,8 @@ impl<P> Picker<'_, P> {
         } else {
             state.shedding.skipped.push((first.task, reason));
         }
-        if lane.waiting.front().is_none_or(Waiting::is_dead_letter) {
+        let awaits_call = |next: &Waiting<P>| matches!(next.awaits, Awaits::Call { .. });
+        if !lane.waiting.front().is_some_and(awaits_call) {
             state.shedding.unqueued.push(index);
             self.queue().unqueue_front(at.slot);
         } else if state.is_sequential() {

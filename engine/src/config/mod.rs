@@ -6,6 +6,7 @@ pub(crate) mod budget;
 pub(crate) mod causal;
 pub(crate) mod circuit_breaker;
 pub(crate) mod fetch_size;
+pub(crate) mod filter;
 pub(crate) mod key_isolation;
 pub(crate) mod limits;
 pub(crate) mod resolved;

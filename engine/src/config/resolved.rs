@@ -21,6 +21,7 @@ use crate::base::clock::Clock;
 use crate::base::metrics::Labels;
 use crate::config::causal::CausalSettings;
 use crate::config::fetch_size::FetchSizing;
+use crate::config::filter::RecordFilter;
 use crate::config::key_isolation::KeyIsolation;
 use crate::config::limits::{self, Change, Rate};
 use crate::config::route::RoutePlan;
@@ -145,6 +146,7 @@ pub(crate) struct Settings {
     pub(crate) admin_api: Option<bool>,
     pub(crate) sequencing: Option<Sequencing>,
     pub(crate) skips_wakes: bool,
+    pub(crate) filter: RecordFilter,
     /// True if the handler is that of a stage with wakes.
     pub(crate) handles_wakes: bool,
     pub(crate) partitioners: Partitioners,

@@ -36,6 +36,7 @@ use crate::cluster::start_error::StartError;
 use crate::config::budget::DEFAULT_MEMORY_BUDGET;
 use crate::config::causal::Causal;
 use crate::config::fetch_size::SAMPLE_TIMEOUT;
+use crate::config::filter::RecordFilter;
 use crate::config::key_isolation::KeyIsolation;
 use crate::config::limits::Rate;
 use crate::config::resolved::{CommitMode, MapsWithoutEpoch, Partitioners, Settings, StartAt};
@@ -121,6 +122,7 @@ impl Keyway {
             admin_api: None,
             sequencing: None,
             skips_wakes: false,
+            filter: RecordFilter::default(),
             handles_wakes: false,
             partitioners: Partitioners::new(),
             trace: None,
@@ -213,6 +215,7 @@ pub struct Builder {
     pub(super) admin_api: Option<bool>,
     pub(super) sequencing: Option<Sequencing>,
     skips_wakes: bool,
+    pub(super) filter: RecordFilter,
     pub(super) handles_wakes: bool,
     pub(super) partitioners: Partitioners,
     trace: Option<TraceSettings>,

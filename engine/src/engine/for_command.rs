@@ -11,6 +11,7 @@ pub use crate::base::setting_names::show_settings_as_options;
 use crate::cluster::kafka::restore::dry_run;
 use crate::cluster::start_error::StartError;
 pub use crate::config::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
+use crate::config::filter::RecordFilter;
 use crate::config::limits::Rate;
 pub use crate::config::units::durations::{duration, span, timeout};
 pub use crate::config::units::numbers::{count, number, rate};
@@ -45,6 +46,30 @@ pub fn hidden_by_transaction(part: &PartitionStatus) -> Option<i64> {
 pub fn without_tenant_breakers(mut builder: Builder) -> Builder {
     builder.key_isolation.has_no_tenant_breakers = true;
     builder
+}
+
+/// Completes tombstones without a call, if `skips_tombstones`, and likewise each record that lacks a name of `headers` or
+/// has none of that name's values. For an engine with one route.
+pub fn with_filter(
+    mut builder: Builder,
+    skips_tombstones: bool,
+    headers: Vec<(String, String)>,
+) -> Builder {
+    builder.filter = RecordFilter {
+        skips_tombstones,
+        headers,
+    };
+    builder
+}
+
+/// Returns how many records [`with_filter`] has completed.
+pub fn filtered(status: &Status) -> u64 {
+    status.filtered
+}
+
+/// Adds a hint to an error, and keeps its kind.
+pub fn append_hint(reason: &mut Reason, hint: &str) {
+    reason.append(format_args!(" ({hint})"));
 }
 
 /// Sets how long the start may wait for its sample of the topics, for tests that must not depend on the machine's speed.

@@ -116,6 +116,7 @@ fn new_core(settings: &Settings, leases: Arc<Leases>) -> EngineCore {
         map_format: settings.map_format,
         lens: Message::lens(settings.log_keys),
         hooks: Message::overload_hooks(),
+        filter: settings.filter.for_core(),
         chains_lanes: settings.stages_done_records,
         pipelining: settings.pipelines_outputs.then_some(Pipelining {
             take_skipped: Message::take_skipped,

@@ -23,6 +23,8 @@ mod deferred_keys;
 mod determinism;
 mod endpoints;
 mod failures;
+#[cfg(feature = "serde")]
+mod filters;
 mod health;
 mod hooks;
 mod idle;

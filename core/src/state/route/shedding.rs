@@ -1,4 +1,4 @@
-//! Delay, expiry and latest-wins. They are checked when a lane's first record is about to start.
+//! Delay, filter, expiry and latest-wins. They are checked when a lane's first record is about to start.
 //!
 //! Records are shed in their lane's order, and only while it has nothing in flight. So a superseded record is complete
 //! only while its successor is still incomplete or done: after a crash, the newest record of a key runs.
@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use crate::base::{
-    Arrival, Exhausted, LaneIndex, Mutant, OverloadHooks, OverloadPolicy, Task, TaskRef, Timestamp,
-    mutated,
+    Arrival, Exhausted, Filter, LaneIndex, Mutant, OverloadHooks, OverloadPolicy, Task, TaskRef,
+    Timestamp, mutated,
 };
 use crate::parts::stats::Stats;
 use crate::state::lanes::{Blocker, Lane, Shed};
@@ -19,20 +19,25 @@ const MAX_CLOCK_SKEW_MILLIS: i64 = 60_000;
 #[derive(Debug)]
 pub(crate) struct Shedding<P> {
     policy: OverloadPolicy,
+    filter: Option<Filter<P>>,
     is_enabled: bool,
     /// Records that have left their lanes, and that the core has yet to complete.
     pub(crate) skipped: Vec<(Task<P>, Shed)>,
-    /// Lanes that have left the ready queue, because they are empty or begin with an expired dead letter.
+    /// Lanes that have left the ready queue, because they are empty, wait for causes or begin with an expired dead letter.
     pub(crate) unqueued: Vec<LaneIndex>,
     /// Those dead letters.
     pub(crate) dead_letters: Vec<TaskRef>,
 }
 
 impl<P> Shedding<P> {
-    pub(crate) fn new(policy: OverloadPolicy) -> Self {
+    pub(crate) fn new(policy: OverloadPolicy, filter: Option<Filter<P>>) -> Self {
         Self {
             policy,
-            is_enabled: !policy.delay.is_zero() || policy.expiry.is_some() || policy.latest_wins,
+            is_enabled: !policy.delay.is_zero()
+                || policy.expiry.is_some()
+                || policy.latest_wins
+                || filter.is_some(),
+            filter,
             skipped: Vec::new(),
             unqueued: Vec::new(),
             dead_letters: Vec::new(),
@@ -46,6 +51,16 @@ impl<P> Shedding<P> {
 
     pub(crate) fn policy(&self) -> &OverloadPolicy {
         &self.policy
+    }
+
+    pub(crate) fn has_filter(&self) -> bool {
+        self.filter.is_some()
+    }
+
+    pub(crate) fn is_filtered(&self, payload: &P) -> bool {
+        self.filter
+            .as_ref()
+            .is_some_and(|its| its.excludes(payload))
     }
 
     /// Returns when a record's delay ends, unless it has.
@@ -74,16 +89,20 @@ impl<P> Shedding<P> {
         if let Some(until) = self.delayed_until(first, stats, now) {
             return Some(Blocker::Delay(until));
         }
+        if self.is_filtered(first) {
+            return Some(Blocker::Shed(Shed::Filtered));
+        }
         // A successor that is still delayed supersedes nothing, or a busy key would never run.
         let supersedes = |next: &P| {
             ((hooks.same_key)(first, next) || mutated(Mutant::SupersededByOtherKey))
                 && self.delayed_until(next, stats, now).is_none()
         };
+        // Nor does a filtered one, since it never runs.
+        let mut later = lane.waiting.iter().skip(1).map(|next| &next.task.payload);
         if self.policy.latest_wins
-            && lane
-                .waiting
-                .get(1)
-                .is_some_and(|next| supersedes(&next.task.payload))
+            && later
+                .find(|next| !self.is_filtered(next))
+                .is_some_and(supersedes)
         {
             return Some(Blocker::Shed(Shed::Superseded));
         }

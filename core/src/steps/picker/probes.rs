@@ -23,6 +23,7 @@ const GOLDEN_RATIO_STEP: u32 = 0x9e37_79b9;
 impl<P> Picker<'_, P> {
     /// Half-opens the route's breaker if a probe is due. Returns its new state if that is an early probe.
     pub(crate) fn probe_if_due(&mut self, route: RouteId, now: Timestamp) -> Option<CircuitState> {
+        self.filter_before_probe(route, now);
         let (policy, promote) = self.prober(route);
         policy.begin_due_probes(promote, now)
     }

@@ -199,6 +199,8 @@ metrics! {
     RECORDS_EXPIRED = "keyway_records_expired_total", Counter;
     /// Records shed because a newer one of their key was waiting.
     RECORDS_SUPERSEDED = "keyway_records_superseded_total", Counter;
+    /// Records that `--skip-tombstones` or `--only-header` completed without a call.
+    RECORDS_FILTERED = "keyway_records_filtered_total", Counter;
     /// This member's share of the group's rate limit, or 0.
     GROUP_SHARE = "keyway_group_share_ratio", Gauge;
 

@@ -295,6 +295,7 @@ impl Builder {
                 admin_api: self.admin_api,
                 sequencing,
                 skips_wakes: self.skips_wakes,
+                filter: self.filter,
                 handles_wakes: self.handles_wakes,
                 partitioners: self.partitioners,
                 tracer,

@@ -178,6 +178,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
             overloaded: counters.overloaded,
             expired: counters.expired,
             superseded: counters.superseded,
+            filtered: counters.filtered,
             group_share: view.records.group_share(),
             group_partitions: view.records.group_partitions(),
             longest_lanes: lane_snapshot

@@ -25,7 +25,11 @@ const MAX_WINDOW: Duration = Duration::from_secs(600);
 
 /// The latest completions of each topic, once for each kind of problem.
 #[derive(Default)]
-pub(super) struct UnhandledShares(BTreeMap<(TroubleKind, Arc<str>), Window>);
+pub(super) struct UnhandledShares {
+    windows: BTreeMap<(TroubleKind, Arc<str>), Window>,
+    /// By topic, the filtered records that are not complete yet.
+    filtered: BTreeMap<Arc<str>, u64>,
+}
 
 #[derive(Default)]
 struct Window {
@@ -66,13 +70,20 @@ impl Window {
 impl UnhandledShares {
     /// Adds a partition's counters since the previous snapshot.
     pub(super) fn add(&mut self, topic: &Arc<str>, counters: &Tally, now: Timestamp) {
+        // Filtered records would hide that all others fail. With transactions they are counted before they complete.
+        let pending = self.filtered.remove(topic).unwrap_or(0) + counters.filtered;
+        let completed = counters.completed.saturating_sub(pending);
+        if pending > counters.completed {
+            self.filtered
+                .insert(Arc::clone(topic), pending - counters.completed);
+        }
         for (kind, unhandled) in [
             (TroubleKind::DeadLettering, counters.dead_letters),
             (TroubleKind::Expiring, counters.expired),
         ] {
-            if counters.completed > 0 || unhandled > 0 {
-                let window = self.0.entry((kind, Arc::clone(topic))).or_default();
-                window.add(counters.completed, unhandled, now);
+            if completed > 0 || unhandled > 0 {
+                let window = self.windows.entry((kind, Arc::clone(topic))).or_default();
+                window.add(completed, unhandled, now);
             }
         }
     }
@@ -84,7 +95,7 @@ impl UnhandledShares {
         writes: &Writes,
         now: Timestamp,
     ) -> Vec<Trouble> {
-        self.0.retain(|_, window| {
+        self.windows.retain(|_, window| {
             window.advance(now);
             !window.steps.is_empty()
         });
@@ -99,6 +110,6 @@ impl UnhandledShares {
                 ..Trouble::new(*kind, lasting)
             })
         };
-        self.0.iter().filter_map(trouble).collect()
+        self.windows.iter().filter_map(trouble).collect()
     }
 }

@@ -103,6 +103,7 @@ fn publish_counters(counts: &Counters) {
         (CALLS_POSTPONED, counts.postponed),
         (RECORDS_EXPIRED, counts.expired),
         (RECORDS_SUPERSEDED, counts.superseded),
+        (RECORDS_FILTERED, counts.filtered),
         (CIRCUITS_OPENED, counts.circuits_opened),
         (RECORDS_SENT, counts.sent),
         (SEND_FAILURES, counts.sends_failed),
