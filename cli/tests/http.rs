@@ -21,7 +21,7 @@ use crate::common::{Event, Run, assert_keys_in_order, closed_port, count_events,
 pub(crate) struct Request {
     pub(crate) line: String,
     /// The headers in order, with names in lower case.
-    headers: Vec<(String, String)>,
+    pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: Vec<u8>,
 }
 
@@ -46,6 +46,9 @@ impl Request {
             headers,
             body: Vec::new(),
         };
+        if request.line.starts_with("GET ") {
+            return Some(request);
+        }
         let length = request.header("content-length").parse().unwrap();
         request.body = vec![0; length];
         input.read_exact(&mut request.body).ok()?;

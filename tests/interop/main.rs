@@ -5,6 +5,7 @@
 
 mod axum_service;
 mod cdc;
+mod cloud_events;
 mod commit_fields;
 mod generated_schemas;
 mod handover;

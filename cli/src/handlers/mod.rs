@@ -7,7 +7,9 @@ mod exec;
 mod exhaustion;
 mod http;
 mod json;
+mod key_schemas;
 mod request;
+mod tombstones;
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
@@ -253,6 +255,10 @@ pub(crate) fn route(
         _ => None,
     };
     settings.tls.check(url).map_err(CliError::BadInput)?;
+    settings
+        .requests
+        .check(url.is_some() && settings.batch.is_none())
+        .map_err(CliError::BadInput)?;
     let route = match settings.handler {
         HandlerKind::Noop => blocking_route(settings.batch, admission, move |record| {
             on_success.of(record)

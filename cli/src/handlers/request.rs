@@ -11,7 +11,8 @@ use keyway_registry::{Decoded, Registry};
 
 use super::Settings;
 use super::decoded_memory::{DecodedMemory, Reserved};
-use super::http::HeaderTemplate;
+use super::http::{HeaderPattern, HeaderTemplate};
+use super::key_schemas::KeySchemas;
 use crate::output::log;
 
 // Not a doc comment: clap would use it as the command's help.
@@ -37,9 +38,27 @@ pub(crate) struct RequestOptions {
     #[arg(long, value_name = "NAME,..|all|none", value_delimiter = ',')]
     forward_headers: Vec<String>,
 
+    /// With http:URL: send these record headers under their own names
+    ///
+    /// A name that ends with * is a prefix. ce_* sends CloudEvents in their HTTP binding, and makes "record" the default of
+    /// --content-type. Headers that frame, route or authenticate a request can't be passed, nor can Keyway's own or those
+    /// of --header. Not with --batch.
+    #[arg(long, value_name = "NAME,..", value_delimiter = ',', value_parser = HeaderPattern::parse)]
+    pub(super) pass_headers: Vec<HeaderPattern>,
+
     /// With --schema-registry: also decode the keys that have a schema id into JSON
     #[arg(long)]
     decode_keys: bool,
+}
+
+impl RequestOptions {
+    pub(super) fn check(&self, posts_each_record: bool) -> Result<(), String> {
+        match posts_each_record || self.pass_headers.is_empty() {
+true => Ok(()),
+false => Err("--pass-headers needs --handler http:URL without --batch: remove it. Batches and exec:CMD get each \
+                 record's headers in its JSON".to_owned()),
+}
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -87,6 +106,7 @@ pub(super) struct Requests {
     registry: Option<Registry>,
     decoded_memory: DecodedMemory,
     decodes_keys: bool,
+    key_schemas: KeySchemas,
     content_type: Option<ContentType>,
     /// The names of the headers to forward; `None` for all.
     forwarded: Option<Vec<String>>,
@@ -114,12 +134,23 @@ impl Requests {
             .find_map(HeaderTemplate::content_type)
             .map(ContentType::Fixed);
         let decoded = registry.is_some().then_some(ContentType::Fixed(JSON));
+        let passed = options
+            .pass_headers
+            .iter()
+            .any(HeaderPattern::covers_content_type)
+            .then_some(ContentType::OfRecord);
         if options.decode_keys && registry.is_none() {
             log::warn_unused("--decode-keys", "--schema-registry");
         }
         Self {
             decodes_keys: options.decode_keys,
-            content_type: options.content_type.clone().or(given).or(decoded),
+            key_schemas: KeySchemas::default(),
+            content_type: options
+                .content_type
+                .clone()
+                .or(given)
+                .or(decoded)
+                .or(passed),
             registry,
             decoded_memory: DecodedMemory::within(settings.memory_budget),
             forwarded,
@@ -141,18 +172,20 @@ impl Requests {
     }
 
     pub(super) fn content_type(&self, record: &Record) -> HeaderValue {
-        let of_record = || {
+        let of_record = |name: &[u8]| {
             let header = record
                 .headers()
                 .ok()?
-                .filter(|header| header.name_bytes().eq_ignore_ascii_case(b"content-type"))
+                .filter(|header| header.name_bytes().eq_ignore_ascii_case(name))
                 .last()?;
             HeaderValue::from_bytes(header.value()?).ok()
         };
         match &self.content_type {
             Some(ContentType::Fixed(content_type)) => content_type.clone(),
             Some(ContentType::OfRecord) if self.registry.is_some() => JSON,
-            Some(ContentType::OfRecord) => of_record().unwrap_or(OCTET_STREAM),
+            Some(ContentType::OfRecord) => of_record(b"content-type")
+                .or_else(|| of_record(b"ce_datacontenttype"))
+                .unwrap_or(OCTET_STREAM),
             None => OCTET_STREAM,
         }
     }
@@ -169,6 +202,9 @@ impl Requests {
     }
 
     pub(super) async fn decode(&self, record: &Record) -> Result<DecodedParts, Outcome> {
+        if !self.decodes_keys || self.registry.is_none() {
+            self.key_schemas.check(record, false);
+        }
         let Some(registry) = &self.registry else {
             return Ok(DecodedParts::default());
         };
@@ -181,7 +217,9 @@ impl Requests {
         let has_framed_key = || record.key().is_some_and(looks_framed) || has_key_id_header(record);
         Ok(DecodedParts {
             key: match self.decodes_keys && has_framed_key() {
-                true => decode(Part::Key).await?,
+                true => decode(Part::Key)
+                    .await?
+                    .inspect(|_| self.key_schemas.check(record, true)),
                 false => None,
             },
             value: decode(Part::Value).await?,
@@ -231,6 +269,7 @@ impl Default for Requests {
             registry: None,
             decoded_memory: DecodedMemory::within(0),
             decodes_keys: false,
+            key_schemas: KeySchemas::default(),
             content_type: None,
             forwarded: None,
             hinted: Once::new(),

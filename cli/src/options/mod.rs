@@ -6,6 +6,7 @@
 
 pub(crate) mod args;
 mod client;
+mod filter;
 pub(crate) mod guard;
 mod help;
 mod memory_limit;
@@ -38,6 +39,9 @@ pub(crate) struct Options {
 
     #[command(flatten)]
     pub(crate) guard: Guard,
+
+    #[command(flatten)]
+    filter: filter::Filter,
 
     #[command(flatten)]
     overload: overload::Overload,

@@ -156,6 +156,7 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
     if options.guard.forbids_breakers(args) {
         builder = keyway::for_command::without_tenant_breakers(builder);
     }
+    let builder = options.filter.apply(builder);
     let builder = options
         .overload
         .apply(options.tenants.apply(builder), args.dead_letter.is_some())?;

@@ -37,7 +37,8 @@ impl Observer for RunObserver {
         if let Some(record_file) = &self.record_file {
             record_file.completed(record);
         }
-        if let Some(dead_letter_counter) = &self.dead_letter_counter {
+        // A record that was shed has had no attempt, and doesn't show that the handler works.
+        if let (Some(dead_letter_counter), 1..) = (&self.dead_letter_counter, record.attempt()) {
             dead_letter_counter.done();
         }
         if let Some(events) = &self.events {

@@ -2,6 +2,7 @@
 
 mod hangup;
 pub(crate) mod server;
+pub(crate) mod topic;
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{Read, Write};

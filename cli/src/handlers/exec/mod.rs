@@ -20,6 +20,7 @@ mod line;
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal};
 use std::process::Stdio;
+use std::slice;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
@@ -30,7 +31,7 @@ use tokio::sync::watch;
 use super::batch::Batch;
 use super::exhaustion::Exhaustion;
 use super::request::Requests;
-use super::{Concurrency, External, OnSuccess, Settings, json};
+use super::{Concurrency, External, OnSuccess, Settings, json, tombstones};
 use crate::output::error::FatalError;
 use crate::output::stderr::Relay;
 use audit::OutcomeClass;
@@ -390,10 +391,11 @@ impl External for ChildPool {
             Ok(prepared) => prepared,
             Err(outcome) => return outcome,
         };
-        match self.call(&[record], request).await {
+        let outcome = match self.call(&[record], request).await {
             Ok(mut outcomes) => outcomes.pop().unwrap_or(Outcome::Retry { after: None }),
             Err(failure) => failure.into(),
-        }
+        };
+        tombstones::explain(slice::from_ref(record), outcome)
     }
 
     async fn handle_batch(&self, records: &[Record]) -> BatchOutcome {
@@ -402,9 +404,14 @@ impl External for ChildPool {
             Ok(prepared) => prepared,
             Err(outcome) => return outcome,
         };
-        let result = self.call(&batch.records, request).await;
-        batch
-            .finish(result.map_or_else(|failure| Outcome::from(failure).into(), BatchOutcome::Each))
+        let explain = |(&record, outcome)| tombstones::explain(slice::from_ref(record), outcome);
+        let outcome = match self.call(&batch.records, request).await {
+            Ok(outcomes) => {
+                BatchOutcome::Each(batch.records.iter().zip(outcomes).map(explain).collect())
+            }
+            Err(failure) => tombstones::explain(records, failure.into()).into(),
+        };
+        batch.finish(outcome)
     }
 }
 

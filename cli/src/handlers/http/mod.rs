@@ -8,7 +8,9 @@
 //! ```
 
 mod headers;
+mod passed;
 mod pool;
+mod reserved;
 mod retry_after;
 mod statuses;
 mod template;
@@ -26,6 +28,8 @@ use hyper::{HeaderMap, Response, StatusCode, Uri};
 use keyway::{BatchOutcome, Failure, Outcome, Record};
 use tokio::time::{Instant, timeout_at};
 
+pub(super) use self::passed::HeaderPattern;
+use self::passed::PassedHeaders;
 use self::pool::{Pool, PostError};
 pub(crate) use self::statuses::Statuses;
 use self::template::ExtraHeaders;
@@ -34,7 +38,7 @@ pub(crate) use self::tls::TlsOptions;
 use self::unanswered::Unanswered;
 use super::batch::Batch;
 use super::request::Requests;
-use super::{Concurrency, External, OnSuccess, Settings};
+use super::{Concurrency, External, OnSuccess, Settings, tombstones};
 pub(super) use crate::http::client::{MISSING_SCHEME, url};
 
 /// Max bytes of a response body that are drained so that the connection can be reused.
@@ -53,6 +57,7 @@ pub(super) struct HttpHandler {
     on_success: OnSuccess,
     requests: Requests,
     extra_headers: ExtraHeaders,
+    passed_headers: PassedHeaders,
     statuses: Statuses,
     max_quoted_bytes: usize,
 }
@@ -69,6 +74,10 @@ impl HttpHandler {
             on_success: OnSuccess::new(settings),
             requests: Requests::new(settings),
             extra_headers: ExtraHeaders::new(&settings.requests.header)?,
+            passed_headers: PassedHeaders::new(
+                &settings.requests.pass_headers,
+                &settings.requests.header,
+            )?,
             statuses: settings.statuses.clone(),
             max_quoted_bytes: if settings.quote_responses {
                 MAX_QUOTED_BYTES
@@ -108,7 +117,7 @@ impl HttpHandler {
                     let other_calls = self.concurrency.calls() - 1;
                     self.pool.shrink_to(limit.saturating_sub(other_calls));
                 }
-                return result;
+                return result.map_err(|outcome| tombstones::explain(records, outcome));
             }
             Err(PostError::Exhausted(cause, error)) => (
                 Some(self.concurrency.exhausted(cause, &error)),
@@ -148,8 +157,11 @@ impl HttpHandler {
     async fn request_of(&self, record: &Record) -> Result<(HeaderMap, Vec<u8>), Outcome> {
         let decoded = self.requests.decode(record).await?;
         // If the record's headers can't be converted, a retry would fail in the same way.
-        let headers = headers::of(record, &decoded, &self.requests)
-            .map_err(|error| Outcome::GiveUp(format!("http: {error}").into()))?;
+        let give_up = |error| Outcome::GiveUp(format!("http: {error}").into());
+        let mut headers = headers::of(record, &decoded, &self.requests).map_err(give_up)?;
+        self.passed_headers
+            .add_to(&mut headers, record)
+            .map_err(give_up)?;
         let body = match decoded.value {
             Some(value) => value.json.into_bytes(),
             None => record.value().unwrap_or_default().to_vec(),

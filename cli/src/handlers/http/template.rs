@@ -60,6 +60,10 @@ impl HeaderTemplate {
         Ok(Self { name, parts })
     }
 
+    pub(super) fn name(&self) -> &HeaderName {
+        &self.name
+    }
+
     /// Returns the value, if this is the header `Content-Type`.
     pub(in crate::handlers) fn content_type(&self) -> Option<HeaderValue> {
         (self.name == CONTENT_TYPE).then(|| self.value().ok())?

@@ -1,0 +1,21 @@
+//! Names `--skip-tombstones` in the error of a record with a null value, which many services don't expect.
+
+use keyway::for_command::append_hint;
+use keyway::{Outcome, Record};
+
+/// Adds the hint if this is the failure of a single tombstone. A batch that fails as a whole is split down to that.
+pub(super) fn explain(records: &[Record], mut outcome: Outcome) -> Outcome {
+    if let Outcome::Failed(reason)
+    | Outcome::RetryAfter(_, reason)
+    | Outcome::GiveUp(reason)
+    | Outcome::DeadLetter(reason) = &mut outcome
+    {
+        if matches!(records, [record] if record.value().is_none()) {
+            append_hint(
+                reason,
+                "the record has a null value: --skip-tombstones skips such records",
+            );
+        }
+    }
+    outcome
+}
