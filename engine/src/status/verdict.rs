@@ -11,6 +11,7 @@
 //! `good` needs evidence: nothing waits, or records complete and the oldest due one is recent. So an incident that no rule knows
 //! is still not green, and [`waiting`] names what holds its records.
 
+mod remedy;
 mod waiting;
 mod wording;
 

@@ -253,6 +253,51 @@ fn zero_throughput_is_unknown_and_then_a_warning() {
     assert_eq!(verdict(engine.advance(3 * MINUTE))["level"], "good");
 }
 
+fn explanation(engine: &mut TestEngine) -> String {
+    verdict(engine)["explanation"].to_string()
+}
+
+#[test]
+fn blocked_calls_are_named() {
+    for (concurrency, locked_from, seconds) in [(1, 7, 15), (4, 40, 15), (8, 100, 45), (1, 0, 65)] {
+        let handler = move |record: Record| {
+            let is_locked = (locked_from..locked_from + 8).contains(&record.offset());
+            tokio::time::sleep(if is_locked { 2 * MINUTE } else { CALL })
+        };
+        let mut engine = engine(
+            base_builder()
+                .concurrency(concurrency)
+                .async_handler(handler),
+        );
+        engine.feed_all("t", 0, (0..200).map(|key| (key.to_string(), "")));
+        let text = explanation(engine.advance(seconds * SECOND));
+        assert!(text.contains("The oldest call has run for"), "{text}");
+        assert!(!text.contains("concurrency"), "{text}");
+    }
+}
+
+#[test]
+fn slow_calls_need_more_concurrency() {
+    for (seconds, batch) in [(2, 1), (12, 1), (19, 1), (50, 1), (25, 20), (55, 20)] {
+        let handler = move |_: Vec<Record>| tokio::time::sleep(seconds * SECOND);
+        let mut engine = engine(
+            base_builder()
+                .concurrency(2)
+                .async_batch_handler(handler)
+                .batch_max(batch),
+        );
+        engine.feed_all("t", 0, (0..900).map(|key| (key.to_string(), "")));
+        for second in 1..=180 {
+            let text = explanation(engine.advance(SECOND));
+            assert!(
+                !text.contains("oldest call"),
+                "{seconds} s at {second}: {text}"
+            );
+        }
+        assert!(explanation(&mut engine).contains("Raise the concurrency"));
+    }
+}
+
 #[test]
 fn large_backlog_is_never_good() {
     let mut engine = sleeping(SECOND);

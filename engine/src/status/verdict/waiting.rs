@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use keyway_core::{LimitReason, WaitReason};
 
+use super::remedy::remedy;
 use super::wording::{count, rate};
 use super::{Level, Verdict};
 use crate::status::snapshot::{Status, TroubleKind};
@@ -42,7 +43,7 @@ pub(super) fn explain(mut verdict: Verdict, status: &Status) -> Verdict {
             verdict.explanation += &format!(
                 " Waiting for {}: {records}.{overload} {}",
                 words.awaited,
-                status.waiting.remedy(reason)
+                remedy(status, reason)
             );
         }
     }

@@ -1,0 +1,61 @@
+//! Tells blocked calls from slow ones. More concurrency helps slow calls, but only adds to those that wait for a lock.
+
+use std::time::Duration;
+
+use keyway_core::WaitReason;
+
+use super::EVIDENCE_GRACE;
+use super::wording::time;
+use crate::status::snapshot::{SAMPLE_INTERVAL, Status};
+
+/// Calls are blocked if none completes for this many times their usual duration.
+const BLOCKED_FACTOR: u32 = 2;
+
+/// The usual duration of a call until one has completed.
+const INITIAL_CALL_TIME: Duration = Duration::from_secs(30);
+
+/// The number of samples that the usual duration is estimated from.
+const ESTIMATE_SAMPLES: usize = 30;
+
+/// Returns what an operator can do about records that wait for this reason.
+pub(super) fn remedy(status: &Status, reason: WaitReason) -> String {
+    let awaits_calls = matches!(
+        reason,
+        WaitReason::Workers | WaitReason::KeyOrder | WaitReason::Buffers
+    );
+    match status.oldest_running {
+        Some(age) if awaits_calls && is_blocked(status, age) => format!(
+            "The oldest call has run for {}. Find out what it waits for, such as a lock.",
+            time(age)
+        ),
+        _ => status.waiting.remedy(reason).to_owned(),
+    }
+}
+
+fn is_blocked(status: &Status, age: Duration) -> bool {
+    let stalled_for = status.waiting.stalled_for.min(age);
+    stalled_for >= EVIDENCE_GRACE
+        && (status.stuck > 0 || stalled_for >= BLOCKED_FACTOR * usual_call_time(status))
+}
+
+/// Estimates the duration of a call from the samples before the last completion.
+fn usual_call_time(status: &Status) -> Duration {
+    let latest_first = status.history.samples.iter().rev();
+    let earlier = latest_first.filter(|sample| sample.done < status.completed);
+    let samples = Vec::from_iter(earlier.take(ESTIMATE_SAMPLES));
+    let (Some(last), Some(first)) = (samples.first(), samples.last()) else {
+        return INITIAL_CALL_TIME;
+    };
+    // Little's law.
+    let in_flight: usize = samples.iter().map(|sample| sample.calls).sum();
+    let per_record =
+        SAMPLE_INTERVAL.mul_f64(in_flight as f64 / (status.completed - first.done) as f64);
+    // A batch completes many records at once, so the wait for the last completion counts too.
+    let waited = samples
+        .iter()
+        .filter(|sample| sample.done == last.done && sample.calls > 0);
+    match waited.count() as u32 {
+        0 | 1 => per_record,
+        intervals => per_record.max(intervals * SAMPLE_INTERVAL),
+    }
+}
