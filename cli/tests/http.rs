@@ -426,6 +426,14 @@ pub(crate) fn certificate(name: &str) -> String {
     folder.join(name).to_str().unwrap().to_owned()
 }
 
+/// Returns the test certificate with a byte order mark, and with `\n` for its line breaks.
+pub(crate) fn escaped_certificate() -> tempfile::NamedTempFile {
+    let pem = std::fs::read_to_string(certificate("localhost.pem")).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, format!("\u{feff}{}", pem.replace('\n', "\\n"))).unwrap();
+    file
+}
+
 /// Starts a server with the self-signed test certificate.
 pub(crate) fn tls_server() -> Server {
     let certificate_chain =
@@ -473,6 +481,10 @@ fn https_verifies_against_ssl_cert_file() {
         (&summary["records"], &summary["failed"]),
         (&10.into(), &0.into())
     );
+    assert_eq!(server.requests().len(), 10);
+
+    let escaped = escaped_certificate();
+    run(escaped.path().to_str().unwrap()).success();
     assert_eq!(server.requests().len(), 10);
 
     let (status, summary, events) = run(&certificate("other.pem")).wait_for_exit();

@@ -150,6 +150,16 @@ fn context_is_forwarded_without_exporter() {
 }
 
 #[test]
+fn exports_with_escaped_ssl_cert_file() {
+    let (receiver, ca) = (tls_server(), crate::http::escaped_certificate());
+    let url = receiver
+        .address
+        .replace("http://127.0.0.1", "https://localhost");
+    run_for_log(run_generated(&url).env("SSL_CERT_FILE", ca.path()), 0);
+    assert!(!receiver.requests().is_empty());
+}
+
+#[test]
 fn exports_over_tls_with_all_options() {
     let receiver = tls_server();
     let mut command = run_generated(

@@ -33,6 +33,8 @@ pub use base::metrics;
 pub use engine::for_command;
 #[doc(hidden)]
 pub use engine::for_stages;
+#[doc(hidden)]
+pub use kafka::certificates as for_tls;
 
 pub use keyway_causal as causality;
 pub use keyway_core::{Adaptive, Exhausted, LimitReason, Ordering};

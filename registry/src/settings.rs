@@ -8,6 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Uri};
 use keyway::ClientConfig;
+use keyway::for_tls::{TRUSTSTORE_TO_PEM, keystore_to_pem};
 use percent_encoding::percent_decode_str;
 
 use crate::formats::DecimalFraming;
@@ -95,6 +96,9 @@ impl Settings {
                 "these schema registry properties have no effect: they are not supported, another one overrides them, or the URL is not https"
             );
         }
+        if let Some(files) = &files {
+            warn_of_java_stores(&properties, files);
+        }
         Ok(Self {
             urls,
             headers,
@@ -124,6 +128,27 @@ fn skip_unsupported_key(problem: &str) -> Result<(), TlsError> {
         "no client certificate is sent to the schema registry, since `{KEY}` or the keystore {problem}"
     );
     Ok(())
+}
+
+/// An unsupported store is no error, since the registry may have a public CA and require no client certificate.
+fn warn_of_java_stores(properties: &Properties<'_>, files: &TlsFiles) {
+    for (store, file, instead, commands) in [
+        ("truststore", &files.ca, CA, TRUSTSTORE_TO_PEM),
+        (
+            "keystore",
+            &files.certificate,
+            CERTIFICATE,
+            &keystore_to_pem(),
+        ),
+    ] {
+        let location = format!("schema.registry.ssl.{store}.location");
+        if file.is_none() && properties.get(&location).is_some() {
+            tracing::warn!(
+                runbook = crate::RUNBOOK_SETTINGS,
+                "`{location}` is ignored, since its type is not PEM: convert a JKS file with {commands}, and set `{instead}`"
+            );
+        }
+    }
 }
 
 /// Returns the files that librdkafka's names set, or else Java's stores of the type PEM.

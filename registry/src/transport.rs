@@ -1,19 +1,19 @@
 //! HTTP connections and their TLS, for the registry and for the `keyway` command.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
+use keyway::for_tls::{self, TRUSTSTORE_TO_PEM, keystore_to_pem};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::ring::default_provider;
-use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::sign::CertifiedKey;
+use rustls::sign::{CertifiedKey, SigningKey};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
@@ -103,24 +103,34 @@ pub fn format_error_chain(error: &dyn std::error::Error) -> String {
     })
 }
 
-/// Describes a PEM error without its text, which may quote a key.
-fn describe(error: &pem::Error, expected: &str) -> String {
-    match error {
-        pem::Error::Io(error) => format!("can't be read: {error}"),
-        _ => format!("must name a PEM file with {expected}"),
+/// Returns the normalized text of a PEM file. `jks_conversion` has the commands for a JKS file in its place.
+fn read_pem(path: &Path, jks_conversion: &str) -> Result<String, String> {
+    let bytes = for_tls::read_file(path).map_err(|error| format!("can't be read: {error}"))?;
+    if for_tls::is_jks(&bytes) {
+        return Err(format!(
+            "names a JKS file: convert it with {jks_conversion}"
+        ));
+    }
+    Ok(for_tls::normalize_pem(&bytes))
+}
+
+/// The error omits the parser's, which may quote a key.
+fn read_certificates(
+    path: &Path,
+    jks_conversion: &str,
+) -> Result<Vec<CertificateDer<'static>>, String> {
+    let pem = read_pem(path, jks_conversion)?;
+    match CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>() {
+        Ok(all) if !all.is_empty() => Ok(all),
+        _ => Err("must name a PEM file with certificates".to_owned()),
     }
 }
 
-fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let all = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let all = all.and_then(|all| {
-        if all.is_empty() {
-            Err(pem::Error::NoItemsFound)
-        } else {
-            Ok(all)
-        }
-    });
-    all.map_err(|error| describe(&error, "certificates"))
+fn system_certificates() -> Vec<CertificateDer<'static>> {
+    let mut all = rustls_native_certs::load_native_certs().certs;
+    let repaired = for_tls::repaired_ssl_cert_file().unwrap_or_default();
+    all.extend(CertificateDer::pem_slice_iter(repaired.as_bytes()).flatten());
+    all
 }
 
 /// Verifies as usual, and also accepts a server whose own certificate is trusted, as OpenSSL does. `openssl req -x509` marks
@@ -136,8 +146,8 @@ struct Verifier {
 impl Verifier {
     fn load(ca: Option<&Path>) -> Result<Self, TlsError> {
         let trusted = match ca {
-            Some(path) => read_certificates(path).map_err(TlsError::Ca)?,
-            None => rustls_native_certs::load_native_certs().certs,
+            Some(path) => read_certificates(path, TRUSTSTORE_TO_PEM).map_err(TlsError::Ca)?,
+            None => system_certificates(),
         };
         Ok(Self {
             ca: ca.map(Path::to_owned),
@@ -158,7 +168,7 @@ impl Verifier {
     fn reload(&self) {
         // A pipe can be read only once.
         let file = self.ca.as_deref().filter(|path| path.is_file());
-        let current = file.and_then(|path| read_certificates(path).ok());
+        let current = file.and_then(|path| read_certificates(path, TRUSTSTORE_TO_PEM).ok());
         let renewed = current.filter(|current| *current != self.store().trusted);
         if let Some(Ok(store)) = renewed.map(TrustStore::new) {
             *self.last_valid() = Arc::new(store);
@@ -300,29 +310,42 @@ fn read_identity(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, Id
         Err(error @ IdentityError::UnsupportedKey(_)) => return Err(error),
         key => key,
     };
-    let chain = read_certificates(certificate).map_err(TlsError::Certificate)?;
-    match CertifiedKey::from_der(chain, key?, &default_provider()) {
-        Ok(identity) => Ok(Arc::new(identity)),
-        // The provider has no parser for the key.
-        Err(Error::General(_)) => Err(IdentityError::UnsupportedKey(
+    let chain =
+        read_certificates(certificate, &keystore_to_pem()).map_err(TlsError::Certificate)?;
+    let key = default_provider().key_provider.load_private_key(key?).map_err(|_| {
+        IdentityError::UnsupportedKey(
             "must name a key of a supported type: RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519",
+        )
+    })?;
+    check_key_matches(&chain[0], &*key)?;
+    Ok(Arc::new(CertifiedKey::new(chain, key)))
+}
+
+/// rustls's own check rejects the X.509 version 1 that `openssl x509 -req` issues. webpki parses that only as a trust anchor.
+fn check_key_matches(
+    certificate: &CertificateDer<'_>,
+    key: &dyn SigningKey,
+) -> Result<(), TlsError> {
+    let parsed = webpki::anchor_from_trusted_cert(certificate).map_err(|error| {
+        TlsError::Certificate(format!("must name a valid X.509 certificate: {error}"))
+    })?;
+    // An anchor has the public key without its DER header.
+    match key.public_key() {
+        Some(public) if !public.ends_with(&parsed.subject_public_key_info) => Err(TlsError::Key(
+            "can't be used with the certificate, which it does not match: use the key of the first certificate in the chain".to_owned(),
         )),
-        Err(error) => {
-            Err(TlsError::Key(format!("can't be used with the certificate: {error}")).into())
-        }
+        _ => Ok(()),
     }
 }
 
 fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, IdentityError> {
-    let invalid = |error| TlsError::Key(describe(&error, "an unencrypted private key"));
-    let bytes = fs::read(path).map_err(|error| invalid(pem::Error::Io(error)))?;
-    PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| {
-        let text = String::from_utf8_lossy(&bytes);
+    let text = read_pem(path, &keystore_to_pem()).map_err(TlsError::Key)?;
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| {
         match ENCRYPTED_KEY_MARKERS.iter().any(|marker| text.contains(marker)) {
             true => IdentityError::UnsupportedKey(
                 "must name a PEM file with an unencrypted private key: decrypt it with `openssl pkey`",
             ),
-            false => invalid(error).into(),
+            false => TlsError::Key("must name a PEM file with an unencrypted private key".to_owned()).into(),
         }
     })
 }

@@ -207,6 +207,67 @@ fn engine_works_over_tls() {
     world.verify(&CLEAN);
 }
 
+#[test]
+fn pem_variants_are_accepted() {
+    let tls = tls();
+    let world = World::on(&tls.cluster, 1, &[]);
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    let path = file.path().to_string_lossy();
+    // Another `Authority` would have the same subject, and OpenSSL tries only the first such CA.
+    let other = rcgen::generate_simple_self_signed([])
+        .expect("a certificate")
+        .cert
+        .pem();
+    let mut records = 0;
+    for (mark, separator) in [("\u{feff}", "\r\n"), ("", "\\n"), ("", " ")] {
+        let bundle =
+            format!("{mark}{}{mark}{}", other, tls.authority.pem()).replace('\n', separator);
+        fs::write(&file, &bundle).expect("a temporary file");
+        for ca in [("ssl.ca.pem", &*bundle), ("ssl.ca.location", &*path)] {
+            world.fill(1, 1);
+            records += 1;
+            // A member trusts the cluster unless `ssl.ca.pem` is replaced.
+            let properties = USER.into_iter().chain([("ssl.ca.pem", &*other), ca]);
+            let member = properties.fold(
+                world.member(&format!("m{records}")),
+                |member, (name, value)| member.property(name, value),
+            );
+            let member = member.start();
+            world.until_finished(records);
+            member.end();
+        }
+    }
+    world.verify(&CLEAN);
+}
+
+#[test]
+fn key_of_another_certificate_is_rejected() {
+    let issued = rcgen::generate_simple_self_signed(["client".to_owned()]).expect("a certificate");
+    for algorithm in [
+        &rcgen::PKCS_ECDSA_P256_SHA256,
+        &rcgen::PKCS_ECDSA_P384_SHA384,
+    ] {
+        let key = rcgen::KeyPair::generate_for(algorithm)
+            .expect("a key")
+            .serialize_pem();
+        let mut command = Command::new(keyway());
+        command.args([
+            "--json",
+            "group",
+            "inspect",
+            "--group",
+            "g",
+            "-Xsecurity.protocol=ssl",
+        ]);
+        command.args(["--brokers", tls().cluster.bootstrap()]);
+        command.arg(format!("-Xssl.certificate.pem={}", issued.cert.pem()));
+        command.arg(format!("-Xssl.key.pem={}", key.replace('\n', "\\n")));
+        let (_, _, stderr) = run_to_exit(&mut command);
+        assert!(stderr.contains("`ssl.key.pem` does not match"), "{stderr}");
+        assert!(key.lines().all(|line| !stderr.contains(line)), "{stderr}");
+    }
+}
+
 /// A client that can't connect to the cluster.
 struct BadClient<'a> {
     cause: &'a str,

@@ -121,11 +121,14 @@ fn join_continuations(name: &str, value: &str, lines: &[&str]) -> Option<(String
         value.push_str(next.trim());
     }
     if value.contains(PEM) {
-        while !value.contains("-----END") {
+        while value.rfind("-----END") < value.rfind(PEM)
+            || lines_left
+                .peek()
+                .is_some_and(|next| next.trim().starts_with(PEM))
+        {
             value.push('\n');
             value.push_str(lines_left.next()?.trim());
         }
-        value = value.replace("\\n", "\n");
     }
     Some((value, lines.len() - lines_left.len()))
 }
@@ -374,8 +377,18 @@ mod tests {
             format!("ssl.key.pem={}\ngroup.id=g", key.replace('\n', "\\n")),
             format!("ssl.key.pem={}\ngroup.id=g", key.replace('\n', "\\n\\\n  ")),
         ] {
-            assert_read(&text, &[("ssl.key.pem", key), ("group.id", "g")]);
+            let read = pairs(text.as_bytes()).unwrap();
+            assert_eq!(
+                keyway::for_tls::normalize_pem(read[0].1.as_bytes()).trim(),
+                key
+            );
+            assert_eq!(read[1..], [("group.id".to_owned(), "g".to_owned())]);
         }
+        let chain = [key; 3].join("\n");
+        assert_read(
+            &format!("ssl.ca.pem={chain}\ngroup.id=g"),
+            &[("ssl.ca.pem", &chain), ("group.id", "g")],
+        );
     }
 
     #[test]

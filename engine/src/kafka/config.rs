@@ -3,10 +3,12 @@
 //! - `rules`: properties that are rejected, and those without effect
 //! - `validate`: reports all configuration errors together; `diagnose`: explains librdkafka's own rejections
 //! - `brokers`: lenient parsing of `bootstrap.servers`
+//! - `certificates`: lenient parsing of PEM
 //! - `clients`: the consumer and producer configurations
 //! - `variables`: unexpanded placeholders
 
 mod brokers;
+pub mod certificates;
 mod clients;
 pub(super) mod diagnose;
 mod rules;

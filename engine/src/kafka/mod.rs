@@ -71,9 +71,9 @@ use std::sync::Arc;
 
 pub(crate) use admin::{AdminClient, Coordinator, TokenRequester};
 pub(crate) use close::{LeaveOutcome, StaticMember};
-pub use config::ConfigError;
 #[cfg(feature = "serde")]
 pub(crate) use config::translate_jaas;
+pub use config::{ConfigError, certificates};
 pub(crate) use config::{
     OffsetResetPolicy, Prefetch, Prepared, check_brokers, check_builder_property,
     checked_properties, configured_duration, fetch_bytes, max_poll_interval, pipelined_config,

@@ -7,10 +7,12 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use http_body_util::{BodyExt, Full, Limited};
-use hyper_rustls::{ConfigBuilderExt, HttpsConnector, HttpsConnectorBuilder};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{self, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::runtime::{Builder, Runtime};
 
@@ -37,7 +39,7 @@ impl Client {
         let tls =
             ClientConfig::builder_with_provider(ring).with_safe_default_protocol_versions()?;
         let tls = match receiver.url.scheme_str() {
-            Some("https") => tls.with_native_roots()?,
+            Some("https") => tls.with_root_certificates(system_roots()?),
             _ => tls.with_root_certificates(RootCertStore::empty()),
         };
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls.with_no_client_auth());
@@ -101,6 +103,20 @@ impl Drop for Client {
             runtime.shutdown_background();
         }
     }
+}
+
+fn system_roots() -> Result<RootCertStore, HttpError> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let repaired = keyway::for_tls::repaired_ssl_cert_file().unwrap_or_default();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(repaired.as_bytes()).flatten());
+    if roots.is_empty() {
+        return Err(
+            "no CA certificates were found: set SSL_CERT_FILE to a PEM file with the receiver's CA"
+                .into(),
+        );
+    }
+    Ok(roots)
 }
 
 fn root_cause(error: &dyn Error) -> String {

@@ -1,5 +1,7 @@
 //! TLS: private CAs, self-signed servers and client certificates. The command's HTTP handler shares this setup.
 
+mod version_1;
+
 use std::fs;
 use std::sync::Arc;
 
@@ -9,6 +11,7 @@ use keyway_registry::for_command::{self, TlsError, TlsFiles};
 use keyway_registry::{Registry, SetupError};
 use rcgen::{BasicConstraints, Certificate, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::json;
 use tempfile::NamedTempFile;
@@ -63,9 +66,7 @@ impl Identity {
     }
 
     fn file(&self) -> NamedTempFile {
-        let file = NamedTempFile::new().unwrap();
-        fs::write(&file, self.pem()).unwrap();
-        file
+        saved(self.pem())
     }
 
     /// Starts a registry with this certificate, which may demand one from `client_authority`.
@@ -79,6 +80,11 @@ impl Identity {
                     .build()
                     .unwrap()
             });
+        self.serve_with(verifier)
+    }
+
+    fn serve_with(&self, verifier: Arc<dyn ClientCertVerifier>) -> String {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap();
@@ -95,6 +101,12 @@ impl Identity {
             .url
             .replace("http:", "https:")
     }
+}
+
+fn saved(contents: impl AsRef<[u8]>) -> NamedTempFile {
+    let file = NamedTempFile::new().unwrap();
+    fs::write(&file, contents).unwrap();
+    file
 }
 
 fn client(url: &str, ssl: &[(&str, &NamedTempFile)]) -> Result<Registry, SetupError> {
@@ -268,4 +280,54 @@ fn unsupported_key_is_skipped() {
             Err(TlsError::Key(_))
         ));
     }
+}
+
+#[test]
+fn pem_variants_are_loaded_and_reloaded() {
+    let (authority, other) = (Identity::valid(), Identity::valid());
+    let url = authority.issue().serve(Some(&authority));
+    for (mark, separator) in [("\u{feff}", "\r\n"), ("", "\\n"), ("", " ")] {
+        let variant =
+            |identity: &Identity| mark.to_owned() + &identity.pem().replace('\n', separator);
+        let (ca, own) = (other.file(), other.issue().file());
+        let open = || client(&url, &[("ca", &ca), ("certificate", &own)]).unwrap();
+        let earlier = open();
+        fs::write(&ca, variant(&other) + &variant(&authority)).unwrap();
+        fs::write(&own, variant(&authority.issue())).unwrap();
+        assert_eq!(read(&earlier), Ok(21), "{separator:?}");
+        assert_eq!(read(&open()), Ok(21), "{separator:?}");
+    }
+}
+
+#[test]
+fn jks_gets_its_conversion() {
+    let (pem, jks) = (
+        Identity::valid().file(),
+        saved(b"\xfe\xed\xfe\xed\0\0\0\x02"),
+    );
+    let url = "https://127.0.0.1:1";
+    for (ssl, command) in [
+        (&[("ca", &jks)][..], "keytool -list -rfc"),
+        (
+            &[("ca", &pem), ("certificate", &jks)],
+            "keytool -importkeystore",
+        ),
+    ] {
+        let error = client(url, ssl).unwrap_err().to_string();
+        assert!(error.contains(command), "{error}");
+    }
+    warnings::collect();
+    let logged = || warnings::with("keytool -importkeystore").len();
+    assert_eq!(logged(), 0);
+    let mut config = ClientConfig::new();
+    config.set(
+        "schema.registry.ssl.ca.location",
+        pem.path().to_str().unwrap(),
+    );
+    config.set(
+        "schema.registry.ssl.keystore.location",
+        jks.path().to_str().unwrap(),
+    );
+    Registry::from_properties(config.set("schema.registry.url", url)).unwrap();
+    assert_eq!(logged(), 1);
 }

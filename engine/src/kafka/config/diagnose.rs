@@ -11,6 +11,7 @@
 //!
 //! - `names`: suggestions for unknown names; `foreign`: the properties of other clients
 //! - `translate`: Java client properties that are accepted
+//! - `tls_files`: files that OpenSSL can't load
 //! - `numbers`: numbers that librdkafka misreads
 //! - `conflicts`: properties that contradict each other
 
@@ -20,6 +21,7 @@ pub(in crate::kafka) mod jaas;
 mod names;
 mod numbers;
 mod tls;
+mod tls_files;
 mod translate;
 
 use std::sync::OnceLock;
@@ -66,7 +68,7 @@ const NEEDS_OIDC: &str = "needs librdkafka's own HTTP client, which no feature o
 /// # Errors
 /// Lists all properties that librdkafka rejects, sorted by name.
 pub(in crate::kafka) fn native(config: &ClientConfig) -> Result<NativeClientConfig, Failure> {
-    let rejected = match config.create_native_config() {
+    let rejected = match tls_files::inline_repaired(config).create_native_config() {
         Ok(native) if numbers::misread_numbers(config, &native).is_empty() => return Ok(native),
         Ok(_) => None,
         Err(error) => Some(error),
@@ -93,7 +95,7 @@ fn property_error(error: &KafkaError) -> String {
     match error {
         KafkaError::ClientConfig(result, text, name, _) => {
             let display_name = display_name(name);
-            match result {
+            let error = match result {
                 ConfResult::RD_KAFKA_CONF_UNKNOWN => match names::instead(name) {
                     Some(instead) => {
                         format!("librdkafka has no property {display_name}: {instead}")
@@ -101,6 +103,10 @@ fn property_error(error: &KafkaError) -> String {
                     None => format!("librdkafka has no property {display_name}"),
                 },
                 _ => format!("{display_name} {}", rejection_reason(name, text)),
+            };
+            match tls_files::jks_conversion(name).filter(|_| !names::is_known(name)) {
+                Some(commands) => format!("{error}. Convert a JKS file with {commands}"),
+                None => error,
             }
         }
         _ => "a property or its value contains a NUL byte".to_owned(),
@@ -175,7 +181,9 @@ pub(in crate::kafka) fn client_error(config: &ClientConfig, text: String) -> Fai
     let message = CONFLICTS
         .iter()
         .find(|(prefix, _)| text.starts_with(prefix));
-    Failure::invalid(if let Some((_, message)) = message {
+    Failure::invalid(if let Some(message) = tls_files::explain(config, &text) {
+        message
+    } else if let Some((_, message)) = message {
         (*message).to_owned()
     } else if text.starts_with("No provider for SASL mechanism") {
         let names = ["sasl.mechanism", "sasl.mechanisms"];

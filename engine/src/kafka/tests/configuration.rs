@@ -230,3 +230,38 @@ fn missing_ca_file_is_an_error() {
         assert!(error.contains("ssl.ca.location"), "{error}");
     }
 }
+
+#[cfg(any(feature = "ssl", feature = "ssl-vendored"))]
+#[test]
+fn jks_gets_its_conversion() {
+    let file = std::env::temp_dir().join(format!("keyway-jks-{}", std::process::id()));
+    let path = &*file.to_string_lossy();
+    let error = |property, value| {
+        let config = config_with(&[
+            ("security.protocol", "ssl"),
+            ("ssl.keystore.password", "hunter2"),
+            (property, value),
+        ]);
+        let client = prepared(&config).expect("valid so far").client;
+        let error = crate::kafka::Producer::open(&client, false).err();
+        error.expect("no client").to_string()
+    };
+    std::fs::write(&file, b"\xfe\xed\xfe\xed\0\0\0\x02").expect("a temporary file");
+    for (property, value, command) in [
+        ("ssl.keystore.location", path, "keytool -importkeystore"),
+        ("ssl.keystore.type", "JKS", "keytool -importkeystore"),
+        ("ssl.certificate.location", path, "openssl pkcs12"),
+        ("ssl.truststore.location", path, "keytool -list -rfc"),
+        ("ssl.ca.location", path, "keytool -list -rfc"),
+    ] {
+        let error = error(property, value);
+        assert!(
+            error.contains(property) && error.contains(command),
+            "{error}"
+        );
+        assert!(!error.contains("hunter2"), "{error}");
+    }
+    std::fs::write(&file, "no keystore").expect("a temporary file");
+    assert!(!error("ssl.keystore.location", path).contains("JKS"));
+    std::fs::remove_file(&file).expect("a temporary file");
+}

@@ -2,6 +2,8 @@
 
 use rdkafka::ClientConfig;
 
+use crate::kafka::config::certificates::normalize_pem;
+
 const HOSTNAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
 
 /// Java's properties, each with those of librdkafka that replace it.
@@ -48,18 +50,12 @@ pub(super) fn translate_tls(config: &mut ClientConfig) -> Vec<String> {
         for (java, own, value) in given {
             config.remove(java);
             for own in own {
-                config.set(
-                    *own,
-                    if own.ends_with(".pem") {
-                        with_line_breaks(&value)
-                    } else {
-                        value.clone()
-                    },
-                );
+                config.set(*own, &value);
             }
             notices.push(format!("`{java}` is treated as `{}`", own.join("` and `")));
         }
     }
+    normalize_inline_pem(config);
     if config
         .get(HOSTNAME_CHECK)
         .is_some_and(|value| value.trim().is_empty())
@@ -70,18 +66,13 @@ pub(super) fn translate_tls(config: &mut ClientConfig) -> Vec<String> {
     notices
 }
 
-/// Restores the lines of PEM text. A properties file joins continued lines, which Java accepts and OpenSSL does not.
-fn with_line_breaks(pem: &str) -> String {
-    let mut lines = Vec::new();
-    for (index, part) in pem.split("-----").enumerate() {
-        if index % 2 == 1 {
-            lines.push(format!("-----{part}-----"));
-        } else {
-            let base64 = Vec::from_iter(part.chars().filter(|c| !c.is_whitespace()));
-            lines.extend(base64.chunks(64).map(String::from_iter));
-        }
-    }
-    lines.join("\n") + "\n"
+fn normalize_inline_pem(config: &mut ClientConfig) {
+    let names = config.config_map().into_keys();
+    let inline = names.filter(|name| name.ends_with(".pem"));
+    let normalized = inline
+        .filter_map(|name| Some((name.to_owned(), normalize_pem(config.get(name)?.as_bytes()))));
+    let normalized = Vec::from_iter(normalized);
+    config.extend(normalized);
 }
 
 #[cfg(test)]
@@ -121,8 +112,12 @@ mod tests {
             "QUJD".repeat(16)
         )
         .repeat(2);
-        for separator in ["\n", "\r\n", " ", ""] {
+        for separator in ["\n", "\r\n", "\\n", " ", ""] {
             let given = pem.replace('\n', separator);
+            assert_eq!(
+                translated(&[("ssl.ca.pem", &given)]),
+                [format!("ssl.ca.pem={pem}")]
+            );
             assert_eq!(
                 translated(&[
                     ("ssl.truststore.type", "PEM"),
