@@ -26,7 +26,7 @@ use crate::api::causal_status::CausalStatus;
 use crate::api::hooks::Preparing;
 use crate::config::circuit_breaker::CircuitStatus;
 use crate::kafka::{ClientError, TopicPartition};
-use crate::status::health::Health;
+use crate::status::health::{Health, Stuck};
 use crate::status::lag_trend::Trend;
 use crate::status::waits::Waiting;
 
@@ -143,6 +143,7 @@ pub struct Status {
     pub(crate) ownership: Ownership,
     pub(crate) trend: Option<Trend>,
     pub(crate) waiting: Waiting,
+    pub(crate) oldest_call: Option<Stuck>,
     pub(crate) fetch_max_bytes: u64,
     /// True if the member lags, and mostly waits for fetches that their size limit cuts off.
     pub(crate) is_fetch_limited: bool,

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+pub(super) use self::remedy::remedy;
 pub use self::wording::number;
 use self::wording::{count, time, trend_sentence};
 use crate::status::health::{Health, NotReady};

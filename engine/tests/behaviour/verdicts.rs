@@ -273,6 +273,12 @@ fn blocked_calls_are_named() {
         let text = explanation(engine.advance(seconds * SECOND));
         assert!(text.contains("The oldest call has run for"), "{text}");
         assert!(!text.contains("concurrency"), "{text}");
+        let place = format!("in t-0 at offset {locked_from}.");
+        let remedy = json_of(&mut engine, "/status")["waits"][0]["remedy"].to_string();
+        assert!(
+            text.contains(&place) && remedy.contains(&place),
+            "{text} {remedy}"
+        );
     }
 }
 

@@ -198,6 +198,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
             stuck: calls.stuck_count(),
             replaced: calls.replaced_count(),
             oldest_running: calls.oldest_age(now),
+            oldest_call: calls.oldest_call(&cx.slots, now),
             completed: counters.completed,
             failed: counters.failed,
             sent: counters.sent,

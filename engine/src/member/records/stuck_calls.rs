@@ -39,8 +39,8 @@ pub(crate) struct CallScan {
     stuck: Vec<StuckCall>,
     /// The number of stuck calls that no extra worker replaces.
     unreplaced: usize,
-    /// The start time of the oldest call.
-    oldest_since: Option<Timestamp>,
+    /// The oldest call, even if it is not stuck yet.
+    oldest: Option<StuckCall>,
     /// The number of calls on each route.
     by_route: Vec<usize>,
     /// The offsets of the records being handled.
@@ -100,7 +100,11 @@ impl CallScan {
     }
 
     pub(crate) fn oldest_age(&self, now: Timestamp) -> Option<Duration> {
-        self.oldest_since.map(|since| now.since(since))
+        self.oldest.map(|call| now.since(call.since))
+    }
+
+    pub(crate) fn oldest_call(&self, slots: &Slots, now: Timestamp) -> Option<Stuck> {
+        self.oldest.map(|call| call.to_status(slots, now))
     }
 
     pub(crate) fn count_on_route(&self, route: RouteId) -> usize {
@@ -142,15 +146,20 @@ impl StuckCallDetector {
         pool.calls(|worker, call| {
             scan.by_route[route.index()] += 1;
             scan.by_slot.entry(call.slot).or_default().push(call.offset);
-            let oldest = scan.oldest_since.get_or_insert(call.since);
-            *oldest = call.since.min(*oldest);
+            let call = StuckCall {
+                since: call.since,
+                slot: call.slot,
+                offset: call.offset,
+                worker,
+            };
+            if scan
+                .oldest
+                .is_none_or(|oldest| (call.since, call.offset) < (oldest.since, oldest.offset))
+            {
+                scan.oldest = Some(call);
+            }
             if now.since(call.since) >= state.stuck_after {
-                scan.stuck.push(StuckCall {
-                    since: call.since,
-                    slot: call.slot,
-                    offset: call.offset,
-                    worker,
-                });
+                scan.stuck.push(call);
             }
         });
         let stuck = scan.stuck.len() - stuck_before;

@@ -13,8 +13,8 @@ use crate::status::snapshot::{
     Event, History, LongLane, MemberInfo, PartitionStatus, RouteStatus, SAMPLE_INTERVAL, Sample,
     Status, TenantStatus, Trouble, batch_setting,
 };
-use crate::status::verdict::{Level, Verdict};
-use crate::status::waits::{WaitWords, Waiting};
+use crate::status::verdict::{Level, Verdict, remedy};
+use crate::status::waits::WaitWords;
 
 /// Number of values in each history series: ten minutes.
 const HISTORY_VALUES: usize = 60;
@@ -53,7 +53,7 @@ pub(super) fn status(status: &Status, health: &Health, detailed: Option<&TopicPa
         "history": history_json(&status.history),
     });
     all["verdict"] = Verdict::of_member(status, health).to_json();
-    all["waits"] = waits_json(&status.waiting);
+    all["waits"] = waits_json(status);
     all["admin_api"] = member_info.admin_api.into();
     all["group_partitions"] = status.group_partitions.into();
     all["ownership"] = json!({"state": status.ownership.name(), "error": status.ownership.error()});
@@ -86,8 +86,8 @@ pub(super) fn reason(why: &NotReady) -> Value {
 }
 
 /// Lists the reasons for which records wait, the largest share first.
-fn waits_json(waiting: &Waiting) -> Value {
-    let mut all = Vec::from_iter(waiting.records.iter());
+fn waits_json(status: &Status) -> Value {
+    let mut all = Vec::from_iter(status.waiting.records.iter());
     all.sort_by_key(|(_, records)| Reverse(*records));
     let entry = |(reason, records): (WaitReason, u64)| {
         let WaitWords {
@@ -96,7 +96,7 @@ fn waits_json(waiting: &Waiting) -> Value {
             awaited,
             ..
         } = WaitWords::of(reason);
-        let remedy = waiting.remedy(reason);
+        let remedy = remedy(status, reason);
         json!({"reason": name, "records": records, "due": reason.is_due(), "text": awaited, "remedy": remedy, "runbook": runbook})
     };
     all.into_iter().map(entry).collect()
@@ -317,6 +317,7 @@ fn event_json(event: &Event) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::status::waits::Waiting;
 
     #[test]
     fn round_trips_name_pipelining() {
@@ -326,7 +327,11 @@ mod tests {
                 ..Waiting::default()
             };
             waiting.records.add(WaitReason::Writes, 1);
-            let remedy = waits_json(&waiting)[0]["remedy"].to_string();
+            let status = Status {
+                waiting,
+                ..Status::default()
+            };
+            let remedy = waits_json(&status)[0]["remedy"].to_string();
             assert_eq!(remedy.contains("pipeline_outputs"), awaits_round_trips);
         }
     }

@@ -18,15 +18,17 @@ const INITIAL_CALL_TIME: Duration = Duration::from_secs(30);
 const ESTIMATE_SAMPLES: usize = 30;
 
 /// Returns what an operator can do about records that wait for this reason.
-pub(super) fn remedy(status: &Status, reason: WaitReason) -> String {
+pub(in crate::status) fn remedy(status: &Status, reason: WaitReason) -> String {
     let awaits_calls = matches!(
         reason,
         WaitReason::Workers | WaitReason::KeyOrder | WaitReason::Buffers
     );
-    match status.oldest_running {
-        Some(age) if awaits_calls && is_blocked(status, age) => format!(
-            "The oldest call has run for {}. Find out what it waits for, such as a lock.",
-            time(age)
+    match &status.oldest_call {
+        Some(call) if awaits_calls && is_blocked(status, call.lasting) => format!(
+            "The oldest call has run for {}, in {} at offset {}. Find out what it waits for, such as a lock.",
+            time(call.lasting),
+            call.partition,
+            call.offset
         ),
         _ => status.waiting.remedy(reason).to_owned(),
     }
