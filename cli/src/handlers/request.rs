@@ -53,11 +53,14 @@ pub(crate) struct RequestOptions {
 
 impl RequestOptions {
     pub(super) fn check(&self, posts_each_record: bool) -> Result<(), String> {
-        match posts_each_record || self.pass_headers.is_empty() {
-true => Ok(()),
-false => Err("--pass-headers needs --handler http:URL without --batch: remove it. Batches and exec:CMD get each \
-                 record's headers in its JSON".to_owned()),
-}
+        if posts_each_record || self.pass_headers.is_empty() {
+            return Ok(());
+        }
+        Err(
+            "--pass-headers needs --handler http:URL without --batch: remove it. \
+             Batches and exec:CMD get each record's headers in its JSON"
+                .to_owned(),
+        )
     }
 }
 

@@ -15,7 +15,7 @@
 //!
 //! A chosen record starts unless [admission](super::admission) finds a blocker. Its lane then makes way for the next.
 
-pub(crate) mod filter;
+mod filter;
 mod merge;
 pub(crate) mod priority;
 pub(crate) mod probes;

@@ -18,7 +18,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a resumed partition may take to deliver: a review, the broker's wait in the fetch in flight, and its own fetch.
 pub(crate) const RESUME_TIME: Duration = Duration::from_millis(200);
 
-/// How long a live partition may be passed over while the buffers are full. It is known only some time after it has begun.
+/// How long a live partition may be skipped while the buffers are full. It is known only some time after it has begun.
 const MAX_LIVE_WAIT: Duration = Duration::from_millis(500);
 
 /// What the last review has found, and when the next is due.
@@ -154,7 +154,7 @@ impl<P> BackPressure<'_, P> {
         }
     }
 
-    /// Returns true if librdkafka has passed a partition over for too long, as it does with the last of its list while its queue is full.
+    /// Returns true if librdkafka has skipped a partition for too long, as it does with the last of its list while its queue is full.
     fn is_starving(&self, partition: &Partition<P>, now: Timestamp) -> bool {
         let max_wait = match self.is_behind(partition) && !partition.fetch.was_caught_up {
             // Backlogs take turns, so each waits for all others.
