@@ -37,6 +37,7 @@ pub use engine::for_stages;
 pub use kafka::certificates as for_tls;
 
 pub use keyway_causal as causality;
+pub use keyway_causal::TopicId;
 pub use keyway_core::{Adaptive, Exhausted, LimitReason, Ordering};
 pub use keyway_offsets as offsets;
 pub use keyway_offsets::KeySelector;

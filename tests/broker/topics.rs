@@ -252,6 +252,8 @@ fn assert_recreated_topic_is_read(
     let world = World::new(1);
     let values: Arc<Mutex<Vec<String>>> = Arc::default();
     let seen = Arc::clone(&values);
+    let (sender, handled) = std::sync::mpsc::channel();
+    let old_id = world.cluster.topic_id(&world.topic);
     let member = world
         .member("m")
         .protocol(protocol)
@@ -263,6 +265,7 @@ fn assert_recreated_topic_is_read(
                 seen.lock()
                     .expect("an unpoisoned lock")
                     .push(value.into_owned());
+                sender.send(record.clone()).expect("a receiver");
             })
         })
         .start();
@@ -314,12 +317,20 @@ fn assert_recreated_topic_is_read(
     wait::until("the last record runs last", WAIT_TIMEOUT, || {
         (new_values().pop()? == format!("new-{}", records - 1)).then_some(())
     });
-    member.until("the log end is reached", |status| {
+    let new_id = world.cluster.topic_id(&world.topic);
+    member.until("the log end is reached under the new id", |status| {
         let mut partitions = status.partitions.iter();
-        partitions.all(|part| part.base == records as i64)
+        partitions.any(|part| part.topic_id == Some(new_id) && part.base == records as i64)
     });
     member.end();
     assert_eq!(world.committed_holes(), [(records as i64, 0)]);
+    let ids = Vec::from_iter(handled.try_iter().map(|record| record.topic_id()));
+    assert_eq!(ids[..20], [Some(old_id); 20], "{protocol:?}");
+    assert_eq!(
+        ids[ids.len() - records..],
+        vec![Some(new_id); records],
+        "{protocol:?}"
+    );
 }
 
 /// Fetching must resume at the lowest incomplete offset, and not where the consumer last fetched. Otherwise none of the

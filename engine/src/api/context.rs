@@ -12,6 +12,7 @@ use keyway_core::{Leases, MAX_SLOTS};
 
 use crate::api::lineage::LineageWriter;
 use crate::api::output::OutputTopics;
+use crate::api::topic_ids::TopicIdHistory;
 use crate::api::trace::Tracer;
 use crate::base::clock::Clock;
 use crate::base::log_limit::LogLimiter;
@@ -115,6 +116,8 @@ impl Fences {
 pub(crate) struct Shared {
     leases: Arc<Leases>,
     fences: Fences,
+    /// Boxed, since each lookup writes to its lock.
+    topic_ids: Box<TopicIdHistory>,
     clock: Clock,
     /// True if error texts are truncated to the length that dead letters store, instead of the shorter length that the
     /// status shows.
@@ -141,6 +144,7 @@ impl Shared {
         Self {
             leases,
             fences: Fences::new(),
+            topic_ids: Box::default(),
             clock,
             keeps_long_errors: false,
             logs_keys: false,
@@ -270,6 +274,10 @@ impl Shared {
 
     pub(crate) fn clock(&self) -> &Clock {
         &self.clock
+    }
+
+    pub(crate) fn topic_ids(&self) -> &TopicIdHistory {
+        &self.topic_ids
     }
 
     /// Sets the fence of a new assignment. Call this after the previous assignment's lease has ended and before the

@@ -17,5 +17,6 @@ pub(crate) mod record;
 pub(crate) mod rider;
 pub(crate) mod stream;
 pub(crate) mod subscription;
+pub(crate) mod topic_ids;
 pub mod trace;
 pub(crate) mod wake;

@@ -16,6 +16,7 @@ mod message;
 use std::fmt;
 use std::sync::Arc;
 
+use keyway_causal::TopicId;
 use keyway_core::{Epoch, LaneIndex, Leases, PartitionSlot, TaskRef};
 use keyway_offsets::Offset;
 use tracing::Span;
@@ -150,6 +151,18 @@ impl Record {
     /// The name of the topic.
     pub fn topic(&self) -> &str {
         self.message.native().topic_name()
+    }
+
+    /// The id that the topic had when the partition was assigned (KIP-516). A topic that is deleted and recreated reuses
+    /// its offsets under a new id, so include it in a key for idempotent writes.
+    ///
+    /// It is the same for all records of an assignment. If the topic is recreated while the member runs, new records can
+    /// have the old id until the member notices, in about 10 s. They then run again, with the new id.
+    ///
+    /// `None` if the brokers have no topic ids (before Kafka 2.8), if requests for it kept failing for 5 s, and for a
+    /// record that was read outside an engine.
+    pub fn topic_id(&self) -> Option<TopicId> {
+        self.shared.topic_ids().get(self.topic(), self.epoch)
     }
 
     /// The partition, from 0.

@@ -254,6 +254,8 @@ pub struct PartitionStatus {
     /// True if the topic's id is known, so that a deleted and recreated topic is detected. Older brokers do not report
     /// it.
     pub identified: bool,
+    /// The topic id of this assignment, which its records have as [`Record::topic_id`](crate::Record::topic_id).
+    pub topic_id: Option<keyway_causal::TopicId>,
     /// Records received and not complete.
     pub buffered: usize,
     /// Records dispatched to workers, without those that are queued ahead for an async or CPU-bound handler.

@@ -209,6 +209,7 @@ impl MemoryCluster {
         ResolvedStart {
             restored: self.log.restored(partition, first, self.max_window),
             with_key_offsets: self.log.with_key_offsets(partition, self.max_window),
+            topic_id: Some(topic_id(&partition.topic)),
             epoch_bound: None,
             map_discarded: false,
             skips_backlog: false,

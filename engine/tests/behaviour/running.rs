@@ -66,6 +66,22 @@ fn handler_sees_all_record_fields() {
     );
 }
 
+#[cfg(not(on_broker))] // In-memory only: a real broker chooses the id.
+#[test]
+fn records_and_status_have_the_topic_id() {
+    let (lanes, ids) = std::sync::mpsc::channel();
+    let calls = lanes.clone();
+    let mut engine = engine(
+        base_builder()
+            .handler(move |record: &Record| calls.send(record.topic_id()).expect("a receiver"))
+            .lane_by(move |record| lanes.send(record.topic_id()).is_ok()),
+    );
+    engine.feed("t", 0, "k", "v").run();
+    let id = Some(keyway::testing::topic_id("t"));
+    assert_eq!(Vec::from_iter(ids.try_iter()), [id, id]);
+    assert_eq!(engine.status().partitions[0].topic_id, id);
+}
+
 #[test]
 fn all_handlers_keep_key_order() {
     let kinds: [(&str, Builder); 6] = [

@@ -24,6 +24,8 @@ mod prepare;
 pub(crate) mod restore;
 pub(crate) mod sends;
 pub(crate) mod spawn;
+#[cfg(test)]
+mod topic_id_tests;
 pub(crate) mod topic_query;
 pub(crate) mod writer;
 

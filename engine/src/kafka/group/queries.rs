@@ -281,6 +281,14 @@ impl GroupClient {
             .map_err(ClientError::of)
     }
 
+    /// Directs requests that any broker can serve to a connected one, instead of the controller. Does nothing once it has
+    /// succeeded. `topic` is one that this client reads.
+    pub(crate) fn prefer_connected_broker(&self, topic: &str) {
+        if let Ok((client, _call)) = self.enter() {
+            client.prefer_connected_broker(topic);
+        }
+    }
+
     /// Returns the id of each of these topics.
     ///
     /// # Errors

@@ -258,6 +258,12 @@ impl Client {
         }
     }
 
+    /// See [`AnyBroker::prefer_connected`].
+    pub(crate) fn prefer_connected_broker(&self, topic: &str) {
+        // SAFETY: a live client.
+        unsafe { self.any_broker.prefer_connected(self.handle(), topic) };
+    }
+
     /// Names a topic to request when only the brokers are needed, in place of all topics.
     pub(crate) fn set_own_topic(&self, topic: &Arc<str>) {
         let _ = self.any_broker.own_topic.set(Arc::clone(topic));

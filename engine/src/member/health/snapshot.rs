@@ -100,6 +100,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
             fetch_confirmed: Duration::ZERO,
             caught_up: self.view.cluster.is_caught_up(partition),
             identified: self.view.partitions.knows_topic_id(partition),
+            topic_id: self.view.partitions.restored_topic_id(partition),
             buffered: part.buffered,
             running: part.running,
             on_hold: part.on_hold,

@@ -6,7 +6,7 @@
 //! | the epoch, which distinguishes its records and results from those of other assignments | the core, and `slots.rs` |
 //! | the permission to commit, and the rider that the broker has stored | [`OwnedPartitions`](crate::cluster::owned::OwnedPartitions) |
 //! | the pending `prepare` hook | `preparations.rs` |
-//! | the topic id | `topic_ids.rs` |
+//! | the topic id | `topic_ids.rs`, and `Shared` for its records |
 //!
 //! Only [`Partitions::begin_assignment`] and [`Partitions::end_assignments`] create and remove this state. The
 //! exception is the lease: a revoke ends it earlier, so that no more records start while the revoke waits for running
@@ -63,8 +63,16 @@ impl Partitions {
             core.topic_identified(slot);
         }
         let partition = cx.slots.partition(slot);
-        self.topic_ids
-            .on_restored(partition, restored.committed, found.skips_backlog, now);
+        cx.shared
+            .topic_ids()
+            .insert(&partition.topic, epoch, found.topic_id);
+        self.topic_ids.on_restored(
+            partition,
+            found.topic_id,
+            restored.committed,
+            found.skips_backlog,
+            now,
+        );
         let assigned = Assigned {
             partition: partition.clone(),
             offset: restored.committed.unwrap_or(restored.start).get(),

@@ -68,7 +68,7 @@ use crate::cluster::kafka::topic_query::{FoundTopics, TopicIdsFetched, TopicQuer
 use crate::cluster::owned::OwnedPartitions;
 use crate::config::resolved::Settings;
 use crate::config::sequencing::Sequencing;
-use crate::kafka::{ClientError, TopicPartition, max_poll_interval};
+use crate::kafka::{ClientError, TopicId, TopicPartition, max_poll_interval};
 use crate::status::health::NotReady;
 
 /// The member's subscription, group membership and assignments.
@@ -274,6 +274,10 @@ impl Partitions {
         }
         self.causal.detect_deleted_topics(core, response, now);
         self.topic_ids.on_response(response, now)
+    }
+
+    pub(crate) fn restored_topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        self.topic_ids.restored_id(partition)
     }
 
     pub(crate) fn knows_topic_id(&self, partition: &TopicPartition) -> bool {

@@ -31,6 +31,8 @@ const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::f
 #[derive(Debug)]
 struct AssignedPartition {
     restored_at: Timestamp,
+    /// The topic id that the restore read, and that the records have.
+    restored_id: Option<TopicId>,
     committed: Option<Offset>,
     /// True if the partition had no commit and did not start at the beginning of its log.
     skips_backlog: bool,
@@ -79,22 +81,29 @@ impl TopicIds {
         self.id_of(partition).is_some()
     }
 
-    /// Returns the id of the topic that the partition was restored under, if it is known.
+    /// Returns the id of the partition's topic, once a request after the restore has confirmed it.
     pub(super) fn id_of(&self, partition: &TopicPartition) -> Option<TopicId> {
         self.assigned_partitions.get(partition)?.id
     }
 
-    /// Records that a partition has started from the offset `committed`. The partition is assumed to belong to the
-    /// topic that exists now, whatever that topic's id is.
+    /// Returns the id that the partition's records have. A later response never changes it.
+    pub(super) fn restored_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        self.assigned_partitions.get(partition)?.restored_id
+    }
+
+    /// Records that a partition has started from the offset `committed`. Without a `restored_id`, it is assumed to belong
+    /// to the topic that exists now, whatever that topic's id is.
     pub(super) fn on_restored(
         &mut self,
         partition: &TopicPartition,
+        restored_id: Option<TopicId>,
         committed: Option<Offset>,
         skips_backlog: bool,
         now: Timestamp,
     ) {
         let entry = AssignedPartition {
             restored_at: now,
+            restored_id,
             committed,
             skips_backlog,
             id: None,
@@ -174,6 +183,7 @@ impl TopicIds {
                         .as_ref()
                         .is_some_and(is_old_commit)
                         || skipped_new_log
+                        || entry.restored_id.is_some_and(|restored| restored != id)
                 }
             };
             if is_recreated {
@@ -219,8 +229,8 @@ mod tests {
     #[test]
     fn changed_id_restarts_only_older_partitions() {
         let mut topic_ids = TopicIds::default();
-        topic_ids.on_restored(&tp(0), None, false, at(1));
-        topic_ids.on_restored(&tp(1), None, false, at(1));
+        topic_ids.on_restored(&tp(0), None, None, false, at(1));
+        topic_ids.on_restored(&tp(1), None, None, false, at(1));
         assert_eq!(
             topic_ids
                 .due_request(&[], at(2))
@@ -235,10 +245,10 @@ mod tests {
         );
         assert!(response(&mut topic_ids, 2, 7).is_empty());
         assert_eq!(topic_ids.due_request(&[], at(11)), None);
-        topic_ids.on_restored(&tp(1), None, false, at(12));
+        topic_ids.on_restored(&tp(1), None, None, false, at(12));
         assert!(topic_ids.due_request(&[], at(12)).is_some());
         assert_eq!(response(&mut topic_ids, 11, 8), [tp(0)]);
-        topic_ids.on_restored(&tp(0), None, false, at(13));
+        topic_ids.on_restored(&tp(0), None, None, false, at(13));
         assert!(response(&mut topic_ids, 14, 8).is_empty());
         assert!(response(&mut topic_ids, 24, 8).is_empty());
         topic_ids.on_unassigned(&tp(1), offset(3));
@@ -249,22 +259,22 @@ mod tests {
     fn old_topic_commit_is_detected_on_reassignment() {
         let mut topic_ids = TopicIds::default();
         for partition in [0, 1, 2] {
-            topic_ids.on_restored(&tp(partition), None, false, at(1));
+            topic_ids.on_restored(&tp(partition), None, None, false, at(1));
         }
         assert!(response(&mut topic_ids, 2, 7).is_empty());
         for partition in [0, 1, 2] {
             topic_ids.on_unassigned(&tp(partition), offset(20));
         }
-        topic_ids.on_restored(&tp(0), Some(offset(20)), false, at(3));
-        topic_ids.on_restored(&tp(1), Some(offset(4)), false, at(3));
-        topic_ids.on_restored(&tp(2), None, false, at(3));
+        topic_ids.on_restored(&tp(0), None, Some(offset(20)), false, at(3));
+        topic_ids.on_restored(&tp(1), None, Some(offset(4)), false, at(3));
+        topic_ids.on_restored(&tp(2), None, None, false, at(3));
         assert_eq!(
             response(&mut topic_ids, 4, 8),
             [tp(0)],
             "the other partitions have no commit of the old topic"
         );
         topic_ids.on_unassigned(&tp(1), offset(5));
-        topic_ids.on_restored(&tp(1), Some(offset(5)), false, at(6));
+        topic_ids.on_restored(&tp(1), None, Some(offset(5)), false, at(6));
         assert!(
             !response(&mut topic_ids, 7, 8).contains(&tp(1)),
             "the topic id is unchanged"
@@ -282,18 +292,18 @@ mod tests {
         );
         assert!(response(&mut topic_ids, 11, 8).is_empty());
         for (partition, skips_backlog) in [(0, true), (1, false)] {
-            topic_ids.on_restored(&tp(partition), None, skips_backlog, at(12));
+            topic_ids.on_restored(&tp(partition), None, None, skips_backlog, at(12));
         }
         assert_eq!(response(&mut topic_ids, 13, 8), [tp(0)]);
-        topic_ids.on_restored(&tp(0), None, false, at(14));
+        topic_ids.on_restored(&tp(0), None, None, false, at(14));
         assert!(response(&mut topic_ids, 15, 8).is_empty());
     }
 
     #[test]
     fn first_topic_id_is_not_a_recreation() {
         let mut topic_ids = TopicIds::default();
-        topic_ids.on_restored(&tp(0), Some(offset(20)), false, at(1));
-        topic_ids.on_restored(&tp(1), None, true, at(1));
+        topic_ids.on_restored(&tp(0), None, Some(offset(20)), false, at(1));
+        topic_ids.on_restored(&tp(1), None, None, true, at(1));
         assert!(response(&mut topic_ids, 2, 0).is_empty());
         assert!(!topic_ids.has_topic_id(&tp(0)));
         assert!(response(&mut topic_ids, 12, 7).is_empty());
@@ -305,9 +315,23 @@ mod tests {
     }
 
     #[test]
+    fn recreation_during_the_restore_restarts() {
+        let mut topic_ids = TopicIds::default();
+        for (partition, id) in [(0, 7), (1, 8), (2, 0)] {
+            topic_ids.on_restored(&tp(partition), TopicId::new([id; 16]), None, false, at(2));
+        }
+        assert!(
+            response(&mut topic_ids, 1, 7).is_empty(),
+            "an older request"
+        );
+        assert_eq!(response(&mut topic_ids, 3, 8), [tp(0)]);
+        assert_eq!(topic_ids.restored_id(&tp(2)), None);
+    }
+
+    #[test]
     fn failed_requests_back_off() {
         let mut topic_ids = TopicIds::default();
-        topic_ids.on_restored(&tp(0), None, false, at(0));
+        topic_ids.on_restored(&tp(0), None, None, false, at(0));
         let mut request_times = Vec::new();
         for second in 0..2_000 {
             if topic_ids.due_request(&[], at(second)).is_some() {

@@ -6,7 +6,6 @@ use keyway_core::{Arrival, Epoch, LaneId, LaneIndex, LaneNames, Ordering, Partit
 use keyway_offsets::Offset;
 
 use super::order_conflicts::OrderConflicts;
-use crate::api::context::Shared;
 use crate::api::errors::stop::StopReason;
 use crate::api::record::{Message, Record};
 use crate::base::panics::caught;
@@ -88,7 +87,7 @@ impl LaneAssigner {
                 Ok((lane, Message::from(record)))
             }
             LaneRule::Custom(lane_fn) => {
-                let record = user_record(record, slot, offset, &cx.shared);
+                let record = user_record(record, slot, offset, cx);
                 // The function only reads the record, so a panic can't leave the engine in an inconsistent state.
                 let result = caught(|| lane_fn(&record));
                 let (message, _) = record.into_parts();
@@ -104,19 +103,14 @@ impl LaneAssigner {
 }
 
 /// Wraps a record for the user's lane function.
-fn user_record(
-    record: NativeRecord,
-    slot: PartitionSlot,
-    offset: Offset,
-    shared: &Arc<Shared>,
-) -> Record {
+fn user_record(record: NativeRecord, slot: PartitionSlot, offset: Offset, cx: &Context) -> Record {
     let at = TaskRef {
         offset,
-        epoch: Epoch::NONE,
+        epoch: cx.slots.epoch(slot).unwrap_or(Epoch::NONE),
         slot,
         lane: LaneIndex(0),
         bytes: 0,
         attempt: 1,
     };
-    Record::new(Message::from(record), &at, 0, Arc::clone(shared))
+    Record::new(Message::from(record), &at, 0, Arc::clone(&cx.shared))
 }

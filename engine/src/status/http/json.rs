@@ -241,6 +241,7 @@ fn partition_json(part: &PartitionStatus, status: &Status, is_detailed: bool) ->
     let mut value = json!({
         "topic": &*part.partition.topic,
         "partition": part.partition.partition,
+        "topic_id": part.topic_id.map(|id| id.to_string()),
         "committed": part.committed,
         "log_end": part.log_end,
         "fetch": part.fetch.name(),

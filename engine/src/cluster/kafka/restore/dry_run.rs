@@ -8,6 +8,7 @@ use super::RestorePolicy;
 use super::pre_join::PreJoinSnapshot;
 use super::queries::fetch_commits;
 use super::start_offset::resolve;
+use super::topic_ids::fetch_topic_ids;
 use crate::admin::Group;
 use crate::api::errors::group::GroupError;
 use crate::api::errors::stop::StopReason;
@@ -24,7 +25,14 @@ pub(crate) fn metadata_errors(
     }
     group.query_commits(&settings.subscription, move |client, names, timeout| {
         let pre_join = PreJoinSnapshot::default();
-        let mut fetched = fetch_commits(client, names, &HashMap::new(), &pre_join, timeout)?;
+        let mut fetched = fetch_commits(
+            client,
+            names,
+            &HashMap::new(),
+            &pre_join,
+            timeout,
+            |bound| fetch_topic_ids(client, bound, timeout),
+        )?;
         let mut errors = Vec::new();
         for offsets in names.iter().filter_map(|name| fetched.remove(name)) {
             let offsets = offsets?;

@@ -4,9 +4,11 @@
 //!   topics and offsets before joining --+
 //!   committed offsets ------------------+--> start_offset::resolve --> Restored, or a metadata error
 //!   log range and leader epoch ---------+
+//!   topic id ---------------------------+
 //! ```
 //!
 //! A failed request is retried for as long as the assignment lasts. A timeout is never treated as "nothing committed".
+//! Only the topic id is optional, unless the hole map is bound to it.
 //! The bad metadata policy applies only to metadata that can't be decoded, or a hole map that does not fit the log.
 
 #[cfg(feature = "serde")]
@@ -15,6 +17,7 @@ mod pending_job;
 mod pre_join;
 mod queries;
 mod start_offset;
+mod topic_ids;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -37,7 +40,7 @@ use crate::base::runbook;
 use crate::cluster::Response;
 use crate::cluster::owned::StoredCommit;
 use crate::config::resolved::{MapsWithoutEpoch, Settings, StartAt};
-use crate::kafka::{ClientError, DeniedWhat, GroupClient, TopicPartition};
+use crate::kafka::{ClientError, DeniedWhat, GroupClient, TopicId, TopicPartition};
 
 /// Settings for choosing a partition's start offset.
 #[derive(Clone, Copy, Debug)]
@@ -98,6 +101,7 @@ pub(crate) struct RestoreResponse {
 #[derive(Clone, Debug)]
 pub(crate) struct ResolvedStart {
     pub(crate) restored: Restored,
+    pub(crate) topic_id: Option<TopicId>,
     /// Set if the commit has deferred keys. It replaces the restored map, which ends at the lowest key offset.
     pub(crate) with_key_offsets: Option<Progress>,
     /// The leader epoch and end offset to validate against the log: below that offset, it must hold no record of a
@@ -250,6 +254,14 @@ impl Restorer {
             let entry = offsets.remove(&name);
             job.missing_topic_partitions +=
                 usize::from(matches!(&entry, Some(Err(error)) if is_missing(error)));
+            let entry = entry.map(|entry| {
+                entry.and_then(|offsets| match &offsets.topic_id_error {
+                    Some(error) if job.waits_for_topic_id(slot, Instant::now()) => {
+                        Err(error.clone())
+                    }
+                    _ => Ok(offsets),
+                })
+            });
             let result = match entry {
                 Some(Ok(offsets)) => {
                     self.resolve(&name, &offsets, job.started_at.elapsed() >= LOG_END_GRACE)
@@ -293,10 +305,19 @@ impl Restorer {
                 // Kafka's strings are UTF-8, so the lossy conversion changes nothing.
                 metadata: String::from_utf8_lossy(&offsets.committed.metadata).into_owned(),
             }),
+            topic_id: offsets.topic_id.and_then(TopicId::new),
             restored: resolution.restored,
             with_key_offsets: resolution.with_key_offsets,
             epoch_bound: resolution.epoch_bound,
         };
+        if let Some(error) = &offsets.topic_id_error {
+            tracing::warn!(
+                %partition,
+                %error,
+                runbook = runbook::RESTORING,
+                "could not fetch the topic id: the partition's records have none until it is assigned again"
+            );
+        }
         if let Some(from) = resolution.truncated_at {
             tracing::warn!(
                 topic = &*partition.topic,

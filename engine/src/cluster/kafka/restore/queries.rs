@@ -3,14 +3,15 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{panic, thread};
 
 use keyway_offsets::Bound;
 use keyway_rider::bound_of;
 
 use super::pre_join::{PreJoinSnapshot, new_log_cutoff_millis};
 use super::start_offset::PartitionOffsets;
+use super::topic_ids::{IdsByTopic, TOPIC_ID_WAIT, fetch_topic_ids};
 use super::{REQUEST_TIMEOUT, Restorer};
-use crate::admin::PerPartition;
 use crate::config::resolved::StartAt;
 use crate::kafka::{ClientError, Committed, GroupClient, TopicId, TopicPartition};
 
@@ -26,8 +27,26 @@ impl Restorer {
         truncations: &HashMap<TopicPartition, i64>,
         pre_join: &PreJoinSnapshot,
     ) -> Result<OffsetsByPartition, ClientError> {
-        let mut offsets =
-            fetch_commits(&self.group, names, truncations, pre_join, REQUEST_TIMEOUT)?;
+        let group = &self.group;
+        let topics = Vec::from_iter(names.iter().map(|name| Arc::clone(&name.topic)));
+        let fetch_ids = || {
+            if let Some(topic) = topics.first() {
+                group.prefer_connected_broker(topic);
+            }
+            fetch_topic_ids(group, &topics, TOPIC_ID_WAIT)
+        };
+        // The ids are fetched concurrently, since each request in turn could wait behind a fetch of another partition.
+        let mut offsets = thread::scope(|scope| {
+            let thread = thread::Builder::new().name("keyway-topic-id".into());
+            let spawned = thread.spawn_scoped(scope, fetch_ids);
+            let ids = |_: &[Arc<str>]| match spawned {
+                Ok(thread) => thread
+                    .join()
+                    .unwrap_or_else(|panic| panic::resume_unwind(panic)),
+                Err(_) => fetch_ids(),
+            };
+            fetch_commits(group, names, truncations, pre_join, REQUEST_TIMEOUT, ids)
+        })?;
         self.lookup_timestamps(&mut offsets, pre_join)?;
         Ok(offsets)
     }
@@ -94,24 +113,36 @@ impl Restorer {
 }
 
 /// Fetches what is needed to resume these partitions from their commits. `timeout` applies to each request.
+///
+/// `topic_ids` gets the topics whose hole maps are bound to an id, and returns the ids of at least those.
 pub(super) fn fetch_commits(
     group: &GroupClient,
     names: &[TopicPartition],
     truncations: &HashMap<TopicPartition, i64>,
     pre_join: &PreJoinSnapshot,
     timeout: Duration,
+    topic_ids: impl FnOnce(&[Arc<str>]) -> IdsByTopic,
 ) -> Result<OffsetsByPartition, ClientError> {
     let committed = group.committed(names, timeout)?;
-    let ids = topic_ids_for_maps(group, &committed, timeout);
     let extents: HashMap<_, _> = group.log_extent(names, timeout)?.into_iter().collect();
+    let bound = committed
+        .iter()
+        .filter(|(_, committed)| committed.as_ref().is_ok_and(is_bound_to_topic_id));
+    let ids = topic_ids(&Vec::from_iter(
+        bound.map(|(name, _)| Arc::clone(&name.topic)),
+    ));
     let mut offsets = HashMap::new();
     for (name, committed) in committed {
-        let id = ids.get(&name.topic).cloned().transpose();
-        let committed = committed.and_then(|committed| Ok((committed, id?.flatten())));
+        let id = ids.get(&name.topic).cloned().unwrap_or(Ok(None));
+        let committed = committed.and_then(|committed| match &id {
+            Err(error) if is_bound_to_topic_id(&committed) => Err(error.clone()),
+            _ => Ok(committed),
+        });
         let entry = match (committed, extents.get(&name).cloned()) {
-            (Ok((committed, topic_id)), Some(Ok((range, leader_epoch)))) => Ok(PartitionOffsets {
+            (Ok(committed), Some(Ok((range, leader_epoch)))) => Ok(PartitionOffsets {
                 name: name.clone(),
-                topic_id,
+                topic_id: id.as_ref().ok().and_then(|id| id.map(TopicId::bytes)),
+                topic_id_error: id.err(),
                 committed,
                 range,
                 leader_epoch,
@@ -127,30 +158,6 @@ pub(super) fn fetch_commits(
     Ok(offsets)
 }
 
-/// Returns the ids of the topics that committed hole maps are bound to. Sends no request if there are none.
-fn topic_ids_for_maps(
-    group: &GroupClient,
-    committed: &PerPartition<Committed>,
-    timeout: Duration,
-) -> HashMap<Arc<str>, Result<Option<[u8; 16]>, ClientError>> {
-    let is_bound = |committed: &Committed| bound_of(&committed.metadata) == Some(Bound::TopicId);
-    let topics: Vec<Arc<str>> = committed
-        .iter()
-        .filter(|(_, committed)| committed.as_ref().is_ok_and(is_bound))
-        .map(|(name, _)| Arc::clone(&name.topic))
-        .collect();
-    if topics.is_empty() {
-        return HashMap::new();
-    }
-    // A broker that can't return topic ids delays only the partitions that need one.
-    let ids = match group.topic_ids(&topics, timeout) {
-        Ok(ids) => ids,
-        Err(error) => {
-            let failed = topics.into_iter().map(|topic| (topic, Err(error.clone())));
-            return failed.collect();
-        }
-    };
-    ids.into_iter()
-        .map(|(topic, id)| (Arc::from(topic), id.map(|id| id.map(TopicId::bytes))))
-        .collect()
+fn is_bound_to_topic_id(committed: &Committed) -> bool {
+    bound_of(&committed.metadata) == Some(Bound::TopicId)
 }

@@ -8,14 +8,15 @@ use super::RestorePolicy;
 use crate::api::errors::stop::StopReason;
 use crate::base::runbook;
 use crate::config::resolved::{MapsWithoutEpoch, StartAt};
-use crate::kafka::{Committed, LogRange, TopicPartition};
+use crate::kafka::{ClientError, Committed, LogRange, TopicPartition};
 
 /// What the brokers report about a partition.
 #[derive(Clone, Debug)]
 pub(super) struct PartitionOffsets {
     pub(super) name: TopicPartition,
-    /// The topic id, if the committed hole map is bound to one.
     pub(super) topic_id: Option<[u8; 16]>,
+    /// Why the topic id could not be fetched. The committed hole map is not bound to it.
+    pub(super) topic_id_error: Option<ClientError>,
     pub(super) committed: Committed,
     pub(super) range: LogRange,
     /// The log's latest leader epoch, if the broker reports one.
@@ -324,6 +325,7 @@ mod tests {
         PartitionOffsets {
             name: TopicPartition::new("t", 3),
             topic_id: None,
+            topic_id_error: None,
             committed: Committed {
                 offset,
                 leader_epoch: Some(3),
@@ -500,6 +502,7 @@ mod tests {
             (restored.map, discarded.map(|discarded| discarded.reason))
         };
         let (named, identified) = (written_for(None), written_for(Some(id)));
+        assert_eq!(read(&named, 100, Some(id)), (Some(map.clone()), None));
         assert_eq!(read(&named, 100, None), (Some(map.clone()), None));
         assert_eq!(read(&identified, 100, Some(id)), (Some(map.clone()), None));
         for (text, committed, topic_id) in [

@@ -5,6 +5,7 @@
 //! stay with the first controller. One without a prompt response is repeated at a broker that has just responded, and later
 //! ones go there.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -22,6 +23,8 @@ const FIRST_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 pub(in crate::kafka::native) struct AnyBroker {
     /// The broker to use for as long as it responds.
     preferred: Mutex<Option<i32>>,
+    /// True once `preferred` is a broker that has responded, and not just the controller.
+    has_responder: AtomicBool,
     /// How long a request may wait behind a fetch on the same connection, which is added to each timeout.
     pub(in crate::kafka::native) fetch_wait: Duration,
     /// True for a group member, which must not list all topics: librdkafka may rejoin the group on the response. Other
@@ -71,7 +74,8 @@ impl AnyBroker {
         let mut wait = first_timeout.saturating_sub(started.elapsed());
         while !remaining().is_zero() {
             if let Some(event) = queue.next(wait) {
-                return event_result(Some(event));
+                return event_result(Some(event))
+                    .inspect(|_| self.has_responder.store(true, Ordering::Relaxed));
             }
             // SAFETY: a live client, and a field of the metadata while that lives.
             let responder = unsafe {
@@ -83,13 +87,39 @@ impl AnyBroker {
             };
             // A bootstrap connection has no id. librdkafka closes it once it knows the brokers, so the next response has one.
             if let Some(broker) = responder.ok().filter(|broker| *broker >= 0) {
-                *self.preferred() = Some(broker);
+                self.prefer_responder(broker);
                 send_to(Some(broker))?;
                 break;
             }
             wait = first_timeout.min(remaining());
         }
         wait_for_result(queue, remaining())
+    }
+
+    /// Chooses a broker that responds before a request has waited for the controller, which may be unreachable and does not
+    /// exist in the mock cluster. librdkafka tracks `topic` from then on.
+    ///
+    /// # Safety
+    /// `client` is alive.
+    pub(super) unsafe fn prefer_connected(&self, client: *mut rd_kafka_t, topic: &str) {
+        if self.has_responder.load(Ordering::Relaxed) {
+            return;
+        }
+        let timeout = FIRST_BROKER_TIMEOUT + self.fetch_wait;
+        // SAFETY: a live client, and a field of the metadata while that lives.
+        let responder = unsafe {
+            read_topic_metadata(client, topic, timeout, |metadata| {
+                (*metadata).orig_broker_id
+            })
+        };
+        if let Ok(broker @ 0..) = responder {
+            self.prefer_responder(broker);
+        }
+    }
+
+    fn prefer_responder(&self, broker: i32) {
+        *self.preferred() = Some(broker);
+        self.has_responder.store(true, Ordering::Relaxed);
     }
 
     /// Requests metadata for the sake of its brokers. It stays valid while `read` runs.
