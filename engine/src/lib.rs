@@ -55,6 +55,7 @@ pub use api::errors::stop::{CommitError, Report, StopReason};
 pub use api::failure::Failure;
 pub use api::hooks::versions::Versions;
 pub use api::observer::Observer;
+pub use api::origin::RecordOrigin;
 pub use api::outcome::{BatchOutcome, Outcome, Reason};
 #[cfg(feature = "json")]
 pub use api::output::NotJson;

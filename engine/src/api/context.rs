@@ -17,7 +17,8 @@ use crate::api::trace::Tracer;
 use crate::base::clock::Clock;
 use crate::base::log_limit::LogLimiter;
 
-/// The identity of a record, the same for every attempt on every member: a key for idempotent writes.
+/// The position of a record, the same for every attempt on every member. For idempotent writes, see
+/// [`Record::origin`](crate::Record::origin).
 ///
 /// Displayed as `topic/partition/offset`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

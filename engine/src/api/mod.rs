@@ -11,6 +11,7 @@ pub(crate) mod handler;
 pub mod hooks;
 pub(crate) mod lineage;
 pub(crate) mod observer;
+pub(crate) mod origin;
 pub(crate) mod outcome;
 pub(crate) mod output;
 pub(crate) mod record;

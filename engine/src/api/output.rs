@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use self::schema_ids::CopiedSchemaIds;
 pub(crate) use self::topics::OutputTopics;
+use crate::api::origin::ORIGIN_HEADER;
 use crate::api::record::{Record, UnreadableHeaders};
 use crate::base::debug_text::debug_as_text;
 use crate::kafka::{Outgoing, RawHeader};
@@ -36,9 +37,11 @@ pub struct Output {
     schema_ids: CopiedSchemaIds,
     /// The records that this output descends from, if lineages are written.
     pub(super) lineage: Option<Arc<keyway_causal::Lineage>>,
+    /// The origin header of a replayed record. One in `headers` is a copy, and is not sent.
+    pub(super) origin: Option<Box<str>>,
 }
 
-debug_as_text!(Output: topic, partition, timestamp; key, value, headers; hide schema_ids, lineage);
+debug_as_text!(Output: topic, partition, timestamp; key, value, headers; hide schema_ids, lineage, origin);
 
 impl Output {
     /// Creates an output to this topic. Key and value are null until they are set. To avoid copying the name for each
@@ -53,6 +56,7 @@ impl Output {
             timestamp: None,
             schema_ids: CopiedSchemaIds::default(),
             lineage: None,
+            origin: None,
         }
     }
 
@@ -155,7 +159,8 @@ impl Output {
     }
 
     /// Appends all headers of a record. `__key_schema_id` and `__value_schema_id` are sent only if the output has the
-    /// record's key or value, since readers would decode other bytes with the wrong schema.
+    /// record's key or value, since readers would decode other bytes with the wrong schema. `keyway.origin` is never
+    /// sent, however it was added, since an output has an [origin](Record::origin) of its own.
     ///
     /// # Errors
     /// When the record's headers are malformed.
@@ -203,7 +208,13 @@ impl Output {
         let len = |part: &Option<Vec<u8>>| part.as_ref().map_or(0, Vec::len);
         let headers = self.headers.iter();
         let headers: usize = headers.map(|(name, value)| name.len() + len(value)).sum();
-        len(&self.key) + len(&self.value) + headers
+        len(&self.key)
+            + len(&self.value)
+            + headers
+            + self
+                .origin
+                .as_ref()
+                .map_or(0, |origin| ORIGIN_HEADER.len() + origin.len())
     }
 
     /// The value of the last header with this name, unless it is null.
@@ -233,6 +244,10 @@ impl Output {
             Vec::from_iter(headers.map(|(name, value)| (name.as_slice(), value.as_deref())));
         self.schema_ids
             .remove_stale(&mut headers, self.key.as_deref(), self.value.as_deref());
+        headers.retain(|(name, _)| *name != ORIGIN_HEADER.as_bytes());
+        if let Some(origin) = &self.origin {
+            headers.push((ORIGIN_HEADER.as_bytes(), Some(origin.as_bytes())));
+        }
         headers
     }
 

@@ -23,6 +23,7 @@ use tracing::Span;
 
 pub(crate) use self::message::{FailureSummary, Message, SharedRecord, shown_key};
 use crate::api::context::{Fence, RecordId, Shared};
+use crate::api::origin::{ORIGIN_HEADER, RecordOrigin};
 use crate::api::output::Output;
 use crate::api::trace::{TraceContext, Traced};
 use crate::base::log_limit::LineKind;
@@ -39,7 +40,7 @@ use crate::base::log_limit::LineKind;
 /// use keyway::Record;
 ///
 /// fn handle(record: &Record) -> Result<(), &'static str> {
-///     // `orders/3/42`: the same for every attempt, so a store can use it as an idempotency key.
+///     // `orders/3/42`: the same for every attempt.
 ///     let id = record.id().to_string();
 ///     for line in record.value().unwrap_or_default().split(|byte| *byte == b'\n') {
 ///         if record.cancelled() {
@@ -255,14 +256,29 @@ impl Record {
         !self.is_assignment_over() && self.shared.is_member_at(self.shared.clock().now())
     }
 
-    /// The identity of the record: topic, partition and offset. It is the same for every attempt, on every member, and
-    /// so a key for idempotent writes.
+    /// The position of the record: topic, partition and offset. It is the same for every attempt, on every member. A
+    /// replayed dead letter has a new one and a recreated topic repeats old ones, so deduplicate by [`Record::origin`].
     pub fn id(&self) -> RecordId {
         RecordId {
             topic: self.topic().to_owned(),
             partition: self.partition(),
             offset: self.offset(),
         }
+    }
+
+    /// Where the record was first written: a key for idempotent writes. This is its own [position](Record::id) and
+    /// [topic id](Record::topic_id), unless it is a replayed dead letter that has
+    /// [kept its identity](crate::dead_letters::DeadLetter::keep_identity).
+    ///
+    /// A replay stores the origin in the header `keyway.origin`, which any producer to the topic could set too.
+    #[doc(alias("idempotency_key", "identity"))]
+    pub fn origin(&self) -> RecordOrigin {
+        let header = self.header(ORIGIN_HEADER).ok().flatten();
+        let kept = header.and_then(|header| RecordOrigin::decode(header.value()?, self.topic()));
+        kept.unwrap_or_else(|| RecordOrigin {
+            id: self.id(),
+            topic_id: self.topic_id(),
+        })
     }
 
     /// The fencing token of the assignment under which this attempt began. It stays the same after the partition has

@@ -87,7 +87,7 @@ fn dead_letter_is_record_plus_failure_metadata() {
     ] {
         assert_eq!(dead_letter.header(name), Some(value), "{name}");
     }
-    assert_eq!(dead_letter.headers.len(), 15);
+    assert_eq!(dead_letter.headers.len(), 16);
     assert_eq!(
         engine.order_of("k"),
         [0, 0, 0, 1],
@@ -133,6 +133,7 @@ fn original_headers_precede_dlq_headers() {
             "keyway.dlq.topic",
             "keyway.dlq.partition",
             "keyway.dlq.offset",
+            "keyway.dlq.topic_id",
             "keyway.dlq.timestamp",
             "keyway.dlq.attempts",
             "keyway.dlq.first_failure",
@@ -174,6 +175,7 @@ fn dead_letter_omits_absent_fields() {
             "keyway.dlq.topic",
             "keyway.dlq.partition",
             "keyway.dlq.offset",
+            "keyway.dlq.topic_id",
             "keyway.dlq.attempts",
             "keyway.dlq.first_failure",
             "keyway.dlq.last_failure",

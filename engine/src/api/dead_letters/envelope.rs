@@ -6,6 +6,7 @@
 use keyway_records::{Header as BlockHeader, Record as Block, decode_record, encode_record};
 
 use super::write::header_names;
+use crate::api::origin::ORIGIN_HEADER;
 use crate::api::record::{Header, Record};
 
 /// Kafka's value for a record without a timestamp.
@@ -95,9 +96,15 @@ pub(super) fn decode(letter: &Record) -> Option<DecodedEnvelope<'_>> {
         Some(count) if count == outer_headers.len() => outer_headers.clone(),
         _ => own.headers.iter().map(header).collect(),
     };
+    // A dead letter that was copied to another topic has lost its outer origin.
+    let is_copied = |header: &&Header<'_>| header.name_bytes() != ORIGIN_HEADER.as_bytes();
+    let has_same_headers = headers
+        .iter()
+        .filter(is_copied)
+        .eq(outer_headers.iter().filter(is_copied));
     // If an envelope was dead-lettered again in header format, the outer record is not itself an envelope.
     let is_envelope =
-        has_header(header_names::TOPIC) && own.key == letter.key() && headers == outer_headers;
+        has_header(header_names::TOPIC) && own.key == letter.key() && has_same_headers;
     is_envelope.then(|| DecodedEnvelope {
         key: own.key,
         value: own.value,

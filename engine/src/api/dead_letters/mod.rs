@@ -55,6 +55,7 @@ impl DeadLetters {
     /// | header | value |
     /// |---|---|
     /// | `keyway.dlq.topic`, `keyway.dlq.partition`, `keyway.dlq.offset` | the original topic, partition and offset |
+    /// | `keyway.dlq.topic_id` | the original topic's id in 32 hexadecimal digits; absent if it is unknown |
     /// | `keyway.dlq.timestamp` | the record's timestamp; absent if it has none |
     /// | `keyway.dlq.attempts` | attempts made since its partition was assigned |
     /// | `keyway.dlq.first_failure`, `keyway.dlq.last_failure` | the times of the first and the last failed attempt |

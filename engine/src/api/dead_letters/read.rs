@@ -2,6 +2,8 @@
 
 use std::str::FromStr;
 
+use keyway_causal::TopicId;
+
 use super::envelope;
 use super::write::header_names;
 use crate::api::output::Output;
@@ -34,6 +36,7 @@ pub struct DeadLetter<'l> {
     /// The failure metadata: where the record came from, and why it failed.
     #[doc(alias = "failure_metadata")]
     pub story: Story,
+    pub(super) keeps_identity: bool,
 }
 
 /// The failure metadata of a dead letter: where the record came from, and why it failed.
@@ -47,6 +50,8 @@ pub struct Story {
     pub partition: i32,
     /// The record's offset.
     pub offset: i64,
+    /// The id of the record's topic, if the member knew it. Versions up to 0.1.4 wrote none.
+    pub topic_id: Option<TopicId>,
     /// The record's timestamp in milliseconds since the Unix epoch, if it had one.
     pub timestamp: Option<i64>,
     /// The number of attempts since its partition was assigned.
@@ -104,6 +109,7 @@ impl<'l> DeadLetter<'l> {
                 value: envelope.value,
                 headers: envelope.headers,
                 story: Story::read(&MetadataHeaders(envelope.metadata_headers))?,
+                keeps_identity: false,
             });
         }
         let mut headers: Vec<Header<'l>> = letter.headers()?.collect();
@@ -115,6 +121,7 @@ impl<'l> DeadLetter<'l> {
             value: letter.value(),
             headers,
             story: Story::read(&MetadataHeaders(metadata))?,
+            keeps_identity: false,
         })
     }
 
@@ -129,6 +136,7 @@ impl<'l> DeadLetter<'l> {
         let headers = self.headers.iter();
         let mut output =
             Output::to(topic).headers(headers.map(|header| (header.name_bytes(), header.value())));
+        output.origin = self.kept_origin().map(|origin| origin.encode(topic).into());
         if let Some(key) = self.key {
             output = output.key(key);
         }
@@ -182,6 +190,9 @@ impl Story {
             offset: metadata
                 .number(header_names::OFFSET)?
                 .ok_or_else(|| missing(header_names::OFFSET))?,
+            topic_id: metadata
+                .text(header_names::TOPIC_ID)
+                .and_then(|id| id.parse().ok()),
             timestamp: metadata.number(header_names::TIMESTAMP)?,
             attempts: metadata.number(header_names::ATTEMPTS)?,
             first_failure: metadata.number(header_names::FIRST_FAILURE)?,

@@ -1,10 +1,12 @@
-//! Replays records from a dead-letter topic, with a replay count.
+//! Replays records from a dead-letter topic, with a replay count and optionally their origin.
 //!
 //! The count is stored in one of the record's own headers, so it survives in both formats if the record is
 //! dead-lettered again. A replay can therefore recognise a record that fails every time.
 
 use super::read::DeadLetter;
 use super::write::header_names::REPLAYS;
+use crate::api::context::RecordId;
+use crate::api::origin::{ORIGIN_HEADER, RecordOrigin};
 use crate::api::output::Output;
 
 impl DeadLetter<'_> {
@@ -29,6 +31,39 @@ impl DeadLetter<'_> {
     /// Returns the same as [`DeadLetter::output_to`], and adds 1 to the number in the header `keyway.dlq.replays`.
     pub fn replay_to(&self, topic: &str) -> Output {
         self.with_replay_count(|dead| dead.output_to(topic))
+    }
+
+    /// Makes a replay keep the record's [origin](crate::Record::origin), as in `dead.keep_identity().replay()`. Once a
+    /// record has kept it, it does so in all later replays.
+    ///
+    /// Use it if a failed attempt may have taken effect, as after a timeout, and the service deduplicates. Don't use it if
+    /// the service remembers rejections by their idempotency key: it would reject the record again.
+    #[must_use]
+    pub fn keep_identity(self) -> Self {
+        Self {
+            keeps_identity: true,
+            ..self
+        }
+    }
+
+    /// Returns the origin for a replay to store. The record's own header counts only if it did where the record failed.
+    pub(super) fn kept_origin(&self) -> Option<RecordOrigin> {
+        let story = &self.story;
+        let header = self
+            .headers
+            .iter()
+            .rfind(|header| header.name() == Some(ORIGIN_HEADER));
+        let earlier = header.and_then(|header| RecordOrigin::decode(header.value()?, &story.topic));
+        earlier.or_else(|| {
+            self.keeps_identity.then(|| RecordOrigin {
+                id: RecordId {
+                    topic: story.topic.clone(),
+                    partition: story.partition,
+                    offset: story.offset,
+                },
+                topic_id: story.topic_id,
+            })
+        })
     }
 
     fn with_replay_count(&self, output: impl FnOnce(&Self) -> Output) -> Output {
@@ -85,6 +120,63 @@ mod tests {
                 assert_eq!(dead.replay_to("u").raw_headers(), headers);
             }
         }
+    }
+
+    const FIRST_ORIGIN: RawHeader<'static> = (b"keyway.origin", Some(b"to=t;from=first/1/7"));
+
+    fn origins(output: &Output) -> Vec<&str> {
+        let headers = output.raw_headers().into_iter();
+        headers
+            .filter(|(name, _)| *name == FIRST_ORIGIN.0)
+            .filter_map(|(_, value)| std::str::from_utf8(value?).ok())
+            .collect()
+    }
+
+    #[test]
+    fn replays_keep_the_first_origin() {
+        for form in [DeadLetterFormat::Headers, DeadLetterFormat::Envelope] {
+            let letter = dead_letter_with(&[FIRST_ORIGIN], form);
+            let dead = DeadLetter::open(&letter).expect("a dead letter");
+            for dead in [dead.clone(), dead.keep_identity()] {
+                assert_eq!(origins(&dead.replay()), ["to=t;from=first/1/7"]);
+                assert_eq!(origins(&dead.replay_to("u")), ["to=u;from=first/1/7"]);
+            }
+        }
+    }
+
+    #[test]
+    fn origin_of_another_topic_never_counts() {
+        let copied: [RawHeader<'_>; 1] = [(FIRST_ORIGIN.0, Some(b"to=u;from=first/1/7"))];
+        assert_eq!(record(&copied, None).origin().id.to_string(), "t/3/42");
+        let letter = dead_letter_with(&copied, DeadLetterFormat::Headers);
+        let dead = DeadLetter::open(&letter).expect("a dead letter");
+        assert!(origins(&dead.replay_to("u")).is_empty());
+        assert_eq!(
+            origins(&dead.keep_identity().replay_to("u")),
+            ["to=u;from=t/3/42"]
+        );
+    }
+
+    #[test]
+    fn copies_drop_the_origin() {
+        let replayed = record(&[FIRST_ORIGIN], None);
+        assert_eq!(replayed.origin().id.to_string(), "first/1/7");
+        assert_eq!(replayed.id().to_string(), "t/3/42");
+        for copy in [
+            Output::copy_of(&replayed, "t").expect("readable"),
+            Output::to("t").headers([FIRST_ORIGIN]),
+        ] {
+            assert!(copy.raw_headers().is_empty());
+        }
+    }
+
+    #[test]
+    fn copied_envelope_still_opens() {
+        let letter = dead_letter_with(&[FIRST_ORIGIN], DeadLetterFormat::Envelope);
+        let copy = Output::copy_of(&letter, "archive").expect("readable");
+        let copy = record(&copy.raw_headers(), letter.value());
+        let dead = DeadLetter::open(&copy).expect("a dead letter");
+        assert_eq!(origins(&dead.replay()), ["to=t;from=first/1/7"]);
     }
 
     #[test]

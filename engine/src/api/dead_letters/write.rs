@@ -21,6 +21,7 @@ pub(super) mod header_names {
     pub(crate) const TOPIC: &str = "keyway.dlq.topic";
     pub(crate) const PARTITION: &str = "keyway.dlq.partition";
     pub(crate) const OFFSET: &str = "keyway.dlq.offset";
+    pub(crate) const TOPIC_ID: &str = "keyway.dlq.topic_id";
     pub(crate) const TIMESTAMP: &str = "keyway.dlq.timestamp";
     pub(crate) const ATTEMPTS: &str = "keyway.dlq.attempts";
     pub(crate) const FIRST_FAILURE: &str = "keyway.dlq.first_failure";
@@ -59,6 +60,10 @@ impl<'r> OutgoingDeadLetter<'r> {
         let mut add =
             |name, value: Option<String>| metadata.extend(value.map(|value| (name, value)));
         let number = |number: i64| number.to_string();
+        add(
+            header_names::TOPIC_ID,
+            record.topic_id().map(|id| id.to_string()),
+        );
         add(header_names::TIMESTAMP, record.timestamp().map(number));
         add(header_names::ATTEMPTS, Some(record.attempt().to_string()));
         let failures = record.failures();

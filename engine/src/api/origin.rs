@@ -1,0 +1,97 @@
+//! The identity that a record can keep across replays, and the header that stores it.
+//!
+//! ```text
+//!   keyway.origin: to=orders;from=orders/3/942;topic_id=5b6f1c1b0e0f4c6f9d8a7b6c5d4e3f2a
+//! ```
+//!
+//! Programs copy headers to the records that they derive, and a copied origin would make those look like one record. So
+//! the header counts only in the topic `to`, and only a replay sends it.
+
+use keyway_causal::TopicId;
+
+use crate::api::context::RecordId;
+use crate::api::subscription::is_topic_name;
+
+pub(crate) const ORIGIN_HEADER: &str = "keyway.origin";
+
+/// Where a record was first written: a key for idempotent writes. See [`Record::origin`](crate::Record::origin).
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub struct RecordOrigin {
+    /// The topic, partition and offset.
+    pub id: RecordId,
+    /// The id of that topic, if it was [known](crate::Record::topic_id). It tells a recreated topic from the former one.
+    pub topic_id: Option<TopicId>,
+}
+
+impl RecordOrigin {
+    /// Returns the header's value for a record that is replayed to `topic`.
+    pub(crate) fn encode(&self, topic: &str) -> String {
+        let topic_id = self.topic_id.map(|id| format!(";topic_id={id}"));
+        format!(
+            "to={topic};from={}{}",
+            self.id,
+            topic_id.unwrap_or_default()
+        )
+    }
+
+    /// Decodes the header of a record in `topic`; `None` if it is malformed or names another topic. Unknown fields are
+    /// ignored.
+    pub(crate) fn decode(value: &[u8], topic: &str) -> Option<Self> {
+        let text = std::str::from_utf8(value).ok()?;
+        let field = |prefix| text.split(';').find_map(|field| field.strip_prefix(prefix));
+        if field("to=")? != topic {
+            return None;
+        }
+        let mut from = field("from=")?.splitn(3, '/');
+        Some(Self {
+            id: RecordId {
+                topic: from.next().filter(|name| is_topic_name(name))?.to_owned(),
+                partition: from.next()?.parse().ok().filter(|number| *number >= 0)?,
+                offset: from.next()?.parse().ok().filter(|number| *number >= 0)?,
+            },
+            topic_id: field("topic_id=").map(str::parse).transpose().ok()?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn header_round_trips_in_its_topic() {
+        for text in [
+            "to=t;from=a.b_c-D/0/0",
+            "to=t;from=u/3/9223372036854775807;topic_id=5b6f1c1b0e0f4c6f9d8a7b6c5d4e3f2a",
+        ] {
+            let origin = RecordOrigin::decode(text.as_bytes(), "t").expect("valid");
+            assert_eq!(origin.encode("t"), text);
+            let extended = format!("{text};later=1");
+            assert_eq!(RecordOrigin::decode(extended.as_bytes(), "t"), Some(origin));
+            assert_eq!(RecordOrigin::decode(text.as_bytes(), "u"), None);
+        }
+    }
+
+    #[test]
+    fn malformed_header_is_ignored() {
+        let long = format!("{}/0/0", "t".repeat(1_000));
+        for from in [
+            "",
+            "t/0",
+            "/0/0",
+            "t/-1/0",
+            "t/0/-1",
+            "t/0/0/0",
+            "t\r\n/0/0",
+            "t/0/0;topic_id=7",
+            &long,
+        ] {
+            let text = format!("to=t;from={from}");
+            assert_eq!(RecordOrigin::decode(text.as_bytes(), "t"), None, "{text}");
+        }
+        for value in [&b""[..], b"to=t", b"from=t/0/0", b"to=t;from=t/0/0;\xff"] {
+            assert_eq!(RecordOrigin::decode(value, "t"), None);
+        }
+    }
+}
