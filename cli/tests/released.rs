@@ -284,8 +284,7 @@ fn group_inspect_output_is_unchanged() {
     assert_contains(&found, &fixture["answer"], "group");
 }
 
-#[test]
-fn dead_letters_output_is_unchanged() {
+fn broker_with_released_dead_letters() -> MockBroker {
     let broker = MockBroker::start(1).unwrap();
     broker.create_topic("dead", 1).unwrap();
     let producer: BaseProducer = client(&broker, "-").create().unwrap();
@@ -309,6 +308,34 @@ fn dead_letters_output_is_unchanged() {
         producer.send(record).map_err(|(error, _)| error).unwrap();
     }
     producer.flush(TIMEOUT).unwrap();
+    broker
+}
+
+#[test]
+fn released_dead_letters_keep_their_identity() {
+    let broker = broker_with_released_dead_letters();
+    broker.create_topic("again", 1).unwrap();
+    query_broker(
+        &broker,
+        "dead-letters replay --topic dead --to again --keep-identity --yes",
+    );
+    let origin = |record: &keyway::Record| {
+        let keyway::RecordOrigin { id, topic_id, .. } = record.origin();
+        assert_eq!(topic_id, None);
+        serde_json::json!({"topic": id.topic, "partition": id.partition, "offset": id.offset})
+    };
+    let origins = Vec::from_iter(broker.records("again").unwrap().iter().map(origin));
+    let listed = &read_jsonl_fixture("letters.jsonl")[0];
+    let letters = listed["letters"].as_array().unwrap();
+    assert_eq!(origins.len(), letters.len());
+    for letter in letters {
+        assert!(origins.contains(&letter["record"]), "{letter}: {origins:?}");
+    }
+}
+
+#[test]
+fn dead_letters_output_is_unchanged() {
+    let broker = broker_with_released_dead_letters();
     let expected = read_jsonl_fixture("letters.jsonl");
     let mut cases = vec!["dead-letters list --topic dead".to_owned()];
     cases.extend(

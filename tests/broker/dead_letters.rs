@@ -195,6 +195,10 @@ fn assert_list_show_replay(form: fn(String) -> DeadLetters) {
         (&letter["record"], &letter["error"]),
         (&record, &json!("it is bad"))
     );
+    assert_eq!(
+        letter["record_topic_id"],
+        cluster.topic_id(&topic).to_string()
+    );
     let few = dead_letters(cluster, "list", &dead, &["--limit", "2"]);
     assert_eq!(few.json["more"], json!(true));
 

@@ -59,6 +59,7 @@ mod partial_failure;
 mod passwords;
 mod patterns;
 mod reader;
+mod replay_identity;
 mod requests;
 // check: consumer-protocol
 mod reset;

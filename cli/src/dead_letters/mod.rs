@@ -148,6 +148,8 @@ struct DeadLetterJson {
     partition: i32,
     offset: i64,
     record: OriginalPosition,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    record_topic_id: Option<String>,
     timestamp: Option<i64>,
     attempts: Option<u32>,
     first_failure: Option<i64>,
@@ -202,6 +204,7 @@ impl DeadLetterJson {
                 partition,
                 offset,
             },
+            record_topic_id: dead_letter.story.topic_id.map(|id| id.to_string()),
             timestamp,
             attempts,
             first_failure,

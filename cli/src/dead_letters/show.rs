@@ -262,6 +262,7 @@ fn to_text(
     );
 
     for (name, value) in [
+        ("topic id", letter.record_topic_id.clone()),
         ("timestamp", format_time(failure.timestamp)),
         (
             "attempts",

@@ -14,7 +14,7 @@ use keyway::{Rate, Record};
 use keyway_offsets::OffsetRange;
 
 use super::commits::ProgressCommits;
-use super::{Args, Pass, Report, output};
+use super::{Args, Pass, Report};
 use crate::cluster::CommandError;
 use crate::cluster::position::offset;
 use crate::supervisor::signals::Signal;
@@ -164,7 +164,8 @@ impl ReplaySender<'_> {
         dead_letter: &DeadLetter<'_>,
         args: &Args,
     ) -> Result<(), CommandError> {
-        self.sender.send(&output(dead_letter, args.to.as_deref()))?;
+        self.sender
+            .send(&args.outputs.output(dead_letter.clone()))?;
         self.uncommitted.push(dlq_record);
         if self.committed_at.elapsed() >= COMMIT_INTERVAL {
             self.commit()?;

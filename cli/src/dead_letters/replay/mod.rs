@@ -68,7 +68,7 @@ const DEFERRED_DELAY: Duration = Duration::from_secs(366 * 24 * 3_600);
 /// a filtered replay.
 ///
 /// Prints {"topic":..,"group":..,"dry_run":..,"letters":N,"replayed_before":N,"others":N,"topics":{"orders":N,..},
-/// "replayed":N,"hidden":[{"partition":..,"offset":..}],"warnings":[..]}.
+/// "keep_identity":..,"replayed":N,"hidden":[{"partition":..,"offset":..}],"warnings":[..]}.
 ///
 /// "letters" is the number of records to send, and "topics" their destinations. "replayed_before" were skipped because
 /// they had already been replayed. "others" are records in the topic that are not dead letters. "hidden" are the
@@ -81,9 +81,8 @@ pub(crate) struct Args {
     #[command(flatten)]
     pub(super) topic_args: TopicArgs,
 
-    /// Send the records to this topic instead. Their keys decide the partition
-    #[arg(long, value_name = "TOPIC")]
-    to: Option<String>,
+    #[command(flatten)]
+    outputs: OutputOptions,
 
     /// Send the records even if --to is compacted, which keeps only the last one of each key
     #[arg(long)]
@@ -113,6 +112,19 @@ pub(crate) struct Args {
     /// Send the records. Without this option nothing is sent
     #[arg(long)]
     yes: bool,
+}
+
+// How a dead letter becomes a record again.
+#[derive(Clone, Debug, clap::Args)]
+struct OutputOptions {
+    /// Send the records to this topic instead. Their keys decide the partition
+    #[arg(long, value_name = "TOPIC")]
+    to: Option<String>,
+
+    /// Give each record the idempotency key that it had before, also in later replays. Use it if a failed attempt may have
+    /// taken effect, as after a timeout. Don't use it if the service remembers rejections by that key
+    #[arg(long)]
+    keep_identity: bool,
 }
 
 /// The dead letters that a replay has to send.
@@ -197,6 +209,7 @@ fn plan_replay(args: &Args, group: &Group) -> Result<(ReplayPlan, Report), Comma
         topic: args.topic_args.topic.clone(),
         group: group.id().to_owned(),
         dry_run: !args.yes,
+        keep_identity: args.outputs.keep_identity,
         ..Report::default()
     };
     let hidden = for_each_record(group, partitions.clone(), |record, decoded| {
@@ -221,7 +234,7 @@ fn plan_replay(args: &Args, group: &Group) -> Result<(ReplayPlan, Report), Comma
                 if args.filter.is_set() {
                     plan.selection.entry(pass).or_default().push(record);
                 }
-                let to = args.to.clone().unwrap_or(dead_letter.story.topic);
+                let to = args.outputs.to.clone().unwrap_or(dead_letter.story.topic);
                 *report.topics.entry(to).or_default() += 1;
             }
             Err(_) => report.others += 1,
@@ -306,7 +319,8 @@ fn send_pass(
 ) -> Result<bool, CommandError> {
     let replayed = Arc::new(AtomicU64::new(0));
     let group = pass.group(&report.group);
-    let (lane_plan, handler_plan, to) = (Arc::clone(plan), Arc::clone(plan), args.to.clone());
+    let (lane_plan, handler_plan) = (Arc::clone(plan), Arc::clone(plan));
+    let outputs = args.outputs.clone();
     let mut builder = args.topic_args.target.connection_named(&group)?.builder();
     if let Some(rate) = args.rate {
         builder = builder.rate(rate);
@@ -317,7 +331,7 @@ fn send_pass(
         .observer(SentCounter(Arc::clone(&replayed)))
         .handler(
             move |dlq_record: &Record| match handler_plan.in_scope(dlq_record) {
-                true => replay_record(dlq_record, pass, to.as_deref()),
+                true => replay_record(dlq_record, pass, &outputs),
                 false => defer(),
             },
         )
@@ -393,10 +407,10 @@ const MAX_WARNINGS: u64 = 10;
 
 static WARNING_COUNT: AtomicU64 = AtomicU64::new(0);
 
-fn replay_record(dlq_record: &Record, pass: Pass, to: Option<&str>) -> Outcome {
+fn replay_record(dlq_record: &Record, pass: Pass, outputs: &OutputOptions) -> Outcome {
     match DeadLetter::open(dlq_record) {
         Ok(dead_letter) if Pass::of(&dead_letter) != pass => Outcome::Skip,
-        Ok(dead_letter) => output(&dead_letter, to).into(),
+        Ok(dead_letter) => outputs.output(dead_letter).into(),
         Err(why) => {
             // A topic may have millions of records that are not dead letters, so log only a few. The command's output
             // has their total.
@@ -413,12 +427,17 @@ fn replay_record(dlq_record: &Record, pass: Pass, to: Option<&str>) -> Outcome {
     }
 }
 
-/// Returns the original record, addressed to its source topic or to --to.
-fn output(dead_letter: &DeadLetter<'_>, to: Option<&str>) -> Output {
-    to.map_or_else(
-        || dead_letter.replay(),
-        |topic| dead_letter.replay_to(topic),
-    )
+impl OutputOptions {
+    /// Returns the original record, addressed to its source topic or to --to.
+    fn output(&self, mut dead_letter: DeadLetter<'_>) -> Output {
+        if self.keep_identity {
+            dead_letter = dead_letter.keep_identity();
+        }
+        match &self.to {
+            Some(topic) => dead_letter.replay_to(topic),
+            None => dead_letter.replay(),
+        }
+    }
 }
 
 /// Defers a dead letter, and with it all later ones, to the next replay.

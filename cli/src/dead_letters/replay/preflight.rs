@@ -53,7 +53,7 @@ pub(super) fn check_targets(
     if args.allow_compacted {
         return Ok(Vec::new());
     }
-    if let Some(to) = &args.to {
+    if let Some(to) = &args.outputs.to {
         let unchecked = compaction::check_target(group, to, ", or pass --allow-compacted")?;
         return Ok(Vec::from_iter(unchecked));
     }

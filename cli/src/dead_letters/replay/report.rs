@@ -13,6 +13,7 @@ pub(super) struct Report {
     pub(super) topic: String,
     pub(super) group: String,
     pub(super) dry_run: bool,
+    pub(super) keep_identity: bool,
     pub(super) letters: u64,
     pub(super) replayed_before: u64,
     pub(super) filtered_out: u64,
@@ -44,6 +45,12 @@ impl Report {
                 self.replayed_before
             ));
         }
+        if self.dry_run && self.letters > 0 {
+            text.push_str(match self.keep_identity {
+                true => "The records keep their idempotency keys, also in later replays. If the service remembers rejections by that key, omit --keep-identity\n",
+                false => "The records get new idempotency keys, unless an earlier replay kept them. If a failed attempt may have taken effect, as after a timeout, add --keep-identity\n",
+            });
+        }
         match self.dry_run {
             true => text.push_str(&format!(
                 "{} to replay as group {}. This is a dry run: --yes sends them\n",
@@ -55,5 +62,27 @@ impl Report {
             )),
         }
         text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dry_run_advises_on_identity() {
+        let text = |dry_run, letters, keep_identity| {
+            Report {
+                dry_run,
+                keep_identity,
+                letters,
+                ..Report::default()
+            }
+            .to_text()
+        };
+        assert!(text(true, 2, false).contains("add --keep-identity"));
+        assert!(text(true, 2, true).contains("omit --keep-identity"));
+        assert!(!text(true, 0, false).contains("--keep-identity"));
+        assert!(!text(false, 2, false).contains("--keep-identity"));
     }
 }
