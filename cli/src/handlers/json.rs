@@ -89,6 +89,10 @@ struct Request<'r> {
     #[serde(skip_serializing_if = "Option::is_none")]
     type_name: Option<&'r str>,
     headers: Vec<(Bytes<'r>, Option<Bytes<'r>>)>,
+    topic_id: Option<String>,
+    idempotency_key: String,
+    /// The id of the topic in `idempotency_key`.
+    origin_topic_id: Option<String>,
 }
 
 /// Returns a record as JSON on one line, or its outcome if that is impossible.
@@ -119,6 +123,7 @@ fn serialize(
     let own = record.trace_context();
     let own = own.filter(|own| TraceContext::of_sender(record).as_ref() != Some(own));
     let added = own.iter().flat_map(TraceContext::headers);
+    let origin = record.origin();
     let request =
         Request {
             topic: record.topic(),
@@ -143,8 +148,44 @@ fn serialize(
                     (Bytes::Text(name.into()), Some(Bytes::Text(value.into())))
                 }))
                 .collect(),
+            topic_id: record.topic_id().map(|id| id.to_string()),
+            idempotency_key: origin.id.to_string(),
+            origin_topic_id: origin.topic_id.map(|id| id.to_string()),
         };
     let mut line = Vec::new();
     escape::write_json(&mut line, &request).map_err(|error| error.to_string())?;
     Ok(line)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use keyway::testing::{TestEngine, TestRecord, topic_id};
+    use keyway::{ClientConfig, Keyway};
+
+    use super::*;
+
+    #[test]
+    fn idempotency_key_is_the_origin() {
+        let (sender, lines) = std::sync::mpsc::channel();
+        let builder = Keyway::builder(ClientConfig::new())
+            .group("g")
+            .topics(["t"])
+            .handler(move |record: &Record| {
+                let line = serialize(record, [None, None], None, &Requests::default());
+                sender.send(line.unwrap()).unwrap();
+            });
+        let mut engine = TestEngine::new(builder).unwrap();
+        for (to, key, origin_topic) in [("t", "u/1/7", "u"), ("other", "t/0/1", "t")] {
+            let origin = format!("to={to};from=u/1/7;topic_id={}", topic_id("u"));
+            engine
+                .feed_record(TestRecord::new("t", 0).header("keyway.origin", origin.as_str()))
+                .run();
+            let line: serde_json::Value =
+                serde_json::from_slice(&lines.try_recv().unwrap()).unwrap();
+            assert_eq!(line["topic_id"], topic_id("t").to_string());
+            assert_eq!(line["idempotency_key"], key);
+            assert_eq!(line["origin_topic_id"], topic_id(origin_topic).to_string());
+        }
+    }
 }

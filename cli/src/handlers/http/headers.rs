@@ -10,6 +10,7 @@ use keyway::trace::TraceContext;
 use crate::handlers::request::{DecodedParts, JSON, Requests};
 
 const TOPIC: HeaderName = HeaderName::from_static("keyway-topic");
+const TOPIC_ID: HeaderName = HeaderName::from_static("keyway-topic-id");
 const PARTITION: HeaderName = HeaderName::from_static("keyway-partition");
 const OFFSET: HeaderName = HeaderName::from_static("keyway-offset");
 const TIMESTAMP: HeaderName = HeaderName::from_static("keyway-timestamp");
@@ -23,8 +24,10 @@ const SCHEMA_ID: HeaderName = HeaderName::from_static("keyway-schema-id");
 const TYPE_NAME: HeaderName = HeaderName::from_static("keyway-type-name");
 /// One for each header of the record, in order: `name=value`, or `name` for a null value.
 const HEADER: HeaderName = HeaderName::from_static("keyway-header");
-/// The header that identifies the record. Its value is the same for each attempt, on every member.
+/// The record's origin. It is the same for each attempt, on every member, and after a replay that keeps the identity.
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// The id of the topic in the idempotency key.
+const ORIGIN_TOPIC_ID: HeaderName = HeaderName::from_static("keyway-origin-topic-id");
 
 const KEYWAY_USER_AGENT: HeaderValue =
     HeaderValue::from_static(concat!("keyway/", env!("CARGO_PKG_VERSION")));
@@ -42,7 +45,16 @@ pub(super) fn of(
     let mut headers = HeaderMap::new();
     headers.insert(CONTENT_TYPE, requests.content_type(record));
     headers.insert(USER_AGENT, KEYWAY_USER_AGENT);
-    headers.insert(IDEMPOTENCY_KEY, text(&record.id().to_string())?);
+    let origin = record.origin();
+    headers.insert(IDEMPOTENCY_KEY, text(&origin.id.to_string())?);
+    for (name, id) in [
+        (ORIGIN_TOPIC_ID, origin.topic_id),
+        (TOPIC_ID, record.topic_id()),
+    ] {
+        if let Some(id) = id {
+            headers.insert(name, text(&id.to_string())?);
+        }
+    }
     headers.insert(TOPIC, text(record.topic())?);
     headers.insert(PARTITION, record.partition().into());
     headers.insert(OFFSET, record.offset().into());
@@ -112,14 +124,14 @@ fn percent_encode(bytes: &[u8]) -> String {
 mod tests {
     use std::sync::mpsc::channel;
 
-    use keyway::testing::{TestEngine, TestRecord};
+    use keyway::testing::{TestEngine, TestRecord, topic_id};
     use keyway::{ClientConfig, Keyway};
 
     use super::*;
 
     #[test]
     fn record_metadata_is_sent_as_headers() {
-        let (sender, headers) = channel();
+        let (sender, requests) = channel();
         let builder = Keyway::builder(ClientConfig::new())
             .group("g")
             .topics(["t"])
@@ -136,10 +148,13 @@ mod tests {
             .null_header("a")
             .header("B", "");
         engine.assign("t", 3).feed_record(record).run();
-        let headers = headers.try_recv().unwrap();
+        let headers = requests.try_recv().unwrap();
+        let id = topic_id("t").to_string();
         for (name, value) in [
             ("idempotency-key", "t/3/0"),
             ("keyway-topic", "t"),
+            ("keyway-topic-id", &id),
+            ("keyway-origin-topic-id", &id),
             ("keyway-partition", "3"),
             ("keyway-offset", "0"),
             ("keyway-timestamp", "7"),
@@ -151,6 +166,14 @@ mod tests {
         }
         let list: Vec<_> = headers.get_all("keyway-header").iter().collect();
         assert_eq!(list, ["B=1%3D2", "a", "B="]);
+
+        let replayed = TestRecord::new("t", 3).header("keyway.origin", "to=t;from=u/1/7");
+        engine.feed_record(replayed).run();
+        let headers = requests.try_recv().unwrap();
+        assert_eq!(headers["idempotency-key"], "u/1/7");
+        assert_eq!(headers["keyway-offset"], "1");
+        assert_eq!(headers["keyway-topic-id"], id);
+        assert_eq!(headers.get("keyway-origin-topic-id"), None);
     }
 
     #[test]
