@@ -56,6 +56,12 @@ struct Response {
     _type_name: IgnoredAny,
     #[serde(default, rename = "headers")]
     _headers: IgnoredAny,
+    #[serde(default, rename = "topic_id")]
+    _topic_id: IgnoredAny,
+    #[serde(default, rename = "idempotency_key")]
+    _idempotency_key: IgnoredAny,
+    #[serde(default, rename = "origin_topic_id")]
+    _origin_topic_id: IgnoredAny,
 }
 
 #[derive(Deserialize)]
