@@ -25,6 +25,7 @@ pub mod listeners;
 pub mod member_process;
 pub mod peer;
 pub mod peers;
+pub mod postgres;
 mod protocol;
 pub mod proxy;
 pub mod random;

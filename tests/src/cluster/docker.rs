@@ -184,7 +184,7 @@ fn container_request(
     }
 }
 
-fn bind_to_loopback(host: &mut HostConfig) {
+pub(crate) fn bind_to_loopback(host: &mut HostConfig) {
     let ports = host
         .port_bindings
         .iter_mut()

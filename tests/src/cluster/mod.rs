@@ -30,11 +30,11 @@
 mod acls;
 mod backend;
 pub(crate) mod cleanup;
-mod docker;
+pub(crate) mod docker;
 mod foreign_commit;
 mod group_type;
 mod groups;
-mod ports;
+pub(crate) mod ports;
 mod process;
 mod produce;
 mod quotas;

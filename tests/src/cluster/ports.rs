@@ -13,7 +13,7 @@ const PORT_COUNT: u32 = 12_768;
 const STEP_PER_PROCESS: u32 = 61;
 
 /// Returns `count` free ports. This process returns each port only once.
-pub(super) fn free(count: usize) -> Vec<u16> {
+pub(crate) fn free(count: usize) -> Vec<u16> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let offset = std::process::id().wrapping_mul(STEP_PER_PROCESS);
     let candidate = || {
