@@ -1,0 +1,22 @@
+//! Keeps each key's latest value. The write is idempotent, so it needs no receipt.
+
+use deadpool_postgres::Pool;
+use keyway::{Builder, Failure, Record};
+
+use crate::database::{classify, configure, connect};
+
+const UPSERT: &str = "INSERT INTO profiles (id, profile) VALUES ($1, $2)
+                      ON CONFLICT (id) DO UPDATE SET profile = excluded.profile";
+
+async fn save(pool: Pool, record: Record) -> Result<(), Failure> {
+    let client = connect(&pool).await?;
+    let upsert = client.prepare_cached(UPSERT).await.map_err(classify)?;
+    let (id, profile) = (record.key(), record.value());
+    let result = client.execute(&upsert, &[&id, &profile]).await;
+    result.map(drop).map_err(classify)
+}
+
+/// Writes to the table `profiles (id bytea PRIMARY KEY, profile bytea)`.
+pub fn service(builder: Builder, pool: Pool) -> Builder {
+    configure(builder).async_handler_with(pool, save)
+}

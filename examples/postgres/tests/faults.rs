@@ -1,0 +1,280 @@
+//! The ledger through faults, with single records and with batches.
+//!
+//! A fault strikes while the proxy holds a chosen message. Where that repeats a payment which is booked already, the
+//! same scenario must leave a wrong balance without receipts.
+
+use std::collections::BTreeMap;
+use std::thread;
+use std::time::Duration;
+
+use keyway_tests::postgres::Postgres;
+use keyway_tests::wait;
+
+use crate::TIMEOUT;
+use crate::fixture::{ACCOUNTS, Ledger, PARTITIONS};
+use crate::member::Handler;
+use crate::proxy::{BEGIN_REQUEST, COMMIT_REQUEST, COMMIT_RESPONSE};
+
+type Scenario = fn(&mut Ledger<'_>);
+
+fn verify(server: &Postgres, handler: Handler, scenario: Scenario) {
+    let mut ledger = Ledger::new(server, handler);
+    scenario(&mut ledger);
+    let errors = ledger.errors();
+    if handler.has_receipts {
+        assert_eq!(errors, BTreeMap::new());
+    } else {
+        assert!(!errors.is_empty(), "the fault duplicated no payment");
+        assert!(errors.values().all(|cents| *cents > 0), "{errors:?}");
+    }
+}
+
+fn for_each_handler(receipts: &[bool], run: impl Fn(Handler) + Copy + Send) {
+    thread::scope(|scope| {
+        for &has_receipts in receipts {
+            for is_batched in [false, true] {
+                let handler = Handler {
+                    has_receipts,
+                    is_batched,
+                };
+                let named = thread::Builder::new().name(format!("{handler:?}"));
+                named.spawn_scoped(scope, move || run(handler)).unwrap();
+            }
+        }
+    });
+}
+
+fn correct_only_with_receipts(scenario: Scenario) {
+    for_each_handler(&[true, false], |it| {
+        verify(Postgres::shared(), it, scenario)
+    });
+}
+
+fn correct_with_receipts(scenario: Scenario) {
+    for_each_handler(&[true], |it| verify(Postgres::shared(), it, scenario));
+}
+
+#[test]
+#[ignore = "faults"]
+fn sigkills() {
+    correct_only_with_receipts(|ledger| {
+        for message in [COMMIT_RESPONSE, COMMIT_REQUEST, COMMIT_RESPONSE] {
+            let member = ledger.member();
+            let _held = member.proxy.hold(message, || ledger.pay());
+            member.process.kill();
+        }
+        ledger.finish(ledger.member());
+    });
+}
+
+/// The member's transaction starts after its successor has booked the record and pruned the receipt.
+#[test]
+#[ignore = "faults"]
+fn frozen_past_its_session() {
+    correct_only_with_receipts(|ledger| {
+        let zombie = ledger.member();
+        let begin = zombie.proxy.hold(BEGIN_REQUEST, || ledger.pay_to([0]));
+        zombie.process.pause();
+        ledger.pay();
+        let successor = ledger.member();
+        ledger.until_pruned();
+        assert_eq!(zombie.proxy.commits(), 0);
+        begin.forward();
+        zombie.process.resume();
+        wait::until("the zombie's COMMIT", TIMEOUT, || {
+            (zombie.proxy.commits() > 0).then_some(())
+        });
+        ledger.pay();
+        ledger.finish(successor);
+    });
+}
+
+/// Only the server's idle timeout lets the successor continue.
+#[test]
+#[ignore = "faults"]
+fn frozen_with_locks() {
+    correct_with_receipts(|ledger| {
+        let zombie = ledger.member();
+        let commit = zombie.proxy.hold(COMMIT_REQUEST, || ledger.pay());
+        zombie.process.pause();
+        let successor = ledger.member();
+        ledger.until_pruned();
+        commit.forward();
+        zombie.process.resume();
+        zombie.until_logged("idle-in-transaction timeout");
+        ledger.pay();
+        ledger.finish(successor);
+    });
+}
+
+#[test]
+#[ignore = "faults"]
+fn database_restart() {
+    for_each_handler(&[true, false], |handler| {
+        verify(&Postgres::dedicated(), handler, |ledger| {
+            let member = ledger.member();
+            let response = member.proxy.hold(COMMIT_RESPONSE, || ledger.pay());
+            ledger.schema.server.crash();
+            drop(response);
+            ledger.pay();
+            member.until_logged("failed: Error occurred while creating a new object");
+            ledger.schema.server.start();
+            ledger.schema.reconnect();
+            ledger.finish(member);
+        });
+    });
+}
+
+#[test]
+#[ignore = "faults"]
+fn lost_commit_responses() {
+    correct_only_with_receipts(|ledger| {
+        let member = ledger.member();
+        for _ in 0..5 {
+            drop(member.proxy.hold(COMMIT_RESPONSE, || ledger.pay()));
+        }
+        member.until_logged("failed: connection closed");
+        ledger.finish(member);
+    });
+}
+
+/// The call is dropped while its COMMIT is on the way.
+#[test]
+#[ignore = "faults"]
+fn handler_timeout() {
+    correct_only_with_receipts(|ledger| {
+        let member = ledger.member_with(|options| {
+            options.timeout = Duration::from_secs(3);
+            options.url += "%20-cidle_in_transaction_session_timeout=0";
+        });
+        let commit = member.proxy.hold(COMMIT_REQUEST, || ledger.pay_to([0]));
+        member.until_next_call();
+        member.until_logged("took longer than");
+        commit.forward();
+        ledger.pay();
+        ledger.finish(member);
+    });
+}
+
+#[test]
+#[ignore = "faults"]
+fn statement_timeout() {
+    correct_with_receipts(|ledger| {
+        let lock = ledger.schema.session();
+        lock.query("BEGIN; INSERT INTO accounts VALUES ('7', 0)")
+            .unwrap();
+        let member = ledger.member();
+        ledger.pay();
+        member.until_logged("due to statement timeout");
+        lock.query("ROLLBACK").unwrap();
+        ledger.finish(member);
+    });
+}
+
+/// The key's backlog exceeds the partition's buffer, so the other keys finish only if it is deferred.
+#[test]
+#[ignore = "faults"]
+fn stuck_key() {
+    correct_with_receipts(|ledger| {
+        ledger.schema.query(
+            "CREATE FUNCTION fail() RETURNS trigger AS 'BEGIN RAISE ''stuck''; END' LANGUAGE plpgsql;
+             CREATE TRIGGER stuck BEFORE INSERT ON accounts FOR EACH ROW WHEN (NEW.account = '0')
+             EXECUTE FUNCTION fail()",
+        );
+        let rounds = 10;
+        ledger.pay_to(
+            (0..rounds)
+                .flat_map(|_| 1..ACCOUNTS)
+                .flat_map(|other| [0, other]),
+        );
+        let member = ledger.member();
+        member.until_logged("ERROR: stuck");
+        wait::try_until_every(Duration::from_millis(200), TIMEOUT, || {
+            ledger.errors().keys().eq(["0"]).then_some(())
+        })
+        .expect("all other accounts are booked");
+        // Only the stuck key's partition keeps its receipts.
+        let kept = rounds * (ACCOUNTS / i64::from(PARTITIONS) - 1);
+        ledger.schema.until(&format!(
+            "count(*) = {kept} AND every(log LIKE '%/0') FROM receipts"
+        ));
+        member.process.kill();
+        ledger.schema.query("DROP TRIGGER stuck ON accounts");
+        ledger.finish(ledger.member());
+    });
+}
+
+#[test]
+#[ignore = "faults"]
+fn offset_reset() {
+    correct_only_with_receipts(|ledger| {
+        ledger.pay();
+        ledger.finish(ledger.member());
+        let (cluster, name) = (ledger.cluster, &ledger.name);
+        let offsets = [(0, 0, &b""[..]), (1, 37, b"")];
+        wait::until("the group to be empty", TIMEOUT, || {
+            cluster
+                .commit_all_as_other_program(name, name, &offsets)
+                .ok()
+        });
+        let member = ledger.member();
+        ledger.until_pruned();
+        assert!(member.proxy.commits() > 0, "no record was redelivered");
+        ledger.pay();
+        ledger.finish(member);
+    });
+}
+
+/// Accounts move to a partition with lower offsets, while their earlier payments are in flight.
+#[test]
+#[ignore = "faults"]
+fn added_partitions() {
+    correct_only_with_receipts(|ledger| {
+        let member = ledger.member();
+        let response = member.proxy.hold(COMMIT_RESPONSE, || ledger.pay());
+        ledger.cluster.add_partitions(&ledger.name, 5);
+        ledger.pay();
+        drop(response);
+        ledger.finish(member);
+        assert_eq!(
+            ledger
+                .schema
+                .query("SELECT count(*) FROM floors WHERE floor > 0"),
+            ["5"]
+        );
+    });
+}
+
+/// The new topic's offsets are all below the old one's floors.
+#[test]
+#[ignore = "faults"]
+fn recreated_topic() {
+    correct_with_receipts(|ledger| {
+        ledger.pay();
+        ledger.finish(ledger.member());
+        let (cluster, name) = (ledger.cluster, &ledger.name);
+        cluster.delete_topic(name);
+        cluster.create_topic(name, PARTITIONS, &[]);
+        wait::until("Kafka to delete the offsets", TIMEOUT, || {
+            cluster.committed(name, name).is_empty().then_some(())
+        });
+        ledger.pay_to(0..ACCOUNTS);
+        ledger.finish(ledger.member());
+        assert_eq!(ledger.schema.query("SELECT count(*) FROM floors"), ["4"]);
+    });
+}
+
+/// Prunes cause serialization failures at this level, which are retried.
+#[test]
+#[ignore = "faults"]
+fn serializable_transactions() {
+    correct_with_receipts(|ledger| {
+        let member = ledger.member_with(|options| {
+            options.url += "%20-cdefault_transaction_isolation=serializable"
+        });
+        for _ in 0..2 {
+            drop(member.proxy.hold(COMMIT_RESPONSE, || ledger.pay()));
+            ledger.until_pruned();
+        }
+    });
+}

@@ -1,0 +1,123 @@
+//! A topic of payments on a real broker, its ledger, and the balances that the ledger should have.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use keyway_tests::cluster::Cluster;
+use keyway_tests::postgres::Postgres;
+use keyway_tests::wait;
+
+use crate::TIMEOUT;
+use crate::member::{Handler, Member, Options};
+use crate::proxy::Proxy;
+use crate::schema::Schema;
+
+pub(crate) const PARTITIONS: i32 = 2;
+pub(crate) const ACCOUNTS: i64 = 50;
+
+pub(crate) struct Ledger<'s> {
+    pub(crate) cluster: &'static Cluster,
+    pub(crate) schema: Schema<'s>,
+    /// The name of both the topic and the group.
+    pub(crate) name: String,
+    handler: Handler,
+    payments: i64,
+    expected: BTreeMap<String, i64>,
+}
+
+impl<'s> Ledger<'s> {
+    pub(crate) fn new(server: &'s Postgres, handler: Handler) -> Self {
+        let cluster = Cluster::start();
+        let name = cluster.unique("ledger");
+        cluster.create_topic(&name, PARTITIONS, &[]);
+        Self {
+            cluster,
+            schema: Schema::create(server),
+            name,
+            handler,
+            payments: 0,
+            expected: BTreeMap::new(),
+        }
+    }
+
+    /// Starts a member whose calls never time out.
+    pub(crate) fn member(&self) -> Member {
+        self.member_with(|_| {})
+    }
+
+    pub(crate) fn member_with(&self, change: impl FnOnce(&mut Options)) -> Member {
+        let proxy = Proxy::start(self.schema.server.port(), Duration::ZERO);
+        let mut options = Options {
+            brokers: self.cluster.bootstrap().to_owned(),
+            name: self.name.clone(),
+            url: self.schema.url(proxy.port),
+            handler: self.handler,
+            timeout: 10 * TIMEOUT,
+        };
+        change(&mut options);
+        Member::start(&options, proxy)
+    }
+
+    /// Produces four payments for each account.
+    pub(crate) fn pay(&mut self) {
+        self.pay_to((0..4).flat_map(|_| 0..ACCOUNTS));
+    }
+
+    /// All amounts differ, so that a duplicate does not hide a loss.
+    pub(crate) fn pay_to(&mut self, accounts: impl IntoIterator<Item = i64>) {
+        let partitions = self.cluster.partitions(&self.name);
+        let records = accounts.into_iter().map(|account| {
+            self.payments += 1;
+            *self.expected.entry(account.to_string()).or_default() += self.payments;
+            (
+                Some(account as i32 % partitions),
+                Some(account.to_string()),
+                self.payments.to_string(),
+            )
+        });
+        self.cluster.produce(&self.name, records);
+    }
+
+    /// Waits until all records are committed to Kafka, and all their receipts are pruned.
+    #[track_caller]
+    pub(crate) fn until_pruned(&self) {
+        let (group, topic) = (&self.name, self.cluster.topic_id(&self.name));
+        for (partition, end) in self.cluster.end_offsets(&self.name).iter().enumerate() {
+            let floor =
+                format!("floor = {end} FROM floors WHERE log = '{group}/{topic}/{partition}'");
+            self.schema.until(&floor);
+        }
+        // After a reset, the floors are ahead of the commits.
+        let ends = self.cluster.end_offsets(&self.name);
+        wait::try_until_every(Duration::from_millis(200), TIMEOUT, || {
+            let commits = self.cluster.committed(group, &self.name);
+            commits
+                .iter()
+                .map(|commit| &commit.offset)
+                .eq(&ends)
+                .then_some(())
+        })
+        .expect("the group commits all records");
+        self.schema.until("count(*) = 0 FROM receipts");
+    }
+
+    pub(crate) fn finish(&self, member: Member) {
+        self.until_pruned();
+        member.stop();
+    }
+
+    /// Returns the accounts with a wrong balance, and by how much it is too high.
+    pub(crate) fn errors(&self) -> BTreeMap<String, i64> {
+        let mut errors = self.expected.clone();
+        errors.values_mut().for_each(|cents| *cents = -*cents);
+        for row in self
+            .schema
+            .query("SELECT account || ' ' || balance FROM accounts")
+        {
+            let (account, balance) = row.split_once(' ').unwrap();
+            *errors.entry(account.to_owned()).or_default() += balance.parse::<i64>().unwrap();
+        }
+        errors.retain(|_, cents| *cents != 0);
+        errors
+    }
+}

@@ -1,0 +1,153 @@
+//! A member in a process of its own, which reaches the database through its own proxy.
+
+use std::os::unix::process::parent_id;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{env, fs, thread};
+
+use keyway::{Keyway, Record, StartAt};
+use keyway_postgres::receipts::Receipts;
+use keyway_postgres::{database, ledger};
+use keyway_tests::command::Running;
+use keyway_tests::wait;
+use serde::{Deserialize, Serialize};
+use tempfile::NamedTempFile;
+
+use crate::proxy::Proxy;
+use crate::{TIMEOUT, plain};
+
+const CALL_STARTED: &str = "call started";
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Handler {
+    pub(crate) has_receipts: bool,
+    pub(crate) is_batched: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Options {
+    pub(crate) brokers: String,
+    /// The name of both the topic and the group.
+    pub(crate) name: String,
+    pub(crate) url: String,
+    pub(crate) handler: Handler,
+    pub(crate) timeout: Duration,
+}
+
+pub(crate) struct Member {
+    pub(crate) process: Running,
+    pub(crate) proxy: Arc<Proxy>,
+    log: Log,
+}
+
+impl Member {
+    pub(crate) fn start(options: &Options, proxy: Arc<Proxy>) -> Self {
+        // libtest takes the options for the name of another test.
+        let options = serde_json::to_string(options).unwrap();
+        let arguments = [
+            &options,
+            "member::run",
+            "--exact",
+            "--ignored",
+            "--nocapture",
+        ];
+        let (program, log) = (
+            env::current_exe().unwrap(),
+            Log(NamedTempFile::new().unwrap()),
+        );
+        let process = Running::program_logged(&program, &arguments, log.0.reopen().unwrap());
+        Self {
+            process,
+            proxy,
+            log,
+        }
+    }
+
+    #[track_caller]
+    pub(crate) fn until_logged(&self, text: &str) {
+        wait::until(text, TIMEOUT, || {
+            self.log.text().contains(text).then_some(())
+        });
+    }
+
+    #[track_caller]
+    pub(crate) fn until_next_call(&self) {
+        let calls = || self.log.text().matches(CALL_STARTED).count();
+        let before = calls();
+        wait::until("another call", TIMEOUT, || (calls() > before).then_some(()));
+    }
+
+    #[track_caller]
+    pub(crate) fn stop(self) {
+        self.process.signal("TERM");
+        assert!(self.process.join(TIMEOUT).success());
+    }
+}
+
+/// A member's output, which is shown if the test fails.
+struct Log(NamedTempFile);
+
+impl Log {
+    fn text(&self) -> String {
+        fs::read_to_string(&self.0).unwrap_or_default()
+    }
+}
+
+impl Drop for Log {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            let text = self.text().replace(&format!("{CALL_STARTED}\n"), "");
+            eprintln!("a member's log:\n{text}");
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "run by other tests, as a member"]
+async fn run() {
+    let Some(options) = env::args().find(|argument| argument.starts_with('{')) else {
+        return;
+    };
+    let options: Options = serde_json::from_str(&options).unwrap();
+    tracing_subscriber::fmt().with_ansi(false).init();
+    let pool = database::pool(options.url.parse().unwrap()).unwrap();
+    let receipts = Receipts::new(&options.name);
+    let state = (pool.clone(), receipts.clone());
+    let book = move |(pool, receipts), batch: Vec<Record>| async move {
+        println!("{CALL_STARTED}");
+        let result = match options.handler.has_receipts {
+            true => ledger::book((pool, receipts), batch).await,
+            false => plain::book(pool, batch).await,
+        };
+        // The engine's own log is rate-limited.
+        result.inspect_err(|failure| println!("failed: {}", failure.reason()))
+    };
+    let builder = database::configure(Keyway::connect(&options.brokers))
+        .property("session.timeout.ms", "6000")
+        .property("heartbeat.interval.ms", "500")
+        .property("topic.metadata.refresh.interval.ms", "1000")
+        .group(&options.name)
+        .topics([&options.name])
+        .start_at(StartAt::Earliest)
+        .concurrency(8)
+        .partition_buffer(200)
+        .commit_interval(Duration::from_millis(200))
+        .retry_delay(Duration::from_millis(200))
+        .timeout(options.timeout);
+    let builder = match options.handler.is_batched {
+        true => builder.async_batch_handler_with(state, book).batch_max(10),
+        false => builder.async_handler_with(state, move |state, record| book(state, vec![record])),
+    };
+    let engine = builder.build().unwrap().start().unwrap();
+    let parent = parent_id();
+    let orphaned = async {
+        while parent_id() == parent {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    };
+    tokio::select! {
+        result = engine.run_until_signal(TIMEOUT) => assert_eq!(result.unwrap().left_running, 0),
+        never = receipts.prune_forever(&pool, &engine) => match never {},
+        () = orphaned => engine.abandon(),
+    }
+}

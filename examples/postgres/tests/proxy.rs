@@ -1,0 +1,107 @@
+//! A TCP proxy for PostgreSQL that adds latency, or holds a chosen message until the test forwards or drops it.
+
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::TIMEOUT;
+
+// Messages of the wire protocol: a type, a length and a text. A client waits for the previous response before it sends
+// these requests, so each of the three starts a read.
+pub(crate) const BEGIN_REQUEST: &[u8] = b"Q\0\0\0\x16START TRANSACTION\0";
+pub(crate) const COMMIT_REQUEST: &[u8] = b"Q\0\0\0\x0bCOMMIT\0";
+pub(crate) const COMMIT_RESPONSE: &[u8] = b"C\0\0\0\x0bCOMMIT\0";
+
+/// A message that the proxy holds. Dropping it closes its connection.
+pub(crate) struct Held(Sender<()>);
+
+impl Held {
+    pub(crate) fn forward(self) {
+        self.0.send(()).unwrap();
+    }
+}
+
+/// It listens until the process exits.
+pub(crate) struct Proxy {
+    pub(crate) port: u16,
+    commits: AtomicU64,
+    wanted: Mutex<Option<(&'static [u8], Sender<Held>)>>,
+}
+
+impl Proxy {
+    pub(crate) fn start(server_port: u16, round_trip: Duration) -> Arc<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let proxy = Arc::new(Self {
+            port: listener.local_addr().unwrap().port(),
+            commits: AtomicU64::new(0),
+            wanted: Mutex::default(),
+        });
+        let shared = Arc::clone(&proxy);
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                if let Ok(server) = TcpStream::connect((Ipv4Addr::LOCALHOST, server_port)) {
+                    let (client, server) = (Arc::new(client), Arc::new(server));
+                    shared.relay(Arc::clone(&client), Arc::clone(&server), round_trip);
+                    shared.relay(server, client, Duration::ZERO);
+                }
+            }
+        });
+        proxy
+    }
+
+    /// Calls `cause`, and waits until the proxy holds the next such message.
+    #[track_caller]
+    pub(crate) fn hold(&self, message: &'static [u8], cause: impl FnOnce()) -> Held {
+        let (sender, held) = channel();
+        *self.wanted.lock().unwrap() = Some((message, sender));
+        cause();
+        held.recv_timeout(TIMEOUT).expect("the message is sent")
+    }
+
+    /// Returns the number of transactions that the server has committed.
+    pub(crate) fn commits(&self) -> u64 {
+        self.commits.load(SeqCst)
+    }
+
+    /// Reads and writes on separate threads, so that the delays of pipelined requests overlap.
+    fn relay(self: &Arc<Self>, from: Arc<TcpStream>, to: Arc<TcpStream>, delay: Duration) {
+        let (proxy, (queue, queued)) = (Arc::clone(self), channel());
+        let _ = to.set_nodelay(true);
+        thread::spawn(move || {
+            let mut buffer = [0; 16_384];
+            while let Ok(length @ 1..) = (&*from).read(&mut buffer) {
+                let bytes = buffer[..length].to_vec();
+                if !proxy.may_forward(&bytes) || queue.send((Instant::now(), bytes)).is_err() {
+                    break;
+                }
+            }
+        });
+        thread::spawn(move || {
+            let _ = queued.iter().try_for_each(|(received, bytes)| {
+                thread::sleep(delay.saturating_sub(received.elapsed()));
+                (&*to).write_all(&bytes)
+            });
+            let _ = to.shutdown(Shutdown::Both);
+        });
+    }
+
+    /// Blocks while the test holds these bytes.
+    fn may_forward(&self, bytes: &[u8]) -> bool {
+        if bytes.starts_with(COMMIT_RESPONSE) {
+            self.commits.fetch_add(1, SeqCst);
+        }
+        let wanted = self
+            .wanted
+            .lock()
+            .unwrap()
+            .take_if(|(message, _)| bytes.starts_with(message));
+        wanted.is_none_or(|(_, test)| {
+            let (forward, decision) = channel();
+            test.send(Held(forward)).is_ok() && decision.recv().is_ok()
+        })
+    }
+}

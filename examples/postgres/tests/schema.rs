@@ -1,0 +1,93 @@
+//! The example's tables in a schema of their own, and blocking queries.
+
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::{LazyLock, Mutex};
+use std::time::Duration;
+
+use deadpool_postgres::Pool;
+use keyway_postgres::{database, ledger, receipts};
+use keyway_tests::postgres::Postgres;
+use keyway_tests::wait;
+use tokio::runtime::Runtime;
+use tokio_postgres::{Client, Error, NoTls, SimpleQueryMessage};
+
+use crate::TIMEOUT;
+
+pub(crate) static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
+
+/// A connection without timeouts.
+pub(crate) struct Session(Client);
+
+impl Session {
+    fn open(url: &str) -> Self {
+        let (client, connection) = RUNTIME
+            .block_on(tokio_postgres::connect(url, NoTls))
+            .unwrap();
+        RUNTIME.spawn(connection);
+        Self(client)
+    }
+
+    /// Returns the first column of each row.
+    pub(crate) fn query(&self, sql: &str) -> Result<Vec<String>, Error> {
+        let messages = RUNTIME.block_on(self.0.simple_query(sql))?;
+        let values = messages.iter().filter_map(|message| match message {
+            SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
+            _ => None,
+        });
+        Ok(values.collect())
+    }
+}
+
+pub(crate) struct Schema<'s> {
+    pub(crate) server: &'s Postgres,
+    name: String,
+    session: Mutex<Session>,
+}
+
+impl<'s> Schema<'s> {
+    pub(crate) fn create(server: &'s Postgres) -> Self {
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let name = format!("test_{}", COUNT.fetch_add(1, Relaxed));
+        let session = Session::open(&server.url(server.port()));
+        let tables = [receipts::SCHEMA, ledger::SCHEMA].concat();
+        let create = format!("CREATE SCHEMA {name}; SET search_path = {name}; {tables}");
+        session.query(&create).unwrap();
+        let session = Mutex::new(session);
+        Self {
+            server,
+            name,
+            session,
+        }
+    }
+
+    /// Returns a URL that ends with its options, so that more can be appended.
+    pub(crate) fn url(&self, port: u16) -> String {
+        let server = self.server.url(port);
+        format!("{server}?options=-csearch_path={}", self.name)
+    }
+
+    pub(crate) fn pool(&self, port: u16) -> Pool {
+        database::pool(self.url(port).parse().unwrap()).unwrap()
+    }
+
+    pub(crate) fn session(&self) -> Session {
+        Session::open(&self.url(self.server.port()))
+    }
+
+    pub(crate) fn reconnect(&self) {
+        *self.session.lock().unwrap() = self.session();
+    }
+
+    #[track_caller]
+    pub(crate) fn query(&self, sql: &str) -> Vec<String> {
+        self.session.lock().unwrap().query(sql).unwrap()
+    }
+
+    /// Waits until an SQL expression is true.
+    #[track_caller]
+    pub(crate) fn until(&self, condition: &str) {
+        let is_true = || (self.query(&format!("SELECT {condition}")) == ["t"]).then_some(());
+        let result = wait::try_until_every(Duration::from_millis(50), TIMEOUT, is_true);
+        assert!(result.is_some(), "timed out waiting for {condition}");
+    }
+}
