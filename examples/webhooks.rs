@@ -113,7 +113,7 @@ impl WebhookSender {
         let request = Request::post(url)
             .header(CONTENT_TYPE, "application/json")
             // The id is the same for each attempt, on each member.
-            .header("idempotency-key", record.id().to_string())
+            .header("idempotency-key", record.origin().id.to_string())
             .body(Full::new(event))
             .map_err(Failure::give_up)?;
         let response = self.client.request(request).await;

@@ -41,6 +41,9 @@ impl fmt::Display for RecordId {
 ///
 /// A store that remembers the highest fence it has seen for a partition, and rejects writes with a lower one, is safe
 /// from a zombie handler that keeps running after its partition has moved to another member.
+///
+/// The number can restart when a stopped group changes its `group.protocol`, or when the group is deleted, expires or moves
+/// to another cluster. Clear the stored fences then, or every write is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[doc(alias = "fencing_token")]
 pub struct Fence(u64);

@@ -362,6 +362,9 @@ impl<E: fmt::Display> From<Result<Outcome, E>> for Outcome {
 /// When a batch fails as a whole, it is split and retried until the bad record is isolated. The same follows a panic,
 /// or a `Vec` that does not have one outcome per record.
 ///
+/// Mark a record as done only if its write is durable. One failed statement aborts a whole SQL transaction, so return its
+/// error, and not a `Vec` in which the other records are done.
+///
 /// An `Err` of a [`Failure`] splits the batch too. A dead letter, for example, is written once the bad record is
 /// isolated.
 ///

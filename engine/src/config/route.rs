@@ -313,6 +313,8 @@ impl Route {
     /// [`Route::handler`] takes a thread for each call, and at most 4,096. An async handler may have tens of thousands, and
     /// at most 1,000,000. [`Limits::set_concurrency`](crate::Limits::set_concurrency) changes the number while the engine
     /// runs.
+    ///
+    /// If each call needs a pooled connection, use the pool's size. Waiting for one counts toward [`Route::timeout`].
     #[doc(alias = "max_in_flight")]
     pub fn concurrency(mut self, calls: u32) -> Self {
         self.own_settings.concurrency = Some(calls);
@@ -406,6 +408,9 @@ impl Route {
 
     /// Sets how long a call of an async handler may take. After that its future is dropped at the await where it waits, and
     /// the attempt has failed. Default: no limit.
+    ///
+    /// A request that the call has sent may still take effect, even after the key's later records. So give the server a
+    /// shorter timeout, such as PostgreSQL's `statement_timeout`.
     ///
     /// [`Builder::build`](crate::Builder::build) rejects it for other handlers and for streams, which can't be
     /// cancelled. The tokio runtime must have its time driver enabled.
