@@ -101,7 +101,7 @@ impl Postgres {
     pub fn crash(&self) {
         match &self.backend {
             Backend::Container(container) => {
-                docker(&["kill", container.id()]).expect("the container runs")
+                docker(&["kill", container.id()]).expect("the container runs");
             }
             Backend::Process(process) => process.run("pg_ctl", &["stop", "-m", "immediate"]),
         }

@@ -9,13 +9,12 @@ pub(super) fn explain(records: &[Record], mut outcome: Outcome) -> Outcome {
     | Outcome::RetryAfter(_, reason)
     | Outcome::GiveUp(reason)
     | Outcome::DeadLetter(reason) = &mut outcome
+        && matches!(records, [record] if record.value().is_none())
     {
-        if matches!(records, [record] if record.value().is_none()) {
-            append_hint(
-                reason,
-                "the record has a null value: --skip-tombstones skips such records",
-            );
-        }
+        append_hint(
+            reason,
+            "the record has a null value: --skip-tombstones skips such records",
+        );
     }
     outcome
 }

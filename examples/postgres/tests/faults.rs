@@ -46,7 +46,7 @@ fn for_each_handler(receipts: &[bool], run: impl Fn(Handler) + Copy + Send) {
 
 fn correct_only_with_receipts(scenario: Scenario) {
     for_each_handler(&[true, false], |it| {
-        verify(Postgres::shared(), it, scenario)
+        verify(Postgres::shared(), it, scenario);
     });
 }
 
@@ -270,7 +270,7 @@ fn recreated_topic() {
 fn serializable_transactions() {
     correct_with_receipts(|ledger| {
         let member = ledger.member_with(|options| {
-            options.url += "%20-cdefault_transaction_isolation=serializable"
+            options.url += "%20-cdefault_transaction_isolation=serializable";
         });
         for _ in 0..2 {
             drop(member.proxy.hold(COMMIT_RESPONSE, || ledger.pay()));
