@@ -26,6 +26,8 @@ mod monitoring {}
 mod outputs {}
 #[doc = include_str!("../../docs/overload.md")]
 mod overload {}
+#[doc = include_str!("../../docs/recipes.md")]
+mod recipes {}
 #[doc = include_str!("../../docs/riders.md")]
 mod riders {}
 #[doc = include_str!("../../docs/running.md")]
