@@ -90,7 +90,7 @@ fn retried_after_rebalance_in_progress() {
 }
 
 /// librdkafka retries a commit after these errors by itself, for longer than the engine waits. On a busy machine, such
-/// a retry overwrote two later commits in one run of ten.
+/// a retry can overwrite later commits.
 #[test]
 fn retried_after_coordinator_errors() {
     assert_recovers_from(&[

@@ -6,7 +6,7 @@ use keyway_causal_sim::CausalSim;
 use keyway_core::Mutant;
 use keyway_sim::driver::mutants::{assert_all_caught, catch};
 
-/// Returns how many of 1,000 seeds must catch a mutant. Each minimum is at most about half of the count measured when it was set, so
+/// Returns how many of 1,000 seeds must catch a mutant. Each minimum is at most about half of the expected count, so
 /// the test fails if a change to the scenarios stops exercising a rule.
 fn min_catches(mutant: Mutant) -> usize {
     match mutant {

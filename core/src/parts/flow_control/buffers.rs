@@ -9,8 +9,7 @@
 //! A partition is paused at its own limit, or when it holds three times the free capacity of the shared part. It is never
 //! paused below its share of the last fifth. So stalled partitions, however many, leave capacity for the others.
 //! Partitions with similar load fill the buffers together before any is paused, because a pause discards prefetched
-//! records. (With an equal share of the whole for each, twelve similar partitions fetched 2.5 times what they
-//! processed.)
+//! records.
 //!
 //! While most records wait for their causal dependencies, each partition gets an equal part of the first three fifths
 //! instead. Otherwise the partitions that are ahead would fill the buffers and leave no capacity for those
