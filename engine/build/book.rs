@@ -31,7 +31,7 @@ pub(crate) fn write() -> io::Result<()> {
 /// Returns the name of a page's module, or `None` for any other file.
 fn module_of(file: &str) -> Option<String> {
     let name = file.strip_suffix(".md")?;
-    (!name.contains('/')).then(|| name.replace('-', "_"))
+    (!name.contains('/')).then(|| name.to_lowercase().replace('-', "_"))
 }
 
 fn module(file: &str, name: &str, body: &str) -> io::Result<String> {

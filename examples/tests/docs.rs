@@ -1,4 +1,4 @@
-//! Checks the repository's Markdown: links resolve, the index is complete, and the manual's code is compiled.
+//! Checks the repository's Markdown: links resolve, every page is listed, and the manual's code is compiled.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -114,11 +114,11 @@ fn crate_readme_links_stay_in_the_package() {
 }
 
 #[test]
-fn index_lists_every_page() {
-    let listed = Page::read("docs/README.md").links;
+fn summary_lists_every_page() {
+    let listed = Page::read("docs/SUMMARY.md").links;
     let mut pages = manual_pages();
-    pages.retain(|page| page != "README.md" && !listed.contains(page));
-    assert!(pages.is_empty(), "add to docs/README.md: {pages:?}");
+    pages.retain(|page| !listed.contains(page));
+    assert!(pages.is_empty(), "add to docs/SUMMARY.md: {pages:?}");
 }
 
 #[test]
