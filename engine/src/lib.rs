@@ -1,11 +1,57 @@
-// The first definition of a link counts, so these win over the README's.
-#![cfg_attr(feature = "book", doc = "[start]: book::start\n[index]: book\n")]
+// The README links to files, which rustdoc lacks. The first definition of a link counts, so the book's pages win if
+// they are built, and otherwise the targets after them.
 #![cfg_attr(
     feature = "book",
-    doc = "[riders]: book::riders\n[causal]: book::causal\n"
+    doc = "[start]: book::start",
+    doc = "[index]: book",
+    doc = "[riders]: book::riders",
+    doc = "[causal]: book::causal",
+    doc = "[stuck]: book::key_isolation"
 )]
-#![cfg_attr(feature = "book", doc = "[stuck]: book::key_isolation\n\n")]
+//! [start]: #the-manual
+//! [index]: #the-manual
+//! [riders]: Builder::rider
+//! [causal]: Causal
+//! [stuck]: Builder::defer_keys
+//!
 #![doc = include_str!("../README.md")]
+//!
+//! # The API by task
+//!
+//! | to | use |
+//! |---|---|
+//! | configure and start a consumer | [`Keyway::connect`], [`Builder`], [`StartAt`] |
+//! | write a handler | [`Builder::async_handler`], [`Builder::handler`], [`Record`], [`Outcome`], [`Failure`] |
+//! | deserialize keys and values | [`decode`] |
+//! | handle records in batches | [`Builder::async_batch_handler`], [`BatchOutcome`] |
+//! | pull records from a stream | [`RecordStream`], [`Ack`] |
+//! | choose what stays in order | [`Ordering`], [`Builder::order_by`] |
+//! | give a topic its own handler and settings | [`Route`] |
+//! | retry with backoff, then write to a dead-letter topic | [`Retry`], [`DeadLetters`] |
+//! | pause during an outage, with a circuit breaker | [`Circuit`] |
+//! | limit the rate or the concurrency | [`Rate`], [`Adaptive`], [`Limits`] |
+//! | isolate tenants from each other | [`Tenants`] |
+//! | produce records, at least once or exactly once | [`Output`], [`CommitMode`] |
+//! | store your own bytes with each commit | [`Builder::rider`], [`RiderContext`] |
+//! | order records across topics | [`Causal`] |
+//! | pause, resume or shut down gracefully | [`Engine`], [`Report`] |
+//! | monitor a consumer | [`Health`], [`Status`], [`Observer`], [`Tracing`], [`metrics`] |
+//! | read or reset a group's offsets | [`group::Group`] |
+//! | test without a broker | [`testing`] |
+#![cfg_attr(
+    not(feature = "book"),
+    doc = "
+# The manual
+
+The feature `book` adds the manual to these pages, with Getting started as `keyway::book::start`. In your own crate, run:
+
+```sh
+cargo add keyway --features book
+cargo doc --package keyway --no-deps --open
+```
+
+In a clone of Keyway, read `docs/`, or run `mdbook build --open` for a book with search."
+)]
 // The in-memory cluster and the inline workers are used only by `TestEngine`.
 #![cfg_attr(keyway_no_test_kit, allow(dead_code, unused_imports))]
 
