@@ -23,7 +23,8 @@ jobs:
           persist-credentials: false
       - run: sudo apt-get update && sudo apt-get install -y musl-tools
       - run: rustup target add x86_64-unknown-linux-musl
-      - run: scripts/package
+      - run: scripts/set-repository "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" "$GITHUB_REF_NAME"
+      - run: scripts/package --allow-dirty
       - name: Build the static binary
         run: |
           binary=$(scripts/static-build)
@@ -35,4 +36,4 @@ jobs:
       - name: Draft the release
         env:
           GH_TOKEN: ${{ github.token }}
-        run: gh release create "$GITHUB_REF_NAME" --draft --notes "See CHANGELOG.md." keyway-*.tar.gz*
+        run: gh release create "$GITHUB_REF_NAME" --draft --notes "See CHANGELOG.md." keyway-*.tar.gz* target/package/*.crate
