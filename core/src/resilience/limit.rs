@@ -183,17 +183,12 @@ impl ConcurrencyLimit {
             .after(retry_after.unwrap_or_default());
         self.forget_at = Some(forget_at);
         if retry_after.is_none() {
+            let limit = self.by_rejections.as_ref();
+            let is_unlimited = limit.is_none_or(|its| its.limit() >= ceiling.into());
             self.gap = Some(Gap {
                 first: self.gap.map_or(now, |gap| gap.first),
                 last: now,
-                was_unlimited: self.gap.map_or_else(
-                    || {
-                        self.by_rejections
-                            .as_ref()
-                            .is_none_or(|its| its.limit() >= ceiling.into())
-                    },
-                    |gap| gap.was_unlimited,
-                ),
+                was_unlimited: self.gap.map_or(is_unlimited, |gap| gap.was_unlimited),
                 is_ambiguous: is_ambiguous && self.gap.is_none_or(|gap| gap.is_ambiguous),
             });
         }

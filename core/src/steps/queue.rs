@@ -223,7 +223,8 @@ impl<P> LaneQueue<'_, P> {
     /// and may be behind a whole backlog.
     pub(crate) fn set_split_lanes_apart(&mut self, route: RouteId) {
         let state = &mut self.routes[route.index()];
-        for slot in Vec::from_iter(state.queue.slots().filter(|_| state.config.batch.is_some())) {
+        let slots = state.queue.slots().filter(|_| state.config.batch.is_some());
+        for slot in Vec::from_iter(slots) {
             self.partitions[slot.index()].queue.ready.retain(|index| {
                 let lane = self.lanes.get_mut(*index);
                 let is_split = lane

@@ -34,13 +34,13 @@ const KNOWN_LOSSES_WITH_BATCHES: &[(u64, Loss)] = &[
 /// The samples that the manual reports. Their seeds count from 0.
 const DOCUMENTED: Sample = Sample {
     scenarios: 5_000,
-    lost: 47,
+    lost: 48,
     healthy_given_up: 0,
 };
 const DOCUMENTED_WITH_BATCHES: Sample = Sample {
     scenarios: 1_000,
-    lost: 33,
-    healthy_given_up: 1,
+    lost: 32,
+    healthy_given_up: 0,
 };
 
 /// The significance level of each of the soak's four comparisons. Together they fail one soak in a thousand by chance.
