@@ -84,6 +84,7 @@ pub struct Status {
     /// Records that were shed since the start because of [`Route::latest_wins`](crate::Route::latest_wins).
     pub superseded: u64,
     /// Records that the command's filter has completed since the start.
+    #[cfg_attr(not(feature = "serde"), allow(dead_code))]
     pub(crate) filtered: u64,
     /// This member's share of [`Builder::group_rate`](crate::Builder::group_rate), from 0 to 1. Until the group's partitions
     /// have been counted it is 0, and no record starts.
