@@ -336,6 +336,8 @@ mutants! {
         SuspectsLeaveTheirList,
         /// An outage without symptoms needs as much evidence with batches as without.
         BatchesNeedFullEvidence,
+        /// A call's start is estimated from the mean latency of its report.
+        StartFromMeanLatency,
         /// A request that was never sent uses an attempt.
         UnsentCharged,
         /// Any series of failures is taken for an outage.

@@ -98,11 +98,11 @@ impl ConcurrencyLimit {
         }
     }
 
-    /// Records successful calls, with their mean latency if it is known.
+    /// Records successful calls, with their mean latency and the latest of their dispatches, if those are known.
     pub(crate) fn record_successes(
         &mut self,
         calls: u32,
-        latency: Option<Duration>,
+        (latency, dispatched_at): (Option<Duration>, Option<Timestamp>),
         ceiling: u32,
         wall_millis: i64,
         now: Timestamp,
@@ -111,7 +111,9 @@ impl ConcurrencyLimit {
         if self.forget_at.is_some() {
             self.noise.record_successes(calls, self.phase());
             let latency = latency.unwrap_or_default();
-            self.lift_after_restart(now.before(latency), latency);
+            // A mean says too little about whether a call began before a short outage, or after it.
+            let began = dispatched_at.filter(|_| !mutated(Mutant::StartFromMeanLatency));
+            self.lift_after_restart(began.unwrap_or(now.before(latency)), latency);
         }
         if let Some(limit) = &mut self.by_rejections {
             limit.record_successes(calls, latency);

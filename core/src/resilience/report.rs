@@ -107,9 +107,12 @@ impl Resilience {
         }
         let count = self.config.batch.map_or(records as u32, |_| 1);
         let latency = (!calls.busy.is_zero()).then(|| calls.busy / count);
+        let dispatches = calls
+            .of_kind(ResultKind::Succeeded)
+            .map(|call| call.dispatched_at);
         self.limit.record_successes(
             count,
-            latency,
+            (latency, dispatches.max()),
             calls.concurrency,
             calls.wall_millis,
             calls.now,

@@ -51,6 +51,8 @@ pub(super) struct Faults {
     pub(super) proxy: Proxy,
     /// True if the calls in flight finish during a downtime.
     pub(super) is_graceful: bool,
+    /// True if the duration of every fourth call is unknown, as in a report that also has a failure.
+    pub(super) has_untimed_calls: bool,
     /// Calls that end this soon after a crash still succeed: their responses were on the way.
     pub(super) report_skew: Duration,
 }

@@ -304,6 +304,7 @@ impl Model {
 
     /// Reports a call to its member, and returns that.
     fn finish(&mut self, call: usize) -> usize {
+        let is_timed = !self.faults.has_untimed_calls || call % 4 > 0;
         let call = self.in_flight[call].take().expect("a call ends once");
         let member = &mut self.members[call.member];
         let (response, took) = (
@@ -324,7 +325,7 @@ impl Model {
         let ended = EndedCall {
             worker: call.worker,
             tasks: call.tasks,
-            took,
+            took: took * u32::from(is_timed),
             retry_after: self.retry_after.filter(|_| response == Response::Rejected),
         };
         member.consumer.finish(ended, self.now);

@@ -60,7 +60,9 @@ fn test_of(mutant: Mutant) -> fn() {
             partial_failure::hanging_keys_leave_workers_for_the_others
         }
         Mutant::HangingNotSpaced => partial_failure::hanging_keys_barely_slow_a_backlog,
-        Mutant::LimitOutlastsReload => outages::short_outage_leaves_no_limit,
+        Mutant::LimitOutlastsReload | Mutant::StartFromMeanLatency => {
+            outages::short_outage_leaves_no_limit
+        }
         Mutant::SuspectsLeaveTheirList => outages::suspects_are_cleared_as_batches,
         Mutant::BackoffOutlastsOutage => outages::few_lanes_recover_quickly,
         Mutant::SparedRetryAtOnce => liveness::spared_failures_back_off,

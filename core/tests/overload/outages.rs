@@ -58,6 +58,7 @@ pub(super) fn short_outage_leaves_no_limit() {
                     let mut model = live(settings, (rate, UNIQUE, 65), millis, seed);
                     model.faults.downtimes = downtimes((10.0, 30.0, 2), seconds, 1.0);
                     (model.faults.proxy, model.faults.is_graceful) = (Proxy::RespondsWith503, true);
+                    model.faults.has_untimed_calls = seed % 2 == 0;
                     match is_plain {
                         true => model.join_plain(concurrency),
                         false => model.join(concurrency, Off),
