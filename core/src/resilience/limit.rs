@@ -9,6 +9,7 @@ use std::time::Duration;
 use self::latency::LatencyLimit;
 use self::noise::{Noise, Phase};
 use self::rejections::{RecentSuccesses, RejectionLimit};
+use super::Call;
 use super::outage::Outage;
 use crate::base::{Adaptive, CircuitState, LimitReason, Mutant, Timestamp, mutated};
 
@@ -28,6 +29,8 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 struct Gap {
     first: Timestamp,
     last: Timestamp,
+    /// When the last of their calls was dispatched. One that is accepted may begin before that rejection is reported.
+    last_dispatch: Timestamp,
     /// True if each may also mean that the dependency is down.
     is_ambiguous: bool,
     /// True if nothing had lowered the limit before them.
@@ -135,7 +138,7 @@ impl ConcurrencyLimit {
         // window of a rate limit looks the same, and shows in rejections right after the limit was lifted.
         let is_over = gap.was_unlimited
             && self.by_rejections.is_some()
-            && began >= gap.last
+            && began >= gap.last_dispatch
             && !mutated(Mutant::LimitOutlastsReload);
         let may_be_restart =
             gap.is_ambiguous && (is_over || began.since(gap.first) >= MIN_RESTART.0);
@@ -175,7 +178,7 @@ impl ConcurrencyLimit {
     pub(crate) fn record_rejection(
         &mut self,
         is_routes: bool,
-        is_ambiguous: bool,
+        call: &Call,
         retry_after: Option<Duration>,
         ceiling: u32,
         now: Timestamp,
@@ -190,8 +193,9 @@ impl ConcurrencyLimit {
             self.gap = Some(Gap {
                 first: self.gap.map_or(now, |gap| gap.first),
                 last: now,
+                last_dispatch: call.dispatched_at,
                 was_unlimited: self.gap.map_or(is_unlimited, |gap| gap.was_unlimited),
-                is_ambiguous: is_ambiguous && self.gap.is_none_or(|gap| gap.is_ambiguous),
+                is_ambiguous: call.is_ambiguous() && self.gap.is_none_or(|gap| gap.is_ambiguous),
             });
         }
         if is_routes {

@@ -286,13 +286,8 @@ impl Resilience {
                     }
                     self.outage.record_rejection(now);
                     let counts = is_routes && !is_noise;
-                    self.limit.record_rejection(
-                        counts,
-                        call.is_ambiguous(),
-                        after,
-                        calls.concurrency,
-                        now,
-                    );
+                    self.limit
+                        .record_rejection(counts, call, after, calls.concurrency, now);
                 }
                 ResultKind::Failed => self.limit.record_failure(&mut self.outage, now),
                 _ => {}
