@@ -55,6 +55,12 @@ pub enum Outage {
     Network,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Requests,
+    Responses,
+}
+
 /// Stops accepting connections on drop.
 pub struct Proxy(Arc<ProxyState>);
 
@@ -76,6 +82,8 @@ struct Traffic {
     outage: Option<Outage>,
     /// The API key whose requests wait.
     held: Option<i16>,
+    /// True if other requests overtake a held one.
+    allows_overtaking: bool,
     /// True once a request has waited.
     has_held: bool,
     /// The number of responses by API key and node.
@@ -158,6 +166,11 @@ impl Proxy {
         self.0.unblocked.notify_all();
     }
 
+    /// From now on, lets other requests overtake a held one. librdkafka matches responses by their correlation ids.
+    pub fn allow_overtaking(&self) {
+        self.0.traffic().allows_overtaking = true;
+    }
+
     /// Returns true once a request was held back.
     pub fn has_held(&self) -> bool {
         self.0.traffic().has_held
@@ -216,6 +229,12 @@ impl ProxyState {
         outage == Some(Outage::Network) || (api_key == PRODUCE && outage == Some(direction))
     }
 
+    fn can_be_overtaken(&self, request: &[u8]) -> bool {
+        let api_key = i16::from_be_bytes([request[0], request[1]]);
+        let traffic = self.traffic();
+        traffic.allows_overtaking && traffic.held == Some(api_key)
+    }
+
     fn wait_while_held(&self, api_key: i16) {
         let is_held = |traffic: &mut Traffic| traffic.held == Some(api_key);
         let mut traffic = self.traffic();
@@ -248,7 +267,7 @@ impl ProxyState {
             node,
             client.try_clone()?,
             broker.try_clone()?,
-            self.round_trip,
+            Direction::Requests,
             move |request| {
                 let number = |at: usize| i16::from_be_bytes([request[at], request[at + 1]]);
                 link.wait_while_held(number(0));
@@ -260,33 +279,39 @@ impl ProxyState {
             },
         );
         let link = Arc::clone(self);
-        self.forward(node, broker, client, Duration::ZERO, move |response| {
-            let request = requests
-                .lock()
-                .expect("an unpoisoned lock")
-                .remove(&response[..4]);
-            let Some((api_key, version, hidden)) = request else {
-                return true;
-            };
-            if let Some(topic) = hidden {
-                replace_all(response, topic.to_uppercase().as_bytes(), topic.as_bytes());
-            }
-            if api_key != FETCH || response.len() <= MAX_SEARCHED_FETCH_BYTES {
-                link.advertise_proxy(response);
-            }
-            *link.traffic().responses.entry((api_key, node)).or_default() += 1;
-            if api_key == FETCH {
-                link.traffic().fetched_bytes += response.len() as u64;
-            }
-            if api_key == METADATA {
-                link.traffic().metadata.extend(&*response);
-            }
-            if api_key == OFFSET_FETCH && link.drops_metadata.load(Ordering::Relaxed) {
-                assert!(matches!(version, 8 | 9), "OffsetFetch v{version}");
-                *response = without_metadata(response);
-            }
-            !link.is_in_outage(api_key, Outage::Acks)
-        });
+        self.forward(
+            node,
+            broker,
+            client,
+            Direction::Responses,
+            move |response| {
+                let request = requests
+                    .lock()
+                    .expect("an unpoisoned lock")
+                    .remove(&response[..4]);
+                let Some((api_key, version, hidden)) = request else {
+                    return true;
+                };
+                if let Some(topic) = hidden {
+                    replace_all(response, topic.to_uppercase().as_bytes(), topic.as_bytes());
+                }
+                if api_key != FETCH || response.len() <= MAX_SEARCHED_FETCH_BYTES {
+                    link.advertise_proxy(response);
+                }
+                *link.traffic().responses.entry((api_key, node)).or_default() += 1;
+                if api_key == FETCH {
+                    link.traffic().fetched_bytes += response.len() as u64;
+                }
+                if api_key == METADATA {
+                    link.traffic().metadata.extend(&*response);
+                }
+                if api_key == OFFSET_FETCH && link.drops_metadata.load(Ordering::Relaxed) {
+                    assert!(matches!(version, 8 | 9), "OffsetFetch v{version}");
+                    *response = without_metadata(response);
+                }
+                !link.is_in_outage(api_key, Outage::Acks)
+            },
+        );
         Ok(())
     }
 
@@ -296,13 +321,24 @@ impl ProxyState {
         node: usize,
         mut from: TcpStream,
         mut to: TcpStream,
-        delay: Duration,
-        change: impl Fn(&mut Vec<u8>) -> bool + Send + 'static,
+        direction: Direction,
+        change: impl Fn(&mut Vec<u8>) -> bool + Clone + Send + 'static,
     ) {
-        let (sender, frames) = mpsc::sync_channel(MAX_FRAMES_IN_FLIGHT);
+        let delay = match direction {
+            Direction::Requests => self.round_trip,
+            Direction::Responses => Duration::ZERO,
+        };
+        let (sender, frames) = mpsc::sync_channel::<(Instant, Vec<u8>)>(MAX_FRAMES_IN_FLIGHT);
+        let enqueue = move |mut frame: Vec<u8>| {
+            change(&mut frame) && sender.send((Instant::now() + delay, frame)).is_ok()
+        };
+        let link = Arc::clone(self);
         thread::spawn(move || {
-            while let Ok(mut frame) = read_frame(&mut from) {
-                if !change(&mut frame) || sender.send((Instant::now() + delay, frame)).is_err() {
+            while let Ok(frame) = read_frame(&mut from) {
+                if direction == Direction::Requests && link.can_be_overtaken(&frame) {
+                    let enqueue = enqueue.clone();
+                    thread::spawn(move || enqueue(frame));
+                } else if !enqueue(frame) {
                     return;
                 }
             }

@@ -136,6 +136,12 @@ impl<'c> Case<'c> {
                 self.add_member_until(CONSUMER_GROUP_HEARTBEAT);
             }
             Phase::Joining => self.add_member_until(SYNC_GROUP),
+            Phase::Restoring if self.protocol == Protocol::Consumer => {
+                // A heartbeat behind the held request would time out, and still reach the coordinator later. An
+                // assignment in its response would be lost: see `docs/brokers.md`.
+                self.proxies[1].allow_overtaking();
+                self.add_member_until(OFFSET_FETCH);
+            }
             Phase::Restoring => self.add_member_until(OFFSET_FETCH),
             Phase::Running => {
                 self.add_member();
@@ -321,6 +327,12 @@ impl<'c> Case<'c> {
             (owned == all && shares.iter().all(|share| share.len() == shares[0].len()))
                 .then_some(())
         });
-        assert!(settled.is_some(), "the members own {:?}", shares());
+        let restoring = |member: &Member| member.status().restoring.clone();
+        assert!(
+            settled.is_some(),
+            "the members own {:?}, and restore {:?}",
+            shares(),
+            Vec::from_iter(self.members.iter().map(restoring))
+        );
     }
 }

@@ -42,8 +42,12 @@ fn coordinator_moved() {
 }
 
 fn run_matrix(nodes: usize, changes: &[Change]) {
-    // All groups have the same coordinator.
-    let properties = &[("offsets.topic.num.partitions", "1")];
+    let properties = &[
+        // All groups have the same coordinator.
+        ("offsets.topic.num.partitions", "1"),
+        // Kafka's default. It is also librdkafka's timeout for a heartbeat, which a busy coordinator has to meet.
+        ("group.consumer.heartbeat.interval.ms", "5000"),
+    ];
     let cluster = Cluster::with(Config {
         nodes,
         properties,
