@@ -179,12 +179,13 @@ fn stop_waits_for_in_flight_dead_letter() {
 }
 
 /// Stops an engine while a dead letter is in flight to a broker that stays down.
-fn stop_without_broker(configure: fn(Builder) -> Builder) -> World {
-    let world = world(&["bad", "good"]).with_short_sessions();
+#[test]
+fn stop_without_broker_is_bounded() {
+    let world = world(&["bad", "good"]);
     let gate = crate::world::Gate::default();
     let handler_gate = gate.clone();
     let run = world.start(|builder| {
-        with_dead_letters(configure(builder)).handler(move |record: &Record| {
+        with_dead_letters(without_timeouts(builder)).handler(move |record: &Record| {
             handler_gate.pass();
             fail_bad_keys(record)
         })
@@ -197,20 +198,11 @@ fn stop_without_broker(configure: fn(Builder) -> Builder) -> World {
     });
     run.engine.stop(Duration::from_secs(2));
     let report = run.end().expect("a graceful shutdown");
-    // A short session may expire first. The dead letter is then purged, and its record left to the next owner.
-    if run.seen.lost() == 0 {
-        assert_eq!(report.left_open, 1, "the record is incomplete");
-    }
+    assert_eq!(report.left_open, 1, "the record is incomplete");
     assert!(report.records < 2, "{report:?}");
-    world
-}
 
-#[test]
-fn stop_without_broker_is_bounded() {
-    stop_without_broker(without_timeouts);
-    // A successor needs the short session, whose expiry could end a stop that waits.
-    let world = stop_without_broker(|builder| builder);
     world.broker.broker_up(1).expect("a broker");
+    let world = world.with_new_group();
     let again = world.start(with_dead_letters);
     world.until_committed(2);
     again.stop();

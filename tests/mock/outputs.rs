@@ -411,12 +411,13 @@ fn partial_failure_resends_all_outputs() {
 }
 
 /// Stops an engine while outputs are in flight to a broker that stays down.
-fn stop_without_broker(configure: fn(Builder) -> Builder) -> World {
-    let world = world(20, 20).with_short_sessions();
+#[test]
+fn stop_without_broker_loses_no_output() {
+    let world = world(20, 20);
     let gate = crate::world::Gate::default();
     let handler_gate = gate.clone();
     let run = world.start(|builder| {
-        echoing(configure(builder)).handler(move |record: &Record| {
+        echoing(without_timeouts(builder)).handler(move |record: &Record| {
             handler_gate.pass();
             echo(record)
         })
@@ -428,15 +429,9 @@ fn stop_without_broker(configure: fn(Builder) -> Builder) -> World {
     run.engine.stop(Duration::from_secs(2));
     let report = run.end().expect("a graceful shutdown");
     assert!(report.left_open > 0, "incomplete");
-    world
-}
 
-#[test]
-fn stop_without_broker_loses_no_output() {
-    stop_without_broker(without_timeouts);
-    // A successor needs the short session, whose expiry could end a stop that waits.
-    let world = stop_without_broker(|builder| builder);
     world.broker.broker_up(1).expect("a broker");
+    let world = world.with_new_group();
     let again = world.start(echoing);
     world.until_committed(20);
     again.stop();

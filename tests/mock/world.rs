@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use keyway::rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use keyway::rdkafka::error::KafkaResult;
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use keyway::rdkafka::{Offset, TopicPartitionList};
 use keyway::testing::MockBroker;
@@ -30,6 +31,7 @@ const SHORT_SESSION_MILLIS: &str = "3000";
 pub(crate) struct World {
     pub(crate) broker: MockBroker,
     partitions: u32,
+    group: &'static str,
     session_millis: &'static str,
 }
 
@@ -48,6 +50,7 @@ impl World {
         Self {
             broker,
             partitions,
+            group: "g",
             session_millis: LONG_SESSION_MILLIS,
         }
     }
@@ -56,6 +59,22 @@ impl World {
     /// rebalance except a group's first by the session timeout minus one second.
     pub(crate) fn with_short_sessions(mut self) -> Self {
         self.session_millis = SHORT_SESSION_MILLIS;
+        self
+    }
+
+    /// Switches to a new group with the same commits. A successor then needn't wait for the session of a member that
+    /// couldn't leave.
+    pub(crate) fn with_new_group(mut self) -> Self {
+        let group = "successors";
+        for partition in 0..self.partitions as i32 {
+            let commit = wait::until("the group's commit", WAIT_TIMEOUT, || {
+                self.fetch_commit(partition).ok()
+            });
+            if let Some((offset, metadata)) = commit {
+                self.commit_as_non_member(group, partition, offset, &metadata);
+            }
+        }
+        self.group = group;
         self
     }
 
@@ -114,10 +133,10 @@ impl World {
         client
     }
 
-    /// Returns a builder for the group `g` over `t`. It reads from the first record, and commits at short intervals.
+    /// Returns a builder for the world's group over `t`. It reads from the first record, and commits at short intervals.
     pub(crate) fn builder(&self) -> Builder {
         Keyway::builder(self.client())
-            .group("g")
+            .group(self.group)
             .topics(["t"])
             .start_at(StartAt::Earliest)
             .commit_interval(Duration::from_millis(100))
@@ -132,17 +151,21 @@ impl World {
 
     /// Returns the committed offset and metadata of a partition of `t`.
     pub(crate) fn committed(&self, partition: i32) -> Option<(i64, String)> {
-        let consumer: BaseConsumer = self.client().set("group.id", "g").create().ok()?;
+        self.fetch_commit(partition).ok().flatten()
+    }
+
+    fn fetch_commit(&self, partition: i32) -> KafkaResult<Option<(i64, String)>> {
+        let consumer: BaseConsumer = self.client().set("group.id", self.group).create()?;
         let mut list = TopicPartitionList::new();
         list.add_partition("t", partition);
-        let list = consumer
-            .committed_offsets(list, Duration::from_secs(5))
-            .ok()?;
-        let part = list.find_partition("t", partition)?;
-        match part.offset() {
+        let list = consumer.committed_offsets(list, Duration::from_secs(5))?;
+        let Some(part) = list.find_partition("t", partition) else {
+            return Ok(None);
+        };
+        Ok(match part.offset() {
             Offset::Offset(offset) => Some((offset, part.metadata().to_owned())),
             _ => None,
-        }
+        })
     }
 
     /// Commits an offset and metadata from a consumer that has not joined the group.
@@ -181,7 +204,7 @@ impl World {
 }
 
 /// Raises the timeouts that could end a blocked shutdown beyond the wait of [`Run::end`], so that only its deadline can.
-/// The member can't have a successor, since the mock broker delays that rebalance by the session timeout.
+/// The member can't have a successor in its group, since the mock broker delays that rebalance by the session timeout.
 pub(crate) fn without_timeouts(builder: Builder) -> Builder {
     // The mock broker's timers overflow with a session timeout above 35 minutes.
     let timeout = AN_HOUR / 2;
