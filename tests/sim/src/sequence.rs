@@ -58,7 +58,8 @@ impl Assignment {
         self.sequence.may_pass.insert(offset, blocked);
     }
 
-    /// Records that an in-flight record has failed. Call it when its handler returns, and again at its report.
+    /// Records that a record has failed. Call it when its handler returns and again at its report, or when a transaction
+    /// rejects its write.
     pub(crate) fn record_failure(&mut self, offset: i64) {
         let lane = self.lane_of(offset);
         for in_flight in &self.in_flight {

@@ -2,7 +2,7 @@
 //! seed.
 
 use keyway_sim::CoreSim;
-use keyway_sim::driver::{Budget, assert_deterministic, check_seeds};
+use keyway_sim::driver::{Budget, Simulation, assert_deterministic, check_seeds};
 use keyway_sim::features::FeatureSim;
 
 #[test]
@@ -13,6 +13,14 @@ fn invariants_hold_and_all_events_occur() {
 #[test]
 fn invariants_hold_with_all_features() {
     check_seeds::<FeatureSim>(Budget::Seeds(600), &[]);
+}
+
+/// A record with rejected outputs is given up while later ones of its lane are in flight. The default seeds don't reach
+/// this, and a change to the random draws needs a new seed.
+#[test]
+fn merge_passes_a_rolled_back_lane() {
+    let result = CoreSim::simulate(102_239, CoreSim::DEFAULT_STEPS, false);
+    assert_eq!(result.err(), None);
 }
 
 #[test]

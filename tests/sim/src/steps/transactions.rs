@@ -225,6 +225,8 @@ fn apply_result_to_model(
         return;
     }
     assignment.reopen(offset);
+    // The lane stays closed until its in-flight records have returned, even if this one is given up at once.
+    assignment.record_failure(offset);
     match staged.carried {
         Carried::Nothing => {}
         Carried::Letter { .. } => {
