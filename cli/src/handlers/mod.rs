@@ -29,6 +29,10 @@ use http::HttpHandler;
 pub(crate) use http::{Statuses, TlsOptions};
 pub(crate) use request::RequestOptions;
 
+/// The limit for the built-in handlers that never wait. A worker queues only 1 ms of calls. With one worker for each core,
+/// the rest of a large fetch waits in the buffers, and has left the CPU's cache when it runs.
+const MAX_THREADS_PER_CORE: u32 = 8;
+
 /// The options that choose and configure the handler.
 pub(crate) struct Settings<'a> {
     pub(crate) handler: &'a HandlerKind,
@@ -90,8 +94,7 @@ impl HandlerKind {
     /// Returns the effective concurrency for the requested one.
     pub(crate) fn effective_concurrency(&self, requested: u32) -> u32 {
         match self {
-            // A handler that never waits gains nothing from more threads than cores.
-            Self::Noop | Self::Fail(_) => requested.min(core_count()),
+            Self::Noop | Self::Fail(_) => requested.min(MAX_THREADS_PER_CORE * core_count()),
             _ => requested,
         }
     }

@@ -80,7 +80,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "SIZE/s", value_parser = keyway::for_command::bytes_per_second)]
     pub(crate) catch_up_rate: Option<u64>,
 
-    /// Max concurrent handler calls. For noop, spin and fail it is capped at the number of cores
+    /// Max concurrent handler calls. For spin it is capped at the number of cores, for noop and fail at 8 per core
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = parse::count::<u32>)]
     pub(crate) concurrency: u32,
 
