@@ -210,7 +210,7 @@ fn ineffective_start_suggests_reset_offsets() {
         }
         let (code, text) = run_stderr(&line, &["--group", &group]);
         assert_eq!(code, Some(0), "{text}");
-        let hints = text.matches("--reset-offsets").count();
+        let hints = text.matches("keyway group reset").count();
         assert_eq!(hints, usize::from(is_hinted), "{group}: {text}");
     }
 }

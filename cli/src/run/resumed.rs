@@ -42,8 +42,8 @@ impl StartTracker {
         }
         tracing::info!(
             "--start had no effect: it is for partitions without a commit, and the group has one for all {resumed} \
-             assigned to this member. To read them again, stop the group, reset its offsets with Kafka's own \
-             kafka-consumer-groups --reset-offsets, which also removes the hole maps, and start it again"
+             assigned to this member. To read them again, stop the group, reset its offsets with \
+             `keyway group reset`, and start it again"
         );
     }
 }
