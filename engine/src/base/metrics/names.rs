@@ -86,8 +86,7 @@ metrics! {
     ATTEMPT_DURATION = "keyway_attempt_duration_seconds", Histogram(DURATION_BUCKETS) [topic];
     /// Latency from a record's timestamp to its completion, to within one percent.
     RECORD_AGE = "keyway_record_age_seconds", Histogram(AGE_BUCKETS) [topic];
-    /// Finished attempts. `done` counts when the record is complete. `forgiven`: failed while the circuit breaker was
-    /// open, or as it opened.
+    /// Finished attempts. `done` counts when the record is complete. `forgiven`: failed without using an attempt.
     ATTEMPTS = "keyway_attempts_total", Counter [topic, outcome: done failed timed_out panicked forgiven];
     /// Records completed, by how.
     RECORDS_FINISHED = "keyway_records_finished_total", Counter [topic, how: handled sent dead_letter skipped];
@@ -95,13 +94,13 @@ metrics! {
     KEYS_FAILING = "keyway_keys_failing", Gauge [topic];
     /// Time since the first failure of the longest-failing record, or 0.
     OLDEST_FAILURE = "keyway_oldest_failure_seconds", Gauge [topic];
-    /// Buffered records that wait behind a failed record of their key.
+    /// Records, buffered or deferred, that wait behind a failed record of their key.
     RECORDS_BEHIND_FAILURES = "keyway_records_behind_failures", Gauge [topic];
     /// Records received, excluding those that the restored hole map marks complete.
     RECORDS_RECEIVED = "keyway_records_received_total", Counter;
     /// Records completed.
     RECORDS_COMPLETED = "keyway_records_completed_total", Counter;
-    /// Records skipped because the restored hole map marks them complete.
+    /// Fetched records skipped because the hole map marks them complete.
     RECORDS_SKIPPED_COMPLETE = "keyway_records_skipped_complete_total", Counter;
     /// Incomplete offsets that were deleted from the log, usually by retention. Their records never run.
     OFFSETS_DELETED = "keyway_offsets_deleted_total", Counter;
@@ -115,12 +114,12 @@ metrics! {
     LATE_RESULTS = "keyway_late_results_total", Counter;
     /// Records waiting for a retry, including those on hold.
     RETRIES_WAITING = "keyway_retries_waiting", Gauge;
-    /// Records whose retry is due and waits for a free worker.
+    /// Records whose retry is due and has not started.
     RETRIES_DUE = "keyway_retries_due", Gauge;
 
     // Lag
 
-    /// Time lag: age of the first unfinished record, excluding failing or stuck keys, or 0.
+    /// Time lag: age of the first unfinished record after any delay, excluding failing, stuck or postponed keys, or 0.
     LAG_SECONDS = "keyway_lag_seconds", Gauge [topic, partition];
     /// Log end offset minus committed offset: consumer lag as Kafka's tools report it.
     COMMITTED_LAG = "keyway_committed_lag_offsets", Gauge [topic, partition];
@@ -168,7 +167,7 @@ metrics! {
 
     /// Buffer capacity. Above 60 %, only partitions with few records are fetched.
     BUFFER_LIMIT = "keyway_buffer_limit_bytes", Gauge;
-    /// Times that a partition was paused by back-pressure.
+    /// Times that a partition was paused by back-pressure or a delay.
     PAUSES = "keyway_pauses_total", Counter;
     /// Keys delayed by the per-key rate limit.
     LANES_PACED = "keyway_lanes_paced", Gauge;
@@ -295,7 +294,7 @@ metrics! {
     START_TIME = "keyway_start_time_seconds", Gauge;
     /// 1 for each kind of problem that the status lists, 0 for the others.
     TROUBLE = "keyway_trouble", Gauge [kind];
-    /// 1 while the member is ready, else 0.
+    /// 1 while no readiness reason applies, even one that `/ready` ignores, else 0.
     READY = "keyway_ready", Gauge;
     /// 1 for each reason why the member is not ready, 0 for the others. The reasons are those of `NotReady::name`.
     NOT_READY = "keyway_not_ready", Gauge [reason];
