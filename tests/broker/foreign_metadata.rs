@@ -66,7 +66,7 @@ fn undecodable_metadata() -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// If the engine refetched the metadata until it could decode it, only 7 of 3,640 records would run.
+/// If the engine refetched the metadata until it could decode it, few records would run.
 #[test]
 fn garbage_is_counted_logged_and_ignored() {
     telemetry::keep();

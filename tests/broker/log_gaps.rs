@@ -9,7 +9,7 @@ use crate::STEP_TIMEOUT;
 
 const SEGMENT_ROLL_KEY: &[u8] = b"roll";
 
-/// If the offset tracker did not skip gaps, there would be 381 holes.
+/// If the offset tracker did not skip gaps, they would remain as holes.
 #[test]
 fn compacted_offsets_count_as_complete() {
     let world = World::with_topic(

@@ -6,7 +6,7 @@ use keyway_tests::world::{CLEAN, World};
 
 use crate::STEP_TIMEOUT;
 
-/// Unless leader epochs are compared, the truncation goes unnoticed and only 51 of 100 records run: those below the
+/// Unless leader epochs are compared, the truncation goes unnoticed and only some records run: those below the
 /// committed offset are never read, and those that the hole map marks complete are skipped.
 #[test]
 fn reused_offsets_are_processed() {

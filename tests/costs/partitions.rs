@@ -39,7 +39,7 @@ fn assert_within_budget(member: &MemberProcess, what: &str) {
 }
 
 /// Peak memory must stay within the budget (known pain 35). With librdkafka's default `fetch.max.bytes` of 50 MiB, it
-/// would be 594 MiB.
+/// would exceed it.
 #[test]
 fn slow_handlers_stay_within_budget() {
     let _exclusive = ALL_CPUS.lock();

@@ -88,8 +88,8 @@ fn status_counter(member: &mut MemberProcess, name: &str) -> u64 {
     member.status()[name].as_u64().expect("a number")
 }
 
-/// Memory stays bounded while a key keeps failing (known pain 16). The member uses 28 MiB, or 281 MiB if partitions are
-/// not paused and the member loop ignores full buffers. `KEYWAY_COSTS_SECONDS=3600` runs the test for an hour.
+/// Memory stays bounded while a key keeps failing (known pain 16).
+/// `KEYWAY_COSTS_SECONDS=3600` runs the test for an hour.
 #[test]
 fn poisoned_key_keeps_memory_bounded() {
     let time = Duration::from_secs(random::number("KEYWAY_COSTS_SECONDS").unwrap_or(15));

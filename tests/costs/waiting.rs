@@ -16,7 +16,7 @@ struct CpuSeconds {
     client: f64,
 }
 
-/// With `fetch.queue.backoff.ms=0`, librdkafka's threads would spin on a full queue and use 14 times the baseline's CPU
+/// With `fetch.queue.backoff.ms=0`, librdkafka's threads would spin on a full queue and waste CPU
 /// time. The total CPU time is only meaningful with `--release`.
 #[test]
 fn librdkafka_does_not_spin_under_back_pressure() {

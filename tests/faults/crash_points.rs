@@ -28,7 +28,7 @@ fn consumer_protocol() {
 }
 
 /// If the restored hole map were ignored (mutant `RestoredMapIgnored`), complete records would run again. If fetching
-/// resumed where the consumer last fetched, and not at the lowest incomplete offset, only 1,626 of 4,800 records would
+/// resumed where the consumer last fetched, and not at the lowest incomplete offset, only some records would
 /// finish.
 fn killed_at_each_point(protocol: Protocol) {
     let mut fleet = Fleet::new(Cluster::start(), protocol, Duration::from_millis(10));

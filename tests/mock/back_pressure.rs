@@ -13,7 +13,7 @@ use keyway::{Outcome, Record};
 use crate::world::{Gate, OpenOnDrop, WAIT_TIMEOUT, World};
 
 /// Regression test: if the hot partition were never paused, the test would time out. If it were never resumed, only
-/// 6,000 of 151,000 records would complete (mutant `NeverResumed`). `core/tests/order.rs` shows that buffered records
+/// some records would complete (mutant `NeverResumed`). `core/tests/order.rs` shows that buffered records
 /// of the other partition are scheduled fairly.
 #[test]
 fn hot_partition_is_paused_and_starves_none() {
@@ -111,7 +111,7 @@ fn full_buffers_pause_and_resume_fetching() {
 /// Two of four partitions are stuck, and each has more records than the total buffer holds. The member then restarts on
 /// the remaining backlog, and the user pauses it for a while.
 ///
-/// Regression test: if the engine buffered everything that a poll returns, it would hold 13 MB. If the reserve capacity
+/// Regression test: if the engine buffered everything that a poll returns, it would exceed the limit. If the reserve capacity
 /// for the healthy partitions never opened, the test would time out.
 #[test]
 fn stuck_large_backlogs_block_no_other_partition() {

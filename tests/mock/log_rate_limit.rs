@@ -14,7 +14,7 @@ fn count_log_lines(level: &str, words: &str, topic: &str) -> usize {
     telemetry::logged(&[level, words, topic]).len()
 }
 
-/// Regression test: without the log rate limit, each attempt would log a WARN, which amounts to 2 KB per millisecond.
+/// Regression test: without the log rate limit, each attempt would log a WARN.
 #[test]
 fn failures_log_ten_times_then_summaries() {
     telemetry::keep();

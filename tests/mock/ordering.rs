@@ -9,8 +9,8 @@ use keyway::Record;
 
 use crate::world::World;
 
-/// Regression test: if the core got a result before the records that were reclaimed with it, offset 1,660 would run
-/// after 1,705. If keys were compared by address, one key would run on two threads.
+/// Regression test: if the core got a result before the records that were reclaimed with it, a key would run
+/// out of order. If keys were compared by address, one key would run on two threads.
 #[test]
 fn occasional_slow_attempt_keeps_key_order() {
     const RECORDS: usize = 40_000;

@@ -14,7 +14,7 @@ use crate::world::{Gate, OpenOnDrop, Run, WAIT_TIMEOUT, World, without_timeouts}
 /// The length of an outage: longer than a fetch, shorter than any timeout.
 const OUTAGE: Duration = Duration::from_secs(1);
 
-/// Regression test: if the engine stopped on a transient client error, only 317 of 4,000 records would complete.
+/// Regression test: if the engine stopped on a transient client error, only some records would complete.
 #[test]
 fn outage_under_load_loses_nothing() {
     let world = World::of(4);

@@ -109,8 +109,8 @@ fn revoke_commits_handler_that_finishes() {
     run.stop();
 }
 
-/// Regression test: if fetching resumed at the last fetched offset instead of the first incomplete offset, only 64 of
-/// 400 records would complete.
+/// Regression test: if fetching resumed at the last fetched offset instead of the first incomplete offset, only some
+/// records would complete.
 #[test]
 fn queued_records_run_after_reassignment() {
     let world = World::of(2).with_short_sessions();
@@ -135,7 +135,7 @@ fn queued_records_run_after_reassignment() {
     assert_eq!(distinct.len(), 400);
 }
 
-/// Regression test: if lanes were not carried over between assignments, a dozen attempts would overlap with others of
+/// Regression test: if lanes were not carried over between assignments, attempts would overlap with others of
 /// their key (mutant `StaleLaneIgnored`).
 #[test]
 fn key_never_overlaps_across_rebalances() {

@@ -60,8 +60,8 @@ fn stop_abandons_stuck_async_handler() {
     );
 }
 
-/// Regression test: if a stop didn't wait for running handlers, the two runs would process 1,004 records instead of
-/// 1,000. Without `Leases::set_stopping`, all 1,000 would start after the stop. Without the final commit, some would
+/// Regression test: if a stop didn't wait for running handlers, the two runs would process some records
+/// twice. Without `Leases::set_stopping`, all 1,000 would start after the stop. Without the final commit, some would
 /// stay uncommitted.
 #[test]
 fn stop_finishes_in_flight_and_starts_none() {

@@ -322,8 +322,7 @@ mod tests {
         );
     }
 
-    /// Regression test: files with a path that ends in a backslash worked before continuation lines were supported, and
-    /// must keep working.
+    /// A path that ends in a backslash must not continue its line.
     #[test]
     fn trailing_backslash_does_not_join_a_property() {
         assert_read(

@@ -101,7 +101,7 @@ fn batch_waits_until_full_or_drained() {
     assert_eq!(calls.all()[1..], [[10, 11, 12]]);
 }
 
-/// Regression test: if a failed batch were not split in half, only 48 of the 63 good records would complete (mutant
+/// Regression test: if a failed batch were not split in half, only some of the good records would complete (mutant
 /// `BatchNotSplit`).
 #[test]
 fn split_isolates_bad_record_among_batches() {
