@@ -8,6 +8,8 @@ use crate::topics::{CauseKind, Load};
 /// A group of cases that share a table in the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Section {
+    /// Calls of 20 ms, with keys of very different frequency.
+    Skewed,
     /// No-op handlers, which show the overhead per record.
     NoOp,
     /// CPU-bound handlers.
@@ -85,6 +87,8 @@ pub fn all(records: u64) -> Vec<Case> {
     cases.extend([
         waiting_case(20, 1_024, 8, records),
         waiting_case(1, 256, 1_000, records),
+        skewed_case("mild", "1 %", 6, records / 125),
+        skewed_case("strong", "10 %", 10, records / 625),
         http_case(records / 20),
         distant_case(10, records * 12),
         distant_case(40, records * 12),
@@ -190,6 +194,7 @@ fn noop_case(name: &str, partitions: i32, keys: u64, records: u64) -> Case {
 fn many_partitions_case(records: u64) -> Case {
     let mut case = noop_case("nothing-1000-partitions", 1_000, FEW_KEYS, records);
     case.contenders.insert(0, Contender::PollLargePrefetch);
+    case.contenders.push(Contender::Command);
     case
 }
 
@@ -242,6 +247,19 @@ fn waiting_case(millis: u64, at_once: u32, partitions: i32, records: u64) -> Cas
         at_once: Some(at_once),
         round_trip: Duration::ZERO,
         contenders,
+    }
+}
+
+fn skewed_case(name: &str, hottest: &str, skew: u8, records: u64) -> Case {
+    Case {
+        name: format!("skewed-{name}"),
+        title: format!("20 ms, 64 at once, the hottest key has {hottest}"),
+        section: Section::Skewed,
+        load: Load::Zipf { skew, records },
+        work: Work::Wait(Duration::from_millis(20)),
+        at_once: Some(64),
+        round_trip: Duration::ZERO,
+        contenders: vec![Contender::Sharded, Contender::Key, Contender::Stream],
     }
 }
 
@@ -363,7 +381,7 @@ fn output_cases(millis: u64, records: u64) -> [Case; 3] {
     };
     let shapes = [
         ("even", "10,000 keys", keyed_load(8, FEW_KEYS, records)),
-        ("zipf", "10,000 Zipf keys", Load::Zipf { records }),
+        ("zipf", "10,000 Zipf keys", Load::Zipf { skew: 10, records }),
         ("16-keys", "16 keys", keyed_load(8, 16, records)),
     ];
     shapes.map(|(name, title, load)| Case {

@@ -10,6 +10,7 @@ use crate::rounds::CaseResults;
 impl Section {
     fn heading(self) -> &'static str {
         match self {
+            Section::Skewed => "Skewed keys",
             Section::NoOp => "Handlers that do nothing",
             Section::Spinning => "Handlers that compute",
             Section::Waiting => "Handlers that wait",
@@ -31,8 +32,13 @@ impl Section {
     /// Returns the explanation that is printed above this section's table.
     fn description(self) -> &'static str {
         match self {
+            Section::Skewed => {
+                "A backlog whose 10,000 keys have a Zipf distribution, timed until its last record. Tasks sharded by key are \
+                 the usual way to keep order by hand. `buffer_unordered` keeps no order, so the hottest key does not limit it."
+            }
             Section::NoOp => {
-                "The handlers are no-ops, so this measures each consumer's overhead per record."
+                "The handlers are no-ops, so this measures each consumer's overhead per record. The CPU time of `keyway run` \
+                 includes its startup and shutdown."
             }
             Section::Spinning => {
                 "Each handler call uses the given CPU time. The poll loop handles records on one thread, Keyway on \
@@ -99,6 +105,7 @@ impl Section {
 /// Returns a Markdown table for each section that was measured.
 pub fn tables(compared: &[CaseResults]) -> String {
     let sections = [
+        Section::Skewed,
         Section::NoOp,
         Section::Spinning,
         Section::Waiting,

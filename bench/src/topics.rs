@@ -55,6 +55,8 @@ pub enum Load {
     },
     /// One topic whose 10,000 keys have a Zipf distribution.
     Zipf {
+        /// The exponent of the distribution, in tenths. The hottest key has 1 % of the records with 6, and 10 % with 10.
+        skew: u8,
         /// The number of records.
         records: u64,
     },
@@ -113,7 +115,7 @@ impl Load {
         | Load::OneBusyPartition { records }
         | Load::RandomKeys { records }
         | Load::Orders { records }
-        | Load::Zipf { records }
+        | Load::Zipf { records, .. }
         | Load::Sized { records, .. }
         | Load::TwoTopics { records, .. }
         | Load::Requests { records, .. }
@@ -151,7 +153,7 @@ impl<'a> Topics<'a> {
             Load::OneBusyPartition { records } => fill_one_partition(self.cluster, records),
             Load::RandomKeys { records } => fill_random_keys(self.cluster, records),
             Load::Orders { records } => fill_orders(self.cluster, records),
-            Load::Zipf { records } => fill_zipf(self.cluster, records),
+            Load::Zipf { skew, records } => fill_zipf(self.cluster, skew, records),
             Load::Sized { bytes, records } => fill_sized(self.cluster, bytes, records),
             Load::Changelog { records } => fill_changelog(self.cluster, records),
             Load::Live { .. } => String::new(),
@@ -212,11 +214,11 @@ fn fill_random_keys(cluster: &Cluster, records: u64) -> String {
     topic
 }
 
-/// Returns a function that draws one of 10,000 keys. The key of rank r has the weight 1 / r, so the hottest has a tenth
-/// of the records.
-pub(crate) fn zipf_keys() -> impl Fn(&mut fastrand::Rng) -> String {
+/// Returns a function that draws one of 10,000 keys. The key of rank r has the weight 1 / r^exponent. With 1, the hottest
+/// has a tenth of the records.
+pub(crate) fn zipf_keys(exponent: f64) -> impl Fn(&mut fastrand::Rng) -> String {
     let cumulative = (1..=10_000).scan(0.0, |sum, rank| {
-        *sum += 1.0 / f64::from(rank);
+        *sum += f64::from(rank).powf(-exponent);
         Some(*sum)
     });
     let cumulative: Vec<f64> = cumulative.collect();
@@ -226,12 +228,15 @@ pub(crate) fn zipf_keys() -> impl Fn(&mut fastrand::Rng) -> String {
     }
 }
 
-fn fill_zipf(cluster: &Cluster, records: u64) -> String {
+fn fill_zipf(cluster: &Cluster, skew: u8, records: u64) -> String {
     let (topic, producer) = (
         create_empty(cluster, "zipf", &[]),
         benchmarks::producer(cluster),
     );
-    let (draw_key, mut random) = (zipf_keys(), fastrand::Rng::with_seed(1));
+    let (draw_key, mut random) = (
+        zipf_keys(f64::from(skew) / 10.0),
+        fastrand::Rng::with_seed(1),
+    );
     for number in 0..records {
         let (key, value) = (draw_key(&mut random), value_of(number));
         send_blocking(&producer, BaseRecord::to(&topic).key(&key).payload(&value));
@@ -252,7 +257,7 @@ fn fill_orders(cluster: &Cluster, records: u64) -> String {
         .set("compression.type", "lz4")
         .create();
     let producer: BaseProducer = producer.expect("a producer");
-    let (draw_key, mut random) = (zipf_keys(), fastrand::Rng::with_seed(1));
+    let (draw_key, mut random) = (zipf_keys(1.0), fastrand::Rng::with_seed(1));
     for id in 0..records {
         let key = draw_key(&mut random);
         let value = http::order_json(id, &key, &mut random);

@@ -25,6 +25,10 @@ const WARM_UP: Duration = Duration::from_secs(1);
 /// The kernel's unit of CPU time (`USER_HZ`), the same on every Linux.
 const CLOCK_TICK: Duration = Duration::from_millis(10);
 
+/// Fields of a `stat` line, numbered as in proc_pid_stat(5).
+const UTIME: usize = 14;
+const CUTIME: usize = 16;
+
 /// A thread's counter, aligned to avoid false sharing.
 #[derive(Default)]
 #[repr(align(128))]
@@ -167,13 +171,20 @@ fn client_cpu() -> Duration {
     let threads = fs::read_dir("/proc/self/task").into_iter().flatten();
     let lines =
         threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("stat")).ok());
-    let ticks: u32 = lines.filter_map(|line| client_ticks(&line)).sum();
-    CLOCK_TICK * ticks
+    let of_client = lines.filter(|line| line.contains("(rdk:"));
+    of_client.filter_map(|line| cpu_time(&line, UTIME)).sum()
 }
 
-/// Parses utime and stime, fields 14 and 15 of a `stat` line.
-fn client_ticks(line: &str) -> Option<u32> {
-    let (_, fields) = line.split_once("(rdk:")?.1.split_once(") ")?;
-    let mut fields = fields.split(' ').skip(11).map(str::parse::<u32>);
-    Some(fields.next()?.ok()? + fields.next()?.ok()?)
+/// Returns the CPU time of the child processes that have ended; zero without `/proc`.
+pub(super) fn children_cpu() -> Duration {
+    let line = fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    cpu_time(&line, CUTIME).unwrap_or_default()
+}
+
+/// Adds the user time in this field of a `stat` line and the system time that follows it.
+fn cpu_time(line: &str, field: usize) -> Option<Duration> {
+    // The second field is the name, which may contain spaces.
+    let (_, from_third) = line.rsplit_once(") ")?;
+    let mut ticks = from_third.split(' ').skip(field - 3).map(str::parse::<u32>);
+    Some(CLOCK_TICK * (ticks.next()?.ok()? + ticks.next()?.ok()?))
 }

@@ -11,6 +11,7 @@
 //! Older builds are measured with the same arguments, so a new argument or result field needs a default, and none may
 //! be renamed.
 
+mod command;
 mod engine;
 mod loops;
 mod meter;
@@ -63,6 +64,8 @@ pub enum Contender {
     JavaTransactional,
     /// Keyway with key ordering.
     Key,
+    /// `keyway run --handler noop`.
+    Command,
     /// Keyway with key ordering and `remember_failures`.
     Ledger,
     /// Keyway with key ordering and an async handler, whatever the workload.
@@ -115,6 +118,7 @@ impl Contender {
             Contender::PollSmallFetches => "`BaseConsumer::poll`, small fetches",
             Contender::PollLargePrefetch => "`BaseConsumer::poll`, large prefetch",
             Contender::PollDefaults => "`BaseConsumer::poll`, default settings",
+            Contender::Command => "`keyway run`",
             Contender::Ledger => "Keyway, `remember_failures`",
             Contender::Stream => "`buffer_unordered`",
             Contender::Spawn => "`tokio::spawn` with a semaphore",
@@ -153,7 +157,7 @@ impl Contender {
         matches!(self, Contender::Java | Contender::JavaTransactional)
     }
 
-    /// Returns true for the contenders that run Keyway.
+    /// Returns true for the contenders that run the Keyway of their own build.
     pub fn is_keyway(self) -> bool {
         !self.is_java()
             && !matches!(
@@ -168,6 +172,7 @@ impl Contender {
                     | Self::TransactionLoop
                     | Self::OutputLoop
                     | Self::GatherLoop
+                    | Self::Command
             )
     }
 
@@ -309,6 +314,7 @@ pub fn contend(task: &Task) {
         | Contender::PollDefaults => loops::poll(task),
         Contender::Stream | Contender::Spawn | Contender::Sharded => loops::run_async(task),
         Contender::TransactionLoop | Contender::OutputLoop => output_loop::run(task),
+        Contender::Command => command::run(task),
         Contender::GatherLoop => sink::gather_loop(task),
         Contender::Fold | Contender::StateOnly => stages::fold(task),
         Contender::Restore => stages::restore(task),

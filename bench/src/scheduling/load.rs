@@ -75,7 +75,7 @@ impl<'a> Load<'a> {
             producer: producer.expect("a producer"),
             random,
             noise,
-            zipf_key: Box::new(zipf_keys()),
+            zipf_key: Box::new(zipf_keys(1.0)),
             topics,
             began: unix_millis() - span,
             wire_bytes: None,
