@@ -2,7 +2,8 @@
 //!
 //! `cargo run --release -p keyway-postgres --example receipts_bench [-- --rounds N --records N]`
 //!
-//! It starts its own broker and database, as the tests do. CPU time is read from Linux's `/proc`.
+//! It starts its own broker and database, as the tests do. CPU time is read from Linux's `/proc`. It prints a line of
+//! JSON for each batch size and round trip.
 
 #![allow(clippy::unwrap_used)]
 
@@ -24,11 +25,12 @@ use futures_util::StreamExt as _;
 use keyway::{Keyway, Record, StartAt};
 use keyway_postgres::receipts::Receipts;
 use keyway_postgres::{database, ledger};
-use keyway_tests::benchmarks::numeric_options;
+use keyway_tests::benchmarks::{numeric_options, print_figures};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::postgres::Postgres;
 use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
+use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -77,14 +79,13 @@ impl Totals {
         self.machine_ticks += machine_ticks() - machine;
     }
 
-    fn rate(&self) -> f64 {
-        self.records as f64 / self.time.as_secs_f64()
-    }
-
-    fn cpu(&self) -> String {
+    fn figures(&self) -> Value {
         let micros = |ticks| ticks as f64 * MICROS_PER_TICK / self.records as f64;
-        let (machine, process) = (micros(self.machine_ticks), micros(self.process_ticks));
-        format!("{machine:.0} ({process:.0})")
+        json!({
+            "records_per_s": self.records as f64 / self.time.as_secs_f64(),
+            "machine_cpu_us": micros(self.machine_ticks),
+            "process_cpu_us": micros(self.process_ticks),
+        })
     }
 }
 
@@ -189,13 +190,6 @@ fn main() {
     let payment = |number: u64| (None, Some((number % ACCOUNTS).to_string()), "1");
     cluster.produce(&topic, (0..options["records"]).map(payment));
 
-    println!(
-        "CPU time is in µs per record: the whole machine's, and in brackets that of this process with its proxy.\n"
-    );
-    println!(
-        "| batch | round trip | receipts, records/s | plain | loop | receipts / plain | receipts / loop | CPU: receipts | plain | loop |"
-    );
-    println!("|{}", "---:|".repeat(10));
     for (batch, millis) in [(1, 0), (1, 5), (100, 0), (100, 5)] {
         let port = match millis {
             0 => server.port(),
@@ -224,11 +218,10 @@ fn main() {
                 );
             }
         }
-        let [receipts, plain, loops] = results.each_ref().map(|(_, totals)| totals.rate());
-        let cpu = results.map(|(_, totals)| totals.cpu()).join(" | ");
-        let ratios = format!("{:.2} | {:.2}", receipts / plain, receipts / loops);
-        println!(
-            "| {batch} | {millis} ms | {receipts:.0} | {plain:.0} | {loops:.0} | {ratios} | {cpu} |"
+        let [receipts, plain, loops] = results.map(|(_, totals)| totals.figures());
+        print_figures(
+            &format!("postgres-{batch}-{millis}ms"),
+            &json!({ "receipts": receipts, "plain": plain, "loop": loops }),
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Argument parsing, a producer and medians, shared by the benchmarks.
+//! Argument parsing, a producer, medians and output, shared by the benchmarks.
 
 use std::collections::BTreeMap;
 
@@ -50,6 +50,11 @@ pub fn producer_config(cluster: &Cluster) -> ClientConfig {
         .set("batch.num.messages", "10000")
         .set("queue.buffering.max.messages", "1000000");
     client
+}
+
+/// Prints a scenario's figures as one line of JSON, which `keyway-bench report` collects.
+pub fn print_figures(scenario: &str, figures: &serde_json::Value) {
+    println!("{}", serde_json::json!({ scenario: figures }));
 }
 
 /// Returns the median.

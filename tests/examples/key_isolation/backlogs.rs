@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keyway::{Builder, Engine, Record};
-use keyway_tests::benchmarks::median;
+use keyway_tests::benchmarks::{median, print_figures};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::wait;
+use serde_json::json;
 
 use crate::fixture::{
     HEALTHY_KEYS, Ledger, TIMEOUT, Topic, network_bytes, peak_resident_mib, start, stop,
@@ -42,8 +43,7 @@ pub(crate) fn stuck_keys(records: u64, rounds: u64) {
         }
     };
     topic.append((0..records as u32).map(key));
-    println!("{STUCK_KEYS} keys fail with a tenth of {records} records");
-    let mut rates = Vec::new();
+    let (mut rates, mut restart_reads, mut reads) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..rounds {
         let (healthy_time, _, pass) = one_pass(&topic, records, true);
         let (group, ledger, before) = (
@@ -54,7 +54,6 @@ pub(crate) fn stuck_keys(records: u64, rounds: u64) {
         let mut engine = run(topic.member(&group, true), &ledger);
         let (time, _) = ledger.until_done(HEALTHY_KEYS, records - records.div_ceil(10));
         rates.push(healthy_time.div_duration_f64(time));
-        println!("   the other keys take {time:.2?}, and {healthy_time:.2?} without failures");
 
         // Every other round recovers in the member that has deferred the keys.
         if round % 2 == 0 {
@@ -64,25 +63,21 @@ pub(crate) fn stuck_keys(records: u64, rounds: u64) {
             wait::until("three attempts of each key", TIMEOUT, || {
                 (engine.status().failed >= 3 * u64::from(STUCK_KEYS)).then_some(())
             });
-            println!(
-                "     a restart fetches {:.2} % of the log",
-                100.0 * (network_bytes() - before) / pass
-            );
+            restart_reads.push((network_bytes() - before) / pass);
         }
-        let healed = Instant::now();
         ledger.has_outage.store(false, Relaxed);
         ledger.until_done(ALL_KEYS, records);
-        let (took, passes) = (healed.elapsed(), (network_bytes() - before) / pass);
-        println!(
-            "     the keys catch up in {took:.1?}, in order and once; {passes:.2} passes over the log in all"
-        );
+        reads.push((network_bytes() - before) / pass);
         stop(engine);
     }
-    println!(
-        "   median rate {:.2} of that without failures; peak RSS {} MiB",
-        median(&mut rates),
-        peak_resident_mib()
-    );
+    let figures = json!({
+        "records": records,
+        "rate_ratio": median(&mut rates),
+        "log_reads": reads,
+        "log_reads_of_restart": restart_reads,
+        "peak_mib": peak_resident_mib(),
+    });
+    print_figures("stuck-keys", &figures);
 }
 
 /// The cost of `defer_keys` while no key is deferred.
@@ -102,8 +97,9 @@ pub(crate) fn no_op(records: u64, rounds: u64) {
         cpu_times.push(on.1.div_duration_f64(off.1));
     }
     let (rate, cpu) = (median(&mut rates), median(&mut cpu_times));
-    println!(
-        "a no-op handler with `defer_keys` has {rate:.3} of the rate without, and {cpu:.3} of the CPU per record"
+    print_figures(
+        "no-deferred-key",
+        &json!({ "rate_ratio": rate, "cpu_ratio": cpu }),
     );
 }
 
@@ -123,7 +119,8 @@ pub(crate) fn ten_keys(records: u64) {
         stop(engine);
         (network_bytes() - before) / pass
     });
-    println!(
-        "a backlog of ten keys, {records} records of 0.2 ms, is read {on:.2} times, and {off:.2} times without"
+    print_figures(
+        "ten-keys",
+        &json!({ "log_reads_with": on, "log_reads_without": off }),
     );
 }

@@ -5,7 +5,9 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use keyway::{Engine, Record};
+use keyway_tests::benchmarks::print_figures;
 use keyway_tests::wait;
+use serde_json::{Value, json};
 
 use crate::fixture::{HEALTHY_KEYS, TIMEOUT, Topic, key_of, start, stop};
 
@@ -53,8 +55,8 @@ fn produce(topic: &Topic, seconds: u32, key: impl Fn(u32) -> u32) -> usize {
         .count()
 }
 
-/// Stops a member, and describes the latency of its healthy records.
-fn describe((engine, samples): (Engine, Samples), produced: usize) -> String {
+/// Stops a member, and returns the latency of its healthy records, and how many are done 5 s after the last was produced.
+fn figures((engine, samples): (Engine, Samples), produced: usize) -> Value {
     let done = || samples.lock().expect("not poisoned").len();
     wait::try_until(Duration::from_secs(5), || {
         (done() == produced).then_some(())
@@ -63,30 +65,23 @@ fn describe((engine, samples): (Engine, Samples), produced: usize) -> String {
     let samples = samples.lock().expect("not poisoned");
     let mut latencies = Vec::from_iter(samples.iter().map(|(produced, done)| done - produced));
     latencies.sort_unstable();
-    match latencies.last() {
-        Some(max) if latencies.len() == produced => {
-            format!("p99 {} ms, max {max} ms", latencies[produced * 99 / 100])
-        }
-        _ => format!(
-            "{} of {produced} done 5 s after the last was produced",
-            latencies.len()
-        ),
-    }
+    json!({
+        "done_share": latencies.len() as f64 / produced as f64,
+        "p99_ms": latencies.get(produced * 99 / 100),
+    })
 }
 
-fn compare(topic: &Topic, traffic: impl FnOnce() -> usize) {
+fn compare(scenario: &str, topic: &Topic, traffic: impl FnOnce() -> usize) {
     let members = [true, false].map(|defers_keys| member(topic, defers_keys));
     let produced = traffic();
-    let [on, off] = members.map(|member| describe(member, produced));
-    println!("   the other keys, from their timestamps: {on}\n   without `defer_keys`: {off}");
+    let [on, off] = members.map(|member| figures(member, produced));
+    print_figures(scenario, &json!({ "with": on, "without": off }));
 }
 
+/// The slow key has 30 % of the records, for a minute.
 pub(crate) fn slow_key() {
-    println!(
-        "a key of 10 ms a record has 30 % of {RECORDS_PER_SECOND} records a second, for a minute"
-    );
     let topic = Topic::new();
-    compare(&topic, || {
+    compare("slow-key", &topic, || {
         produce(&topic, 60, |n| {
             if n % 10 < 3 {
                 SLOW_KEY
@@ -97,12 +92,10 @@ pub(crate) fn slow_key() {
     });
 }
 
+/// A burst of the slow key, then other keys for 30 s.
 pub(crate) fn burst(records: u64) {
-    println!(
-        "one key's burst of {records} records of 10 ms, then {RECORDS_PER_SECOND} others a second for 30 s"
-    );
     let topic = Topic::new();
-    compare(&topic, || {
+    compare("key-burst", &topic, || {
         topic.append((0..records).map(|_| SLOW_KEY));
         produce(&topic, 30, |n| n % HEALTHY_KEYS)
     });

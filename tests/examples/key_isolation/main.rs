@@ -4,6 +4,8 @@
 //! cargo run --release -p keyway-tests --example key_isolation -- [--records 5000000] [--rounds 5] [--seconds 600] [--only N]
 //! ```
 //!
+//! Each scenario prints its figures as a line of JSON.
+//!
 //! All topics have one partition and values of 100 bytes. Bytes are counted on the loopback interface, so that fetches
 //! which librdkafka discards count too. That needs Linux and an otherwise quiet machine.
 
@@ -33,7 +35,6 @@ fn main() {
     ];
     for (number, scenario) in (1..).zip(scenarios) {
         if [0, number].contains(&options["only"]) {
-            print!("{number}. ");
             scenario();
         }
     }

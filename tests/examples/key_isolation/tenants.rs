@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 use keyway::{
     Builder, Circuit, Engine, Exhausted, Failure, KeySelector, Rate, Record, Retry, Tenants,
 };
+use keyway_tests::benchmarks::print_figures;
 use keyway_tests::wait;
+use serde_json::{Value, json};
 
 use crate::fixture::{TIMEOUT, Topic, key_of, network_bytes, peak_resident_mib, start, stop};
 use crate::latency::now_millis;
@@ -96,17 +98,13 @@ impl Service {
         took
     }
 
-    fn describe_waits(&self, produced: u32) -> String {
+    fn quiet_figures(&self, produced: u32) -> Value {
         let mut waits = self.waits.lock().expect("not poisoned").clone();
         waits.sort_unstable();
-        let p99 = waits
-            .get(waits.len() * 99 / 100)
-            .copied()
-            .unwrap_or_default();
-        format!(
-            "{} of {produced} quiet records ran, with a p99 wait of {p99} ms",
-            waits.len()
-        )
+        json!({
+            "done_share": waits.len() as f64 / f64::from(produced),
+            "p99_ms": waits.get(waits.len() * 99 / 100),
+        })
     }
 }
 
@@ -133,8 +131,8 @@ fn each_tick(ticks: u32, act: impl Fn(u32)) {
     }
 }
 
+/// One tenant's burst over 10,000 keys, with 16 workers.
 pub(crate) fn burst(records: u64) {
-    println!("one tenant's burst of {records} records over 10,000 keys, with 16 workers");
     let topic = Topic::new();
     topic.send_of(Some("big"), large_keys(0, 10_000, 0..records as u32));
     topic.append([].into_iter());
@@ -154,13 +152,13 @@ pub(crate) fn burst(records: u64) {
         each_tick(300, |tick| send_quiet(&topic, tick));
         took.join().expect("no panic")
     });
-    println!(
-        "   {:.2} of the rate without tenants; {:.2} passes over the log; {}; peak RSS {} MiB",
-        plain.div_duration_f64(took),
-        (network_bytes() - before) / pass,
-        service.describe_waits(300),
-        peak_resident_mib()
-    );
+    let figures = json!({
+        "rate_ratio": plain.div_duration_f64(took),
+        "log_reads": (network_bytes() - before) / pass,
+        "quiet": service.quiet_figures(300),
+        "peak_mib": peak_resident_mib(),
+    });
+    print_figures("tenant-burst", &figures);
     stop(engine);
 
     for rate in [5, 100] {
@@ -171,18 +169,17 @@ pub(crate) fn burst(records: u64) {
             Some(done()).filter(|done| *done >= rate.into())
         });
         thread::sleep(Duration::from_secs(20));
-        println!(
-            "   {:.2} of a rate of {rate}/s",
-            (done() - before) as f64 / f64::from(20 * rate)
+        let share = (done() - before) as f64 / f64::from(20 * rate);
+        print_figures(
+            &format!("tenant-rate-{rate}"),
+            &json!({ "share_of_rate": share }),
         );
         stop(engine);
     }
 }
 
+/// Large tenants with 90 % of 300 records a second, and 50,000 keys each, are in trouble for this long.
 pub(crate) fn incidents(seconds: u64) {
-    println!(
-        "large tenants with 90 % of 300 records a second, and 50,000 keys each, are in trouble for {seconds} s"
-    );
     thread::scope(|scope| {
         for fault in [Fault::Fails, Fault::Throttles, Fault::Hangs] {
             for large in [1, 3] {
@@ -208,7 +205,7 @@ fn incident(fault: Fault, large: u32, ticks: u32) {
             large_keys(tenant, 50_000, numbers),
         );
     });
-    let waits = service.describe_waits(3 * ticks);
+    let waits = service.quiet_figures(3 * ticks);
     let has_opened = engine
         .answer("GET", "/status")
         .body
@@ -216,8 +213,9 @@ fn incident(fault: Fault, large: u32, ticks: u32) {
     service.is_healed.store(true, Relaxed);
     // A record that has used up its attempts is skipped, and would be missing.
     service.until_done(27 * u64::from(ticks));
-    println!(
-        "   {large} x {fault:?}: {waits}; the route's breaker opened: {has_opened}; afterwards all ran in order"
+    print_figures(
+        &format!("tenants-{large}-{fault:?}").to_lowercase(),
+        &json!({ "quiet": waits, "breaker_opened": has_opened }),
     );
     stop(engine);
 }

@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use keyway::{Keyway, Record, StartAt};
-use keyway_tests::benchmarks::producer_config;
+use keyway_tests::benchmarks::{print_figures, producer_config};
 use keyway_tests::cluster::{Cluster, send_blocking};
 use keyway_tests::wait;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+use serde_json::json;
 
 const RECORDS: u64 = 1_000_000;
 const DELAY: Duration = Duration::from_secs(600);
@@ -75,9 +76,12 @@ pub(crate) fn run() {
         .find_map(|line| line.strip_prefix("VmHWM:"))
         .expect("the peak RSS")
         .trim();
-    println!(
-        "a delay of {DELAY:?}: the youngest record started at {} ms; {waiting} of {RECORDS} records waited in memory; peak RSS {peak} with a \
-         budget of {BUDGET_MIB} MiB; during the wait, {problems} problems and a time lag of {time_lag:.1?}",
-        min_age.load(Relaxed)
-    );
+    let figures = json!({
+        "min_age_ms": min_age.load(Relaxed),
+        "max_buffered": waiting,
+        "peak_memory": peak,
+        "max_problems": problems,
+        "max_time_lag_s": time_lag.as_secs_f64(),
+    });
+    print_figures("delay", &figures);
 }

@@ -4,11 +4,11 @@
 //! cargo run -p keyway-tests --example overload -- [--only N]
 //! ```
 //!
-//! Part 1 has the servers with limits and writes `docs/overload.svg`, part 2 has the healthy ones, and each takes a minute.
+//! Part 1 has the servers with limits, part 2 has the healthy ones, and each takes a minute.
 //! Part 3 waits out a delay of ten minutes. The servers set the pace, so a debug build suffices.
+//! Each scenario prints its figures as a line of JSON.
 
 mod delay;
-mod plot;
 mod scenarios;
 mod server;
 

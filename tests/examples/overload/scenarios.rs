@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use keyway_tests::benchmarks::median;
+use keyway_tests::benchmarks::{median, print_figures};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::http_process::HttpProcess;
+use serde_json::{Value, json};
 
-use crate::plot;
 use crate::server::{Limit, Server};
 
 /// The seconds that are measured, after the first call.
@@ -67,7 +67,7 @@ fn run(
     (server, limits)
 }
 
-fn summary(server: &Server, capacity: f64) -> String {
+fn summary(server: &Server, capacity: f64) -> Value {
     let ((throughput, rejections), (_, overall)) =
         (server.rates(MEASURED), server.rates(0..MEASURED.end));
     let retries = server
@@ -75,21 +75,22 @@ fn summary(server: &Server, capacity: f64) -> String {
         .iter()
         .filter(|call| call.attempt > 1)
         .count();
-    format!(
-        "{:.2} of capacity, {rejections:.1} rejections per 100 successes ({overall:.1} with the start), {retries} attempts used",
-        throughput / capacity
-    )
+    json!({
+        "share_of_capacity": throughput / capacity,
+        "rejections_per_100": rejections,
+        "rejections_per_100_with_start": overall,
+        "attempts_used": retries,
+    })
 }
 
-fn print_all(scenarios: &[&(dyn Fn() -> String + Sync)]) {
+/// A name, and the function that returns the figures.
+type Scenario<'a> = (&'static str, &'a (dyn Fn() -> Value + Sync));
+
+fn print_all(scenarios: &[Scenario<'_>]) {
     thread::scope(|scope| {
-        let running: Vec<_> = scenarios
-            .iter()
-            .map(|scenario| scope.spawn(scenario))
-            .collect();
-        running
-            .into_iter()
-            .for_each(|scenario| println!("{}", scenario.join().expect("the scenario ends")));
+        for (name, measure) in scenarios {
+            scope.spawn(move || print_figures(name, &measure()));
+        }
     });
 }
 
@@ -103,30 +104,25 @@ pub(crate) fn limited() {
             Limit::Concurrency(|_| 50),
             200,
         );
-        format!(
-            "50 calls at once, --concurrency {ceiling}: {}",
-            summary(&server, 250.0)
+        summary(&server, 250.0)
+    };
+    let rate_limit = || {
+        summary(
+            &run(topic, 1, "--concurrency 16", Limit::Rate(50), 20).0,
+            50.0,
         )
     };
     print_all(&[
-        &|| concurrency_limit(200),
-        &|| concurrency_limit(1_000),
-        &|| {
-            format!(
-                "50 calls a second: {}",
-                summary(
-                    &run(topic, 1, "--concurrency 16", Limit::Rate(50), 20).0,
-                    50.0
-                )
-            )
-        },
-        &|| queueing(topic),
-        &|| changing(topic),
-        &|| four_members(topic),
+        ("ceiling-200", &|| concurrency_limit(200)),
+        ("ceiling-1000", &|| concurrency_limit(1_000)),
+        ("rate-limit", &rate_limit),
+        ("queue", &|| queueing(topic)),
+        ("changing-capacity", &|| changing(topic)),
+        ("four-members", &|| four_members(topic)),
     ]);
 }
 
-fn queueing(topic: &str) -> String {
+fn queueing(topic: &str) -> Value {
     let (server, _) = run(
         topic,
         1,
@@ -139,14 +135,13 @@ fn queueing(topic: &str) -> String {
         .iter()
         .filter_map(|call| Some(call.took?.as_secs_f64()))
         .collect();
-    format!(
-        "a queue before 20 workers: {:.2} of capacity, {:.2} times the unloaded latency",
-        server.rates(MEASURED).0 / 200.0,
-        median(&mut latencies) / 0.1
-    )
+    json!({
+        "share_of_capacity": server.rates(MEASURED).0 / 200.0,
+        "latency_ratio": median(&mut latencies) / 0.1,
+    })
 }
 
-fn changing(topic: &str) -> String {
+fn changing(topic: &str) -> Value {
     let (server, limits) = run(
         topic,
         1,
@@ -154,20 +149,22 @@ fn changing(topic: &str) -> String {
         Limit::Concurrency(changing_capacity),
         200,
     );
-    plot::write(&limits, changing_capacity, MEASURED.end);
     let [halved, doubled] = CHANGES.map(|change| {
         let has_followed = |after: &u64| {
             let (throughput, rejections) = server.rates(change + after..change + after + 3);
             throughput >= 0.85 * 5.0 * changing_capacity(change) as f64 && rejections <= 5.0
         };
-        (0..17)
-            .find(has_followed)
-            .map_or("never".to_owned(), |after| format!("after {after} s"))
+        (0..17).find(has_followed)
     });
-    format!("the capacity halves: followed {halved}; it doubles: followed {doubled}")
+    json!({
+        "follows_halving_s": halved,
+        "follows_doubling_s": doubled,
+        "capacities": Vec::from_iter((0..MEASURED.end).map(changing_capacity)),
+        "limits": limits,
+    })
 }
 
-fn four_members(topic: &str) -> String {
+fn four_members(topic: &str) -> Value {
     let (server, _) = run(
         topic,
         4,
@@ -187,10 +184,9 @@ fn four_members(topic: &str) -> String {
         .values()
         .map(|count| count / successes.values().sum::<f64>())
         .collect();
-    format!(
-        "four members: {}, shares {shares:.2?}",
-        summary(&server, 250.0)
-    )
+    let mut figures = summary(&server, 250.0);
+    figures["shares"] = shares.into();
+    figures
 }
 
 pub(crate) fn healthy() {
@@ -200,29 +196,19 @@ pub(crate) fn healthy() {
         thread::scope(|scope| {
             let with = scope.spawn(|| throughput(with));
             let without = throughput(without);
-            with.join().expect("the scenario ends") / without
+            json!({ "rate_ratio": with.join().expect("the scenario ends") / without })
         })
     };
+    let rejected_key = [
+        ("--concurrency 400", Limit::Key("7")),
+        ("--concurrency 400", Limit::None),
+    ];
+    let noise = [
+        ("--concurrency 100 --adaptive", Limit::Noise),
+        ("--concurrency 100", Limit::Noise),
+    ];
     print_all(&[
-        &|| {
-            let ratio = ratio(
-                few_keys,
-                [
-                    ("--concurrency 400", Limit::Key("7")),
-                    ("--concurrency 400", Limit::None),
-                ],
-            );
-            format!("one key of 100 is always rejected: {ratio:.2} of the throughput without")
-        },
-        &|| {
-            let ratio = ratio(
-                many_keys,
-                [
-                    ("--concurrency 100 --adaptive", Limit::Noise),
-                    ("--concurrency 100", Limit::Noise),
-                ],
-            );
-            format!("noisy latency with --adaptive: {ratio:.2} of the throughput without")
-        },
+        ("rejected-key", &|| ratio(few_keys, rejected_key)),
+        ("noisy-latency", &|| ratio(many_keys, noise)),
     ]);
 }
