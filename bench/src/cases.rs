@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::contender::{Contender, Work};
 use crate::topics::{CauseKind, Load};
 
 /// A group of cases that share a table in the report.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Section {
     /// Calls of 20 ms, with keys of very different frequency.
     Skewed,
@@ -43,7 +46,7 @@ pub enum Section {
 }
 
 /// One benchmark case.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Case {
     /// The name for `--only`.
     pub name: String,
@@ -441,6 +444,7 @@ fn http_case(records: u64) -> Case {
             Contender::Sharded,
             Contender::Key,
             Contender::SingleTask,
+            Contender::Unordered,
         ],
     }
 }

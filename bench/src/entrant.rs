@@ -12,6 +12,7 @@ use keyway_tests::java;
 use keyway_tests::proxy::Proxy;
 use rdkafka::Message as _;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use serde::{Deserialize, Serialize};
 
 use crate::cases::{Case, Section};
 use crate::contender::{Contender, Measurement, STAGE, Task, Work, tune_fetching};
@@ -38,13 +39,15 @@ const JVM_OPTIONS: [&str; 3] = [
 ];
 
 /// A contender from a specific build, as one row of a comparison.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entrant {
     /// The program to measure.
     pub contender: Contender,
     /// The path of the build to run.
+    #[serde(skip)]
     pub program: PathBuf,
     /// The text after the contender's name in the report, such as ", before".
+    #[serde(skip)]
     pub suffix: &'static str,
     /// The index of the baseline entrant to compare with. The baseline has its own index.
     pub baseline: usize,

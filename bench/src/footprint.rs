@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
-use clap::{Args, value_parser};
+use clap::{Parser, value_parser};
 use keyway::{Keyway, Record, StartAt};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::proxy::FETCH;
@@ -12,7 +12,7 @@ use keyway_tests::world::{Protocol, World};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 
 /// The arguments of `footprint`.
-#[derive(Debug, Args)]
+#[derive(Debug, Parser)]
 pub struct Footprint {
     /// Simulated brokers.
     #[arg(long, default_value_t = 30, value_parser = value_parser!(u8).range(1..=i64::from(SimulatedCluster::MAX_BROKERS)))]
@@ -32,11 +32,11 @@ pub struct Footprint {
 }
 
 impl Footprint {
-    /// Measures all consumers at the same time, and prints a table.
+    /// Measures all consumers at the same time, and returns a Markdown table.
     ///
     /// # Errors
     /// If a consumer does not start, or has not read its partitions when the measurement begins.
-    pub fn run(&self, cluster: &Cluster) -> Result<(), Box<dyn Error>> {
+    pub fn run(&self, cluster: &Cluster) -> Result<String, Box<dyn Error>> {
         const NAMES: [&str; 3] = [
             "plain consumer",
             "Keyway",
@@ -75,14 +75,12 @@ impl Footprint {
         }
         let before = views.each_ref().map(SimulatedCluster::usage);
         poll_for(&plain, self.seconds);
-        println!(
-            "| consumer | peak connections | open | newly opened | fetches/s | other requests/s | kB/s |"
-        );
-        println!("|---|---:|---:|---:|---:|---:|---:|");
+        let mut table = "| consumer | peak connections | open | newly opened | fetches/s | other requests/s | kB/s |\n\
+                         |---|---:|---:|---:|---:|---:|---:|".to_owned();
         for ((name, view), before) in NAMES.iter().zip(&views).zip(&before) {
-            println!("| {name} | {} |", self.row(before, &view.usage()));
+            table += &format!("\n| {name} | {} |", self.row(before, &view.usage()));
         }
-        Ok(())
+        Ok(table)
     }
 
     fn row(&self, before: &Usage, after: &Usage) -> String {

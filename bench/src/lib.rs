@@ -10,6 +10,7 @@ pub mod markdown;
 pub mod plot;
 pub mod quartiles;
 pub mod regression;
+pub mod report;
 pub mod rounds;
 pub mod scheduling;
 pub mod sweep;

@@ -24,7 +24,11 @@ pub fn describe(cluster: &Cluster) -> Vec<String> {
         ),
         format!("load average at the start: {}", load_average()),
         format!("broker: {broker}"),
-        format!("Keyway {} at {}", env!("CARGO_PKG_VERSION"), git_commit()),
+        format!(
+            "Keyway {} at {}",
+            env!("CARGO_PKG_VERSION"),
+            source_version()
+        ),
         format!(
             "librdkafka {librdkafka}, {}",
             first_line_of("rustc", &["--version"])
@@ -59,9 +63,14 @@ fn load_average() -> String {
         .map_or("unknown".to_owned(), str::to_owned)
 }
 
-fn git_commit() -> String {
+/// Returns the checked-out commit.
+pub(crate) fn git_commit() -> String {
     let here = env!("CARGO_MANIFEST_DIR");
-    let git_commit = first_line_of("git", &["-C", here, "rev-parse", "--short", "HEAD"]);
+    first_line_of("git", &["-C", here, "rev-parse", "--short", "HEAD"])
+}
+
+fn source_version() -> String {
+    let (here, git_commit) = (env!("CARGO_MANIFEST_DIR"), git_commit());
     match first_line_of("git", &["-C", here, "status", "--porcelain", "-uno"]).as_str() {
         "" => git_commit,
         _ => format!("{git_commit}, with uncommitted changes"),

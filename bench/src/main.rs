@@ -8,6 +8,7 @@ use clap::{Parser, Subcommand};
 use keyway_bench::cases::{self, Case};
 use keyway_bench::contender::{Contender, Task, contend};
 use keyway_bench::footprint::Footprint;
+use keyway_bench::report::Report;
 use keyway_bench::rounds::{CaseResults, Plan};
 use keyway_bench::scheduling::{Consumer, Scheduling};
 use keyway_bench::sweep::Sweep;
@@ -49,7 +50,7 @@ struct Arguments {
     /// Fewer records and rounds, for a first impression.
     #[arg(long)]
     quick: bool,
-    /// Writes `speed.md` and `speed.svg` to this folder.
+    /// Saves the tables and the plot in this folder, as `speed.md` and `speed.svg`. For the manual, use `report`.
     #[arg(long, value_name = "FOLDER")]
     write: Option<PathBuf>,
     /// Lists the cases, and measures nothing.
@@ -65,6 +66,8 @@ enum Command {
     /// Runs one contender of `scheduling`.
     #[command(hide = true)]
     Consume(Consumer),
+    /// Measures all figures of the manual in one run, and rewrites `bench/results.json` and the pages.
+    Report(Report),
     /// Measures how backlogs and busy keys delay other records, beside plain per-key queues.
     Scheduling(Scheduling),
     /// Measures the bytes downloaded, peak memory and CPU over whole backlogs, beside a plain consumer.
@@ -91,10 +94,12 @@ fn main() -> ExitCode {
     }
     let measured = match &arguments.command {
         Some(Command::Consume(consumer)) => consumer.run(),
-        Some(Command::Scheduling(scheduling)) => scheduling.run(),
-        Some(Command::Sweep(sweep)) => sweep.run(Cluster::start()),
+        Some(Command::Scheduling(scheduling)) => scheduling.run().map(drop),
+        Some(Command::Report(report)) => report.run(),
+        Some(Command::Sweep(sweep)) => sweep.run(Cluster::start()).map(drop),
         Some(Command::Footprint(footprint)) => footprint
             .run(Cluster::start())
+            .map(|table| println!("{table}"))
             .map_err(|error| error.to_string()),
         _ => measure(&arguments),
     };
@@ -145,9 +150,14 @@ fn measure(arguments: &Arguments) -> Result<(), String> {
         beside,
     };
     let compared = plan.run(cluster);
-    println!("{}", markdown::tables(&compared));
+    let tables = markdown::tables(&compared);
+    println!("{tables}");
     if let Some(folder) = &arguments.write {
-        let text = markdown::page(&compared, &environment, &command(), rounds, java_rounds);
+        let text = format!(
+            "`{}`\n\n- {}\n\n{tables}",
+            command(),
+            environment.join("\n- ")
+        );
         write(folder, "speed.md", &text)?;
         write(folder, "speed.svg", &plot::plot(&compared))?;
     }

@@ -42,7 +42,7 @@ pub fn plot(compared: &[CaseResults]) -> String {
             10,
             y,
             "font-weight=\"bold\"",
-            &results.case.title,
+            &format!("{}: {}", results.case.section.heading(), results.case.title),
         );
         for index in 0..results.entrants.len() {
             y += LINE_HEIGHT;
@@ -104,6 +104,8 @@ fn colour(contender: Contender) -> &'static str {
         | Contender::PollSmallFetches
         | Contender::PollLargePrefetch
         | Contender::PollDefaults
+        | Contender::OutputLoop
+        | Contender::GatherLoop
         | Contender::TransactionLoop => "#999999",
         Contender::Spawn | Contender::Sharded => "#0072b2",
         Contender::Stream => "#56b4e9",

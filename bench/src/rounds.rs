@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use keyway_tests::cluster::Cluster;
+use serde::{Deserialize, Serialize};
 
 use crate::cases::Case;
 use crate::contender::{Contender, Measurement};
@@ -27,7 +28,7 @@ pub struct Plan {
 }
 
 /// The results of a case.
-#[derive(Debug)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct CaseResults {
     /// The benchmark case that was measured.
     pub case: Case,
@@ -116,6 +117,12 @@ pub fn order(entrants: usize, round: usize) -> impl Iterator<Item = usize> {
 }
 
 impl CaseResults {
+    /// Returns the number of rounds in which all entrants took part.
+    pub fn rounds(&self) -> usize {
+        let counts = self.entrants.iter().map(|(_, rounds)| rounds.len());
+        counts.min().unwrap_or(0)
+    }
+
     /// Returns the quartiles of a metric over an entrant's rounds.
     pub fn quartiles(
         &self,

@@ -10,6 +10,7 @@ use keyway_tests::benchmarks;
 use keyway_tests::cluster::{Cluster, send_blocking};
 use keyway_tests::proxy::Proxy;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+use serde_json::{Value, json};
 
 use crate::contender::{Contender, Measurement, Task, Work};
 use crate::entrant::Entrant;
@@ -39,7 +40,7 @@ pub enum Handler {
 }
 
 /// The cells of a sweep: each combination of these.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, clap::Parser)]
 pub struct Sweep {
     /// Sizes of a value in bytes.
     #[arg(long, value_delimiter = ',', default_value = "100,10000,1000000", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
@@ -84,11 +85,12 @@ pub(crate) fn unix_millis() -> u64 {
 }
 
 impl Sweep {
-    /// Prints one row of a Markdown table for each cell.
+    /// Prints one row of a Markdown table for each cell, and returns the cells.
     ///
     /// # Errors
     /// If a contender fails.
-    pub fn run(&self, cluster: &Cluster) -> Result<(), String> {
+    pub fn run(&self, cluster: &Cluster) -> Result<Value, String> {
+        let mut cells = Vec::new();
         println!(
             "| bytes | codec | partitions | handler | downloaded, of plain | peak MiB | plain MiB | CPU, of plain |"
         );
@@ -108,12 +110,20 @@ impl Sweep {
                             plain.peak_bytes >> 20,
                             own.cpu() / plain.cpu(),
                         );
+                        cells.push(json!({
+                            "bytes": bytes,
+                            "codec": codec,
+                            "partitions": partitions,
+                            "handler": format!("{handler:?}"),
+                            "download_ratio": downloaded(&own) / downloaded(&plain),
+                            "peak_mib": own.peak_bytes >> 20,
+                        }));
                     }
                     cluster.delete_topic(&backlog.topic);
                 }
             }
         }
-        Ok(())
+        Ok(cells.into())
     }
 
     fn fill(&self, cluster: &Cluster, partitions: i32, bytes: u64, codec: &str) -> Backlog {

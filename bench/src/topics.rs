@@ -11,6 +11,7 @@ use keyway_tests::benchmarks;
 use keyway_tests::cluster::{Cluster, send_blocking};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
+use serde::{Deserialize, Serialize};
 
 use crate::http;
 
@@ -27,7 +28,8 @@ pub const COMPACTED: &[(&str, &str)] = &[("cleanup.policy", "compact")];
 const SENDER_LAG: u64 = 2_000;
 
 /// The content of a case's topics.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Load {
     /// One topic.
     Keyed {
@@ -94,7 +96,8 @@ pub enum Load {
 }
 
 /// Which causes the records list in their headers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum CauseKind {
     /// No causes, and no header.
     NoCauses,
@@ -159,6 +162,19 @@ impl<'a> Topics<'a> {
             Load::Live { .. } => String::new(),
         };
         self.filled.entry(load).or_insert_with(fill).clone()
+    }
+}
+
+impl Drop for Topics<'_> {
+    /// Deletes the topics, whose partitions would keep the broker busy during later measurements.
+    fn drop(&mut self) {
+        for topic in self
+            .filled
+            .values()
+            .flat_map(|names| names.split_terminator(','))
+        {
+            self.cluster.delete_topic(topic);
+        }
     }
 }
 

@@ -36,7 +36,8 @@ pub use self::stages::STAGE;
 pub use self::work::Work;
 
 /// The programs that are measured.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Contender {
     /// One thread that calls `BaseConsumer::poll`.
     Poll,
@@ -277,15 +278,19 @@ pub struct Measurement {
     /// The peak resident memory of the process; 0 without `/proc`.
     pub peak_bytes: u64,
     /// The fraction of status samples in which a full hole map blocked a partition, if the status was sampled.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub full_map: Option<f64>,
     /// The bytes of all Fetch responses, if a proxy has counted them.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub downloaded_bytes: Option<u64>,
     /// Records that waited for their causes.
     pub held: u64,
     /// Microseconds from a record's receipt to the start of its handler, at the 50th, 99th and 99.9th percentile.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub since_received: Option<[f64; 3]>,
     /// Microseconds from producing a record to the start of its handler, at the same percentiles. Includes the trip
     /// through the broker.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub since_produced: Option<[f64; 3]>,
 }
 

@@ -16,13 +16,14 @@ mod run;
 use std::path::PathBuf;
 
 use keyway_tests::cluster::Cluster;
+use serde_json::Value;
 
 pub use self::consumer::Consumer;
 use self::consumer::Kind;
 use self::rows::Row;
 
 /// The rows and contenders to measure.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, clap::Parser)]
 pub struct Scheduling {
     /// Rows to run, separated by commas: exact names or name prefixes [default: all]
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
@@ -36,11 +37,12 @@ pub struct Scheduling {
 }
 
 impl Scheduling {
-    /// Prints a Markdown table, with a line for each row and contender.
+    /// Prints a Markdown table, with a line for each row and contender. Returns the results by row and contender.
     ///
     /// # Errors
     /// If a name matches no row, or a contender fails. The other rows still run after a failure.
-    pub fn run(&self) -> Result<(), String> {
+    pub fn run(&self) -> Result<Value, String> {
+        let mut all = Value::Null;
         let rows = self.selected_rows()?;
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
         let (cluster, mut failures) = (Cluster::start(), Vec::new());
@@ -60,13 +62,14 @@ impl Scheduling {
                 Ok(results) => {
                     for ((title, ..), result) in entrants.iter().zip(results) {
                         println!("| `{}` | {title} | {result} |", row.name);
+                        all[row.name][title] = result.into();
                     }
                 }
                 Err(error) => failures.push(format!("{}: {error}", row.name)),
             }
         }
         match failures.is_empty() {
-            true => Ok(()),
+            true => Ok(all),
             false => Err(failures.join("; ")),
         }
     }
