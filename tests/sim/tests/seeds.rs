@@ -15,8 +15,15 @@ fn invariants_hold_with_all_features() {
     check_seeds::<FeatureSim>(Budget::Seeds(600), &[]);
 }
 
-/// A record with rejected outputs is given up while later ones of its lane are in flight. The default seeds don't reach
-/// this, and a change to the random draws needs a new seed.
+// The default seeds don't reach the next two cases. A change to the random draws needs new seeds for them.
+
+#[test]
+fn crash_suspect_uses_an_attempt_as_the_breaker_opens() {
+    let result = CoreSim::simulate(810_039_354, CoreSim::DEFAULT_STEPS, false);
+    assert_eq!(result.err(), None);
+}
+
+/// A record with rejected outputs is given up while later ones of its lane are in flight.
 #[test]
 fn merge_passes_a_rolled_back_lane() {
     let result = CoreSim::simulate(102_239, CoreSim::DEFAULT_STEPS, false);

@@ -259,6 +259,13 @@ impl World {
                 .copied()
                 .filter(|count| *count > 0 && !circuit.opens);
             let is_spared = spared.is_some_and(|count| count == failures_of(at) || is_repeated());
+            // A record with whose calls outages keep beginning may use an attempt although the breaker is open.
+            let is_blamed = is_stopped
+                && member
+                    .core
+                    .crash_suspects()
+                    .any(|it| it == (at.slot, at.offset))
+                && member.core.next_attempt(at.slot, at.offset) == Some(at.attempt + 1);
             let Some(assignment) = member.current(at.slot, at.epoch) else {
                 continue;
             };
@@ -334,8 +341,10 @@ impl World {
                 .map_or(0, |(spent, _)| *spent);
             // Attempts that failed before a dead letter opened the circuit breaker may be refunded, like those of all
             // waiting records.
-            let is_not_counted =
-                is_stopped || is_spared || (is_refunded && !is_last) || keeps_attempt;
+            let is_not_counted = (is_stopped && !is_blamed)
+                || is_spared
+                || (is_refunded && !is_last)
+                || keeps_attempt;
             if is_deferred || (is_not_counted && matches!(reported, Reported::Failed { .. })) {
                 assignment.retries.insert(offset, (spent, due));
                 if spent == 0 {
