@@ -1,0 +1,46 @@
+//! Holds the generated pages to the results file.
+
+use std::fs;
+
+use keyway_bench::report::{RESULTS, Results, checkout, pages};
+
+fn published() -> Results {
+    Results::load(&checkout().join(RESULTS)).expect("a valid results file")
+}
+
+/// Returns the files in the checkout that differ from what these results generate.
+fn outdated(results: &Results) -> Vec<&'static str> {
+    let mut pages = pages::render(results).expect("the templates render");
+    pages.retain(|(path, text)| fs::read_to_string(checkout().join(path)).expect(path) != *text);
+    pages.into_iter().map(|(path, _)| path).collect()
+}
+
+#[test]
+fn pages_match_the_results() {
+    let outdated = outdated(&published());
+    assert!(
+        outdated.is_empty(),
+        "{outdated:?}: edit bench/templates/ instead, then run `cargo run -p keyway-bench -- report --render`"
+    );
+}
+
+#[test]
+fn changed_result_reaches_one_page_and_the_readme() {
+    let mut results = published();
+    let skewed = results
+        .cases
+        .iter_mut()
+        .find(|it| it.case.name == "skewed-mild");
+    for (_, rounds) in &mut skewed.expect("a published case").entrants {
+        rounds.iter_mut().flatten().for_each(|it| it.nanos *= 2);
+    }
+    assert_eq!(outdated(&results), ["README.md", "docs/performance.md"]);
+}
+
+#[test]
+fn missing_figure_is_an_error() {
+    let mut results = published();
+    results.scenarios.remove("footprint");
+    let error = pages::render(&results).expect_err("a page needs it");
+    assert!(error.contains("scenarios.md.j2"), "{error}");
+}
