@@ -54,14 +54,19 @@ required_step() { # name, command...
 
 # Runs two sequences of steps at once. The output of the first comes after that of the second.
 concurrently() { # function, function
+  rm -f "$logs/background.finished"
   # In a separate process group, so that it can be killed with all its children.
   set -m
-  "$1" >"$logs/background.txt" 2>&1 </dev/null &
+  {
+    "$1"
+    touch "$logs/background.finished"
+  } >"$logs/background.txt" 2>&1 </dev/null &
   background=$!
   set +m
-  trap 'kill -- "-$background" 2>/dev/null' EXIT
+  trap '[ -f "$logs/background.finished" ] || kill -- "-$background" 2>/dev/null' EXIT
   "$2"
-  wait "$background" || step "background steps" false
+  # bash can forget the status of a job that has long ended, as when its process id is reused.
+  [ -f "$logs/background.finished" ] || wait "$background" || step "background steps" false
   trap - EXIT
   cat "$logs/background.txt"
 }
