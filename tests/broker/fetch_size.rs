@@ -83,6 +83,20 @@ fn size_follows_distance_and_compression() {
 }
 
 #[test]
+fn slow_first_responses_are_no_distance() {
+    let cluster = Cluster::start();
+    let topic = topic(cluster, "none", 2_000);
+    for (responses, subscription) in [(12, topic.clone()), (20, format!("^{topic}"))] {
+        let proxy = Proxy::start(cluster);
+        proxy.delay_responses(responses, Duration::from_millis(100));
+        // With this budget, the size grows up to a round trip of 100 ms.
+        let builder = builder(cluster, &proxy, &[&subscription]).memory_budget(4 << 30);
+        let bytes = fetch_bytes(with_sample_timeout(builder, TIMEOUT));
+        assert!(bytes < 50 << 20, "{responses}: {bytes}");
+    }
+}
+
+#[test]
 fn size_fits_the_records_at_the_group_position() {
     let cluster = Cluster::start();
     let proxy = Proxy::with_round_trip(cluster, Duration::from_millis(10));

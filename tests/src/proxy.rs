@@ -93,6 +93,8 @@ struct Traffic {
     rejected_writes: (String, usize),
     /// The number of responses by API key and node.
     responses: HashMap<(i16, usize), usize>,
+    /// How many more responses are delayed, and by how much.
+    slow_responses: (usize, Duration),
     /// The bytes of all Fetch responses.
     fetched_bytes: u64,
     /// The topic that is hidden during joins, true during one, and the number of joins left.
@@ -226,6 +228,11 @@ impl Proxy {
         self.0.traffic().dropped_assignments > 0
     }
 
+    /// Delays each of the next `count` responses, as a busy broker does.
+    pub fn delay_responses(&self, count: usize, delay: Duration) {
+        self.0.traffic().slow_responses = (count, delay);
+    }
+
     /// From now on, strips the metadata from OffsetFetch responses.
     pub fn drop_metadata(&self) {
         self.0.drops_metadata.store(true, Ordering::Relaxed);
@@ -266,6 +273,12 @@ impl ProxyState {
         let mut traffic = self.traffic();
         traffic.has_held |= is_held(&mut traffic);
         drop(self.unblocked.wait_while(traffic, is_held));
+    }
+
+    fn next_response_delay(&self) -> Option<Duration> {
+        let (remaining, delay) = &mut self.traffic().slow_responses;
+        *remaining = remaining.checked_sub(1)?;
+        Some(*delay)
     }
 
     fn drop_assignment_if_due(&self, response: &mut Vec<u8>) {
@@ -344,6 +357,9 @@ impl ProxyState {
                 let Some((api_key, version, hidden)) = request else {
                     return true;
                 };
+                if let Some(delay) = link.next_response_delay() {
+                    thread::sleep(delay);
+                }
                 if let Some(topic) = hidden {
                     replace_all(response, topic.to_uppercase().as_bytes(), topic.as_bytes());
                 }
