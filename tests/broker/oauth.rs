@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use keyway::group::{Group, OpenTransactions};
-use keyway::{Builder, CommitMode, OauthToken};
+use keyway::{Builder, Causal, CommitMode, OauthToken};
 use keyway_tests::cluster::{ADMIN, Cluster, Config};
 use keyway_tests::wait;
 
@@ -96,5 +96,35 @@ fn producer_gets_its_token_without_delay() {
         let group = Group::open_with_tokens(&client, STEP_TIMEOUT, transactions, provider);
         let commits = group.and_then(|group| group.commits()).expect("commits");
         assert_eq!(commits.len(), 2);
+    }
+}
+
+/// The first member's commits have no shards, so the second can send only after it has reread the topic.
+#[test]
+fn frontier_rebuild_uses_the_token_provider() {
+    let cluster = Cluster::with(OAUTH_CLUSTER_CONFIG);
+    for (partitions, records) in [(1, 1), (3, 40)] {
+        let pipeline = Pipeline::on(&cluster, partitions);
+        let copy_until = |builder: Builder, total: usize| {
+            let engine = start(builder);
+            wait::until("all records are committed", STEP_TIMEOUT, || {
+                (pipeline.committed() == total as i64).then_some(())
+            });
+            drain_and_wait(&engine);
+        };
+        let builder = || {
+            pipeline
+                .copying_builder()
+                .commit_mode(CommitMode::Periodic(Duration::from_millis(100)))
+                .property("sasl.mechanism", "OAUTHBEARER")
+                .oauth_token(|| async { Ok::<_, String>(token()) })
+        };
+        pipeline.produce_range(10, 0..records);
+        copy_until(builder(), records);
+
+        pipeline.produce_range(10, records..2 * records);
+        let rebuilding = Causal::default().rebuild_lost_frontier();
+        copy_until(builder().causal(rebuilding), 2 * records);
+        assert_each_once(&pipeline.outputs(), 2 * records);
     }
 }
