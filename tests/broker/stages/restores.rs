@@ -114,6 +114,63 @@ fn recreated_changelog_invalidates_checkpoint() {
 }
 
 #[test]
+fn reassignment_detects_recreated_changelog() {
+    let fixture = Fixture::new(&[COMPACT]);
+    let (cluster, changelog) = (fixture.cluster, fixture.topic("state"));
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    fixture.run_durable(directory.path(), "x");
+    // An eager rebalance revokes the partition, whichever member gets it next.
+    let mut client = cluster.client();
+    client.set("group.protocol", "classic");
+    client.set("partition.assignment.strategy", "range");
+    let start =
+        |application: Application| application.start(&client).expect("the application starts");
+    let state = |running: &Running, key: &str| {
+        assert!(running.ended().is_none(), "{:?}", running.ended());
+        running.state(&STATE, key, Partitioner::Murmur2).ok()
+    };
+    let durable = start(fixture.durable_application(directory.path()));
+    let restored = wait::until("the first restore", WAIT_TIMEOUT, || state(&durable, "a"));
+    assert_eq!(restored.as_deref(), Some("x"));
+
+    let end = cluster.end_offsets(&changelog)[0];
+    cluster.delete_topic(&changelog);
+    fixture.create("state", 1, &[COMPACT]);
+    // `head` is below the old checkpoint, and `tail` reaches past it.
+    let entry = Entry {
+        schema: 1,
+        offset: 0,
+        wake: None,
+        state: b"new",
+    }
+    .to_bytes();
+    let keys = (0..=end).map(|offset| if offset == 0 { "head" } else { "tail" });
+    let entries = keys.map(|key| (Some(0), Some(key), entry.clone()));
+    cluster.produce_transaction(&changelog, entries, true);
+
+    let other = start(fixture.application().stage(concatenating_stage()));
+    wait::until("a rebalance", WAIT_TIMEOUT, || {
+        [&durable, &other]
+            .into_iter()
+            .find_map(|member| state(member, "tail").flatten())
+    });
+    stop(other);
+    let (old, head) = wait::until("the partition has returned", WAIT_TIMEOUT, || {
+        state(&durable, "tail").flatten()?;
+        state(&durable, "a").zip(state(&durable, "head"))
+    });
+    assert_eq!((old.as_deref(), head.as_deref()), (None, Some("new")));
+    stop(durable);
+
+    let (text, restore) = fixture.run_durable(directory.path(), "z");
+    assert_eq!(
+        (&*text, restore.entries),
+        ("z", 0),
+        "the new checkpoint is valid"
+    );
+}
+
+#[test]
 fn checkpoint_expires_with_tombstones() {
     let fixture = Fixture::new(&[COMPACT, ("delete.retention.ms", "2")]);
     let directory = tempfile::tempdir().expect("a temporary directory");
