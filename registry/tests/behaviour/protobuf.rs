@@ -236,3 +236,97 @@ fn depth_and_size_are_bounded() {
     assert!(error(packed(field(1, &[]).repeat(400_000), 0)).contains("larger than"));
     assert!(error(vec![10, 200]).contains("truncated or damaged"));
 }
+
+const PROTO2: &str = r#"
+    syntax = "proto2";
+    import "google/protobuf/any.proto";
+    message Node {
+      optional Node next = 1;
+      optional google.protobuf.Any any = 2;
+      repeated int32 numbers = 3;
+      map<int32, Node> by_id = 4;
+      repeated group Part = 5 { optional Node node = 5; }
+      extensions 10 to 12;
+    }
+    extend Node {
+      optional Node extra = 10;
+      repeated int32 more = 11;
+      optional group Addition = 12 { optional Node node = 1; }
+    }"#;
+
+fn group(number: u8, bytes: &[u8]) -> Vec<u8> {
+    [&[number << 3 | 3][..], bytes, &[number << 3 | 4]].concat()
+}
+
+/// Decodes a `Node` with a limit of 20,000 bytes.
+fn node_json(node: &[u8]) -> Result<String, String> {
+    let server = Server::start();
+    server.register(1, "PROTOBUF", PROTO2, &[]);
+    let registry = server.client().max_decoded_bytes(20_000);
+    to_json(&registry, &framed(1, &[&[0][..], node].concat()))
+}
+
+/// Asserts that packed numbers count by their decoded size. Their bytes and their JSON are within the limit.
+#[track_caller]
+fn assert_counted(node_with: impl Fn(&[u8]) -> Vec<u8>) {
+    for count in [2, 400] {
+        let json = node_json(&node_with(&vec![7; count])).unwrap();
+        assert_eq!(json.matches('7').count(), count, "{json}");
+    }
+    for count in [700, 3_000] {
+        let error = node_json(&node_with(&vec![7; count])).unwrap_err();
+        assert!(error.contains("larger than"), "{error}");
+    }
+}
+
+#[test]
+fn extensions_are_bounded() {
+    assert_counted(|numbers| field(11, numbers));
+    assert_counted(|numbers| field(10, &field(3, numbers)));
+    assert_counted(|numbers| group(12, &field(1, &field(3, numbers))));
+    let nested = |levels: usize| {
+        let node = (1..levels).fold(Vec::new(), |inner, _| field(10, &inner));
+        json_of(PROTO2, &[vec![0], node].concat())
+    };
+    nested(30).unwrap();
+    for levels in [65, 1_000] {
+        assert!(nested(levels).unwrap_err().contains("nested deeper"));
+    }
+}
+
+#[test]
+fn groups_and_unknown_fields_are_bounded() {
+    assert_counted(|numbers| group(5, &field(5, &field(3, numbers))));
+    for unknown in [vec![15 << 3, 1], field(15, b"a"), group(15, &[])] {
+        node_json(&unknown.repeat(10)).unwrap();
+        let error = node_json(&unknown.repeat(700)).unwrap_err();
+        assert!(error.contains("larger than"), "{error}");
+    }
+    let deep = (0..64).fold(Vec::new(), |inner, _| group(15, &inner));
+    let error = json_of(PROTO2, &[vec![0], deep].concat()).unwrap_err();
+    assert!(error.contains("nested deeper"), "{error}");
+}
+
+#[test]
+fn merged_any_is_bounded() {
+    let url = || field(2, &field(1, b"x/Node"));
+    let value = |numbers: &[u8]| field(2, &field(2, &field(3, numbers)));
+    let both = |numbers: &[u8]| [value(numbers), url()].concat();
+    assert_counted(both);
+    assert_counted(|numbers| [field(1, &url()), field(1, &value(numbers))].concat());
+    assert_counted(|numbers| field(10, &both(numbers)));
+    assert_counted(|numbers| field(4, &field(2, &both(numbers))));
+    assert_counted(|numbers| group(5, &field(5, &both(numbers))));
+    assert_counted(|numbers| [url(), field(2, &field(2, &both(numbers)))].concat());
+}
+
+#[test]
+fn map_with_another_wire_type_is_rejected() {
+    let mut node = field(4, &field(2, &field(3, &[7; 3_000])));
+    // A varint, and the end of a group.
+    for wire_type in [0, 4] {
+        node[0] = 4 << 3 | wire_type;
+        let error = node_json(&node).unwrap_err();
+        assert!(error.contains("truncated or damaged"), "{error}");
+    }
+}
