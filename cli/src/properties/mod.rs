@@ -119,3 +119,28 @@ pub(crate) fn read(path: &Path) -> Result<file::ParsedFile, CliError> {
     }
     Ok(found)
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, Command, FromArgMatches as _};
+
+    use super::Properties;
+
+    #[test]
+    fn password_argument_keeps_its_spaces() {
+        for (argument, name, value) in [
+            ("sasl.password=p ", "sasl.password", "p "),
+            ("ssl.key.password= p =\t", "ssl.key.password", " p =\t"),
+            ("a.secret=p  \r\n", "a.secret", "p  "),
+            ("sasl.password=p\n", "sasl.password", "p"),
+            (" sasl.password = p ", "sasl.password", "p"),
+            ("group.id= g \n", "group.id", "g"),
+            ("a = b", "a", "b"),
+        ] {
+            let command = Properties::augment_args(Command::new("keyway"));
+            let matches = command.try_get_matches_from(["keyway", "-X", argument]);
+            let parsed = Properties::from_arg_matches(&matches.expect(argument)).expect(argument);
+            assert_eq!(parsed.properties, [(name.to_owned(), value.to_owned())]);
+        }
+    }
+}
