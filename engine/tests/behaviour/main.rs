@@ -36,6 +36,7 @@ mod lookahead;
 mod lowered_limit;
 mod map_format;
 mod metrics;
+mod one_key_stuck;
 mod ordering;
 mod outputs;
 mod overload;

@@ -1,0 +1,53 @@
+//! `keyway_one_key_stuck` suppresses the page for a bad verdict only if one key is all that is wrong.
+
+use keyway::testing::TestEngine;
+use keyway::{Exhausted, Ordering, Record, Retry};
+
+use super::status_helpers::metric;
+use super::world::{SECOND, base_builder, engine};
+
+fn retry_and_hold() -> [Retry; 2] {
+    [
+        Retry::every(10 * SECOND),
+        Retry::every(SECOND).attempts(2, Exhausted::Hold),
+    ]
+}
+
+/// Asserts that the verdict is bad with one failing key, and returns true if `KeywayMemberUnhealthy` applies.
+#[track_caller]
+fn pages(engine: &mut TestEngine) -> bool {
+    assert_eq!(engine.status().keys_failing(), 1);
+    assert_eq!(metric(engine, "keyway_severity"), 2.0);
+    metric(engine, "keyway_one_key_stuck") == 0.0
+}
+
+#[test]
+fn blocked_partition_pages() {
+    let handler = |record: &Record| match record.key() {
+        Some(b"bad") => Err("500"),
+        _ => Ok(()),
+    };
+    for retry in retry_and_hold() {
+        let small = || base_builder().partition_buffer(100);
+        for (case, builder, records, is_blocked) in [
+            ("key order", small(), 5, false),
+            ("deferred key", small(), 2_000, false),
+            ("full buffer", small().defer_keys(false), 2_000, true),
+            (
+                "partition order",
+                small().ordering(Ordering::Partition),
+                5,
+                true,
+            ),
+        ] {
+            let mut engine = engine(builder.retry(retry).handler(handler));
+            engine.feed_all("t", 0, (0..records).map(|_| ("bad", "")));
+            // The second partition keeps the member from stalling.
+            for _ in 0..24 {
+                engine.feed("t", 0, "ann", "").feed("t", 1, "bob", "");
+                _ = engine.advance(5 * SECOND).status();
+            }
+            assert_eq!(pages(&mut engine), is_blocked, "{case}, {retry:?}");
+        }
+    }
+}
