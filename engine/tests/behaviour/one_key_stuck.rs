@@ -1,10 +1,11 @@
 //! `keyway_one_key_stuck` suppresses the page for a bad verdict only if one key is all that is wrong.
 
+use keyway::causality::HEADER;
 use keyway::testing::TestEngine;
-use keyway::{Exhausted, Ordering, Record, Retry};
+use keyway::{Causal, CommitMode, Exhausted, Ordering, Record, Retry};
 
-use super::status_helpers::metric;
-use super::world::{SECOND, base_builder, engine};
+use super::status_helpers::{MINUTE, metric, problem_kinds};
+use super::world::{SECOND, base_builder, echo, engine};
 
 fn retry_and_hold() -> [Retry; 2] {
     [
@@ -50,4 +51,25 @@ fn blocked_partition_pages() {
             assert_eq!(pages(&mut engine), is_blocked, "{case}, {retry:?}");
         }
     }
+}
+
+#[test]
+fn one_invalid_output_does_not_page() {
+    let with_reserved_header = |record: &Record| echo(record).header(HEADER, "mine");
+    for mode in [CommitMode::Synchronous, CommitMode::Transactional(SECOND)] {
+        for retry in retry_and_hold() {
+            let builder = base_builder().causal(Causal::default()).commit_mode(mode);
+            let mut engine = engine(builder.retry(retry).handler(with_reserved_header));
+            engine.feed("t", 0, "ann", "").advance(2 * MINUTE);
+            assert_eq!(problem_kinds(&mut engine)[0], "outputs_refused");
+            assert!(!pages(&mut engine), "{mode:?}, {retry:?}");
+        }
+    }
+}
+
+#[test]
+fn missing_output_topic_pages() {
+    let mut engine = engine(base_builder().handler(echo));
+    engine.refuse_outputs(true).feed("t", 0, "ann", "");
+    assert!(pages(engine.advance(2 * MINUTE)));
 }
