@@ -198,6 +198,24 @@ fn problem_limit_does_not_hide_full_map() {
 }
 
 #[test]
+fn held_keys_do_not_hide_failing_key() {
+    for held in [3_usize, 99, 100, 150] {
+        let retry = Retry::every(MINUTE).attempts(2, Exhausted::Hold);
+        let handler = |_: &Record| Err::<(), _>("no");
+        let mut engine = engine(base_builder().retry(retry).handler(handler));
+        engine.feed_all("t", 0, (0..held).map(|key| (key.to_string(), "")));
+        assert_eq!(
+            problem_kinds(engine.advance(5 * MINUTE)),
+            vec!["on_hold"; usize::min(held, 100)]
+        );
+        engine.feed("t", 0, "ann", "").advance(20 * SECOND);
+        let kinds = problem_kinds(&mut engine);
+        assert_eq!(kinds[usize::min(held, 99)..], ["key_fails"], "{held}");
+        assert_eq!(kinds.len() + engine.status().more_troubles, held + 1);
+    }
+}
+
+#[test]
 fn dead_letters_are_a_problem_by_their_share() {
     for mode in [CommitMode::default(), CommitMode::Transactional(SECOND)] {
         let builder = base_builder()
