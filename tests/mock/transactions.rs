@@ -7,6 +7,8 @@
 //! `faults/exactly_once.rs` show what consumers see, and the simulator tries all orders of events.
 
 use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use keyway::testing::{MockFault, MockRequest};
@@ -288,4 +290,30 @@ fn outage_does_not_fail_single_record() {
     pipeline.until("all complete", |status| status.completed == 1);
     assert_eq!(pipeline.run.seen.failures(), [""; 0]);
     pipeline.run.stop();
+}
+
+#[test]
+fn unchanged_rider_is_no_abort() {
+    telemetry::keep();
+    let calls = Arc::new(AtomicU64::new(0));
+    let called = Arc::clone(&calls);
+    let pipeline = Pipeline::new(|builder| {
+        builder
+            .metric_label("engine", "unchanged rider")
+            .rider_refresh(Duration::from_millis(50))
+            .rider(move |_| {
+                called.fetch_add(1, SeqCst);
+                Some(vec![7])
+            })
+    });
+    let aborted = || telemetry::counted(keyway::metrics::TRANSACTIONS, "aborted,unchanged rider");
+    let (before, first_call) = (aborted(), calls.load(SeqCst));
+    wait::until("rider refreshes", WAIT_TIMEOUT, || {
+        (calls.load(SeqCst) >= first_call + 5).then_some(())
+    });
+    let while_idle = aborted();
+    pipeline.inject_faults(MockRequest::TxnOffsetCommit, &[MockFault::Unknown]);
+    pipeline.assert_completes();
+    assert_eq!(while_idle, before);
+    assert!(aborted() > while_idle);
 }
