@@ -14,7 +14,7 @@
 use keyway_causal::{CausalConfig, TopicId};
 use rdkafka::ClientConfig;
 
-use crate::kafka::{AdminClient, ClientError};
+use crate::kafka::{AdminClient, ClientError, TokenRequester};
 
 /// Causal delivery: [`Builder::causal`](crate::Builder::causal).
 ///
@@ -149,10 +149,19 @@ pub(crate) struct CausalSettings {
 }
 
 impl CausalSettings {
-    /// Opens an admin client. Unless `stable` is set, it returns committed offsets without waiting for open
-    /// transactions.
-    pub(crate) fn open_admin_client(&self, stable: bool) -> Result<AdminClient, ClientError> {
+    /// Opens an admin client that returns committed offsets without waiting for open transactions. It is never polled,
+    /// so it can't use a token provider.
+    pub(crate) fn open_admin_client(&self) -> Result<AdminClient, ClientError> {
         // The configuration is valid, since the member's own client was created from it.
-        AdminClient::open(&self.client, stable).map_err(|_| ClientError::Closed)?
+        AdminClient::open(&self.client, false).map_err(|_| ClientError::Closed)?
+    }
+
+    /// Opens a client that reads records with the member's isolation level.
+    pub(crate) fn open_record_reader(
+        &self,
+        request_token: Option<TokenRequester>,
+    ) -> Result<AdminClient, ClientError> {
+        AdminClient::with_tokens(&self.client, true, request_token)
+            .map_err(|_| ClientError::Closed)?
     }
 }

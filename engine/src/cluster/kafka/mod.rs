@@ -129,7 +129,7 @@ impl KafkaThreads<'_> {
         };
         let topic_queries =
             self.start_thread("keyway-look", move |queries| fetcher.run(queries))?;
-        let causal_queries = self.start_causal()?;
+        let causal_queries = self.start_causal(token_source.clone())?;
         let writes = self.start_writer()?;
         let sends = Sends::new(Producers::new(
             ProducerKind::Plain,
@@ -253,14 +253,17 @@ impl KafkaThreads<'_> {
     }
 
     /// Starts the thread for causal delivery's queries, if that is enabled.
-    fn start_causal(&self) -> Result<Option<Sender<CausalQuery>>, StartError> {
+    fn start_causal(
+        &self,
+        tokens: Option<TokenSource>,
+    ) -> Result<Option<Sender<CausalQuery>>, StartError> {
         let Some(causal) = &self.settings.causal else {
             return Ok(None);
         };
         // A second client would need its own tokens, so with a token provider the member's client is used.
-        let admin = match self.settings.token_provider {
+        let admin = match tokens {
             Some(_) => None,
-            None => Some(causal.open_admin_client(false)?),
+            None => Some(causal.open_admin_client()?),
         };
         let reader = CausalReader {
             group: admin
@@ -268,6 +271,7 @@ impl KafkaThreads<'_> {
                 .map_or_else(|| self.group.clone(), AdminClient::group),
             admin,
             settings: causal.clone(),
+            request_token: tokens.map(TokenSource::into_requester),
             max_window: self.settings.limits.max_window,
             replies: self.responses.map(Response::Causal),
         };

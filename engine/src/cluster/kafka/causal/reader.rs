@@ -12,7 +12,9 @@ use keyway_offsets::{HoleMap, Offset, Partition};
 use super::rebuild::{completed_end, rebuild};
 use crate::base::replies::Replies;
 use crate::config::causal::CausalSettings;
-use crate::kafka::{AdminClient, ClientError, DeniedWhat, GroupClient, TopicPartition};
+use crate::kafka::{
+    AdminClient, ClientError, DeniedWhat, GroupClient, TokenRequester, TopicPartition,
+};
 
 /// The timeout of one request, after which it is retried.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -80,6 +82,8 @@ pub(crate) struct CausalReader {
     /// Keeps the admin client alive.
     pub(crate) admin: Option<AdminClient>,
     pub(crate) settings: CausalSettings,
+    /// Supplies tokens to the client that rebuilds a lost frontier.
+    pub(crate) request_token: Option<TokenRequester>,
     pub(crate) max_window: u64,
     pub(crate) replies: Replies<CausalResponse>,
 }
@@ -150,6 +154,7 @@ impl CausalReader {
             };
             group_snapshot.rebuilt = rebuild(
                 &self.settings,
+                self.request_token.clone(),
                 &self.group,
                 &group_snapshot,
                 |name, part| completed_end(part, &metadata[name], self.max_window),

@@ -14,7 +14,9 @@ use super::reader::GroupSnapshot;
 use crate::api::record::Message;
 use crate::base::runbook;
 use crate::config::causal::CausalSettings;
-use crate::kafka::{ClientError, GroupClient, LogRange, NativeRecord, Polled, TopicPartition};
+use crate::kafka::{
+    ClientError, GroupClient, LogRange, NativeRecord, Polled, TokenRequester, TopicPartition,
+};
 
 /// The timeout of one request, and the max time without progress.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,6 +33,7 @@ const PROGRESS_INTERVAL: u64 = 100_000;
 /// When the cluster does not respond.
 pub(crate) fn rebuild(
     settings: &CausalSettings,
+    request_token: Option<TokenRequester>,
     group: &GroupClient,
     group_snapshot: &GroupSnapshot,
     end_of: impl Fn(&TopicPartition, &GroupPartition) -> i64,
@@ -48,7 +51,7 @@ pub(crate) fn rebuild(
     );
     let (mut causes, mut records) = (Causes::default(), 0);
     // The group never consumed records of aborted transactions.
-    let reader = settings.open_admin_client(true)?;
+    let reader = settings.open_record_reader(request_token)?;
     let mut scan = reader.read(&wanted, REQUEST_TIMEOUT)?;
     loop {
         let batch = match scan.next(REQUEST_TIMEOUT)? {
