@@ -37,13 +37,13 @@ impl Application {
     /// does not match its source.
     pub fn start(self, client: &ClientConfig) -> Result<Running, StageError> {
         self.check()?;
-        let group = topics::open(&self, client)?;
+        let group = Arc::new(topics::open(&self, client)?);
         let metadata = topics::check(&self, &group)?;
         let cores = thread::available_parallelism().map_or(1, |cores| cores.get() as u32);
         // Build all engines first, so that none starts if any is invalid.
         let mut built = Vec::new();
         for stage in self.enabled_stages() {
-            let wiring = Wiring::new(&self, stage, &Clock::System, |changelog| {
+            let wiring = Wiring::new(&self, stage, &Clock::System, Some(&group), |changelog| {
                 metadata[changelog]
             });
             let keyway = wiring.builder(&self, stage, client, cores)?.build();
@@ -62,7 +62,7 @@ impl Application {
         let no_thread = |error| StageError::new(&self.name, StartError::Threads(error));
         Ok(Running {
             timers: start_timers(&stages).map_err(no_thread)?,
-            _source_watch: source_watch::start(group, &stages).map_err(no_thread)?,
+            _source_watch: source_watch::start(&group, &stages).map_err(no_thread)?,
             stages,
             application: self,
         })

@@ -25,7 +25,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Starts the polling thread, if a stage has a fold. It ends when the returned sender is dropped, or those stages have
 /// ended.
 pub(crate) fn start(
-    group: Group,
+    group: &Arc<Group>,
     stages: &[(Arc<Wiring>, Arc<Engine>)],
 ) -> std::io::Result<mpsc::Sender<()>> {
     let (alive, dropped) = mpsc::channel();
@@ -39,11 +39,10 @@ pub(crate) fn start(
         return Ok(alive);
     }
     // The engines own the client, so that it is closed when the last of them has ended.
-    let group = Arc::new(group);
     for engine in folding.iter().filter_map(|(_, engine)| engine.upgrade()) {
-        adopt_client(&engine, Arc::clone(&group));
+        adopt_client(&engine, Arc::clone(group));
     }
-    let group = Arc::downgrade(&group);
+    let group = Arc::downgrade(group);
     let watch = move || {
         while !folding.is_empty()
             && dropped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout)

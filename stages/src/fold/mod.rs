@@ -10,8 +10,9 @@ mod query;
 mod restore;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex, RwLock, Weak};
 
+use keyway::group::Group;
 use keyway::hooks::{Completing, Sender, Stored};
 use keyway::{Output, Reason, Record, Status, TopicPartition};
 
@@ -32,7 +33,10 @@ use crate::topics::ChangelogMetadata;
 
 pub(crate) struct Fold {
     changelog: Arc<str>,
+    /// The changelog's metadata when the stage started.
     metadata: ChangelogMetadata,
+    /// The application's admin client, which its engines own; `None` in the harness.
+    admin: Option<Weak<Group>>,
     logic: Arc<dyn FoldLogic>,
     stores: Arc<dyn Stores>,
     /// The state of each source partition, kept separately so that records of different partitions share no lock.
@@ -57,6 +61,7 @@ impl Fold {
         application: &Application,
         changelog: &str,
         metadata: ChangelogMetadata,
+        admin: Option<Weak<Group>>,
         logic: Arc<dyn FoldLogic>,
     ) -> Self {
         let partition_cells = (0..metadata.partitions)
@@ -65,6 +70,7 @@ impl Fold {
         Self {
             changelog: application.topic(changelog),
             metadata,
+            admin,
             logic,
             stores: Arc::clone(&application.stores),
             partition_cells,

@@ -3,7 +3,8 @@
 use std::mem::take;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
-use std::time::Instant;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use keyway::hooks::Preparation;
 use keyway::{Record, TopicPartition};
@@ -17,11 +18,15 @@ use crate::changelog::{BadEntry, Entry};
 use crate::error::Fault;
 use crate::ignore_poison;
 use crate::store::{Shared, Store};
+use crate::topics::ChangelogMetadata;
 
 /// The max entries, and approximate max bytes, of one write to the store. Each write advances the checkpoint and the
 /// reported progress.
 const BATCH_ENTRIES: usize = 4_096;
 const BATCH_BYTES: usize = 4 << 20;
+
+/// The delay between two requests for the changelog's topic id.
+const TOPIC_ID_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The progress of one partition's restore; from [`Running::restores`](crate::Running::restores). Its numbers are zero
 /// while the restore is queued.
@@ -84,9 +89,11 @@ impl Fold {
             preparation,
             changelog: &changelog,
         };
+        // Fetch the id first, so that an old topic's entries are never stored under a new topic's id.
+        let metadata = restoring.current_metadata()?;
         let log = restoring.log_range()?;
         let mut store = self.stores.open(&changelog)?;
-        let checkpoint = restoring.checkpoint_to_resume(&mut *store, &log, now)?;
+        let checkpoint = restoring.checkpoint_to_resume(&mut *store, &metadata, &log, now)?;
         let from = checkpoint.next_offset;
         restoring.update_progress(|restore| {
             (restore.from, restore.position, restore.end) = (from, from, log.end);
@@ -130,6 +137,34 @@ impl Restorer<'_> {
         }
     }
 
+    /// Returns the changelog's metadata with its current topic id, since it may have been recreated after the stage
+    /// started. Like a read, this waits out an outage: going on without an id would clear a valid store.
+    fn current_metadata(&self) -> Result<ChangelogMetadata, Fault> {
+        let mut metadata = self.fold.metadata;
+        // Without an id at the start, the store is not durable or the brokers have no topic ids.
+        let (Some(admin), Some(_)) = (&self.fold.admin, metadata.id) else {
+            return Ok(metadata);
+        };
+        loop {
+            let response = admin
+                .upgrade()
+                .map(|admin| admin.topic_id(&self.changelog.topic));
+            if let Some(Ok(Some(id))) = response {
+                metadata.id = Some(id.bytes());
+                return Ok(metadata);
+            }
+            // This ends the retries if the changelog is missing or not authorized, or the restore is cancelled.
+            self.log_range()?;
+            tracing::warn!(
+                changelog = %self.changelog,
+                error = response.and_then(Result::err).map(tracing::field::display),
+                runbook = "preparing",
+                "failed to fetch the changelog's topic id; retrying"
+            );
+            thread::sleep(TOPIC_ID_BACKOFF);
+        }
+    }
+
     /// Returns the changelog's offset range, or an error if it was truncated. Compaction leaves the log start offset at
     /// 0.
     fn log_range(&self) -> Result<Range<i64>, Fault> {
@@ -148,10 +183,10 @@ impl Restorer<'_> {
     fn checkpoint_to_resume(
         &self,
         store: &mut dyn Store,
+        metadata: &ChangelogMetadata,
         log: &Range<i64>,
         now: i64,
     ) -> Result<Checkpoint, Fault> {
-        let metadata = &self.fold.metadata;
         if let Some(bytes) = store.checkpoint()? {
             let reason = match Checkpoint::validated(&bytes, metadata, log.end, now) {
                 Ok(found)

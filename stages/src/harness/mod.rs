@@ -223,7 +223,7 @@ impl Harness {
     #[track_caller]
     fn start(&mut self, stage: &Stage) -> Arc<Wiring> {
         let clock = Clock::Test(Arc::clone(&self.clock));
-        let wiring = Wiring::new(&self.application, stage, &clock, |_| self.metadata);
+        let wiring = Wiring::new(&self.application, stage, &clock, None, |_| self.metadata);
         // One call at a time, so that a test's order does not depend on the machine.
         let builder = wiring.builder(&self.application, stage, &ClientConfig::new(), 1);
         let started = self.cluster.start(or_panic(builder));
