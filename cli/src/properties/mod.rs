@@ -25,7 +25,7 @@ pub(crate) struct Properties {
     pub(crate) config: Option<PathBuf>,
 
     /// Set a librdkafka property. May be repeated
-    #[arg(short = 'X', aliases = ["property", "consumer-property"], value_name = "PROPERTY=VALUE", value_parser = parse::property)]
+    #[arg(short = 'X', aliases = ["property", "consumer-property"], value_name = "PROPERTY=VALUE", value_parser = parse_argument)]
     pub(crate) properties: Vec<(String, String)>,
 }
 
@@ -46,6 +46,16 @@ impl Properties {
         }
         Ok(())
     }
+}
+
+/// Parses the argument of `-X`. A password keeps its spaces, except in `name = value`, where they are padding.
+fn parse_argument(text: &str) -> Result<(String, String), String> {
+    let (name, unpadded) = parse::property(text)?;
+    let value = match text.split_once('=') {
+        Some((written, value)) if written == name => trimmed(&name, value).to_owned(),
+        _ => unpadded,
+    };
+    Ok((name, value))
 }
 
 /// Sets a property, and replaces its old value under either name.
