@@ -13,6 +13,8 @@ pub(crate) struct Waiting {
     pub(crate) records: Waits,
     /// For how long due records have waited while none completed.
     pub(crate) stalled_for: Duration,
+    /// The longest time for which failing keys have blocked a whole partition.
+    pub(crate) partition_blocked_for: Duration,
     /// For how long there has been no evidence that the member keeps up; `None` while there is.
     pub(crate) unproven_for: Option<Duration>,
     /// The error of a call that was rejected as overloaded within the last minute.

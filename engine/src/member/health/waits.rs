@@ -6,11 +6,12 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use keyway_core::{PartitionSlot, PartitionSurvey, Survey, Timestamp, WaitReason, Waits};
+use keyway_core::{Ordering, PartitionSlot, PartitionSurvey, Survey, Timestamp, WaitReason, Waits};
 
 use crate::base::error_text::shown_error;
 use crate::config::key_isolation::Deferral;
 use crate::config::resolved::Settings;
+use crate::config::route::{LaneRule, RoutePlan};
 use crate::status::snapshot::{PartitionStatus, SAMPLE_INTERVAL, Status};
 use crate::status::verdict::{EVIDENCE_GRACE, REPORTED_BACKLOG};
 use crate::status::waits::Waiting;
@@ -34,6 +35,10 @@ pub(super) struct WaitWatch {
     awaits_acks: bool,
     /// By route: true if `defer_keys(true)` would defer more keys.
     can_opt_in: Vec<bool>,
+    /// By route: true if a partition is one lane.
+    orders_by_partition: Vec<bool>,
+    /// For each partition that failing keys block, its highest complete offset, and since when it has been blocked there.
+    blocked: HashMap<PartitionSlot, (i64, Timestamp)>,
     /// The number of completed records, and since when due records have waited without another completion.
     stall: Option<(u64, Timestamp)>,
     unproven_since: Option<Timestamp>,
@@ -48,6 +53,7 @@ impl WaitWatch {
             commit_interval: settings.commit.interval,
             awaits_acks: !settings.commit.transactional && !settings.pipelines_outputs,
             can_opt_in: settings.deferrals().into_iter().map(can_opt_in).collect(),
+            orders_by_partition: settings.routes.iter().map(orders_by_partition).collect(),
             ..Self::default()
         }
     }
@@ -68,6 +74,7 @@ impl WaitWatch {
         }
         let (mut records, mut oldest) = (buffered, Duration::ZERO);
         let mut marks = std::mem::take(&mut self.marks);
+        let blocked = std::mem::take(&mut self.blocked);
         let mut suggests_deferral = false;
         for part in &mut status.partitions {
             let found = &lanes.partitions[part.slot.index()];
@@ -78,6 +85,14 @@ impl WaitWatch {
                 && route.calls < route.limit as usize
                 && self.can_opt_in[part.route.index()];
             records.add(reason, unfetched);
+            if self.is_blocked(part, found, unfetched > 0 && reason.is_due()) {
+                let ongoing = blocked
+                    .get(&part.slot)
+                    .filter(|(at, _)| *at == part.highest_complete);
+                let since = ongoing.map_or(now, |(_, since)| *since);
+                self.blocked
+                    .insert(part.slot, (part.highest_complete, since));
+            }
             part.delayed = found.waits.of(WaitReason::Delay)
                 + if reason == WaitReason::Delay {
                     unfetched
@@ -98,9 +113,11 @@ impl WaitWatch {
             && records.due() as f64 > throughput * REPORTED_BACKLOG.as_secs_f64();
         let is_unproven = stalled_for >= EVIDENCE_GRACE || oldest > MAX_RECENT_WAIT || is_large;
         self.unproven_since = is_unproven.then(|| self.unproven_since.unwrap_or(now));
+        let blocked_since = self.blocked.values().map(|(_, since)| *since).min();
         status.waiting = Waiting {
             records,
             stalled_for,
+            partition_blocked_for: blocked_since.map_or(Duration::ZERO, |since| now.since(since)),
             unproven_for: self
                 .unproven_since
                 .map(|since| now.since(since).max(stalled_for)),
@@ -111,6 +128,20 @@ impl WaitWatch {
                 && status.send_error.is_none()
                 && stalled_for < EVIDENCE_GRACE,
         };
+    }
+
+    /// Returns true if the rest of the partition waits behind its failing keys: in their lane, for the hole map, or in the log.
+    fn is_blocked(
+        &self,
+        part: &PartitionStatus,
+        found: &PartitionSurvey,
+        has_unfetched: bool,
+    ) -> bool {
+        let in_lane = self.orders_by_partition[part.route.index()] && found.behind_failures > 0;
+        let in_log = has_unfetched && found.first_moving.is_none();
+        !found.failing.is_empty()
+            && !part.paused_by_user
+            && (in_lane || found.waits.of(WaitReason::HoleMap) > 0 || in_log)
     }
 
     fn stalled_for(&mut self, status: &Status, records: &Waits, now: Timestamp) -> Duration {
@@ -142,6 +173,10 @@ impl WaitWatch {
             .take_if(|(_, at)| now.since(*at) > OVERLOAD_ERROR_TTL);
         self.overload_error.as_ref().map(|(error, _)| error.clone())
     }
+}
+
+fn orders_by_partition(route: &RoutePlan) -> bool {
+    matches!(route.lanes, LaneRule::Ordering(Ordering::Partition))
 }
 
 fn can_opt_in(deferral: Deferral) -> bool {

@@ -23,6 +23,7 @@ pub(super) fn explain(mut verdict: Verdict, status: &Status) -> Verdict {
     verdict.is_one_key = verdict.level == Level::Bad
         && status.keys_failing() == 1
         && !is_stalled
+        && status.waiting.partition_blocked_for < BAD_STALL
         && status.health.not_ready.is_empty()
         && bad.all(|trouble| matches!(trouble.kind, TroubleKind::KeyFails | TroubleKind::OnHold));
     if verdict.cause == TroubleKind::CircuitOpen.name()
