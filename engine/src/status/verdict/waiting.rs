@@ -7,7 +7,7 @@ use keyway_core::{LimitReason, WaitReason};
 use super::remedy::remedy;
 use super::wording::{count, rate};
 use super::{Level, Verdict};
-use crate::status::snapshot::{Status, TroubleKind};
+use crate::status::snapshot::{Status, Trouble, TroubleKind};
 use crate::status::waits::WaitWords;
 
 /// A member needs an operator if a fault has kept all its due records from completing for this long.
@@ -25,7 +25,7 @@ pub(super) fn explain(mut verdict: Verdict, status: &Status) -> Verdict {
         && !is_stalled
         && status.waiting.partition_blocked_for < BAD_STALL
         && status.health.not_ready.is_empty()
-        && bad.all(|trouble| matches!(trouble.kind, TroubleKind::KeyFails | TroubleKind::OnHold));
+        && bad.all(|trouble| is_failing_key(trouble) || is_output_of_failing_key(trouble, status));
     if verdict.cause == TroubleKind::CircuitOpen.name()
         && status.routes.iter().any(|route| route.is_fully_rejected)
     {
@@ -49,6 +49,20 @@ pub(super) fn explain(mut verdict: Verdict, status: &Status) -> Verdict {
         }
     }
     verdict
+}
+
+fn is_failing_key(trouble: &Trouble) -> bool {
+    matches!(trouble.kind, TroubleKind::KeyFails | TroubleKind::OnHold)
+}
+
+/// Returns true for an output error that a key fails with. Others, such as those that the producer retries, affect all keys.
+fn is_output_of_failing_key(trouble: &Trouble, status: &Status) -> bool {
+    let (TroubleKind::OutputsRefused, Some(rejection)) = (trouble.kind, &trouble.error) else {
+        return false;
+    };
+    let keys = status.troubles.iter().filter(|key| is_failing_key(key));
+    keys.filter_map(|key| key.error.as_deref())
+        .any(|error| error.contains(rejection.as_str()))
 }
 
 /// Returns true if one key fails or hangs, and no due record of another key waits.
