@@ -30,7 +30,8 @@ pub struct Survey {
     /// One snapshot per partition, indexed by partition slot.
     pub partitions: Vec<PartitionSurvey>,
     /// Lanes whose first record has failed: those on hold first, then the oldest first. Excludes lanes that wait for a
-    /// dead letter or for the circuit breaker of their route or tenant.
+    /// dead letter or for the circuit breaker of their route or tenant. Lanes on hold leave the last of several entries to
+    /// one that is retried.
     pub failing: Vec<FailingLane>,
     /// The number of further failing lanes that were truncated from `failing`.
     pub more_failing: usize,
@@ -166,6 +167,8 @@ pub(super) struct LaneSums {
     /// The lanes for [`Survey::failing`] and [`Survey::longest`].
     worst: BinaryHeap<(bool, Timestamp, LaneIndex)>,
     longest: BinaryHeap<(Reverse<usize>, LaneIndex)>,
+    /// The oldest candidate for `worst` that is not on hold.
+    oldest_retried: Option<(bool, Timestamp, LaneIndex)>,
     /// For each partition, true if a lane waits on purpose.
     has_delayed: Vec<bool>,
 }
@@ -248,11 +251,11 @@ impl<P> LaneScanner<'_, P> {
                 || route.resilience.is_tenant_tripped(lane.tenant);
             if !(will_retry && (failure.is_dead_letter || awaits_breaker)) {
                 sums.survey.more_failing += 1;
-                keep_smallest(
-                    &mut sums.worst,
-                    (will_retry, failure.first_failed_at, index),
-                    self.max_failing,
-                );
+                let entry = (will_retry, failure.first_failed_at, index);
+                keep_smallest(&mut sums.worst, entry, self.max_failing);
+                if will_retry && sums.oldest_retried.is_none_or(|oldest| entry < oldest) {
+                    sums.oldest_retried = Some(entry);
+                }
             }
         } else if matches!(
             lane.state,
@@ -274,6 +277,7 @@ impl<P> LaneScanner<'_, P> {
             failing,
             worst,
             longest,
+            oldest_retried,
             has_delayed,
         } = sums;
         self.scan_workers(&hung, &mut survey);
@@ -304,8 +308,13 @@ impl<P> LaneScanner<'_, P> {
                 timestamp.map(|timestamp| self.wall.age(timestamp, now).saturating_sub(intended));
         }
         survey.more_failing -= worst.len();
-        let worst = worst.into_sorted_vec().into_iter();
+        let mut worst = worst.into_sorted_vec();
+        if let ([_, .., last], Some(retried)) = (worst.as_mut_slice(), oldest_retried) {
+            // `retried` sorts after `last` only if it is not listed.
+            *last = retried.max(*last);
+        }
         survey.failing = worst
+            .into_iter()
             .filter_map(|(_, _, index)| self.failing_lane(index))
             .collect();
         self.count_similar(&failing, &mut survey.failing);
