@@ -232,7 +232,7 @@ metrics! {
     METADATA_USED = "keyway_metadata_used_ratio", Gauge;
     /// Commits acknowledged for at least one partition. One that is split into several requests counts once.
     COMMITS = "keyway_commits_total", Counter;
-    /// Transactional commits. `aborted`: any that is not known to have stored something.
+    /// Transactional commits with something to store. `aborted`: any that is not known to have stored it.
     TRANSACTIONS = "keyway_transactions_total", Counter [outcome: committed aborted];
     /// Commit errors: one per rejected partition, or one per request or transaction that fails as a whole.
     COMMIT_REFUSALS = "keyway_commit_refusals_total", Counter [answer: repeat other superseded member_lost too_large denied

@@ -233,8 +233,10 @@ impl Transactor {
             }
         }
         let is_stored = results.contains(&CommitAnswer::Stored);
-        let outcome = if is_stored { "committed" } else { "aborted" };
-        metrics::count_one(metrics::TRANSACTIONS, outcome);
+        if encoded.iter().any(|metadata| !metadata.is_unchanged) {
+            let outcome = if is_stored { "committed" } else { "aborted" };
+            metrics::count_one(metrics::TRANSACTIONS, outcome);
+        }
         let recovered = self.recovered_topics(&writes, &results);
         for RejectedRecord { failure, .. } in &rejections {
             self.state.failing_topics.record_failure(&failure.topic);
