@@ -10,10 +10,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::command;
+use crate::cpu_time;
 use crate::wait;
-
-/// Clock ticks per second in the Linux kernel's CPU accounting.
-const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The process. It is killed when dropped.
 #[derive(Debug)]
@@ -121,29 +119,29 @@ impl MemberProcess {
 
     /// Measures CPU utilization as a fraction of one core, over at least `window`.
     pub fn cpu_utilization(&self, window: Duration) -> f64 {
-        let (before, began) = (self.ticks(), Instant::now());
+        let (before, began) = (self.cpu(), Instant::now());
         wait::until("the measurement window to pass", window * 2, || {
             (began.elapsed() >= window).then_some(())
         });
-        let (ticks, took) = (self.ticks() - before, began.elapsed());
-        ticks as f64 / TICKS_PER_SECOND / took.as_secs_f64()
+        (self.cpu() - before) / began.elapsed().as_secs_f64()
     }
 
     /// Returns the CPU time so far in seconds, on all cores.
     pub fn cpu(&self) -> f64 {
-        self.ticks() as f64 / TICKS_PER_SECOND
+        let time = cpu_time::parse(&self.read_proc("stat"));
+        time.expect("a stat line").as_secs_f64()
     }
 
     /// Returns the part of [`MemberProcess::cpu`] that librdkafka's own threads took.
     pub fn cpu_of_client(&self) -> f64 {
         let threads = fs::read_dir(format!("/proc/{}/task", self.child.id()));
-        let ticks: u64 = threads
+        let time: Duration = threads
             .expect("Linux, and the process is running")
             .filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("stat")).ok())
             .filter(|stat| stat.contains("(rdk:"))
-            .map(|stat| ticks_of(&stat))
+            .map(|stat| cpu_time::parse(&stat).expect("a stat line"))
             .sum();
-        ticks as f64 / TICKS_PER_SECOND
+        time.as_secs_f64()
     }
 
     /// Returns the number of open librdkafka clients. Each has one main thread.
@@ -153,11 +151,6 @@ impl MemberProcess {
             .expect("Linux, and the process is running")
             .filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("comm")).ok());
         names.filter(|name| name.trim() == "rdk:main").count()
-    }
-
-    /// Returns the CPU time so far, in the kernel's ticks.
-    fn ticks(&self) -> u64 {
-        ticks_of(&self.read_proc("stat"))
     }
 
     fn read_proc(&self, file: &str) -> String {
@@ -205,14 +198,6 @@ impl MemberProcess {
         assert!(status.success(), "{status}: {report}");
         report
     }
-}
-
-/// Returns the CPU time of a process or a thread, read from its `stat` line.
-fn ticks_of(stat: &str) -> u64 {
-    let (_, fields) = stat.rsplit_once(") ").expect("a stat line");
-    let fields: Vec<&str> = fields.split(' ').collect();
-    let number = |index: usize| fields[index].parse::<u64>().expect("a number");
-    number(11) + number(12)
 }
 
 impl Drop for MemberProcess {
