@@ -299,36 +299,31 @@ impl TopicFetcher {
             topics => client.group().partitions_of(topics, REQUEST_TIMEOUT),
         };
         let group = client.describe(REQUEST_TIMEOUT)?;
-        let ids = BTreeSet::from_iter(group.assignments.iter().map(|member| &member.member_id));
-        let rank = ids.iter().position(|id| Some(*id) == own_id.as_ref());
+        let mut members = group.assignments;
+        members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
+        let rank = members
+            .iter()
+            .position(|member| Some(&member.member_id) == own_id.as_ref());
         let Some(rank) = rank.filter(|_| group.state == "Stable") else {
             let why = format!("the group is {}, or does not list this member", group.state);
             return Ok(AuditResult::Unsettled(why));
         };
         let mut unowned = BTreeSet::from_iter(partitions?);
-        let mut members = group.assignments.iter();
-        let is_spare = !unowned.is_empty()
-            && members.any(|it| Some(&it.member_id) == own_id.as_ref() && it.partitions.is_empty());
-        let own = group
-            .assignments
+        let assigned = &members[rank].partitions;
+        let is_spare = !unowned.is_empty() && assigned.is_empty();
+        let own = assigned
             .iter()
-            .filter(|member| Some(&member.member_id) == own_id.as_ref())
-            .flat_map(|member| &member.partitions)
             .filter(|partition| unowned.contains(*partition))
             .cloned()
             .collect();
-        for partition in group
-            .assignments
-            .iter()
-            .flat_map(|member| &member.partitions)
-        {
+        for partition in members.iter().flat_map(|member| &member.partitions) {
             unowned.remove(partition);
         }
         Ok(AuditResult::Stable(GroupOwners {
             unowned,
             own,
             rank: rank as u32,
-            members: ids.len() as u32,
+            members: members.len() as u32,
             is_spare,
             generation: generation.unwrap_or_default(),
         }))
