@@ -93,7 +93,8 @@ impl Totals {
 fn machine_cpu() -> Duration {
     let text = fs::read_to_string("/proc/stat").expect("Linux");
     let fields = Vec::from_iter(text.split_whitespace());
-    let ticks = [1, 2, 3, 6, 7].map(|index: usize| fields[index].parse::<f64>().unwrap());
+    let ticks =
+        [1, 2, 3, 6, 7].map(|index: usize| fields[index].parse::<f64>().expect("a tick count"));
     cpu_time::CLOCK_TICK.mul_f64(ticks.iter().sum::<f64>())
 }
 
