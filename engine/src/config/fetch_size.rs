@@ -138,6 +138,15 @@ impl FetchSizing {
         topology.leaders > 1 || self.wanted_bytes(topology) > self.default_bytes()
     }
 
+    /// Returns true if a shorter round trip would ask for smaller fetches.
+    pub(crate) fn is_distant(self, topology: Topology) -> bool {
+        let near = Topology {
+            round_trip: Duration::ZERO,
+            ..topology
+        };
+        self.wanted_bytes(topology) > self.wanted_bytes(near)
+    }
+
     /// Returns the settings for records that take `expansion` bytes of memory per byte on the wire.
     pub(crate) fn prefetch(self, topology: Topology, expansion: u64) -> Prefetch {
         let share = self.budget.fetch_share();
@@ -253,6 +262,13 @@ mod tests {
         for other in [topology(8, 3, 0), topology(8, 1, 10), topology(1_000, 1, 0)] {
             assert!(PLAIN.needs_sample(other), "{other:?}");
         }
+    }
+
+    #[test]
+    fn distance_counts_only_if_it_decides_the_size() {
+        let is_distant = |(partitions, millis)| PLAIN.is_distant(topology(partitions, 1, millis));
+        assert_eq!([(8, 1), (1_000, 10)].map(is_distant), [false; 2]);
+        assert_eq!([(8, 2), (1_000, 20)].map(is_distant), [true; 2]);
     }
 
     #[test]

@@ -27,6 +27,15 @@ const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The min timeout for describing topics. After a quarter of it the client would try another broker.
 const MIN_DESCRIBE_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// The max number of requests that only measure the round trip.
+const MAX_PROBES: usize = 32;
+
+/// Probes may take this part of the remaining time.
+const PROBE_TIME_DIVISOR: u32 = 8;
+
+/// A probe is sent only if this many round trips fit in that time, so that none delays the sample of a very distant broker.
+const PROBE_TIMEOUT_ROUND_TRIPS: u32 = 4;
+
 /// The max number of topics that are sampled, the largest first. Each takes up to three round trips.
 const MAX_TOPICS: usize = 8;
 
@@ -123,11 +132,15 @@ impl Sampler {
             .group()
             .partitions_and_leaders(&topics, self.time_left()?.max(MIN_DESCRIBE_TIMEOUT));
         let (partitions, leaders) = described.ok()?;
-        let topology = Topology {
+        let mut topology = Topology {
             partitions: partitions.len(),
             leaders,
             round_trip: client.response_totals().min_round_trip?,
         };
+        choose(self.sizing.unsampled_prefetch(topology));
+        // A pattern's topics are known only now.
+        client.avoid_full_listings(&topics);
+        self.probe_round_trip(&client, &mut topology);
         choose(self.sizing.unsampled_prefetch(topology));
         if !self.sizing.needs_sample(topology) {
             return Some(());
@@ -178,6 +191,23 @@ impl Sampler {
             std::thread::sleep(CONNECT_POLL_INTERVAL);
         }
         Some(())
+    }
+
+    /// Measures the round trip again while it would enlarge the fetches. A busy broker's first few responses may all be slow,
+    /// and a larger fetch is discarded at each pause for as long as the member runs.
+    fn probe_round_trip(&self, client: &AdminClient, topology: &mut Topology) {
+        let deadline = Instant::now() + self.time_left().unwrap_or_default() / PROBE_TIME_DIVISOR;
+        for _ in 0..MAX_PROBES {
+            let timeout = deadline.saturating_duration_since(Instant::now());
+            let is_useful = topology.partitions > 0
+                && self.sizing.is_distant(*topology)
+                && timeout >= topology.round_trip * PROBE_TIMEOUT_ROUND_TRIPS;
+            if !is_useful || client.broker_ids(timeout).is_err() {
+                return;
+            }
+            let measured = client.response_totals().min_round_trip;
+            topology.round_trip = measured.unwrap_or(topology.round_trip);
+        }
     }
 
     fn time_left(&self) -> Option<Duration> {
