@@ -139,7 +139,7 @@ impl WaitWatch {
     ) -> bool {
         let in_lane = self.orders_by_partition[part.route.index()] && found.behind_failures > 0;
         let in_log = has_unfetched && found.first_moving.is_none();
-        !found.failing.is_empty()
+        part.keys_failing > 0
             && !part.paused_by_user
             && (in_lane || found.waits.of(WaitReason::HoleMap) > 0 || in_log)
     }
