@@ -95,16 +95,17 @@ fn c38_missing_shard_marks_next_shards_lossy() {
     assert_eq!(held, Admission::Held);
 }
 
-/// The next owner finds a whole shard, and does not rebuild. Offset 9 is known only from a header, and is not complete.
+/// The next owner finds a whole shard, and does not rebuild. Offset 9 is known only from a header. It is not lowered
+/// to 4, where there may be no record.
 #[test]
 fn rebuilt_offset_of_own_partition_is_committed() {
     for rider in [Rider::None, shard(Causes::default(), true)] {
-        for (rebuilt, stored) in [(3, 3), (4, 4), (9, 4)] {
+        for rebuilt in [3, 4, 9] {
             let mut gate = gate(CausalConfig::default(), &[committed(0, 5, rider.clone())]);
             gate.rebuilt(&causes(&[(1, 0, rebuilt)]));
             assign_partition(&mut gate, Some(5), rider.clone());
             let shard = next_committed_shard(&mut gate);
-            assert_eq!(shard.highest_complete, Some(at(stored)));
+            assert_eq!(shard.highest_complete, Some(at(rebuilt)));
         }
     }
 }

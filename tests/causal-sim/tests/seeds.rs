@@ -2,7 +2,7 @@
 //! seed.
 
 use keyway_causal_sim::{CausalSim, Event};
-use keyway_sim::driver::{Budget, assert_deterministic, check_seeds};
+use keyway_sim::driver::{Budget, Simulation, assert_deterministic, check_seeds};
 
 /// The minimum counts of the events that matter most for correctness.
 const MIN_COUNTS: &[(Event, u64)] = &[
@@ -41,6 +41,12 @@ const MIN_COUNTS: &[(Event, u64)] = &[
 fn invariants_hold_and_all_events_occur() {
     // Takes a few seconds in a debug build.
     check_seeds::<CausalSim>(Budget::Seeds(600), MIN_COUNTS);
+}
+
+/// A shard is lost from a commit just above a transaction marker. A change to the random draws needs a new seed for this.
+#[test]
+fn restored_shard_names_a_record() {
+    assert_eq!(CausalSim::simulate(292_948_984, 900, false).err(), None);
 }
 
 #[test]
