@@ -74,9 +74,7 @@ impl<P: CarriesCauses> Gate<P> for CausalGate {
         self.frontier.set_base(slot, base);
         if let Some(committed) = restored.committed {
             if was_lost {
-                let map = restored.map.as_ref();
-                let highest = map.map_or(committed.get() - 1, |map| map.highest_complete());
-                self.frontier.restore_highest_complete(slot, highest);
+                self.frontier.restore_highest_complete(slot);
             }
             self.record_commit(channel, committed);
         }

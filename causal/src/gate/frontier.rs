@@ -176,12 +176,13 @@ impl Frontier {
         }
     }
 
-    /// Puts what a rebuild knows of a partition back into its lost shard, up to the commit's `highest` complete offset.
-    pub(super) fn restore_highest_complete(&mut self, slot: PartitionSlot, highest: i64) {
+    /// Puts what a rebuild knows of a partition back into its lost shard. That may be above the commit, but a lower
+    /// offset could be a transaction marker or an aborted record, which a stamp must not name.
+    pub(super) fn restore_highest_complete(&mut self, slot: PartitionSlot) {
         let known = self
             .channel(slot)
             .and_then(|channel| self.known.get(channel));
-        if let Some(offset) = known.and_then(|known| Offset::new(known.get().min(highest))) {
+        if let Some(offset) = known.and_then(|known| Offset::new(known.get())) {
             self.completed(slot, offset);
         }
     }

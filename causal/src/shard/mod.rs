@@ -59,7 +59,8 @@ pub struct Shard {
     pub topic: TopicId,
     /// The group's start offset in the partition. The group was never responsible for records below it.
     pub baseline: Offset,
-    /// The highest completed offset of the partition; `None` if no record is complete.
+    /// The highest completed offset of the partition; `None` if no record is complete. After the loss of a shard, it may be
+    /// that of a later record.
     pub highest_complete: Option<Position>,
     /// The highest offsets seen in partitions that the group does not consume, and the causes that a co-partitioned group
     /// did not wait for.
