@@ -40,6 +40,7 @@ mod incidents;
 mod keep_alive;
 mod keyed_state;
 mod lag;
+mod leader_epochs;
 // check: consumer-protocol
 mod lease;
 mod ledger;
@@ -58,6 +59,8 @@ mod park;
 mod partial_failure;
 mod passwords;
 mod patterns;
+// check: consumer-protocol
+mod producer_replacement;
 mod reader;
 mod replay_identity;
 mod requests;

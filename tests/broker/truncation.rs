@@ -10,8 +10,19 @@ use crate::STEP_TIMEOUT;
 /// committed offset are never read, and those that the hole map marks complete are skipped.
 #[test]
 fn reused_offsets_are_processed() {
+    truncate_log(0);
+}
+
+#[test]
+#[ignore = "brokers"]
+fn reused_offsets_are_processed_after_leader_change() {
+    truncate_log(1);
+}
+
+fn truncate_log(earlier_restarts: usize) {
     let cluster = Cluster::with(RESTARTABLE);
     let world = World::on(&cluster, 1, &[]);
+    (0..earlier_restarts).for_each(|_| cluster.restart_node(1));
     world.fill(50, 50);
     world.hold(|_, offset| offset == 30);
     let first = world.member("first").short_session().start();

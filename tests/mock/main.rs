@@ -41,6 +41,7 @@ mod riders;
 mod runtime_shutdown;
 mod setting_bounds;
 mod shutdown;
+mod stalled_threads;
 mod status;
 mod stop_timeliness;
 mod takeover;

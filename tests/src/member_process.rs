@@ -146,11 +146,17 @@ impl MemberProcess {
 
     /// Returns the number of open librdkafka clients. Each has one main thread.
     pub fn clients(&self) -> usize {
+        let threads = self.threads();
+        threads.iter().filter(|name| *name == "rdk:main").count()
+    }
+
+    /// Returns the name of each thread.
+    pub fn threads(&self) -> Vec<String> {
         let threads = fs::read_dir(format!("/proc/{}/task", self.child.id()));
         let names = threads
             .expect("Linux, and the process is running")
             .filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("comm")).ok());
-        names.filter(|name| name.trim() == "rdk:main").count()
+        names.map(|name| name.trim().to_owned()).collect()
     }
 
     fn read_proc(&self, file: &str) -> String {

@@ -29,6 +29,10 @@ pub const METADATA: i16 = 3;
 pub const JOIN_GROUP: i16 = 11;
 /// The API key of SyncGroup.
 pub const SYNC_GROUP: i16 = 14;
+/// The API key of InitProducerId.
+pub const INIT_PRODUCER_ID: i16 = 22;
+/// The API key of AddPartitionsToTxn.
+pub const ADD_PARTITIONS_TO_TXN: i16 = 24;
 /// The API key of AddOffsetsToTxn.
 pub const ADD_OFFSETS_TO_TXN: i16 = 25;
 /// The API key of EndTxn.
@@ -55,9 +59,12 @@ pub enum Outage {
     Network,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Direction {
+/// One direction of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// From the client to the broker.
     Requests,
+    /// From the broker to the client.
     Responses,
 }
 
@@ -80,6 +87,10 @@ struct Traffic {
     /// The indices of the nodes that can't be reached.
     disconnected: Vec<usize>,
     outage: Option<Outage>,
+    /// The direction, API key and topic of each frame at which to reset a connection.
+    resets: Vec<(Direction, i16, Option<String>)>,
+    /// A topic, and how many more of its successful writes get an error response.
+    failed_acks: (String, usize),
     /// The API key whose requests wait.
     held: Option<i16>,
     /// True if other requests overtake a held one.
@@ -167,6 +178,23 @@ impl Proxy {
         self.0.traffic().outage = outage;
     }
 
+    /// Closes the connection instead of forwarding the next frame that has this API key, and names this topic.
+    pub fn reset_at(&self, direction: Direction, api_key: i16, topic: Option<&str>) {
+        let reset = (direction, api_key, topic.map(str::to_owned));
+        self.0.traffic().resets.push(reset);
+    }
+
+    /// Reports a timeout for this many successful writes to partition 0 of a topic, and keeps the connection.
+    pub fn fail_acks(&self, topic: &str, responses: usize) {
+        self.0.traffic().failed_acks = (topic.to_owned(), responses);
+    }
+
+    /// Returns true until the faults of [`Proxy::reset_at`] and [`Proxy::fail_acks`] have happened.
+    pub fn has_pending_faults(&self) -> bool {
+        let traffic = self.0.traffic();
+        !traffic.resets.is_empty() || traffic.failed_acks.1 > 0
+    }
+
     /// Holds back the requests with this API key, and those behind them on their connections. `None` releases them.
     pub fn hold(&self, api_key: Option<i16>) {
         self.0.traffic().held = api_key;
@@ -197,9 +225,7 @@ impl Proxy {
 
     /// Returns true if a Metadata response has named this topic.
     pub fn has_listed(&self, topic: &str) -> bool {
-        let traffic = self.0.traffic();
-        let mut windows = traffic.metadata.windows(topic.len());
-        windows.any(|bytes| bytes == topic.as_bytes())
+        contains(&self.0.traffic().metadata, topic)
     }
 
     /// Plays a broker that has not heard of this topic yet, from the JoinGroup to the SyncGroup of the next `joins` joins.
@@ -256,10 +282,23 @@ impl ProxyState {
         self.traffic.lock().expect("an unpoisoned lock")
     }
 
-    /// Returns true if the outage stops a frame. `direction` is the one that stops only Produce frames in its direction.
-    fn is_in_outage(&self, api_key: i16, direction: Outage) -> bool {
-        let outage = self.traffic().outage;
-        outage == Some(Outage::Network) || (api_key == PRODUCE && outage == Some(direction))
+    /// Returns true if an outage or a reset closes the connection at this frame.
+    fn closes_at(&self, direction: Direction, api_key: i16, frame: &[u8]) -> bool {
+        let mut traffic = self.traffic();
+        let reset = traffic.resets.iter().position(|(towards, key, topic)| {
+            (*towards, *key) == (direction, api_key)
+                && topic.as_ref().is_none_or(|topic| contains(frame, topic))
+        });
+        if let Some(index) = reset {
+            traffic.resets.remove(index);
+            return true;
+        }
+        matches!(
+            (traffic.outage, direction, api_key),
+            (Some(Outage::Network), ..)
+                | (Some(Outage::Writes), Direction::Requests, PRODUCE)
+                | (Some(Outage::Acks), Direction::Responses, PRODUCE)
+        )
     }
 
     fn can_be_overtaken(&self, request: &[u8]) -> bool {
@@ -312,12 +351,23 @@ impl ProxyState {
     fn reject_write(&self, request: &mut [u8]) -> Option<String> {
         let (topic, remaining) = &mut self.traffic().rejected_writes;
         let name = topic.as_bytes();
-        if *remaining == 0 || !request.windows(name.len()).any(|bytes| bytes == name) {
+        if *remaining == 0 || !contains(request, name) {
             return None;
         }
         *remaining -= 1;
         replace_all(request, name, topic.to_uppercase().as_bytes());
         Some(topic.clone())
+    }
+
+    fn fail_ack_if_due(&self, response: &mut [u8]) {
+        const REQUEST_TIMED_OUT: u8 = 7;
+        let (topic, remaining) = &mut self.traffic().failed_acks;
+        // The topic is followed by an array of one element: partition 0 and its error code.
+        let result = |code| [topic.as_bytes(), &[2, 0, 0, 0, 0, 0, code]].concat();
+        if *remaining > 0 && contains(response, result(0)) {
+            *remaining -= 1;
+            replace_all(response, &result(0), &result(REQUEST_TIMED_OUT));
+        }
     }
 
     fn connect(self: &Arc<Self>, node: usize, client: TcpStream) -> io::Result<()> {
@@ -340,7 +390,7 @@ impl ProxyState {
                 };
                 let mut sent = sent.lock().expect("an unpoisoned lock");
                 sent.insert(request[4..8].to_vec(), (api_key, version, hidden));
-                !link.is_in_outage(api_key, Outage::Writes)
+                !link.closes_at(Direction::Requests, api_key, request)
             },
         );
         let link = Arc::clone(self);
@@ -370,6 +420,9 @@ impl ProxyState {
                 if api_key == FETCH {
                     link.traffic().fetched_bytes += response.len() as u64;
                 }
+                if api_key == PRODUCE {
+                    link.fail_ack_if_due(response);
+                }
                 if api_key == CONSUMER_GROUP_HEARTBEAT {
                     link.drop_assignment_if_due(response);
                 }
@@ -380,7 +433,7 @@ impl ProxyState {
                     assert!(matches!(version, 8 | 9), "OffsetFetch v{version}");
                     *response = without_metadata(response);
                 }
-                !link.is_in_outage(api_key, Outage::Acks)
+                !link.closes_at(Direction::Responses, api_key, response)
             },
         );
         Ok(())
@@ -436,6 +489,11 @@ impl ProxyState {
             replace_all(response, &address(*broker_port), &address(*port));
         }
     }
+}
+
+fn contains(frame: &[u8], part: impl AsRef<[u8]>) -> bool {
+    let part = part.as_ref();
+    frame.windows(part.len()).any(|bytes| bytes == part)
 }
 
 /// Replaces each `old` by `new`, which has the same length and differs.

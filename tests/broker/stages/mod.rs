@@ -42,20 +42,26 @@ struct Fixture {
 
 impl Fixture {
     fn empty() -> Self {
-        let cluster = Cluster::start();
+        Self::on(Cluster::start())
+    }
+
+    fn on(cluster: &'static Cluster) -> Self {
         Self {
             cluster,
             name: cluster.unique("stages"),
         }
     }
 
-    /// Creates the topics of [`concatenating_stage`], with these settings for the changelog.
     fn new(changelog: &[(&str, &str)]) -> Self {
-        let fixture = Self::empty();
-        fixture.create("words", 1, &[]);
-        fixture.create("texts", 1, &[]);
-        fixture.create("state", 1, changelog);
-        fixture
+        Self::empty().with_topics(changelog)
+    }
+
+    /// Creates the topics of [`concatenating_stage`], with these settings for the changelog.
+    fn with_topics(self, changelog: &[(&str, &str)]) -> Self {
+        self.create("words", 1, &[]);
+        self.create("texts", 1, &[]);
+        self.create("state", 1, changelog);
+        self
     }
 
     fn topic(&self, name: &str) -> String {

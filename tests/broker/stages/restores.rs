@@ -1,9 +1,11 @@
 //! Restoring state from a real changelog: open transactions, and valid or stale checkpoints.
 
 use std::path::Path;
+use std::sync::LazyLock;
 
 use keyway_stages::changelog::Entry;
 use keyway_stages::{Fjall, Partitioner, QueryError, Restore};
+use keyway_tests::cluster::RESTARTABLE;
 
 use super::*;
 use crate::reader::OpenTransaction;
@@ -57,7 +59,10 @@ impl Fixture {
 
 #[test]
 fn restore_waits_for_open_transaction() {
-    let fixture = Fixture::new(&[COMPACT]);
+    restore_behind_open_transaction(&Fixture::new(&[COMPACT]));
+}
+
+fn restore_behind_open_transaction(fixture: &Fixture) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     fixture.run_durable(directory.path(), "x");
     let open = OpenTransaction::begin(fixture.cluster, &fixture.topic("state"), "no entry");
@@ -88,7 +93,10 @@ fn restore_waits_for_open_transaction() {
 
 #[test]
 fn recreated_changelog_invalidates_checkpoint() {
-    let fixture = Fixture::new(&[COMPACT]);
+    recreate_changelog_while_stopped(&Fixture::new(&[COMPACT]));
+}
+
+fn recreate_changelog_while_stopped(fixture: &Fixture) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     fixture.run_durable(directory.path(), "x");
     fixture.write_state("b", "tail");
@@ -115,7 +123,10 @@ fn recreated_changelog_invalidates_checkpoint() {
 
 #[test]
 fn reassignment_detects_recreated_changelog() {
-    let fixture = Fixture::new(&[COMPACT]);
+    recreate_changelog_while_running(&Fixture::new(&[COMPACT]));
+}
+
+fn recreate_changelog_while_running(fixture: &Fixture) {
     let (cluster, changelog) = (fixture.cluster, fixture.topic("state"));
     let directory = tempfile::tempdir().expect("a temporary directory");
     fixture.run_durable(directory.path(), "x");
@@ -178,4 +189,15 @@ fn checkpoint_expires_with_tombstones() {
     fixture.write_state("b", "tail");
     let (text, restore) = fixture.run_durable(directory.path(), "y");
     assert_eq!((&*text, restore.from), ("xy", 0));
+}
+
+#[test]
+#[ignore = "brokers"]
+fn restores_work_after_leader_change() {
+    static CLUSTER: LazyLock<Cluster> = LazyLock::new(|| Cluster::with(RESTARTABLE));
+    let [open, stopped, running] = [(); 3].map(|()| Fixture::on(&CLUSTER).with_topics(&[COMPACT]));
+    CLUSTER.restart_node(1);
+    restore_behind_open_transaction(&open);
+    recreate_changelog_while_stopped(&stopped);
+    recreate_changelog_while_running(&running);
 }

@@ -2,7 +2,10 @@
 
 mod case;
 mod first_writes;
+// check: soak
+mod lost_responses;
 mod sweep;
+mod threads;
 
 use std::thread;
 use std::time::Duration;

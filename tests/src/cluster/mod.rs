@@ -268,6 +268,12 @@ impl Cluster {
         self.wait_for_node(address, 1);
     }
 
+    /// Kills a node and starts it again, which raises the leader epochs of its partitions.
+    pub fn restart_node(&self, node: usize) {
+        self.kill_node(node);
+        self.start_node(node);
+    }
+
     /// Freezes a node without closing its connections, so that requests get no response.
     pub fn pause_node(&self, node: usize) {
         self.fault_injector(node).pause(node);

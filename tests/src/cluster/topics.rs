@@ -31,7 +31,21 @@ impl Cluster {
     ) {
         let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(replicas));
         topic.config.extend(config);
-        let created = blocking::wait_for(self.admin.create_topics([&topic], &admin_options()));
+        self.create(&topic);
+    }
+
+    /// Like [`create_topic`](Self::create_topic), with one partition whose only replica is on this node.
+    pub fn create_topic_on(&self, name: &str, node: i32) {
+        self.create(&NewTopic::new(
+            name,
+            1,
+            TopicReplication::Variable(&[&[node]]),
+        ));
+    }
+
+    fn create(&self, topic: &NewTopic<'_>) {
+        let (name, partitions) = (topic.name, topic.num_partitions);
+        let created = blocking::wait_for(self.admin.create_topics([topic], &admin_options()));
         let created =
             created.unwrap_or_else(|error| panic!("creating topic {name} failed: {error}"));
         for created in created {

@@ -1,6 +1,6 @@
 //! Topic ids on the mock broker, whose controller does not exist.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::kafka::tests::{TOPIC, WAIT_TIMEOUT, broker, properties};
 use crate::testing::mock::{MockBroker, MockRequest};
@@ -55,4 +55,35 @@ fn records_run_on_brokers_without_topic_ids() {
     broker.set_max_version(MockRequest::Metadata, 9);
     broker.set_max_version(MockRequest::Fetch, 11);
     assert_eq!(first_topic_id(&broker, properties(&broker)), None);
+}
+
+#[test]
+fn late_topic_id_reaches_the_records() {
+    let broker = broker(1);
+    broker.produce_numbered(TOPIC, 0, 0, 1).expect("produced");
+    broker.set_max_version(MockRequest::Metadata, 9);
+    broker.set_max_version(MockRequest::Fetch, 11);
+    let (sender, ids) = crossbeam_channel::unbounded();
+    let mut client = properties(&broker);
+    client.set("session.timeout.ms", "60000");
+    let _engine = Keyway::builder(client)
+        .topics([TOPIC])
+        .start_at(StartAt::Earliest)
+        .retry_delay(Duration::from_millis(100))
+        .handler(move |record: &Record| {
+            let id = record.origin().topic_id;
+            let _ = sender.send(id);
+            id.map(drop).ok_or("no topic id")
+        })
+        .build()
+        .expect("valid settings")
+        .start()
+        .expect("started");
+    assert_eq!(ids.recv_timeout(WAIT_TIMEOUT), Ok(None));
+    // The client negotiates the versions again with its next connection.
+    broker.set_max_version(MockRequest::Metadata, 12);
+    broker.broker_down(1).expect("down");
+    broker.broker_up(1).expect("up");
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while ids.recv_deadline(deadline).expect("a topic id").is_none() {}
 }

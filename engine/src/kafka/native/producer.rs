@@ -417,3 +417,28 @@ impl Drop for Headers {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::c_int;
+
+    use super::*;
+
+    #[allow(clashing_extern_declarations)]
+    unsafe extern "C" {
+        fn rd_kafka_test_fatal_error(
+            client: *mut rd_kafka_t,
+            code: c_int,
+            text: *const c_char,
+        ) -> c_int;
+    }
+
+    #[test]
+    fn fatal_error_may_have_an_unknown_code() {
+        let producer = NativeProducer::open(&ClientConfig::new(), false).expect("a producer");
+        assert_eq!(producer.fatal(), None);
+        // SAFETY: a live client and a C string.
+        unsafe { rd_kafka_test_fatal_error(producer.handle(), 30_000, c"new error".as_ptr()) };
+        assert_eq!(producer.fatal().map(|failure| failure.code), Some(30_000));
+    }
+}

@@ -515,3 +515,30 @@ fn broker_outage_is_transient() {
     broker.produce_numbered(TOPIC, 0, 0, 1).expect("produced");
     member.until_records(1);
 }
+
+/// A partition restarts when its topic was recreated, and librdkafka keeps the old log's watermarks until a fetch.
+#[test]
+fn restart_forgets_watermarks() {
+    let broker = broker(1);
+    broker.produce_numbered(TOPIC, 0, 0, 5).expect("produced");
+    let mut member = Consumer::reading(&broker);
+    member.until_records(5);
+    let range = |member: &Consumer| {
+        (
+            member.source.log_start(&tp(0)),
+            member.source.log_end(&tp(0)),
+        )
+    };
+    member.source.pause(&[tp(0)]).expect("paused");
+    assert_eq!(range(&member), (Some(0), Some(5)));
+    let start = Start {
+        tp: tp(0),
+        offset: 0,
+        epoch_bound: None,
+    };
+    member.source.seek(&[start]).expect("moved");
+    assert_eq!(range(&member), (None, None));
+    member.source.resume(&[tp(0)]).expect("resumed");
+    member.until_records(10);
+    assert_eq!(range(&member), (Some(0), Some(5)));
+}
