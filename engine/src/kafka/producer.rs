@@ -302,10 +302,20 @@ impl Producer {
     }
 
     /// Refreshes a missing topic's metadata. If the topic now exists, librdkafka accepts the next message.
-    pub(crate) fn refresh_topic(&self, topic: &str, timeout: Duration) {
-        if let Err(failure) = self.native.refresh_topic(topic, timeout) {
-            tracing::debug!(topic, text = failure.text, "the topic still does not exist");
-        }
+    ///
+    /// Returns the number of its partitions; `None` if no broker has responded.
+    pub(crate) fn refresh_topic(&self, topic: &str, timeout: Duration) -> Option<i32> {
+        let log = |failure: &Failure| {
+            tracing::debug!(
+                topic,
+                text = failure.text,
+                "could not refresh a missing topic"
+            );
+        };
+        self.native
+            .refresh_topic(topic, timeout)
+            .inspect_err(log)
+            .ok()
     }
 
     /// Returns the fatal error, after which the producer sends nothing more.

@@ -257,10 +257,11 @@ impl NativeProducer {
         unsafe { sys::rd_kafka_purge(self.handle(), flags) };
     }
 
-    /// Refreshes a topic's metadata, so that librdkafka discovers a missing topic that now exists.
-    pub(crate) fn refresh_topic(&self, topic: &str, timeout: Duration) -> Result<(), Failure> {
+    /// Refreshes a topic's metadata, so that librdkafka discovers a missing topic that now exists. Returns the number of
+    /// its partitions.
+    pub(crate) fn refresh_topic(&self, topic: &str, timeout: Duration) -> Result<i32, Failure> {
         // SAFETY: a live producer.
-        unsafe { partition_count(self.handle(), topic, timeout) }.map(drop)
+        unsafe { partition_count(self.handle(), topic, timeout) }
     }
 
     /// Returns the producer's fatal error, if it has one. It sends nothing more then.

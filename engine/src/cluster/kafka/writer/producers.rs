@@ -1,4 +1,4 @@
-//! The producer of one thread. It is created with the first message, and replaced after a fatal error.
+//! The producer of one thread. It is created with the first message, and replaced when its state may be invalid.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -47,6 +47,8 @@ pub(crate) struct Producers {
     /// `None` before the first message, and after a producer was discarded.
     current: Option<Producer>,
     backoff: ReplaceBackoff,
+    /// The end of the latest throttle time of a discarded producer. Its replacement has the same quota.
+    throttled_until: Option<Instant>,
 }
 
 /// The backoff before another producer may be created.
@@ -87,6 +89,7 @@ impl Producers {
             partitioners: Partitioners::new(),
             current: None,
             backoff: ReplaceBackoff::default(),
+            throttled_until: None,
         }
     }
 
@@ -246,7 +249,8 @@ impl Producers {
 
     /// See [`Producer::throttled_until`].
     pub(crate) fn throttled_until(&self) -> Option<Instant> {
-        self.current.as_ref()?.throttled_until()
+        let current = self.current.as_ref().and_then(Producer::throttled_until);
+        current.max(self.throttled_until)
     }
 
     /// Returns true if the producer has a fatal error.
@@ -284,8 +288,16 @@ impl Producers {
     }
 
     fn discard_with(&mut self, reason: Option<ClientError>) {
-        if let Some(producer) = self.current.take() {
+        if self.current.is_some() {
             self.backoff.record_discard(reason);
+            self.discard_without_backoff();
+        }
+    }
+
+    /// Like [`Producers::discard`], for a producer that has not failed itself.
+    pub(crate) fn discard_without_backoff(&mut self) {
+        self.throttled_until = self.throttled_until();
+        if let Some(producer) = self.current.take() {
             let closer = std::thread::Builder::new().name("keyway-closer".to_owned());
             if let Err(error) = closer.spawn(client_thread(|| producer.close())) {
                 tracing::error!(

@@ -93,6 +93,24 @@ impl FailingTopics {
         true
     }
 
+    /// Refreshes the metadata of all `wanted` missing topics, and returns those that a broker still reports as missing.
+    pub(crate) fn still_missing(
+        &mut self,
+        producers: &mut Producers,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Vec<String> {
+        let Ok(producer) = producers.current() else {
+            return Vec::new();
+        };
+        // Ends at the first request without a response, so that an outage costs one timeout.
+        let refreshed = std::iter::from_fn(|| {
+            let topic = self.next_missing(&is_wanted)?;
+            Some((producer.refresh_topic(&topic, METADATA_TIMEOUT)?, topic))
+        });
+        let missing = refreshed.filter(|(partitions, _)| *partitions == 0);
+        missing.map(|(_, topic)| topic).collect()
+    }
+
     fn next_missing(&mut self, is_wanted: impl Fn(&str) -> bool) -> Option<String> {
         let index = self.missing.iter().position(|topic| is_wanted(topic))?;
         self.missing.remove(index)

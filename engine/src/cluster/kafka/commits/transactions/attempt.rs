@@ -1,11 +1,11 @@
 //! One transaction, from its first message to its commit or abort.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use keyway_core::{CommitAnswer, CommitPlan};
 
 use super::staged::StagedWrites;
+use super::steps::NotInitialized;
 use super::{Jobs, RejectedRecord, Transactor};
 use crate::base::runbook;
 use crate::cluster::kafka::commits::{classify_not_sent, count_rejection};
@@ -89,14 +89,12 @@ impl Transactor {
         rejections: &mut Vec<RejectedRecord>,
     ) -> TransactionOutcome {
         let all = |result: CommitAnswer| TransactionOutcome::Aborted(vec![result; parts.len()]);
-        if let Err(error) = self.ensure_initialized() {
-            return all(self.classify_step_error(&error));
-        }
         let planned = parts.iter().map(|part| &plan.partitions[part.index]);
-        let owned = Arc::clone(&self.commit_builder.owned);
-        let member = match self.group.transaction_member(|| owned.owns_all(planned)) {
+        let assignments = Vec::from_iter(planned.map(|part| (part.slot, part.epoch)));
+        let member = match self.initialize_as_owner(&assignments) {
             Ok(member) => member,
-            Err(why) => {
+            Err(NotInitialized::Step(error)) => return all(self.classify_step_error(&error)),
+            Err(NotInitialized::NotOwner(why)) => {
                 count_rejection("not_sent");
                 self.state.failure = why.error();
                 return all(classify_not_sent(&why));
@@ -123,14 +121,7 @@ impl Transactor {
         assignments: &[AssignmentId],
         offsets: &[CommitOffset<'_>],
     ) -> Result<(), StepError> {
-        let step = "begin";
-        self.ensure_initialized()?;
-        let owned = &self.commit_builder.owned;
-        let guard = || owned.owns_each(assignments.iter().copied());
-        let member = self
-            .group
-            .transaction_member(guard)
-            .map_err(|why| StepError::client(step, why.error().unwrap_or(ClientError::Closed)))?;
+        let member = self.initialize_as_owner(assignments)?;
         self.begin()?;
         self.send_offsets(offsets, member)
     }
@@ -179,17 +170,17 @@ impl Transactor {
         let progress = self.write(writes);
         if let Some((_, failure)) = progress.rejected.first() {
             self.state.failure = Some(failure.error.clone());
-            self.abort();
+            self.abort_writes(&progress);
             rejections.extend(self.mark_rejected(writes, progress.first, progress.rejected));
             count_rejection("outputs");
             return Err(CommitAnswer::Repeat);
         }
         // Checked after rejections: one rejected message makes librdkafka purge the others, and their records must not
         // be blamed for that.
-        let Some(error) = progress.abort_error else {
+        let Some(error) = progress.abort_error.clone() else {
             return Ok(());
         };
-        self.abort();
+        self.abort_writes(&progress);
         if error.is_message_timeout() {
             let alone = self.sole_timed_out_record(writes, progress.first, &error);
             let alone = alone.into_iter().collect();

@@ -335,7 +335,7 @@ impl Transactor {
             // would block the next owner's offset fetch, so end it by initializing the transactional id again. If that
             // fails, the next transaction retries.
             self.discard_producer();
-            let _ = self.ensure_initialized();
+            let _ = self.initialize_as_owner(assignments);
         }
         committed
     }

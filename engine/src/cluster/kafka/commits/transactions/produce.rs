@@ -26,6 +26,10 @@ pub(super) struct ProduceProgress {
     pub(super) first: u64,
     /// The number of messages without a delivery report.
     in_flight: usize,
+    /// The number of enqueued messages without a successful delivery report.
+    pub(super) unacknowledged: usize,
+    /// True if a broker has rejected a batch for one of its messages.
+    has_rejected_batch: bool,
     /// The records with a rejected message, by sequence number.
     pub(super) rejected: Vec<(u64, NotWritten)>,
     /// Why the transaction can't be committed, if no record is the cause.
@@ -39,14 +43,11 @@ pub(super) struct ProduceProgress {
 impl Transactor {
     /// Produces the records' messages, in order within each lane, and waits for every delivery report.
     pub(super) fn write(&mut self, writes: &mut StagedWrites) -> ProduceProgress {
-        let topics = &mut self.state.failing_topics;
-        if topics.any_missing() {
-            let wanted = writes.topics(|_| true);
-            topics.refresh_missing(&mut self.producers, |topic| wanted.contains(topic));
-        }
         let mut progress = ProduceProgress {
             first: self.state.last_sequence + 1,
             in_flight: 0,
+            unacknowledged: 0,
+            has_rejected_batch: false,
             rejected: Vec::new(),
             abort_error: None,
             is_halted: false,
@@ -60,6 +61,7 @@ impl Transactor {
             false => BTreeSet::new(),
         };
         self.reject_unauthorized(&mut progress, &suspects, writes);
+        self.reject_missing(&mut progress, writes);
         if progress.rejected.is_empty() {
             self.produce(&mut progress, writes);
         }
@@ -125,6 +127,7 @@ impl Transactor {
             match messages.produce(index, number, producer, stamp, &self.shared) {
                 Ok(()) => {
                     progress.in_flight += 1;
+                    progress.unacknowledged += 1;
                     batches.add(topic, bytes);
                 }
                 Err(failure) => progress.record_failure(number, failure, batches),
@@ -177,14 +180,21 @@ impl Transactor {
             .iter()
             .map(|(topic, _)| topic.as_str())
             .collect();
-        for ((staged, dead_letters), number) in writes.records().zip(progress.first..) {
-            let mut topics = topics_of(staged, dead_letters).into_iter();
-            if let Some(topic) = topics.find(|topic| denied.contains(&**topic)) {
-                let failure =
-                    NotWritten::message_error(ClientError::topic_unauthorized(&topic), &topic);
-                progress.rejected.push((number, failure));
-            }
+        progress.reject_writes_to(&denied, writes, ClientError::topic_unauthorized);
+    }
+
+    /// Rejects the records that write to a topic that is still missing.
+    ///
+    /// A new producer would enqueue their messages, and hold the transaction open for seconds before it rejects them.
+    fn reject_missing(&mut self, progress: &mut ProduceProgress, writes: &StagedWrites) {
+        let topics = &mut self.state.failing_topics;
+        if !topics.any_missing() {
+            return;
         }
+        let wanted = writes.topics(|_| true);
+        let missing = topics.still_missing(&mut self.producers, |topic| wanted.contains(topic));
+        let missing = missing.iter().map(String::as_str).collect();
+        progress.reject_writes_to(&missing, writes, ClientError::missing_topic);
     }
 
     /// Marks the records whose messages were rejected, and records the errors for their dead letters.
@@ -243,6 +253,30 @@ impl Transactor {
 }
 
 impl ProduceProgress {
+    /// Returns true if a record has failed the transaction, and not a broker or the producer.
+    pub(super) fn has_rejection(&self) -> bool {
+        !self.rejected.is_empty() || self.has_rejected_batch
+    }
+
+    /// Rejects the records that write to one of these topics.
+    fn reject_writes_to(
+        &mut self,
+        topics: &BTreeSet<&str>,
+        writes: &StagedWrites,
+        error: fn(&str) -> ClientError,
+    ) {
+        if topics.is_empty() {
+            return;
+        }
+        for ((staged, dead_letters), number) in writes.records().zip(self.first..) {
+            let mut written = topics_of(staged, dead_letters).into_iter();
+            if let Some(topic) = written.find(|topic| topics.contains(&**topic)) {
+                let failure = NotWritten::message_error(error(&topic), &topic);
+                self.rejected.push((number, failure));
+            }
+        }
+    }
+
     /// Waits for all delivery reports. librdkafka reports on every message before the deadline.
     fn wait_for_reports(&mut self, producers: &Producers, batches: &mut Batches) {
         while self.in_flight > 0 {
@@ -266,9 +300,13 @@ impl ProduceProgress {
                 continue;
             }
             self.in_flight = self.in_flight.saturating_sub(1);
-            if let Err(failure) = result {
-                self.is_halted |= !failure.error.is_denied();
-                self.record_failure(number, failure, batches);
+            match result {
+                Ok(()) => self.unacknowledged = self.unacknowledged.saturating_sub(1),
+                Err(failure) => {
+                    self.is_halted |= !failure.error.is_denied();
+                    self.has_rejected_batch |= failure.is_batch_error();
+                    self.record_failure(number, failure, batches);
+                }
             }
         }
     }

@@ -4,12 +4,50 @@ use std::time::Instant;
 
 use keyway_core::CommitAnswer;
 
+use super::produce::ProduceProgress;
 use super::{Transactor, WARN_INTERVAL};
 use crate::base::runbook;
 use crate::cluster::kafka::commits::{classify, count_rejection};
-use crate::kafka::StepError;
+use crate::cluster::owned::AssignmentId;
+use crate::kafka::{ClientError, NotSent, StepError, TransactionMember};
+
+/// Why no transaction can begin.
+pub(super) enum NotInitialized {
+    NotOwner(NotSent),
+    Step(StepError),
+}
+
+impl From<NotInitialized> for StepError {
+    fn from(error: NotInitialized) -> Self {
+        match error {
+            NotInitialized::NotOwner(why) => {
+                Self::client("begin", why.error().unwrap_or(ClientError::Closed))
+            }
+            NotInitialized::Step(error) => error,
+        }
+    }
+}
 
 impl Transactor {
+    /// Initializes the transactional id if this member still has these assignments, and returns the group metadata for
+    /// one transaction. A former owner would fence a successor with the same id.
+    pub(super) fn initialize_as_owner(
+        &mut self,
+        assignments: &[AssignmentId],
+    ) -> Result<TransactionMember, NotInitialized> {
+        let member = |transactor: &Self| {
+            let owned = &transactor.commit_builder.owned;
+            let guard = || owned.owns_each(assignments.iter().copied());
+            let member = transactor.group.transaction_member(guard);
+            member.map_err(NotInitialized::NotOwner)
+        };
+        if !self.state.is_initialized || self.producers.has_fatal() {
+            member(self)?;
+            self.ensure_initialized().map_err(NotInitialized::Step)?;
+        }
+        member(self)
+    }
+
     /// Initializes the transactional id, unless the current producer already has.
     pub(super) fn ensure_initialized(&mut self) -> Result<(), StepError> {
         if self.producers.discard_if_fatal().is_some() {
@@ -46,6 +84,23 @@ impl Transactor {
             true => self.discard_producer(),
             false => self.abort(),
         }
+    }
+
+    /// Aborts a transaction whose messages have failed, and replaces the producer unless each enqueued one was
+    /// acknowledged.
+    ///
+    /// A broker may have stored the others. librdkafka (2.16.0) reuses their sequence numbers under the same epoch, so
+    /// the broker would acknowledge the next batch as a duplicate, and store nothing.
+    pub(super) fn abort_writes(&mut self, progress: &ProduceProgress) {
+        self.abort();
+        if progress.unacknowledged == 0 {
+            return;
+        }
+        match progress.has_rejection() {
+            true => self.producers.discard_without_backoff(),
+            false => self.producers.discard(),
+        }
+        self.state.is_initialized = false;
     }
 
     /// Aborts the transaction. If the broker does not respond, the next producer ends it by initializing the id.
