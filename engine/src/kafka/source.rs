@@ -324,7 +324,7 @@ impl Source {
         let any = OffsetSpec::Earliest.as_offset();
         let woken = partitions
             .try_for_each(|tp| list.push(&tp.topic, tp.partition, any, None, &[]))
-            .and_then(|()| self.shared.client().wake_fetchers(&list));
+            .and_then(|()| self.shared.client().wake_fetchers(list));
         if let Err(failure) = woken {
             let error = ClientError::of(failure);
             tracing::debug!(%error, "could not wake the fetcher: partitions may be fetched up to a second late");

@@ -152,7 +152,7 @@ impl GroupClient {
                 .map_err(ClientError::of)?;
         }
         let results = client
-            .log_offsets(&list, spec, timeout, |element| {
+            .log_offsets(list, spec, timeout, |element| {
                 let (key, position) =
                     fetched_from(&element, || (element.offset, element.leader_epoch));
                 // A partition without a response can look successful: no error, and a negative offset. For a lookup by

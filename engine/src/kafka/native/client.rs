@@ -3,6 +3,7 @@
 use std::mem::ManuallyDrop;
 use std::ptr::{self, NonNull};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rdkafka::ClientConfig;
@@ -13,6 +14,7 @@ use super::callbacks::{self, CallbackEvent, Callbacks};
 use super::credentials;
 use super::message::NativeRecord;
 use super::queries::any_broker::AnyBroker;
+use super::queries::list_offsets::OffsetRequests;
 use super::raw::{self, ErrorText, Failure};
 use crate::kafka::config::consumer_config;
 use crate::kafka::config::diagnose;
@@ -30,6 +32,8 @@ pub(crate) struct Client {
     close_queue: NonNull<rd_kafka_queue_t>,
     callbacks: Box<Callbacks>,
     pub(super) any_broker: AnyBroker,
+    /// `None` before the first request, and once the client is destroyed.
+    offset_requests: Mutex<Option<OffsetRequests>>,
     closing: AtomicBool,
     destroyed: AtomicBool,
     /// The number of in-progress librdkafka calls from other threads.
@@ -125,6 +129,7 @@ impl Client {
             close_queue,
             callbacks,
             any_broker: AnyBroker::behind_fetches(fetch_wait),
+            offset_requests: Mutex::default(),
             closing: AtomicBool::new(false),
             destroyed: AtomicBool::new(false),
             calls: AtomicUsize::new(0),
@@ -144,6 +149,12 @@ impl Client {
             "the client was used after it was destroyed"
         );
         self.handle.as_ptr()
+    }
+
+    pub(super) fn offset_requests(&self) -> MutexGuard<'_, Option<OffsetRequests>> {
+        self.offset_requests
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn close_queue(&self) -> *mut rd_kafka_queue_t {
@@ -297,6 +308,7 @@ impl Client {
             return;
         }
         credentials::unregister(self.handle);
+        *self.offset_requests() = None;
         self.callbacks.set_queue(ptr::null_mut());
         // SAFETY: no record lives and no call is in progress or can begin; the source, which polls without a call
         // guard, is dropped before calls are rejected (`close.rs`). Queues go first, and the flag above ensures that

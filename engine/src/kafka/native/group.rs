@@ -388,6 +388,8 @@ pub(super) struct Queue(pub(super) NonNull<rd_kafka_queue_t>);
 
 // SAFETY: librdkafka's queues may be used from any thread.
 unsafe impl Send for Queue {}
+// SAFETY: as for `Send`: each queue has a lock.
+unsafe impl Sync for Queue {}
 
 /// A librdkafka event, freed on drop.
 pub(super) struct Event(pub(super) NonNull<sys::rd_kafka_event_t>);

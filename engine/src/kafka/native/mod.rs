@@ -10,7 +10,8 @@
 //! - **Unregistered first.** A client with a password is listed in `credentials.rs`, and leaves that list before it is
 //!   destroyed.
 //! - **Callbacks queue and return.** They run inside a poll. They hold no lock while librdkafka's code runs, and call
-//!   none of its functions except `rd_kafka_queue_yield` (see `callbacks.rs`).
+//!   none of its functions except `rd_kafka_queue_yield` (see `callbacks.rs`). The one in `queries/list_offsets.rs`
+//!   is the exception.
 //! - **Codes are integers.** A broker may send an error code that the bindings' enum lacks. Reading it as that enum
 //!   would be undefined behaviour, so `raw.rs` reads integers.
 //!

@@ -9,6 +9,7 @@ pub(super) mod acls;
 pub(super) mod any_broker;
 mod create;
 pub(super) mod describe;
+pub(super) mod list_offsets;
 
 use std::collections::BTreeMap;
 use std::ptr::{self, NonNull};
@@ -25,7 +26,7 @@ use self::acls::Rights;
 use self::any_broker::AnyBroker;
 use super::client::Client;
 use super::group::{Event, Queue};
-use super::list::{self, Element, PartitionList};
+use super::list::PartitionList;
 use super::producer::NativeProducer;
 use super::raw::{self, ErrorText, Failure};
 
@@ -70,6 +71,9 @@ type Described = (String, Result<NativeTopic, Failure>);
 /// The options of one request.
 struct Options(NonNull<rd_kafka_AdminOptions_t>);
 
+// SAFETY: the options own all that they point to.
+unsafe impl Send for Options {}
+
 impl Options {
     fn new(
         client: &Client,
@@ -90,12 +94,17 @@ impl Options {
         // SAFETY: a live client, as the caller guarantees, and a known operation.
         let options = unsafe { sys::rd_kafka_AdminOptions_new(client, operation) };
         let options = Self(NonNull::new(options).expect("the operation is one of librdkafka's"));
+        options.set_timeout_millis(raw::millis(timeout).clamp(1, 3_600_000))?;
+        Ok(options)
+    }
+
+    fn set_timeout_millis(&self, millis: i32) -> Result<(), Failure> {
         let mut text = ErrorText::new();
         // SAFETY: live options and a buffer of the given size; the code is librdkafka's own.
         let code = unsafe {
             sys::rd_kafka_AdminOptions_set_request_timeout(
-                options.0.as_ptr(),
-                raw::millis(timeout).clamp(1, 3_600_000),
+                self.0.as_ptr(),
+                millis,
                 text.as_mut_ptr(),
                 text.capacity(),
             ) as i32
@@ -103,8 +112,7 @@ impl Options {
         Failure::check(code).map_err(|failure| Failure {
             text: text.read(),
             ..failure
-        })?;
-        Ok(options)
+        })
     }
 
     /// Addresses the request to a broker. A negative id is an error, since -1 would leave the choice to librdkafka.
@@ -321,83 +329,6 @@ impl Client {
             describe_topics(client, broker, &queue, topics, false, timeout, read)?;
         }
         Ok(described)
-    }
-
-    /// Returns one offset of each partition's log. The list has [`OffsetSpec::as_offset`] in place of offsets.
-    pub(crate) fn log_offsets<T>(
-        &self,
-        partitions: &PartitionList,
-        spec: OffsetSpec,
-        timeout: Duration,
-        mut read: impl FnMut(Element<'_>) -> T,
-    ) -> Result<Vec<T>, Failure> {
-        let timeout = timeout + self.any_broker.fetch_wait;
-        let options = Options::new(
-            self,
-            rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_LISTOFFSETS,
-            timeout,
-        )?;
-        // The request's default is read_uncommitted, whatever the client's `isolation.level`.
-        if spec == OffsetSpec::LastStable {
-            let level = sys::rd_kafka_IsolationLevel_t::RD_KAFKA_ISOLATION_LEVEL_READ_COMMITTED;
-            // SAFETY: live options; the caller owns the returned error.
-            unsafe {
-                raw::take_error(sys::rd_kafka_AdminOptions_set_isolation_level(
-                    options.0.as_ptr(),
-                    level,
-                ))?;
-            }
-        }
-        let queue = Queue::new(self);
-        // SAFETY: live client, list, options and queue; the list is copied.
-        unsafe {
-            sys::rd_kafka_ListOffsets(
-                self.handle(),
-                partitions.as_ptr(),
-                options.0.as_ptr(),
-                queue.0.as_ptr(),
-            );
-        }
-        let event = wait_for_result(&queue, timeout)?;
-        let mut offsets = Vec::new();
-        // SAFETY: the result and all that it points to belong to the event, which lives to the end.
-        unsafe {
-            let result = sys::rd_kafka_event_ListOffsets_result(event.0.as_ptr());
-            if !result.is_null() {
-                let mut count = 0;
-                let infos = sys::rd_kafka_ListOffsets_result_infos(result, &mut count);
-                for &info in array(infos.cast_const(), count) {
-                    let partition = sys::rd_kafka_ListOffsetsResultInfo_topic_partition(info);
-                    offsets.push(read(list::element(partition)));
-                }
-            }
-        }
-        Ok(offsets)
-    }
-}
-
-/// The timeout of the wake-up request, whose response is ignored.
-const WAKE_TIMEOUT: Duration = Duration::from_secs(1);
-
-impl Client {
-    /// Makes librdkafka fetch these partitions now. `partitions` has [`OffsetSpec::as_offset`] in place of offsets.
-    ///
-    /// A broker thread sleeps for up to a second if it had nothing to fetch, and a resume or seek does not wake it
-    /// (2.16.0, `rd_kafka_broker_consumer_serve`). A request does. This one is small, and its response is dropped.
-    pub(crate) fn wake_fetchers(&self, partitions: &PartitionList) -> Result<(), Failure> {
-        let operation = rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_LISTOFFSETS;
-        let options = Options::new(self, operation, WAKE_TIMEOUT)?;
-        let queue = Queue::new(self);
-        // SAFETY: live client, list, options and queue; the list is copied. A response to a destroyed queue is dropped.
-        unsafe {
-            sys::rd_kafka_ListOffsets(
-                self.handle(),
-                partitions.as_ptr(),
-                options.0.as_ptr(),
-                queue.0.as_ptr(),
-            );
-        }
-        Ok(())
     }
 }
 

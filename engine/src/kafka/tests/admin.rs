@@ -58,7 +58,7 @@ fn destroy_with_requests_in_flight() {
     while client.topics(SHORT_TIMEOUT).is_err() {
         assert!(start.elapsed() < WAIT_TIMEOUT, "no metadata");
     }
-    client.wake_fetchers(&list).expect("sent");
+    client.wake_fetchers(list).expect("sent");
     let requests = client.describe_requests("g", false).expect("a name");
     requests.send(2, WAIT_TIMEOUT).expect("sent");
     assert!(

@@ -144,3 +144,22 @@ fn query_failed<T>(response: &Result<crate::kafka::group::PerPartition<T>, Clien
         .as_ref()
         .map_or(true, |all| all.iter().all(|(_, one)| one.is_err()))
 }
+
+/// Each query needs a callback on librdkafka's main thread, and concurrent ones share their trigger queue.
+#[test]
+fn concurrent_offset_queries_all_return() {
+    let broker = broker(1);
+    broker.produce_numbered(TOPIC, 0, 0, 3).expect("produced");
+    let member = Consumer::open(&properties(&broker));
+    let group = &member.group;
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| {
+                for _ in 0..25 {
+                    let ranges = group.log_range(&[tp(0)], WAIT_TIMEOUT).expect("a response");
+                    assert_eq!(ranges[0].1.as_ref().map(|range| range.end), Ok(3));
+                }
+            });
+        }
+    });
+}

@@ -12,10 +12,9 @@ use std::time::Duration;
 use rdkafka_sys::{self as sys, rd_kafka_admin_op_t};
 
 use super::acls::Rights;
-use super::{
-    Client, Event, Failure, Options, Queue, array, event_result, list, raw, wait_for_result,
-};
+use super::{Client, Event, Failure, Options, Queue, array, event_result, raw, wait_for_result};
 use crate::kafka::TopicPartition;
+use crate::kafka::native::list;
 
 /// A group as its coordinator describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
