@@ -60,6 +60,9 @@ struct PartitionPosition {
     epoch_bound: Option<EpochBound>,
     /// True if the log was truncated. Everything is ignored until the partition starts again.
     is_truncated: bool,
+    /// The log start and end offsets that librdkafka had cached when the partition started, until it delivers a record
+    /// or EOF. They may be those of a former topic.
+    stale_log_range: Option<(i64, i64)>,
 }
 
 impl Positions {
@@ -84,6 +87,7 @@ impl Positions {
                 starting: true,
                 epoch_bound: *epoch_bound,
                 is_truncated: false,
+                stale_log_range: None,
             };
             match self.partitions.get(tp) {
                 Some(&index) => self.slots[index] = slot,
@@ -98,6 +102,16 @@ impl Positions {
                 }
             }
         }
+    }
+
+    pub(super) fn set_stale_log_range(&mut self, tp: &TopicPartition, range: Option<(i64, i64)>) {
+        if let Some(&index) = self.partitions.get(tp) {
+            self.slots[index].stale_log_range = range;
+        }
+    }
+
+    pub(super) fn stale_log_range(&self, tp: &TopicPartition) -> Option<(i64, i64)> {
+        self.slots[*self.partitions.get(tp)?].stale_log_range
     }
 
     pub(super) fn remove(&mut self, partitions: &[TopicPartition]) {
@@ -151,6 +165,7 @@ impl Positions {
                 }
                 slot.next = record.offset() + 1;
                 (slot.at_eof, slot.needs_validation) = (false, false);
+                slot.stale_log_range = None;
             }
             if dropped > 0 {
                 records.swap(index - dropped, index);
@@ -190,6 +205,7 @@ impl Positions {
         if offset >= slot.next && !slot.needs_seek {
             slot.next = offset;
             (slot.at_eof, slot.was_paused, slot.needs_validation) = (true, false, false);
+            slot.stale_log_range = None;
         }
     }
 

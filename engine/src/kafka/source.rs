@@ -250,8 +250,7 @@ impl Source {
         // librdkafka paused the retained partitions during the rebalance, so those at EOF need a seek. Newly assigned
         // partitions are not at EOF yet.
         let needing_seek = self.positions.needing_seek(self.positions.partitions());
-        self.positions.set(starts);
-        self.clear_truncations(starts);
+        self.set_positions(starts);
         self.fetch_now(starts.iter().map(|start| &start.tp));
         self.reposition(&needing_seek)
     }
@@ -337,22 +336,22 @@ impl Source {
     }
 
     /// Returns a partition's log end offset as of its last fetch. A paused partition is not fetched, so its value does
-    /// not change. `None` before the first fetch.
+    /// not change. `None` before the first fetch since the partition started, and after a failed one.
     pub(crate) fn log_end(&self, tp: &TopicPartition) -> Option<i64> {
-        let range = self
-            .shared
-            .client()
-            .fetched_log_range(&tp.topic, tp.partition);
-        range.map(|(_, end)| end)
+        self.log_range(tp).map(|(_, end)| end)
     }
 
     /// Like [`Source::log_end`], for the log start offset.
     pub(crate) fn log_start(&self, tp: &TopicPartition) -> Option<i64> {
-        let range = self
-            .shared
-            .client()
-            .fetched_log_range(&tp.topic, tp.partition);
-        range.map(|(start, _)| start).filter(|start| *start >= 0)
+        self.log_range(tp)
+            .map(|(start, _)| start)
+            .filter(|start| *start >= 0)
+    }
+
+    fn log_range(&self, tp: &TopicPartition) -> Option<(i64, i64)> {
+        let client = self.shared.client();
+        let cached = client.fetched_log_range(&tp.topic, tp.partition);
+        cached.filter(|_| cached != self.positions.stale_log_range(tp))
     }
 
     /// Returns true if a partition has reported the end of its log, and was not paused or moved and delivered no record

@@ -21,8 +21,7 @@ impl Source {
     /// The error of the first partition whose seek fails, such as an unassigned one. Each poll retries, and these
     /// partitions deliver nothing until that succeeds.
     pub(crate) fn seek(&mut self, starts: &[Start]) -> Result<(), ClientError> {
-        self.positions.set(starts);
-        self.clear_truncations(starts);
+        self.set_positions(starts);
         for start in starts {
             self.positions.rewind(&start.tp, start.offset);
             self.positions.stopped(&start.tp);
@@ -61,9 +60,13 @@ impl Source {
         self.truncations.remove(tp)
     }
 
-    pub(super) fn clear_truncations(&mut self, starts: &[Start]) {
-        for start in starts {
-            self.truncations.remove(&start.tp);
+    /// Sets the positions of partitions that start, and forgets what was known about their logs.
+    pub(super) fn set_positions(&mut self, starts: &[Start]) {
+        self.positions.set(starts);
+        for Start { tp, .. } in starts {
+            self.truncations.remove(tp);
+            let cached = self.log_range(tp);
+            self.positions.set_stale_log_range(tp, cached);
         }
     }
 
