@@ -210,6 +210,17 @@ impl ClientError {
         }
     }
 
+    /// Returns the error for a consumer that would never fetch a recreated topic.
+    pub(crate) fn stale_leader_epoch(topic: &str) -> Self {
+        Self::Fatal {
+            code: ErrorCode::of(Rd::RD_KAFKA_RESP_ERR__STATE as i32),
+            text: format!(
+                "topic `{topic}` was recreated, and librdkafka can't fetch it with the old topic's leader epoch: \
+                 restart the member to read the new topic"
+            ),
+        }
+    }
+
     /// Returns the error for a consumer that would never rebalance again.
     pub(super) fn stuck_in_rebalance() -> Self {
         Self::Fatal {

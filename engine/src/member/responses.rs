@@ -9,7 +9,7 @@ use crate::cluster::kafka::causal::reader::CausalResponse;
 use crate::cluster::kafka::commits::{Speed, Transacted};
 use crate::cluster::kafka::restore::PRE_JOIN_ID;
 use crate::cluster::kafka::spawn::Defect;
-use crate::cluster::kafka::topic_query::{TopicIdsFetched, TopicsListed};
+use crate::cluster::kafka::topic_query::{EndOffsets, TopicIdsFetched, TopicsListed};
 use crate::cluster::metadata::encoder::log_format_change;
 use crate::cluster::{Cluster, Response};
 use crate::kafka::{ClientError, OutputEnds, TopicPartition};
@@ -69,7 +69,7 @@ impl<C: Cluster> Member<C> {
             Response::RetentionFetched(topic, retention) => {
                 self.health.on_retention(&topic, retention);
             }
-            Response::LogEndsFetched(ends) => self.health.on_log_ends(&self.cx, ends, now),
+            Response::LogEndsFetched(ends) => self.on_log_ends(ends, now),
             Response::Audited(..) if self.shutdown.is_in_progress() => {}
             Response::Audited(round, result) => {
                 if self.partitions.accept_empty_assignment(round, &result, now) {
@@ -190,6 +190,18 @@ impl<C: Cluster> Member<C> {
         self.restart_partitions(&recreated, true, now);
         self.partitions
             .report_known_topic_ids(&mut self.core, &self.cx);
+    }
+
+    fn on_log_ends(&mut self, ends: Vec<(TopicPartition, EndOffsets)>, now: Timestamp) {
+        if !self.shutdown.is_in_progress() {
+            let status = self.shared_status().status();
+            let result = ends.iter().try_for_each(|(partition, _)| {
+                self.partitions
+                    .check_first_fetch(&self.cluster, &status, partition)
+            });
+            self.stop_on_error(result.map_err(StopReason::from), now);
+        }
+        self.health.on_log_ends(&self.cx, ends, now);
     }
 
     fn on_causal_response(&mut self, response: CausalResponse, now: Timestamp) {

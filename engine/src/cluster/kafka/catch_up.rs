@@ -78,9 +78,10 @@ impl CatchUpConsumer {
 
     /// Runs the thread until the job sender is dropped.
     pub(super) fn run(self, jobs: &Receiver<Box<Read>>) {
+        let mut newest_assignment = Epoch(0);
         for mut read in jobs {
             match self.open() {
-                Ok(client) => self.serve(&client, read, jobs),
+                Ok(client) => self.serve(&client, read, jobs, &mut newest_assignment),
                 Err(error) => {
                     read.error = Some(error);
                     self.replies.send(read);
@@ -97,12 +98,26 @@ impl CatchUpConsumer {
         Ok(client)
     }
 
-    /// Executes reads until none has come for a while.
-    fn serve(&self, client: &AdminClient, first: Box<Read>, jobs: &Receiver<Box<Read>>) {
+    /// Executes reads until none has come for a while, or one fails whose assignment is newer than the client. Its topic
+    /// may have been recreated, and librdkafka would keep the old topic's leader epoch.
+    fn serve(
+        &self,
+        client: &AdminClient,
+        first: Box<Read>,
+        jobs: &Receiver<Box<Read>>,
+        newest_assignment: &mut Epoch,
+    ) {
+        let newest_at_open = first.range.log_version().0.max(*newest_assignment);
         let (mut cursor, mut next) = (None, Some(first));
         while let Some(mut read) = next {
             execute(client, &mut cursor, &mut read);
+            let (assignment, _) = read.range.log_version();
+            *newest_assignment = assignment.max(*newest_assignment);
+            let may_be_stale = read.error.is_some() && assignment > newest_at_open;
             self.replies.send(read);
+            if may_be_stale {
+                return;
+            }
             next = jobs.recv_timeout(UNASSIGN_AFTER).ok().or_else(|| {
                 cursor = None;
                 client.unassign();

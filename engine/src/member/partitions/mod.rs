@@ -20,6 +20,7 @@ mod merges;
 mod pauses;
 mod preparations;
 mod rebalance;
+mod recreated;
 mod rejoins;
 mod restores;
 mod retention;
@@ -44,6 +45,7 @@ pub(crate) use self::pauses::PauseTarget;
 use self::pauses::Pauses;
 use self::preparations::Preparations;
 use self::rebalance::Rebalances;
+use self::recreated::FirstFetches;
 use self::rejoins::Rejoins;
 use self::restores::{InitialMetadata, Restores};
 use self::retention::OutOfRangeMaps;
@@ -77,6 +79,7 @@ pub(crate) struct Partitions {
     cluster_id: Option<String>,
     topics: Topics,
     topic_ids: TopicIds,
+    first_fetches: FirstFetches,
     rebalances: Rebalances,
     eager_pause: EagerPause,
     restores: Restores,
@@ -116,6 +119,7 @@ impl Partitions {
             cluster_id: None,
             topics: Topics::new(subscription, schedule, settings.has_consumer_protocol()),
             topic_ids: TopicIds::default(),
+            first_fetches: FirstFetches::default(),
             rebalances: Rebalances::new(settings.revoke_wait),
             eager_pause: EagerPause::default(),
             restores: Restores::default(),

@@ -86,6 +86,12 @@ impl TopicIds {
         self.assigned_partitions.get(partition)?.id
     }
 
+    /// Like [`Self::id_of`], if this member has seen the topic with another id.
+    pub(super) fn id_if_recreated(&self, partition: &TopicPartition) -> Option<TopicId> {
+        let first_id = self.first_ids.get(&partition.topic)?;
+        self.id_of(partition).filter(|id| id != first_id)
+    }
+
     /// Returns the id that the partition's records have. A later response never changes it.
     pub(super) fn restored_id(&self, partition: &TopicPartition) -> Option<TopicId> {
         self.assigned_partitions.get(partition)?.restored_id
@@ -109,6 +115,11 @@ impl TopicIds {
             id: None,
         };
         self.assigned_partitions.insert(partition.clone(), entry);
+        if let Some(id) = restored_id {
+            self.first_ids
+                .entry(Arc::clone(&partition.topic))
+                .or_insert(id);
+        }
         if self.consecutive_failures == 0 {
             // Request immediately, so that a recreation can't go unnoticed for long.
             self.next_request_at = self.next_request_at.min(now);
