@@ -131,12 +131,15 @@ impl KafkaThreads<'_> {
             self.start_thread("keyway-look", move |queries| fetcher.run(queries))?;
         let causal_queries = self.start_causal(token_source.clone())?;
         let writes = self.start_writer()?;
-        let sends = Sends::new(Producers::new(
-            ProducerKind::Plain,
-            self.settings.client.client.clone(),
-            provider.clone(),
-            self.runtime.clone(),
-        ));
+        let sends = Sends::new(
+            Producers::new(
+                ProducerKind::Plain,
+                self.settings.client.client.clone(),
+                provider.clone(),
+                self.runtime.clone(),
+            )
+            .watching_topic_ids(self.group.clone()),
+        );
         let catch_up = CatchUpConsumer::new(
             self.settings,
             token_source.clone(),
@@ -290,7 +293,8 @@ impl KafkaThreads<'_> {
             Arc::clone(&self.shared),
             settings.observer.clone(),
             self.responses.map(Response::Written),
-        );
+        )
+        .watching_topic_ids(self.group.clone());
         // With transactions, the commit thread writes the dead letters.
         let writer = match settings.has_dead_letters() && !settings.commit.transactional {
             true => writer.opened()?,

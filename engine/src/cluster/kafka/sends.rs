@@ -2,7 +2,7 @@
 //! caller handles failures.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
@@ -10,7 +10,10 @@ use super::writer::{FailingTopics, IDLE_POLL_INTERVAL, Producers, REPORT_POLL_IN
 use crate::api::hooks::{SendError, SendRequest};
 use crate::api::output::Output;
 use crate::cluster::causal_header::{Stamp, output_headers};
-use crate::kafka::{DeliveryReport, NotWritten};
+use crate::kafka::{ClientError, DeliveryReport, NotWritten};
+
+/// How long a producer that is being replaced waits for its delivery reports. New requests wait meanwhile.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct SendJob {
     pub(crate) request: SendRequest,
@@ -54,26 +57,47 @@ impl Sends {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
-            for DeliveryReport { number, result } in self.producers.poll(Duration::ZERO) {
-                if let Some(mut in_flight) = self.in_flight.remove(&number) {
-                    in_flight.pending_reports -= 1;
-                    in_flight.failure = in_flight.failure.or(result.err());
-                    self.complete_or_keep(number, in_flight);
-                }
+            self.poll_reports(Duration::ZERO);
+            if self.producers.has_recreated_topic() {
+                self.replace_producer();
             }
         }
         self.in_flight.clear();
         self.producers.close_current();
     }
 
+    fn poll_reports(&mut self, timeout: Duration) {
+        for DeliveryReport { number, result } in self.producers.poll(timeout) {
+            if let Some(mut in_flight) = self.in_flight.remove(&number) {
+                in_flight.pending_reports -= 1;
+                in_flight.failure = in_flight.failure.or(result.err());
+                self.complete_or_keep(number, in_flight);
+            }
+        }
+    }
+
+    /// Replaces a producer that can't write to a recreated topic, once its other messages have had time to be written.
+    fn replace_producer(&mut self) {
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        while !self.in_flight.is_empty() && Instant::now() < deadline {
+            self.poll_reports(REPORT_POLL_INTERVAL);
+        }
+        self.producers.discard_without_backoff();
+        self.fail_in_flight(&ClientError::timed_out());
+    }
+
+    /// Fails the requests of a discarded producer, which sends no more delivery reports.
+    fn fail_in_flight(&mut self, error: &ClientError) {
+        for InFlightSend { request, .. } in std::mem::take(&mut self.in_flight).into_values() {
+            let topic = request.outputs.first().map_or("", |output| output.topic());
+            let failure = NotWritten::producer_error(error.clone(), topic);
+            request.set_result(Err(SendError::of(failure)));
+        }
+    }
+
     fn write(&mut self, SendJob { request, stamp }: SendJob) {
         if let Some(error) = self.producers.discard_if_fatal() {
-            // The discarded producer will send no delivery report for its in-flight messages.
-            for InFlightSend { request, .. } in std::mem::take(&mut self.in_flight).into_values() {
-                let topic = request.outputs.first().map_or("", |output| output.topic());
-                let failure = NotWritten::producer_error(error.clone(), topic);
-                request.set_result(Err(SendError::of(failure)));
-            }
+            self.fail_in_flight(&error);
         }
         let outputs = &request.outputs;
         let is_wanted = |topic: &str| outputs.iter().any(|output| **output.topic() == *topic);

@@ -18,13 +18,13 @@
 //!
 //! - `job`: the messages of one record, until the last delivery report; `outcomes`: what happens when a job ends
 //! - `queues`: waiting jobs; `lanes`: the order of each lane's outputs
-//! - `purge`: the messages of partitions that move; `overdue`: messages without a timeout
+//! - `purge`: the messages of partitions that move; `overdue`: late messages; `topic_ids`: recreated topics
 //! - `window`: the limit on in-flight bytes, which adapts to a broker's quota
 //!
 //! The rest is shared with transactions (`commits/transactions/`):
 //!
 //! - `messages`: outputs and dead letters as Kafka messages
-//! - `producers`: the producer, and its replacement after a fatal error
+//! - `producers`: the producer, and its replacement
 //! - `batches`: in-flight limits, and smaller batches after a rejection
 //! - `topics`: topics that reject messages
 //! - `notify`: replies to the core and calls to the observer
@@ -39,6 +39,7 @@ mod overdue;
 mod producers;
 mod purge;
 mod queues;
+mod topic_ids;
 mod topics;
 mod window;
 
@@ -72,7 +73,8 @@ use crate::api::record::Message;
 use crate::base::replies::Replies;
 use crate::cluster::owned::OwnedPartitions;
 use crate::kafka::{
-    ClientError, DeliveryReport, NotWritten, TokenProvider, pipelined_config, prefetch_value,
+    ClientError, DeliveryReport, GroupClient, NotWritten, TokenProvider, pipelined_config,
+    prefetch_value,
 };
 
 /// The max wait for delivery reports before checking for new jobs.
@@ -188,6 +190,12 @@ impl Writer {
         }
     }
 
+    /// See [`Producers::watching_topic_ids`].
+    pub(crate) fn watching_topic_ids(mut self, group: GroupClient) -> Self {
+        self.producers = self.producers.watching_topic_ids(group);
+        self
+    }
+
     /// Creates the producer eagerly, so that the first dead letter does not wait for it.
     ///
     /// # Errors
@@ -202,7 +210,7 @@ impl Writer {
         while self.receive_jobs(jobs) {
             let now = Instant::now();
             self.poll_purge(now);
-            self.report_overdue(now);
+            self.scan_for_overdue(now);
             if self.purge.is_none() {
                 self.write_ready_jobs(now);
             }

@@ -1,19 +1,32 @@
-//! Reports the messages that would have timed out, if librdkafka retries them without a timeout.
+//! Finds late messages. Their topic may have been recreated. If librdkafka retries them without a timeout, those that
+//! would have timed out are reported.
 
 use std::time::{Duration, Instant};
 
 use super::Writer;
+use super::topic_ids::RECHECK_AFTER;
 
 /// The time between two searches for overdue messages, as in librdkafka.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Writer {
-    pub(super) fn report_overdue(&mut self, now: Instant) {
-        let is_due = now - self.scanned_for_overdue_at >= SCAN_INTERVAL;
-        let Some(max_age) = self.overdue_after.filter(|_| is_due) else {
+    pub(super) fn scan_for_overdue(&mut self, now: Instant) {
+        if now - self.scanned_for_overdue_at < SCAN_INTERVAL {
             return;
-        };
+        }
         self.scanned_for_overdue_at = now;
+        let messages = self.in_flight.iter().map(|(_, message)| message);
+        for late in messages.filter(|message| now - message.sent_at >= RECHECK_AFTER) {
+            if let Some((topic, _)) = self.jobs[late.job.key].message(late.index) {
+                self.producers.recheck_topic_id(topic);
+            }
+        }
+        if let Some(max_age) = self.overdue_after {
+            self.report_overdue(max_age, now);
+        }
+    }
+
+    fn report_overdue(&mut self, max_age: Duration, now: Instant) {
         let messages = self.in_flight.iter().map(|(_, message)| *message);
         let overdue = Vec::from_iter(messages.filter(|message| now - message.sent_at >= max_age));
         for message in overdue {

@@ -1,18 +1,18 @@
 //! The producer of one thread. It is created with the first message, and replaced when its state may be invalid.
 
-use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use rdkafka::ClientConfig;
 use rdkafka::config::RDKafkaLogLevel;
 use tokio::runtime::Handle;
 
+use super::topic_ids::OutputTopicIds;
 use crate::base::runbook;
 use crate::config::resolved::Partitioners;
 use crate::kafka::token_refresh::TokenRefresher;
 use crate::kafka::{
-    ClientError, DeliveryReport, OutputEnds, Producer, PurgeScope, StepError, TokenProvider,
-    client_thread,
+    ClientError, DeliveryReport, GroupClient, OutputEnds, Producer, PurgeScope, StepError,
+    TokenProvider, client_thread,
 };
 
 /// The max backoff before a producer is replaced.
@@ -44,6 +44,7 @@ pub(crate) struct Producers {
     provider: Option<TokenProvider>,
     runtime: Option<Handle>,
     partitioners: Partitioners,
+    topic_ids: Option<OutputTopicIds>,
     /// `None` before the first message, and after a producer was discarded.
     current: Option<Producer>,
     backoff: ReplaceBackoff,
@@ -59,7 +60,7 @@ struct ReplaceBackoff {
     /// The latest backoff delay.
     delay: Duration,
     /// True if a broker has accepted a message of the current producer.
-    has_written: Cell<bool>,
+    has_written: bool,
     /// Why the last producer was discarded, if known.
     reason: Option<ClientError>,
 }
@@ -87,6 +88,7 @@ impl Producers {
             provider,
             runtime,
             partitioners: Partitioners::new(),
+            topic_ids: None,
             current: None,
             backoff: ReplaceBackoff::default(),
             throttled_until: None,
@@ -96,6 +98,14 @@ impl Producers {
     pub(crate) fn with_partitioners(self, partitioners: Partitioners) -> Self {
         Self {
             partitioners,
+            ..self
+        }
+    }
+
+    /// Watches for recreated topics through this client. That uses up the [end offsets](Self::take_end_offsets).
+    pub(crate) fn watching_topic_ids(self, group: GroupClient) -> Self {
+        Self {
+            topic_ids: Some(OutputTopicIds::new(group)),
             ..self
         }
     }
@@ -220,16 +230,40 @@ impl Producers {
     }
 
     /// Waits up to `timeout` for delivery reports and returns them. Returns immediately if there is no producer.
-    pub(crate) fn poll(&self, timeout: Duration) -> Vec<DeliveryReport> {
+    pub(crate) fn poll(&mut self, timeout: Duration) -> Vec<DeliveryReport> {
         let Some(producer) = &self.current else {
             return Vec::new();
         };
         let reports = producer.poll(timeout);
         let is_written = |report: &DeliveryReport| report.result.is_ok();
-        if !self.backoff.has_written.get() && reports.iter().any(is_written) {
-            self.backoff.has_written.set(true);
+        self.backoff.has_written |= reports.iter().any(is_written);
+        if let Some(ids) = &mut self.topic_ids {
+            for written in producer.take_end_offsets().into_keys() {
+                ids.on_written(written.topic);
+            }
+            for failure in reports
+                .iter()
+                .filter_map(|report| report.result.as_ref().err())
+            {
+                ids.on_unwritten(&failure.topic);
+            }
+            ids.poll();
         }
         reports
+    }
+
+    /// Checks in the background whether the topic of a late message was recreated.
+    pub(super) fn recheck_topic_id(&mut self, topic: &str) {
+        if let Some(ids) = &mut self.topic_ids {
+            ids.on_unwritten(topic);
+        }
+    }
+
+    /// Returns true if the producer has used a topic that was recreated since. It may never write to the new one.
+    pub(crate) fn has_recreated_topic(&self) -> bool {
+        self.topic_ids
+            .as_ref()
+            .is_some_and(OutputTopicIds::has_changed)
     }
 
     /// Purges messages. Their delivery reports follow as failures.
@@ -297,6 +331,9 @@ impl Producers {
     /// Like [`Producers::discard`], for a producer that has not failed itself.
     pub(crate) fn discard_without_backoff(&mut self) {
         self.throttled_until = self.throttled_until();
+        if let Some(ids) = &mut self.topic_ids {
+            ids.on_producer_discarded();
+        }
         if let Some(producer) = self.current.take() {
             let closer = std::thread::Builder::new().name("keyway-closer".to_owned());
             if let Err(error) = closer.spawn(client_thread(|| producer.close())) {
@@ -315,7 +352,7 @@ impl ReplaceBackoff {
     fn record_discard(&mut self, reason: Option<ClientError>) {
         let created_at = self.created_at.take();
         let has_lasted = created_at.is_some_and(|created_at| created_at.elapsed() >= MAX_BACKOFF);
-        let next = match (self.not_before, self.has_written.take()) {
+        let next = match (self.not_before, std::mem::take(&mut self.has_written)) {
             (None, _) => Duration::ZERO,
             _ if has_lasted => Duration::ZERO,
             (_, true) => MIN_BACKOFF,
@@ -354,7 +391,7 @@ mod tests {
             [0, 100, 200, 400, 800, 1_600, 3_200, 6_400, 10_000, 10_000]
         );
         assert!(backoff.check_elapsed().is_err());
-        backoff.has_written.set(true);
+        backoff.has_written = true;
         backoff.record_discard(None);
         assert_eq!(
             backoff.delay, MIN_BACKOFF,

@@ -12,6 +12,7 @@
 //! ```
 //!
 //! The producer is kept. It bumps its epoch after a purge, so the broker rejects an abandoned request that arrives after a resend.
+//! Only a recreated topic (`topic_ids`) needs a new producer. It begins a purge too, so that the two never write at once.
 
 use std::time::{Duration, Instant};
 
@@ -46,13 +47,17 @@ impl Writer {
             std::mem::replace(&mut self.seen_cancellations, cancellations) != cancellations;
         let has_jobs = !self.jobs.is_empty() || !self.new_jobs.is_empty();
         let is_held = has_jobs && !self.shared.is_member_at(self.shared.clock().now());
-        if (is_changed && self.end_cancelled_jobs()) || is_held {
+        let is_stale = self.producers.has_recreated_topic();
+        if (is_changed && self.end_cancelled_jobs()) || is_held || is_stale {
             self.begin_purge(now);
         }
         let Some(mut purge) = self.purge.take_if(|purge| now >= purge.next_at) else {
             return;
         };
         if self.in_flight.is_empty() && !is_held {
+            if is_stale {
+                self.producers.discard_without_backoff();
+            }
             self.lanes.forget_unwritten();
             return self.queues.make_all_ready();
         }

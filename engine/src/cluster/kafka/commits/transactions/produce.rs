@@ -95,10 +95,10 @@ impl Transactor {
                 break;
             }
             if self.state.last_sequence % RECORDS_PER_POLL == 0 {
-                progress.poll_reports(&self.producers, &mut self.state.batches, Duration::ZERO);
+                progress.poll_reports(&mut self.producers, &mut self.state.batches, Duration::ZERO);
             }
         }
-        progress.wait_for_reports(&self.producers, &mut self.state.batches);
+        progress.wait_for_reports(&mut self.producers, &mut self.state.batches);
         self.state.ends = self.producers.take_end_offsets();
     }
 
@@ -112,7 +112,7 @@ impl Transactor {
         let (number, batches) = (self.state.last_sequence, &mut self.state.batches);
         for (index, (topic, bytes)) in messages.sizes().enumerate() {
             if batches.is_at_limit(topic, bytes) {
-                progress.wait_for_reports(&self.producers, batches);
+                progress.wait_for_reports(&mut self.producers, batches);
             }
             if progress.abort_error.is_some() {
                 return;
@@ -278,7 +278,7 @@ impl ProduceProgress {
     }
 
     /// Waits for all delivery reports. librdkafka reports on every message before the deadline.
-    fn wait_for_reports(&mut self, producers: &Producers, batches: &mut Batches) {
+    fn wait_for_reports(&mut self, producers: &mut Producers, batches: &mut Batches) {
         while self.in_flight > 0 {
             if self.is_halted {
                 // Batches behind a rejected one are requeued, and would only be reported when they time out.
@@ -293,7 +293,12 @@ impl ProduceProgress {
         batches.clear_in_flight(self.abort_error.is_none() && self.rejected.is_empty());
     }
 
-    fn poll_reports(&mut self, producers: &Producers, batches: &mut Batches, timeout: Duration) {
+    fn poll_reports(
+        &mut self,
+        producers: &mut Producers,
+        batches: &mut Batches,
+        timeout: Duration,
+    ) {
         for DeliveryReport { number, result } in producers.poll(timeout) {
             // Ignores a late report from an earlier transaction.
             if number < self.first {
