@@ -157,11 +157,11 @@ impl Record {
     /// The id that the topic had when the partition was assigned (KIP-516). A topic that is deleted and recreated reuses
     /// its offsets under a new id, so include it in a key for idempotent writes.
     ///
-    /// It is the same for all records of an assignment. If the topic is recreated while the member runs, new records can
+    /// An assignment has one id. If the topic is recreated while the member runs, new records can
     /// have the old id until the member notices, in about 10 s. They then run again, with the new id.
     ///
-    /// `None` if the brokers have no topic ids (before Kafka 2.8), if requests for it kept failing for 5 s, and for a
-    /// record that was read outside an engine.
+    /// `None` if the brokers have no topic ids (before Kafka 2.8), and for a record that was read outside an
+    /// engine. If requests for it fail for 5 s, a partition starts without it, and its records get it once one succeeds.
     pub fn topic_id(&self) -> Option<TopicId> {
         self.shared.topic_ids().get(self.topic(), self.epoch)
     }

@@ -16,7 +16,8 @@ type Changes = BTreeMap<Epoch, Option<TopicId>>;
 pub(crate) struct TopicIdHistory(RwLock<HashMap<Arc<str>, Changes>>);
 
 impl TopicIdHistory {
-    /// Records the id of the newest assignment. Call it before that assignment's first record is dispatched.
+    /// Records the id of the newest assignment. Call it before that assignment's first record is dispatched, and again
+    /// if the id becomes known later.
     pub(crate) fn insert(&self, topic: &Arc<str>, epoch: Epoch, id: Option<TopicId>) {
         if self.get(topic, epoch) != id {
             let mut topics = self.0.write().unwrap_or_else(PoisonError::into_inner);

@@ -99,11 +99,16 @@ impl Partitions {
     }
 
     /// Reports to the core which partitions have a known topic id. The core sends keep-alive commits for those
-    /// partitions more often.
+    /// partitions more often. The records of a partition that has started without an id get it now.
     pub(crate) fn report_known_topic_ids(&self, core: &mut EngineCore, cx: &Context) {
         for (slot, partition) in cx.slots.assigned() {
             if self.topic_ids.has_topic_id(partition) {
                 core.topic_identified(slot);
+            }
+            if let (Some(epoch), id @ Some(_)) =
+                (cx.slots.epoch(slot), self.topic_ids.restored_id(partition))
+            {
+                cx.shared.topic_ids().insert(&partition.topic, epoch, id);
             }
         }
     }

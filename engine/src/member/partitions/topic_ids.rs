@@ -31,7 +31,7 @@ const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::f
 #[derive(Debug)]
 struct AssignedPartition {
     restored_at: Timestamp,
-    /// The topic id that the restore read, and that the records have.
+    /// The topic id that the restore read.
     restored_id: Option<TopicId>,
     committed: Option<Offset>,
     /// True if the partition had no commit and did not start at the beginning of its log.
@@ -92,9 +92,10 @@ impl TopicIds {
         self.id_of(partition).filter(|id| id != first_id)
     }
 
-    /// Returns the id that the partition's records have. A later response never changes it.
+    /// Returns the id that the partition's records have: that of the restore, or else the first one since.
     pub(super) fn restored_id(&self, partition: &TopicPartition) -> Option<TopicId> {
-        self.assigned_partitions.get(partition)?.restored_id
+        let entry = self.assigned_partitions.get(partition)?;
+        entry.restored_id.or(entry.id)
     }
 
     /// Records that a partition has started from the offset `committed`. Without a `restored_id`, it is assumed to belong
@@ -336,7 +337,7 @@ mod tests {
             "an older request"
         );
         assert_eq!(response(&mut topic_ids, 3, 8), [tp(0)]);
-        assert_eq!(topic_ids.restored_id(&tp(2)), None);
+        assert_eq!(topic_ids.restored_id(&tp(2)), TopicId::new([8; 16]));
     }
 
     #[test]

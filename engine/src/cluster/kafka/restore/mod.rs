@@ -317,7 +317,7 @@ impl Restorer {
                 %partition,
                 %error,
                 runbook = runbook::RESTORING,
-                "could not fetch the topic id: the partition's records have none until it is assigned again"
+                "could not fetch the topic id: the partition's records have none until a later request succeeds"
             );
         }
         if let Some(from) = resolution.truncated_at {
