@@ -420,11 +420,8 @@ unsafe extern "C" fn on_error(
         )
     };
     if code == rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR__FATAL as i32 {
-        let mut cause = raw::ErrorText::new();
-        // SAFETY: a live client, and a buffer of the given size. The code is a valid enum value: only librdkafka itself
-        // raises fatal errors.
-        unsafe { sys::rd_kafka_fatal_error(rk, cause.as_mut_ptr(), cause.capacity()) };
-        text = cause.read();
+        // SAFETY: a live client.
+        text = unsafe { raw::fatal_error(rk) }.map_or(text, |cause| cause.text);
     }
     let text = callbacks.advice.with_listener_hint(code, text);
     let text = callbacks.secrets.redact(text);

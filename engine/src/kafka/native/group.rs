@@ -233,15 +233,8 @@ impl Client {
 
     /// Returns the client's fatal error, if it has one.
     pub(crate) fn fatal(&self) -> Option<Failure> {
-        let mut text = ErrorText::new();
-        // SAFETY: a live client and a buffer of the given size; fatal codes are valid enum values.
-        let code = unsafe {
-            sys::rd_kafka_fatal_error(self.handle(), text.as_mut_ptr(), text.capacity()) as i32
-        };
-        (code != 0).then(|| Failure {
-            code,
-            text: text.read(),
-        })
+        // SAFETY: a live client.
+        unsafe { raw::fatal_error(self.handle()) }
     }
 
     /// Sets the OAUTHBEARER token.

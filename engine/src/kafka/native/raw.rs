@@ -37,6 +37,8 @@ unsafe extern "C" {
     pub(super) fn group_type(group: *const rd_kafka_ConsumerGroupDescription_t) -> c_int;
     #[link_name = "rd_kafka_consumer_group_state_name"]
     pub(super) fn group_state_name(state: c_int) -> *const c_char;
+    #[link_name = "rd_kafka_fatal_error"]
+    fn fatal_error_code(client: *mut rd_kafka_t, text: *mut c_char, capacity: usize) -> c_int;
     #[link_name = "rd_kafka_error_code"]
     fn error_object_code(error: *const rd_kafka_error_t) -> c_int;
     #[link_name = "rd_kafka_err2name"]
@@ -145,6 +147,20 @@ pub(super) unsafe fn peek_error(error: *const rd_kafka_error_t) -> Result<(), Fa
         .filter(|text| !text.is_empty())
         .unwrap_or_else(|| describe(code));
     Err(Failure { code, text })
+}
+
+/// Returns a client's fatal error, if it has one. Its code may be any that a broker has sent.
+///
+/// # Safety
+/// `client` is alive.
+pub(super) unsafe fn fatal_error(client: *mut rd_kafka_t) -> Option<Failure> {
+    let mut text = ErrorText::new();
+    // SAFETY: a live client, as the caller guarantees, and a buffer of the given size.
+    let code = unsafe { fatal_error_code(client, text.as_mut_ptr(), text.capacity()) };
+    (code != 0).then(|| Failure {
+        code,
+        text: text.read(),
+    })
 }
 
 /// A buffer for the error text that some calls write.
