@@ -21,7 +21,8 @@
 //!   next offsets to deliver, which work around two librdkafka bugs; `joins`: rejoins that have no event
 //! - `group`: commits and queries, for any thread; `admin`: a client that does not join the group; `scan`: its reads of
 //!   offset ranges
-//! - `producer`: outputs and dead letters; `transactions`: the same together with offsets
+//! - `producer`: outputs and dead letters; `transactions`: the same together with offsets;
+//!   `coordinator_connection`: when sending those would hang
 //! - `record` and `headers`: the parts of a record; `token` and `token_refresh`: OAUTHBEARER; `native`: all unsafe code
 //! - `config`: the properties that an application may set; `secrets`: redaction of their values
 //! - `errors`: error classification; `advice`: hints in error messages; `statistics` and `log`: librdkafka's statistics
@@ -41,6 +42,7 @@ mod advice;
 pub(crate) mod assignor;
 mod close;
 mod config;
+mod coordinator_connection;
 mod errors;
 mod group;
 mod headers;

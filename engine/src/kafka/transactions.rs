@@ -175,6 +175,11 @@ impl Producer {
         }
     }
 
+    /// Returns true if the producer must be replaced, since sending offsets could hang: see `coordinator_connection.rs`.
+    pub(crate) fn has_lost_coordinator(&self) -> bool {
+        self.native.has_lost_coordinator()
+    }
+
     /// Begins a transaction.
     ///
     /// # Errors
@@ -189,7 +194,7 @@ impl Producer {
     ///
     /// # Errors
     /// When the coordinator rejects a partition; it does not say which. Abort the transaction then, since librdkafka
-    /// accepts no more offsets. Also when the call hangs, which makes this producer unusable.
+    /// accepts no more offsets. Also when the call hangs or could hang, which makes this producer unusable.
     pub(crate) fn send_offsets(
         &self,
         offsets: &[CommitOffset<'_>],
@@ -198,6 +203,13 @@ impl Producer {
         timeout: Duration,
     ) -> Result<(), StepError> {
         let step = "offsets";
+        if self.has_lost_coordinator() {
+            let failure = Failure {
+                code: Rd::RD_KAFKA_RESP_ERR__TRANSPORT as i32,
+                text: "lost the connection to the group coordinator".to_owned(),
+            };
+            return Err(StepError::of(step, failure));
+        }
         let (mut requests, mut lists) = (Vec::new(), Vec::new());
         let mut rest = offsets;
         while !rest.is_empty() {

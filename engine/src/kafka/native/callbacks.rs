@@ -24,6 +24,7 @@ use rdkafka_sys::{
 use super::group::Protocol;
 use super::{list, raw};
 use crate::kafka::advice::Advice;
+use crate::kafka::coordinator_connection::CoordinatorConnection;
 use crate::kafka::joins::Joins;
 use crate::kafka::log::{self, Log};
 use crate::kafka::responses::Responses;
@@ -64,6 +65,7 @@ pub(super) struct Callbacks {
     pub(super) advice: Advice,
     pub(super) responses: Responses,
     pub(super) joins: Joins,
+    pub(super) coordinator: CoordinatorConnection,
     tls: Arc<LoadedTls>,
     /// Why the latest connection ended. If the broker closed it, as a TLS port does on plaintext, only the log says so.
     disconnected: Mutex<Option<String>>,
@@ -89,6 +91,7 @@ impl Callbacks {
             advice: Advice::of(properties),
             responses: Responses::new(properties),
             joins: Joins::default(),
+            coordinator: CoordinatorConnection::new(),
             tls: ClientScope::current().tls.register(properties),
             pending_events: Mutex::new(Vec::new()),
             disconnected: Mutex::new(None),
@@ -208,17 +211,11 @@ unsafe extern "C" fn on_new(
             Some(on_response),
             opaque,
         );
-        sys::rd_kafka_interceptor_add_on_request_sent(
-            rk,
-            INTERCEPTOR.as_ptr(),
-            Some(on_request),
-            opaque,
-        );
-        intercept_broker_states(rk, conf, opaque, text, capacity)
+        intercept_connections(rk, conf, opaque, text, capacity)
     }
 }
 
-unsafe extern "C" fn intercept_broker_states(
+unsafe extern "C" fn intercept_connections(
     rk: *mut rd_kafka_t,
     _conf: *const rd_kafka_conf_t,
     opaque: *mut c_void,
@@ -227,6 +224,12 @@ unsafe extern "C" fn intercept_broker_states(
 ) -> rd_kafka_resp_err_t {
     // SAFETY: the client being created, with the pointer from `install` or `install_producer`.
     unsafe {
+        sys::rd_kafka_interceptor_add_on_request_sent(
+            rk,
+            INTERCEPTOR.as_ptr(),
+            Some(on_request),
+            opaque,
+        );
         sys::rd_kafka_interceptor_add_on_broker_state_change(
             rk,
             INTERCEPTOR.as_ptr(),
@@ -241,16 +244,17 @@ unsafe extern "C" fn on_request(
     _rk: *mut rd_kafka_t,
     _socket: c_int,
     _broker_name: *const c_char,
-    _broker: i32,
+    broker: i32,
     api_key: i16,
     _api_version: i16,
     _correlation_id: i32,
     _bytes: usize,
     opaque: *mut c_void,
 ) -> rd_kafka_resp_err_t {
-    // SAFETY: the pointer of `install`.
+    // SAFETY: the pointer of `install` or `install_producer`.
     let callbacks = unsafe { &*opaque.cast::<Callbacks>() };
     callbacks.joins.on_request(api_key);
+    callbacks.coordinator.on_request(broker, api_key);
     rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR
 }
 
@@ -303,6 +307,7 @@ unsafe extern "C" fn on_broker_state(
     };
     if let (Some(protocol), Some(state)) = (&protocol, &state) {
         callbacks.tls.on_broker_state(protocol, state);
+        callbacks.coordinator.on_broker_state(broker, state);
     }
     // Bootstrap addresses have no broker id until the cluster reports one.
     if let (0.., Some(host), Some("UP")) = (broker, host, state.as_deref()) {
@@ -335,7 +340,7 @@ pub(super) unsafe fn install_producer(conf: *mut rd_kafka_conf_t, callbacks: &Ca
         sys::rd_kafka_conf_interceptor_add_on_new(
             conf,
             INTERCEPTOR.as_ptr(),
-            Some(intercept_broker_states),
+            Some(intercept_connections),
             ptr::from_ref(callbacks).cast_mut().cast(),
         );
     }

@@ -1,6 +1,6 @@
 //! The native producer: messages in, delivery reports out, each with its message's sequence number.
 //!
-//! Its only callbacks are for the log, throttling and connection states. Everything else comes as events of its main queue, which one thread takes with
+//! Its only callbacks are for the log, throttling, requests and connection states. Everything else comes as events of its main queue, which one thread takes with
 //! [`NativeProducer::next`]. The last owner destroys it, on that thread.
 
 use std::ffi::{c_char, c_void};
@@ -244,6 +244,10 @@ impl NativeProducer {
     /// Takes the throttled responses that [`next`](Self::next) has come across.
     pub(crate) fn take_throttles(&self) -> Vec<Throttled> {
         self.callbacks.take_throttles()
+    }
+
+    pub(crate) fn has_lost_coordinator(&self) -> bool {
+        self.callbacks.coordinator.is_lost()
     }
 
     /// Purges messages. Their delivery reports follow as failures.

@@ -287,6 +287,13 @@ impl Producers {
         current.max(self.throttled_until)
     }
 
+    /// See [`Producer::has_lost_coordinator`].
+    pub(crate) fn has_lost_coordinator(&self) -> bool {
+        self.current
+            .as_ref()
+            .is_some_and(Producer::has_lost_coordinator)
+    }
+
     /// Returns true if the producer has a fatal error.
     pub(crate) fn has_fatal(&self) -> bool {
         let current = self.current.as_ref();

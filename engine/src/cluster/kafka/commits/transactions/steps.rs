@@ -41,6 +41,10 @@ impl Transactor {
             let member = transactor.group.transaction_member(guard);
             member.map_err(NotInitialized::NotOwner)
         };
+        if self.producers.has_lost_coordinator() {
+            self.producers.discard_without_backoff();
+            self.state.is_initialized = false;
+        }
         if !self.state.is_initialized || self.producers.has_fatal() {
             member(self)?;
             self.ensure_initialized().map_err(NotInitialized::Step)?;
