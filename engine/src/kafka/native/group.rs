@@ -389,8 +389,15 @@ pub(super) struct Event(pub(super) NonNull<sys::rd_kafka_event_t>);
 
 impl Queue {
     pub(super) fn new(client: &Client) -> Self {
+        // SAFETY: a live client.
+        unsafe { Self::of(client.handle()) }
+    }
+
+    /// # Safety
+    /// `client` is alive, and outlives the queue.
+    pub(super) unsafe fn of(client: *mut rd_kafka_t) -> Self {
         // SAFETY: a live client; librdkafka aborts rather than return null without memory.
-        let queue = unsafe { sys::rd_kafka_queue_new(client.handle()) };
+        let queue = unsafe { sys::rd_kafka_queue_new(client) };
         Self(NonNull::new(queue).expect("librdkafka's allocator never returns null"))
     }
 

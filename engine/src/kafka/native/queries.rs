@@ -333,6 +333,21 @@ impl Client {
 }
 
 impl NativeProducer {
+    /// Connects to a broker as soon as the first metadata names one, with a request whose response is dropped.
+    ///
+    /// librdkafka (2.16.0) closes its bootstrap connection then, and looks for the transaction coordinator only 500 ms
+    /// later. Each rejected output would delay all others by that much.
+    pub(super) fn connect(&self, timeout: Duration) {
+        let operation = rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECLUSTER;
+        // SAFETY: a live client, and its options and queue. A response to a destroyed queue is dropped.
+        unsafe {
+            let queue = Queue::of(self.handle());
+            if let Ok(options) = Options::of(self.handle(), operation, timeout) {
+                sys::rd_kafka_DescribeCluster(self.handle(), options.0.as_ptr(), queue.0.as_ptr());
+            }
+        }
+    }
+
     /// Returns those of these topics that exist, each with whether this client is authorized to write to it. Brokers
     /// before 2.3 do not report that, which counts as authorized.
     pub(crate) fn write_permissions(
@@ -340,11 +355,8 @@ impl NativeProducer {
         topics: &[&str],
         timeout: Duration,
     ) -> Result<Vec<(String, bool)>, Failure> {
-        // SAFETY: a live client; librdkafka aborts rather than return null without memory.
-        let queue = NonNull::new(unsafe { sys::rd_kafka_queue_new(self.handle()) });
-        let Some(queue) = queue.map(Queue) else {
-            return Ok(Vec::new());
-        };
+        // SAFETY: a live client.
+        let queue = unsafe { Queue::of(self.handle()) };
         let mut rights = Vec::new();
         // SAFETY: a live client and its queue; a description is read while it lives.
         unsafe {

@@ -44,6 +44,7 @@ impl NativeProducer {
     /// Initializes the transactional id. The coordinator first ends any open transaction of an earlier producer with
     /// that id.
     pub(crate) fn init_transactions(&self, timeout: Duration) -> Result<(), StepFailure> {
+        self.connect(timeout);
         // SAFETY: a live producer; the error is ours to free.
         unsafe {
             take_step_error(sys::rd_kafka_init_transactions(
