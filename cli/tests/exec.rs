@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::common::{Run, assert_keys_in_order, count_events, failure_reasons, run_stderr};
+use crate::count;
 
 /// Returns a handler whose child reads one record per line. It runs the shell code `first` on each record's first
 /// attempt, and otherwise responds "done".
@@ -362,7 +363,7 @@ fn crash_looping_child_restarts_with_backoff() {
             "--concurrency 1 --retry 1ms,1,1ms,5 --generate 1,1,10",
         );
         run.wait_until("five attempts", |events| {
-            count_events(events, "failed") == 5
+            count::exactly(count_events(events, "failed"), 5)
         });
         run.signal("TERM");
         run.signal("INT");
@@ -407,7 +408,9 @@ fn hung_children_die_on_forced_exit() {
             &handler,
             "--handler-timeout 1h --concurrency 3 --generate 20,20,10",
         );
-        run.wait_until("all children hang", |_| read_pids(&started).len() == 3);
+        run.wait_until("all children hang", |_| {
+            count::exactly(read_pids(&started).len(), 3)
+        });
         run.signal_until_exit(signals);
         let (status, _, _) = run.wait_for_exit();
         assert_eq!(status.code(), Some(1));
@@ -424,7 +427,7 @@ fn children_exit_when_engine_is_killed() {
         child_handler(":").replace("exec:", &format!("exec:echo $$ >> {};", started.display()));
     let mut run = run(&handler, "--concurrency 4 --generate 3000,10,20");
     run.wait_until("some records are done", |events| {
-        count_events(events, "done") >= 20
+        count::at_least(count_events(events, "done"), 20)
     });
     run.signal("KILL");
     run.wait_for_exit();

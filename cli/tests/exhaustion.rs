@@ -8,6 +8,7 @@ use crate::common::server::ServerProcess;
 use crate::common::{
     Run, count_events, failure_reasons, keyway_with_ulimit, poll_until, temp_file,
 };
+use crate::count;
 use crate::http::{OK, Server};
 
 /// More concurrent calls than the descriptors of `LIMIT` allow.
@@ -57,7 +58,7 @@ fn soft_limit_is_raised_for_children() {
     );
     poll_until("all children have a record", || {
         assert_eq!(failure_reasons(&run.events()).first(), None);
-        (fs::read(calls.path()).unwrap().len() == 50).then_some(())
+        count::exactly(fs::read(calls.path()).unwrap().len(), 50).then_some(())
     });
 }
 

@@ -6,6 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 
 use crate::common::{Event, Run, count_events, output};
+use crate::count;
 
 /// Starts a server that rejects every record. Returns the `--handler` value for it.
 fn rejecting_server() -> String {
@@ -60,7 +61,7 @@ fn dead_letters_stop_at_default_limits() {
         let options = format!("{option}--retry 1ms,1,1ms,5 {DLQ_OPTIONS}");
         let mut run = Run::with_args(&["--handler", &handler], &options);
         run.wait_until("the dead-letter limit", |events| {
-            count_events(events, "dead") >= limit && nothing_in_flight(events)
+            count::at_least(count_events(events, "dead"), limit) && nothing_in_flight(events)
         });
         run.signal("TERM");
         let (status, _, events) = run.wait_for_exit();
@@ -130,7 +131,7 @@ fn bad_keys_do_not_stop_good_ones() {
     run.wait_until("all good records", |events| {
         let failed = events.iter().filter(|event| event.is("failed"));
         let bad: BTreeSet<_> = failed.map(Event::record_id).collect();
-        bad.len() >= 100 && bad.len() + count_events(events, "done") == 1000
+        count::exactly(bad.len() + count_events(events, "done"), 1000) && bad.len() >= 100
     });
     run.signal("TERM");
     let (_, events) = run.success();

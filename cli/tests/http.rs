@@ -16,6 +16,7 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::common::{Event, Run, assert_keys_in_order, closed_port, count_events, failure_reasons};
+use crate::count;
 
 /// A request that the server received.
 pub(crate) struct Request {
@@ -343,7 +344,7 @@ fn connection_refused_fails_the_attempt() {
     let address = format!("http://{closed}/");
     let mut run = run(&address, "--retry 1ms,1,1ms,0 --generate 1,1,10");
     run.wait_until("some attempts", |events| {
-        count_events(events, "failed") >= 3
+        count::at_least(count_events(events, "failed"), 3)
     });
     run.signal("TERM");
     run.signal("INT");

@@ -13,6 +13,7 @@ use tokio::net::TcpSocket;
 use tokio::runtime::Runtime;
 
 use crate::common::{Run, count_events, poll_until};
+use crate::count;
 
 /// Too few for a circuit breaker to open before their three attempts are used.
 const KEYS: usize = 3;
@@ -159,7 +160,7 @@ impl Consumer {
             Self::Command(run) => count_events(&run.success().1, "dead"),
             Self::Library { ref engine, .. } => poll_until("all records", || {
                 let status = engine.status();
-                (status.completed == RECORDS as u64).then_some(status.dead_letters as usize)
+                count::exactly(status.completed, RECORDS).then_some(status.dead_letters as usize)
             }),
         }
     }
@@ -174,12 +175,14 @@ fn given_up_in_restarts(start: impl FnOnce(SocketAddr) -> Consumer, status: Opti
     let consumer = start(address);
     for responses in [20, usize::MAX] {
         poll_until("a call in flight", || {
-            (server.requests.load(Ordering::Relaxed) > 20).then_some(())
+            count::more_than(server.requests.load(Ordering::Relaxed), 20).then_some(())
         });
         drop(server);
         let proxy = status.map(|status| Server::start(address, status, usize::MAX));
         let calls = consumer.calls() + 4 * KEYS;
-        poll_until("retries", || (consumer.calls() >= calls).then_some(()));
+        poll_until("retries", || {
+            count::at_least(consumer.calls(), calls).then_some(())
+        });
         drop(proxy);
         server = Server::start(address, 200, responses);
     }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::common::{Run, closed_port, count_events};
+use crate::count;
 use crate::http::{CLOSE_AFTER, OK, Server};
 
 #[test]
@@ -14,7 +15,9 @@ fn refused_connections_use_attempts_only_without_a_breaker() {
         "--handler http:http://{address}/ --retry 1ms,1,1ms,2 --dead-letter dead --generate 1,1,1 --records 1"
     );
     let mut run = Run::start(&format!("{options} --circuit 50%/20"));
-    run.wait_until("five calls", |events| count_events(events, "start") >= 5);
+    run.wait_until("five calls", |events| {
+        count::at_least(count_events(events, "start"), 5)
+    });
     let events = run.events();
     let mut starts = events.iter().filter(|event| event.is("start"));
     assert!(starts.all(|event| event.attempt() == 1));

@@ -11,6 +11,9 @@ mod batches;
 mod causes;
 mod common;
 mod config;
+#[path = "../../tests/src/count.rs"]
+#[allow(dead_code, unreachable_pub, reason = "shared with other test programs")]
+mod count;
 mod echo;
 mod environment;
 mod exec;

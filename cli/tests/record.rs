@@ -8,6 +8,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::common::{Event, Run, count_events, keyway, keyway_with_ulimit};
+use crate::count;
 
 fn record_file_path() -> (TempDir, PathBuf) {
     let folder = tempfile::tempdir().unwrap();
@@ -79,7 +80,7 @@ fn record_is_written_before_handler_runs() {
     let (_folder, path) = record_file_path();
     let mut run = start_recording(&path, "--handler sleep:5ms --generate 5000,100,1000");
     run.wait_until("some records are done", |events| {
-        count_events(events, "done") >= 100
+        count::at_least(count_events(events, "done"), 100)
     });
     run.signal("KILL");
     let (_, _, events) = run.wait_for_exit();
@@ -166,7 +167,7 @@ fn file_is_locked_to_one_writer() {
     let (_folder, path) = record_file_path();
     let mut run = start_recording(&path, "--generate 10,10,30");
     run.wait_until("all records are done", |events| {
-        count_events(events, "done") == 10
+        count::exactly(count_events(events, "done"), 10)
     });
     assert!(rejection_of(&path).contains("by another process"));
     run.signal("TERM");

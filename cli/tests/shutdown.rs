@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 
 use crate::common::{Event, Run, assert_keys_in_order, count_events, keyway, temp_file};
+use crate::count;
 
 /// The default concurrency.
 const WORKERS: usize = 16;
@@ -35,7 +36,7 @@ fn signal_finishes_only_in_flight_records() {
         let arguments = "--grace 1h --handler sleep:500ms --generate 20000,1000,10";
         let mut run = Run::from_command(&mut command, &[], arguments);
         run.wait_until("some records are done", |events| {
-            count_events(events, "done") >= WORKERS
+            count::at_least(count_events(events, "done"), WORKERS)
         });
         run.signal(signal);
         run.wait_until("the signal is logged", |_| {
@@ -62,7 +63,7 @@ fn signal_does_not_wait_for_distant_retry() {
             "--grace 1h --handler fail:1 --retry 10h,1,10h,0 --generate 20,20,10 {more}"
         ));
         run.wait_until("all records have failed", |events| {
-            count_events(events, "failed") == 20
+            count::exactly(count_events(events, "failed"), 20)
         });
         run.signal("TERM");
         let (summary, events) = run.success();
@@ -78,10 +79,12 @@ fn drain_finishes_buffered_records() {
     run.wait_until("each partition has completed records", |events| {
         let done = record_ids(events, "done");
         (0..4).all(|partition| {
-            done.iter()
-                .filter(|record_id| record_id.1 == partition)
-                .count()
-                >= 50
+            count::at_least(
+                done.iter()
+                    .filter(|record_id| record_id.1 == partition)
+                    .count(),
+                50,
+            )
         })
     });
     run.signal("TERM");
@@ -107,7 +110,7 @@ fn grace_period_bounds_shutdown() {
             let arguments = format!("--grace 1s --generate 50,50,10 {timeout} {more}");
             let mut run = Run::from_command(&mut command, &words, &arguments);
             run.wait_until("some records are in flight", |events| {
-                count_events(events, "start") >= 2
+                count::at_least(count_events(events, "start"), 2)
             });
             run.signal("TERM");
             let (status, summary, events) = run.wait_for_exit();
@@ -134,7 +137,10 @@ fn second_signal_abandons_and_commits() {
         "--handler-timeout 1h --concurrency 5 --commit-interval 1h --generate 2000,100,10",
     );
     run.wait_until("some records are done and others in flight", |events| {
-        (count_events(events, "done"), count_events(events, "start")) == (5, 10)
+        count::each_exactly(
+            ["done", "start"].map(|kind| count_events(events, kind)),
+            &[5, 10],
+        )
     });
     run.signal("TERM");
     run.signal("INT");
@@ -150,7 +156,7 @@ fn second_signal_abandons_and_commits() {
 fn sigquit_exits_immediately() {
     let mut run = Run::start("--handler sleep:1h --generate 50,50,10");
     run.wait_until("some records are in flight", |events| {
-        count_events(events, "start") >= 2
+        count::at_least(count_events(events, "start"), 2)
     });
     run.signal("QUIT");
     let (status, summary, events) = run.wait_for_exit();
@@ -172,7 +178,7 @@ fn nohup_ignores_sighup() {
         &format!("--handler sleep:5ms --records {RECORDS} --generate {RECORDS},100,10"),
     );
     run.wait_until("some records are done", |events| {
-        count_events(events, "done") >= 50
+        count::at_least(count_events(events, "done"), 50)
     });
     run.signal("HUP");
     let done = count_events(&run.events(), "done");
@@ -190,7 +196,7 @@ fn ctrl_c_does_not_reach_children() {
     let words = ["--handler", handler];
     let mut run = Run::from_command(&mut command, &words, "--generate 2000,100,10");
     run.wait_until("some records are done", |events| {
-        count_events(events, "done") >= 16
+        count::at_least(count_events(events, "done"), 16)
     });
     run.signal_group("INT");
     let (summary, events) = run.success();

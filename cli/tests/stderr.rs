@@ -10,6 +10,7 @@ use crate::common::{
     KillOnDrop, Run, TIMEOUT, count_events, keyway, keyway_with_ulimit, poll_until, signal,
     temp_file,
 };
+use crate::count;
 
 /// A child that logs 100 lines of 1,000 bytes for each record, and exits if it can't. 50 records overflow every buffer.
 const VERBOSE_CHILD: &str = r#"exec:lines=$(yes "$(printf %0999d 0)" | head -n 100)
@@ -43,7 +44,7 @@ fn start(stderr: impl Into<Stdio>, arguments: &str) -> Run {
 fn wait_until_done(run: &mut Run) {
     run.wait_until("all records are done", |events| {
         assert_eq!(count_events(events, "failed"), 0);
-        count_events(events, "done") == 50
+        count::exactly(count_events(events, "done"), 50)
     });
 }
 

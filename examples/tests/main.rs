@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used)]
 
+#[path = "../../tests/src/count.rs"]
+#[allow(dead_code, unreachable_pub, reason = "shared with other test programs")]
+mod count;
 mod docs;
 mod enrichment;
 mod forum;

@@ -1,11 +1,12 @@
 //! Tests the webhook dispatcher with a server in this process.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keyway::{Engine, Exhausted, Retry};
 use keyway_examples::{Cluster, Delivery, Receiver, Reply};
 
 use self::example::{Customers, DeliveryCounts, dispatcher, run};
+use crate::count;
 
 #[path = "../webhooks.rs"]
 #[allow(dead_code, reason = "the example's `main` is not called here")]
@@ -64,9 +65,9 @@ impl Fixture {
     }
 
     async fn until_complete(&self, events: u64) {
-        let deadline = Instant::now() + TIMEOUT;
-        while self.engine.status().completed < events {
-            assert!(Instant::now() < deadline, "{:?}", self.engine.status());
+        let mut timeout = count::Timeout::start(TIMEOUT);
+        while !timeout.poll(|| count::at_least(self.engine.status().completed, events)) {
+            assert!(!timeout.is_expired(), "{:?}", self.engine.status());
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }

@@ -10,8 +10,8 @@ use keyway::{
 };
 use keyway_tests::cluster::{Cluster, Config, PROTECTED, READER, Resource};
 use keyway_tests::command::{keyway, run_json};
-use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, Member, Protocol, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 use crate::tls::{run_to_exit, until_fails_with};
 
@@ -232,19 +232,20 @@ fn unauthorized_output_fails_only_its_records() {
     wait::until("the records for the writable topic", WAIT_TIMEOUT, || {
         let status = engine.status();
         let is_reported = status.send_error.as_ref().is_some_and(is_denied);
-        (status.completed == 990 && is_reported && !status.health.is_ready()).then_some(())
+        (count::exactly(status.completed, 990) && is_reported && !status.health.is_ready())
+            .then_some(())
     });
     // While the ten records for the unauthorized topic keep failing, new records are not delayed.
     cluster.produce(&topic, (1_001..1_100).map(record));
     wait::until("the later records", WAIT_TIMEOUT, || {
-        (engine.status().completed >= 990 + 98).then_some(())
+        count::at_least(engine.status().completed, 990 + 98).then_some(())
     });
 
     // Without any ACL, the topic is writable by everyone.
     cluster.revoke(Resource::Topic(&bad));
     wait::until("all records", WAIT_TIMEOUT, || {
         let status = engine.status();
-        (status.completed == 1_099 && status.send_error.is_none()).then_some(())
+        (count::exactly(status.completed, 1_099) && status.send_error.is_none()).then_some(())
     });
     engine.drain(WAIT_TIMEOUT);
     let report = engine.wait().expect("a graceful shutdown");

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use keyway::causality::{Causes, Channel, HEADER, Position};
 use keyway::{Causal, Record};
 use keyway_tests::cluster::Record as Written;
+use keyway_tests::count;
 use keyway_tests::world::{CLEAN, World};
 
 /// The number of records in each of the two partitions.
@@ -98,7 +99,7 @@ fn held_records_over_capacity_are_refetched() {
         status
             .causal
             .as_ref()
-            .is_some_and(|causal| causal.held == 1_500)
+            .is_some_and(|causal| count::exactly(causal.held, 1_500))
     });
     world.heal();
     world.until_finished(2 * RECORDS as usize);

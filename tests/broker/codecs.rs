@@ -5,8 +5,8 @@ use std::time::Duration;
 use keyway::group::{Group, OpenTransactions};
 use keyway::{CommitMode, DeadLetters, Exhausted, Keyway, Outcome, Output, Record, Retry, StartAt};
 use keyway_tests::cluster::{Cluster, Produced, send_blocking};
-use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
 const CODECS: [&str; 4] = ["gzip", "snappy", "lz4", "zstd"];
@@ -99,7 +99,7 @@ fn outputs_and_dead_letters_are_compressed() {
             .expect("the engine starts");
         wait::until("all outputs and dead letters", WAIT_TIMEOUT, || {
             let copies = [&out, &dead].map(|topic| cluster.read(topic).len());
-            (copies == [RECORDS / 2; 2]).then_some(())
+            count::each_exactly(copies, &[RECORDS / 2; 2]).then_some(())
         });
         engine.stop(WAIT_TIMEOUT);
         engine.wait().expect("a graceful shutdown");

@@ -7,7 +7,7 @@ use keyway::{Builder, CommitMode, Engine, Keyway, Record, StartAt};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway_rider::read;
 use keyway_tests::cluster::{Cluster, Committed, Config};
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::STEP_TIMEOUT;
 
@@ -59,7 +59,7 @@ fn assert_all_committed(cluster: &Cluster, partitions: i32) {
         let stored = wait::try_until(WAIT_TIMEOUT, || {
             let committed = cluster.committed(&group, &topic);
             let all = committed.iter().filter(|part| has_rider(part)).count();
-            (all == partitions as usize).then_some(())
+            count::exactly(all, partitions).then_some(())
         });
         assert!(stored.is_some(), "{:?}", engine.status().health);
         engine.stop(STEP_TIMEOUT);

@@ -54,7 +54,7 @@ fn synchronous_mode_commits_each_completion() {
         .start();
     world.until_finished(5);
     keyway_tests::wait::until("a commit of the first five records", STEP_TIMEOUT, || {
-        (world.committed_holes() == [(5, 0)]).then_some(())
+        world.has_committed(&[(5, 0)]).then_some(())
     });
     member.kill();
     world.release();

@@ -8,7 +8,7 @@ use keyway::{
 };
 use keyway_tests::cluster::{Cluster, Received, Record as Written};
 use keyway_tests::command::{self, JsonOutput, Running, run_json};
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 use serde_json::{Value, json};
 
 use crate::STEP_TIMEOUT;
@@ -80,7 +80,7 @@ fn missing_dlq_blocks_key_until_created() {
 
     cluster.create_topic(&dead, 3, &[]);
     let recovered = wait::try_until(STEP_TIMEOUT, || {
-        (engine.status().completed == 3).then_some(())
+        count::exactly(engine.status().completed, 3).then_some(())
     });
     assert!(recovered.is_some(), "{:?}", engine.status());
     wait::until("the error clears", STEP_TIMEOUT, || {
@@ -121,7 +121,7 @@ fn missing_dlq_blocks_key_until_created() {
 fn dead_letter_all(cluster: &Cluster, topic: &str, dead: DeadLetters, records: u64) {
     let engine = dead_lettering(cluster, topic, dead);
     let dlq = wait::try_until(4 * STEP_TIMEOUT, || {
-        (engine.status().completed == records).then_some(())
+        count::exactly(engine.status().completed, records).then_some(())
     });
     assert!(dlq.is_some(), "{:?}", engine.status());
     engine.stop(STEP_TIMEOUT);
@@ -285,7 +285,7 @@ fn assert_replayed_once(form: fn(String) -> DeadLetters) {
     let dead_lettering = dead_lettering(cluster, &topic, form(dead.clone()));
     let dlq = |records: usize| {
         wait::until("the dead letters", STEP_TIMEOUT, || {
-            (dead_lettering.status().completed == records as u64).then_some(())
+            count::exactly(dead_lettering.status().completed, records).then_some(())
         });
     };
     // Per case: the options, the replay count in the header, the dead letters to send, and those skipped as replayed

@@ -9,7 +9,7 @@ use keyway_tests::cluster::{Produced, Record};
 use keyway_tests::command::Running;
 use keyway_tests::event_log::{EventLog, Kind};
 use keyway_tests::world::{CLEAN, Member, MemberBuilder, WAIT_TIMEOUT, World, progress};
-use keyway_tests::{released, wait};
+use keyway_tests::{count, released, wait};
 
 use crate::group::group;
 use crate::park::{plain_consumer, retry_topic};
@@ -45,7 +45,7 @@ fn until_deferred(world: &World<'_>) -> Progress {
     let end = world.produced().iter().map(|record| record.offset).max();
     wait::until("a commit with a deferred key", WAIT_TIMEOUT, || {
         let progress = progress(&world.committed().pop()?);
-        (progress.key_offsets().len() == 1 && Some(progress.map().base().get()) > end)
+        (count::more_than(progress.map().base().get(), end) && progress.key_offsets().len() == 1)
             .then_some(progress)
     })
 }
@@ -65,7 +65,7 @@ fn stopped_with_deferred_key() -> World<'static> {
 fn until_caught_up(world: &World<'_>) {
     let end = world.cluster.end_offsets(&world.topic)[0];
     wait::until("a commit of the whole log", WAIT_TIMEOUT, || {
-        (world.committed().pop()?.offset == end).then_some(())
+        count::exactly(world.committed().pop()?.offset, end).then_some(())
     });
 }
 
@@ -167,7 +167,7 @@ fn until_counted_as_deleted(member: &Member, records: usize) {
     wait::until("the counter", WAIT_TIMEOUT, || {
         let deleted = metric(member, "keyway_offsets_deleted_total")?;
         assert!(deleted <= records as f64, "{deleted} of {records}");
-        (deleted == records as f64).then_some(())
+        count::exactly(deleted as usize, records).then_some(())
     });
 }
 

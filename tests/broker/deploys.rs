@@ -8,8 +8,8 @@ use keyway_tests::cluster::Authority;
 use keyway_tests::command::Running;
 use keyway_tests::container::{Image, report_skipped};
 use keyway_tests::event_log::{EventLog, Kind};
-use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 use serde_json::Value;
 
 /// A handler that takes half a second per record, and delays the first record of one key by an hour.
@@ -45,7 +45,8 @@ fn deploy_hands_over_without_duplicates() {
         WAIT_TIMEOUT,
         || {
             let log = EventLog::read(&first);
-            (log.count(Kind::Done) >= 32 && log.count(Kind::Failed) == 1).then_some(())
+            (count::at_least(log.count(Kind::Done), 32) && log.count(Kind::Failed) == 1)
+                .then_some(())
         },
     );
     let began = Instant::now();
@@ -104,7 +105,7 @@ fn docker_stop_commits_in_flight_records() {
         "sleep:5s",
     ]);
     wait::until("the first records are committed", WAIT_TIMEOUT, || {
-        (committed_records(&world) >= 16).then_some(())
+        count::at_least(committed_records(&world), 16).then_some(())
     });
     let began = Instant::now();
     let (status, stdout) = running.docker_stop();

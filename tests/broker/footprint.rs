@@ -6,8 +6,8 @@ use keyway::rdkafka::consumer::{BaseConsumer, Consumer};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::proxy::METADATA;
 use keyway_tests::proxy::simulated::{CONSUMER_GROUP_DESCRIBE, SimulatedCluster};
-use keyway_tests::wait;
 use keyway_tests::world::{MemberBuilder, Protocol, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 const BROKERS: u8 = 30;
 const PARTITIONS: usize = 10;
@@ -42,7 +42,7 @@ fn until_metadata_requests(brokers: &SimulatedCluster, more: usize) {
     let requests = || brokers.usage().requests_of(METADATA);
     let expected = requests() + more;
     wait::until("topic refreshes", WAIT_TIMEOUT, || {
-        (requests() >= expected).then_some(())
+        count::at_least(requests(), expected).then_some(())
     });
 }
 
@@ -71,7 +71,7 @@ fn settle(protocol: Protocol) {
         .cluster
         .add_partitions(&world.topic, PARTITIONS as i32 + 1);
     member.until("the next audit", |status| {
-        status.partitions.len() > PARTITIONS && status.idle_for.is_some()
+        count::more_than(status.partitions.len(), PARTITIONS) && status.idle_for.is_some()
     });
     assert!(
         (1..usize::from(BROKERS) / 2).contains(&descriptions()),

@@ -8,8 +8,8 @@ use keyway_tests::cluster::{Cluster, Committed, set_session_timeout};
 use keyway_tests::command::{self, JsonOutput, run_json};
 use keyway_tests::event_log::{EventLog, Kind};
 use keyway_tests::member_process::MemberProcess;
-use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, Member, Protocol, WAIT_TIMEOUT, World, holes};
+use keyway_tests::{count, wait};
 use serde_json::{Value, json};
 
 use crate::STEP_TIMEOUT;
@@ -387,7 +387,7 @@ pub(crate) fn live_with_a_hole(protocol: Protocol) -> (World<'static>, Member) {
     // An earlier commit has the same hole in a shorter map.
     world.until_committed(9);
     wait::until("a commit with a hole", STEP_TIMEOUT, || {
-        (world.committed_holes() == [(3, 1)]).then_some(())
+        world.has_committed(&[(3, 1)]).then_some(())
     });
     (world, member)
 }
@@ -444,7 +444,7 @@ fn crashed_member_is_live_until_session_expires() {
     wait::until("a commit with a rider", STEP_TIMEOUT, || {
         let committed = world.committed();
         let rider = committed.first().map(rider_of)?;
-        (committed[0].offset == 10 && rider != Rider::None).then_some(())
+        (count::exactly(committed[0].offset, 10) && rider != Rider::None).then_some(())
     });
     member.kill();
     let rejected = group(&world, "scrub", &["--yes"]);

@@ -13,7 +13,7 @@ use keyway::{
     StopReason, TopicPartition, partition_of,
 };
 use keyway_tests::cluster::{Cluster, Config};
-use keyway_tests::{telemetry, wait};
+use keyway_tests::{count, telemetry, wait};
 
 use self::ledger::{HUGE, Ledger, States, replay, state};
 use crate::STEP_TIMEOUT;
@@ -131,7 +131,7 @@ fn run_in_doubt_transaction(
     });
     fixture.send(&["quiet", "bad", "loud"]);
     wait::until("all records are staged", STEP_TIMEOUT, || {
-        (engine.status().staged == 6).then_some(())
+        count::exactly(engine.status().staged, 6).then_some(())
     });
     assert!(engine.commit(Duration::ZERO).is_err());
     disturb(

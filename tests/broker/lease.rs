@@ -7,8 +7,8 @@ use keyway::{CommitMode, NotReady};
 use keyway_tests::command::Running;
 use keyway_tests::event_log::{EventLog, Kind};
 use keyway_tests::proxy::Proxy;
-use keyway_tests::wait;
 use keyway_tests::world::{Protocol, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 /// Two thirds of these tests' session timeout, as the manual advises.
 const LEASE: Duration = Duration::from_secs(4);
@@ -42,12 +42,14 @@ fn assert_disconnected_member_starts_nothing(mode: CommitMode) {
         .property("bootstrap.servers", &proxy.address())
         .start();
     first.until("a backlog and a commit", |status| {
-        status.buffered > RECORDS / 2 && status.commits > 1
+        count::more_than(status.buffered, RECORDS / 2) && status.commits > 1
     });
 
     proxy.set_disconnected(true);
     let second = world.member("second").start();
-    world.until("the takeover", |seen| seen.finished_by("second") >= 200);
+    world.until("the takeover", |seen| {
+        count::at_least(seen.finished_by("second"), 200)
+    });
     world.seen(|seen| {
         let starts = seen.events().iter().filter(|it| it.kind == Kind::Start);
         let after_takeover = starts.skip_while(|start| start.member != "second");
@@ -117,12 +119,14 @@ fn suspended_process_starts_nothing() {
     let count = |kind| EventLog::read(&events).count(kind);
     // Wait until all workers are inside their handlers, so that none is between the lease check and the start.
     wait::until("busy workers", WAIT_TIMEOUT, || {
-        (count(Kind::Start) == count(Kind::Done) + CONCURRENCY).then_some(())
+        count::exactly(count(Kind::Start), count(Kind::Done) + CONCURRENCY).then_some(())
     });
     process.pause();
 
     let second = world.member("second").start();
-    world.until("the takeover", |seen| seen.finished_by("second") >= 50);
+    world.until("the takeover", |seen| {
+        count::at_least(seen.finished_by("second"), 50)
+    });
     world.until_committed(50);
     let started = count(Kind::Start);
     process.resume();

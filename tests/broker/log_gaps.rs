@@ -2,8 +2,8 @@
 //! produces.
 
 use keyway_tests::cluster::Produced;
-use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 use crate::STEP_TIMEOUT;
 
@@ -28,12 +28,14 @@ fn compacted_offsets_count_as_complete() {
             .cluster
             .produce(&world.topic, [(Some(0), Some(SEGMENT_ROLL_KEY), "")]);
         let remaining = world.cluster.read(&world.topic);
-        (remaining
-            .iter()
-            .filter(|record| record.key.as_deref() != Some(SEGMENT_ROLL_KEY))
-            .count()
-            == 20)
-            .then_some(remaining)
+        count::exactly(
+            remaining
+                .iter()
+                .filter(|record| record.key.as_deref() != Some(SEGMENT_ROLL_KEY))
+                .count(),
+            20,
+        )
+        .then_some(remaining)
     });
     // The records that roll the segments may still be compacted away.
     let kept: Vec<_> = remaining
@@ -60,7 +62,7 @@ fn compacted_offsets_count_as_complete() {
         status
             .partitions
             .iter()
-            .any(|at| at.highest_complete >= last[0].offset)
+            .any(|at| count::at_least(at.highest_complete, last[0].offset))
     });
     first.until("all records but one are complete", |status| {
         status.buffered == 1 && status.running == 1 && status.partitions[0].holes == 1
@@ -71,7 +73,9 @@ fn compacted_offsets_count_as_complete() {
     world.release();
     let second = world.member("second").start();
     world.until_finished(world.seen(|seen| seen.started().len()));
-    world.until("the hole runs", |seen| seen.starts(0, 385) == 2);
+    world.until("the hole runs", |seen| {
+        count::exactly(seen.starts(0, 385), 2)
+    });
     second.end();
     assert_eq!(world.seen(|seen| seen.started_by("second")), [(0, 385)]);
     world.verify(&CLEAN);
@@ -108,7 +112,7 @@ fn markers_and_aborted_records_are_not_holes() {
     world.release();
     let second = world.member("second").start();
     wait::until("the end of the log is committed", WAIT_TIMEOUT, || {
-        (world.committed_holes() == [(24, 0)]).then_some(())
+        world.has_committed(&[(24, 0)]).then_some(())
     });
     second.end();
     assert_eq!(world.seen(|seen| seen.started_by("second")), [(0, 2)]);
@@ -148,7 +152,7 @@ fn assert_runs_after_deletion(start: i64, run: &[(i32, i64)]) {
     world.heal();
     let second = world.member("second").start();
     wait::until("all remaining records are committed", WAIT_TIMEOUT, || {
-        (world.committed_holes() == [(50, 0)]).then_some(())
+        world.has_committed(&[(50, 0)]).then_some(())
     });
     second.end();
     let mut ran = world.seen(|seen| seen.started_by("second"));
@@ -180,7 +184,8 @@ fn deletion_while_running_skips_records() {
     world.cluster.delete_records(&world.topic, 0, RECORDS - 100);
     world.release();
     world.until("the remaining records", |seen| {
-        (RECORDS - 100..RECORDS).all(|offset| seen.starts(0, offset) > 0)
+        let started = (RECORDS - 100..RECORDS).filter(|&offset| seen.starts(0, offset) > 0);
+        count::exactly(started.count(), 100)
     });
     member.end();
     assert_eq!(world.committed_holes(), [(RECORDS, 0)]);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use keyway_tests::event_log::Kind;
-use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, Protocol, Seen, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 #[test]
 fn range() {
@@ -44,7 +44,8 @@ fn rebalance_under_load(protocol: Protocol) {
             let held: usize = names.iter().map(|name| seen.held_by(name).len()).sum();
             held == PARTITIONS
                 && baselines.into_iter().all(|(name, &before)| {
-                    !seen.held_by(name).is_empty() && seen.finished_by(name) > before + 50
+                    !seen.held_by(name).is_empty()
+                        && count::more_than(seen.finished_by(name), before + 50)
                 })
         };
         let met = wait::try_until(WAIT_TIMEOUT, || {

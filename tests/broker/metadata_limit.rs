@@ -3,6 +3,7 @@
 use keyway::MapFormat;
 use keyway_tests::checker::Rules;
 use keyway_tests::cluster::Cluster;
+use keyway_tests::count;
 use keyway_tests::world::{CLEAN, Seen, World, holes};
 
 use crate::{STEP_TIMEOUT, pseudo_random_bit};
@@ -41,7 +42,7 @@ fn full_hole_map_applies_back_pressure() {
             let dispatched = status.completed as usize + status.running;
             let is_current = seen.finished() == status.completed as usize;
             is_current
-                && seen.finished() == started_and_not_held(highest)
+                && count::exactly(seen.finished(), started_and_not_held(highest))
                 && seen.started().len() == dispatched
         };
         blocked && world.seen(all_ran)
@@ -121,7 +122,7 @@ fn lower_broker_limit_is_learned() {
     for below in [3_000, 6_000, 9_000, 10_500] {
         world.hold(move |_, offset| offset >= below && pseudo_random_bit(offset));
         first.until("the released records are complete", |status| {
-            status.partitions[0].base >= below
+            count::at_least(status.partitions[0].base, below)
         });
         first
             .commit(STEP_TIMEOUT)
@@ -136,7 +137,7 @@ fn lower_broker_limit_is_learned() {
         let held = (10_500..RECORDS as i64)
             .filter(|&offset| pseudo_random_bit(offset))
             .count();
-        seen.finished() == RECORDS - held
+        count::exactly(seen.finished(), RECORDS - held)
     });
     first.until_completed(world.seen(|seen| seen.finished()));
     first

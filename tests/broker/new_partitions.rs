@@ -5,8 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use keyway::{Builder, StartAt};
 use keyway_tests::cluster::Record;
-use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, Member, MemberBuilder, Protocol, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 /// The number of records in the new partitions or topic. All are produced before a member discovers them.
 const NEW_RECORDS: usize = 100;
@@ -52,8 +52,7 @@ fn starting_at_latest(member: MemberBuilder) -> MemberBuilder {
 fn until_committed(world: &World<'_>, topic: &str, offsets: &[i64]) {
     wait::until("the start offsets are committed", WAIT_TIMEOUT, || {
         let committed = world.cluster.committed(&world.group, topic);
-        let committed: Vec<_> = committed.iter().map(|part| part.offset).collect();
-        (committed == offsets).then_some(())
+        count::each_exactly(committed.iter().map(|part| part.offset), offsets).then_some(())
     });
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use keyway::group::{Group, OpenTransactions};
 use keyway::{Builder, Causal, CommitMode, OauthToken};
 use keyway_tests::cluster::{ADMIN, Cluster, Config};
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::STEP_TIMEOUT;
 use crate::transactions::{Pipeline, assert_each_once, drain_and_wait, start};
@@ -78,7 +78,7 @@ fn producer_gets_its_token_without_delay() {
         };
         let engine = start(with_tokens(pipeline.copying_builder()));
         wait::until("all records are committed", STEP_TIMEOUT, || {
-            (pipeline.committed() == 100).then_some(())
+            count::exactly(pipeline.committed(), 100).then_some(())
         });
         assert_each_once(&pipeline.outputs(), 100);
         assert!(
@@ -108,7 +108,7 @@ fn frontier_rebuild_uses_the_token_provider() {
         let copy_until = |builder: Builder, total: usize| {
             let engine = start(builder);
             wait::until("all records are committed", STEP_TIMEOUT, || {
-                (pipeline.committed() == total as i64).then_some(())
+                count::exactly(pipeline.committed(), total).then_some(())
             });
             drain_and_wait(&engine);
         };

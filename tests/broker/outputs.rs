@@ -9,7 +9,7 @@ use keyway::{
     Record, Report, Retry, StartAt, Status,
 };
 use keyway_tests::cluster::{Cluster, Record as Written, read_topic};
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::STEP_TIMEOUT;
 
@@ -62,7 +62,7 @@ fn missing_topic_blocks_key_until_created() {
     cluster.create_topic(&out, 3, &[]);
     wait::until("both outputs", STEP_TIMEOUT, || {
         let status = engine.status();
-        (status.sent == 2 && status.send_error.is_none()).then_some(())
+        (count::exactly(status.sent, 2) && status.send_error.is_none()).then_some(())
     });
     engine.drain(STEP_TIMEOUT);
     engine.wait().expect("a graceful shutdown");
@@ -127,7 +127,7 @@ fn run_pipeline(
         .expect("the engine starts");
     // A rejected batch is bisected to isolate the bad record, and each half costs a round trip.
     wait::until("all records", 4 * STEP_TIMEOUT, || {
-        (engine.status().completed == RECORDS).then_some(())
+        count::exactly(engine.status().completed, RECORDS).then_some(())
     });
     engine.drain(STEP_TIMEOUT);
     let report = engine.wait().expect("a graceful shutdown");

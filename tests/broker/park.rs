@@ -6,8 +6,8 @@ use keyway::Output;
 use keyway::group::{Group, OpenTransactions, Rewrite};
 use keyway_tests::cluster::Record;
 use keyway_tests::command::Running;
-use keyway_tests::wait;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseProducer, Producer as _};
@@ -106,7 +106,7 @@ fn killed_park_can_be_repeated() {
     for round in 1..=2 {
         let park = Running::start(&[&arguments[..], &lingering].concat());
         wait::until("most of the copies", WAIT_TIMEOUT, || {
-            (world.cluster.end_offsets(&retry)[0] >= round * 1_800).then_some(())
+            count::at_least(world.cluster.end_offsets(&retry)[0], round * 1_800).then_some(())
         });
         park.kill();
         assert!(world.cluster.is_in_a_transaction(&retry));

@@ -2,7 +2,7 @@
 
 use keyway_tests::http_process::HttpProcess;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
-use keyway_tests::{http_service, wait};
+use keyway_tests::{count, http_service, wait};
 use serde_json::Value;
 
 /// Fills the world's topic with records whose value is `bad` for every tenth key.
@@ -52,7 +52,7 @@ fn healthy_keys_pass_throttled_ones() {
         fill(&world, 3_000, 500);
         let member = run(&world, respond, more);
         let status = until_status(&member, "the healthy records", |status| {
-            status["totals"]["done"] == 2_700
+            count::exactly(&status["totals"]["done"], 2_700)
         });
         assert_eq!(status["routes"][0]["circuit"], "closed", "{more:?}");
     }
@@ -69,7 +69,8 @@ fn healthy_keys_pass_hanging_ones() {
     };
     let member = run(&world, hang, &["--concurrency=8", "--handler-timeout=2s"]);
     until_status(&member, "the healthy records", |status| {
-        status["totals"]["done"] == 540 && status["routes"][0]["suspects"].as_u64() > Some(0)
+        count::exactly(&status["totals"]["done"], 540)
+            && status["routes"][0]["suspects"].as_u64() > Some(0)
     });
     // Suspects keep one worker free even while nothing else runs.
     assert!(member.status()["routes"][0]["calls"].as_u64() < Some(8));
@@ -85,7 +86,8 @@ fn stuck_keys_are_deferred_unless_compacted() {
         world.produce((0..4_000).map(record));
         let member = run(&world, || "500 Down", &["--memory-budget=16MiB"]);
         let status = until_status(&member, policy, |status| {
-            status["totals"]["done"] == 2_000 || status["partitions"][0]["not_deferred"].is_string()
+            count::exactly(&status["totals"]["done"], 2_000)
+                || status["partitions"][0]["not_deferred"].is_string()
         });
         let reason = status["partitions"][0]["not_deferred"].as_str();
         assert_eq!(

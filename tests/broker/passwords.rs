@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use keyway_tests::cluster::{ADMIN, Cluster, Config};
 use keyway_tests::http_process::HttpProcess;
-use keyway_tests::wait;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 use tempfile::TempDir;
 
 use crate::park::retry_topic;
@@ -94,7 +94,10 @@ fn assert_forwards(world: &World<'_>, member: &HttpProcess) {
     world.fill(RECORDS, RECORDS);
     let end = world.produced().len() as i64;
     let commit = wait::try_until(WAIT_TIMEOUT, || {
-        world.committed().pop().filter(|it| it.offset == end)
+        world
+            .committed()
+            .pop()
+            .filter(|it| count::exactly(it.offset, end))
     });
     assert!(commit.is_some(), "no commit: {}", member.log());
 }

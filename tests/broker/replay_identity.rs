@@ -6,7 +6,7 @@ use std::sync::mpsc::channel;
 use keyway::{DeadLetters, Keyway, Outcome, Record, StartAt};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::command::run_json;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::STEP_TIMEOUT;
 
@@ -38,7 +38,7 @@ fn bookings(form: fn(String) -> DeadLetters, replays: &[&[&str]]) -> usize {
         .expect("the engine starts");
     let until_failed = |times: usize| {
         wait::until("the dead letters", 4 * STEP_TIMEOUT, || {
-            (engine.status().completed == (times * PAYMENTS) as u64).then_some(())
+            count::exactly(engine.status().completed, times * PAYMENTS).then_some(())
         });
     };
     until_failed(1);

@@ -32,7 +32,7 @@ fn reset_predicts_repeats_and_keeps_other_maps() {
 
     let second = world.member("second").start();
     wait::until("all records are committed", STEP_TIMEOUT, || {
-        (world.committed_holes() == [(100, 0); 2]).then_some(())
+        world.has_committed(&[(100, 0); 2]).then_some(())
     });
     let live = group(&world, "reset", &["--to-earliest", "--yes"]);
     assert_eq!(live.json["error"]["name"], "group_live");

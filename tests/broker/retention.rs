@@ -4,8 +4,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use keyway::{Status, Trouble};
 use keyway_tests::cluster::Record;
-use keyway_tests::wait;
 use keyway_tests::world::{Member, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 /// Waits for the status event and the counter that report these deleted offsets.
 #[track_caller]
@@ -104,6 +104,6 @@ fn lag_is_a_risk_only_while_it_rises() {
     wait::until("a risk, and the end of the replay", WAIT_TIMEOUT, || {
         let [behind, replay] = members.each_ref().map(|member| member.status());
         assert_eq!(trouble(&replay, "retention_at_risk"), None);
-        trouble(&behind, "retention_at_risk").filter(|_| replay.completed == 200)
+        trouble(&behind, "retention_at_risk").filter(|_| count::exactly(replay.completed, 200))
     });
 }

@@ -8,8 +8,8 @@ use keyway::{Assigned, Builder, Rider, RiderReason, metrics};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway_rider::read;
 use keyway_tests::cluster::Committed;
-use keyway_tests::telemetry;
 use keyway_tests::world::{CLEAN, World};
+use keyway_tests::{count, telemetry};
 
 use crate::STEP_TIMEOUT;
 
@@ -109,7 +109,8 @@ fn failing_suppliers_do_not_block_commits() {
         let member = member.start();
         world.until_finished(RECORDS);
         member.until("commits of every partition", |status| {
-            status.partitions.len() == 3 && status.partitions.iter().all(|part| !part.uncommitted)
+            count::exactly(status.partitions.len(), 3)
+                && status.partitions.iter().all(|part| !part.uncommitted)
         });
         member.end();
         world.verify(&CLEAN);

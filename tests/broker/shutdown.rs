@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use keyway::{Builder, CommitError};
 use keyway_tests::cluster::{Cluster, RESTARTABLE};
 use keyway_tests::proxy::Proxy;
-use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, Member, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 use crate::STEP_TIMEOUT;
 
@@ -54,7 +54,7 @@ fn drop_does_not_block() {
     world.until("the blocked record starts", |seen| seen.starts(0, 50) > 0);
     drop_before_end(stuck);
     wait::until("the dropped engine commits", WAIT_TIMEOUT, || {
-        (world.committed_holes() == [(50, 1)]).then_some(())
+        world.has_committed(&[(50, 1)]).then_some(())
     });
     // A drop requests a stop, which waits for the handler, commits its record and leaves the group.
     world.release();
@@ -130,7 +130,7 @@ fn shutdown_is_bounded_without_a_broker() {
     cluster.start_node(1);
     let next = world.member("next").start();
     world.until("all records run again", |seen| {
-        (0..100).all(|offset| seen.starts(0, offset) == 2)
+        (0..100).all(|offset| count::exactly(seen.starts(0, offset), 2))
     });
     next.end();
     world.verify(&CLEAN);

@@ -10,7 +10,7 @@ use keyway_tests::world::{CLEAN, WAIT_TIMEOUT, World};
 
 fn until_committed(world: &World<'_>, offset: i64) {
     wait::until(&format!("{offset} is committed"), WAIT_TIMEOUT, || {
-        (world.committed_holes() == [(offset, 0)]).then_some(())
+        world.has_committed(&[(offset, 0)]).then_some(())
     });
 }
 

@@ -5,8 +5,8 @@ mod routes;
 use std::sync::{Arc, Mutex};
 
 use keyway::Record;
-use keyway_tests::wait;
 use keyway_tests::world::{Protocol, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 /// Restarts a member of the topics `kept` and `dropped`. `topics` returns its new subscription from `kept` and a third topic.
 fn restart(protocol: Protocol, topics: fn(&str, &str) -> Vec<String>) {
@@ -33,7 +33,7 @@ fn restart(protocol: Protocol, topics: fn(&str, &str) -> Vec<String>) {
     let until_committed = |world: &World<'_>| {
         wait::until(&format!("{protocol}: all commits"), WAIT_TIMEOUT, || {
             let offsets = world.committed().into_iter().map(|it| it.offset);
-            (offsets.sum::<i64>() == world.produced().len() as i64).then_some(())
+            count::exactly(offsets.sum::<i64>(), world.produced().len()).then_some(())
         });
     };
     let count = |name, world: &World<'_>| {

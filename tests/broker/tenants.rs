@@ -8,7 +8,7 @@ use keyway_tests::command::Running;
 use keyway_tests::event_log::{EventLog, Kind};
 use keyway_tests::http_process::HttpProcess;
 use keyway_tests::world::{CLEAN, MemberBuilder, WAIT_TIMEOUT, World, progress};
-use keyway_tests::{http_service, released, wait};
+use keyway_tests::{count, http_service, released, wait};
 
 use crate::group::group;
 use crate::park::{plain_consumer, retry_topic};
@@ -42,8 +42,8 @@ fn stopped_with_deferred_tenant() -> World<'static> {
     let member = member(&world, "first").start();
     wait::until("a commit with the bad tenant's lanes", WAIT_TIMEOUT, || {
         let progress = progress(&world.committed().pop()?);
-        let is_read = progress.map().base().get() == RECORDS as i64;
-        (is_read && progress.key_offsets().len() == LANES).then_some(())
+        let is_read = count::exactly(progress.map().base().get(), RECORDS);
+        (is_read && count::exactly(progress.key_offsets().len(), LANES)).then_some(())
     });
     member.end();
     world
@@ -77,11 +77,11 @@ fn command_isolates_a_failing_tenant() {
         "--memory-budget=16MiB",
     ]);
     until_status(&member, "the good tenant's records", |status| {
-        status["totals"]["done"] == 400 && status["tenants"][0]["state"] == "outage"
+        count::exactly(&status["totals"]["done"], 400) && status["tenants"][0]["state"] == "outage"
     });
     IS_HEALED.store(true, Relaxed);
     let status = until_status(&member, "all records", |status| {
-        status["totals"]["done"] == 4_000
+        count::exactly(&status["totals"]["done"], 4_000)
     });
     assert_eq!(status["totals"]["dead_letters"], 0);
     assert!(

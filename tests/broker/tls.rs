@@ -12,8 +12,8 @@ use keyway_tests::cluster::{Authority, Backend, TlsCluster, USER};
 use keyway_tests::command::keyway;
 use keyway_tests::container::{Image, report_skipped};
 use keyway_tests::http_process::HttpProcess;
-use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, MemberBuilder, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 use serde_json::Value;
 
 /// Returns the cluster that the tests of this file share. It stops when the process exits.
@@ -181,7 +181,7 @@ fn assert_container_stops(image: &Image, world: &World<'_>, work: &[&str]) {
     let ends = world.cluster.end_offsets(&world.topic);
     wait::until("the new records are committed", WAIT_TIMEOUT, || {
         let committed = world.committed().into_iter().map(|part| part.offset);
-        committed.eq(ends.iter().copied()).then_some(())
+        count::each_exactly(committed, &ends).then_some(())
     });
     assert_eq!(running.user(), "65532:65532");
     let (status, _) = running.docker_stop();

@@ -5,8 +5,8 @@ use std::time::Duration;
 use keyway::{Causal, NotReady, Status};
 use keyway_tests::cluster::{Cluster, Config};
 use keyway_tests::proxy::{FETCH, OFFSET_COMMIT, Proxy};
-use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, Member, MemberBuilder, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 /// It gives a keep-alive commit every 2 s.
 const LEASE: Duration = Duration::from_secs(6);
@@ -37,7 +37,7 @@ fn until_kept_alive(member: &Member, proxy: &Proxy) {
     let before = commits();
     wait::until("keep-alive commits", WAIT_TIMEOUT, || {
         assert!(!is_lease_expired(&member.status()));
-        (commits() >= before + 6).then_some(())
+        count::at_least(commits(), before + 6).then_some(())
     });
 }
 
@@ -141,7 +141,8 @@ fn member_asks_only_for_its_topics() {
         || {
             let status = member.answer("GET", "/status").body;
             let status: serde_json::Value = serde_json::from_str(&status).expect("JSON");
-            (status["group_partitions"] == 2 && status["ownership"]["state"] == "complete")
+            (count::exactly(&status["group_partitions"], 2)
+                && status["ownership"]["state"] == "complete")
                 .then_some(())
         },
     );

@@ -12,8 +12,8 @@ use keyway::{Status, Trouble, TroubleKind};
 use keyway_tests::cluster::{Cluster, Config};
 use keyway_tests::command::{JsonOutput, run_json};
 use keyway_tests::proxy::{OFFSET_COMMIT, Proxy};
-use keyway_tests::wait;
 use keyway_tests::world::{Member, Protocol, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 const NODES: usize = 3;
 
@@ -272,7 +272,7 @@ fn leaderless_partitions_taint_no_others() {
     cluster.create_topic_with_replicas(&topic, 3, 1, &[]);
     let member = world.member("m").topics(&[&topic]).start();
     member.until("all are caught up", |status| {
-        status.partitions.len() == 3 && is_well(status)
+        count::exactly(status.partitions.len(), 3) && is_well(status)
     });
     let node = cluster.leader(&topic, 1).expect("a leader");
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use keyway_tests::cluster::{Cluster, Config};
+use keyway_tests::count;
 use keyway_tests::member_process::MemberProcess;
 use keyway_tests::proxy::Proxy;
 
@@ -31,7 +32,7 @@ fn assert_within_budget(cluster: &Cluster) {
         ];
         let mut member = MemberProcess::start(&arguments(cluster, &proxy.address(), &topic, &more));
         member.until("most of the backlog", WAIT_TIMEOUT, |status| {
-            status["completed"].as_u64() >= Some(PARTITIONS as u64 * RECORDS * 2 / 3)
+            count::at_least(&status["completed"], PARTITIONS as u64 * RECORDS * 2 / 3)
         });
         let (peak, brokers) = (
             member.peak_resident() / MIB,

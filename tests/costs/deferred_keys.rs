@@ -1,7 +1,7 @@
 //! The clients and the memory of a member that defers keys.
 
 use keyway_tests::cluster::Cluster;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::backlog::{self, Writer};
 use crate::{MIB, WAIT_TIMEOUT, member};
@@ -33,7 +33,7 @@ fn backlog_of_a_stuck_key_stays_in_the_log() {
     }
     writer.flush();
     member.until("the healthy records", WAIT_TIMEOUT, |status| {
-        status["completed"] == HEALTHY_RECORDS
+        count::exactly(&status["completed"], HEALTHY_RECORDS)
     });
     wait::until("the client for audits", WAIT_TIMEOUT, || {
         (member.clients() > 1).then_some(())
@@ -53,11 +53,12 @@ fn backlog_of_a_stuck_key_stays_in_the_log() {
     }
     writer.flush();
     member.until("the other keys", WAIT_TIMEOUT, |status| {
-        status["completed"] == HEALTHY_RECORDS + POISONED_RECORDS && status["deferred"] == 1
+        count::exactly(&status["completed"], HEALTHY_RECORDS + POISONED_RECORDS)
+            && status["deferred"] == 1
     });
     member.send_command("heal");
     member.until("the stuck key", WAIT_TIMEOUT, |status| {
-        status["completed"] == HEALTHY_RECORDS + 2 * POISONED_RECORDS
+        count::exactly(&status["completed"], HEALTHY_RECORDS + 2 * POISONED_RECORDS)
     });
     assert_eq!(member.clients(), 2);
     let peak = member.peak_resident() / MIB;

@@ -1,6 +1,7 @@
 //! Measures memory over a long exactly-once run.
 
 use keyway_tests::cluster::Cluster;
+use keyway_tests::count;
 use keyway_tests::member_process::MemberProcess;
 
 use crate::{ALL_CPUS, MIB, WAIT_TIMEOUT, arguments, backlog};
@@ -39,7 +40,7 @@ fn memory_does_not_grow_with_arenas() {
     let arguments = arguments(cluster, cluster.bootstrap(), &topic, &more);
     let mut member = MemberProcess::start_with_variables(&arguments, &[("MALLOC_ARENA_MAX", "64")]);
     member.until("the whole backlog", WAIT_TIMEOUT, |status| {
-        status["completed"].as_u64() >= Some(RECORDS)
+        count::at_least(&status["completed"], RECORDS)
     });
     let peak = member.peak_resident() / MIB;
     println!("{RECORDS} exactly-once records, 64 arenas: peak RSS {peak} MiB");

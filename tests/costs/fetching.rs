@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use keyway_tests::cluster::Cluster;
+use keyway_tests::count;
 
 use crate::{MIB, WAIT_TIMEOUT, backlog, member};
 
@@ -37,7 +38,7 @@ fn back_pressure_causes_little_refetching() {
         let has_pressure = status["full"] == true || status["paused"].as_u64() > Some(0);
         pressure_samples.set(pressure_samples.get() + u32::from(has_pressure));
         let idle = status["idle_millis"].as_u64().unwrap_or_default();
-        status["completed"].as_u64() == Some(records)
+        count::exactly(&status["completed"], records)
             && idle > STATISTICS_INTERVAL.as_millis() as u64 * 5
     });
     let report = member.stop();
@@ -80,7 +81,7 @@ fn compressed_backlog_is_not_refetched() {
         ];
         let mut member = member(cluster, &topic, &more);
         member.until("part of the backlog", WAIT_TIMEOUT, |status| {
-            status["completed"].as_u64() >= Some(COMPLETED)
+            count::at_least(&status["completed"], COMPLETED)
         });
         let report = member.stop();
         let [fetched, processed] = ["fetched_bytes", "processed_bytes"]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use keyway_tests::cluster::Cluster;
+use keyway_tests::count;
 
 use crate::{WAIT_TIMEOUT, backlog, member};
 
@@ -19,7 +20,7 @@ fn idle_member_uses_little_cpu() {
     let topic = backlog::topic(cluster, 12, 100);
     let mut member = member(cluster, &topic, &[]);
     member.until("all records are committed", WAIT_TIMEOUT, |status| {
-        status["completed"] == 1_200 && status["uncommitted"] == 0
+        count::exactly(&status["completed"], 1_200) && status["uncommitted"] == 0
     });
     let share = member.cpu_utilization(WINDOW);
     println!("idle on 12 partitions: {:.2} % of a core", share * 100.0);

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::sync::OnceLock;
 
 use keyway_tests::cluster::Cluster;
+use keyway_tests::count;
 use keyway_tests::member_process::MemberProcess;
 
 use crate::{ALL_CPUS, MIB, WAIT_TIMEOUT, backlog, member};
@@ -50,7 +51,7 @@ fn slow_handlers_stay_within_budget() {
         let paused = status["paused"].as_u64().unwrap_or_default();
         max_paused.set(paused.max(max_paused.get()));
         was_full.set(was_full.get() || status["full"] == true);
-        status["completed"].as_u64() == Some(records) && status["uncommitted"] == 0
+        count::exactly(&status["completed"], records) && status["uncommitted"] == 0
     });
     assert_within_budget(&member, "slow handlers");
     member.stop();
@@ -72,7 +73,7 @@ fn stalled_handlers_stay_within_budget() {
         WAIT_TIMEOUT,
         |status| {
             let logs = status["logs"].as_array().into_iter().flatten();
-            logs.filter(|log| log["buffered"] != 0).count() == PARTITIONS as usize
+            count::exactly(logs.filter(|log| log["buffered"] != 0).count(), PARTITIONS)
         },
     );
     assert_within_budget(&member, "stalled handlers");
@@ -86,12 +87,12 @@ fn failing_key_in_every_batch_stays_within_budget() {
     let records = PARTITIONS as u64 * RECORDS;
     let mut member = start(64, "poison=key-7");
     member.until("the other keys", WAIT_TIMEOUT, |status| {
-        status["completed"].as_u64() >= Some(records / 100 * 99)
+        count::at_least(&status["completed"], records / 100 * 99)
     });
     assert_within_budget(&member, "one key in a hundred fails");
     member.send_command("heal");
     member.until("the recovered key", WAIT_TIMEOUT, |status| {
-        status["completed"].as_u64() >= Some(records)
+        count::at_least(&status["completed"], records)
     });
     member.stop();
 }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use keyway_tests::cluster::Cluster;
 use keyway_tests::member_process::MemberProcess;
-use keyway_tests::random;
 use keyway_tests::wait;
+use keyway_tests::{count, random};
 
 use crate::backlog::Writer;
 use crate::{MIB, WAIT_TIMEOUT, member};
@@ -99,7 +99,7 @@ fn poisoned_key_keeps_memory_bounded() {
     let more = [format!("budget={BUDGET_MIB}"), "poison=poison".to_owned()];
     let mut member = member(cluster, &topic, &more);
     member.until("the assignment", WAIT_TIMEOUT, |status| {
-        status["partitions"] == PARTITIONS
+        count::exactly(&status["partitions"], PARTITIONS)
     });
     let traffic = Traffic::start(cluster, &topic);
     member.until("a failure of the poisoned key", WAIT_TIMEOUT, |status| {
@@ -112,7 +112,7 @@ fn poisoned_key_keeps_memory_bounded() {
         // Other keys keep completing, whatever is stuck before them.
         let goal = status_counter(&mut member, "completed") + RECORDS_PER_SECOND / 4;
         member.until("other keys make progress", WAIT_TIMEOUT, |status| {
-            status["completed"].as_u64() >= Some(goal)
+            count::at_least(&status["completed"], goal)
         });
         let status = member.status();
         let (chars, limit) = (status["map_chars"].as_u64(), status["map_limit"].as_u64());
@@ -131,7 +131,7 @@ fn poisoned_key_keeps_memory_bounded() {
     member.until(&all, WAIT_TIMEOUT, |status| {
         let logs = status["logs"].as_array().into_iter().flatten();
         let done: u64 = logs.filter_map(|log| log["base"].as_u64()).sum();
-        done == written && status["uncommitted"] == 0
+        count::exactly(done, written) && status["uncommitted"] == 0
     });
     member.stop();
     println!(

@@ -2,6 +2,7 @@
 
 use keyway_tests::benchmarks::median;
 use keyway_tests::cluster::Cluster;
+use keyway_tests::count;
 use keyway_tests::member_process::MemberProcess;
 
 use crate::{ALL_CPUS, WAIT_TIMEOUT, backlog, member};
@@ -44,7 +45,7 @@ fn librdkafka_does_not_spin_under_back_pressure() {
 /// Returns the CPU time that the process needs for all records.
 fn measure_cpu(mut process: MemberProcess) -> CpuSeconds {
     process.until("the whole backlog", WAIT_TIMEOUT, |status| {
-        status["completed"] == RECORDS
+        count::exactly(&status["completed"], RECORDS)
     });
     CpuSeconds {
         all: process.cpu(),

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use keyway_tests::benchmarks::numeric_options;
 use keyway_tests::cluster::{Cluster, Config, send_blocking};
+use keyway_tests::count;
 use keyway_tests::member_process::MemberProcess;
 
 const MIB: f64 = 1_048_576.0;
@@ -124,7 +125,7 @@ fn main() -> ExitCode {
         "property.topic.metadata.refresh.interval.ms=2000".to_owned(),
     ]);
     member.until("the assignment", WAIT_TIMEOUT, |status| {
-        status["partitions"].as_u64() >= Some(PARTITIONS as u64)
+        count::at_least(&status["partitions"], PARTITIONS)
     });
 
     let began = Instant::now();

@@ -12,8 +12,8 @@ use keyway_tests::cluster::{Cluster, Committed, Produced, set_session_timeout};
 use keyway_tests::command::Running;
 use keyway_tests::crash_point::CrashPoint;
 use keyway_tests::event_log::{EventLog, Kind, record_kill};
-use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, Protocol, progress};
+use keyway_tests::{count, wait};
 
 /// The timeout for any single step on a busy machine.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -315,7 +315,9 @@ impl<'c> Fleet<'c> {
     /// Waits until every produced record is finished.
     pub(crate) fn until_all_finished(&self) {
         let fed = self.produced_count();
-        let all = wait::try_until(WAIT_TIMEOUT, || (self.finished() >= fed).then_some(()));
+        let all = wait::try_until(WAIT_TIMEOUT, || {
+            count::at_least(self.finished(), fed).then_some(())
+        });
         assert!(
             all.is_some(),
             "only {} of {fed} records finished",
@@ -326,7 +328,7 @@ impl<'c> Fleet<'c> {
     /// Waits until every produced record is committed.
     pub(crate) fn until_all_committed(&self) {
         wait::until("everything is committed", WAIT_TIMEOUT, || {
-            (self.committed() == self.log_end_offsets()).then_some(())
+            count::each_exactly(self.committed(), &self.log_end_offsets()).then_some(())
         });
     }
 

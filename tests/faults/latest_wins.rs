@@ -8,7 +8,7 @@ use std::time::Duration;
 use keyway_tests::command::Running;
 use keyway_tests::random::{Random, number, seed};
 use keyway_tests::world::{WAIT_TIMEOUT, World};
-use keyway_tests::{http_service, wait};
+use keyway_tests::{count, http_service, wait};
 
 const KEYS: usize = 40;
 const BATCH: usize = 2_000;
@@ -62,7 +62,7 @@ fn newest_value_survives_kills() {
         let target = store().writes + random.below(1..KEYS as u64 / 2) as usize;
         let member = Running::start(&arguments);
         wait::until("some writes", WAIT_TIMEOUT, || {
-            (store().writes >= target).then_some(())
+            count::at_least(store().writes, target).then_some(())
         });
         member.kill();
     }
@@ -73,7 +73,7 @@ fn newest_value_survives_kills() {
             .committed()
             .into_iter()
             .map(|commit| commit.offset as usize);
-        (offsets.sum::<usize>() == records).then_some(())
+        count::exactly(offsets.sum::<usize>(), records).then_some(())
     });
     let newest: BTreeMap<_, _> = (records - KEYS..records)
         .map(|value| (value % KEYS, value))

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use keyway_tests::cluster::Cluster;
 use keyway_tests::event_log::Kind;
-use keyway_tests::wait;
 use keyway_tests::world::Protocol;
+use keyway_tests::{count, wait};
 
 use crate::fleet::{Fleet, WAIT_TIMEOUT};
 
@@ -45,7 +45,7 @@ fn assert_zombie_cannot_commit(protocol: Protocol) {
     wait::until(
         "the member to be paused is processing",
         WAIT_TIMEOUT,
-        || (fleet.log(paused).count(Kind::Start) > starts + 20).then_some(()),
+        || count::more_than(fleet.log(paused).count(Kind::Start), starts + 20).then_some(()),
     );
     fleet.pause(paused);
 
@@ -56,7 +56,7 @@ fn assert_zombie_cannot_commit(protocol: Protocol) {
     wait::until(
         "the zombie reports its lost partitions",
         WAIT_TIMEOUT,
-        || (fleet.log(paused).count(Kind::Lost) >= owned).then_some(()),
+        || count::at_least(fleet.log(paused).count(Kind::Lost), owned).then_some(()),
     );
     // The zombie rejoins and gets a share of the partitions.
     fleet.until_owned_by(&[paused, other]);

@@ -9,8 +9,8 @@ use keyway_tests::checker::outputs::{Input, Moment, RunStats, verify};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::member_process::MemberProcess;
 use keyway_tests::random::Random;
-use keyway_tests::wait;
 use keyway_tests::world::Protocol;
+use keyway_tests::{count, wait};
 
 use crate::fleet::{WAIT_TIMEOUT, new_group};
 
@@ -229,7 +229,7 @@ impl<'c> Pipeline<'c> {
         let all = wait::try_until(WAIT_TIMEOUT, || {
             held = self.status_values("partitions");
             let all_have_one = held.iter().all(|&held| held > 0);
-            (all_have_one && held.iter().sum::<u64>() == PARTITIONS as u64).then_some(())
+            (all_have_one && count::exactly(held.iter().sum::<u64>(), PARTITIONS)).then_some(())
         });
         assert!(all.is_some(), "the members own {held:?} partitions");
     }
@@ -306,7 +306,7 @@ impl<'c> Pipeline<'c> {
             self.status_values("partitions");
             let found = self.cluster.committed(&self.group, &self.input);
             committed = found.iter().map(|committed| committed.offset).collect();
-            (committed == ends).then_some(())
+            count::each_exactly(committed.iter().copied(), &ends).then_some(())
         });
         let mut statuses = || -> Vec<_> {
             let members = self

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use keyway_offsets::Offset;
 use keyway_tests::cluster::{Cluster, RESTARTABLE, Record};
-use keyway_tests::wait;
 use keyway_tests::world::progress;
+use keyway_tests::{count, wait};
 
 use crate::fleet::{Fleet, WAIT_TIMEOUT, default_protocol, sleep_millis};
 
@@ -86,7 +86,7 @@ fn commits_follow_acks_and_last_outputs_are_in_order() {
                 .push(at.offset);
         }
         wait::until("outputs", WAIT_TIMEOUT, || {
-            (written() > before + 300).then_some(())
+            count::more_than(written(), before + 300).then_some(())
         });
         match fault {
             Fault::Kill => fleet.kill(slot),

@@ -10,8 +10,8 @@ use keyway::partition_of;
 use keyway_stages::WAKE_HEADER;
 use keyway_tests::cluster::{Cluster, Received, Record, set_session_timeout};
 use keyway_tests::command::Running;
-use keyway_tests::wait;
 use keyway_tests::world::Protocol;
+use keyway_tests::{count, wait};
 
 use crate::fleet::{WAIT_TIMEOUT, backlog, default_protocol};
 
@@ -109,11 +109,13 @@ impl Fixture {
                 WAIT_TIMEOUT,
                 || {
                     assert!(member.ended().is_none(), "{}", self.log());
-                    let is_worth_reading =
-                        self.cluster.end_offsets(&topic).iter().sum::<i64>() >= count as i64;
+                    let is_worth_reading = count::at_least(
+                        self.cluster.end_offsets(&topic).iter().sum::<i64>(),
+                        count,
+                    );
                     is_worth_reading
                         .then(|| self.cluster.read(&topic))
-                        .filter(|records| records.len() >= count)
+                        .filter(|records| count::at_least(records.len(), count))
                 },
             )
         });

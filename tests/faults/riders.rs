@@ -8,7 +8,7 @@ use keyway::{Assigned, Keyway, Record, Rider};
 use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway_rider::read;
 use keyway_tests::cluster::Cluster;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use keyway_tests::command::Running;
 
@@ -56,7 +56,7 @@ fn holes_and_rider_survive_a_kill() {
         let map = metadata.map.expect("a valid hole map").map;
         let offsets = (0..RECORDS as i64).filter_map(Offset::new);
         let incomplete = offsets.filter(|&offset| !map.is_complete(offset));
-        (incomplete.count() == RECORDS / KEYS).then_some(())
+        count::exactly(incomplete.count(), RECORDS / KEYS).then_some(())
     });
     running.kill();
 
@@ -93,7 +93,11 @@ fn holes_and_rider_survive_a_kill() {
         .filter(|&offset| !map.is_complete(Offset::new(offset).expect("a valid offset")))
         .collect();
     wait::until("the incomplete records", WAIT_TIMEOUT, || {
-        (ran.lock().expect("an unpoisoned lock").len() >= incomplete.len()).then_some(())
+        count::at_least(
+            ran.lock().expect("an unpoisoned lock").len(),
+            incomplete.len(),
+        )
+        .then_some(())
     });
     engine.drain(WAIT_TIMEOUT);
     engine.wait().expect("a graceful shutdown");

@@ -6,8 +6,8 @@ use keyway_tests::checker::{Evidence, verify};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::command::Running;
 use keyway_tests::event_log::{EventLog, Kind, record_kill};
-use keyway_tests::wait;
 use keyway_tests::world::CLEAN;
+use keyway_tests::{count, wait};
 
 const RECORDS: usize = 100;
 
@@ -71,7 +71,7 @@ fn kill_during_drain_repeats_only_in_flight() {
 
     let mut slow = start(HANDLER);
     wait::until("handlers", WAIT_TIMEOUT, || {
-        (count(Kind::Start) >= CONCURRENCY).then_some(())
+        count::at_least(count(Kind::Start), CONCURRENCY).then_some(())
     });
     slow.signal("TERM");
     let kill_at = Instant::now() + GRACE_PERIOD;
@@ -83,8 +83,9 @@ fn kill_during_drain_repeats_only_in_flight() {
         WAIT_TIMEOUT,
         || {
             let committed = cluster.committed(&group, &topic).pop()?.offset;
-            (committed == 2 * CONCURRENCY as i64 && count(Kind::Start) == 3 * CONCURRENCY)
-                .then_some(())
+            (count::exactly(committed, 2 * CONCURRENCY as i64)
+                && count::exactly(count(Kind::Start), 3 * CONCURRENCY))
+            .then_some(())
         },
     );
     assert_eq!(slow.ended(), None, "the drain is still running");
@@ -98,7 +99,7 @@ fn kill_during_drain_repeats_only_in_flight() {
 
     let fast = start("noop");
     wait::until("the remaining records", WAIT_TIMEOUT, || {
-        (count(Kind::Done) >= RECORDS).then_some(())
+        count::at_least(count(Kind::Done), RECORDS).then_some(())
     });
     fast.signal("TERM");
     let end = fast.join(WAIT_TIMEOUT);

@@ -7,8 +7,8 @@ use std::path::Path;
 use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway_tests::event_log::{EventLog, Kind};
 use keyway_tests::member_process::MemberProcess;
-use keyway_tests::wait;
 use keyway_tests::world::{WAIT_TIMEOUT, World, progress};
+use keyway_tests::{count, wait};
 
 const KEYS: usize = 1_000;
 const STUCK_KEY: &str = "key-0";
@@ -60,7 +60,8 @@ fn committed_records(world: &World<'_>, stuck: &BTreeSet<RecordId>) -> BTreeSet<
 fn until_incomplete(world: &World<'_>, stuck: &BTreeSet<RecordId>) {
     let expected = &produced_records(world) - stuck;
     wait::until("the other records are committed", WAIT_TIMEOUT, || {
-        (committed_records(world, stuck) == expected).then_some(())
+        let wrong = &committed_records(world, stuck) ^ &expected;
+        count::exactly(wrong.len(), 0).then_some(())
     });
 }
 
@@ -143,7 +144,7 @@ fn run_through_sigkill(backlog: usize) {
     first.status();
     stuck.extend(fill(&world, 2));
     first.until("a record of each key in flight", WAIT_TIMEOUT, |status| {
-        status["running"] == KEYS
+        count::exactly(&status["running"], KEYS)
     });
     first.kill();
     let stored = committed_records(&world, &stuck);
@@ -155,7 +156,8 @@ fn run_through_sigkill(backlog: usize) {
     add_partition(&world, &mut stuck);
     second.send_command("heal");
     wait::until("all records are committed", WAIT_TIMEOUT, || {
-        (committed_records(&world, &stuck) == produced_records(&world)).then_some(())
+        let missing = &produced_records(&world) - &committed_records(&world, &stuck);
+        count::exactly(missing.len(), 0).then_some(())
     });
     second.stop();
     assert_eq!(counted_records(&world), world.produced().len());

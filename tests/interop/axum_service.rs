@@ -3,8 +3,8 @@
 use std::fs;
 
 use keyway_tests::command::{Running, example_path};
-use keyway_tests::wait;
 use keyway_tests::world::WAIT_TIMEOUT;
+use keyway_tests::{count, wait};
 
 #[test]
 fn engine_and_server_stop_together() {
@@ -18,7 +18,7 @@ fn engine_and_server_stop_together() {
         wait::until("three records, and readiness", WAIT_TIMEOUT, || {
             let text = fs::read_to_string(&log)
                 .ok()
-                .filter(|text| text.matches("charged").count() == 3)?;
+                .filter(|text| count::exactly(text.matches("charged").count(), 3))?;
             let url = text.lines().find(|line| line.starts_with("http://"))?;
             (minreq::get(format!("{url}ready"))
                 .with_timeout(30)

@@ -4,7 +4,7 @@ use keyway_tests::cluster::Cluster;
 use keyway_tests::command::{Running, example_path};
 use keyway_tests::schema_registry::SchemaRegistry;
 use keyway_tests::world::WAIT_TIMEOUT;
-use keyway_tests::{peers, wait};
+use keyway_tests::{count, peers, wait};
 use rusqlite::Connection;
 
 type Table = Vec<(i64, Option<String>, String)>;
@@ -47,7 +47,9 @@ fn table_equals_the_source_after_sigkill() {
 
     let first = start();
     wait::until("some rows", WAIT_TIMEOUT, || {
-        read_table(&file).ok().filter(|table| table.len() > 300)
+        read_table(&file)
+            .ok()
+            .filter(|table| count::more_than(table.len(), 300))
     });
     first.kill();
     assert!(!is_committed(), "the kill came too late");

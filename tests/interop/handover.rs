@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use keyway::MapFormat;
 use keyway_offsets::{DEFAULT_MAX_WINDOW, Encoding, Offset};
 use keyway_tests::cluster::Committed;
+use keyway_tests::count;
 use keyway_tests::http_process::HttpProcess;
 use keyway_tests::peer::{Peer, Processed, Until};
 use keyway_tests::world::{CLEAN, World};
@@ -211,7 +212,7 @@ fn many_partitions_move_to_keyway_and_back() {
         .start();
     world.until_finished(by_java.len() - by_keyway.len());
     world.until("the failing records have started too", |seen| {
-        seen.started().len() >= by_java.len()
+        count::at_least(seen.started().len(), by_java.len())
     });
     keyway.end();
     let mut ran = started_by(&world, "keyway");

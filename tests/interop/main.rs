@@ -22,8 +22,8 @@ mod web_services;
 use keyway_tests::cluster::Cluster;
 use keyway_tests::command::{JsonOutput, run_json};
 use keyway_tests::peer::{Peer, Report, Until};
-use keyway_tests::wait;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 /// Runs `keyway group <verb>` for this world's group.
 fn group(world: &World<'_>, verb: &str, more: &[&str]) -> JsonOutput {
@@ -42,11 +42,7 @@ fn catch_up(peer: &Peer, cluster: &Cluster, group: &str, topic: &str) -> Report 
     running.wait_for(1);
     let reached = wait::try_until(WAIT_TIMEOUT, || {
         let committed = cluster.committed(group, topic);
-        committed
-            .iter()
-            .map(|at| &at.offset)
-            .eq(&ends)
-            .then_some(())
+        count::each_exactly(committed.iter().map(|at| at.offset), &ends).then_some(())
     });
     let report = running.stop();
     assert!(

@@ -10,7 +10,7 @@ use std::time::Duration;
 use keyway::{Builder, CommitMode, MapFormat, MapsWithoutEpoch, StopReason};
 use keyway_tests::cluster::{Cluster, Config};
 use keyway_tests::world::{World, holes};
-use keyway_tests::{java, wait};
+use keyway_tests::{count, java, wait};
 
 /// The timeout for starting MirrorMaker and copying everything.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -133,7 +133,7 @@ fn assert_nothing_is_skipped(world: &World<'_>, configure: fn(Builder) -> Builde
     let translated = world.committed()[0].offset;
     let member = world.member("target").with(configure).start();
     wait::until("the log end offset is committed", WAIT_TIMEOUT, || {
-        (world.committed()[0].offset == RECORDS).then_some(())
+        count::exactly(world.committed()[0].offset, RECORDS).then_some(())
     });
     member.end();
     let skipped: Vec<i64> = world.seen(|seen| {
@@ -160,7 +160,9 @@ fn failover_runs_every_unfinished_record() {
     let [compact, java] = sources.each_ref().map(|world| failed_over(world, &target));
     mirror.until("the records and both groups", || {
         let has_commit = |world: &World<'_>| !world.committed().is_empty();
-        target.end_offsets(&compact.topic) == [RECORDS] && has_commit(&compact) && has_commit(&java)
+        count::each_exactly(target.end_offsets(&compact.topic), &[RECORDS])
+            && has_commit(&compact)
+            && has_commit(&java)
     });
     drop(mirror);
     for (source, copy) in sources.iter().zip([&compact, &java]) {

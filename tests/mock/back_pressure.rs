@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use keyway::{Outcome, Record, TopicPartition};
+use keyway_tests::count;
 
 use crate::world::{Gate, OpenOnDrop, WAIT_TIMEOUT, World};
 
@@ -58,7 +59,7 @@ fn hot_partition_is_paused_and_starves_none() {
             .iter()
             .find(|part| part.partition.partition == 0);
         max = max.max(hot.map_or(0, |part| part.buffered));
-        (cold(&run) == 1_000).then_some(())
+        count::exactly(cold(&run), 1_000).then_some(())
     });
     assert!(
         (1_000..=7_000).contains(&max),
@@ -198,7 +199,7 @@ fn stuck_large_backlogs_block_no_other_partition() {
     let mut max = 0;
     keyway_tests::wait::until("the remaining good records", WAIT_TIMEOUT, || {
         max = max.max(run.status().buffered_bytes);
-        (run.seen.done().len() >= rest).then_some(())
+        count::at_least(run.seen.done().len(), rest).then_some(())
     });
     let stuck = |status: &keyway::Status| {
         let parts = status.partitions.iter();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyway::{Builder, Engine, Record, Report, StopReason};
+use keyway_tests::count;
 use tokio::runtime::{Builder as Tokio, Runtime};
 use tokio::task::{LocalSet, spawn_blocking};
 
@@ -37,15 +38,13 @@ fn start(builder: Builder) -> Engine {
         .expect("started")
 }
 
-/// Waits for a condition without blocking a thread, at most for [`WAIT_TIMEOUT`].
+/// Waits for a condition without blocking a thread.
 async fn until(condition: impl Fn() -> bool) {
-    let waiting = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let waited = tokio::time::timeout(WAIT_TIMEOUT, waiting).await;
-    waited.expect("the condition is met in time");
+    let mut timeout = count::Timeout::start(WAIT_TIMEOUT);
+    while !timeout.poll(&condition) {
+        assert!(!timeout.is_expired(), "timed out");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
 }
 
 #[track_caller]
@@ -155,7 +154,7 @@ fn thread_handlers_and_commit_need_no_runtime() {
             .expect("a valid configuration")
             .start()
             .expect("started");
-        until(|| engine.status().completed == RECORDS).await;
+        until(|| count::exactly(engine.status().completed, RECORDS)).await;
         assert_eq!(engine.commit(WAIT_TIMEOUT), Ok(()));
         engine.stop(WAIT_TIMEOUT);
         assert_done(engine.wait());

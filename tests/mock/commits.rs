@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use keyway::testing::{MockFault, MockRequest};
 use keyway::{CommitMode, Outcome, Record, Status, StopReason};
+use keyway_tests::count;
 
 use crate::world::{Gate, Run, WAIT_TIMEOUT, World};
 
@@ -66,7 +67,7 @@ fn assert_completes(world: &World, run: Run) {
     // librdkafka's retries may outlast the session. The broker may then show offset 10 before a late commit overwrites
     // it, and the next assignment has nothing uncommitted until it reruns a record. Only the engine knows both.
     run.until_status("an acknowledged commit of offset 10", |status| {
-        matches!(&status.partitions[..], [only] if only.committed == Some(10) && !only.uncommitted)
+        matches!(&status.partitions[..], [only] if count::exactly(only.committed, 10) && !only.uncommitted)
     });
     world.until_committed(10);
     run.stop();
@@ -151,7 +152,7 @@ fn unknown_member_rejoins() {
         (run.seen.lost() == 1).then_some(())
     });
     keyway_tests::wait::until("the reassignment", WAIT_TIMEOUT, || {
-        (run.seen.assigned() == 2).then_some(())
+        count::exactly(run.seen.assigned(), 2).then_some(())
     });
     world.until_committed(10);
     run.stop();
@@ -241,7 +242,9 @@ fn learns_broker_metadata_limit() {
         status.partitions.len() == 1 && !status.partitions[0].uncommitted && status.running == 0
     };
     run.until_status("all committed", |status| {
-        clean(status) && status.completed > 200 && status.completed + status.retries as u64 == 400
+        count::exactly(status.completed + status.retries as u64, 400)
+            && count::more_than(status.completed, 200)
+            && clean(status)
     });
     let (_, metadata) = world.committed(0).expect("a commit");
     let before = run.status().metadata_limit;
@@ -320,7 +323,9 @@ fn explicit_commit_returns_when_stored() {
             .handler(|_: &Record| ())
     });
     run.until_done(10);
-    run.until_status("all complete", |status| status.completed == 10);
+    run.until_status("all complete", |status| {
+        count::exactly(status.completed, 10)
+    });
     run.engine.commit(WAIT_TIMEOUT).expect("acknowledged");
     assert_eq!(world.committed(0), Some((10, String::new())));
     run.stop();

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use keyway::{Failure, Keyway, Output, Record};
+use keyway_tests::count;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -114,7 +115,9 @@ fn stalled_stream_does_not_delay_stop() {
     let builder = world.builder().stuck_after(Duration::from_millis(100));
     let (builder, _records) = builder.concurrency(2).stream();
     let run = Run::of(builder);
-    run.until_status("two stuck records", |status| status.stuck >= 2);
+    run.until_status("two stuck records", |status| {
+        count::at_least(status.stuck, 2)
+    });
     assert_eq!(run.status().replaced, 0);
     let report = run.stop();
     assert_eq!((report.failed, report.left_running), (0, 0));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use keyway::{NotReady, Record, TopicPartition};
 use keyway_tests::raw_produce::{Batch, append};
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::world::{Run, WAIT_TIMEOUT, World};
 
@@ -82,7 +82,7 @@ fn unreadable_batch_blocks_only_its_partition() {
     });
     let held = UNREADABLE_BATCHES.len();
     wait::try_until(WAIT_TIMEOUT, || {
-        (blocked_partitions(&run).len() == held).then_some(())
+        count::exactly(blocked_partitions(&run).len(), held).then_some(())
     })
     .unwrap_or_else(|| {
         panic!("{:#?} {:?}", run.engine.health(), run.engine.ended());

@@ -11,7 +11,7 @@ use keyway::{
 };
 use keyway_tests::cluster::{Received, read_topic};
 use keyway_tests::listeners::take_down;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::world::{Event, Run, WAIT_TIMEOUT, World, without_timeouts};
 
@@ -86,7 +86,9 @@ fn exhausted_record_is_dead_lettered() {
         (authorization_error(&status), &status.dead_letter_error),
         (None, &None)
     );
-    run.until_status("the dead letter count", |status| status.dead_letters == 2);
+    run.until_status("the dead letter count", |status| {
+        count::exactly(status.dead_letters, 2)
+    });
     let report = run.stop();
     assert_eq!((report.records, report.failed, report.left_open), (4, 4, 0));
     let with_dead_letters = read_dead_letters(&world);

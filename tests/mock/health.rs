@@ -8,7 +8,7 @@ use std::time::Duration;
 use keyway::testing::{MockFault, MockRequest};
 use keyway::{DeniedWhat, Health, NotReady, Record, Route, TopicPartition};
 use keyway_tests::listeners::take_down;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::world::{Event, Gate, OpenOnDrop, Run, WAIT_TIMEOUT, World};
 
@@ -178,7 +178,7 @@ fn replacements_are_limited() {
     world.produce(5, 5);
     // Two workers plus one replacement are stuck. With another replacement these records would run.
     run.until_status("the new records to be buffered", |status| {
-        status.buffered == 8
+        count::exactly(status.buffered, 8)
     });
     run.until_status("time for another replacement to pass", |status| {
         status.oldest_running > Some(4 * STUCK_AFTER)
@@ -261,7 +261,7 @@ fn stuck_record_never_runs_concurrently() {
         .broker
         .fail_requests(MockRequest::Heartbeat, &[MockFault::UnknownMember]);
     wait::until("the reassignment", WAIT_TIMEOUT, || {
-        (run.seen.assigned() == 2).then_some(())
+        count::exactly(run.seen.assigned(), 2).then_some(())
     });
     run.until_status("a lane that waits for the stuck call", |status| {
         status.partitions.iter().any(|part| part.stale_lanes == 1) && status.replaced == 1
@@ -386,7 +386,7 @@ fn commit_acl_error_delays_no_stop_or_revoke() {
                 (run.seen.revoked() == 1).then_some(())
             });
             wait::until("the next assignment", WAIT_TIMEOUT, || {
-                (run.seen.assigned() + other.seen.assigned() == 2).then_some(())
+                count::exactly(run.seen.assigned() + other.seen.assigned(), 2).then_some(())
             });
             let (offset, _) = wait::until("the commit", WAIT_TIMEOUT, || world.committed(0));
             assert_eq!(offset, 0, "commits are still denied");

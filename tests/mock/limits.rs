@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use keyway::{LimitError, Rate, Record};
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::world::{Gate, OpenOnDrop, Run, WAIT_TIMEOUT, World};
 
@@ -33,7 +33,7 @@ fn rate_is_enforced_until_removed() {
     let took = first_arrival.get().expect("a record").elapsed();
     assert!(took >= Duration::from_millis(950), "{took:?}");
     run.until_status("the rate limiter to hold records", |status| {
-        status.paced || status.completed > 1_500
+        status.paced || count::more_than(status.completed, 1_500)
     });
     run.engine
         .limits()
@@ -74,7 +74,9 @@ fn gated_handler(gate: &Gate, in_flight: &InFlight) -> impl Fn(&Record) + Send +
 }
 
 fn until_in_flight(run: &Run, in_flight: &InFlight, calls: usize) {
-    let met = wait::try_until(WAIT_TIMEOUT, || (in_flight.now() == calls).then_some(()));
+    let met = wait::try_until(WAIT_TIMEOUT, || {
+        count::exactly(in_flight.now(), calls).then_some(())
+    });
     assert!(
         met.is_some(),
         "unexpected number of in-flight calls: {}, status {:?}",
@@ -102,7 +104,7 @@ fn threads_are_added_and_retired_gracefully() {
         status
             .routes
             .iter()
-            .any(|route| route.leaving == 11 && route.concurrency == 1)
+            .any(|route| count::exactly(route.leaving, 11) && route.concurrency == 1)
     });
     assert_eq!(in_flight.now(), 12, "no call is cancelled");
     gate.open();

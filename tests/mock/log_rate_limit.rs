@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use keyway::testing::{MockFault, MockRequest, TestEngine};
 use keyway::{ClientConfig, DeadLetters, Exhausted, Failure, Keyway, Output, Record, Retry};
-use keyway_tests::{telemetry, wait};
+use keyway_tests::{count, telemetry, wait};
 
 use crate::world::{WAIT_TIMEOUT, World};
 
@@ -35,7 +35,7 @@ fn failures_log_ten_times_then_summaries() {
     let before = logged_lines().len();
     run.until_status("more failures", {
         let failed = run.status().failed;
-        move |status| status.failed > failed + 100
+        move |status| count::more_than(status.failed, failed + 100)
     });
     let failed = run.status().failed;
     run.stop();
@@ -146,7 +146,9 @@ fn dead_letters_are_summarized_at_shutdown() {
             .dead_letters(DeadLetters::headers("lettered.dead"))
             .handler(|_: &Record| Err::<(), _>(Failure::dead_letter("no such account")))
     });
-    run.until_status("all dead letters", |status| status.dead_letters == 200);
+    run.until_status("all dead letters", |status| {
+        count::exactly(status.dead_letters, 200)
+    });
     run.stop();
     let letters = "a dead letter: no further attempt";
     assert_eq!(count_log_lines("WARN", letters, "lettered-0"), 10);

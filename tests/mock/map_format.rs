@@ -8,7 +8,7 @@ use std::time::Duration;
 use keyway::offsets::DEFAULT_CAP_CHARS;
 use keyway::testing::{MockFault, MockRequest};
 use keyway::{CommitMode, Outcome, Record};
-use keyway_tests::{telemetry, wait};
+use keyway_tests::{count, telemetry, wait};
 
 use crate::world::{Gate, Run, WAIT_TIMEOUT, World};
 
@@ -35,7 +35,10 @@ fn shifted_commit_runs_the_unfinished_record() {
     let builder = world.builder().group("mirrored");
     let run = Run::of(builder.handler(|_: &Record| ()));
     run.until_status("the end of the log", |status| {
-        status.partitions.iter().any(|part| part.base == 10)
+        status
+            .partitions
+            .iter()
+            .any(|part| count::exactly(part.base, 10))
     });
     assert_eq!(
         run.seen.done().len(),

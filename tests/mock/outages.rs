@@ -7,7 +7,7 @@ use std::time::Duration;
 use keyway::Record;
 use keyway::testing::{MockFault, MockRequest};
 use keyway_tests::listeners::take_down;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::world::{Gate, OpenOnDrop, Run, WAIT_TIMEOUT, World, without_timeouts};
 
@@ -81,7 +81,7 @@ fn start_and_take_broker_down(world: &World, gate: &Gate) -> Run {
     run.until_done(5);
     gate.until_blocking();
     run.until_status("the remaining records to be buffered", |status| {
-        status.buffered == 5
+        count::exactly(status.buffered, 5)
     });
     take_down(&world.broker);
     run

@@ -14,7 +14,7 @@ use keyway::{
 };
 use keyway_tests::cluster::{Received, read_topic};
 use keyway_tests::listeners::take_down;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::world::{WAIT_TIMEOUT, World, without_timeouts};
 
@@ -100,7 +100,7 @@ fn outputs_precede_commit_and_keep_key_order() {
         world.until_committed(3_000);
         run.seen.assert_each_done_once(3_000);
         run.until_status("no output in flight", |status| {
-            (status.sent, status.sending, status.output_bytes) == (3_000, 0, 0)
+            count::exactly(status.sent, 3_000) && (status.sending, status.output_bytes) == (0, 0)
         });
         let report = run.stop();
         assert_eq!((report.records, report.failed), (3_000, 0));
@@ -218,11 +218,13 @@ fn outage_uses_no_attempt_and_shows() {
                 echo(record)
             })
     });
-    run.until_status("records at workers", |status| status.running == 10);
+    run.until_status("records at workers", |status| {
+        count::exactly(status.running, 10)
+    });
     take_down(&world.broker);
     gate.open();
     run.until_status("the send error in the status", |status| {
-        status.send_error.is_some() && status.sending == 10
+        count::exactly(status.sending, 10) && status.send_error.is_some()
     });
     assert_eq!(run.status().failed, 0);
     world.broker.broker_up(1).expect("a broker");
@@ -256,7 +258,7 @@ fn revoke_cancels_resends() {
             .property("message.timeout.ms", "500")
     });
     run.until_status("outputs that are delayed", |status| {
-        status.sending == 5 && status.send_error.is_some()
+        count::exactly(status.sending, 5) && status.send_error.is_some()
     });
     world
         .broker
@@ -264,7 +266,7 @@ fn revoke_cancels_resends() {
     wait::until("the old sends to be cancelled", WAIT_TIMEOUT, || {
         let failures = run.seen.failures();
         let left = |text: &&String| text.contains("was revoked or lost");
-        (failures.iter().filter(left).count() == 5).then_some(())
+        count::exactly(failures.iter().filter(left).count(), 5).then_some(())
     });
     world.broker.clear_faults(MockRequest::Produce);
     world.until_committed(5);
@@ -301,7 +303,7 @@ fn release_waits_for_purge() {
         .start()
         .expect("started");
     wait::until("queued outputs", WAIT_TIMEOUT, || {
-        (engine.status().sending == 5).then_some(())
+        count::exactly(engine.status().sending, 5).then_some(())
     });
     world
         .broker
@@ -469,7 +471,9 @@ fn in_flight_output_bytes_are_limited() {
         .expect("a broker");
     world.until_committed(400);
     // The mock keeps only the last few megabytes of a log.
-    run.until_status("all outputs sent", |status| status.sent == 400);
+    run.until_status("all outputs sent", |status| {
+        count::exactly(status.sent, 400)
+    });
     run.stop();
 }
 
@@ -501,7 +505,7 @@ fn replaced_producer_error_clears_on_send() {
         is_denied(status, &DeniedWhat::Cluster)
     });
     run.until_status("all sent, and no error left", |status| {
-        status.sent == 10 && status.send_error.is_none() && status.health.is_ready()
+        count::exactly(status.sent, 10) && status.send_error.is_none() && status.health.is_ready()
     });
     run.seen.assert_each_done_once(10);
     let report = run.stop();

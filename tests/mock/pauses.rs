@@ -3,6 +3,7 @@
 //! Needs the wall clock: the pause races with real workers and librdkafka's fetching.
 
 use keyway::{Record, TopicPartition};
+use keyway_tests::count;
 
 use crate::world::{Gate, OpenOnDrop, World};
 
@@ -47,7 +48,7 @@ fn paused_partition_blocks_no_other() {
         part.map_or(0, |part| part.running)
     };
     keyway_tests::wait::until("the other partition", crate::world::WAIT_TIMEOUT, || {
-        (of(1) == 200).then_some(())
+        count::exactly(of(1), 200).then_some(())
     });
     gate.open();
     // In-flight records are finished and committed, and nothing more starts.
@@ -62,7 +63,7 @@ fn paused_partition_blocks_no_other() {
     assert!(stopped_at < 200, "the pause took effect before the end");
     world.produce(400, 40);
     keyway_tests::wait::until("the other partition", crate::world::WAIT_TIMEOUT, || {
-        (of(1) == 400).then_some(())
+        count::exactly(of(1), 400).then_some(())
     });
     assert_eq!((of(0), running(&run)), (stopped_at, 0));
     assert_eq!(run.seen.started().len(), started + 200);
@@ -100,7 +101,7 @@ fn lag_grows_while_a_partition_is_paused() {
     // A fetch that was in flight may still see the first records.
     for waiting in [100, 200] {
         world.produce(100, 10);
-        run.until_status("the lag", |status| status.lag() == waiting);
+        run.until_status("the lag", |status| count::exactly(status.lag(), waiting));
     }
     run.stop();
 }

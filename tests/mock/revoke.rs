@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use keyway::testing::{MockFault, MockRequest};
 use keyway::{Builder, Record};
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::world::{Gate, OpenOnDrop, Run, WAIT_TIMEOUT, World};
 
@@ -127,7 +127,7 @@ fn queued_records_run_after_reassignment() {
             && status
                 .partitions
                 .iter()
-                .all(|partition| partition.base == 200)
+                .all(|partition| count::exactly(partition.base, 200))
     });
     let seen = run.seen.clone();
     assert!(run.stop().all_committed);
@@ -177,11 +177,11 @@ fn key_never_overlaps_across_rebalances() {
         gate.open();
     }
     run.until_status("all complete", |status| {
-        status.partitions.len() == 2
+        count::exactly(status.partitions.len(), 2)
             && status
                 .partitions
                 .iter()
-                .all(|partition| partition.base == 100)
+                .all(|partition| count::exactly(partition.base, 100))
     });
     run.stop();
     assert_eq!(overlaps.load(Atomic::Relaxed), 0);

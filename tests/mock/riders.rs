@@ -14,7 +14,7 @@ use keyway::{
     Assigned, BadMetadata, Builder, Keyway, Outcome, Record, Rider, RiderReason, StopReason,
     metrics,
 };
-use keyway_tests::{telemetry, wait};
+use keyway_tests::{count, telemetry, wait};
 
 use crate::world::{Event, Gate, OpenOnDrop, Run, WAIT_TIMEOUT, World};
 
@@ -192,7 +192,9 @@ fn stuck_supplier_drops_only_riders() {
         run.until_done(10 + 20 * round as usize);
         for (partition, before) in [(0, 10), (1, 0)] {
             let up_to = before + 10 * round as i64;
-            let text = until_commit(&run, partition, "the commit", |offset, _| offset == up_to);
+            let text = until_commit(&run, partition, "the commit", |offset, _| {
+                count::exactly(offset, up_to)
+            });
             let rider = decode_metadata(up_to, &text).1;
             assert_eq!(
                 rider,
@@ -216,7 +218,8 @@ fn stuck_supplier_drops_only_riders() {
     world.produce(20, 2);
     for (partition, end) in [(0, 70), (1, 60)] {
         until_commit(&run, partition, "a rider again", |offset, text| {
-            offset == end && decode_metadata(offset, text).1 == Rider::Present(b"well".to_vec())
+            count::exactly(offset, end)
+                && decode_metadata(offset, text).1 == Rider::Present(b"well".to_vec())
         });
     }
     assert!(calls.load(Atomic::SeqCst) > stuck_at);

@@ -6,7 +6,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use keyway::{Builder, Exhausted, Record, RecordStream, Retry, StopReason};
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 use tokio::runtime::{self, Runtime};
 
 use crate::world::{Gate, Run, WAIT_TIMEOUT, World};
@@ -72,7 +72,7 @@ fn assert_stops_without_loss(world: &World, run: &Run) {
 fn drop_runtime_during_calls(world: &World, runtime: Runtime, run: &Run) {
     world.until_committed(FIRST_PENDING);
     wait::until("pending calls", WAIT_TIMEOUT, || {
-        (run.seen.started().len() as i64 > FIRST_PENDING).then_some(())
+        count::more_than(run.seen.started().len(), FIRST_PENDING).then_some(())
     });
     drop(runtime);
     assert_stops_without_loss(world, run);

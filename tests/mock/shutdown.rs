@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use keyway::{Outcome, Record};
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::world::{AN_HOUR, Gate, OpenOnDrop, WAIT_TIMEOUT, World, without_timeouts};
 
@@ -106,7 +106,9 @@ fn drain_finishes_buffer_and_fetches_no_more() {
             .concurrency(2)
             .handler(|_: &Record| std::thread::sleep(Duration::from_millis(5)))
     });
-    run.until_status("records in the buffers", |status| status.buffered > 50);
+    run.until_status("records in the buffers", |status| {
+        count::more_than(status.buffered, 50)
+    });
     let seen = run.seen.clone();
     run.engine.drain(Duration::from_secs(40));
     run.until_status("the drain", |status| status.stopping);
@@ -130,7 +132,9 @@ fn stop_interrupts_drain() {
             .concurrency(2)
             .handler(|_: &Record| std::thread::sleep(Duration::from_millis(500)))
     });
-    run.until_status("records in the buffers", |status| status.buffered > 500);
+    run.until_status("records in the buffers", |status| {
+        count::more_than(status.buffered, 500)
+    });
     run.engine.drain(AN_HOUR);
     run.until_status("the drain", |status| status.stopping);
     run.engine.stop(AN_HOUR);
@@ -149,7 +153,9 @@ fn drain_with_large_buffer_meets_deadline() {
             .concurrency(16)
             .handler(|_: &Record| std::thread::sleep(Duration::from_millis(2)))
     });
-    run.until_status("records in the buffers", |status| status.buffered > 20_000);
+    run.until_status("records in the buffers", |status| {
+        count::more_than(status.buffered, 20_000)
+    });
     // More records complete while a commit is in flight.
     let round_trip = Duration::from_millis(20);
     world

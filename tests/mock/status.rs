@@ -9,7 +9,7 @@ use keyway::{
     Builder, ClientConfig, DeadLetters, Intervention, InterventionError, Keyway, Record, RecordId,
     Retry, TroubleKind,
 };
-use keyway_tests::{telemetry, wait};
+use keyway_tests::{count, telemetry, wait};
 
 use crate::world::{Gate, WAIT_TIMEOUT, World};
 
@@ -41,13 +41,13 @@ fn interventions_and_timings_on_all_workers() {
                 .dead_letters(DeadLetters::headers("dead"))
         });
         run.until_status("the other keys", |status| {
-            status.completed == 900 && status.failed == 1 && status.running == 0
+            count::exactly(status.completed, 900) && status.failed == 1 && status.running == 0
         });
         assert_eq!(run.status().troubles[0].behind, Some(99));
         assert_eq!(run.status().late(), Some(Duration::ZERO));
         assert_eq!(run.engine.retry_now(&first), Ok(Intervention::Retried));
         run.until_status("another attempt", |status| {
-            status.troubles[0].attempt == Some(2) && status.running == 0
+            count::exactly(status.troubles[0].attempt, 2) && status.running == 0
         });
         assert_eq!(run.engine.give_up(&first), Ok(Intervention::DeadLetter));
         world.until_committed(1_000);

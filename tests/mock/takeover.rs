@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use keyway::{Outcome, Record, StopReason};
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::world::{WAIT_TIMEOUT, World};
 
@@ -24,7 +24,7 @@ fn successor_runs_only_uncommitted_records() {
     });
     first.until_done(970);
     first.until_status("everything committed", |status| {
-        status.completed == 970
+        count::exactly(status.completed, 970)
             && status
                 .partitions
                 .iter()
@@ -76,7 +76,7 @@ fn second_member_joins_and_leaves() {
     // Some records run again, since the mock broker rejects commits during a rebalance.
     wait::until("all records done", WAIT_TIMEOUT, || {
         let both = [first.seen.done(), share.done()].concat();
-        (both.into_iter().collect::<BTreeSet<_>>().len() == 5_000).then_some(())
+        count::exactly(both.into_iter().collect::<BTreeSet<_>>().len(), 5_000).then_some(())
     });
     let seen = first.seen.clone();
     assert!(first.stop().all_committed);

@@ -14,7 +14,7 @@ use std::time::Duration;
 use keyway::testing::{MockFault, MockRequest};
 use keyway::{Builder, CommitMode, NotReady, Outcome, Output, Record, Retry, Status};
 use keyway_tests::listeners::take_down;
-use keyway_tests::{telemetry, wait};
+use keyway_tests::{count, telemetry, wait};
 
 use crate::world::{Gate, Run, WAIT_TIMEOUT, World};
 
@@ -72,7 +72,7 @@ impl Pipeline {
     fn assert_completes(self) {
         self.run.until_done(10);
         self.run.until_status("everything committed", |status| {
-            (status.completed, status.sent, status.staged) == (10, 10, 0)
+            count::exactly(status.completed, 10) && (status.sent, status.staged) == (10, 0)
         });
         let status = self.run.status();
         assert_eq!((status.failed, status.output_bytes), (0, 0));
@@ -154,7 +154,9 @@ fn learns_broker_metadata_limit_once() {
         status.metadata_limit < before
     });
     let learned = pipeline.run.status().metadata_limit;
-    pipeline.until("all complete", |status| status.completed == 10);
+    pipeline.until("all complete", |status| {
+        count::exactly(status.completed, 10)
+    });
     assert_eq!(pipeline.run.status().metadata_limit, learned);
     pipeline.assert_completes();
 }
@@ -180,7 +182,7 @@ fn transactional_id_acl_error_shows_and_clears() {
     });
     world.broker.clear_faults(MockRequest::InitProducerId);
     run.until_status("all complete, and readiness", |status| {
-        status.completed == 10 && status.health.is_ready()
+        count::exactly(status.completed, 10) && status.health.is_ready()
     });
     run.stop();
 }
@@ -204,7 +206,7 @@ fn denied_id_falls_back_to_legacy_id() {
             })
     });
     run.until_status("all complete, and readiness", |status| {
-        status.completed == 10 && status.health.is_ready()
+        count::exactly(status.completed, 10) && status.health.is_ready()
     });
     run.stop();
     let logged_lines = telemetry::logged(&["not authorized for this transactional id", "-pod-0\""]);
@@ -234,12 +236,12 @@ fn staged_outputs_commit_early_near_limit() {
     let max = Cell::new(0);
     run.until_status("most records to complete", |status| {
         max.set(max.get().max(status.output_bytes));
-        status.completed >= 2_500
+        count::at_least(status.completed, 2_500)
     });
     assert!(max.get() < 2 << 20, "{max:?} bytes");
     // The last records wait for the interval, or for the stop.
     run.until_status("the remaining records to be staged", |status| {
-        status.completed + status.staged as u64 == 3_000
+        count::exactly(status.completed + status.staged as u64, 3_000)
     });
     let report = run.stop();
     assert_eq!((report.records, report.all_committed), (3_000, true));
@@ -254,7 +256,9 @@ fn timed_out_transaction_is_split() {
             .property("transaction.timeout.ms", "1000")
     });
     pipeline.inject_faults(MockRequest::Produce, &[MockFault::Disconnect; 10_000]);
-    pipeline.until("all records staged", |status| status.staged == 10);
+    pipeline.until("all records staged", |status| {
+        count::exactly(status.staged, 10)
+    });
     let run = &pipeline.run;
     // The explicit commit starts a single transaction that contains all records.
     assert!(run.engine.commit(Duration::from_millis(1)).is_err());
@@ -309,7 +313,7 @@ fn unchanged_rider_is_no_abort() {
     let aborted = || telemetry::counted(keyway::metrics::TRANSACTIONS, "aborted,unchanged rider");
     let (before, first_call) = (aborted(), calls.load(SeqCst));
     wait::until("rider refreshes", WAIT_TIMEOUT, || {
-        (calls.load(SeqCst) >= first_call + 5).then_some(())
+        count::at_least(calls.load(SeqCst), first_call + 5).then_some(())
     });
     let while_idle = aborted();
     pipeline.inject_faults(MockRequest::TxnOffsetCommit, &[MockFault::Unknown]);

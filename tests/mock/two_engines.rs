@@ -3,7 +3,7 @@
 //! Needs the wall clock: each of an engine's real threads must carry the label.
 
 use keyway::{BuildError, Record, metrics};
-use keyway_tests::{telemetry, wait};
+use keyway_tests::{count, telemetry, wait};
 
 use crate::world::{WAIT_TIMEOUT, World};
 
@@ -31,7 +31,7 @@ fn each_engine_has_its_own_series() {
         wait::until("the record counter and the lag gauge", WAIT_TIMEOUT, || {
             let lag = telemetry::gauge(metrics::LAG, &format!("t,1,{name}"));
             let done = telemetry::counted(metrics::RECORDS_COMPLETED, name);
-            (lag == Some(0.0) && done == 20).then_some(())
+            (count::exactly(done, 20) && lag == Some(0.0)).then_some(())
         });
     }
     first.stop();

@@ -13,7 +13,7 @@ use keyway::{
     Builder, ClientConfig, Engine, Keyway, Observer, Record, RecordId, Report, StartAt, Status,
     StopReason, TopicPartition,
 };
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 /// The timeout for any single wait, generous enough for a busy machine.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
@@ -194,7 +194,8 @@ impl World {
         let mut last = None;
         let all = wait::try_until(WAIT_TIMEOUT, || {
             last = self.committed(0);
-            (last == Some((offset, String::new()))).then_some(())
+            let (committed, metadata) = last.as_ref()?;
+            (count::exactly(*committed, offset) && metadata.is_empty()).then_some(())
         });
         assert!(
             all.is_some(),
@@ -246,13 +247,17 @@ impl Run {
         // The observer is called before the engine gets the result. A result that arrives after a revoke is dropped.
         let is_counted = || {
             let status = self.status();
-            status.completed as usize + status.staged >= records
+            count::at_least(status.completed as usize + status.staged, records)
                 || self.seen.revoked() + self.seen.lost() > 0
                 || self.engine.ended().is_some()
         };
         let done = wait::try_until(WAIT_TIMEOUT, || {
-            (is_counted() && self.seen.count(|event| matches!(event, Event::Done(_))) >= records)
-                .then_some(())
+            (is_counted()
+                && count::at_least(
+                    self.seen.count(|event| matches!(event, Event::Done(_))),
+                    records,
+                ))
+            .then_some(())
         });
         let number = self.seen.done().len();
         assert!(
@@ -278,7 +283,7 @@ impl Run {
     #[track_caller]
     pub(crate) fn until_assigned(&self, partitions: usize) {
         self.until_status("an assignment", |status| {
-            status.partitions.len() == partitions
+            count::exactly(status.partitions.len(), partitions)
         });
     }
 

@@ -7,8 +7,8 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::command::{Running, keyway, run_json};
-use crate::wait;
 use crate::world::{WAIT_TIMEOUT, World};
+use crate::{count, wait};
 
 /// A running command with `--http`. It is killed when dropped.
 #[derive(Debug)]
@@ -93,7 +93,7 @@ impl HttpProcess {
     /// `group inspect` agree.
     pub fn until_remaining(&self, world: &World<'_>, left: usize) {
         wait::until(&format!("{left} remaining offsets"), WAIT_TIMEOUT, || {
-            (self.sum("remaining_offsets", &world.group) == Some(left as u64)).then_some(())
+            count::exactly(self.sum("remaining_offsets", &world.group), left).then_some(())
         });
         assert_eq!(self.status()["groups"][0]["totals"]["remaining"], left);
         let shown = run_json(&[

@@ -11,6 +11,7 @@ pub mod checker;
 pub mod cluster;
 pub mod command;
 pub mod container;
+pub mod count;
 pub mod cpu_time;
 pub mod crash_point;
 pub mod event_log;

@@ -22,7 +22,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::cluster::Cluster;
-use crate::{java, wait};
+use crate::{count, java, wait};
 
 /// The timeout for a run of the peer. It covers JVM startup, joining the group, and a close that waits out a session.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -236,7 +236,7 @@ impl RunningPeer {
     pub fn wait_for(&mut self, records: usize) {
         let what = format!("{records} records processed by the Java peer");
         wait::until(&what, WAIT_TIMEOUT, || {
-            if self.processed().len() >= records {
+            if count::at_least(self.processed().len(), records) {
                 return Some(());
             }
             match self

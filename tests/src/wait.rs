@@ -1,14 +1,16 @@
 //! Waits for conditions. No other code of this crate sleeps.
 //!
 //! A test never sleeps *instead of* waiting for a condition. It names the condition and a timeout. The timeout is
-//! generous, since it costs nothing when the test passes.
+//! generous, since it costs nothing when the test passes. A condition compares its counts with [`count`](crate::count),
+//! so that the timeout restarts while they make progress.
 
 use std::panic::resume_unwind;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keyway::{Engine, Report, StopReason};
 
+use crate::count::Timeout;
 use crate::threads;
 
 /// The polling interval.
@@ -57,14 +59,59 @@ pub fn try_until_every<T>(
     timeout: Duration,
     mut condition: impl FnMut() -> Option<T>,
 ) -> Option<T> {
-    let deadline = Instant::now() + timeout;
+    let mut timeout = Timeout::start(timeout);
     loop {
-        if let Some(value) = condition() {
+        if let Some(value) = timeout.poll(&mut condition) {
             return Some(value);
         }
-        if Instant::now() >= deadline {
+        if timeout.is_expired() {
             return None;
         }
         thread::sleep(interval);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::count::{at_least, each_exactly, exactly, more_than};
+
+    /// Passes one value to each poll. The polls are a whole timeout apart, so the first one without progress is the last.
+    fn is_met<T, const N: usize>(values: [T; N], condition: impl Fn(T) -> bool) -> bool {
+        let mut values = values.into_iter();
+        let poll = || condition(values.next().expect("the wait has ended")).then_some(());
+        try_until_every(POLL_EVERY, POLL_EVERY, poll).is_some()
+    }
+
+    #[test]
+    fn progress_restarts_the_timeout() {
+        assert!(is_met([0, 1, 2, 9], |n| at_least(n, 5)));
+        assert!(is_met([9, 7, 6, 5], |n| exactly(n, 5)));
+        let offsets = [[0, 0], [0, 1], [0, 2], [1, 2], [2, 2]];
+        assert!(is_met(offsets, |n| each_exactly(n, &[2, 2])));
+    }
+
+    #[test]
+    fn stalled_count_times_out() {
+        assert!(!is_met([0, 4, 4], |n| at_least(n, 5)));
+        assert!(!is_met([0, 5, 5], |n| more_than(n, 5)));
+        assert!(!is_met([None::<u64>; 2], |n| exactly(n, 0)));
+        assert!(!is_met([[2], [2]], |n| each_exactly(n, &[2, 2])));
+    }
+
+    #[test]
+    fn oscillation_and_overshoot_time_out() {
+        let mut values = [1, 2].into_iter().cycle();
+        let oscillates = || at_least(values.next(), 5).then_some(());
+        assert_eq!(try_until(5 * POLL_EVERY, oscillates), None);
+        assert!(!is_met([0, 6, 7], |n| exactly(n, 5)));
+        assert!(!is_met([0, 6, 7], |n| at_least(n, 5) && n < 0));
+    }
+
+    #[test]
+    fn nested_wait_has_its_own_progress() {
+        let inner = |n| try_until(Duration::ZERO, || Some(at_least(n, 9))) == Some(true);
+        assert!(!is_met([0, 1], inner));
+        assert!(is_met([0, 1, 2, 3], |n| at_least(n, 3) || inner(0)));
     }
 }

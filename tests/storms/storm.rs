@@ -10,8 +10,8 @@ use keyway::{Report, StopReason};
 use keyway_tests::checker::Rules;
 use keyway_tests::event_log::Kind;
 use keyway_tests::random::{Random, seed};
-use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, Member, Protocol, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 use crate::stalls::{ProducedBatch, longest_stall};
 
@@ -334,18 +334,14 @@ pub(crate) fn storm(protocol: Protocol, identity: Identity) {
         }
     }
     feed(next(size.records));
-    let mut finished = 0;
-    while finished < size.records {
-        let more = wait::try_until(WAIT_TIMEOUT, || {
-            storm.reap_stopped_members();
-            let now = world.seen(|seen| seen.finished());
-            (now > finished).then_some(now)
-        });
-        finished = more.unwrap_or_else(|| {
-            world.seen(|seen| {
-                panic!("{what}: stalled after the storm at {finished} records\n{seen}")
-            })
-        });
+    let finished = || world.seen(|seen| seen.finished());
+    let met = wait::try_until(WAIT_TIMEOUT, || {
+        storm.reap_stopped_members();
+        count::at_least(finished(), size.records).then_some(())
+    });
+    if met.is_none() {
+        let finished = finished();
+        world.seen(|seen| panic!("{what}: stalled after the storm at {finished} records\n{seen}"));
     }
     for slot in 0..size.members {
         storm.shut_down_with(slot, Shutdown::Drain);

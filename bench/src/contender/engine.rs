@@ -7,7 +7,7 @@ use std::time::Duration;
 use keyway::{
     Builder, Causal, CommitMode, Engine, Keyway, Ordering, Output, Rate, Record, StartAt,
 };
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 
@@ -163,7 +163,7 @@ fn wait_for_acks(engine: &Engine, task: &Task) -> Measurement {
                 .filter_map(|offset| offset.to_raw())
                 .filter(|offset| *offset > 0)
                 .sum();
-            (records >= task.records as i64).then_some(())
+            count::at_least(records, task.records).then_some(())
         };
         wait::until("all acknowledgements", COMMIT_TIMEOUT, is_committed);
     }

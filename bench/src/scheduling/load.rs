@@ -6,7 +6,7 @@ use fastrand::Rng;
 use keyway_tests::cluster::{Cluster, send_blocking};
 use keyway_tests::proxy::Proxy;
 use keyway_tests::world::WAIT_TIMEOUT;
-use keyway_tests::{benchmarks, wait};
+use keyway_tests::{benchmarks, count, wait};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::producer::{BaseProducer, BaseRecord};
 
@@ -102,7 +102,7 @@ impl<'a> Load<'a> {
         wait::until("the whole backlog", WAIT_TIMEOUT, || {
             let polled = std::iter::from_fn(|| consumer.poll(Duration::from_millis(100)));
             missing -= polled.flatten().take(missing).count();
-            (missing == 0).then_some(())
+            count::exactly(missing, 0).then_some(())
         });
         proxy.fetched_bytes()
     }

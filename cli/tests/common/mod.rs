@@ -16,6 +16,8 @@ use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
 use tokio::net::TcpSocket;
 
+use crate::count;
+
 /// The timeout for any awaited condition.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -57,13 +59,13 @@ pub(crate) fn temp_file(content: impl AsRef<[u8]>) -> NamedTempFile {
 
 /// Polls until `poll` returns `Some`. On timeout, panics with `description`.
 pub(crate) fn poll_until<T>(description: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
+    let mut timeout = count::Timeout::start(TIMEOUT);
     loop {
-        if let Some(found) = poll() {
+        if let Some(found) = timeout.poll(&mut poll) {
             return found;
         }
         assert!(
-            Instant::now() < deadline,
+            !timeout.is_expired(),
             "timed out waiting for: {description}"
         );
         thread::sleep(Duration::from_millis(20));
@@ -243,10 +245,10 @@ impl Run {
 
     /// Waits until the event log satisfies `condition`.
     pub(crate) fn wait_until(&mut self, description: &str, condition: impl Fn(&[Event]) -> bool) {
-        let deadline = Instant::now() + TIMEOUT;
-        while !condition(&self.events()) {
+        let mut timeout = count::Timeout::start(TIMEOUT);
+        while !timeout.poll(|| condition(&self.events())) {
             assert!(
-                Instant::now() < deadline,
+                !timeout.is_expired(),
                 "timed out waiting for: {description}"
             );
             let ended = self.child.0.try_wait().unwrap();

@@ -9,6 +9,7 @@ use serde_json::Value;
 use tempfile::NamedTempFile;
 
 use super::{TIMEOUT, poll_until};
+use crate::count;
 
 /// A `keyway run` child process with an HTTP server. It is killed on drop.
 pub(crate) struct ServerProcess {
@@ -93,7 +94,8 @@ impl ServerProcess {
         poll_until(&format!("{pointer} = {value}"), || {
             let (_, response) = self.send_request("GET /status", &[], "");
             let status: Value = serde_json::from_str(response.split_once("\r\n\r\n")?.1).unwrap();
-            (status.pointer(pointer) == Some(&value)).then_some(status)
+            let found = status.pointer(pointer)?;
+            (count::exactly(found, &value) || *found == value).then_some(status)
         })
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use keyway_tests::cluster::Cluster;
 use keyway_tests::command::Running;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 use parquet::file::serialized_reader::SerializedFileReader;
 use parquet::record::RowAccessor as _;
 use tempfile::TempDir;
@@ -96,11 +96,7 @@ impl Sink {
         let ends = self.cluster.end_offsets(&self.topic);
         wait::until("everything is committed", TIMEOUT, || {
             let committed = self.cluster.committed(&self.group, &self.topic);
-            committed
-                .iter()
-                .map(|commit| &commit.offset)
-                .eq(&ends)
-                .then_some(())
+            count::each_exactly(committed.iter().map(|commit| commit.offset), &ends).then_some(())
         });
         let mut rows = Vec::new();
         for path in members

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use keyway_tests::postgres::Postgres;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::TIMEOUT;
 use crate::fixture::{ACCOUNTS, Ledger, PARTITIONS};
@@ -190,11 +190,13 @@ fn stuck_key() {
         let member = ledger.member();
         member.until_logged("ERROR: stuck");
         wait::try_until_every(Duration::from_millis(200), TIMEOUT, || {
-            ledger.errors().keys().eq(["0"]).then_some(())
+            let errors = ledger.errors();
+            (count::exactly(errors.len(), 1) && errors.contains_key("0")).then_some(())
         })
         .expect("all other accounts are booked");
         // Only the stuck key's partition keeps its receipts.
         let kept = rounds * (ACCOUNTS / i64::from(PARTITIONS) - 1);
+        ledger.schema.until_count("count(*) FROM receipts", kept);
         ledger.schema.until(&format!(
             "count(*) = {kept} AND every(log LIKE '%/0') FROM receipts"
         ));

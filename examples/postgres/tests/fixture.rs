@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use keyway_tests::cluster::Cluster;
 use keyway_tests::postgres::Postgres;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::TIMEOUT;
 use crate::member::{Handler, Member, Options};
@@ -83,22 +83,17 @@ impl<'s> Ledger<'s> {
     pub(crate) fn until_pruned(&self) {
         let (group, topic) = (&self.name, self.cluster.topic_id(&self.name));
         for (partition, end) in self.cluster.end_offsets(&self.name).iter().enumerate() {
-            let floor =
-                format!("floor = {end} FROM floors WHERE log = '{group}/{topic}/{partition}'");
-            self.schema.until(&floor);
+            let floor = format!("floor FROM floors WHERE log = '{group}/{topic}/{partition}'");
+            self.schema.until_count(&floor, *end);
         }
         // After a reset, the floors are ahead of the commits.
         let ends = self.cluster.end_offsets(&self.name);
         wait::try_until_every(Duration::from_millis(200), TIMEOUT, || {
             let commits = self.cluster.committed(group, &self.name);
-            commits
-                .iter()
-                .map(|commit| &commit.offset)
-                .eq(&ends)
-                .then_some(())
+            count::each_exactly(commits.iter().map(|commit| commit.offset), &ends).then_some(())
         })
         .expect("the group commits all records");
-        self.schema.until("count(*) = 0 FROM receipts");
+        self.schema.until_count("count(*) FROM receipts", 0);
     }
 
     pub(crate) fn finish(&self, member: Member) {

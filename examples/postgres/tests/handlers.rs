@@ -9,7 +9,7 @@ use keyway_postgres::database::{classify, configure, connect};
 use keyway_postgres::receipts::Receipts;
 use keyway_postgres::{ledger, upsert};
 use keyway_tests::postgres::Postgres;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::TIMEOUT;
 use crate::schema::{RUNTIME, Schema};
@@ -36,7 +36,7 @@ fn start(cluster: &Cluster, group: &str, service: impl FnOnce(Builder) -> Builde
 fn until_completed(engine: &Engine, records: u64) {
     wait::until("the records to complete", TIMEOUT, || {
         assert!(engine.ended().is_none(), "{:?}", engine.ended());
-        (engine.status().completed >= records).then_some(())
+        count::at_least(engine.status().completed, records).then_some(())
     });
 }
 
@@ -105,7 +105,7 @@ fn receipts_stay_bounded() {
         cluster
             .produce_all([("a", "1"), ("b", "1")].repeat(50))
             .unwrap();
-        schema.until(&format!("floor = {round} * 100 FROM floors"));
+        schema.until_count("floor FROM floors", round * 100);
         assert_eq!(schema.query("SELECT count(*) FROM receipts"), ["0"]);
     }
     assert_eq!(schema.query(BALANCES), ["a=150", "b=150"]);

@@ -7,11 +7,13 @@ use std::time::Duration;
 use deadpool_postgres::Pool;
 use keyway_postgres::{database, ledger, receipts};
 use keyway_tests::postgres::Postgres;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 use tokio::runtime::Runtime;
 use tokio_postgres::{Client, Error, NoTls, SimpleQueryMessage};
 
 use crate::TIMEOUT;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
 
@@ -87,7 +89,18 @@ impl<'s> Schema<'s> {
     #[track_caller]
     pub(crate) fn until(&self, condition: &str) {
         let is_true = || (self.query(&format!("SELECT {condition}")) == ["t"]).then_some(());
-        let result = wait::try_until_every(Duration::from_millis(50), TIMEOUT, is_true);
+        let result = wait::try_until_every(POLL_INTERVAL, TIMEOUT, is_true);
         assert!(result.is_some(), "timed out waiting for {condition}");
+    }
+
+    /// Waits until an SQL expression has one row, with this number.
+    #[track_caller]
+    pub(crate) fn until_count(&self, expression: &str, target: impl count::Count + Copy) {
+        let rows = || self.query(&format!("SELECT {expression}"));
+        let result = wait::try_until_every(POLL_INTERVAL, TIMEOUT, || {
+            let [row]: [String; 1] = rows().try_into().ok()?;
+            count::exactly(row.parse::<i64>().ok(), target).then_some(())
+        });
+        assert!(result.is_some(), "{expression} stays at {:?}", rows());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keyway::decode::{Decode, Encode, Part};
 use keyway::testing::{TestEngine, TestRecord};
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::avro::record;
 use crate::server::Server;
-use crate::{block_on, framed, received, to_json};
+use crate::{block_on, count, framed, received, to_json};
 
 fn numbers() -> Server {
     let server = Server::start();
@@ -24,9 +24,9 @@ fn numbers() -> Server {
 
 #[track_caller]
 pub(crate) fn until(mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !condition() {
-        assert!(Instant::now() < deadline);
+    let mut timeout = count::Timeout::start(Duration::from_secs(60));
+    while !timeout.poll(&mut condition) {
+        assert!(!timeout.is_expired());
         thread::sleep(Duration::from_millis(10));
     }
 }
@@ -99,7 +99,7 @@ fn outage_costs_no_dead_letter() {
         );
 
         server.state().outage = None;
-        until(|| committed(&mut engine) == Some(1_202));
+        until(|| count::exactly(committed(&mut engine), 1_202));
         assert!(engine.dead_letters().is_empty());
     }
 }
@@ -120,10 +120,10 @@ fn lagging_node_costs_no_dead_letter() {
         );
         until(|| {
             assert_eq!(committed(&mut engine).unwrap_or(0), 0);
-            server.state().requests.len() >= 4
+            count::at_least(server.state().requests.len(), 4)
         });
         server.register(7, "AVRO", json!("int"), &[]);
-        until(|| committed(&mut engine) == Some(50));
+        until(|| count::exactly(committed(&mut engine), 50));
         assert!(engine.dead_letters().is_empty());
     }
 }
@@ -256,7 +256,7 @@ fn id_may_be_in_a_header() {
                 .header(VALUE_SCHEMA_ID_HEADER, id),
         );
     }
-    until(|| committed(&mut engine) == Some(2));
+    until(|| count::exactly(committed(&mut engine), 2));
     assert!(engine.dead_letters().is_empty());
 }
 

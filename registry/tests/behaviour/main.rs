@@ -3,6 +3,9 @@
 #![allow(clippy::unwrap_used)]
 
 mod avro;
+#[path = "../../../tests/src/count.rs"]
+#[allow(dead_code, unreachable_pub, reason = "shared with other test programs")]
+mod count;
 mod enums;
 mod events;
 mod framing;

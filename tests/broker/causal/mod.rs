@@ -16,10 +16,10 @@ use keyway::causality::{
 use keyway::{Causal, CausalStatus, CommitMode, Outcome, Output, Record, Status, StopReason};
 use keyway_tests::checker::held;
 use keyway_tests::cluster::{Cluster, RESTARTABLE, Received, Record as Written};
-use keyway_tests::command;
 use keyway_tests::event_log::Kind;
 use keyway_tests::wait;
 use keyway_tests::world::{MemberBuilder, World};
+use keyway_tests::{command, count};
 use serde_json::{Value, json};
 
 use crate::STEP_TIMEOUT;
@@ -113,7 +113,7 @@ impl<'c> ForumFixture<'c> {
     fn until_outputs(&self, outputs: usize) -> Vec<Received> {
         wait::until("the outputs", STEP_TIMEOUT, || {
             let found = self.outputs();
-            (found.len() >= outputs).then_some(found)
+            count::at_least(found.len(), outputs).then_some(found)
         })
     }
 

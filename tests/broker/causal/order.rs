@@ -1,5 +1,6 @@
 //! Which records wait for their causes, and when a member stops because it can't keep the order.
 
+use keyway_tests::count;
 use keyway_tests::world::Protocol;
 
 use super::*;
@@ -191,7 +192,7 @@ fn log_loss_rewinds_all_partitions() {
     forum.produce_question(QUESTION_PARTITION);
     wait::until("the answer starts again", STEP_TIMEOUT, || {
         let starts = forum.event_indices(Kind::Start, &forum.answer_topic, (ANSWER_PARTITION, 0));
-        (starts.len() == 2).then_some(())
+        count::exactly(starts.len(), 2).then_some(())
     });
     let asked = forum.event_indices(Kind::Done, &forum.world.topic, (QUESTION_PARTITION, 0));
     let answered = forum.event_indices(Kind::Start, &forum.answer_topic, (ANSWER_PARTITION, 0));
@@ -211,10 +212,15 @@ fn deleted_unread_records_stop_the_member() {
     }
     world.hold(|_, offset| offset == 2);
     let first = forum.member("first").short_session().start();
-    world.until("the first two records", |seen| seen.finished() == 2);
+    world.until("the first two records", |seen| {
+        count::exactly(seen.finished(), 2)
+    });
     wait::until("a commit", STEP_TIMEOUT, || {
         let committed = world.committed();
-        committed.iter().any(|part| part.offset == 2).then_some(())
+        committed
+            .iter()
+            .any(|part| count::exactly(part.offset, 2))
+            .then_some(())
     });
     first.kill();
     world.release();

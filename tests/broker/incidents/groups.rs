@@ -7,8 +7,8 @@ use std::{env, fs};
 use keyway_tests::cluster::{Cluster, Config};
 use keyway_tests::command::run_json;
 use keyway_tests::http_process::HttpProcess;
-use keyway_tests::wait;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 use serde_json::{Value, json};
 
 use super::{Expected, assert_tools_agree, top};
@@ -117,7 +117,7 @@ fn stuck_key_is_traced_to_its_member() {
     wait::until("two partitions each", WAIT_TIMEOUT, || {
         members
             .iter()
-            .all(|member| world.seen(|seen| seen.held_by(member.name()).len() == 2))
+            .all(|member| world.seen(|seen| count::exactly(seen.held_by(member.name()).len(), 2)))
             .then_some(())
     });
     world.fill(600, 600);
@@ -288,7 +288,7 @@ fn bytes_per_poll(cluster: &Cluster, groups: usize) -> usize {
     let (steady, polls) = wait::until("three more polls of each group", VERDICT_TIMEOUT, || {
         let steady = served.log().split_off(start);
         let polls = steady.matches("Received ListOffsetsResponse").count() / 2;
-        (polls >= 3 * groups).then_some((steady, polls))
+        count::at_least(polls, 3 * groups).then_some((steady, polls))
     });
     let size = |line: &str| {
         line.split_once(" bytes")?

@@ -13,7 +13,7 @@ use keyway::group::{Group, OpenTransactions};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::command::{Running, run_json};
 use keyway_tests::world::{WAIT_TIMEOUT, World};
-use keyway_tests::{http_service, wait};
+use keyway_tests::{count, http_service, wait};
 use serde_json::json;
 use tempfile::NamedTempFile;
 
@@ -154,7 +154,9 @@ impl<'c> Run<'c> {
             + 1;
         self.until("commit", || {
             let commits = self.cluster.committed(&self.connect[3], &self.topics[0]);
-            commits.first().is_some_and(|it| it.offset == end)
+            commits
+                .first()
+                .is_some_and(|it| count::exactly(it.offset, end))
         });
         assert!(self.cluster.end_offsets(&self.topics[1])[0] >= end);
     }

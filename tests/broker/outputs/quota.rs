@@ -5,7 +5,7 @@ use std::time::Duration;
 use keyway::{CommitMode, Keyway, Output, Record, StartAt};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::random::Random;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use crate::STEP_TIMEOUT;
 
@@ -49,7 +49,7 @@ fn written_under_quota(mode: CommitMode) -> u64 {
     wait::until("all records", WAIT_TIMEOUT, || {
         let status = engine.status();
         assert_eq!(status.send_error, None, "no output times out");
-        (status.completed == RECORDS).then_some(())
+        count::exactly(status.completed, RECORDS).then_some(())
     });
     let written = cluster.read_uncommitted(&out).len() as u64;
     let metrics = engine.answer("GET", "/metrics").body;

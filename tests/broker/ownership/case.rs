@@ -8,8 +8,8 @@ use keyway::{CommitMode, Output, Record, TopicPartition};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::event_log::Kind;
 use keyway_tests::proxy::{CONSUMER_GROUP_HEARTBEAT, METADATA, OFFSET_FETCH, Proxy, SYNC_GROUP};
-use keyway_tests::wait;
 use keyway_tests::world::{Member, Protocol, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 use tokio::sync::watch;
 
 const PARTITIONS: i32 = 4;
@@ -190,7 +190,7 @@ impl<'c> Case<'c> {
             refreshes()
                 .into_iter()
                 .zip(before)
-                .all(|(now, before)| now >= before + 10)
+                .all(|(now, before)| count::at_least(now, before + 10))
                 .then_some(())
         });
     }
@@ -274,7 +274,7 @@ impl<'c> Case<'c> {
         self.calls.is_held.send_replace(true);
         self.produce(&self.world.topic.clone(), PARTITIONS);
         wait::until("the held calls", WAIT_TIMEOUT, || {
-            (self.calls.held().len() >= PARTITIONS as usize).then_some(())
+            count::at_least(self.calls.held().len(), PARTITIONS).then_some(())
         });
     }
 
@@ -298,7 +298,7 @@ impl<'c> Case<'c> {
             wait::until("all records are committed", WAIT_TIMEOUT, || {
                 let commits = self.world.cluster.committed(&self.world.group, &topic);
                 let committed: i64 = commits.iter().map(|commit| commit.offset).sum();
-                (committed == produced as i64).then_some(())
+                count::exactly(committed, produced).then_some(())
             });
         }
     }

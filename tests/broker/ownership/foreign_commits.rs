@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use keyway_tests::event_log::Kind;
 use keyway_tests::proxy::{OFFSET_FETCH, Proxy};
-use keyway_tests::wait;
 use keyway_tests::world::{Protocol, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 use rdkafka::producer::Producer as _;
 
 use crate::STEP_TIMEOUT;
@@ -57,7 +57,9 @@ fn yield_and_rejoin(protocol: Protocol, is_static: bool) {
         .expect("the transaction commits");
     proxy.hold(None);
 
-    world.until("the rejoin", |seen| seen.count(Kind::Assigned, "only") >= 4);
+    world.until("the rejoin", |seen| {
+        count::at_least(seen.count(Kind::Assigned, "only"), 4)
+    });
     world.fill(2, 2);
     world.until_finished(21);
     member.end();

@@ -1,5 +1,6 @@
 //! Under the consumer protocol, a member recovers the partitions of a heartbeat response that it never received.
 
+use keyway_tests::count;
 use keyway_tests::proxy::Proxy;
 use keyway_tests::world::{Member, Protocol, World};
 
@@ -36,7 +37,7 @@ fn settled_member_recovers() {
     leaving.until_assigned(4);
     let staying = start(&world, "staying", &proxies[1]);
     staying.until("the audit", |status| {
-        status.partitions.len() == 2 && status.idle_for.is_some()
+        count::exactly(status.partitions.len(), 2) && status.idle_for.is_some()
     });
     proxies[1].drop_next_assignment();
     leaving.end();

@@ -137,11 +137,17 @@ fn harness_and_broker_agree() {
                 )
             };
             let expected = values_by_key(name, records.iter().map(parts));
+            // How many entries a changelog gets depends on the commits.
+            let min_records = if CHANGELOGS.contains(&name) {
+                0
+            } else {
+                records.len()
+            };
             wait::until(
                 &format!("`{name}` matches the harness"),
                 WAIT_TIMEOUT,
                 || {
-                    let records = fixture.read(&running, name, 0).into_iter();
+                    let records = fixture.read(&running, name, min_records).into_iter();
                     (values_by_key(
                         name,
                         records.map(|record| (record.partition, record.key, record.value)),

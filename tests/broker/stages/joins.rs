@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use keyway_stages::{Application, Stage, Step, Topic, Utf8};
 use keyway_tests::cluster::Record;
 use keyway_tests::random::number;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 use super::{COMPACT, Fixture, STATE, TEXTS, WAIT_TIMEOUT, Word, stop};
 
@@ -100,7 +100,8 @@ fn rekeyed_orders_join_the_earlier_version() {
                 .iter()
                 .map(|it| it.buffered + it.completed as usize);
             let is_shared = statuses.iter().all(|it| !it.partitions.is_empty());
-            (is_shared && received.sum::<usize>() >= 2 * CUSTOMER_COUNT).then_some(())
+            (is_shared && count::at_least(received.sum::<usize>(), 2 * CUSTOMER_COUNT))
+                .then_some(())
         });
         let rekeying = [(); 2].map(|()| start(&["rekeying"]));
 

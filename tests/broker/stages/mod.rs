@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use keyway_stages::{Application, Message, Running, Stage, StageError, State, Step, Topic, Utf8};
 use keyway_tests::cluster::{Cluster, Received};
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 const COMPACT: (&str, &str) = ("cleanup.policy", "compact");
@@ -96,7 +96,8 @@ impl Fixture {
             WAIT_TIMEOUT,
             || {
                 assert!(running.ended().is_none(), "{:?}", running.ended());
-                Some(self.cluster.read(&self.topic(name))).filter(|records| records.len() >= count)
+                Some(self.cluster.read(&self.topic(name)))
+                    .filter(|records| count::at_least(records.len(), count))
             },
         )
     }

@@ -6,9 +6,9 @@ use std::thread;
 
 use keyway::{Engine, Keyway, Record, Route, StartAt};
 use keyway_tests::cluster::{Cluster, use_default_group_timeouts};
-use keyway_tests::wait;
 use keyway_tests::world::Protocol::{self, Consumer, Cooperative, Range};
 use keyway_tests::world::WAIT_TIMEOUT;
+use keyway_tests::{count, wait};
 
 const TOPICS: [&str; 3] = ["a", "b", "c"];
 const RECORDS: usize = 10;
@@ -93,7 +93,7 @@ fn restart(
     }
     let first = fixture.start(from, before);
     wait::until("all partitions", WAIT_TIMEOUT, || {
-        (first.status().partitions.len() == TOPICS.len()).then_some(())
+        count::exactly(first.status().partitions.len(), TOPICS.len()).then_some(())
     });
     stop(&first);
     for topic in TOPICS {
@@ -107,7 +107,7 @@ fn restart(
         WAIT_TIMEOUT,
         || {
             assert_eq!(second.ended(), None, "{from} to {to}");
-            (second.status().completed as usize >= expected.len() * RECORDS).then_some(())
+            count::at_least(second.status().completed, expected.len() * RECORDS).then_some(())
         },
     );
     stop(&second);

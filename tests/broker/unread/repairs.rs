@@ -6,8 +6,8 @@ use keyway::TroubleKind;
 use keyway_tests::event_log::Kind;
 use keyway_tests::proxy::simulated::SimulatedCluster;
 use keyway_tests::proxy::{JOIN_GROUP, Proxy, SYNC_GROUP};
-use keyway_tests::wait;
 use keyway_tests::world::{Member, MemberBuilder, Protocol, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 /// Configures a member that confirms a gap after 10 s.
 fn quick_member(world: &World<'_>, name: &str, protocol: Protocol) -> MemberBuilder {
@@ -46,7 +46,9 @@ fn slow_revoke_pauses_no_other_member() {
     let held = world.seen(|seen| seen.held_by("slow"));
     world.hold(move |partition, _| held.contains(&partition));
     world.fill(3, 3);
-    world.until("the slow calls", |seen| seen.started_by("slow").len() == 2);
+    world.until("the slow calls", |seen| {
+        count::exactly(seen.started_by("slow").len(), 2)
+    });
 
     let revokes = world.seen(|seen| seen.count(Kind::Revoked, "slow"));
     let new = member("new").start();

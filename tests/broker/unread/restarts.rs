@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use keyway_tests::http_process::HttpProcess;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
-use keyway_tests::{cluster, command, released, wait};
+use keyway_tests::{cluster, command, count, released, wait};
 
 const MEMBERS: usize = 10;
 const PARTITIONS: i32 = 10;
@@ -58,7 +58,8 @@ fn until_audited(members: &mut [HttpProcess]) {
             .iter()
             .any(|it| it["ownership"]["state"] == "complete");
         let is_ready = statuses.iter().all(|it| it["ready"] == true);
-        (is_ready && is_audited && assigned.sum::<usize>() == 2 * PARTITIONS as usize).then_some(())
+        (is_ready && is_audited && count::exactly(assigned.sum::<usize>(), 2 * PARTITIONS as usize))
+            .then_some(())
     });
     assert!(
         audited.is_some(),

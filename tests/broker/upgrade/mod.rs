@@ -16,7 +16,7 @@ use keyway_tests::cluster::{Produced, Received};
 use keyway_tests::command::{self, Running, run_json_with};
 use keyway_tests::event_log::{EventLog, Kind};
 use keyway_tests::world::{CLEAN, WAIT_TIMEOUT, World, progress};
-use keyway_tests::{released, wait};
+use keyway_tests::{count, released, wait};
 
 const KEYS: usize = 20;
 /// Enough for the stuck key to fill half of the smallest buffer, with values of 8 kB.
@@ -72,7 +72,11 @@ fn until_holes(world: &World<'_>, holes: usize) {
         let map = keyway_rider::read(base, &committed.metadata, window).map;
         let map = map.expect("a valid hole map").map;
         let offsets = (0..end).filter_map(keyway_offsets::Offset::new);
-        (offsets.filter(|&offset| !map.is_complete(offset)).count() == holes).then_some(())
+        count::exactly(
+            offsets.filter(|&offset| !map.is_complete(offset)).count(),
+            holes,
+        )
+        .then_some(())
     });
 }
 
@@ -239,7 +243,7 @@ fn release_0_1_2_shares_deferred_keys() {
         let member = Running::program(program, &run_arguments(&world, &options.concat()));
         wait::until("a commit with a key offset", WAIT_TIMEOUT, || {
             let progress = progress(&world.committed().pop()?);
-            let is_at_end = progress.map().base().get() > new.last()?.offset;
+            let is_at_end = count::more_than(progress.map().base().get(), new.last()?.offset);
             (progress.key_offsets().len() == 1 && is_at_end).then_some(())
         });
         member.signal("TERM");

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use keyway_tests::event_log::EventLog;
 use keyway_tests::proxy::{PRODUCE, Proxy};
 use keyway_tests::world::{WAIT_TIMEOUT, World, holes};
-use keyway_tests::{command, released, wait};
+use keyway_tests::{command, count, released, wait};
 
 use super::{
     KEYS, PIPELINED, STUCK_KEY_HANDLER, assert_each_finished_once, assert_each_forwarded_once,
@@ -43,7 +43,7 @@ fn release_0_1_4_repeats_no_output() {
             // Without pipelining, only the first record of each key would start.
             wait::until("all starts before any ack", WAIT_TIMEOUT, || {
                 let started = started_offsets(&EventLog::read(events));
-                started.is_superset(&expected).then_some(())
+                count::exactly(expected.difference(&started).count(), 0).then_some(())
             });
             assert_eq!(cluster.end_offsets(&out), written, "{program:?}");
             proxy.hold(None);

@@ -11,7 +11,7 @@ use keyway_tests::cluster::Committed;
 use keyway_tests::command;
 use keyway_tests::event_log::{EventLog, Kind};
 use keyway_tests::world::{CLEAN, WAIT_TIMEOUT, World, progress};
-use keyway_tests::{http_service, released, wait};
+use keyway_tests::{count, http_service, released, wait};
 
 use super::{KEYS, assert_each_finished_once, run_arguments, run_until, started_offsets};
 
@@ -62,8 +62,8 @@ fn until_deferred(world: &World<'_>, before: &BTreeMap<i64, u32>) {
         let commit = world.committed().pop()?;
         let mut used = used_attempts(&ledger(&commit)?);
         used.retain(|offset, count| Some(&*count) > before.get(offset));
-        let is_at_end = progress(&commit).map().base().get() == end;
-        (is_at_end && used.len() == usize::from(LANES)).then_some(())
+        let is_at_end = count::exactly(progress(&commit).map().base().get(), end);
+        (is_at_end && count::exactly(used.len(), usize::from(LANES))).then_some(())
     });
 }
 
@@ -137,7 +137,10 @@ fn assert_takeovers_keep_state(previous: &Path) {
     let end = world.produced().len() as i64;
     logs.push(run(&world, previous, "noop", || {
         wait::until("a commit at the end", WAIT_TIMEOUT, || {
-            world.committed().pop().filter(|it| it.offset == end)
+            world
+                .committed()
+                .pop()
+                .filter(|it| count::exactly(it.offset, end))
         });
     }));
     assert_each_finished_once(&world, logs, &CLEAN);

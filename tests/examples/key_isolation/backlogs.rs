@@ -8,7 +8,7 @@ use std::time::Duration;
 use keyway::{Builder, Engine, Record};
 use keyway_tests::benchmarks::{median, print_figures};
 use keyway_tests::cluster::Cluster;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 use serde_json::json;
 
 use crate::fixture::{
@@ -61,7 +61,7 @@ pub(crate) fn stuck_keys(records: u64, rounds: u64) {
             let before = network_bytes();
             engine = run(topic.member(&group, true), &ledger);
             wait::until("three attempts of each key", TIMEOUT, || {
-                (engine.status().failed >= 3 * u64::from(STUCK_KEYS)).then_some(())
+                count::at_least(engine.status().failed, 3 * u64::from(STUCK_KEYS)).then_some(())
             });
             restart_reads.push((network_bytes() - before) / pass);
         }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use keyway::{Builder, Engine, Keyway, Outcome, Record, StartAt};
 use keyway_tests::benchmarks::producer_config;
 use keyway_tests::cluster::{Cluster, send_blocking};
-use keyway_tests::{cpu_time, wait};
+use keyway_tests::{count, cpu_time, wait};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
@@ -154,7 +154,9 @@ impl Ledger {
                 .map(|key| key.done.load(Relaxed))
                 .sum::<u64>()
         };
-        wait::until("the records", TIMEOUT, || (done() >= records).then_some(()));
+        wait::until("the records", TIMEOUT, || {
+            count::at_least(done(), records).then_some(())
+        });
         assert!(
             done() == records && !self.is_disordered.load(Relaxed),
             "a record ran twice or out of order"

@@ -10,7 +10,7 @@ use keyway::{
     Builder, Circuit, Engine, Exhausted, Failure, KeySelector, Rate, Record, Retry, Tenants,
 };
 use keyway_tests::benchmarks::print_figures;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 use serde_json::json;
 
 use crate::fixture::{TIMEOUT, Topic, key_of, network_bytes, peak_resident_mib, start, stop};
@@ -86,7 +86,7 @@ impl Service {
     fn until_done(&self, records: u64) -> Duration {
         let until = |records| {
             wait::until("the records", TIMEOUT, || {
-                (self.done.load(Relaxed) >= records).then(Instant::now)
+                count::at_least(self.done.load(Relaxed), records).then(Instant::now)
             })
         };
         let began = until(1);
@@ -161,7 +161,7 @@ pub(crate) fn burst(records: u64) {
         let (engine, service) = Service::default().start(topic.group(true).tenants(tenants));
         let done = || service.done.load(Relaxed);
         let before = wait::until("a second's records", TIMEOUT, || {
-            Some(done()).filter(|done| *done >= rate.into())
+            Some(done()).filter(|done| count::at_least(*done, rate))
         });
         thread::sleep(Duration::from_secs(20));
         let share = (done() - before) as f64 / f64::from(20 * rate);

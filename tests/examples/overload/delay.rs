@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use keyway::{Keyway, Record, StartAt};
 use keyway_tests::benchmarks::{print_figures, producer_config};
 use keyway_tests::cluster::{Cluster, send_blocking};
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use serde_json::json;
 
@@ -66,7 +66,7 @@ pub(crate) fn run() {
         None
     });
     wait::until("all records", DELAY, || {
-        (engine.status().completed == RECORDS).then_some(())
+        count::exactly(engine.status().completed, RECORDS).then_some(())
     });
     engine.stop(DELAY);
     engine.wait().expect("a graceful shutdown");

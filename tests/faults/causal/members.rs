@@ -9,8 +9,8 @@ use keyway_tests::checker::held;
 use keyway_tests::command::Running;
 use keyway_tests::event_log::{EventLog, Kind, record_kill};
 use keyway_tests::random::Random;
-use keyway_tests::wait;
 use keyway_tests::world::Protocol;
+use keyway_tests::{count, wait};
 
 use super::chains::{CONSUMED_TOPICS, Forum, PARTITIONS};
 use super::{Mode, RIDER};
@@ -176,8 +176,8 @@ impl<'f> Members<'f> {
         let all = wait::try_until(WAIT_TIMEOUT, || {
             sleep_millis(READ_INTERVAL_MILLIS);
             let held = self.owned_partition_counts();
-            let is_balanced =
-                held.iter().all(|held| *held > 0) && held.iter().sum::<usize>() == ALL_PARTITIONS;
+            let is_balanced = held.iter().all(|held| *held > 0)
+                && count::exactly(held.iter().sum::<usize>(), ALL_PARTITIONS);
             is_balanced.then_some(())
         });
         assert!(
@@ -204,7 +204,7 @@ impl<'f> Members<'f> {
     pub(crate) fn until_all_done(&mut self, records: usize) {
         let all = wait::try_until(WAIT_TIMEOUT, || {
             sleep_millis(READ_INTERVAL_MILLIS);
-            (self.done_records() >= records).then_some(())
+            count::at_least(self.done_records(), records).then_some(())
         });
         self.owned_partition_counts();
         assert!(

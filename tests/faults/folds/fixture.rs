@@ -12,8 +12,8 @@ use keyway_stages::changelog::Entry;
 use keyway_tests::cluster::Cluster;
 use keyway_tests::command::Running;
 use keyway_tests::crash_point::CrashPoint;
-use keyway_tests::wait;
 use keyway_tests::world::Protocol;
+use keyway_tests::{count, wait};
 use tempfile::TempDir;
 
 use super::sum;
@@ -216,13 +216,10 @@ impl Fixture {
     /// Stops the last process once everything is committed.
     #[track_caller]
     pub(crate) fn finish(&self, mut process: Process) {
-        let mut committed = 0;
-        while committed < self.records_produced {
-            committed = wait::until("another commit", WAIT_TIMEOUT, || {
-                assert_eq!(process.running.ended(), None);
-                Some(self.committed()).filter(|now| *now > committed)
-            });
-        }
+        wait::until("commits of all records", WAIT_TIMEOUT, || {
+            assert_eq!(process.running.ended(), None);
+            count::at_least(self.committed(), self.records_produced).then_some(())
+        });
         process.end();
     }
 

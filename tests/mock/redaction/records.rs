@@ -6,7 +6,7 @@ use keyway::dead_letters::DeadLetter;
 use keyway::testing::{MockFault, MockRequest};
 use keyway::{Builder, CommitMode, DeadLetters, Exhausted, Outcome, Output, Record, Retry, decode};
 use keyway_tests::cluster::read_topic;
-use keyway_tests::telemetry;
+use keyway_tests::{count, telemetry};
 
 use super::{assert_no_mark, assert_unmarked, marked};
 use crate::world::{Gate, OpenOnDrop, Run, World};
@@ -77,7 +77,7 @@ fn rejected_output_leaks_nothing() {
                 .fail_requests(MockRequest::Produce, &[fault; 4]);
             let run = world.start(|builder| mode(forwarding(builder)));
             run.until_status("all records to complete", |status| {
-                status.completed == 4 && status.dead_letters_being_written == 0
+                count::exactly(status.completed, 4) && status.dead_letters_being_written == 0
             });
             assert_unmarked(&run);
             run.engine.stop(Duration::from_secs(10));
@@ -150,7 +150,9 @@ fn undecodable_record_is_not_quoted() {
         let order = decode::value(decode::json(), |_: &Record, _: Order| Outcome::Done);
         forwarding(builder).handler(order)
     });
-    run.until_status("four dead letters", |status| status.dead_letters == 4);
+    run.until_status("four dead letters", |status| {
+        count::exactly(status.dead_letters, 4)
+    });
     assert_unmarked(&run);
     run.stop();
     assert_eq!(assert_dead_letters_unmarked(&world), values.len());
@@ -163,7 +165,9 @@ fn rejected_replay_leaks_nothing() {
     let dead_lettering = world.start(|builder| {
         forwarding(builder).handler(|_: &Record| Outcome::DeadLetter("it is bad".into()))
     });
-    dead_lettering.until_status("four dead letters", |status| status.dead_letters == 4);
+    dead_lettering.until_status("four dead letters", |status| {
+        count::exactly(status.dead_letters, 4)
+    });
     dead_lettering.stop();
     // A record that only looks like a dead letter.
     let story: [(&str, Option<&[u8]>); 2] = [
@@ -188,7 +192,7 @@ fn rejected_replay_leaks_nothing() {
     });
     let run = Run::of(replay.retry(Retry::every(Duration::from_millis(20))));
     run.until_status("the valid dead letters to be replayed", |status| {
-        status.sent == 4
+        count::exactly(status.sent, 4)
     });
     run.until_status("a rejection", |status| status.sends_failed > 0);
     assert_unmarked(&run);

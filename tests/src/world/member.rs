@@ -10,7 +10,7 @@ use super::log::{Log, MemberObserver};
 use super::members::Members;
 use super::{HandlerBehaviour, WAIT_TIMEOUT, World};
 use crate::protocol::{Protocol, SESSION_TIMEOUT};
-use crate::{cluster, wait};
+use crate::{cluster, count, wait};
 
 /// The default session timeout, so long that a stalled machine doesn't get a member evicted.
 const LONG_SESSION_MILLIS: &str = "30000";
@@ -207,7 +207,7 @@ impl Member {
     #[track_caller]
     pub fn until_completed(&self, records: usize) {
         self.until(&format!("{records} records completed"), |status| {
-            status.completed >= records as u64
+            count::at_least(status.completed, records)
         });
     }
 
@@ -215,7 +215,7 @@ impl Member {
     #[track_caller]
     pub fn until_assigned(&self, partitions: usize) {
         self.until(&format!("{partitions} partitions"), |status| {
-            status.partitions.len() == partitions && status.restoring.is_empty()
+            count::exactly(status.partitions.len(), partitions) && status.restoring.is_empty()
         });
     }
 

@@ -10,7 +10,7 @@ use keyway::Engine;
 use super::WAIT_TIMEOUT;
 use super::log::Log;
 use crate::event_log::{Event, Kind};
-use crate::wait;
+use crate::{count, wait};
 
 #[derive(Default)]
 pub(super) struct Members {
@@ -94,7 +94,7 @@ impl StartedMember {
             status = latest;
             // The engine drops a result that arrives after its partition was revoked, so the count may never be
             // reached. In that case, wait for a whole iteration of the member loop that began after this call.
-            let is_counted = status.completed + status.staged as u64 >= finished
+            let is_counted = count::at_least(status.completed + status.staged as u64, finished)
                 || (refreshes >= 2 && self.has_released_a_partition(log));
             (is_counted || engine.ended().is_some()).then_some(())
         });

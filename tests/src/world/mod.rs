@@ -38,7 +38,7 @@ use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset, OffsetRange, Progress}
 
 use crate::checker::{self, Evidence, Rules, RunStats, verify};
 use crate::cluster::{self, Cluster, Committed, Produced};
-use crate::wait;
+use crate::{count, wait};
 
 pub use log::Seen;
 pub use member::{Member, MemberBuilder};
@@ -250,7 +250,7 @@ impl<'c> World<'c> {
     #[track_caller]
     pub fn until_finished(&self, records: usize) {
         self.until(&format!("{records} records finished"), |seen| {
-            seen.finished() >= records
+            count::at_least(seen.finished(), records)
         });
         self.members.until_counted(&self.log);
     }
@@ -276,8 +276,11 @@ impl<'c> World<'c> {
                     let map = maps.get(&partition);
                     map.is_some_and(|map| map.is_complete(offset))
                 };
-                self.seen(|seen| seen.finished_in(&self.topic).all(is_covered))
-                    .then_some(())
+                let uncovered = self.seen(|seen| {
+                    let finished = seen.finished_in(&self.topic);
+                    finished.filter(|&record| !is_covered(record)).count()
+                });
+                count::exactly(uncovered, 0).then_some(())
             },
         );
     }
@@ -285,6 +288,14 @@ impl<'c> World<'c> {
     /// Returns the group's commits.
     pub fn committed(&self) -> Vec<Committed> {
         self.cluster.committed(&self.group, &self.topic)
+    }
+
+    /// Returns true if [`committed_holes`](Self::committed_holes) are `expected`. For a wait, the offsets are [counts](count).
+    #[track_caller]
+    pub fn has_committed(&self, expected: &[(i64, u64)]) -> bool {
+        let offsets = |commits: &[(i64, u64)]| Vec::from_iter(commits.iter().map(|it| it.0));
+        let found = self.committed_holes();
+        count::each_exactly(offsets(&found), &offsets(expected)) && found == expected
     }
 
     /// Returns the committed offset of each partition, with the number of incomplete offsets in its map.

@@ -1,5 +1,8 @@
 //! Runs the services with a broker in the process, a web server as the bank, and a database in a file.
 
+#[path = "../../../../tests/src/count.rs"]
+#[allow(dead_code, unreachable_pub, reason = "shared with other test programs")]
+mod count;
 mod lengths;
 mod plain;
 mod services;
@@ -11,7 +14,7 @@ use std::time::Duration;
 use anyhow::Result;
 use keyway::decode::Utf8;
 use keyway::testing::MockBroker;
-use keyway_examples::{Receiver, Reply, until};
+use keyway_examples::{Receiver, Reply};
 use serde_json::json;
 
 use crate::shop::{Bank, database};
@@ -83,13 +86,15 @@ fn config(folder: &Path, broker: &MockBroker, bank: &Receiver) -> Result<PathBuf
 }
 
 /// Waits for a condition. Serves as a service's shutdown signal.
-pub(crate) async fn when(condition: impl FnMut() -> bool) {
-    until("the service's expected result", condition)
-        .await
-        .expect("the condition holds before the timeout");
+pub(crate) async fn when(mut condition: impl FnMut() -> bool) {
+    let mut timeout = count::Timeout::start(2 * MINUTE);
+    while !timeout.poll(&mut condition) {
+        assert!(!timeout.is_expired(), "timed out waiting for the service");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
 }
 
 /// Waits until a topic has this many records.
 async fn wait_for_records(broker: &MockBroker, topic: &str, records: usize) {
-    when(|| topic_values(broker, topic).len() >= records).await;
+    when(|| count::at_least(topic_values(broker, topic).len(), records)).await;
 }

@@ -7,6 +7,7 @@ use keyway::testing::{MockFault, MockRequest};
 use tokio::net::TcpListener;
 use tracing_subscriber::fmt::format::FmtSpan;
 
+use super::count;
 use super::*;
 use crate::{configured, decisions, exactly_once, http, observed, sqlite, tested, totals};
 
@@ -30,7 +31,7 @@ async fn bad_record_does_not_block_its_batch() -> Result<()> {
     broker.produce("orders", 0, b"bob", b"no order")?;
     broker.produce("orders", 0, b"eve", order(4).as_bytes())?;
     let file = folder.path().join("shop.db");
-    let stored = when(|| stored_cents(&file) == Some(700));
+    let stored = when(|| count::exactly(stored_cents(&file), 700));
     sqlite::run(&broker.bootstrap(), file.clone(), stored).await
 }
 
@@ -108,7 +109,7 @@ async fn config_file_is_applied() -> Result<()> {
     let (broker, (server, _)) = (broker(&[1, 2])?, bank_that_fails_once()?);
     let folder = tempfile::tempdir()?;
     let file = config(folder.path(), &broker, &server)?;
-    configured::run(&file, when(|| statuses(&server).len() >= 2)).await?;
+    configured::run(&file, when(|| count::at_least(statuses(&server).len(), 2))).await?;
     assert_eq!(statuses(&server), [500, 500], "one attempt each");
     Ok(())
 }
