@@ -19,7 +19,9 @@ use keyway::testing::MockBroker;
 use keyway_records::RecordReader;
 use serde_json::{Value, json};
 
-use crate::common::{Run, keyway, output, run_json, run_lines, unresponsive_port};
+use crate::common::topic::finish;
+use crate::common::{Run, keyway, output, run_json, run_lines, temp_file, unresponsive_port};
+use crate::http::{OK, Server};
 
 /// The timeout for any single step on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -79,6 +81,7 @@ fn old_command_lines_parse() {
         "0.1.2/command-lines.txt",
         "0.1.3/command-lines.txt",
         "0.1.4/command-lines.txt",
+        "0.1.5/command-lines.txt",
     ]
     .map(|name| fs::read_to_string(fixture_path(name)).unwrap())
     .concat();
@@ -347,5 +350,74 @@ fn dead_letters_output_is_unchanged() {
     assert_eq!(cases.len(), expected.len());
     for (case, expected) in cases.iter().zip(&expected) {
         assert_contains(&query_broker(&broker, case), expected, case);
+    }
+}
+
+// ---- origins ----
+
+/// Returns a broker with one record of `0.1.5/origins.jsonl`, and the record's topic.
+fn broker_with(record: &Value) -> (MockBroker, &str) {
+    let bytes = |text: &Value| hex::decode(text.as_str().unwrap()).unwrap();
+    let (broker, topic) = (
+        MockBroker::start(1).unwrap(),
+        record["topic"].as_str().unwrap(),
+    );
+    broker.set_first_rebalance_delay(Duration::ZERO);
+    broker.create_topic(topic, 1).unwrap();
+    let headers = record["headers"].as_array().unwrap().iter();
+    let headers = Vec::from_iter(headers.map(|it| (it[0].as_str().unwrap(), bytes(&it[1]))));
+    let headers = Vec::from_iter(headers.iter().map(|(name, it)| (*name, Some(&it[..]))));
+    broker
+        .produce_with_headers(topic, 0, &bytes(&record["value"]), &headers)
+        .unwrap();
+    (broker, topic)
+}
+
+#[test]
+fn dead_letters_show_their_topic_id() {
+    for line in read_jsonl_fixture("0.1.5/origins.jsonl") {
+        let (broker, topic) = broker_with(&line["letter"]);
+        let show = format!("dead-letters show --topic {topic} --partition 0 --offset 0");
+        assert_contains(
+            &query_broker(&broker, &show),
+            &line["shown"],
+            &line["name"].to_string(),
+        );
+    }
+}
+
+#[test]
+fn handlers_get_the_same_identity() {
+    let server = Server::start(|_| OK.to_owned());
+    for line in read_jsonl_fixture("0.1.5/origins.jsonl") {
+        let (broker, topic) = broker_with(&line["replay"]);
+        let run = |group: &str, handler: &str| {
+            let brokers = broker.bootstrap();
+            let run =
+                format!("run -b {brokers} -G {group} -t {topic} --records 1 --skip-tombstones");
+            finish(keyway(&run).args(["--handler", handler]), 0).0
+        };
+        let file = temp_file("");
+        let path = file.path().display();
+        let summary = run("exec", &format!("exec:head -n 1 >>{path}; echo ok; cat"));
+        for name in line["summary"].as_array().unwrap() {
+            assert!(summary.get(name.as_str().unwrap()).is_some(), "{name}");
+        }
+        let request: Value = serde_json::from_reader(file).unwrap();
+        assert_contains(&request, &line["request"], &line["name"].to_string());
+
+        run("http", &server.address);
+        let headers = BTreeMap::from_iter(server.requests().remove(0).headers);
+        for (header, field) in [
+            ("idempotency-key", "idempotency_key"),
+            ("keyway-origin-topic-id", "origin_topic_id"),
+            ("keyway-topic-id", "topic_id"),
+        ] {
+            assert_eq!(
+                request.get(field),
+                Some(&json!(headers.get(header))),
+                "{header}"
+            );
+        }
     }
 }

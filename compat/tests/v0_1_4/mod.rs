@@ -4,7 +4,7 @@
 
 mod commits;
 mod lineages;
-mod names;
+pub mod names;
 mod values;
 
 use std::time::Duration;

@@ -11,7 +11,7 @@ use crate::v0_1_1::stored_by;
 use crate::v0_1_3::names::published_by;
 
 /// Returns the names of 0.1.3's members, of one that waits for an ancestor, and of one whose batches are cut short.
-fn names() -> BTreeSet<String> {
+pub fn names() -> BTreeSet<String> {
     let batches = saga::payments(BROKERS)
         .batch_bytes(1)
         .batch_handler(|orders: Vec<Record>| Vec::from_iter(orders.iter().map(saga::pay)));

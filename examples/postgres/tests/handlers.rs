@@ -14,7 +14,7 @@ use keyway_tests::{count, wait};
 use crate::TIMEOUT;
 use crate::schema::{RUNTIME, Schema};
 
-const BALANCES: &str = "SELECT account || '=' || balance FROM accounts ORDER BY 1";
+pub(crate) const BALANCES: &str = "SELECT account || '=' || balance FROM accounts ORDER BY 1";
 
 fn set_up() -> (Cluster, Schema<'static>) {
     (
@@ -23,7 +23,11 @@ fn set_up() -> (Cluster, Schema<'static>) {
     )
 }
 
-fn start(cluster: &Cluster, group: &str, service: impl FnOnce(Builder) -> Builder) -> Engine {
+pub(crate) fn start(
+    cluster: &Cluster,
+    group: &str,
+    service: impl FnOnce(Builder) -> Builder,
+) -> Engine {
     let _runtime = RUNTIME.enter();
     let builder = Keyway::connect(cluster.bootstrap())
         .group(group)
@@ -33,7 +37,7 @@ fn start(cluster: &Cluster, group: &str, service: impl FnOnce(Builder) -> Builde
 }
 
 #[track_caller]
-fn until_completed(engine: &Engine, records: u64) {
+pub(crate) fn until_completed(engine: &Engine, records: u64) {
     wait::until("the records to complete", TIMEOUT, || {
         assert!(engine.ended().is_none(), "{:?}", engine.ended());
         count::at_least(engine.status().completed, records).then_some(())

@@ -11,6 +11,7 @@ mod plain;
 mod program;
 mod proxy;
 mod pruning;
+mod released;
 mod schema;
 
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(180);

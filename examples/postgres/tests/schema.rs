@@ -48,10 +48,13 @@ pub(crate) struct Schema<'s> {
 
 impl<'s> Schema<'s> {
     pub(crate) fn create(server: &'s Postgres) -> Self {
+        Self::with_tables(server, &[receipts::SCHEMA, ledger::SCHEMA].concat())
+    }
+
+    pub(crate) fn with_tables(server: &'s Postgres, tables: &str) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let name = format!("test_{}", COUNT.fetch_add(1, Relaxed));
         let session = Session::open(&server.url(server.port()));
-        let tables = [receipts::SCHEMA, ledger::SCHEMA].concat();
         let create = format!("CREATE SCHEMA {name}; SET search_path = {name}; {tables}");
         session.query(&create).unwrap();
         let session = Mutex::new(session);
