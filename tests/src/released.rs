@@ -32,8 +32,11 @@ pub static V0_1_3: Release = Release::new("0.1.3", "b67b03d29b9b");
 /// The first release with pipelined outputs and lineages.
 pub static V0_1_4: Release = Release::new("0.1.4", "ed63c0446457");
 
+/// The first release with topic ids in dead letters, and origins in replays.
+pub static V0_1_5: Release = Release::new("0.1.5", "00cda36a3b0f");
+
 /// The last release.
-pub static LAST: &Release = &V0_1_4;
+pub static LAST: &Release = &V0_1_5;
 
 impl Release {
     const fn new(version: &'static str, commit: &'static str) -> Self {

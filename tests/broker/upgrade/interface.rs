@@ -36,7 +36,12 @@ fn field_paths(path: &str, value: &Value) -> BTreeSet<String> {
 
 #[track_caller]
 fn assert_backward_compatible(describe: impl Fn(&Path) -> BTreeSet<String>) {
-    let releases = [&released::V0_1_2, &released::V0_1_3, &released::V0_1_4];
+    let releases = [
+        &released::V0_1_2,
+        &released::V0_1_3,
+        &released::V0_1_4,
+        &released::V0_1_5,
+    ];
     let earlier = releases.map(|release| (release, describe(release.keyway())));
     let after = describe(command::keyway());
     for (release, before) in earlier {

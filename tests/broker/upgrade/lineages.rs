@@ -1,4 +1,4 @@
-//! Takeovers between the current release and 0.1.4, in a group that writes lineages and in one that follows them. The
+//! Takeovers between the current and an earlier release, in a group that writes lineages and in one that follows them. The
 //! follower always has the other release than the writer.
 //!
 //! ```text
@@ -150,7 +150,17 @@ fn events_of(world: &World<'_>, log: &EventLog) -> EventLog {
 #[test]
 #[ignore = "upgrade"]
 fn release_0_1_4_shares_lineages() {
-    let (current, previous) = (command::keyway(), released::V0_1_4.keyway());
+    assert_takeovers_share_lineages(released::V0_1_4.keyway());
+}
+
+#[test]
+#[ignore = "upgrade"]
+fn release_0_1_5_shares_lineages() {
+    assert_takeovers_share_lineages(released::V0_1_5.keyway());
+}
+
+fn assert_takeovers_share_lineages(previous: &Path) {
+    let current = command::keyway();
     let mut saga = Saga::new();
     let stuck_orders = STUCK_KEY_HANDLER.replace("key-0", &format!("key-{STUCK_ORDER}"));
     let mut followed = 0;

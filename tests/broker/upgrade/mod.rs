@@ -11,6 +11,7 @@ mod tenants;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use keyway::MapFormat;
 use keyway_tests::checker::{Evidence, Ordering, Rules, verify};
 use keyway_tests::cluster::{Produced, Received};
 use keyway_tests::command::{self, Running, run_json_with};
@@ -45,6 +46,7 @@ fn earlier_releases_build() {
         &released::V0_1_2,
         &released::V0_1_3,
         &released::V0_1_4,
+        &released::V0_1_5,
     ] {
         let decoded = run_json_with(release.keyway(), &decode);
         assert_eq!(decoded.json["highest_seen"], 109, "{decoded:?}");
@@ -134,7 +136,20 @@ fn started_offsets(log: &EventLog) -> BTreeSet<i64> {
 #[test]
 #[ignore = "upgrade"]
 fn rollback_and_upgrade_replay_nothing() {
-    let (current, previous) = (command::keyway(), released::V0_1_1.keyway());
+    // The two releases write different formats by default, so each must read the other's.
+    assert_takeovers_replay_nothing(released::V0_1_1.keyway(), MapFormat::Java);
+}
+
+// check: consumer-protocol
+#[test]
+#[ignore = "upgrade"]
+fn release_0_1_5_replays_nothing() {
+    assert_takeovers_replay_nothing(released::V0_1_5.keyway(), MapFormat::Compact);
+}
+
+/// Lets a release take over and hand back, with a stuck key and a rider. `format` is its default.
+fn assert_takeovers_replay_nothing(previous: &Path, format: MapFormat) {
+    let current = command::keyway();
     let world = World::new(1);
     let folder = tempfile::tempdir().expect("a temporary directory");
     let is_stuck = |record: &Produced| record.offset % KEYS as i64 == 0;
@@ -151,9 +166,12 @@ fn rollback_and_upgrade_replay_nothing() {
         let expected = runnable.map(|record| record.offset).chain([0]).collect();
         assert_eq!(started_offsets(&log), expected, "{program:?}");
         logs.push(log);
-        // The two releases write different formats by default, so each must read the other's.
         let is_compact = !world.committed()[0].metadata.is_ascii();
-        assert_eq!(is_compact, program == current, "{program:?}");
+        assert_eq!(
+            is_compact,
+            program == current || format == MapFormat::Compact,
+            "{program:?}"
+        );
 
         let brokers = world.cluster.bootstrap();
         let inspect = [
