@@ -12,6 +12,7 @@ mod dead_letter_limit;
 mod dead_letters;
 mod dead_letters_in_transactions;
 mod deadlines;
+mod deferred_rollback;
 mod extra_concurrency;
 mod flow;
 mod gate;

@@ -127,6 +127,17 @@ impl Attempts {
         self.restored = self.by_offset.keys().copied().collect();
     }
 
+    /// Records that a record has left its lane for the log, so that it gets its attempts again when it is read again.
+    pub(crate) fn unload(&mut self, offset: Offset) {
+        let Some(used) = self.by_offset.get_mut(&offset) else {
+            return;
+        };
+        // Only the lane knew whether the backoff still ran: an operator or the rollback may have ended it.
+        if self.restored.insert(offset) {
+            used.due = Timestamp::ZERO;
+        }
+    }
+
     /// Returns true if [`Attempts::apply`] has yet to be called for this record.
     #[inline]
     pub(crate) fn is_restored(&self, offset: Offset) -> bool {

@@ -158,11 +158,12 @@ impl<P> DeferralHandler<'_, P> {
         self.queue().add_to_lane(Task { at, payload });
     }
 
-    /// Removes a record that is left in the log from the buffers.
+    /// Removes a record that is left in the log from the buffers. It keeps its used attempts.
     pub(super) fn unload(&mut self, at: &TaskRef) {
         let partition = &mut self.partitions[at.slot.index()];
         self.buffers
             .release_record(&mut partition.buffered, at.bytes);
+        partition.attempts.unload(at.offset);
         partition
             .timestamps
             .remove(std::slice::from_ref(at), |_, _| {});

@@ -19,7 +19,8 @@ use crate::base::{Carried, LaneId, LaneIndex, Mutant, PartitionSlot, Staged, Tas
 pub(crate) struct Discarded<P> {
     /// The staged ones. They have left the buffers, but the staging totals still count them.
     pub(crate) staged: Vec<Staged<P>>,
-    /// How many of them all count toward the start limit.
+    /// How many of them all count toward the start limit. Even one that will return as a retry is refunded, since
+    /// it may wait behind a record that the limit blocks.
     pub(crate) starts: u64,
 }
 
