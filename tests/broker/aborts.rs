@@ -10,7 +10,7 @@ use keyway_tests::checker::outputs::{Moment, verify};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::member_process::MemberProcess;
 use keyway_tests::proxy::{ADD_OFFSETS_TO_TXN, END_TXN, PRODUCE, Proxy, TXN_OFFSET_COMMIT};
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 use tokio::sync::watch;
 
 use crate::transactions::{Pipeline, assert_each_once, drain_and_wait, start, until_complete};
@@ -63,7 +63,7 @@ fn rebalance_completes_while_handlers_block() {
         });
     let first = start(first);
     wait::until("all unblocked records", STEP_TIMEOUT, || {
-        (first.status().completed == 360).then_some(())
+        count::exactly(first.status().completed, 360).then_some(())
     });
     assert_each_once(&pipeline.outputs(), 360);
 
@@ -71,7 +71,7 @@ fn rebalance_completes_while_handlers_block() {
     wait::until(
         "the blocked records of the moved partitions",
         STEP_TIMEOUT,
-        || (second.status().completed == 20).then_some(()),
+        || count::exactly(second.status().completed, 20).then_some(()),
     );
     assert_eq!(
         first.status().running,
@@ -81,17 +81,13 @@ fn rebalance_completes_while_handlers_block() {
     assert_each_once(&pipeline.outputs(), 380);
     pipeline.produce_range(40, 400..800);
     wait::until("the outputs of the second batch", STEP_TIMEOUT, || {
-        (pipeline
-            .cluster
-            .read_during_transaction(&pipeline.out)
-            .len()
-            >= 380 + 380)
-            .then_some(())
+        let outputs = pipeline.cluster.read_during_transaction(&pipeline.out);
+        count::at_least(outputs.len(), 380 + 380).then_some(())
     });
 
     drop(hold);
     wait::until("all records are committed", STEP_TIMEOUT, || {
-        (pipeline.committed() == 800).then_some(())
+        count::exactly(pipeline.committed(), 800).then_some(())
     });
     drain_and_wait(&second);
     drain_and_wait(&first);
@@ -155,7 +151,7 @@ fn timed_out_transaction_is_redone_once() {
         ]);
         let completed = |member: &mut MemberProcess, records: usize| {
             member.until("all records are committed", STEP_TIMEOUT, |status| {
-                status["completed"] == records && status["uncommitted"] == 0
+                count::exactly(&status["completed"], records) && status["uncommitted"] == 0
             });
         };
         completed(&mut member, BATCH);
@@ -228,7 +224,7 @@ fn oversized_hole_map_aborts_only_once() {
     for next in [3_000, 6_000, 9_000, RECORDS as i64] {
         below.send_replace(next);
         wait::until("the released records are committed", STEP_TIMEOUT, || {
-            (pipeline.committed() >= next).then_some(())
+            count::at_least(pipeline.committed(), next).then_some(())
         });
         let committed = cluster.committed(&pipeline.group, &pipeline.topic);
         let chars = String::from_utf8_lossy(&committed[0].metadata)

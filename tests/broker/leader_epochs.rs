@@ -10,8 +10,8 @@ use keyway::{
     Status, StopReason,
 };
 use keyway_tests::cluster::{Cluster, Config, RESTARTABLE};
-use keyway_tests::wait;
 use keyway_tests::world::{Protocol, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 const OLD_RECORDS: usize = 20;
 
@@ -64,7 +64,7 @@ fn recreate_input(world: &World<'_>, protocol: Protocol, records: usize, is_noti
     let new_id = Some(world.cluster.topic_id(&world.topic));
     let is_read = |status: &Status| {
         let mut partitions = status.partitions.iter();
-        partitions.any(|part| part.topic_id == new_id && part.base == records as i64)
+        partitions.any(|part| part.topic_id == new_id && count::exactly(part.base, records as i64))
     };
     first.until("the new records or a stop", |status| {
         is_read(status) || first.ended().is_some()

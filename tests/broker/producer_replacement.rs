@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use keyway::{CommitMode, Output, Record};
 use keyway_tests::cluster::Cluster;
+use keyway_tests::count;
 use keyway_tests::event_log::Kind;
 use keyway_tests::proxy::{INIT_PRODUCER_ID, Proxy};
 use keyway_tests::world::{MemberBuilder, WAIT_TIMEOUT, World};
@@ -35,11 +36,15 @@ fn rejection_before_enqueue_keeps_producer() {
         .property("message.max.bytes", "2000")
         .with(|builder| builder.handler(handler))
         .start();
-    member.until("a retry of each record", |status| status.failed >= 9);
+    member.until("a retry of each record", |status| {
+        count::at_least(status.failed, 9)
+    });
     world.produce([(Some(0), Some("good"), "value")]);
     member.until_completed(1);
     let (requests, failed) = (proxy.responses(INIT_PRODUCER_ID), member.status().failed);
-    member.until("more retries", |status| status.failed >= failed + 9);
+    member.until("more retries", |status| {
+        count::at_least(status.failed, failed + 9)
+    });
     assert_eq!(proxy.responses(INIT_PRODUCER_ID), requests);
 
     for topic in &topics[..2] {

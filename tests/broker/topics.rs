@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use keyway::{NotReady, Record, Route, StartAt, Status};
 use keyway_tests::cluster;
 use keyway_tests::event_log::Kind;
-use keyway_tests::wait;
 use keyway_tests::world::{CLEAN, Protocol, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 #[test]
 fn added_partitions_are_consumed() {
@@ -126,7 +126,7 @@ fn null_keys_are_unordered_and_empty_key_is_ordered() {
     world.hold(|_, offset| offset == 0);
     let member = world.member("m").start();
     world.until("all null-key records but the first", |seen| {
-        seen.finished() == 49
+        count::exactly(seen.finished(), 49)
     });
     world.until("the empty key's first record", |seen| seen.starts(1, 0) > 0);
     assert_eq!(
@@ -231,8 +231,11 @@ fn flap_topic() -> Duration {
                 world.cluster.produce(topic, (0..4).map(record));
                 wait::until("the stable topic's commit", WAIT_TIMEOUT, || {
                     let committed = world.cluster.committed(&world.group, topic);
-                    (committed.iter().map(|part| part.offset).sum::<i64>() == 4 * round)
-                        .then_some(())
+                    count::exactly(
+                        committed.iter().map(|part| part.offset).sum::<i64>(),
+                        4 * round,
+                    )
+                    .then_some(())
                 });
             }
             longest = longest.max(changed.elapsed());
@@ -320,7 +323,8 @@ fn assert_recreated_topic_is_read(
     let new_id = world.cluster.topic_id(&world.topic);
     member.until("the log end is reached under the new id", |status| {
         let mut partitions = status.partitions.iter();
-        partitions.any(|part| part.topic_id == Some(new_id) && part.base == records as i64)
+        partitions
+            .any(|part| part.topic_id == Some(new_id) && count::exactly(part.base, records as i64))
     });
     member.end();
     assert_eq!(world.committed_holes(), [(records as i64, 0)]);

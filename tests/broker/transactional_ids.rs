@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use keyway::{Builder, CommitMode, Output, Record};
 use keyway_tests::cluster::Cluster;
-use keyway_tests::wait;
+use keyway_tests::{count, wait};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
 use crate::STEP_TIMEOUT;
@@ -104,7 +104,7 @@ fn legacy_id_is_fenced_only_once() {
     pipeline.produce_range(10, 100..200);
     let engine = start(static_copying_builder(&pipeline, "retry-0"));
     wait::until("the remaining records", STEP_TIMEOUT, || {
-        (engine.status().completed == 100).then_some(())
+        count::exactly(engine.status().completed, 100).then_some(())
     });
     drain_and_wait(&engine);
     owner

@@ -11,7 +11,7 @@ use keyway::{
 };
 use keyway_tests::cluster::{Cluster, Received};
 use keyway_tests::world::Protocol;
-use keyway_tests::{command, wait};
+use keyway_tests::{command, count, wait};
 
 use crate::STEP_TIMEOUT;
 
@@ -118,7 +118,7 @@ fn by_key(outputs: &[Received]) -> BTreeMap<String, Vec<u64>> {
 pub(crate) fn until_complete(engine: &Engine, records: u64) -> Arc<Status> {
     wait::until("all records are complete", STEP_TIMEOUT, || {
         let status = engine.status();
-        (status.completed == records).then_some(status)
+        count::exactly(status.completed, records).then_some(status)
     })
 }
 
@@ -161,7 +161,7 @@ fn crash_discards_staged_outputs_and_offsets() {
     }
     let engine = start(builder);
     wait::until("all records are staged", STEP_TIMEOUT, || {
-        (engine.status().staged == 500).then_some(())
+        count::exactly(engine.status().staged, 500).then_some(())
     });
     assert_eq!(engine.status().completed, 0);
     engine.abandon();

@@ -6,8 +6,8 @@ use std::time::Duration;
 use keyway::{Output, Record};
 use keyway_tests::cluster::Cluster;
 use keyway_tests::proxy::Proxy;
-use keyway_tests::wait;
 use keyway_tests::world::{Member, MemberBuilder, Protocol, WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 pub(super) const PARTITIONS: usize = 4;
 pub(super) const KEYS: usize = 20;
@@ -87,7 +87,7 @@ impl<'c> Case<'c> {
         wait::until("a commit of all records", WAIT_TIMEOUT, || {
             let commits = self.world.committed();
             let committed: i64 = commits.iter().map(|commit| commit.offset).sum();
-            (committed == (self.versions * KEYS) as i64).then_some(())
+            count::exactly(committed, (self.versions * KEYS) as i64).then_some(())
         });
     }
 

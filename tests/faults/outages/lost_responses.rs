@@ -15,8 +15,8 @@ use keyway_tests::proxy::{
     TXN_OFFSET_COMMIT,
 };
 use keyway_tests::random::{self, Random};
-use keyway_tests::wait;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 const ROUNDS: usize = 8;
 const MAX_KEYS: u64 = 30;
@@ -111,7 +111,7 @@ impl Case {
             let end = self.world.produced().len() as u64;
             wait::until("the round's commit", WAIT_TIMEOUT, || {
                 assert_eq!(engine.ended(), None);
-                (engine.status().completed == end).then_some(())
+                count::exactly(engine.status().completed, end).then_some(())
             });
             assert!(!self.proxy.has_pending_faults());
         }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use keyway::Exhausted;
 use keyway_tests::cluster::Cluster;
+use keyway_tests::count;
 use keyway_tests::proxy::{OFFSET_COMMIT, Outage, PRODUCE};
 use keyway_tests::world::{Member, Protocol};
 
@@ -35,7 +36,9 @@ fn in_each_mode(test: impl Fn(Case<'_>, Protocol) + Sync) {
 }
 
 fn until_sending(member: &Member) {
-    member.until("outputs in flight", |status| status.sending >= KEYS);
+    member.until("outputs in flight", |status| {
+        count::at_least(status.sending, KEYS)
+    });
 }
 
 #[track_caller]
@@ -125,7 +128,7 @@ fn request_on_the_wire_is_abandoned() {
         second.until_completed(3 * KEYS / 2);
         first.until_assigned(PARTITIONS / 2);
         first.until("the end of the revoked outputs", |status| {
-            status.buffered == 3 * KEYS / 2
+            count::exactly(status.buffered, 3 * KEYS / 2)
         });
         let kept = Vec::from_iter(
             first

@@ -2,8 +2,8 @@
 
 use keyway_tests::member_process::MemberProcess;
 use keyway_tests::proxy::{ADD_PARTITIONS_TO_TXN, Outage, PRODUCE, Proxy};
-use keyway_tests::wait;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
+use keyway_tests::{count, wait};
 
 const OUTAGES: usize = 20;
 const RECORDS_PER_OUTAGE: usize = 20;
@@ -43,11 +43,11 @@ fn write_outages_leak_no_thread() {
         proxy.set_outage(Some(Outage::Acks));
         world.fill(RECORDS_PER_OUTAGE, RECORDS_PER_OUTAGE);
         wait::until("a retry", WAIT_TIMEOUT, || {
-            (responses() >= before + 2).then_some(())
+            count::at_least(responses(), before + 2).then_some(())
         });
         proxy.set_outage(None);
         member.until("the commit after the outage", WAIT_TIMEOUT, |status| {
-            status["completed"] == outage * RECORDS_PER_OUTAGE
+            count::exactly(&status["completed"], outage * RECORDS_PER_OUTAGE)
         });
         after_first.get_or_insert_with(|| idle_threads(&member));
     }

@@ -75,7 +75,7 @@ pub fn read_topic(mut client: ClientConfig, topic: &str, partitions: i32) -> Vec
     }
     consumer.assign(&list).expect("the partitions exist");
     let mut read = Vec::new();
-    let deadline = Instant::now() + WAIT_TIMEOUT;
+    let mut deadline = Instant::now() + WAIT_TIMEOUT;
     while !open.is_empty() {
         assert!(
             Instant::now() < deadline,
@@ -83,7 +83,10 @@ pub fn read_topic(mut client: ClientConfig, topic: &str, partitions: i32) -> Vec
         );
         match consumer.poll(Duration::from_millis(100)) {
             None => {}
-            Some(Ok(message)) => read.push(received(&message)),
+            Some(Ok(message)) => {
+                read.push(received(&message));
+                deadline = Instant::now() + WAIT_TIMEOUT;
+            }
             Some(Err(KafkaError::PartitionEOF(partition))) => drop(open.remove(&partition)),
             // The client continues with the other brokers of a cluster in which one is down.
             Some(Err(KafkaError::MessageConsumption(RDKafkaErrorCode::BrokerTransportFailure))) => {

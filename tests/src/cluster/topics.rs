@@ -12,7 +12,7 @@ use rdkafka::producer::Producer as _;
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::{Cluster, WAIT_TIMEOUT};
-use crate::{blocking, wait};
+use crate::{blocking, count, wait};
 
 impl Cluster {
     /// Creates a topic with a replica on each node, and waits until every partition has a leader that serves it.
@@ -56,7 +56,7 @@ impl Cluster {
         wait::until(
             "a leader for every partition of a new topic",
             WAIT_TIMEOUT,
-            || (self.count_leaders(name) == partitions).then_some(()),
+            || count::exactly(self.count_leaders(name), partitions).then_some(()),
         );
         self.await_logs(name, partitions);
     }

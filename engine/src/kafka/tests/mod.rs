@@ -174,7 +174,11 @@ impl Consumer {
     }
 
     fn until_records(&mut self, count: usize) {
-        self.until("records", |member| member.records.len() >= count);
+        // Each record restarts the timeout.
+        while self.records.len() < count {
+            let received = self.records.len();
+            self.until("records", |member| member.records.len() > received);
+        }
     }
 
     fn offsets(&self, partition: i32) -> Vec<i64> {

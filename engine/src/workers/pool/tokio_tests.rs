@@ -261,9 +261,11 @@ fn one_thread_holds_20k_pending_calls() {
         pool.dispatch(None, fixture.records(&[(i64::from(lane), lane)]));
         pool.flush(HIGH_CONCURRENCY);
     }
-    wait_until("all calls are in flight", || {
-        inside.load(Ordering::Relaxed) == CALL_COUNT
-    });
+    for calls in 1..=CALL_COUNT {
+        wait_until("another call is in flight", || {
+            inside.load(Ordering::Relaxed) >= calls
+        });
+    }
     gate.add_permits(1);
     let results = fixture.results(CALL_COUNT);
     assert!(results.iter().all(|result| result.ends_with("done")));
