@@ -121,7 +121,7 @@ pub struct Status {
     pub commits: u64,
     /// The broker's limit on offset metadata in characters, as far as known.
     pub metadata_limit: usize,
-    /// How long the engine has been idle: no record is buffered, running or waiting for a retry, and every partition is
+    /// How long the engine has been idle: no record is buffered, running or waiting for a retry or a transaction, and every partition is
     /// [caught up](PartitionStatus::caught_up) or paused. `None` before the first assignment, while the engine is
     /// busy, and while a partition of its topics may be without an owner.
     pub idle_for: Option<Duration>,

@@ -436,7 +436,12 @@ impl HealthMonitor {
             (part.awaits_refill && !part.paused_by_user)
                 || (!part.caught_up && part.fetch != FetchState::Paused)
         };
-        if !is_idle(view.core, view.partitions) || status.partitions.iter().any(is_lagging) {
+        // A transaction may abort, and its records then run again. Those that no commit can store are as good as on hold.
+        let awaits_transaction = status.staged > 0 && !view.core.is_all_settled();
+        if !is_idle(view.core, view.partitions)
+            || awaits_transaction
+            || status.partitions.iter().any(is_lagging)
+        {
             self.active_at = now;
             return None;
         }
