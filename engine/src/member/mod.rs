@@ -387,6 +387,7 @@ impl<C: Cluster> Member<C> {
         let at_millis = self.cx.shared.clock().wall_millis();
         self.core.set_wall_time(at_millis, self.cx.now());
         self.collect_counters(now);
+        self.writes.prune_output_errors(&self.core, &self.cx, now);
         self.records.report_order_problems(&mut self.cx, now);
         self.partitions
             .report_merge_timeouts(&mut self.core, &mut self.cx);

@@ -103,8 +103,8 @@ pub struct Status {
     /// True if no record starts until some outputs are acknowledged: they take more than a sixteenth of the memory
     /// budget.
     pub outputs_full: bool,
-    /// The last error of sending outputs to a topic. Cleared when the topic accepts outputs again, or nothing was sent
-    /// there for 5 minutes.
+    /// The last error of sending outputs to a topic. Cleared when the topic accepts outputs again, the affected records
+    /// are complete or revoked, or nothing was sent there for 5 minutes.
     pub send_error: Option<ClientError>,
     /// Records completed by a dead letter since the start.
     pub dead_letters: u64,

@@ -152,6 +152,7 @@ impl Writes {
             }
         }
         for staged in stored_records(&response.finished, &response.staged) {
+            self.output_errors.on_committed(&staged.at);
             if let Carried::Letter { payload, .. } = &staged.carried {
                 self.record_dead_letter_cause(cx, &staged.at, payload);
                 let key = payload.logged_key(&cx.shared);

@@ -146,7 +146,7 @@ impl Writes {
         self.metadata_loss.detected_at()
     }
 
-    /// Returns each topic that has recently rejected outputs, with its latest error and the time of its first error.
+    /// Returns each topic that has recently rejected outputs of incomplete records, with its latest error and the time of its first error.
     pub(crate) fn output_errors(
         &self,
         now: Timestamp,

@@ -1,10 +1,11 @@
 //! Passes outputs from the core and the application to the writer, and tracks which topics reject them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use keyway_causal::StampError;
-use keyway_core::{Sending, TaskRef, Timestamp};
+use keyway_core::{Epoch, PartitionSlot, Sending, TaskRef, Timestamp};
+use keyway_offsets::{Offset, Progress};
 
 use super::Writes;
 use crate::api::hooks::{SendError, SendRequest};
@@ -25,7 +26,8 @@ const MAX_ERROR_TOPICS: usize = 64;
 /// How long an error is kept after the last output to its topic.
 const ERROR_TTL: Duration = Duration::from_secs(300);
 
-/// The errors of topics that reject outputs. The status shows each until its topic accepts an output, or the error expires.
+/// The errors of topics that reject outputs. Each is kept until its topic accepts an output or the error expires, and is
+/// shown while one of its records is incomplete.
 #[derive(Default)]
 pub(super) struct OutputErrors(BTreeMap<String, TopicError>);
 
@@ -34,6 +36,8 @@ struct TopicError {
     error: ClientError,
     first_at: Timestamp,
     last_at: Timestamp,
+    /// The incomplete records whose outputs have failed, by assignment.
+    records: HashMap<(PartitionSlot, Epoch), BTreeSet<Offset>>,
 }
 
 impl TopicError {
@@ -47,7 +51,10 @@ impl OutputErrors {
         &self,
         now: Timestamp,
     ) -> impl Iterator<Item = (&str, &ClientError, Timestamp)> {
-        let recent = self.0.iter().filter(move |(_, entry)| entry.is_recent(now));
+        let recent = self
+            .0
+            .iter()
+            .filter(move |(_, entry)| entry.is_recent(now) && !entry.records.is_empty());
         recent.map(|(topic, entry)| (topic.as_str(), &entry.error, entry.first_at))
     }
 
@@ -55,6 +62,15 @@ impl OutputErrors {
     pub(super) fn clear_topics(&mut self, topics: &[String]) {
         for topic in topics {
             self.0.remove(topic);
+        }
+    }
+
+    /// Records that a transaction has completed this record.
+    pub(super) fn on_committed(&mut self, at: &TaskRef) {
+        for entry in self.0.values_mut() {
+            if let Some(offsets) = entry.records.get_mut(&(at.slot, at.epoch)) {
+                offsets.remove(&at.offset);
+            }
         }
     }
 
@@ -83,7 +99,7 @@ impl OutputErrors {
             runbook = runbook::OUTPUTS_REFUSED,
             "outputs can't be sent: this fails the record's attempt"
         );
-        self.insert(failure, now);
+        self.insert(at, failure, now);
     }
 
     /// Logs and keeps an error after which the writer retries by itself.
@@ -110,27 +126,63 @@ impl OutputErrors {
             runbook = runbook::OUTPUTS_REFUSED,
             "outputs can't be sent at the moment: retrying"
         );
-        self.insert(failure, now);
+        self.insert(at, failure, now);
     }
 
-    fn insert(&mut self, failure: NotWritten, now: Timestamp) {
+    fn insert(&mut self, at: &TaskRef, failure: NotWritten, now: Timestamp) {
         let NotWritten { error, topic, .. } = failure;
         self.0.retain(|_, entry| entry.is_recent(now));
-        let first_at = self.0.get(&topic).map_or(now, |entry| entry.first_at);
-        if self.0.len() < MAX_ERROR_TOPICS || self.0.contains_key(&topic) {
+        let (first_at, mut records) = match self.0.remove(&topic) {
+            Some(known) => (known.first_at, known.records),
+            None => (now, HashMap::new()),
+        };
+        records
+            .entry((at.slot, at.epoch))
+            .or_default()
+            .insert(at.offset);
+        if self.0.len() < MAX_ERROR_TOPICS {
             self.0.insert(
                 topic,
                 TopicError {
                     error,
                     first_at,
                     last_at: now,
+                    records,
                 },
             );
         }
     }
 }
 
+/// A deferred key's failed record is no hole. It is the offset from which that key is read again.
+fn is_incomplete(progress: &Progress, offset: Offset) -> bool {
+    !progress.map().is_complete(offset)
+        || progress
+            .key_offsets()
+            .iter()
+            .any(|key| key.offset == offset)
+}
+
 impl Writes {
+    /// Removes the output errors that have expired, and from the others the records that are complete or revoked.
+    pub(crate) fn prune_output_errors(&mut self, core: &EngineCore, cx: &Context, now: Timestamp) {
+        let errors = &mut self.output_errors.0;
+        errors.retain(|_, entry| entry.is_recent(now));
+        for entry in errors.values_mut() {
+            entry.records.retain(|&(slot, epoch), offsets| {
+                if cx.slots.epoch(slot) != Some(epoch) {
+                    return false;
+                }
+                // The core's progress includes staged records, whose transaction may still abort.
+                if !cx.shared.stages_outputs() {
+                    let progress = core.progress(slot);
+                    offsets.retain(|offset| is_incomplete(&progress, *offset));
+                }
+                !offsets.is_empty()
+            });
+        }
+    }
+
     /// Returns a record's outputs if they can be sent. Otherwise reports them to the core as failed or not sent.
     pub(crate) fn admit_outputs(
         &mut self,
