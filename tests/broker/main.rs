@@ -29,6 +29,7 @@ mod footprint;
 mod foreign_metadata;
 // check: consumer-protocol
 mod group;
+mod group_sender;
 mod harness;
 // check: consumer-protocol
 mod holes;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use rdkafka::ClientConfig;
 use tokio::runtime::Handle;
 
 use super::{Group, GroupError};
@@ -66,7 +67,17 @@ impl Group {
     /// # Errors
     /// When librdkafka rejects the properties.
     pub fn sender(&self) -> Result<Sender, GroupError> {
-        self.sender_with(Producer::open(self.admin.config(), self.tokens.is_some()))
+        self.sender_with(Producer::open(&self.sender_config(), self.tokens.is_some()))
+    }
+
+    /// A broker without state for a producer accepts its second batch after it has rejected the first, which librdkafka then
+    /// never resends. A sender keeps no records to resend them itself, so it has one request in flight to each broker.
+    pub(super) fn sender_config(&self) -> ClientConfig {
+        let mut config = self.admin.config().clone();
+        config
+            .remove("max.in.flight.requests.per.connection")
+            .set("max.in.flight", "1");
+        config
     }
 
     pub(super) fn sender_with(

@@ -36,7 +36,7 @@ impl Group {
     /// # Errors
     /// When the transactional id can't be initialized.
     pub fn transaction(&self, transactional_id: &str) -> Result<Transaction<'_>, GroupError> {
-        let mut config = self.admin.config().clone();
+        let mut config = self.sender_config();
         if config.get(DEFAULT_TRANSACTION_TIMEOUT.0).is_none() {
             config.set(DEFAULT_TRANSACTION_TIMEOUT.0, DEFAULT_TRANSACTION_TIMEOUT.1);
         }
