@@ -5,8 +5,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-const JOIN_GROUP_API_KEY: i16 = 11;
-const SYNC_GROUP_API_KEY: i16 = 14;
+pub(super) const JOIN_GROUP_API_KEY: i16 = 11;
+pub(super) const SYNC_GROUP_API_KEY: i16 = 14;
 
 /// Counts JoinGroup requests. Each of the other fields is the value of `sent` when that step was last reached.
 #[derive(Debug, Default)]

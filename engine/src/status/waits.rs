@@ -170,7 +170,7 @@ impl WaitWords {
                 "fetch",
                 runbook::FALLS_BEHIND,
                 "a fetch",
-                "Check the brokers, the consumer's quota and the fetch size.",
+                "Check the brokers, the network and the consumer's quota.",
             ],
             WaitReason::Paused => [
                 "paused",
