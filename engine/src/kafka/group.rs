@@ -21,6 +21,7 @@ mod request_limit;
 mod shared;
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 pub(super) use self::commits::list_with;
 pub(crate) use self::commits::{CommitOffset, CommitResponse, PartitionResult};
@@ -117,6 +118,12 @@ impl GroupClient {
         // A closing librdkafka may never respond.
         let _lock = self.shared.lock_unless_leaving()?;
         joined(client)
+    }
+
+    /// Extends a query's timeout by what the brokers' latest responses have taken.
+    pub(crate) fn extend_timeout(&self, timeout: Duration) -> Duration {
+        let totals = self.shared.client().response_totals();
+        timeout + totals.timeout_extension(Instant::now())
     }
 
     /// Returns the cluster's id, once a broker has reported it.

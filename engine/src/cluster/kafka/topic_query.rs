@@ -180,7 +180,7 @@ impl TopicFetcher {
                     Response::Audited(round, result)
                 }
                 TopicQuery::Retention(topic) => {
-                    let configs = self.group.topic_settings(&topic, REQUEST_TIMEOUT);
+                    let configs = self.group.topic_settings(&topic, self.timeout());
                     let retention = configs.ok().and_then(|configs| Retention::of(&configs));
                     Response::RetentionFetched(topic, retention)
                 }
@@ -190,7 +190,7 @@ impl TopicFetcher {
                 } => {
                     let (ids, counts) = self
                         .group
-                        .topic_ids_and_counts(&topics, REQUEST_TIMEOUT)
+                        .topic_ids_and_counts(&topics, self.timeout())
                         .ok()
                         .unzip();
                     Response::TopicIdsFetched(TopicIdsFetched {
@@ -218,6 +218,10 @@ impl TopicFetcher {
             self.lister = None;
             queries.recv().ok()
         })
+    }
+
+    fn timeout(&self) -> Duration {
+        self.group.extend_timeout(REQUEST_TIMEOUT)
     }
 
     fn lister(&mut self) -> Result<GroupClient, ClientError> {
@@ -270,11 +274,10 @@ impl TopicFetcher {
         partitions: &[TopicPartition],
         spec: OffsetSpec,
     ) -> BTreeMap<TopicPartition, i64> {
-        let request =
-            |partitions: &[_]| self.group.log_positions(partitions, spec, REQUEST_TIMEOUT);
+        let request = |partitions: &[_]| self.group.log_positions(partitions, spec, self.timeout());
         // librdkafka sends nothing until it knows every leader, so one partition without a leader fails the whole request.
         let ends = request(partitions).or_else(|error| {
-            let led = self.group.with_leaders(partitions, REQUEST_TIMEOUT)?;
+            let led = self.group.with_leaders(partitions, self.timeout())?;
             if led.len() < partitions.len() {
                 request(&led)
             } else {
@@ -292,13 +295,14 @@ impl TopicFetcher {
             .membership()
             .map(|member| (member.id, member.generation))
             .unzip();
+        let timeout = self.timeout();
         let client = self.second_client()?;
         // This request comes first, so that a new client is connected before it tries the cached coordinator.
         let partitions = match subscribed {
             [] => Ok(Vec::new()),
-            topics => client.group().partitions_of(topics, REQUEST_TIMEOUT),
+            topics => client.group().partitions_of(topics, timeout),
         };
-        let group = client.describe(REQUEST_TIMEOUT)?;
+        let group = client.describe(timeout)?;
         let mut members = group.assignments;
         members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
         let rank = members
@@ -331,9 +335,9 @@ impl TopicFetcher {
 
     fn partition_count(&mut self, is_awaited: bool) -> Option<usize> {
         let timeout = if is_awaited {
-            PATTERN_REQUEST_TIMEOUT
+            self.group.extend_timeout(PATTERN_REQUEST_TIMEOUT)
         } else {
-            REQUEST_TIMEOUT
+            self.timeout()
         };
         let client = match self.subscription.has_patterns() {
             true => self.lister().ok()?,
@@ -347,13 +351,12 @@ impl TopicFetcher {
         if !self.subscription.has_patterns() {
             return self.named_topics();
         }
-        let topics = self.lister()?.topics(PATTERN_REQUEST_TIMEOUT)?;
+        let timeout = self.group.extend_timeout(PATTERN_REQUEST_TIMEOUT);
+        let topics = self.lister()?.topics(timeout)?;
         let read = topics.iter().filter(|topic| self.subscription.reads(topic));
         let wanted = Vec::from_iter(read.map(|topic| Arc::from(&**topic)).chain(subscribed));
         Ok(FoundTopics {
-            partition_counts: self
-                .group
-                .partition_counts(&wanted, PATTERN_REQUEST_TIMEOUT)?,
+            partition_counts: self.group.partition_counts(&wanted, timeout)?,
             matched: self.subscription.matches(&topics),
             topics,
         })
@@ -361,12 +364,12 @@ impl TopicFetcher {
 
     fn named_topics(&mut self) -> Result<FoundTopics, ClientError> {
         let mut names = self.subscription.names().to_vec();
-        let partition_counts = self.group.partition_counts(&names, REQUEST_TIMEOUT)?;
+        let partition_counts = self.group.partition_counts(&names, self.timeout())?;
         let mut topics = Vec::from_iter(partition_counts.keys().cloned());
         names.retain(|name| !partition_counts.contains_key(&**name));
         if may_create_topics(&self.config) {
             for missing in &names {
-                self.group.auto_create(missing, REQUEST_TIMEOUT)?;
+                self.group.auto_create(missing, self.timeout())?;
             }
         }
         if !names.is_empty() {
@@ -392,7 +395,7 @@ impl TopicFetcher {
             self.suggestions.attempts += 1;
             if let Ok(listed) = self
                 .lister()
-                .and_then(|lister| lister.topics(REQUEST_TIMEOUT))
+                .and_then(|lister| lister.topics(self.timeout()))
             {
                 let similar = self
                     .suggestions
