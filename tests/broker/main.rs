@@ -73,6 +73,7 @@ mod riders;
 mod rollouts;
 // check: consumer-protocol
 mod shutdown;
+mod slow_broker;
 mod spare_members;
 mod stages;
 // check: consumer-protocol
