@@ -22,8 +22,8 @@ use rdkafka::ClientConfig;
 
 pub(crate) use self::brokers::check_brokers;
 pub(crate) use self::clients::{
-    configured_duration, fetch_bytes, max_poll_interval, pipelined_config, reader_config,
-    topic_refresh, transaction_timeout,
+    FETCH_WAIT, configured_duration, fetch_bytes, max_poll_interval, pipelined_config,
+    reader_config, topic_refresh, transaction_timeout,
 };
 pub(super) use self::clients::{
     consumer_config, is_session_lowered, partition_fetch_bytes, producer_config,

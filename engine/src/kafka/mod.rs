@@ -76,12 +76,12 @@ pub(crate) use close::{LeaveOutcome, StaticMember};
 #[cfg(feature = "serde")]
 pub(crate) use config::translate_jaas;
 pub use config::{ConfigError, certificates};
+pub(crate) use config::{FETCH_WAIT, VARIABLE, has_variable};
 pub(crate) use config::{
     OffsetResetPolicy, Prefetch, Prepared, check_brokers, check_builder_property,
     checked_properties, configured_duration, fetch_bytes, max_poll_interval, may_create_topics,
     pipelined_config, prepare, reader_config, topic_refresh, transaction_timeout,
 };
-pub(crate) use config::{VARIABLE, has_variable};
 pub(crate) use errors::CommitCode;
 pub use errors::{ClientError, DeniedWhat, ErrorCode};
 pub(crate) use group::{

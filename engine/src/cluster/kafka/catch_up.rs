@@ -22,10 +22,11 @@ use crate::base::replies::Replies;
 use crate::cluster::catch_up::Read;
 use crate::config::resolved::Settings;
 use crate::kafka::{
-    AdminClient, ClientError, LogRange, NativeRecord, Polled, Scan, fetch_bytes, reader_config,
+    AdminClient, ClientError, LogRange, NativeRecord, Polled, Scan, configured_duration,
+    fetch_bytes, reader_config,
 };
 
-/// The max wait for a response. The read then fails, and is retried.
+/// The max wait for a prompt broker's response. The read then fails, and is retried.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time after which a read returns what it has, so that the keys run while a long range is scanned.
@@ -127,17 +128,26 @@ impl CatchUpConsumer {
     }
 }
 
+/// Returns the max wait for a response. After a seek, the broker may hold both the fetch in flight and the next one.
+fn request_timeout(client: &AdminClient) -> Duration {
+    let fetch_wait = configured_duration(client.config(), "fetch.wait.max.ms").unwrap_or_default();
+    client
+        .group()
+        .extend_timeout(REQUEST_TIMEOUT + 2 * fetch_wait)
+}
+
 /// Executes a read, and leaves `cursor` where it has ended.
 fn execute<'c>(client: &'c AdminClient, cursor: &mut Option<Cursor<'c>>, read: &mut Read) {
+    let timeout = request_timeout(client);
     let reusable = cursor.take().filter(|cursor| cursor.can_serve(read));
     let opened = reusable.map_or_else(|| Cursor::open(client, read), Ok);
-    match opened.and_then(|opened| opened.read(read)) {
+    match opened.and_then(|opened| opened.read(read, timeout)) {
         Ok(advanced) => *cursor = advanced,
         Err(error) => {
             client.unassign();
             read.error = Some(error);
             // Retention may have deleted the offset.
-            let ranges = client.log_ranges(std::slice::from_ref(&read.partition), REQUEST_TIMEOUT);
+            let ranges = client.log_ranges(std::slice::from_ref(&read.partition), timeout);
             let range = ranges
                 .ok()
                 .and_then(|ranges| ranges.into_iter().next()?.1.ok());
@@ -169,13 +179,13 @@ impl<'c> Cursor<'c> {
     }
 
     /// Offers records until the read ends. Returns the cursor, unless it has reached the end of the log.
-    fn read(mut self, read: &mut Read) -> Result<Option<Self>, ClientError> {
+    fn read(mut self, read: &mut Read, timeout: Duration) -> Result<Option<Self>, ClientError> {
         let (started, from) = (Instant::now(), read.range.position());
         while self.offer_fetched(read) && read.wants_more() {
             if read.range.position() > from && started.elapsed() >= MAX_READ_TIME {
                 break;
             }
-            let reached = match self.scan.next(REQUEST_TIMEOUT)? {
+            let reached = match self.scan.next(timeout)? {
                 Polled::Records(records) => {
                     let bytes = records.iter().map(|record| record.payload_bytes() as u64);
                     read.fetched_bytes += bytes.sum::<u64>();

@@ -174,6 +174,9 @@ pub(in crate::kafka) fn partition_fetch_bytes(config: &ClientConfig) -> u64 {
     partition.min(fetch_bytes(config) as f64) as u64
 }
 
+/// librdkafka's and Java's names for how long a broker holds a fetch that finds no records.
+pub(crate) const FETCH_WAIT: [&str; 2] = ["fetch.wait.max.ms", "fetch.max.wait.ms"];
+
 /// Returns the application's properties for a client outside the group that reads one partition at a time.
 pub(crate) fn reader_config(user: &ClientConfig, fetch_bytes: u64) -> ClientConfig {
     let mut config = user.clone();
@@ -181,9 +184,12 @@ pub(crate) fn reader_config(user: &ClientConfig, fetch_bytes: u64) -> ClientConf
         .remove("max.partition.fetch.bytes")
         .set("fetch.message.max.bytes", fetch_bytes.to_string())
         .set("queued.min.messages", "1")
-        .set("fetch.min.bytes", "1")
-        // A seek waits for the fetch in flight.
-        .set("fetch.wait.max.ms", "10");
+        .set("fetch.min.bytes", "1");
+    // A seek waits for the fetch in flight, so the default is short. But tiered storage before Kafka 3.8 abandons a read after
+    // this wait, so the application's value stays.
+    if FETCH_WAIT.iter().all(|name| user.get(name).is_none()) {
+        config.set(FETCH_WAIT[0], "10");
+    }
     config
 }
 
@@ -435,4 +441,29 @@ pub(crate) fn topic_refresh(member: &ClientConfig) -> Option<Duration> {
     let millis =
         numeric_property(member, &["topic.metadata.refresh.interval.ms"]).unwrap_or(DEFAULT_MILLIS);
     (millis > 0.0).then(|| Duration::from_millis(millis as u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kafka::{Prefetch, prepare};
+
+    #[test]
+    fn reader_keeps_a_configured_fetch_wait() {
+        for (property, expected) in [
+            ("fetch.wait.max.ms", "700"),
+            ("fetch.max.wait.ms", "700"),
+            ("client.id", "10"),
+        ] {
+            let mut user = ClientConfig::new();
+            user.set("group.id", "g").set(property, "700");
+            let reader = prepare(&reader_config(&user, 1 << 20), Prefetch::default());
+            let reader = reader.expect("valid properties").client;
+            assert_eq!(
+                reader.get("fetch.wait.max.ms"),
+                Some(expected),
+                "{property}"
+            );
+        }
+    }
 }
