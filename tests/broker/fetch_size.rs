@@ -82,6 +82,24 @@ fn size_follows_distance_and_compression() {
     assert_eq!(fetch_bytes(chosen), 2_000_000);
 }
 
+/// The timeout passes before the first fetch, however fast the machine is.
+#[test]
+fn distant_broker_is_sampled() {
+    let cluster = Cluster::start();
+    let round_trip = Duration::from_millis(600);
+    let proxy = Proxy::with_round_trip(cluster, round_trip);
+    let [plain, zstd] =
+        [("none", 3_000), ("zstd", 2_000)].map(|(codec, records)| topic(cluster, codec, records));
+    let sampled = |topics: &[&str]| {
+        fetch_bytes(with_sample_timeout(
+            builder(cluster, &proxy, topics),
+            6 * round_trip,
+        ))
+    };
+    assert!(sampled(&[&plain]) > DEFAULT_BYTES);
+    assert!(sampled(&[&plain, &zstd]) <= DEFAULT_BYTES);
+}
+
 #[test]
 fn slow_first_responses_are_no_distance() {
     let cluster = Cluster::start();

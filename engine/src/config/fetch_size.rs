@@ -6,7 +6,8 @@
 //! ```text
 //!   round trip, partitions          --> wanted  --.
 //!                                                 +--> the smaller one
-//!   budget, brokers, compression    --> allowed --'
+//!   budget, brokers, compression,   --> allowed --'
+//!   the link's rate
 //! ```
 
 use std::time::Duration;
@@ -15,7 +16,7 @@ use super::budget::{MAX_QUEUED_KIB, MemoryBudget};
 use crate::base::setting_names::Setting;
 use crate::kafka::Prefetch;
 
-/// The max time by which the sample delays the start.
+/// The max time by which the sample delays the start, unless the brokers are distant.
 pub(crate) const SAMPLE_TIMEOUT: Duration = Duration::from_millis(950);
 
 /// The expansion that the default size allows for: a record's bytes in memory per byte on the wire. Log lines compress
@@ -33,6 +34,9 @@ const BYTES_PER_ROUND_TRIP_MS: u64 = 512 << 10;
 
 /// The bytes wanted for each of a broker's partitions. librdkafka lists all of them in each fetch, whatever its size.
 const BYTES_PER_PARTITION: u64 = 8 << 10;
+
+/// A fetch above the default size takes at most this long on the link. It fails after `socket.timeout.ms`, 60 s by default.
+const MAX_FETCH_SECONDS: u64 = 15;
 
 /// The bounds of one fetch, in compressed bytes. The upper one is librdkafka's default.
 const MIN_FETCH_BYTES: u64 = 128 << 10;
@@ -79,6 +83,8 @@ pub(crate) struct Topology {
     /// The number of brokers that lead them.
     pub(crate) leaders: usize,
     pub(crate) round_trip: Duration,
+    /// The bytes per second that the link is known to carry.
+    pub(crate) link_rate: u64,
 }
 
 impl Topology {
@@ -151,7 +157,10 @@ impl FetchSizing {
     pub(crate) fn prefetch(self, topology: Topology, expansion: u64) -> Prefetch {
         let share = self.budget.fetch_share();
         let fitting = share / topology.leaders.max(1) as u64 / expansion.max(1);
-        let with_margin = (fitting / SAMPLE_MARGIN).min(share / MIN_EXPANSION);
+        let by_link = topology.link_rate.saturating_mul(MAX_FETCH_SECONDS);
+        let with_margin = (fitting / SAMPLE_MARGIN)
+            .min(share / MIN_EXPANSION)
+            .min(by_link);
         let allowed = with_margin.max(fitting.min(self.default_bytes()));
         let bytes = self.wanted_bytes(topology).min(allowed);
         let prefetch = self.prefetch_of(bytes, topology.partitions_per_leader());
@@ -245,6 +254,7 @@ mod tests {
             partitions,
             leaders,
             round_trip,
+            link_rate: u64::MAX,
         }
     }
 
@@ -280,6 +290,18 @@ mod tests {
             kib(PLAIN.prefetch(topology(1_000, 1, 0), 5)),
             (4_096, 1_024)
         );
+    }
+
+    #[test]
+    fn slow_link_limits_the_size() {
+        let size = |rate_kib: u64| {
+            let link = Topology {
+                link_rate: rate_kib << 10,
+                ..topology(8, 1, 200)
+            };
+            kib(PLAIN.prefetch(link, 1)).0
+        };
+        assert_eq!([8, 64, 1_000].map(size), [512, 960, 4_096]);
     }
 
     #[test]

@@ -134,7 +134,7 @@ impl Keyway {
     /// broker, is returned by [`Engine::wait`].
     ///
     /// This blocks for up to a second to sample the topics for the fetch size, unless `fetch.max.bytes` is set or the
-    /// caller is on a current-thread runtime.
+    /// caller is on a current-thread runtime. Distant brokers get up to 32 round trips, and at most 8 s.
     ///
     /// # Errors
     /// When librdkafka rejects the configuration, or a thread can't be spawned.

@@ -2,6 +2,9 @@
 //!
 //! A client of its own describes the topics and, if the size depends on it, fetches from the largest: near their end, and
 //! where the group will resume. Each step refines the choice, so a step that fails or is late leaves that of the one before.
+//!
+//! The first records arrive after a dozen round trips, so the brokers that need large fetches most would never be sampled
+//! in time. Their deadline is extended, until each topic has been sampled once.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -17,8 +20,8 @@ use crate::config::budget::buffered_bytes;
 use crate::config::fetch_size::{FetchSizing, Topology};
 use crate::config::resolved::{Settings, StartAt};
 use crate::kafka::{
-    AdminClient, LogRange, Polled, Prefetch, Scan, TopicPartition, client_thread, fetch_bytes,
-    reader_config,
+    AdminClient, FETCH_WAIT, LogRange, Polled, Prefetch, Scan, TopicPartition, client_thread,
+    fetch_bytes, reader_config,
 };
 
 /// The interval at which the client is polled until a broker has responded.
@@ -26,6 +29,12 @@ const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The min timeout for describing topics. After a quarter of it the client would try another broker.
 const MIN_DESCRIBE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The extended deadline allows for two connections with TLS and SASL, the queries, and a fetch in TCP's slow start.
+const MAX_ROUND_TRIPS: u32 = 32;
+
+/// The extended deadline is at most this many timeouts away.
+const MAX_TIMEOUT_FACTOR: u32 = 8;
 
 /// The max number of requests that only measure the round trip.
 const MAX_PROBES: usize = 32;
@@ -60,7 +69,10 @@ pub(super) fn choose_fetch_size(settings: &mut Settings) {
     {
         return;
     }
-    let sampler = Sampler {
+    let (sender, updates) = mpsc::channel();
+    let started = Instant::now();
+    let mut deadline = started + settings.sample_timeout;
+    let mut sampler = Sampler {
         config: sampler_config(&settings.user_client, settings.fetch_sizing),
         tokens: settings
             .token_provider
@@ -69,22 +81,25 @@ pub(super) fn choose_fetch_size(settings: &mut Settings) {
         subscription: Arc::clone(&settings.subscription),
         start: settings.start,
         sizing: settings.fetch_sizing,
-        deadline: Instant::now() + settings.sample_timeout,
+        started,
+        timeout: settings.sample_timeout,
+        deadline,
+        updates: sender,
     };
     // On a thread of its own, since librdkafka's calls can outlast their timeouts. If none can be spawned, the channel closes.
-    let (sender, chosen) = mpsc::channel();
     let thread = std::thread::Builder::new().name("keyway-sample".to_owned());
-    let deadline = sampler.deadline;
     let _ = thread.spawn(client_thread(move || {
-        let is_complete = sampler.run(|prefetch| _ = sender.send(Some(prefetch)));
-        is_complete.map(|()| sender.send(None))
+        if sampler.run().is_some() {
+            sampler.send(Update::Complete);
+        }
     }));
     loop {
-        match chosen.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
-            Ok(Some(prefetch)) => settings
+        match updates.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            Ok(Update::Choice(prefetch)) => settings
                 .client
                 .set_fetch_sizes(&settings.user_client, prefetch),
-            Ok(None) => return,
+            Ok(Update::Deadline(moved)) => deadline = moved,
+            Ok(Update::Complete) => return,
             Err(_) => break,
         }
     }
@@ -96,12 +111,24 @@ pub(super) fn choose_fetch_size(settings: &mut Settings) {
 
 fn sampler_config(user: &ClientConfig, sizing: FetchSizing) -> ClientConfig {
     let bytes = sizing.default_prefetch().fetch_message_max_bytes;
-    let mut config = reader_config(user, bytes.into());
+    let mut user = user.clone();
+    // Each seek would spend a long fetch wait of the sample's time.
+    for name in FETCH_WAIT {
+        user.remove(name);
+    }
+    let mut config = reader_config(&user, bytes.into());
     config
         .remove("allow.auto.create.topics")
         // librdkafka counts its own events as queued messages, so even the first fetch may wait for this backoff.
         .remove("fetch.queue.backoff.ms");
     config
+}
+
+/// What the sampler reports to the thread that waits for it.
+enum Update {
+    Choice(Prefetch),
+    Deadline(Instant),
+    Complete,
 }
 
 struct Sampler {
@@ -110,12 +137,16 @@ struct Sampler {
     subscription: Arc<Subscription>,
     start: StartAt,
     sizing: FetchSizing,
+    started: Instant,
+    /// The time for the sample without an extension.
+    timeout: Duration,
     deadline: Instant,
+    updates: mpsc::Sender<Update>,
 }
 
 impl Sampler {
-    /// Passes each refined choice to `choose`. Returns `None` if a step has failed.
-    fn run(&self, mut choose: impl FnMut(Prefetch)) -> Option<()> {
+    /// Reports each refined choice. Returns `None` if a step has failed.
+    fn run(&mut self) -> Option<()> {
         let tokens = self.tokens.clone().map(TokenSource::into_requester);
         // The consumer is about to report the same error.
         let Ok(Ok(client)) = AdminClient::with_tokens(&self.config, true, tokens) else {
@@ -136,37 +167,52 @@ impl Sampler {
             partitions: partitions.len(),
             leaders,
             round_trip: client.response_totals().min_round_trip?,
+            link_rate: 0,
         };
-        choose(self.sizing.unsampled_prefetch(topology));
+        self.send(Update::Choice(self.sizing.unsampled_prefetch(topology)));
         // A pattern's topics are known only now.
         client.avoid_full_listings(&topics);
         self.probe_round_trip(&client, &mut topology);
-        choose(self.sizing.unsampled_prefetch(topology));
+        self.send(Update::Choice(self.sizing.unsampled_prefetch(topology)));
         if !self.sizing.needs_sample(topology) {
             return Some(());
         }
+        let logs = self.largest_logs(&client, &partitions)?;
+        self.sample_logs(&client, &logs, topology)
+    }
+
+    fn sample_logs(
+        &mut self,
+        client: &AdminClient,
+        logs: &[(TopicPartition, LogRange)],
+        mut topology: Topology,
+    ) -> Option<()> {
         let mut expansion = None;
-        let mut sample = |(partition, log): &(TopicPartition, LogRange), start| {
+        let mut sample = |sampler: &Self, (partition, log): &(TopicPartition, LogRange), start| {
             if start < log.end {
                 let range = (partition.clone(), LogRange { start, ..*log });
-                expansion = expansion.max(sample_log(&client, range, self.deadline)?);
+                expansion = expansion.max(sample_log(client, range, sampler.deadline)?);
             }
             if let Some(expansion) = expansion {
-                choose(self.sizing.prefetch(topology, expansion));
+                let totals = client.response_totals();
+                (topology.round_trip, topology.link_rate) =
+                    (totals.min_round_trip?, totals.max_fetch_rate);
+                sampler.send(Update::Choice(sampler.sizing.prefetch(topology, expansion)));
             }
             Some(())
         };
-        let logs = self.largest_logs(&client, &partitions)?;
-        for log in &logs {
-            for start in recent_offsets(log.1) {
-                sample(log, start)?;
-            }
+        for log in logs {
+            sample(self, log, recent_offsets(log.1)[0])?;
         }
-        for (log, position) in logs.iter().zip(self.positions(&client, &logs)?) {
+        self.set_deadline(self.timeout);
+        for log in logs {
+            sample(self, log, recent_offsets(log.1)[1])?;
+        }
+        for (log, position) in logs.iter().zip(self.positions(client, logs)?) {
             // A group that is nearly caught up reads what was just sampled.
             let [first, tail] = recent_offsets(log.1);
             if position != first && position < tail {
-                sample(log, position)?;
+                sample(self, log, position)?;
             }
         }
         tracing::debug!(
@@ -177,12 +223,30 @@ impl Sampler {
         Some(())
     }
 
-    /// Waits for the cluster's first metadata.
-    fn connect(&self, client: &AdminClient) -> Option<()> {
-        while client.group().cluster_id().is_none() {
-            if client.response_totals().min_round_trip.is_none() {
+    fn send(&self, update: Update) {
+        // After the deadline nobody listens.
+        let _ = self.updates.send(update);
+    }
+
+    /// Moves the deadline to this long after the start.
+    fn set_deadline(&mut self, time: Duration) {
+        let deadline = self.started + time;
+        if std::mem::replace(&mut self.deadline, deadline) != deadline {
+            self.send(Update::Deadline(deadline));
+        }
+    }
+
+    /// Waits for the cluster's first metadata, and extends the deadline as soon as a response shows the distance.
+    fn connect(&mut self, client: &AdminClient) -> Option<()> {
+        loop {
+            let is_connected = client.group().cluster_id().is_some();
+            match client.response_totals().min_round_trip {
+                Some(round_trip) => self.set_deadline(extended_timeout(self.timeout, round_trip)),
                 // Without a request, librdkafka may connect only after a second. This one fails at once.
-                let _ = client.broker_ids(Duration::ZERO);
+                None => _ = client.broker_ids(Duration::ZERO),
+            }
+            if is_connected {
+                return Some(());
             }
             // This also requests the first token.
             client.poll_events();
@@ -190,13 +254,13 @@ impl Sampler {
                 .filter(|_| client.auth_error(false).is_none())?;
             std::thread::sleep(CONNECT_POLL_INTERVAL);
         }
-        Some(())
     }
 
     /// Measures the round trip again while it would enlarge the fetches. A busy broker's first few responses may all be slow,
     /// and a larger fetch is discarded at each pause for as long as the member runs.
     fn probe_round_trip(&self, client: &AdminClient, topology: &mut Topology) {
-        let deadline = Instant::now() + self.time_left().unwrap_or_default() / PROBE_TIME_DIVISOR;
+        let remaining = self.timeout.saturating_sub(self.started.elapsed());
+        let deadline = Instant::now() + remaining / PROBE_TIME_DIVISOR;
         for _ in 0..MAX_PROBES {
             let timeout = deadline.saturating_duration_since(Instant::now());
             let is_useful = topology.partitions > 0
@@ -262,6 +326,10 @@ impl Sampler {
     }
 }
 
+fn extended_timeout(timeout: Duration, round_trip: Duration) -> Duration {
+    (round_trip * MAX_ROUND_TRIPS).clamp(timeout, timeout.saturating_mul(MAX_TIMEOUT_FACTOR))
+}
+
 /// Returns the offsets at which a log's recent records are sampled.
 fn recent_offsets(log: LogRange) -> [i64; 2] {
     let offsets = SAMPLE_OFFSETS.min(log.end - log.start);
@@ -317,6 +385,17 @@ mod tests {
     use super::*;
     use crate::config::budget::{DEFAULT_MEMORY_BUDGET, MemoryBudget};
     use crate::kafka::tests::{TOPIC, WAIT_TIMEOUT, broker, properties};
+
+    #[test]
+    fn only_distance_extends_the_timeout() {
+        let extended = |millis| {
+            extended_timeout(Duration::from_secs(1), Duration::from_millis(millis)).as_millis()
+        };
+        assert_eq!(
+            [0, 30, 200, 900].map(extended),
+            [1_000, 1_000, 6_400, 8_000]
+        );
+    }
 
     #[test]
     fn sample_may_begin_anywhere_in_a_batch() {
