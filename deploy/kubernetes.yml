@@ -14,10 +14,10 @@ data:
     http-admin = "/run/secrets/keyway/token"
     defer-keys = true
     grace = "25s" # 5 s less than terminationGracePeriodSeconds
-    revoke-wait = "25s" # how long a partition that moves waits for its calls
+    revoke-wait = "25s" # how long a partition that moves waits for its calls. Its pod fetches nothing meanwhile
 
     [kafka]
-    # KIP-848: a rebalance pauses only the partitions that move. For a running group, see docs/deployment.md first.
+    # KIP-848: a rebalance pauses only the pods that give up a partition. For a running group, see docs/deployment.md first.
     # Before Kafka 4.0, replace it with: "partition.assignment.strategy" = "cooperative-sticky"
     "group.protocol" = "consumer"
 

@@ -122,6 +122,14 @@ impl Deployment {
     }
 }
 
+/// A gap between two calls of one assignment.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Pause {
+    length: Duration,
+    /// True if the pod released another partition meanwhile.
+    pub(super) has_revoke: bool,
+}
+
 pub(super) struct Pod {
     pub(super) http: HttpProcess,
     events: NamedTempFile,
@@ -165,6 +173,27 @@ impl Pod {
         self.http.status()["partitions"]
             .as_array()
             .map_or(0, Vec::len)
+    }
+
+    /// Returns the pauses that are at least this long.
+    pub(super) fn pauses(&self, min: Duration) -> Vec<Pause> {
+        let (mut pauses, mut called_at, mut revoked_at) = (Vec::new(), HashMap::new(), 0);
+        for event in EventLog::read(self.events.path()).events {
+            match event.kind {
+                Kind::Assigned => _ = called_at.remove(&event.partition),
+                Kind::Revoked => revoked_at = event.ns,
+                Kind::Start => {
+                    let previous = called_at.insert(event.partition, event.ns);
+                    pauses.extend(previous.map(|since| Pause {
+                        length: Duration::from_nanos(event.ns.saturating_sub(since)),
+                        has_revoke: revoked_at > since,
+                    }));
+                }
+                _ => {}
+            }
+        }
+        pauses.retain(|pause| pause.length >= min);
+        pauses
     }
 
     /// Returns the time from the first to the last call's start, in nanoseconds, for each assignment of a partition.

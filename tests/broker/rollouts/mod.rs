@@ -1,6 +1,7 @@
 //! Rollouts of `deploy/kubernetes.yml` under load, and the protocol changes that `docs/deployment.md` describes.
 
 mod deployment;
+mod kept_partitions;
 mod protocol_changes;
 
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use keyway_tests::world::{WAIT_TIMEOUT, World};
 use keyway_tests::{http_service, wait};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 
-use self::deployment::{Deployment, Pod, replicas};
+use self::deployment::{Deployment, Pause, Pod, replicas};
 
 /// Longer than the default `revoke_wait`, and shorter than the manifest's handler timeout.
 const SLOW_CALL: Duration = Duration::from_secs(16);
@@ -24,6 +25,9 @@ const SLOW_EVERY: i32 = 100;
 /// At this rate each member nearly always has slow calls in flight.
 const RECORD_INTERVAL: Duration = Duration::from_millis(20);
 
+/// A longer gap between a partition's calls is a pause. Each partition gets several records a second.
+const MIN_PAUSE: Duration = Duration::from_secs(8);
+
 const MANIFEST: &[&str] = &[];
 const EAGER: &[&str] = &["-Xgroup.protocol=classic"];
 
@@ -31,6 +35,8 @@ const EAGER: &[&str] = &["-Xgroup.protocol=classic"];
 struct Rollout {
     /// The length of each period in which all partitions were being handed over.
     group_stops: Vec<Duration>,
+    /// The pauses of partitions that stayed on their pod.
+    pauses: Vec<Pause>,
     /// The max number of warnings about eager rebalancing in one pod's log.
     eager_warnings: usize,
     /// The group's protocol afterwards.
@@ -93,14 +99,16 @@ fn roll_out(partitions: i32, from: &[&str], to: &[&str]) -> Rollout {
     let committed = world.committed().into_iter().map(|commit| commit.offset);
     assert_eq!(committed.sum::<i64>(), i64::from(produced));
     let group_stops = group_stops(&pods);
+    let pauses = Vec::from_iter(pods.iter().flat_map(|pod| pod.pauses(MIN_PAUSE)));
     eprintln!(
-        "{partitions} partitions, {from:?} to {to:?}: {produced} records, group stops: {group_stops:?}"
+        "{partitions} partitions, {from:?} to {to:?}: {produced} records, group stops: {group_stops:?}, pauses: {pauses:?}"
     );
     let warnings = logs
         .iter()
         .map(|log| log.matches("eager-rebalance").count());
     Rollout {
         group_stops,
+        pauses,
         eager_warnings: warnings.max().unwrap_or(0),
         protocol,
     }
@@ -157,14 +165,16 @@ fn group_stops(pods: &[Pod]) -> Vec<Duration> {
 fn one_partition_per_pod() {
     let rollout = roll_out(replicas(), MANIFEST, MANIFEST);
     assert_eq!((rollout.group_stops, rollout.eager_warnings), (vec![], 0));
+    assert_eq!(rollout.pauses, []);
 }
 
-/// Each new pod takes partitions that have slow calls in flight.
+/// Each new pod takes partitions that have slow calls in flight. Their old pod's other partitions pause meanwhile.
 #[test]
 #[ignore = "brokers"]
 fn revokes_wait_for_slow_calls() {
     let rollout = roll_out(replicas() * 4, MANIFEST, MANIFEST);
     assert_eq!((rollout.group_stops, rollout.eager_warnings), (vec![], 0));
+    assert!(rollout.pauses.iter().all(|pause| pause.has_revoke));
 }
 
 #[test]

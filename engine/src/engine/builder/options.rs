@@ -244,6 +244,8 @@ impl Builder {
     /// Sets how long a revoke waits for running handlers. Later results are ignored, and their records run again on the
     /// partition's next owner. Default: 10 s, or a third of `max.poll.interval.ms` if that is less. It must be below
     /// half of that property.
+    ///
+    /// During the wait, librdkafka fetches none of this member's partitions, under every group protocol.
     pub fn revoke_wait(mut self, wait: Duration) -> Self {
         self.revoke_wait = Some(wait);
         self

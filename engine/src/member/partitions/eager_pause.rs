@@ -8,6 +8,7 @@ use std::time::Duration;
 use keyway_core::Timestamp;
 
 use crate::base::runbook;
+use crate::base::setting_names::Setting;
 
 /// The shortest pause to report. Even an idle group takes a heartbeat interval to rebalance, 3 s by default.
 const MIN_REPORTED_PAUSE: Duration = Duration::from_secs(5);
@@ -47,8 +48,10 @@ impl EagerPause {
         tracing::warn!(
             ?paused,
             runbook = runbook::EAGER_REBALANCE,
-            "an eager rebalance paused all partitions. To pause only those that move, set `group.protocol=consumer`, or \
-             before Kafka 4.0 `partition.assignment.strategy=cooperative-sticky`"
+            "an eager rebalance paused all partitions. To pause only the members that give up a partition, each for \
+             up to {}, set `group.protocol=consumer`, or before Kafka 4.0 \
+             `partition.assignment.strategy=cooperative-sticky`",
+            Setting("revoke_wait")
         );
     }
 }
