@@ -97,7 +97,9 @@ impl OutputTopicIds {
         } else if self.request.is_none() && now >= self.next_request_at {
             self.next_request_at = now + REQUEST_INTERVAL;
             let (group, topics) = (self.group.clone(), Vec::from_iter(self.wanted.clone()));
-            let fetch = client_thread(move || group.topic_ids(&topics, REQUEST_TIMEOUT));
+            let fetch = client_thread(move || {
+                group.topic_ids(&topics, group.extend_timeout(REQUEST_TIMEOUT))
+            });
             let thread = thread::Builder::new().name("keyway-topic-id".to_owned());
             self.request = thread.spawn(fetch).ok();
         }
