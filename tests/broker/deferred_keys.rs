@@ -5,10 +5,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use keyway::TroubleKind;
 use keyway_offsets::Progress;
-use keyway_tests::cluster::{Produced, Record};
+use keyway_tests::cluster::{Cluster, Produced, RESTARTABLE, Record};
 use keyway_tests::command::Running;
 use keyway_tests::event_log::{EventLog, Kind};
-use keyway_tests::world::{CLEAN, Member, MemberBuilder, WAIT_TIMEOUT, World, progress};
+use keyway_tests::world::{CLEAN, Member, MemberBuilder, Protocol, WAIT_TIMEOUT, World, progress};
 use keyway_tests::{count, released, wait};
 
 use crate::group::group;
@@ -85,6 +85,33 @@ fn next_member_catches_up() {
     until_caught_up(&world);
     assert_eq!(member.end().records, BAD_RECORDS as u64);
     assert_eq!(world.verify(&CLEAN).repeated, 0);
+}
+
+/// The group consumer sees the topic missing, and forgets its leader epoch. The idle catch-up consumer does not.
+#[test]
+#[ignore = "brokers"]
+fn catch_up_follows_recreated_topic() {
+    let cluster = Cluster::with(RESTARTABLE);
+    let world = World::on(&cluster, 1, &[]);
+    cluster.restart_node(1);
+    let member = deferring(&world, "only")
+        .protocol(Protocol::Range)
+        .property("topic.metadata.refresh.interval.ms", "300000")
+        .property("topic.metadata.propagation.max.ms", "0")
+        .start();
+    let defer_and_catch_up = || {
+        world.fail(|_, offset| is_bad(offset));
+        world.produce((0..RECORDS).map(record));
+        until_deferred(&world);
+        world.heal();
+        until_caught_up(&world);
+    };
+    defer_and_catch_up();
+    cluster.delete_topic(&world.topic);
+    member.until_assigned(0);
+    cluster.create_topic(&world.topic, 1, &[]);
+    defer_and_catch_up();
+    assert_eq!(member.end().records, 2 * RECORDS as u64);
 }
 
 /// The range of a deferred key has aborted records of that key, and ends with transaction markers.

@@ -10,6 +10,7 @@ use keyway::{
     Status, StopReason,
 };
 use keyway_tests::cluster::{Cluster, Config, RESTARTABLE};
+use keyway_tests::proxy::Proxy;
 use keyway_tests::world::{Protocol, WAIT_TIMEOUT, World};
 use keyway_tests::{count, wait};
 
@@ -86,6 +87,34 @@ fn recreate_input(world: &World<'_>, protocol: Protocol, records: usize, is_noti
     let offsets = Vec::from_iter(new.map(|(_, offset)| offset as usize));
     assert_eq!(offsets, Vec::from_iter(0..records), "{protocol}");
     has_stopped
+}
+
+#[test]
+#[ignore = "brokers"]
+fn paused_member_survives_recreation() {
+    const LIST_OFFSETS: i16 = 2;
+    let world = World::new(1);
+    let proxy = Proxy::start(world.cluster);
+    let member = world.member("only");
+    let member = member
+        .property("bootstrap.servers", &proxy.address())
+        .start();
+    member.until_assigned(1);
+    member.pause_all();
+    world.cluster.delete_topic(&world.topic);
+    world.cluster.create_topic(&world.topic, 1, &[]);
+    world.fill(10, 1);
+    let new_id = Some(world.cluster.topic_id(&world.topic));
+    member.until("the new topic", |status| {
+        status.partitions.iter().any(|part| part.topic_id == new_id)
+    });
+    let before = proxy.responses(LIST_OFFSETS)[0];
+    member.until("more probes than a stop takes", |_| {
+        count::at_least(proxy.responses(LIST_OFFSETS)[0], before + 7)
+    });
+    member.resume_all();
+    member.until_completed(10);
+    member.end();
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
