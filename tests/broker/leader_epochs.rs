@@ -10,7 +10,7 @@ use keyway::{
     Status, StopReason,
 };
 use keyway_tests::cluster::{Cluster, Config, RESTARTABLE};
-use keyway_tests::proxy::Proxy;
+use keyway_tests::proxy::{FETCH, Proxy};
 use keyway_tests::world::{Protocol, WAIT_TIMEOUT, World};
 use keyway_tests::{count, wait};
 
@@ -98,9 +98,13 @@ fn paused_member_survives_recreation() {
     let member = world.member("only");
     let member = member
         .property("bootstrap.servers", &proxy.address())
+        .property("socket.timeout.ms", "300000")
         .start();
     member.until_assigned(1);
     member.pause_all();
+    // A fetch could otherwise succeed between the partition's restart and its pause.
+    proxy.allow_overtaking();
+    proxy.hold(Some(FETCH));
     world.cluster.delete_topic(&world.topic);
     world.cluster.create_topic(&world.topic, 1, &[]);
     world.fill(10, 1);
@@ -112,6 +116,7 @@ fn paused_member_survives_recreation() {
     member.until("more probes than a stop takes", |_| {
         count::at_least(proxy.responses(LIST_OFFSETS)[0], before + 7)
     });
+    proxy.hold(None);
     member.resume_all();
     member.until_completed(10);
     member.end();

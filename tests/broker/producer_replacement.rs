@@ -42,8 +42,9 @@ fn rejection_before_enqueue_keeps_producer() {
     world.produce([(Some(0), Some("good"), "value")]);
     member.until_completed(1);
     let (requests, failed) = (proxy.responses(INIT_PRODUCER_ID), member.status().failed);
+    // Most retries fail without a transaction, during the backoff of their topic.
     member.until("more retries", |status| {
-        count::at_least(status.failed, failed + 9)
+        count::at_least(status.failed, failed + 200)
     });
     assert_eq!(proxy.responses(INIT_PRODUCER_ID), requests);
 
