@@ -28,8 +28,6 @@ pub(super) struct ProduceProgress {
     in_flight: usize,
     /// The number of enqueued messages without a successful delivery report.
     pub(super) unacknowledged: usize,
-    /// True if a broker has rejected a batch for one of its messages.
-    has_rejected_batch: bool,
     /// The records with a rejected message, by sequence number.
     pub(super) rejected: Vec<(u64, NotWritten)>,
     /// Why the transaction can't be committed, if no record is the cause.
@@ -47,7 +45,6 @@ impl Transactor {
             first: self.state.last_sequence + 1,
             in_flight: 0,
             unacknowledged: 0,
-            has_rejected_batch: false,
             rejected: Vec::new(),
             abort_error: None,
             is_halted: false,
@@ -253,11 +250,6 @@ impl Transactor {
 }
 
 impl ProduceProgress {
-    /// Returns true if a record has failed the transaction, and not a broker or the producer.
-    pub(super) fn has_rejection(&self) -> bool {
-        !self.rejected.is_empty() || self.has_rejected_batch
-    }
-
     /// Rejects the records that write to one of these topics.
     fn reject_writes_to(
         &mut self,
@@ -309,7 +301,6 @@ impl ProduceProgress {
                 Ok(()) => self.unacknowledged = self.unacknowledged.saturating_sub(1),
                 Err(failure) => {
                     self.is_halted |= !failure.error.is_denied();
-                    self.has_rejected_batch |= failure.is_batch_error();
                     self.record_failure(number, failure, batches);
                 }
             }

@@ -100,10 +100,8 @@ impl Transactor {
         if progress.unacknowledged == 0 {
             return;
         }
-        match progress.has_rejection() {
-            true => self.producers.discard_without_backoff(),
-            false => self.producers.discard(),
-        }
+        // A failed abort has begun the backoff. After a successful one, a backoff would only delay the recovery.
+        self.producers.discard_without_backoff();
         self.state.is_initialized = false;
     }
 
