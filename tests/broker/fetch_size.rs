@@ -13,6 +13,10 @@ use serde_json::Value;
 const TIMEOUT: Duration = Duration::from_secs(120);
 const DEFAULT_BYTES: u64 = 512 << 10;
 
+/// Far above the 8 ms that ask for the largest fetch. librdkafka reads its clock after it has sent a request, so a thread
+/// that is preempted in between reports a shorter round trip.
+const ROUND_TRIP: Duration = Duration::from_millis(100);
+
 /// Creates a topic of 1 kB values, which zstd compresses several hundred times.
 fn topic(cluster: &Cluster, codec: &str, records: u32) -> String {
     let topic = cluster.unique(codec);
@@ -65,7 +69,7 @@ fn fetch_bytes(builder: Builder) -> u64 {
 #[test]
 fn size_follows_distance_and_compression() {
     let cluster = Cluster::start();
-    let proxy = Proxy::with_round_trip(cluster, Duration::from_millis(10));
+    let proxy = Proxy::with_round_trip(cluster, ROUND_TRIP);
     let [plain, zstd, empty] = [("none", 2_000), ("zstd", 2_000), ("none", 0)]
         .map(|(codec, records)| topic(cluster, codec, records));
     let sampled = |topics: &[&str]| {
@@ -117,7 +121,7 @@ fn slow_first_responses_are_no_distance() {
 #[test]
 fn size_fits_the_records_at_the_group_position() {
     let cluster = Cluster::start();
-    let proxy = Proxy::with_round_trip(cluster, Duration::from_millis(10));
+    let proxy = Proxy::with_round_trip(cluster, ROUND_TRIP);
     // The recent records, which are always sampled, are not compressed.
     let topic = topic(cluster, "zstd", 20_000);
     append(cluster, &topic, "none", 101_000);
