@@ -193,6 +193,14 @@ impl Log {
         self.commits.insert(partition.clone(), stored);
     }
 
+    /// Deletes the commits of these partitions, so that the reset policy chooses their start offsets again.
+    pub(super) fn delete_commits(&mut self, is_deleted: impl Fn(&TopicPartition) -> bool) {
+        self.commits.retain(|name, _| !is_deleted(name));
+        self.initial_offsets.retain(|name, _| !is_deleted(name));
+        let shared = &mut self.records.lock().commits;
+        shared.retain(|(group, name), _| Some(group) != self.group.as_ref() || !is_deleted(name));
+    }
+
     pub(crate) fn stored_commit(&self, partition: &TopicPartition) -> Option<StoredCommit> {
         self.commits.get(partition).map(|stored| StoredCommit {
             offset: stored.offset.get(),

@@ -209,7 +209,7 @@ impl MemoryCluster {
         ResolvedStart {
             restored: self.log.restored(partition, first, self.max_window),
             with_key_offsets: self.log.with_key_offsets(partition, self.max_window),
-            topic_id: Some(topic_id(&partition.topic)),
+            topic_id: Some(self.log.records.id(&partition.topic)),
             epoch_bound: None,
             log_end: self.log_end(partition).and_then(Offset::new),
             map_discarded: false,

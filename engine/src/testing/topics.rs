@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use keyway_offsets::{HoleMap, Offset};
 
 use super::log::LEADER_EPOCH;
+use super::memory::topic_id;
 use super::outputs::TestOutput;
 use crate::api::errors::group::GroupError;
 use crate::api::hooks::{
@@ -15,7 +16,7 @@ use crate::api::hooks::{
 use crate::api::record::Record;
 use crate::cluster::barrier::{UpstreamQueries, committed_map};
 use crate::kafka::{
-    ClientError, NativeRecord, RecordParts, Timestamp, TopicPartition, partition_of,
+    ClientError, NativeRecord, RecordParts, Timestamp, TopicId, TopicPartition, partition_of,
 };
 
 /// All partitions with their records. A clone shares them.
@@ -33,6 +34,8 @@ pub(super) struct PartitionLogs {
     pub(super) seed: Option<(u64, u64)>,
     /// True if topics are created with their partitions, as in a `TestCluster`. Otherwise a partition exists once it is used.
     pub(super) has_declared_partitions: bool,
+    /// How often each topic has been deleted.
+    deletions: BTreeMap<String, u32>,
 }
 
 impl Topics {
@@ -43,6 +46,21 @@ impl Topics {
 
     pub(super) fn create(&self, partition: TopicPartition) {
         self.lock().partitions.entry(partition).or_default();
+    }
+
+    /// Returns a topic's id, which changes when the topic is deleted.
+    pub(crate) fn id(&self, topic: &str) -> TopicId {
+        match self.lock().deletions.get(topic) {
+            None => topic_id(topic),
+            Some(deletions) => topic_id(&format!("{topic}#{deletions}")),
+        }
+    }
+
+    pub(super) fn delete(&self, topic: &str) {
+        let mut logs = self.lock();
+        logs.partitions.retain(|name, _| &*name.topic != topic);
+        logs.write_order.retain(|(name, _)| &*name.topic != topic);
+        *logs.deletions.entry(topic.to_owned()).or_default() += 1;
     }
 
     /// Shuffles items that race with each other on a real cluster, if the test has set a seed.

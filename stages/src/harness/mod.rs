@@ -66,12 +66,8 @@ impl Application {
             application: self.clone(),
             stages: Vec::new(),
             delays: Delays::default(),
-            metadata: ChangelogMetadata {
-                partitions: partitions as usize,
-                // A random topic id, so that a store left by an earlier test is not reused.
-                id: Some(u128::from(RandomState::new().hash_one(0)).to_be_bytes()),
-                tombstone_retention: DEFAULT_TOMBSTONE_RETENTION,
-            },
+            partitions,
+            id_salt: RandomState::new().hash_one(0).into(),
         };
         harness.redeploy(self);
         harness
@@ -89,7 +85,9 @@ pub struct Harness {
     stages: Vec<Arc<Wiring>>,
     delays: Delays,
     clock: Arc<AtomicI64>,
-    metadata: ChangelogMetadata,
+    partitions: u32,
+    /// A random part of each changelog's id, so that a store left by an earlier test is not reused.
+    id_salt: u128,
 }
 
 impl Harness {
@@ -196,8 +194,7 @@ impl Harness {
         for topic in application.stages.iter().flat_map(Stage::topics) {
             let topic = application.topic(topic);
             if self.cluster.partitions(&topic) == 0 {
-                self.cluster
-                    .create_topic(&topic, self.metadata.partitions as u32);
+                self.cluster.create_topic(&topic, self.partitions);
             }
         }
         for stage in application.enabled_stages() {
@@ -223,7 +220,15 @@ impl Harness {
     #[track_caller]
     fn start(&mut self, stage: &Stage) -> Arc<Wiring> {
         let clock = Clock::Test(Arc::clone(&self.clock));
-        let wiring = Wiring::new(&self.application, stage, &clock, None, |_| self.metadata);
+        let metadata = |changelog: &str| {
+            let id = self.cluster.topic_id(&self.application.topic(changelog));
+            ChangelogMetadata {
+                partitions: self.partitions as usize,
+                id: Some((u128::from_be_bytes(id.bytes()) ^ self.id_salt).to_be_bytes()),
+                tombstone_retention: DEFAULT_TOMBSTONE_RETENTION,
+            }
+        };
+        let wiring = Wiring::new(&self.application, stage, &clock, None, metadata);
         // One call at a time, so that a test's order does not depend on the machine.
         let builder = wiring.builder(&self.application, stage, &ClientConfig::new(), 1);
         let started = self.cluster.start(or_panic(builder));

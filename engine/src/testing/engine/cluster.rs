@@ -1,5 +1,7 @@
 //! Several engines on one log, with one clock.
 
+mod admin;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -98,6 +100,19 @@ impl TestCluster {
             engine
                 .assigned
                 .retain(|name| settings.subscription.reads(&name.topic));
+            // A topic that the group has read before may return.
+            let is_added = |name: &&TopicPartition| {
+                settings.subscription.reads(&name.topic)
+                    && !engine.settings.subscription.reads(&name.topic)
+            };
+            engine.assigned.extend(
+                self.topics
+                    .lock()
+                    .partitions
+                    .keys()
+                    .filter(is_added)
+                    .cloned(),
+            );
             engine.settings = settings.clone();
             engine.crash();
         });
@@ -245,6 +260,10 @@ impl TestCluster {
     fn assign_new_partitions(&mut self) {
         for engine in self.engines.values_mut() {
             for partition in engine.unseen_partitions() {
+                if engine.assigned.contains(&partition) {
+                    // Its commit was deleted.
+                    continue;
+                }
                 engine
                     .log
                     .initial_offsets

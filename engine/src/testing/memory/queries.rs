@@ -6,7 +6,7 @@ use std::sync::Arc;
 use keyway_causal::GroupPartition;
 use keyway_offsets::Offset;
 
-use super::{MemoryCluster, topic_id};
+use super::MemoryCluster;
 use crate::cluster::Response;
 use crate::cluster::kafka::causal::reader::{
     CausalQuery, CausalResponse, GroupSnapshot, foreign_map,
@@ -88,7 +88,8 @@ impl MemoryCluster {
                 topics,
                 requested_at,
             } => {
-                let id = |topic: &Arc<str>| (topic.to_string(), Ok(Some(topic_id(topic))));
+                let id =
+                    |topic: &Arc<str>| (topic.to_string(), Ok(Some(self.log.records.id(topic))));
                 Response::TopicIdsFetched(TopicIdsFetched {
                     requested_at,
                     partition_counts: BTreeMap::new(),
@@ -105,7 +106,7 @@ impl MemoryCluster {
                 let known = topics.into_iter().filter(|_| !self.omits_topics);
                 let topics = known.map(|topic| {
                     let partitions = self.log.records.reported_partitions(&topic);
-                    let id = topic_id(&topic);
+                    let id = self.log.records.id(&topic);
                     (topic, id, partitions)
                 });
                 let committed = self

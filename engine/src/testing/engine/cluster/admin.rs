@@ -1,0 +1,45 @@
+//! What can happen to topics and offsets while a group is stopped. For Keyway's own tests, and not under semver.
+
+use keyway_offsets::Offset;
+
+use super::TestCluster;
+use crate::kafka::{TopicId, TopicPartition};
+
+impl TestCluster {
+    /// Returns a topic's current id.
+    #[doc(hidden)]
+    pub fn topic_id(&self, topic: &str) -> TopicId {
+        self.topics.id(topic)
+    }
+
+    /// Deletes a topic with every group's offsets in it, and creates it again with another id.
+    #[doc(hidden)]
+    pub fn recreate_topic(&mut self, topic: &str) -> &mut Self {
+        let partitions = self.partitions(topic);
+        self.topics.delete(topic);
+        for engine in self.engines.values_mut() {
+            engine.log.delete_commits(|name| &*name.topic == topic);
+        }
+        self.create_topic(topic, partitions)
+    }
+
+    /// Deletes all offsets of a group.
+    #[doc(hidden)]
+    pub fn expire_offsets(&mut self, group: &str) -> &mut Self {
+        self.engine(group).log.delete_commits(|_| true);
+        self
+    }
+
+    /// Moves an offset as `keyway group reset` does.
+    #[doc(hidden)]
+    pub fn reset_offset(
+        &mut self,
+        group: &str,
+        partition: &TopicPartition,
+        to: Offset,
+    ) -> &mut Self {
+        let metadata = String::new();
+        self.engine(group).log.commit(partition, to, None, metadata);
+        self
+    }
+}
