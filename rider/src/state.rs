@@ -14,7 +14,8 @@ use thiserror::Error;
 /// The state of one partition, changed by the updates that handlers return.
 ///
 /// [`apply`](Self::apply) runs on the member's thread, between two records, so it must be fast and must not block.
-/// [`encode`](Self::encode) runs on another thread, on a copy that is made at most once per commit.
+/// [`encode`](Self::encode) runs on another thread, on a copy that is made at most once per commit. The commit waits for it.
+/// A panic in either stops the member, and leaves the last commit as it is.
 pub trait RiderState: Clone + Send + Sync + 'static {
     /// The update that a handler returns with a finished record.
     type Update: Send + Sync + 'static;
@@ -23,7 +24,10 @@ pub trait RiderState: Clone + Send + Sync + 'static {
     /// update exactly once.
     fn apply(&mut self, update: &Self::Update);
 
-    /// Returns the state as a rider of at most `max_bytes` bytes, or `None` for no rider.
+    /// Returns the state as a rider. `None` means that the state is empty, and removes the stored rider.
+    ///
+    /// If the state does not fit into `max_bytes`, return it anyway. The commit then says that it was dropped, and the next
+    /// owner reports the loss.
     fn encode(&self, max_bytes: usize) -> Option<Vec<u8>>;
 }
 
@@ -68,7 +72,7 @@ impl PartialEq for Update {
 
 impl Eq for Update {}
 
-/// The error that invalidated a rider state. From then on the partition's commits carry the *dropped* marker.
+/// The error that invalidated a rider state.
 #[doc(alias = "StateError")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]

@@ -15,7 +15,7 @@ use keyway_offsets::{HoleMap, Progress};
 
 use super::Core;
 use crate::base::{
-    Command, Epoch, Gate, Mutant, PartitionSlot, Restored, RiderSource, RouteId, Timestamp, mutated,
+    Command, Epoch, Gate, Mutant, PartitionSlot, Restored, RouteId, Timestamp, mutated,
 };
 use crate::parts::commits::rider::PartitionRider;
 use crate::shared::leases::MAX_SLOTS;
@@ -92,9 +92,11 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.deferral_handler().restore(slot, &progress, committed);
         self.restore_ledger(slot, restored, &progress.clipped(), now);
         let partition = &mut self.partitions[slot.index()];
-        let writes_sections = self.crash_guard.is_some()
-            || (self.gate.keeps_cut() && self.config.riders != RiderSource::None);
-        partition.rider = PartitionRider::restored(&restored.rider, writes_sections);
+        partition.rider = PartitionRider::restored(
+            &restored.rider,
+            self.gate.keeps_cut(),
+            self.crash_guard.is_some(),
+        );
         let base = partition.tracker.base();
         self.gate.begun(slot, base, restored);
         self.measure_map(slot, now);

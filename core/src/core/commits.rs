@@ -121,6 +121,12 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
+    /// Says whether the restored commit has a rider of the application, which the core can't tell from a gate's plain rider.
+    #[doc(hidden)]
+    pub fn set_had_rider(&mut self, slot: PartitionSlot, had_rider: bool) {
+        self.partitions[slot.index()].rider.had_rider = had_rider;
+    }
+
     /// Plans no more commits, not even the final one, because they could store wrong results.
     #[doc(hidden)]
     pub fn end_commits(&mut self) {

@@ -5,8 +5,8 @@
 //!   restored rider --> the application --> state, attached to the core                 member's thread
 //! ```
 //!
-//! A slow or panicking rider callback is logged, and at worst loses that rider. It does not delay commits, polls or
-//! handlers.
+//! A supplier is best effort: one that is slow or panics loses its rider. A state is never given up for that: a commit waits
+//! for it, and a panic stops the member.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use std::time::Duration;
 use keyway_core::{CommitReason, RiderSource};
 use keyway_rider::{Rider, RiderState, StateCell};
 
+use crate::api::errors::stop::StopReason;
 use crate::base::error_text::logged_error;
 use crate::base::metrics;
 use crate::base::panics::caught;
@@ -86,6 +87,8 @@ pub struct Assigned {
     /// [`MapsWithoutEpoch::Discard`](crate::MapsWithoutEpoch::Discard). Completed records above the offset run again,
     /// although the rider may already count them.
     pub map_discarded: bool,
+    /// True if the log has lost records that the commit covers, as after an unclean leader election. The rider may count them.
+    pub log_truncated: bool,
 }
 
 type Supplier = dyn Fn(&RiderContext) -> Option<Vec<u8>> + Send + Sync;
@@ -163,18 +166,37 @@ impl RiderSettings {
 
     /// Passes the restored rider to the application before any record of the partition runs. Returns the rider state
     /// that the application builds from it, if it keeps one.
-    pub(crate) fn deliver_restored_rider(&self, assigned: &Assigned) -> Option<StateCell> {
-        if let Some(on_assigned) = &self.on_assigned {
-            guarded("`on_assigned`", assigned, || on_assigned(assigned));
+    ///
+    /// # Errors
+    /// If the function that builds the state panics.
+    pub(crate) fn deliver_restored_rider(
+        &self,
+        assigned: &Assigned,
+    ) -> Result<Option<StateCell>, StopReason> {
+        let partition = &assigned.partition;
+        if let Some(Err(panic)) = self
+            .on_assigned
+            .as_ref()
+            .map(|call| caught(|| call(assigned)))
+        {
+            tracing::error!(
+                topic = &*partition.topic,
+                %partition,
+                panic = logged_error(&panic),
+                runbook = runbook::RIDER_DROPPED,
+                "`on_assigned` panicked when the partition was assigned"
+            );
         }
         let Riders::State(make) = &self.riders else {
-            return None;
+            return Ok(None);
         };
-        let state = guarded("the `rider_state` function", assigned, || make(assigned));
-        Some(state.unwrap_or_else(|| {
-            count_supplier_failure(&assigned.partition, "panicked");
-            StateCell::lost()
-        }))
+        caught(|| Some(make(assigned))).map_err(|panic| {
+            state_error(
+                partition,
+                "panicked",
+                format!("the `rider_state` function panicked: {panic}"),
+            )
+        })
     }
 }
 
@@ -185,18 +207,15 @@ pub(crate) fn state_factory<S: RiderState>(
     Arc::new(move |assigned| StateCell::new(make(assigned)))
 }
 
-fn guarded<T>(what: &str, assigned: &Assigned, call: impl FnOnce() -> T) -> Option<T> {
-    let result = caught(call);
-    if let Err(panic) = &result {
-        tracing::error!(
-            topic = &*assigned.partition.topic,
-            partition = %assigned.partition,
-            panic = logged_error(panic),
-            runbook = runbook::RIDER_DROPPED,
-            "{what} panicked when the partition was assigned"
-        );
-    }
-    result.ok()
+/// Counts the failure of a rider state under `label`, and returns the error that stops the member.
+pub(crate) fn state_error(
+    partition: &TopicPartition,
+    label: &'static str,
+    reason: String,
+) -> StopReason {
+    count_supplier_failure(partition, label);
+    let partition = partition.clone();
+    StopReason::RiderState { partition, reason }
 }
 
 /// Counts a failure of the application's rider supplier or state.

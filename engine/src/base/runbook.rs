@@ -77,6 +77,7 @@ anchors! {
     /// Records of one key are in different lanes.
     ORDER_CONFLICT = "order-conflict";
     /// Topics of a co-partitioned group have different partitioners.
+    RIDER_STATE_LOST = "rider-state-lost";
     PARTITIONER_MISMATCH = "partitioner-mismatch";
     /// Incomplete records are approaching the end of the topic's retention.
     RETENTION_AT_RISK = "retention-at-risk";

@@ -6,7 +6,7 @@ mod supplied;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use keyway_causal::sections_of;
 use keyway_core::{Epoch, PartitionPlan, PartitionSlot, TaskRef, Timestamp};
@@ -15,6 +15,7 @@ use keyway_rider::Rider;
 use self::overdue::OverdueWarningLogged;
 use self::sent::SentCommits;
 use self::supplied::SuppliedRider;
+use crate::api::errors::stop::StopReason;
 use crate::kafka::{ClientError, CommitOffset};
 
 /// One assignment of one partition.
@@ -39,6 +40,8 @@ pub(crate) struct OwnedPartitions {
     /// True if the broker returns other metadata than was committed.
     alters_metadata: AtomicBool,
     write_cancellations: AtomicU64,
+    /// Why a rider state could not be encoded, until the member takes it with that commit's response.
+    encode_error: Mutex<Option<StopReason>>,
 }
 
 #[derive(Debug)]
@@ -62,6 +65,12 @@ impl OwnedPartitions {
             Ok(assignments) => assignments,
             Err(poisoned) => poisoned.into_inner(),
         }
+    }
+
+    pub(crate) fn encode_error(&self) -> MutexGuard<'_, Option<StopReason>> {
+        self.encode_error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn add(

@@ -89,7 +89,11 @@ impl<C: Cluster> Member<C> {
                     offset,
                     fault,
                 } => {
-                    records::log_rider_state_lost(self.cx.slots.partition(slot), offset, fault);
+                    if let Some(reason) =
+                        records::rider_update_error(self.cx.slots.partition(slot), offset, fault)
+                    {
+                        self.stop_without_commit(reason, now);
+                    }
                 }
             }
         }

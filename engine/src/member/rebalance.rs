@@ -21,7 +21,7 @@ use keyway_core::{PartitionSlot, Timestamp};
 
 use super::Member;
 use super::context::warn_on_error;
-use super::partitions::{check_unread_deleted, start_position};
+use super::partitions::start_position;
 use super::slots::{SlottedPartition, without_slots};
 use crate::cluster::Cluster;
 use crate::cluster::kafka::commits::KeepAliveJob;
@@ -208,14 +208,7 @@ impl<C: Cluster> Member<C> {
         };
         let mut resolved = Vec::with_capacity(response.restored.len());
         for (slot, result) in response.restored {
-            let check = |found: ResolvedStart| {
-                let stored = found.with_key_offsets.as_ref();
-                self.records
-                    .deferred()
-                    .check_restored(&self.cx, slot, stored)?;
-                Ok(found)
-            };
-            match result.and_then(check) {
+            match result {
                 Ok(found) => resolved.push((slot, found)),
                 Err(reason) => self.stop_with(reason, now),
             }
@@ -223,10 +216,7 @@ impl<C: Cluster> Member<C> {
         let Some(mut restore) = self.partitions.take_pending_assign(response.id) else {
             return self.start_deferred(response.id, &resolved, now);
         };
-        let ready = restore.take_resolved(&resolved).into_iter();
-        let starts = ready
-            .map(|(slot, partition, found)| self.begin_assignment(slot, &partition, found, now))
-            .collect();
+        let starts = self.begin_assignments(&restore.take_resolved(&resolved), now);
         let is_stopping = self.shutdown.is_in_progress();
         self.partitions
             .finish_assign(&mut self.cluster, restore, starts, is_stopping, now);
@@ -239,42 +229,56 @@ impl<C: Cluster> Member<C> {
         resolved: &[(PartitionSlot, ResolvedStart)],
         now: Timestamp,
     ) {
-        for (slot, found) in resolved {
-            let Some(partition) = self.partitions.take_deferred(job, *slot) else {
-                continue;
-            };
-            let start = self.begin_assignment(*slot, &partition, found, now);
+        let ready = resolved.iter().filter_map(|(slot, found)| {
+            Some((*slot, self.partitions.take_deferred(job, *slot)?, found))
+        });
+        let ready = Vec::from_iter(ready);
+        for start in self.begin_assignments(&ready, now) {
             warn_on_error(self.cluster.seek(slice::from_ref(&start)));
             if !self.shutdown.is_in_progress() {
-                warn_on_error(self.cluster.resume(&[partition]));
+                warn_on_error(self.cluster.resume(&[start.tp]));
             }
         }
     }
 
-    /// Begins the assignment of a partition whose start offset is known. Returns the offset to fetch from.
-    fn begin_assignment(
+    /// Begins the assignments of partitions whose start offsets are known. Returns the offsets to fetch from.
+    ///
+    /// If the state of one can't be continued, the member stops and none begins, so that its previous settings find their own commits.
+    fn begin_assignments(
         &mut self,
-        slot: PartitionSlot,
-        partition: &TopicPartition,
-        found: &ResolvedStart,
+        ready: &[(PartitionSlot, TopicPartition, &ResolvedStart)],
         now: Timestamp,
-    ) -> Start {
-        let restored = self
-            .core
-            .gate()
-            .adjust_start(slot, partition, &found.restored);
-        self.partitions.report_deleted(&mut self.cx, slot, found);
-        self.stop_on_error(check_unread_deleted(&self.core, partition, &restored), now);
-        let result = self.partitions.begin_assignment(
-            &mut self.core,
-            &self.cluster,
-            &mut self.cx,
-            (slot, found),
-            &restored,
-            now,
-        );
-        self.stop_on_error(result, now);
-        start_position(&self.core, slot, partition, found)
+    ) -> Vec<Start> {
+        let states = ready.iter().map(|&(slot, _, found)| {
+            self.partitions.report_deleted(&mut self.cx, slot, found);
+            self.records.deferred().check_restored(
+                &self.cx,
+                slot,
+                found.with_key_offsets.as_ref(),
+            )?;
+            self.partitions
+                .continue_state(&self.core, &mut self.cx, slot, found)
+        });
+        match states.collect::<Result<Vec<_>, _>>() {
+            Ok(states) => {
+                for (&(slot, _, found), state) in ready.iter().zip(states) {
+                    let result = self.partitions.begin_assignment(
+                        &mut self.core,
+                        &self.cluster,
+                        &mut self.cx,
+                        (slot, found),
+                        state,
+                        now,
+                    );
+                    self.stop_on_error(result, now);
+                }
+            }
+            Err(reason) => self.stop_with(reason, now),
+        }
+        let starts = ready
+            .iter()
+            .map(|(slot, partition, found)| start_position(&self.core, *slot, partition, found));
+        starts.collect()
     }
 
     /// Ends the assignments of these partitions. Returns true if all their complete records are known to be committed.

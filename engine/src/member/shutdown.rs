@@ -227,6 +227,12 @@ impl<C: Cluster> Member<C> {
         }
     }
 
+    /// Stops the member with an error, and without a final commit, which could part offsets from their state.
+    pub(super) fn stop_without_commit(&mut self, reason: StopReason, now: Timestamp) {
+        self.core.end_commits();
+        self.stop_with(reason, now);
+    }
+
     /// Stops the member if the causal gate has hit a fatal condition.
     pub(super) fn stop_if_gate_failed(&mut self, now: Timestamp) {
         let gate = self.core.gate_mut().as_causal_mut();

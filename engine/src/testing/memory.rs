@@ -213,6 +213,7 @@ impl MemoryCluster {
             epoch_bound: None,
             log_end: self.log_end(partition).and_then(Offset::new),
             map_discarded: false,
+            log_truncated: false,
             skips_backlog: false,
             stored: self.log.stored_commit(partition),
         }

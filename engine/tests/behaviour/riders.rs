@@ -233,33 +233,6 @@ fn restart_restores_rider_before_records() {
     );
 }
 
-#[test]
-fn failed_state_restore_drops_rider_only() {
-    let restores = Arc::new(Mutex::new(0));
-    let restore_count = Arc::clone(&restores);
-    let builder = base_builder()
-        .rider_state(move |assigned: &Assigned| {
-            *restore_count.lock().expect("lock") += 1;
-            match assigned.rider {
-                Rider::None => SumState(7),
-                _ => panic!("no state from {:?}", assigned.rider),
-            }
-        })
-        .handler(|_: &Record| Outcome::done_with(1_u64));
-    let mut engine = engine(builder);
-    engine.feed("t", 0, "k", "v").run().advance(SECOND);
-    assert_eq!(rider(&engine, 0), present_rider(&8_u64.to_be_bytes()));
-    engine.crash();
-    engine.feed("t", 0, "k", "v").run().advance(SECOND);
-    assert_eq!(*restores.lock().expect("lock"), 2);
-    assert_eq!(rider(&engine, 0), Rider::Dropped);
-    assert_eq!(
-        engine.committed("t", 0).expect("a commit").offset,
-        2,
-        "processing continues"
-    );
-}
-
 // ---- rider state ----
 
 /// A rider state that sums the updates of its records.
@@ -273,8 +246,7 @@ impl RiderState for SumState {
         self.0 += update;
     }
 
-    fn encode(&self, max_bytes: usize) -> Option<Vec<u8>> {
-        assert!(max_bytes > 8, "the state fits");
+    fn encode(&self, _: usize) -> Option<Vec<u8>> {
         Some(self.0.to_be_bytes().to_vec())
     }
 }
@@ -347,15 +319,42 @@ fn batch_handlers_update_state() {
     assert_eq!(committed_sum(&engine), 1 + 2 + 3 + 4);
 }
 
+#[cfg(not(on_broker))] // In-memory only: `rider_states` has the stops on a broker.
 #[test]
-fn mistyped_update_drops_rider_only() {
-    let builder = base_builder()
-        .rider_state(restored)
-        .handler(|_: &Record| Outcome::done_with("one"));
-    let mut engine = engine(builder);
-    engine.feed("t", 0, "k", "v").run().advance(SECOND);
-    assert_eq!(rider(&engine, 0), Rider::Dropped);
-    assert_eq!(engine.committed("t", 0).expect("a commit").offset, 1);
+fn broken_state_stops_without_a_commit() {
+    for mode in [
+        CommitMode::Periodic(SECOND),
+        CommitMode::Transactional(SECOND),
+    ] {
+        let adding = || {
+            base_builder()
+                .commit_mode(mode)
+                .handler(|_: &Record| Outcome::done_with(1_u64))
+        };
+        for broken in [
+            adding().rider_state(|_| -> SumState { panic!("on purpose") }),
+            adding()
+                .rider_state(restored)
+                .handler(|_: &Record| Outcome::done_with("one")),
+        ] {
+            let mut engine = engine(adding().rider_state(restored));
+            let commit = engine
+                .feed("t", 0, "k", "v")
+                .advance(2 * SECOND)
+                .committed("t", 0);
+            engine.restart_as(broken).expect("valid");
+            engine.feed("t", 0, "k", "v").advance(2 * SECOND);
+            assert!(matches!(
+                engine.ended(),
+                Some(Err(keyway::StopReason::RiderState { .. }))
+            ));
+            assert_eq!(engine.committed("t", 0), commit);
+            engine
+                .restart_as(adding().rider_state(restored))
+                .expect("valid");
+            assert_eq!(committed_sum(engine.advance(2 * SECOND)), 2);
+        }
+    }
 }
 
 #[test]

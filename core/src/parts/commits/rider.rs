@@ -27,11 +27,9 @@ const MAX_SUPPLIER_BACKOFF: Duration = Duration::from_secs(60);
 /// The rider of one assignment.
 #[derive(Debug, Default)]
 pub(crate) struct PartitionRider {
-    /// True if the restored commit had a plain rider or its marker.
-    had_rider: bool,
-    /// True while the stored rider has a section that this member does not write. Releases that read no sections can
-    /// take over only once it is replaced.
-    pub(crate) owes_rewrite: bool,
+    /// True if the restored commit had the application's rider or its marker.
+    pub(crate) had_rider: bool,
+    rewrite: Rewrite,
     /// The application's rider in the plan in flight, if the plan itself carries the gate's.
     beside_gate: Option<PlannedRider>,
     state: Option<StateCell>,
@@ -42,6 +40,15 @@ pub(crate) struct PartitionRider {
     pub(crate) final_commit: FinalRider,
     /// The number of commits in a row that have not stored a rider, beginning with a failure of the supplier.
     supplier_failures: u32,
+}
+
+/// Progress of a commit for an outdated section of the stored rider.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Rewrite {
+    #[default]
+    NotRequired,
+    Required,
+    Planned,
 }
 
 /// Progress of the partition's final commit. That commit calls the rider supplier even without new completions, since
@@ -55,14 +62,28 @@ pub(crate) enum FinalRider {
 }
 
 impl PartitionRider {
-    /// `writes_sections` is true for a member with a failure ledger, or with both a gate's rider and the application's.
-    pub(crate) fn restored(rider: &Rider, writes_sections: bool) -> Self {
-        let has_sections = rider.bytes().and_then(Sections::decode).is_some();
-        Self {
-            had_rider: *rider != Rider::None && !has_sections,
-            owes_rewrite: has_sections && !writes_sections,
-            ..Self::default()
+    /// Takes a plain rider for the gate's if the gate has one, and otherwise for the application's.
+    pub(crate) fn restored(rider: &Rider, has_gate_rider: bool, has_ledger: bool) -> Self {
+        let mut restored = Self::default();
+        match rider.bytes().and_then(Sections::decode) {
+            Some(sections) => {
+                restored.had_rider = sections.application != Rider::None;
+                // A ledger that nobody keeps up to date would mislead its next reader.
+                if sections.ledger.is_some() && !has_ledger {
+                    restored.require_rewrite();
+                }
+            }
+            None => restored.had_rider = *rider != Rider::None && !has_gate_rider,
         }
+        restored
+    }
+
+    pub(crate) fn require_rewrite(&mut self) {
+        self.rewrite = Rewrite::Required;
+    }
+
+    pub(crate) fn owes_rewrite(&self) -> bool {
+        self.rewrite != Rewrite::NotRequired
     }
 
     pub(crate) fn attach(&mut self, state: StateCell) {
@@ -81,7 +102,11 @@ impl PartitionRider {
         if self.final_commit == FinalRider::Required && !is_retried {
             self.final_commit = FinalRider::Supplied;
         }
-        self.owes_rewrite &= !matches!(response, CommitAnswer::Stored | CommitAnswer::Unchanged);
+        if let (Rewrite::Planned, CommitAnswer::Stored | CommitAnswer::Unchanged) =
+            (self.rewrite, response)
+        {
+            self.rewrite = Rewrite::NotRequired;
+        }
         self.beside_gate = None;
     }
 
@@ -102,10 +127,14 @@ impl PartitionRider {
 
     /// Returns the rider for a commit plan that is made now.
     pub(crate) fn plan(&mut self, source: RiderSource, of_gate: Option<Vec<u8>>) -> PlannedRider {
+        if self.owes_rewrite() {
+            self.rewrite = Rewrite::Planned;
+        }
         let Some(of_gate) = of_gate else {
             return self.of_application(source);
         };
-        self.beside_gate = (source != RiderSource::None).then(|| self.of_application(source));
+        self.beside_gate =
+            (source != RiderSource::None || self.had_rider).then(|| self.of_application(source));
         PlannedRider::Gate(of_gate)
     }
 

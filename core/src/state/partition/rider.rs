@@ -17,7 +17,7 @@ impl<P> Partition<P> {
     /// Returns true if the partition needs a commit for its rider alone.
     pub(crate) fn owes_rider(&self) -> bool {
         self.rider.final_commit == FinalRider::Required
-            || self.rider.owes_rewrite
+            || self.rider.owes_rewrite()
             || self.ledger.owes_commit()
     }
 

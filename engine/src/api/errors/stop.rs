@@ -113,6 +113,20 @@ pub enum StopReason {
         /// The setting of this member that conflicts with them.
         conflict: String,
     },
+    /// A partition's [rider state](crate::Builder::rider_state) could not be restored, updated or encoded. Its last commit is
+    /// intact.
+    #[error(
+        "the rider state of {partition} can't be continued, since {}. Its last commit is intact: fix the program, or run the \
+         previous version. To start from `Rider::None`, stop the group and run `keyway group scrub`",
+        logged_error(.reason)
+    )]
+    #[non_exhaustive]
+    RiderState {
+        /// The partition.
+        partition: TopicPartition,
+        /// What has failed, with the text of its panic.
+        reason: String,
+    },
     /// The function given to `lane_by` panicked, so the record's lane is unknown.
     #[error("the `lane_by` function panicked at {partition}, offset {offset}: {}", logged_error(.panic))]
     LaneFunction {

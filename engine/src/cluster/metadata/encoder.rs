@@ -7,14 +7,18 @@ use std::time::{Duration, Instant};
 
 use keyway_causal::sections_of;
 use keyway_core::{CommitPlan, CommitReason, Missing, PartitionPlan, PartitionSlot, PlannedRider};
-use keyway_offsets::{Limits, Progress};
+use keyway_offsets::{DEFAULT_MAX_WINDOW, Limits, Progress};
 use keyway_rider::ledger::Ledger;
-use keyway_rider::{CommitMap, CommitText, MapFormat, Offer, Rider, RiderBytes, Rung, Sections};
+use keyway_rider::{
+    CommitMap, CommitText, MapFormat, Offer, Rider, RiderBytes, Rung, Sections, StateSnapshot,
+};
 use rayon::prelude::*;
 
 use super::runner::{CallError, RiderRunner};
 use super::sections::RiderCapacity;
-use crate::api::rider::{RiderContext, RiderReason, RiderSettings, Riders, count_supplier_failure};
+use crate::api::rider::{
+    RiderContext, RiderReason, RiderSettings, Riders, count_supplier_failure, state_error,
+};
 use crate::base::error_text::logged_error;
 use crate::base::metrics;
 use crate::base::runbook;
@@ -92,24 +96,30 @@ impl EncodedMetadata {
 pub(crate) struct MetadataEncoder {
     settings: RiderSettings,
     runner: RiderRunner,
+    state_timeout: Duration,
     /// The time of the last warning.
     warned_at: Option<Instant>,
-    /// True once a supplier's removal of a rider has been logged.
+    /// True once the removal of a rider has been logged.
     has_logged_removal: bool,
 }
 
 /// One partition of a commit plan, whose rider is requested.
 struct RiderRequest<'r> {
-    reason: CommitReason,
+    plan: &'r CommitPlan,
     part: &'r PartitionPlan,
     name: &'r TopicPartition,
     timestamp: Option<i64>,
     capacity: &'r RiderCapacity<'r>,
-    deadline: Instant,
+    /// When the commit's first rider was requested.
+    began: Instant,
 }
 
 /// The min number of partitions for encoding hole maps in parallel.
 const PARALLEL_THRESHOLD: usize = 32;
+
+/// How long a commit waits for its rider states, all partitions together. It is far beyond any pause of a healthy process, and
+/// bounds the work that is repeated after an `encode` that hangs.
+const STATE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The min interval between two warnings about riders.
 const WARN_INTERVAL: Duration = Duration::from_secs(30);
@@ -119,9 +129,12 @@ const NO_ROOM: &str = "no_room";
 
 type CallResult = Result<Option<Vec<u8>>, CallError>;
 
+/// The application's rider, or the reason for dropping it.
+type RiderResult = Result<Rider, &'static str>;
+
 impl RiderRequest<'_> {
     fn reason(&self) -> RiderReason {
-        match self.reason {
+        match self.plan.reason {
             CommitReason::Periodic if self.part.rider_only => RiderReason::Refresh,
             reason => reason.into(),
         }
@@ -145,19 +158,20 @@ impl MetadataEncoder {
         Self {
             settings,
             runner,
+            state_timeout: STATE_TIMEOUT,
             warned_at: None,
             has_logged_removal: false,
         }
     }
 
-    /// Returns the metadata for each partition of `plan`.
+    /// Returns the metadata for each partition of `plan`, or `None` if the plan must not be committed because a rider state is missing.
     pub(crate) fn encode(
         &mut self,
         plan: &CommitPlan,
         names: &[TopicPartition],
         encoding: &MapEncoding,
         owned: &OwnedPartitions,
-    ) -> Vec<EncodedMetadata> {
+    ) -> Option<Vec<EncodedMetadata>> {
         let limits = &plan.limits;
         let encode = |part: &PartitionPlan| match encoding.with_key_offsets.get(&part.slot) {
             Some(progress) => CommitMap::of_progress(encoding.format, progress, limits),
@@ -168,18 +182,17 @@ impl MetadataEncoder {
         } else {
             plan.partitions.iter().map(encode).collect()
         };
-        let deadline = Instant::now() + self.settings.timeout;
+        let began = Instant::now();
         let parts = plan.partitions.iter().zip(names).zip(maps);
         parts
             .map(|((part, name), map)| {
-                let stored = owned
-                    .rider(part.slot, part.epoch)
-                    .filter(|_| part.rider_only);
+                let stored = still_valid_rider(part, encoding, owned);
+                let kept = stored.as_ref().map(sections_of).unwrap_or_default();
                 let (shard, planned) = match &part.rider {
                     PlannedRider::Gate(shard) => {
                         (Some(&shard[..]), encoding.beside_shards.get(&part.slot))
                     }
-                    planned => (None, Some(planned)),
+                    planned => (kept.shard.as_deref(), Some(planned)),
                 };
                 let capacity =
                     RiderCapacity::new(map, shard, encoding.ledgers.get(&part.slot), limits);
@@ -188,43 +201,54 @@ impl MetadataEncoder {
                     Some(_) if encoding.drops_application_riders => Err(NO_ROOM),
                     Some(planned) => {
                         let request = RiderRequest {
-                            reason: plan.reason,
+                            plan,
                             part,
                             name,
                             timestamp: encoding.timestamps.get(&part.slot).copied(),
                             capacity: &capacity,
-                            deadline,
+                            began,
                         };
-                        self.application_rider(planned, &request, owned)
+                        self.application_rider(planned, &request, owned)?
                     }
                 };
                 let has_map = !capacity.map().is_stripped() && !encoding.drops_application_riders;
-                combine(capacity, result, stored.as_ref(), has_map)
+                let mut encoded = combine(capacity, result, stored.as_ref(), has_map);
+                encoded.is_unchanged &= part.rider_only;
+                Some(encoded)
             })
             .collect()
     }
 
-    /// Returns the application's rider for one partition, or why there is none.
+    /// Returns the application's rider for one partition, or `None` if its rider state is missing.
     fn application_rider(
         &mut self,
         planned: &PlannedRider,
         request: &RiderRequest<'_>,
         owned: &OwnedPartitions,
-    ) -> Result<Rider, &'static str> {
+    ) -> Option<RiderResult> {
         let (part, capacity) = (request.part, request.capacity);
-        let max_bytes = capacity.max_bytes();
-        match (planned, &self.settings.riders) {
+        Some(match (planned, &self.settings.riders) {
             (PlannedRider::Nothing | PlannedRider::Gate(_), _) => Ok(Rider::None),
-            (PlannedRider::Marker(Missing::NoSupplier), _) => Err("no_supplier"),
+            (PlannedRider::Marker(Missing::NoSupplier), _) if has_stored_rider(part, owned) => {
+                Err("no_supplier")
+            }
+            // Passing the marker on drops nothing.
+            (PlannedRider::Marker(Missing::NoSupplier), _) => Ok(Rider::Dropped),
             (PlannedRider::Ask, Riders::Supplier { supplier, .. }) => {
                 let (supplier, assignment) = (Arc::clone(supplier), (part.slot, part.epoch));
                 let context = request.context(owned.latest_rider(assignment));
                 let had_rider = context.rider.bytes().is_some();
                 let result = self
                     .runner
-                    .call(request.deadline, move || supplier(&context));
+                    .call(request.began + self.settings.timeout, move || {
+                        supplier(&context)
+                    });
                 if had_rider && result == Ok(None) {
-                    self.log_removal(request.name);
+                    self.log_removal(
+                        request.name,
+                        "the rider supplier",
+                        "the bytes of `RiderContext::rider`",
+                    );
                 }
                 record_supplied(owned, assignment, &result);
                 let rider = self.check_rider(result, request);
@@ -236,24 +260,53 @@ impl MetadataEncoder {
             // The rider state includes records above the committed offset. Without the hole map those records are
             // processed again and would be counted twice.
             (PlannedRider::State(_), _) if capacity.map().is_stripped() => Err("map_stripped"),
-            (PlannedRider::State(state), _) => {
-                let state = state.clone();
-                let result = self
-                    .runner
-                    .call(request.deadline, move || state.encode(max_bytes));
-                self.check_rider(result, request)
-            }
-            // No log line here: the loss of the rider state was logged when it happened.
-            (PlannedRider::Marker(Missing::StateLost) | PlannedRider::Ask, _) => Err("state_lost"),
-        }
+            (PlannedRider::State(state), _) => self.encode_state(state.clone(), request, owned)?,
+            // The member is already stopping.
+            (PlannedRider::Marker(Missing::StateLost) | PlannedRider::Ask, _) => return None,
+        })
+    }
+
+    /// Waits for a state's rider, unless a partition of the commit is revoked first. A panic or a timeout stops the member.
+    fn encode_state(
+        &mut self,
+        state: StateSnapshot,
+        request: &RiderRequest<'_>,
+        owned: &OwnedPartitions,
+    ) -> Option<RiderResult> {
+        let (max_bytes, timeout) = (request.capacity.max_bytes(), self.state_timeout);
+        let is_needed = || owned.owns_all(request.plan.partitions.iter());
+        let (label, reason) =
+            match self
+                .runner
+                .call_while(request.began + timeout, is_needed, move || {
+                    state.encode(max_bytes)
+                }) {
+                Ok(bytes) => {
+                    if bytes.is_none() && has_stored_rider(request.part, owned) {
+                        self.log_removal(
+                            request.name,
+                            "`RiderState::encode`",
+                            "the state's bytes, even if they exceed `max_bytes`",
+                        );
+                    }
+                    return Some(self.check_rider(Ok(bytes), request));
+                }
+                Err(CallError::Panicked(panic)) => (
+                    "panicked",
+                    format!("`RiderState::encode` panicked: {panic}"),
+                ),
+                Err(_) if is_needed() => (
+                    "timed_out",
+                    format!("`RiderState::encode` took over {timeout:?} for one commit"),
+                ),
+                Err(_) => return None,
+            };
+        *owned.encode_error() = Some(state_error(request.name, label, reason));
+        None
     }
 
     /// Returns the rider that a callback has returned, or why it can't be committed.
-    fn check_rider(
-        &mut self,
-        result: CallResult,
-        request: &RiderRequest<'_>,
-    ) -> Result<Rider, &'static str> {
+    fn check_rider(&mut self, result: CallResult, request: &RiderRequest<'_>) -> RiderResult {
         let capacity = request.capacity;
         let (max_bytes, guaranteed_bytes) = (capacity.max_bytes(), capacity.guaranteed_bytes());
         let bytes = match result {
@@ -291,15 +344,15 @@ impl MetadataEncoder {
         }
     }
 
-    /// Logs the first time that the supplier returns `None` in place of a rider, which is usually a mistake.
-    fn log_removal(&mut self, name: &TopicPartition) {
+    /// Logs the first time that a callback returns `None` in place of a rider, which is usually a mistake.
+    fn log_removal(&mut self, name: &TopicPartition, callback: &str, instead: &str) {
         if !std::mem::replace(&mut self.has_logged_removal, true) {
             tracing::warn!(
                 topic = &*name.topic,
                 partition = %name,
                 runbook = runbook::RIDER_DROPPED,
-                "the rider supplier returned `None`, which removes the partition's rider. To keep it, return the bytes of \
-                 `RiderContext::rider`. Further cases are not logged"
+                "{callback} returned `None`, which removes the partition's rider. Unless that is meant, return {instead}. Further cases are \
+                 not logged"
             );
         }
     }
@@ -339,6 +392,35 @@ impl MetadataEncoder {
     }
 }
 
+/// Returns the stored rider if the plan has the progress that it was stored with. Sections that this member can't supply then stay.
+fn still_valid_rider(
+    part: &PartitionPlan,
+    encoding: &MapEncoding,
+    owned: &OwnedPartitions,
+) -> Option<Rider> {
+    let rider = owned.rider(part.slot, part.epoch)?;
+    // The same progress is also committed again after a request without a response.
+    let has_same_progress = || {
+        let base = part.map.base();
+        let stored = owned
+            .stored(part.slot, part.epoch)
+            .filter(|it| it.offset == base.get())?;
+        let stored =
+            keyway_rider::read_progress(None, base, stored.metadata.as_bytes(), DEFAULT_MAX_WINDOW)
+                .ok()?;
+        Some(match encoding.with_key_offsets.get(&part.slot) {
+            Some(planned) => *planned == stored,
+            None => stored.key_offsets().is_empty() && *stored.map() == part.map,
+        })
+    };
+    (part.rider_only || (rider != Rider::None && has_same_progress()?)).then_some(rider)
+}
+
+fn has_stored_rider(part: &PartitionPlan, owned: &OwnedPartitions) -> bool {
+    let stored = owned.rider(part.slot, part.epoch).unwrap_or_default();
+    sections_of(&stored).application.bytes().is_some()
+}
+
 /// Keeps a supplier's result for its next call, whether or not it fits into this commit.
 fn record_supplied(owned: &OwnedPartitions, assignment: AssignmentId, result: &CallResult) {
     match result {
@@ -354,7 +436,7 @@ fn record_supplied(owned: &OwnedPartitions, assignment: AssignmentId, result: &C
 /// false if the commit omits the hole map that was stored with it.
 fn combine(
     capacity: RiderCapacity<'_>,
-    application: Result<Rider, &'static str>,
+    application: RiderResult,
     stored: Option<&Rider>,
     has_map: bool,
 ) -> EncodedMetadata {

@@ -1,11 +1,14 @@
 //! Runs the application's rider callbacks on a separate thread, so that one that hangs can be abandoned at a deadline.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender, TryRecvError};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError};
 
 use crate::api::rider::{RiderSettings, Riders};
 use crate::base::panics::caught;
+
+/// How often a long wait checks whether its result is still needed.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Why a rider callback returned no result.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +67,27 @@ impl RiderRunner {
     /// Returns a runner without a thread.
     pub(crate) const fn inline() -> Self {
         Self(Mode::Inline)
+    }
+
+    /// Like [`call`](Self::call), but first waits for an earlier call, and gives up as soon as `is_needed` returns false.
+    pub(crate) fn call_while(
+        &mut self,
+        deadline: Instant,
+        is_needed: impl Fn() -> bool,
+        call: impl FnOnce() -> Option<Vec<u8>> + Send + 'static,
+    ) -> Result<Option<Vec<u8>>, CallError> {
+        let Mode::Thread { calls, .. } = &self.0 else {
+            return self.call(deadline, call);
+        };
+        let (reply, result) = crossbeam_channel::bounded(1);
+        let _ = calls.send((Box::new(call), reply));
+        loop {
+            match result.recv_timeout(POLL_INTERVAL) {
+                Ok(result) => return result.map_err(CallError::Panicked),
+                Err(RecvTimeoutError::Timeout) if Instant::now() < deadline && is_needed() => {}
+                Err(_) => return Err(CallError::TimedOut),
+            }
+        }
     }
 
     /// Runs `call`, and waits for its result until `deadline`.

@@ -64,6 +64,9 @@ impl Builder {
     /// `make` returns a partition's initial state, built from the rider of its last commit. It is called before any
     /// record of the partition starts, on the engine's own thread, and must not block.
     ///
+    /// - A panic in `make` or in the state's methods stops the engine with
+    ///   [`StopReason::RiderState`](crate::StopReason::RiderState), and leaves the last commit as it is.
+    /// - A commit waits for the encoding of its states. If that takes over 60 s, the engine stops in the same way.
     /// - If the hole map beside that rider was discarded ([`Assigned::map_discarded`]), some records that are in the state
     ///   run again.
     /// - If a hole map is too long for a commit, the state is left out with it, and the next reader gets
@@ -118,7 +121,7 @@ impl Builder {
     }
 
     /// Sets how long the supplier may take for one commit, all its partitions together. Default: 1 s. It is capped at
-    /// half of [`Builder::revoke_wait`].
+    /// half of [`Builder::revoke_wait`]. It does not apply to [`Builder::rider_state`].
     pub fn supplier_timeout(mut self, timeout: Duration) -> Self {
         self.riders.timeout = timeout;
         self

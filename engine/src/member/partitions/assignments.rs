@@ -12,13 +12,13 @@
 //! exception is the lease: a revoke ends it earlier, so that no more records start while the revoke waits for running
 //! handlers.
 
-use keyway_causal::sections_of;
-use keyway_core::{CommitFinished, PartitionSlot, Restored, Timestamp};
+use keyway_core::{CommitFinished, PartitionSlot, Timestamp};
+use keyway_rider::Rider;
 
 use super::Partitions;
+use super::continuity::Continued;
 use crate::api::context::Fence;
 use crate::api::errors::stop::StopReason;
-use crate::api::rider::Assigned;
 use crate::cluster::Cluster;
 use crate::cluster::kafka::restore::ResolvedStart;
 use crate::kafka::{Start, TopicPartition};
@@ -36,7 +36,6 @@ pub(crate) struct EndedAssignments {
 
 impl Partitions {
     /// Begins the assignment of a partition whose start offset is known. From now on its records are processed and committed.
-    /// `restored` is the start state of `found`, adjusted for causal delivery.
     ///
     /// # Errors
     /// If the `prepare` hook panics.
@@ -46,15 +45,20 @@ impl Partitions {
         cluster: &impl Cluster,
         cx: &mut Context,
         (slot, found): (PartitionSlot, &ResolvedStart),
-        restored: &Restored,
+        continued: Continued,
         now: Timestamp,
     ) -> Result<(), StopReason> {
+        let Continued {
+            restored,
+            assigned,
+            state,
+        } = continued;
         // The fencing token must be set before the core grants the partition's lease. See `Shared::admit` for the
         // reason.
         cx.shared.set_fence(slot, self.fencing_token(cluster));
         let epoch = match &found.with_key_offsets {
-            Some(progress) => core.assigned_with(slot, restored, progress, now),
-            None => core.assigned(slot, restored, now),
+            Some(progress) => core.assigned_with(slot, &restored, progress, now),
+            None => core.assigned(slot, &restored, now),
         };
         // The buffers may be full before the first fetch. Back-pressure would then take a backlog for live traffic.
         if let Some(log_end) = found.log_end {
@@ -77,13 +81,8 @@ impl Partitions {
             found.skips_backlog,
             now,
         );
-        let assigned = Assigned {
-            partition: partition.clone(),
-            offset: restored.committed.unwrap_or(restored.start).get(),
-            rider: sections_of(&restored.rider).application,
-            map_discarded: found.map_discarded,
-        };
-        if let Some(state) = self.riders.deliver_restored_rider(&assigned) {
+        core.set_had_rider(slot, assigned.rider != Rider::None);
+        if let Some(state) = state {
             core.attach_state(slot, state);
         }
         self.join_merge(core, slot, partition);
@@ -118,6 +117,10 @@ impl Partitions {
         for part in &finished.partitions {
             core.supplier_finished(part, self.owned.end_supplied(part, is_transaction), now);
         }
+    }
+
+    pub(crate) fn take_encode_error(&self) -> Option<StopReason> {
+        self.owned.encode_error().take()
     }
 
     /// Returns the fencing token for an assignment that begins now: the group's generation.

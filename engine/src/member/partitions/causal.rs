@@ -16,10 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_causal::{CausalGate, Channel, Reading};
-use keyway_core::{PartitionSlot, Restored, Timestamp};
+use keyway_core::{PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
 
-use crate::api::errors::stop::StopReason;
 use crate::base::runbook;
 use crate::cluster::Cluster;
 use crate::cluster::kafka::causal::reader::{CausalQuery, CausalResponse, GroupSnapshot};
@@ -355,24 +354,5 @@ fn apply_group_metadata(gate: &mut CausalGate, slots: &Slots, metadata: &GroupSn
     // Use every topic id that the gate knows: a broker that has just started may omit topics from its response.
     for (slot, channel) in slots.channels(|topic| gate.topic_id(topic)) {
         gate.bind(slot, channel);
-    }
-}
-
-/// With causal delivery, fails if retention deleted records that the group had not read. They may be the causes of records
-/// that are still to come.
-pub(crate) fn check_unread_deleted(
-    core: &EngineCore,
-    partition: &TopicPartition,
-    restored: &Restored,
-) -> Result<(), StopReason> {
-    match restored.committed {
-        Some(committed) if core.gate().as_causal().is_some() && committed < restored.start => {
-            Err(StopReason::PositionsDiscardedUnread {
-                partition: partition.clone(),
-                committed: committed.get(),
-                log_start: restored.start.get(),
-            })
-        }
-        _ => Ok(()),
     }
 }

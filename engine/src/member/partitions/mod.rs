@@ -1,8 +1,8 @@
 //! Which partitions the member owns, and where each one starts.
 //!
 //! ```text
-//!   topics.rs --> rebalance.rs --> restores.rs --> assignments.rs --> preparations.rs
-//!   subscribe     assign, revoke   start offsets   begin and end      the application's hook
+//!   topics.rs --> rebalance.rs --> restores.rs --> continuity.rs --> assignments.rs --> preparations.rs
+//!   subscribe     assign, revoke   start offsets   check the state   begin and end      the application's hook
 //! ```
 //!
 //! This module also has the membership lease, user pauses, detection of recreated topics, and the requests of causal
@@ -13,6 +13,7 @@ mod audit;
 mod causal;
 mod cluster_id;
 mod contested;
+mod continuity;
 mod eager_pause;
 mod keep_alive;
 mod lease;
@@ -38,7 +39,7 @@ use keyway_offsets::Progress;
 pub(super) use self::assignments::start_position;
 use self::audit::Audit;
 use self::causal::CausalRequests;
-pub(super) use self::causal::{CausalUpdate, check_unread_deleted};
+pub(super) use self::causal::CausalUpdate;
 use self::eager_pause::EagerPause;
 use self::lease::Lease;
 pub(crate) use self::pauses::PauseTarget;

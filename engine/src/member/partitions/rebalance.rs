@@ -11,7 +11,7 @@ use crate::cluster::owned::OwnedPartitions;
 use crate::kafka::TopicPartition;
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
-use crate::member::slots::SlottedPartition;
+use crate::member::slots::{SlottedPartition, without_slots};
 
 /// The revoke in progress, and whether the member has its assignment.
 pub(super) struct Rebalances {
@@ -47,6 +47,7 @@ impl PendingRevoke {
         }
         if now >= self.commit_deadline {
             tracing::warn!(
+                partitions = ?without_slots(&self.partitions),
                 runbook = runbook::LAST_COMMIT,
                 "the final commit before a revoke timed out: its records may be processed again"
             );

@@ -8,6 +8,7 @@ use keyway_rider::StateFault;
 
 use super::Records;
 use crate::api::context::RecordId;
+use crate::api::errors::stop::StopReason;
 use crate::api::record::{Message, Record};
 use crate::api::rider as riders;
 use crate::base::log_limit::{LineKind, log};
@@ -132,31 +133,29 @@ pub(crate) fn log_on_hold(cx: &Context, at: &TaskRef, key: Option<&str>, without
     );
 }
 
-/// Logs that a partition's commits no longer carry its rider state.
-pub(crate) fn log_rider_state_lost(partition: &TopicPartition, offset: Offset, fault: StateFault) {
-    match fault {
-        StateFault::Panicked => riders::count_supplier_failure(partition, "state_panicked"),
-        StateFault::WrongType => riders::count_supplier_failure(partition, "wrong_update"),
-        // The partition has no rider state: none is configured, or its factory panicked, which has already been logged.
+/// Returns the error for an update that a rider state could not apply. Without a rider state, it only logs.
+pub(crate) fn rider_update_error(
+    partition: &TopicPartition,
+    offset: Offset,
+    fault: StateFault,
+) -> Option<StopReason> {
+    let label = match fault {
+        StateFault::Panicked => "state_panicked",
+        StateFault::WrongType => "wrong_update",
         _ => {
             tracing::error!(
                 topic = &*partition.topic,
                 %partition,
                 offset = offset.get(),
                 runbook = runbook::RIDER_DROPPED,
-                "a handler returned a rider update, but the partition has no rider state: updates need \
-                 `Builder::rider_state`, and its factory must succeed"
+                "a handler returned a rider update, but the partition has no rider state: updates need `Builder::rider_state`"
             );
-            return;
+            return None;
         }
-    }
-    tracing::error!(
-        topic = &*partition.topic,
-        %partition,
-        offset = offset.get(),
-        %fault,
-        runbook = runbook::RIDER_DROPPED,
-        "a handler's rider update could not be applied: until the partition is reassigned, its commits mark \
-         the rider as dropped"
-    );
+    };
+    Some(riders::state_error(
+        partition,
+        label,
+        format!("{fault} at offset {offset}"),
+    ))
 }

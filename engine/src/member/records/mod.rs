@@ -34,7 +34,7 @@ pub(super) use self::deferred::DeferredKeys;
 use self::deliver::Delivery;
 use self::early::EarlyRecords;
 pub(super) use self::early::notify_causal_holds;
-pub(super) use self::failures::{log_on_hold, log_rider_state_lost, report_skipped};
+pub(super) use self::failures::{log_on_hold, report_skipped, rider_update_error};
 use self::group_share::GroupShare;
 use self::lanes::LaneAssigner;
 use self::partitioners::PartitionerCheck;

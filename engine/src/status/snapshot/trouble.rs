@@ -86,6 +86,8 @@ pub enum TroubleKind {
     OnHold,
     /// Records were deleted within the last hour, before they were processed.
     RecordsDeleted,
+    /// Within the last hour, a [rider state](crate::Builder::rider_state) restarted from a dropped or unreadable rider.
+    RiderStateLost,
     /// A record that is stuck or falls behind has used half of its topic's retention, or exists only in memory.
     RetentionAtRisk,
     /// The broker drops the metadata of commits, so hole maps are lost.
@@ -125,7 +127,7 @@ pub enum TroubleKind {
 
 impl TroubleKind {
     /// The kinds that a member reports.
-    pub(crate) const OF_MEMBERS: [Self; 28] = [
+    pub(crate) const OF_MEMBERS: [Self; 29] = [
         Self::Denied,
         Self::CrashLoop,
         Self::CircuitOpen,
@@ -139,6 +141,7 @@ impl TroubleKind {
         Self::OutputsRefused,
         Self::OnHold,
         Self::RecordsDeleted,
+        Self::RiderStateLost,
         Self::RetentionAtRisk,
         Self::MetadataNotStored,
         Self::MapFull,
@@ -208,6 +211,11 @@ impl TroubleKind {
                 "dead letters are blocked",
             ],
             Self::OutputsRefused => ["outputs_refused", OUTPUTS_REFUSED, "outputs are rejected"],
+            Self::RiderStateLost => [
+                "rider_state_lost",
+                RIDER_STATE_LOST,
+                "a rider state was lost",
+            ],
             Self::OnHold => ["on_hold", ON_HOLD, "a record is on hold"],
             Self::MetadataNotStored => [
                 "metadata_not_stored",

@@ -8,7 +8,7 @@ use keyway_offsets::Offset;
 use super::MemoryCluster;
 use crate::cluster::Response;
 use crate::cluster::kafka::commits::{CommitJob, KeepAliveJob, TransactionJob};
-use crate::cluster::metadata::encoder::MapEncoding;
+use crate::cluster::metadata::encoder::EncodedMetadata;
 use crate::kafka::TopicPartition;
 
 /// A commit in flight.
@@ -35,12 +35,16 @@ impl MemoryCluster {
         for (sent_at, sent) in std::mem::take(&mut self.in_flight_commits) {
             let stored_before = self.log.commit_count;
             let response = match sent {
-                InFlightCommit::Offsets(job) => Response::Committed(self.store_commit(
-                    &job.plan,
-                    &job.names,
-                    &job.encoding,
-                    lost,
-                )),
+                InFlightCommit::Offsets(CommitJob {
+                    plan,
+                    names,
+                    encoding,
+                }) => Response::Committed(
+                    match self.commit_builder.build_metadata(&plan, &names, &encoding) {
+                        Some(built) => self.store_commit(&plan, &names, &built, lost),
+                        None => CommitFinished::aborted(&plan),
+                    },
+                ),
                 InFlightCommit::Transaction(job) => {
                     Response::Transacted(Box::new(self.commit_with_writes(job, lost)))
                 }
@@ -87,12 +91,11 @@ impl MemoryCluster {
         &mut self,
         plan: &CommitPlan,
         names: &[TopicPartition],
-        encoding: &MapEncoding,
+        built: &[EncodedMetadata],
         lost: Option<&TopicPartition>,
     ) -> CommitFinished {
-        let built = self.commit_builder.build_metadata(plan, names, encoding);
         let mut partitions = Vec::with_capacity(built.len());
-        for ((part, built), name) in plan.partitions.iter().zip(&built).zip(names) {
+        for ((part, built), name) in plan.partitions.iter().zip(built).zip(names) {
             let answer = if lost == Some(name) {
                 CommitAnswer::MemberLost
             } else if built.is_unchanged {

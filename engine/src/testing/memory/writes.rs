@@ -195,8 +195,10 @@ impl MemoryCluster {
         let is_aborted = self.log.pending_aborts > 0;
         self.log.pending_aborts = self.log.pending_aborts.saturating_sub(1);
         self.ends.clear();
-        let finished = match rejections.is_empty() && !is_lost && !is_aborted {
-            true => {
+        // As with a broker, riders are requested even for a transaction that then fails.
+        let built = self.commit_builder.build_metadata(&plan, &names, &encoding);
+        let finished = match built.filter(|_| rejections.is_empty() && !is_lost && !is_aborted) {
+            Some(built) => {
                 let partitions = staged.iter_mut().zip(names.iter().zip(&letters));
                 let records = partitions
                     .flat_map(|(staged, of)| staged.iter_mut().map(move |staged| (staged, of)));
@@ -207,13 +209,9 @@ impl MemoryCluster {
                 for (staged, to) in interleave(&self.log.records, records) {
                     self.write_staged(staged, to.as_ref(), &origin, &stamp);
                 }
-                self.store_commit(&plan, &names, &encoding, None)
+                self.store_commit(&plan, &names, &built, None)
             }
-            false => {
-                // As with a broker, the rider supplier is called before the transaction fails.
-                self.commit_builder.build_metadata(&plan, &names, &encoding);
-                CommitFinished::aborted(&plan)
-            }
+            None => CommitFinished::aborted(&plan),
         };
         Transacted {
             finished,

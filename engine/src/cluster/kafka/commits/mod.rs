@@ -52,21 +52,21 @@ pub(crate) struct CommitBuilder {
 }
 
 impl CommitBuilder {
-    /// Builds the offset metadata for each partition of `plan`.
+    /// Builds the offset metadata for each partition of `plan`. Returns `None` if the plan must not be committed.
     pub(crate) fn build_metadata(
         &mut self,
         plan: &CommitPlan,
         names: &[TopicPartition],
         encoding: &MapEncoding,
-    ) -> Vec<EncodedMetadata> {
+    ) -> Option<Vec<EncodedMetadata>> {
         let owned = &self.owned;
-        let encoded = self.encoder.encode(plan, names, encoding, owned);
+        let encoded = self.encoder.encode(plan, names, encoding, owned)?;
         for (part, encoded) in plan.partitions.iter().zip(&encoded) {
             if !encoded.is_unchanged {
                 owned.record_sent(part, &encoded.text.text);
             }
         }
-        encoded
+        Some(encoded)
     }
 
     /// Records that a partition's commit was stored, and notifies the observer.

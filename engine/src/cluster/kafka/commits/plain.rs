@@ -136,9 +136,12 @@ impl Committer {
     }
 
     fn commit(&mut self, job: &CommitJob) -> Vec<PartitionAnswer> {
-        let mut encoded = self
-            .commit_builder
-            .build_metadata(&job.plan, &job.names, &job.encoding);
+        let Some(mut encoded) =
+            self.commit_builder
+                .build_metadata(&job.plan, &job.names, &job.encoding)
+        else {
+            return CommitFinished::aborted(&job.plan).partitions;
+        };
         let outcomes = match is_causal(&job.plan) {
             true => self.send_causal(job, &mut encoded),
             false => self.send(&RequestOffsets::of(job, &encoded), count_errors),
@@ -216,7 +219,9 @@ impl Committer {
             count_errors(&response);
             return classify_response(&response, parts.offsets.len()).0;
         }
-        *encoded = self.encode_without_maps(job);
+        if let Some(smaller) = self.encode_without_maps(job) {
+            *encoded = smaller;
+        }
         let parts = RequestOffsets::of(job, encoded);
         let response = self.request(&parts.assignments, &parts.offsets);
         count_errors(&response);
@@ -241,7 +246,7 @@ impl Committer {
         outcomes
     }
 
-    fn encode_without_maps(&mut self, job: &CommitJob) -> Vec<EncodedMetadata> {
+    fn encode_without_maps(&mut self, job: &CommitJob) -> Option<Vec<EncodedMetadata>> {
         let mut plan = job.plan.clone();
         for part in &mut plan.partitions {
             part.map = HoleMap::caught_up(part.map.base());
@@ -255,12 +260,12 @@ impl Committer {
         };
         let mut encoded = self
             .commit_builder
-            .build_metadata(&plan, &job.names, &encoding);
+            .build_metadata(&plan, &job.names, &encoding)?;
         for (encoded, part) in encoded.iter_mut().zip(&job.plan.partitions) {
             encoded.text.stripped =
                 !part.map.is_caught_up() || job.encoding.with_key_offsets.contains_key(&part.slot);
         }
-        encoded
+        Some(encoded)
     }
 
     fn request(

@@ -109,6 +109,7 @@ pub(crate) struct ResolvedStart {
     pub(crate) epoch_bound: Option<(i32, i64)>,
     pub(crate) log_end: Option<Offset>,
     pub(crate) map_discarded: bool,
+    pub(crate) log_truncated: bool,
     /// True if the group reads this partition for the first time, and not from the beginning of its log.
     pub(crate) skips_backlog: bool,
     /// The commit as it was read, for keep-alives; `None` if there is none for this log.
@@ -297,6 +298,7 @@ impl Restorer {
         let has_metadata = !offsets.committed.metadata.is_empty();
         let is_from_other_log = has_metadata && resolution.restored.committed.is_none();
         let found = ResolvedStart {
+            log_truncated: resolution.truncated_at.is_some(),
             map_discarded: resolution.discarded.is_some() || is_from_other_log,
             skips_backlog: resolution.restored.committed.is_none()
                 && resolution.restored.start.get() > offsets.range.start,

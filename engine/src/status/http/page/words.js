@@ -201,6 +201,11 @@ const TROUBLES = {
     next: "Effects can start before their causes. This is listed for an hour.",
     advice: "Give the producers of both topics the same partitioner.",
   }),
+  rider_state_lost: () => ({
+    title: "A rider state was lost",
+    next: "The state has restarted without its earlier records. This is listed for an hour.",
+    advice: "Correct what depends on it, and find out why the previous owner dropped its rider.",
+  }),
   metadata_not_stored: () => ({
     title: "The broker does not store commit metadata",
     next: "After a restart or rebalance, all records above the committed offset run again.",

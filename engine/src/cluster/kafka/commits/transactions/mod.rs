@@ -96,6 +96,20 @@ pub(crate) struct Transacted {
     pub(crate) ends: OutputEnds,
 }
 
+impl Transacted {
+    fn not_begun(plan: &CommitPlan, staged: Vec<Vec<Staged<Message>>>) -> Self {
+        Self {
+            finished: CommitFinished::aborted(plan),
+            staged,
+            speed: Speed::Usual,
+            got_no_response: true,
+            rejections: Vec::new(),
+            recovered: Vec::new(),
+            ends: OutputEnds::new(),
+        }
+    }
+}
+
 /// A record with a message that a broker rejected permanently.
 #[derive(Debug)]
 pub(crate) struct RejectedRecord {
@@ -187,6 +201,12 @@ impl Transactor {
         let started = Instant::now();
         let Transaction { plan, staged } = job.transaction;
         let names = job.names;
+        let Some(encoded) = self
+            .commit_builder
+            .build_metadata(&plan, &names, &job.encoding)
+        else {
+            return Transacted::not_begun(&plan, staged);
+        };
         let mut writes = StagedWrites::new(
             staged,
             job.letters,
@@ -194,9 +214,6 @@ impl Transactor {
             job.stamp,
             job.keeps_staging_order,
         );
-        let encoded = self
-            .commit_builder
-            .build_metadata(&plan, &names, &job.encoding);
         self.recheck_unknown_topics(&names);
         let mut results = self.results_without_commit(&plan, &names, &encoded);
         let parts: Vec<TransactionPartition<'_>> = (0..encoded.len())

@@ -1,0 +1,75 @@
+//! Decides whether an assigned partition's state can be continued. If not, its assignment never begins, so its commit stays as it is.
+
+use std::time::Duration;
+
+use keyway_causal::sections_of;
+use keyway_core::{PartitionSlot, Restored};
+use keyway_rider::{Rider, StateCell};
+
+use super::Partitions;
+use crate::api::errors::stop::StopReason;
+use crate::api::rider::Assigned;
+use crate::base::runbook;
+use crate::cluster::kafka::restore::ResolvedStart;
+use crate::member::context::Context;
+use crate::member::gate::EngineCore;
+use crate::status::snapshot::{Trouble, TroubleKind};
+
+/// The state with which an assignment begins.
+pub(crate) struct Continued {
+    /// The commit and the start offset, which causal delivery may have raised.
+    pub(super) restored: Restored,
+    pub(super) assigned: Assigned,
+    pub(super) state: Option<StateCell>,
+}
+
+impl Partitions {
+    /// Returns the state that belongs to a partition's commit.
+    ///
+    /// # Errors
+    /// If a part of it is missing.
+    pub(crate) fn continue_state(
+        &self,
+        core: &EngineCore,
+        cx: &mut Context,
+        slot: PartitionSlot,
+        found: &ResolvedStart,
+    ) -> Result<Continued, StopReason> {
+        let partition = cx.slots.partition(slot);
+        let restored = core.gate().adjust_start(slot, partition, &found.restored)?;
+        let sections = sections_of(&restored.rider);
+        let assigned = Assigned {
+            partition: partition.clone(),
+            offset: restored.committed.unwrap_or(restored.start).get(),
+            rider: sections.application,
+            map_discarded: found.map_discarded,
+            log_truncated: found.log_truncated,
+        };
+        let state = self.riders.deliver_restored_rider(&assigned)?;
+        if state.is_some() && matches!(assigned.rider, Rider::Dropped | Rider::Unreadable) {
+            report_lost_state(cx, &assigned);
+        }
+        Ok(Continued {
+            restored,
+            assigned,
+            state,
+        })
+    }
+}
+
+/// The budget ladder may drop a rider, and no earlier commit is left to go back to. So the member continues.
+fn report_lost_state(cx: &mut Context, assigned: &Assigned) {
+    let Assigned {
+        partition, offset, ..
+    } = assigned;
+    let error = format!("the committed rider is {}", assigned.rider.name());
+    tracing::warn!(
+        topic = &*partition.topic,
+        %partition,
+        offset,
+        runbook = runbook::RIDER_STATE_LOST,
+        "{error}: the rider state restarts without the records before this commit"
+    );
+    let trouble = Trouble::new(TroubleKind::RiderStateLost, Duration::ZERO);
+    cx.record_incident(trouble.at(partition, *offset).with_error(error));
+}
