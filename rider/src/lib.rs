@@ -2,6 +2,8 @@
 
 mod commit_text;
 mod complete;
+#[doc(hidden)]
+pub mod descriptor;
 mod envelope;
 #[doc(hidden)]
 pub mod ledger;

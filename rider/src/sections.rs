@@ -1,8 +1,9 @@
-//! A rider with sections, for commits that store a failure ledger, or both the application's bytes and a causal shard.
+//! A rider with sections, for commits that store more than the application's bytes alone, or a causal shard alone.
 //!
 //! ```text
 //!     rider   = 4B 57 53 01 | section* | u32 CRC-32C of all before, big-endian
-//!     section = u8 kind | varint length | bytes          kinds ascend: 1 the application's, 2 the causal shard, 3 the failure ledger
+//!     section = u8 kind | varint length | bytes
+//!     kinds ascend: 1 the application's, 2 the causal shard, 3 the failure ledger, 4 the state descriptor
 //! ```
 //!
 //! Any bytes may be a *plain* rider, so a rider has sections only if magic, structure and checksum all match.
@@ -16,6 +17,7 @@ const CHECKSUM_BYTES: usize = size_of::<u32>();
 const APPLICATION: u8 = 1;
 const SHARD: u8 = 2;
 const LEDGER: u8 = 3;
+const DESCRIPTOR: u8 = 4;
 
 /// The contents of a rider, by owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,15 +29,18 @@ pub struct Sections {
     pub shard: Option<Vec<u8>>,
     /// The encoded failure ledger.
     pub ledger: Option<Vec<u8>>,
+    /// The encoded state descriptor.
+    pub descriptor: Option<Vec<u8>>,
 }
 
 impl Sections {
-    /// Returns these sections, without a ledger.
+    /// Returns these two sections alone.
     pub fn new(application: Rider, shard: Option<Vec<u8>>) -> Self {
         Self {
             application,
             shard,
             ledger: None,
+            descriptor: None,
         }
     }
 
@@ -58,6 +63,7 @@ impl Sections {
                 (APPLICATION, _) => sections.application = Rider::Present(bytes.to_vec()),
                 (SHARD, _) => sections.shard = Some(bytes.to_vec()),
                 (LEDGER, _) => sections.ledger = Some(bytes.to_vec()),
+                (DESCRIPTOR, _) => sections.descriptor = Some(bytes.to_vec()),
                 _ => {}
             }
             (rest, previous_kind) = (after, kind);
@@ -73,7 +79,12 @@ impl Sections {
         };
         let mut rider = MAGIC.to_vec();
         let (shard, ledger) = (self.shard.as_deref(), self.ledger.as_deref());
-        for (kind, bytes) in [(APPLICATION, application), (SHARD, shard), (LEDGER, ledger)] {
+        for (kind, bytes) in [
+            (APPLICATION, application),
+            (SHARD, shard),
+            (LEDGER, ledger),
+            (DESCRIPTOR, self.descriptor.as_deref()),
+        ] {
             if let Some(bytes) = bytes {
                 rider.push(kind);
                 varint::write(bytes.len() as u64, &mut rider);

@@ -5,6 +5,7 @@
 mod common;
 mod compact;
 mod complete;
+mod descriptor;
 mod fallback;
 mod key_offsets;
 mod ledger;

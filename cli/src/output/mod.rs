@@ -1,6 +1,7 @@
 //! Everything that a command emits: results on stdout, the log and errors on stderr, and the exit code.
 
 pub(crate) mod deferred;
+mod descriptor;
 pub(crate) mod error;
 pub(crate) mod escape;
 pub(crate) mod exit;

@@ -3,6 +3,7 @@
 use keyway_rider::{Rider, Sections};
 use serde::Serialize;
 
+use super::descriptor::DescriptorJson;
 use super::ledger::LedgerJson;
 
 /// The JSON form of a rider, or of one section.
@@ -23,6 +24,8 @@ pub(crate) struct SectionsJson {
     causal_shard: RiderJson,
     #[serde(skip_serializing_if = "Option::is_none")]
     failure_ledger: Option<LedgerJson>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state_descriptor: Option<DescriptorJson>,
 }
 
 impl From<&Rider> for RiderJson {
@@ -59,6 +62,7 @@ impl SectionsJson {
             application: RiderJson::plain(&sections.application),
             causal_shard: RiderJson::plain(&sections.shard.map_or(Rider::None, Rider::Present)),
             failure_ledger: sections.ledger.as_deref().map(LedgerJson::decode),
+            state_descriptor: sections.descriptor.as_deref().map(DescriptorJson::decode),
         })
     }
 
@@ -66,9 +70,8 @@ impl SectionsJson {
         let (application, shard) = (self.application.to_text(), self.causal_shard.to_text());
         let sections =
             format!("sections: the application's is {application}; the causal shard is {shard}");
-        match &self.failure_ledger {
-            Some(ledger) => format!("{sections}; {}", ledger.to_text()),
-            None => sections,
-        }
+        let ledger = self.failure_ledger.as_ref().map(LedgerJson::to_text);
+        let descriptor = self.state_descriptor.as_ref().map(DescriptorJson::to_text);
+        Vec::from_iter([Some(sections), ledger, descriptor].into_iter().flatten()).join("; ")
     }
 }

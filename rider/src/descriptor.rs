@@ -1,0 +1,209 @@
+//! The state descriptor: a rider section that says which state belongs to its commit. The crate's README has the layout.
+//! Not under semver.
+
+use std::collections::BTreeSet;
+
+use keyway_offsets::{HoleMap, Limits, Offset};
+
+use crate::{CommitMap, MapFormat, Offer, Rider, RiderBytes, Sections, varint};
+
+const HAS_TOPICS: u8 = 0x01;
+const HAS_FOLD: u8 = 0x02;
+const HAS_CHANGELOG_ID: u8 = 0x04;
+const IS_RESET: u8 = 0x08;
+const IS_REMOVED: u8 = 0x10;
+
+/// The flags of later releases, whose fields follow ours.
+const RESERVED: u8 = 0xe0;
+
+/// What the writer of a commit kept beside it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StateDescriptor {
+    /// Set with causal delivery.
+    pub gated: Option<GatedTopics>,
+    /// Set for the source of a fold.
+    pub fold: Option<FoldState>,
+}
+
+/// The topics in which a causal member waits for causes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GatedTopics {
+    /// Grows by one with each change of the group's topics.
+    pub epoch: u32,
+    /// The [`fingerprint`] of the writer's member id.
+    pub writer: u32,
+    /// The fingerprints of the topics' ids.
+    pub topics: BTreeSet<u32>,
+}
+
+/// Where a fold keeps the state of one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FoldState {
+    /// The [`fingerprint`] of the changelog's name.
+    pub name: u32,
+    /// The changelog's topic id, if the brokers have one.
+    pub id: Option<[u8; 16]>,
+    /// The changelog's end offset after the previous transaction.
+    pub end: Offset,
+    /// How many losses were accepted, so that the next one has another name.
+    pub losses: u32,
+    /// Set if the offset has moved without the state.
+    pub mark: Option<FoldMark>,
+}
+
+/// Why an offset has moved without its fold's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FoldMark {
+    /// `keyway group reset` has moved it.
+    Reset {
+        /// The offset that belongs to the state.
+        from: Offset,
+        /// Tells this reset from others, and is the same in all its partitions.
+        nonce: u32,
+    },
+    /// The fold was removed, and that loss was accepted.
+    Removed,
+}
+
+/// Returns the four bytes that stand for a name or an id.
+pub fn fingerprint(bytes: &[u8]) -> u32 {
+    crc32c::crc32c(bytes)
+}
+
+impl StateDescriptor {
+    /// Returns the descriptor in a commit's rider. It is empty if there is none, or if it is damaged.
+    pub fn of(rider: &Rider) -> Self {
+        let sections = rider.bytes().and_then(Sections::decode);
+        sections
+            .and_then(|it| Self::decode(&it.descriptor?))
+            .unwrap_or_default()
+    }
+
+    /// Decodes the section. Returns `None` if it is damaged.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut reader = Reader(bytes);
+        let [flags] = reader.array()?;
+        let mut descriptor = Self::default();
+        if flags & HAS_TOPICS != 0 {
+            descriptor.gated = Some(reader.gated()?);
+        }
+        if flags & HAS_FOLD != 0 {
+            descriptor.fold = Some(reader.fold(flags)?);
+        }
+        (reader.0.is_empty() || flags & RESERVED != 0).then_some(descriptor)
+    }
+
+    /// Encodes the section. Returns `None` if there is nothing to describe.
+    pub fn encode(&self) -> Option<Vec<u8>> {
+        let mut bytes = vec![0];
+        if let Some(gated) = &self.gated {
+            bytes[0] |= HAS_TOPICS;
+            varint::write(gated.epoch.into(), &mut bytes);
+            bytes.extend(gated.writer.to_be_bytes());
+            varint::write(gated.topics.len() as u64, &mut bytes);
+            bytes.extend(gated.topics.iter().flat_map(|topic| topic.to_be_bytes()));
+        }
+        if let Some(fold) = &self.fold {
+            bytes[0] |= HAS_FOLD;
+            bytes.extend(fold.name.to_be_bytes());
+            varint::write(fold.end.get().unsigned_abs(), &mut bytes);
+            varint::write(fold.losses.into(), &mut bytes);
+            if let Some(id) = fold.id {
+                bytes[0] |= HAS_CHANGELOG_ID;
+                bytes.extend(id);
+            }
+            match fold.mark {
+                None => {}
+                Some(FoldMark::Removed) => bytes[0] |= IS_REMOVED,
+                Some(FoldMark::Reset { from, nonce }) => {
+                    bytes[0] |= IS_RESET;
+                    varint::write(from.get().unsigned_abs(), &mut bytes);
+                    bytes.extend(nonce.to_be_bytes());
+                }
+            }
+        }
+        (bytes[0] != 0).then_some(bytes)
+    }
+}
+
+/// Returns the offset metadata that a reset leaves in place of a commit with this offset and rider. Only a fold has any.
+pub fn metadata_after_reset(committed: Offset, rider: &Rider, nonce: u32) -> Option<String> {
+    let mut fold = StateDescriptor::of(rider).fold?;
+    fold.mark = Some(match fold.mark {
+        None => FoldMark::Reset {
+            from: committed,
+            nonce,
+        },
+        Some(FoldMark::Reset { from, .. }) => FoldMark::Reset { from, nonce },
+        Some(FoldMark::Removed) => FoldMark::Removed,
+    });
+    let sections = Sections {
+        descriptor: StateDescriptor {
+            gated: None,
+            fold: Some(fold),
+        }
+        .encode(),
+        ..Sections::default()
+    };
+    let no_map = CommitMap::in_format(
+        MapFormat::Java,
+        &HoleMap::caught_up(committed),
+        &Limits::default(),
+    );
+    Some(
+        no_map
+            .with(&Offer::Rider(RiderBytes::new(sections.encode()).ok()?))
+            .text,
+    )
+}
+
+struct Reader<'a>(&'a [u8]);
+
+impl Reader<'_> {
+    fn gated(&mut self) -> Option<GatedTopics> {
+        let (epoch, writer, count): (_, _, u32) = (self.varint()?, self.u32()?, self.varint()?);
+        let topics = (0..count).map(|_| self.u32()).collect::<Option<_>>()?;
+        Some(GatedTopics {
+            epoch,
+            writer,
+            topics,
+        })
+    }
+
+    fn fold(&mut self, flags: u8) -> Option<FoldState> {
+        Some(FoldState {
+            name: self.u32()?,
+            end: Offset::new(self.varint()?)?,
+            losses: self.varint()?,
+            id: match flags & HAS_CHANGELOG_ID {
+                0 => None,
+                _ => Some(self.array()?),
+            },
+            mark: match flags & (IS_RESET | IS_REMOVED) {
+                0 => None,
+                IS_RESET => Some(FoldMark::Reset {
+                    from: Offset::new(self.varint()?)?,
+                    nonce: self.u32()?,
+                }),
+                IS_REMOVED => Some(FoldMark::Removed),
+                _ => return None,
+            },
+        })
+    }
+
+    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        let (bytes, rest) = self.0.split_first_chunk()?;
+        self.0 = rest;
+        Some(*bytes)
+    }
+
+    fn u32(&mut self) -> Option<u32> {
+        self.array().map(u32::from_be_bytes)
+    }
+
+    fn varint<T: TryFrom<u64>>(&mut self) -> Option<T> {
+        let (number, rest) = varint::read::<63>(self.0).ok()?;
+        self.0 = rest;
+        number.try_into().ok()
+    }
+}
