@@ -211,8 +211,12 @@ impl<'a> Topics<'a> {
             id: None,
             tombstone_retention: DEFAULT_TOMBSTONE_RETENTION,
         };
-        if self.application.stores.is_durable() {
+        let is_durable = self.application.stores.is_durable();
+        // A mock broker answers this request no more than one for settings.
+        if is_durable || self.can_read_settings.get() {
             metadata.id = self.group.topic_id(&changelog)?.map(|id| id.bytes());
+        }
+        if is_durable {
             // A timeout is an error here: assuming too long a retention could bring cleared keys back.
             let retention = self
                 .group

@@ -7,8 +7,8 @@
 use std::sync::{Arc, OnceLock};
 
 use keyway::for_stages::{
-    Sequencing, UpstreamGroup, handle_wakes, honour_key_offsets, sequence, set_partitioner,
-    without_lineage,
+    Sequencing, UpstreamGroup, declare_fold, handle_wakes, honour_key_offsets, sequence,
+    set_partitioner, without_lineage,
 };
 use keyway::group::Group;
 use keyway::hooks::{Completing, Preparation, Sender, Stored};
@@ -141,6 +141,13 @@ impl Wiring {
         };
         if self.folds().any(Fold::has_wake_handler) {
             builder = handle_wakes(builder);
+        }
+        for (source, changelog, _) in stage.folds() {
+            builder = declare_fold(
+                builder,
+                application.topic(source),
+                application.topic(changelog),
+            );
         }
         let [handling, preparing, committing, observing] = [self; 4].map(Arc::clone);
         if stage.folds().next().is_some() {

@@ -67,6 +67,7 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
         ("max-dead-letters", "Rate limit of dead letters"),
         ("max-dead-letters-in-a-row", "Max dead letters without a success"),
         ("remember-failures", "Keep attempts; isolate crashing records"),
+        ("accept-state-loss", "Go on without a fold's state"),
     ]),
     ("Load", &[
         ("rate", "Rate limit of this member"),

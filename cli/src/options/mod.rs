@@ -68,6 +68,10 @@ pub(crate) struct Options {
     #[arg(long)]
     remember_failures: bool,
 
+    /// Take over a group whose commits belong to a stage's fold. LOSS is the name in the error. May be repeated
+    #[arg(long, value_name = "LOSS")]
+    accept_state_loss: Vec<String>,
+
     #[command(flatten)]
     traces: Traces,
 }

@@ -120,6 +120,9 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
     if args.pipeline_outputs {
         builder = builder.pipeline_outputs();
     }
+    for loss in &options.accept_state_loss {
+        builder = builder.accept_state_loss(loss);
+    }
     if options.remember_failures {
         builder = builder.remember_failures();
     }

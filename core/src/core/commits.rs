@@ -46,7 +46,10 @@ impl<P, G: Gate<P>> Core<P, G> {
             let next = match self.plan_commit(CommitReason::Periodic, None, now) {
                 Some(_) => None,
                 // All dirty partitions are backing off, so sleep until the first backoff ends.
-                None => self.commit_handler().next_retry_at(now),
+                None => self
+                    .commit_handler()
+                    .next_retry_at(now)
+                    .filter(|at| *at != Timestamp::NEVER),
             };
             let interval = self.config.commit.interval;
             self.commits.wait_until(next.unwrap_or(now.after(interval)));
@@ -125,6 +128,31 @@ impl<P, G: Gate<P>> Core<P, G> {
     #[doc(hidden)]
     pub fn set_had_rider(&mut self, slot: PartitionSlot, had_rider: bool) {
         self.partitions[slot.index()].rider.had_rider = had_rider;
+    }
+
+    /// Commits the partition even if it stays idle, because a section of its stored rider is out of date.
+    #[doc(hidden)]
+    pub fn rewrite_rider(&mut self, slot: PartitionSlot) {
+        self.partitions[slot.index()].rider.require_rewrite();
+        self.commits.mark_changed();
+    }
+
+    /// Withholds the commits of a partition that has not started, until [`Core::release_commits`]. A consistent cut waits too.
+    #[doc(hidden)]
+    pub fn withhold_commits(&mut self, slot: PartitionSlot) {
+        self.partitions[slot.index()]
+            .committed
+            .wait_until(Timestamp::NEVER);
+    }
+
+    /// Undoes [`Core::withhold_commits`].
+    #[doc(hidden)]
+    pub fn release_commits(&mut self, slot: PartitionSlot, now: Timestamp) {
+        let committed = &mut self.partitions[slot.index()].committed;
+        if committed.is_withheld() {
+            committed.wait_until(now);
+            self.commits.schedule_commit_at(now);
+        }
     }
 
     /// Plans no more commits, not even the final one, because they could store wrong results.
@@ -339,7 +367,8 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Returns true if all completions of the partition are committed.
     pub fn is_committed(&self, slot: PartitionSlot) -> bool {
-        !self.partitions[slot.index()].is_dirty()
+        let partition = &self.partitions[slot.index()];
+        !partition.is_dirty() || partition.committed.is_withheld()
     }
 
     /// Returns true if all completions of all partitions are committed.

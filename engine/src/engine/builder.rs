@@ -208,7 +208,7 @@ pub struct Builder {
     has_two_rider_sources: bool,
     pub(super) causal: Option<Causal>,
     observer: Option<Arc<dyn Observer>>,
-    hooks: Hooks,
+    pub(super) hooks: Hooks,
     metric_labels: Labels,
     log_keys: bool,
     remembers_failures: bool,

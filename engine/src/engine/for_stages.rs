@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use crate::admin::Group;
 use crate::api::errors::group::GroupError;
+use crate::api::errors::stop::StopReason;
+use crate::api::hooks::Preparation;
 pub use crate::api::output::schema_ids::CopiedSchemaIds;
 use crate::api::record::Record;
 pub use crate::api::wake::WAKE_HEADER;
 pub use crate::config::sequencing::{Sequencing, UpstreamGroup};
 use crate::engine::Engine;
 use crate::engine::builder::Builder;
-use crate::kafka::assignor;
 pub use crate::kafka::crc32_partition_of;
+use crate::kafka::{TopicPartition, assignor};
 
 /// Enables sequential dispatch. Without a merge, it does not apply to `Ordering::Unordered`.
 pub fn sequence(mut builder: Builder, sequencing: Sequencing) -> Builder {
@@ -23,6 +25,25 @@ pub fn sequence(mut builder: Builder, sequencing: Sequencing) -> Builder {
 pub fn honour_key_offsets(mut builder: Builder) -> Builder {
     builder.key_isolation.has_stage_hooks = true;
     builder
+}
+
+/// Declares that `source` has a fold. Its `prepare` hook must call [`check_changelog`].
+pub fn declare_fold(mut builder: Builder, source: Arc<str>, changelog: Arc<str>) -> Builder {
+    builder.hooks.folds.changelogs.insert(source, changelog);
+    builder
+}
+
+/// Checks that a changelog with this topic id and end offset has the state that belongs to the partition's commit.
+///
+/// # Errors
+/// The outer one if the changelog can't be read, and the inner one for a loss that is not accepted.
+pub fn check_changelog(
+    preparation: &Preparation,
+    changelog: &TopicPartition,
+    id: Option<[u8; 16]>,
+    end: i64,
+) -> Result<Result<(), StopReason>, GroupError> {
+    preparation.check_changelog(changelog, id, end)
 }
 
 /// Writes no lineages, because outputs depend on state or time.

@@ -1,8 +1,8 @@
 //! Executes the core's commands. This is the engine's only match on them.
 
 use keyway_core::{
-    Carried, Command, CommitFinished, CommitOverflow, DeadLetter, RouteId, Sending, Staged,
-    Timestamp, Transaction, WorkerIndex,
+    Carried, Command, CommitFinished, CommitOverflow, CommitPlan, DeadLetter, RouteId, Sending,
+    Staged, Timestamp, Transaction, WorkerIndex,
 };
 
 use super::context::warn_on_error;
@@ -11,6 +11,7 @@ use crate::api::errors::stop::StopReason;
 use crate::api::record::Message;
 use crate::cluster::Cluster;
 use crate::cluster::causal_header::Stamp;
+use crate::cluster::metadata::encoder::MapEncoding;
 use crate::kafka::TopicPartition;
 
 /// Commands that are batched and executed after all others.
@@ -61,9 +62,9 @@ impl<C: Cluster> Member<C> {
                 Command::Retire { route, worker } => self.records.pool_mut(route).retire(worker),
                 Command::Commit(plan) => {
                     self.partitions.on_commit_sent(now);
-                    let timestamps = self.records.timestamps_at(&plan);
+                    let encoding = self.map_encoding(&plan);
                     self.writes
-                        .commit(&self.core, &mut self.cluster, &self.cx, plan, timestamps);
+                        .commit(&self.core, &mut self.cluster, &self.cx, plan, encoding);
                 }
                 Command::Transact(transaction) => self.start_transaction(transaction, now),
                 Command::Pause(slot) => batched.pause(self.cx.slots.partition(slot)),
@@ -196,14 +197,14 @@ impl<C: Cluster> Member<C> {
         {
             Ok(true) => {
                 self.partitions.on_commit_sent(now);
-                let timestamps = self.records.timestamps_at(&transaction.plan);
+                let encoding = self.map_encoding(&transaction.plan);
                 self.writes.commit_transaction(
                     &self.core,
                     &mut self.cluster,
                     &self.cx,
                     transaction,
                     stamp,
-                    timestamps,
+                    encoding,
                 );
             }
             Ok(false) => self.abort_transaction(transaction, now),
@@ -215,6 +216,25 @@ impl<C: Cluster> Member<C> {
                 self.stop_with(reason, now);
                 self.abort_transaction(transaction, now);
             }
+        }
+    }
+
+    /// Returns what the plan's offset metadata needs beside the plan.
+    fn map_encoding(&mut self, plan: &CommitPlan) -> MapEncoding {
+        let (core, parts) = (&self.core, || plan.partitions.iter());
+        MapEncoding {
+            with_key_offsets: parts()
+                .filter_map(|part| Some((part.slot, core.planned_progress(part)?.clone())))
+                .collect(),
+            beside_shards: parts()
+                .filter_map(|part| Some((part.slot, core.planned_beside_gate(part)?.clone())))
+                .collect(),
+            ledgers: parts()
+                .filter_map(|part| Some((part.slot, core.planned_ledger(part)?.clone())))
+                .collect(),
+            descriptors: self.partitions.descriptors(plan),
+            timestamps: self.records.timestamps_at(plan),
+            ..core.map_format().into()
         }
     }
 

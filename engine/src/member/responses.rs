@@ -135,6 +135,8 @@ impl<C: Cluster> Member<C> {
         self.writes
             .end_commit_span(&self.cx, &response.finished, &response.staged);
         self.health.on_commit_finished(&response.finished);
+        self.partitions
+            .advance_changelogs(&self.cx, &response.finished, &response.ends);
         self.notify_stored(&response.finished, &response.ends, now);
         self.partitions
             .end_supplied_riders(&mut self.core, &response.finished, true, now);

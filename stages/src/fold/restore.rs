@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use keyway::for_stages::check_changelog;
 use keyway::hooks::Preparation;
 use keyway::{Record, TopicPartition};
 
@@ -92,6 +93,8 @@ impl Fold {
         // Fetch the id first, so that an old topic's entries are never stored under a new topic's id.
         let metadata = restoring.current_metadata()?;
         let log = restoring.log_range()?;
+        // Before the store is cleared: it may have the last copy of a deleted changelog.
+        restoring.check_commit(&metadata, &log)?;
         let mut store = self.stores.open(&changelog)?;
         let checkpoint = restoring.checkpoint_to_resume(&mut *store, &metadata, &log, now)?;
         let from = checkpoint.next_offset;
@@ -141,7 +144,7 @@ impl Restorer<'_> {
     /// started. Like a read, this waits out an outage: going on without an id would clear a valid store.
     fn current_metadata(&self) -> Result<ChangelogMetadata, Fault> {
         let mut metadata = self.fold.metadata;
-        // Without an id at the start, the store is not durable or the brokers have no topic ids.
+        // Without an id at the start, the brokers have no topic ids.
         let (Some(admin), Some(_)) = (&self.fold.admin, metadata.id) else {
             return Ok(metadata);
         };
@@ -177,6 +180,30 @@ impl Restorer<'_> {
             });
         }
         Ok(log)
+    }
+
+    /// Checks that the changelog has the state that belongs to the commit.
+    fn check_commit(&self, metadata: &ChangelogMetadata, log: &Range<i64>) -> Result<(), Fault> {
+        let Err(loss) = check_changelog(self.preparation, self.changelog, metadata.id, log.end)?
+        else {
+            return Ok(());
+        };
+        // Accepting the loss would not help if an entry is unusable too, so report that first.
+        let mut fault = Fault::from(loss);
+        self.preparation.read(self.changelog, log.start, |record| {
+            match self
+                .fold
+                .check_partition_count(record)
+                .and_then(|()| self.entry_of(record))
+            {
+                Ok(_) => ControlFlow::Continue(()),
+                Err(unusable) => {
+                    fault = unusable;
+                    ControlFlow::Break(())
+                }
+            }
+        })?;
+        Err(fault)
     }
 
     /// Returns the store's checkpoint, or clears the store if the restore can't resume from it.

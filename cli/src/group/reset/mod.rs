@@ -2,9 +2,12 @@
 
 mod target;
 
+use std::hash::{BuildHasher, RandomState};
 use std::process::ExitCode;
 
 use keyway::group::{Group, GroupError, OpenTransactions, Rewrite};
+use keyway_offsets::Offset;
+use keyway_rider::descriptor::metadata_after_reset;
 use serde::Serialize;
 
 use self::target::{ResetTarget, Scope, select};
@@ -97,10 +100,11 @@ pub(super) fn reset(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
         false => group.ensure_stopped()?,
     }
     let offsets = args.reset_target.offsets(&group, &positions)?;
+    let nonce = RandomState::new().hash_one(group.id()) as u32;
     let plans = positions
         .iter()
         .zip(offsets)
-        .map(|(entry, to)| Partition::of(entry, to, args.reset_target.to_current));
+        .map(|(entry, to)| Partition::of(entry, to, args.reset_target.to_current, nonce));
     let mut report = Report {
         group: group.id().to_owned(),
         dry_run: !args.yes,
@@ -120,12 +124,22 @@ pub(super) fn reset(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
 }
 
 impl Partition {
-    fn of(entry: &PartitionPosition, to: Option<i64>, keeps_map: bool) -> Result<Self, GroupError> {
+    fn of(
+        entry: &PartitionPosition,
+        to: Option<i64>,
+        keeps_map: bool,
+        nonce: u32,
+    ) -> Result<Self, GroupError> {
         let (before, end) = (entry.starting_progress()?, entry.log.clone()?.end);
         let committed = entry.committed().map(|commit| commit.offset);
         // A hole map that this command can't decode may still be valid for a member, so assume that it skips records.
         let skips_records = entry.skips_records().unwrap_or(true);
-        let moved = to.filter(|_| to != committed || (skips_records && !keeps_map));
+        let fold_mark = committed
+            .and_then(|from| metadata_after_reset(Offset::new(from)?, entry.rider(), nonce));
+        // A fold's rebuild needs the mark also where nothing was consumed.
+        let rebuilds_fold = fold_mark.is_some() && to == Some(0);
+        let moved =
+            to.filter(|_| to != committed || ((skips_records || rebuilds_fold) && !keeps_map));
         let remaining_before = remaining_below(&before, end);
         let skipped = moved.map_or(0, |to| remaining_below(&before, to));
         let remaining = moved.map_or(remaining_before, |to| end.abs_diff(to));
@@ -152,7 +166,7 @@ impl Partition {
                 offset,
                 // No record was read at the new offset, so its leader epoch is unknown.
                 leader_epoch: None,
-                metadata: String::new(),
+                metadata: fold_mark.unwrap_or_default(),
             }),
         })
     }
@@ -228,6 +242,12 @@ impl Report {
         if positions().any(|entry| entry.causal_shard == REMOVED) {
             text += "Without its shards the group has lost its frontier: start it with --rebuild-lost-frontier or --accept-lost-frontier.\n";
         }
+        if positions()
+            .filter_map(|entry| entry.change.as_ref())
+            .any(|change| !change.metadata.is_empty())
+        {
+            text += "A fold's state stays at its old offset: its stage stops, unless it starts from offset 0 with an empty changelog.\n";
+        }
         let planned = positions().filter(|entry| entry.change.is_some()).count();
         text + &summary_line(self.dry_run, self.changed, planned)
     }
@@ -248,7 +268,7 @@ mod tests {
             (115, (0, 8, 5, REMOVED)),
             (120, (0, 13, 0, REMOVED)),
         ] {
-            let plan = Partition::of(&entry, Some(to), false)
+            let plan = Partition::of(&entry, Some(to), false, 0)
                 .expect("the commit and the log range are known");
             assert_eq!(
                 (plan.repeated, plan.skipped, plan.remaining, plan.map),
@@ -268,7 +288,7 @@ mod tests {
             ("", false, false),
         ] {
             let entry = test_position(Some((100, text)), 90..120);
-            let plan = Partition::of(&entry, Some(100), keeps_map)
+            let plan = Partition::of(&entry, Some(100), keeps_map, 0)
                 .expect("the commit and the log range are known");
             assert_eq!(plan.change.is_some(), is_rewritten, "{text:?} {keeps_map}");
         }

@@ -133,10 +133,14 @@ impl CommitState {
         self.denied
     }
 
-    /// Returns true if commits of the partition can't progress: the broker denies them, or no staged record fits into
-    /// the hole map.
+    pub(crate) fn is_withheld(&self) -> bool {
+        self.not_before == Timestamp::NEVER
+    }
+
+    /// Returns true if commits of the partition can't progress: the broker denies them, no staged record fits into the
+    /// hole map, or they are withheld.
     pub(crate) fn is_blocked(&self) -> bool {
-        self.denied || self.map_overflows
+        self.denied || self.map_overflows || self.is_withheld()
     }
 
     /// Returns the time before which no commit is planned.

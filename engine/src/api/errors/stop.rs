@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use keyway_causal::{CausalStop, StampError};
 
 use crate::base::error_text::logged_error;
-use crate::base::setting_names::Setting;
+use crate::base::setting_names::{Setting, option_of};
 use crate::kafka::{ClientError, TopicPartition};
 
 /// Final statistics of an engine that was shut down on request.
@@ -126,6 +126,18 @@ pub enum StopReason {
         partition: TopicPartition,
         /// What has failed, with the text of its panic.
         reason: String,
+    },
+    /// A partition's commit and the state of its fold don't belong together. Nothing of the partition was processed, and its offset
+    /// has not moved.
+    #[error("the state of {partition} can't be continued: {detail}. To go on regardless, add {}", acceptance(.loss))]
+    #[non_exhaustive]
+    StateLoss {
+        /// The partition.
+        partition: TopicPartition,
+        /// The name of this loss, for [`Builder::accept_state_loss`](crate::Builder::accept_state_loss).
+        loss: String,
+        /// What is missing, and how to go back.
+        detail: String,
     },
     /// The function given to `lane_by` panicked, so the record's lane is unknown.
     #[error("the `lane_by` function panicked at {partition}, offset {offset}: {}", logged_error(.panic))]
@@ -254,6 +266,16 @@ pub enum StopReason {
          `engine.run_until(..).await`"
     )]
     RuntimeShutDown,
+}
+
+/// Returns what accepts a state loss: the command's option, or a stage's call.
+fn acceptance(loss: &str) -> String {
+    match option_of("accept_state_loss") {
+        Some(option) => format!("{option} {loss}"),
+        None => format!(
+            "`accept_state_loss({loss:?})` to the builder, which a stage has in `Stage::configure`"
+        ),
+    }
 }
 
 /// The reason why [`Engine::commit`](crate::Engine::commit) did not succeed.

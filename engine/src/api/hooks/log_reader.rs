@@ -176,6 +176,8 @@ mod tests {
     fn retry_resumes_after_the_markers_read() {
         let (markers, partition) = (MarkerOnlyLog::default(), TopicPartition::new("t", 0));
         let preparation = Preparation {
+            fold: None,
+            checked_fold: Default::default(),
             partition: partition.clone(),
             assignment: (PartitionSlot(0), Epoch(1)),
             committed: None,

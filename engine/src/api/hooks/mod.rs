@@ -13,6 +13,7 @@
 
 mod completeness;
 mod completing;
+mod fold_check;
 mod log_reader;
 pub(crate) mod observers;
 mod preparation;
@@ -26,6 +27,7 @@ use keyway_core::Epoch;
 
 pub(crate) use self::completeness::Completeness;
 pub use self::completing::{Completing, DoneRecord};
+pub(crate) use self::fold_check::{FoldCheck, FoldSettings};
 pub(crate) use self::log_reader::{LogReader, Visit, Visited, fatal_read_error};
 pub use self::preparation::{Preparation, Preparing};
 pub(crate) use self::preparation::{Prepared, Preparers, Progress, Work, not_prepared};
@@ -47,6 +49,7 @@ pub(crate) struct Hooks {
     pub(crate) commit_outputs: Option<Arc<CommitOutputsFn>>,
     /// The observers of [`Builder::add_observer`](crate::Builder::add_observer).
     pub(crate) observers: Vec<Arc<dyn Observer>>,
+    pub(crate) folds: FoldSettings,
 }
 
 /// One assignment of one partition to this engine. A partition that is revoked and reassigned gets a new id.

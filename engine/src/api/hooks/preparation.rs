@@ -2,13 +2,14 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use keyway_core::{Epoch, PartitionSlot};
 use keyway_offsets::HoleMap;
+use keyway_rider::descriptor::FoldState;
 
-use super::{Completeness, LogReader};
+use super::{Completeness, FoldCheck, LogReader};
 use crate::api::errors::group::GroupError;
 use crate::api::errors::stop::StopReason;
 use crate::api::outcome::Reason;
@@ -27,6 +28,9 @@ pub struct Preparation {
     pub(crate) assignment: (PartitionSlot, Epoch),
     pub(crate) committed: Option<i64>,
     pub(crate) records: Completeness,
+    /// Set if the partition is the source of a fold.
+    pub(crate) fold: Option<FoldCheck>,
+    pub(crate) checked_fold: OnceLock<Option<FoldState>>,
     pub(crate) progress: Arc<Progress>,
     pub(crate) preparers: Arc<dyn Preparers>,
     /// The client of the previous read, cached for reuse.
@@ -47,7 +51,8 @@ pub(crate) struct Progress {
 #[derive(Debug)]
 pub(crate) struct Prepared {
     pub(crate) assignment: (PartitionSlot, Epoch),
-    pub(crate) result: Result<(), StopReason>,
+    /// On success, the state of the partition's fold, if it has one.
+    pub(crate) result: Result<Option<FoldState>, StopReason>,
 }
 
 /// Returns the reason to stop after a preparation has failed.
@@ -144,7 +149,11 @@ impl Preparation {
         if let Some(replies) = self.replies.take() {
             let (assignment, partition) = (self.assignment, &self.partition);
             let result = result.map_err(|reason| not_prepared(partition, reason));
-            let result = self.records.check(partition).and(result);
+            let result = self
+                .records
+                .check(partition)
+                .and(result)
+                .map(|()| self.checked_fold.take().flatten());
             replies.send(Prepared { assignment, result });
         }
     }

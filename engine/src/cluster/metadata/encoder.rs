@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use keyway_causal::sections_of;
 use keyway_core::{CommitPlan, CommitReason, Missing, PartitionPlan, PartitionSlot, PlannedRider};
-use keyway_offsets::{DEFAULT_MAX_WINDOW, Limits, Progress};
+use keyway_offsets::{Limits, Progress};
+use keyway_rider::descriptor::StateDescriptor;
 use keyway_rider::ledger::Ledger;
 use keyway_rider::{
     CommitMap, CommitText, MapFormat, Offer, Rider, RiderBytes, Rung, Sections, StateSnapshot,
@@ -16,6 +17,7 @@ use rayon::prelude::*;
 
 use super::runner::{CallError, RiderRunner};
 use super::sections::RiderCapacity;
+use super::stored::{has_stored_rider, still_valid_rider};
 use crate::api::rider::{
     RiderContext, RiderReason, RiderSettings, Riders, count_supplier_failure, state_error,
 };
@@ -36,6 +38,8 @@ pub(crate) struct MapEncoding {
     pub(crate) beside_shards: BTreeMap<PartitionSlot, PlannedRider>,
     /// The failure ledgers that are not empty.
     pub(crate) ledgers: BTreeMap<PartitionSlot, Ledger>,
+    /// The state descriptors that are not empty.
+    pub(crate) descriptors: BTreeMap<PartitionSlot, StateDescriptor>,
     /// The timestamps at the committed offsets that are known, for a rider supplier.
     pub(crate) timestamps: BTreeMap<PartitionSlot, i64>,
     /// True if the request has no space for the application's riders.
@@ -49,6 +53,7 @@ impl From<MapFormat> for MapEncoding {
             with_key_offsets: BTreeMap::new(),
             beside_shards: BTreeMap::new(),
             ledgers: BTreeMap::new(),
+            descriptors: BTreeMap::new(),
             timestamps: BTreeMap::new(),
             drops_application_riders: false,
         }
@@ -96,11 +101,12 @@ impl EncodedMetadata {
 pub(crate) struct MetadataEncoder {
     settings: RiderSettings,
     runner: RiderRunner,
-    state_timeout: Duration,
     /// The time of the last warning.
     warned_at: Option<Instant>,
     /// True once the removal of a rider has been logged.
     has_logged_removal: bool,
+    /// True once the omission of a state descriptor has been logged.
+    has_logged_omission: bool,
 }
 
 /// One partition of a commit plan, whose rider is requested.
@@ -158,9 +164,9 @@ impl MetadataEncoder {
         Self {
             settings,
             runner,
-            state_timeout: STATE_TIMEOUT,
             warned_at: None,
             has_logged_removal: false,
+            has_logged_omission: false,
         }
     }
 
@@ -185,38 +191,64 @@ impl MetadataEncoder {
         let began = Instant::now();
         let parts = plan.partitions.iter().zip(names).zip(maps);
         parts
-            .map(|((part, name), map)| {
-                let stored = still_valid_rider(part, encoding, owned);
-                let kept = stored.as_ref().map(sections_of).unwrap_or_default();
-                let (shard, planned) = match &part.rider {
-                    PlannedRider::Gate(shard) => {
-                        (Some(&shard[..]), encoding.beside_shards.get(&part.slot))
-                    }
-                    planned => (kept.shard.as_deref(), Some(planned)),
-                };
-                let capacity =
-                    RiderCapacity::new(map, shard, encoding.ledgers.get(&part.slot), limits);
-                let result = match planned {
-                    None => Ok(Rider::None),
-                    Some(_) if encoding.drops_application_riders => Err(NO_ROOM),
-                    Some(planned) => {
-                        let request = RiderRequest {
-                            plan,
-                            part,
-                            name,
-                            timestamp: encoding.timestamps.get(&part.slot).copied(),
-                            capacity: &capacity,
-                            began,
-                        };
-                        self.application_rider(planned, &request, owned)?
-                    }
-                };
-                let has_map = !capacity.map().is_stripped() && !encoding.drops_application_riders;
-                let mut encoded = combine(capacity, result, stored.as_ref(), has_map);
-                encoded.is_unchanged &= part.rider_only;
-                Some(encoded)
-            })
+            .map(|(part, map)| self.encode_partition((plan, began), part, map, encoding, owned))
             .collect()
+    }
+
+    fn encode_partition(
+        &mut self,
+        (plan, began): (&CommitPlan, Instant),
+        (part, name): (&PartitionPlan, &TopicPartition),
+        map: CommitMap,
+        encoding: &MapEncoding,
+        owned: &OwnedPartitions,
+    ) -> Option<EncodedMetadata> {
+        let has_source = !matches!(self.settings.riders, Riders::None);
+        let stored = still_valid_rider(
+            part,
+            encoding.with_key_offsets.get(&part.slot),
+            has_source,
+            owned,
+        );
+        let kept = stored.as_ref().map(sections_of).unwrap_or_default();
+        let (shard, planned) = match &part.rider {
+            PlannedRider::Gate(shard) => (Some(&shard[..]), encoding.beside_shards.get(&part.slot)),
+            planned => (kept.shard.as_deref(), Some(planned)),
+        };
+        let mut descriptor = encoding
+            .descriptors
+            .get(&part.slot)
+            .cloned()
+            .unwrap_or_default();
+        descriptor.gated = descriptor
+            .gated
+            .or_else(|| StateDescriptor::decode(kept.descriptor.as_ref()?)?.gated);
+        let ledger = encoding.ledgers.get(&part.slot);
+        let capacity = RiderCapacity::new(map, shard, ledger, descriptor.encode(), &plan.limits);
+        let result = match planned {
+            None => Ok(Rider::None),
+            Some(_) if encoding.drops_application_riders => Err(NO_ROOM),
+            Some(planned) => {
+                let timestamp = encoding.timestamps.get(&part.slot).copied();
+                let request = RiderRequest {
+                    plan,
+                    part,
+                    name,
+                    timestamp,
+                    capacity: &capacity,
+                    began,
+                };
+                self.application_rider(planned, &request, owned)?
+            }
+        };
+        let has_map = !capacity.map().is_stripped() && !encoding.drops_application_riders;
+        let mut encoded = combine(capacity, result, stored.as_ref(), has_map);
+        encoded.is_unchanged &= part.rider_only;
+        if !self.has_logged_omission && StateDescriptor::of(&encoded.rider) != descriptor {
+            self.has_logged_omission = true;
+            tracing::info!(partition = %name, "a commit has no space for its state descriptor, so its next owner can't detect lost state. Further cases are not logged");
+        }
+        Some(encoded)
     }
 
     /// Returns the application's rider for one partition, or `None` if its rider state is missing.
@@ -273,12 +305,12 @@ impl MetadataEncoder {
         request: &RiderRequest<'_>,
         owned: &OwnedPartitions,
     ) -> Option<RiderResult> {
-        let (max_bytes, timeout) = (request.capacity.max_bytes(), self.state_timeout);
+        let max_bytes = request.capacity.max_bytes();
         let is_needed = || owned.owns_all(request.plan.partitions.iter());
         let (label, reason) =
             match self
                 .runner
-                .call_while(request.began + timeout, is_needed, move || {
+                .call_while(request.began + STATE_TIMEOUT, is_needed, move || {
                     state.encode(max_bytes)
                 }) {
                 Ok(bytes) => {
@@ -297,7 +329,7 @@ impl MetadataEncoder {
                 ),
                 Err(_) if is_needed() => (
                     "timed_out",
-                    format!("`RiderState::encode` took over {timeout:?} for one commit"),
+                    format!("`RiderState::encode` took over {STATE_TIMEOUT:?} for one commit"),
                 ),
                 Err(_) => return None,
             };
@@ -392,35 +424,6 @@ impl MetadataEncoder {
     }
 }
 
-/// Returns the stored rider if the plan has the progress that it was stored with. Sections that this member can't supply then stay.
-fn still_valid_rider(
-    part: &PartitionPlan,
-    encoding: &MapEncoding,
-    owned: &OwnedPartitions,
-) -> Option<Rider> {
-    let rider = owned.rider(part.slot, part.epoch)?;
-    // The same progress is also committed again after a request without a response.
-    let has_same_progress = || {
-        let base = part.map.base();
-        let stored = owned
-            .stored(part.slot, part.epoch)
-            .filter(|it| it.offset == base.get())?;
-        let stored =
-            keyway_rider::read_progress(None, base, stored.metadata.as_bytes(), DEFAULT_MAX_WINDOW)
-                .ok()?;
-        Some(match encoding.with_key_offsets.get(&part.slot) {
-            Some(planned) => *planned == stored,
-            None => stored.key_offsets().is_empty() && *stored.map() == part.map,
-        })
-    };
-    (part.rider_only || (rider != Rider::None && has_same_progress()?)).then_some(rider)
-}
-
-fn has_stored_rider(part: &PartitionPlan, owned: &OwnedPartitions) -> bool {
-    let stored = owned.rider(part.slot, part.epoch).unwrap_or_default();
-    sections_of(&stored).application.bytes().is_some()
-}
-
 /// Keeps a supplier's result for its next call, whether or not it fits into this commit.
 fn record_supplied(owned: &OwnedPartitions, assignment: AssignmentId, result: &CallResult) {
     match result {
@@ -446,8 +449,11 @@ fn combine(
         .and_then(Rider::bytes)
         .and_then(Sections::decode)
         .is_some();
-    let keeps_stored =
-        result.is_err() && stored.is_some() && !has_sections && !capacity.is_shared();
+    let keeps_stored = result.is_err()
+        && stored.is_some()
+        && !has_sections
+        && !capacity.is_shared()
+        && !capacity.has_descriptor();
     if let (Err(_), Some(stored), true) = (&result, stored, has_map) {
         result = capacity.offer(sections_of(stored).application).or(result);
     }

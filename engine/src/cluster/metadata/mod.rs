@@ -3,3 +3,4 @@
 pub(crate) mod encoder;
 pub(crate) mod runner;
 mod sections;
+mod stored;

@@ -1,5 +1,5 @@
 //! Divides one partition's offset metadata between the causal shard, the hole map, the ledger's crash marks, the
-//! application's rider and the ledger's attempts, in this order of priority.
+//! application's rider, the state descriptor and the ledger's attempts, in this order of priority.
 
 use keyway_causal::sections_of;
 use keyway_offsets::Limits;
@@ -12,6 +12,7 @@ pub(super) struct RiderCapacity<'a> {
     shard: Option<&'a [u8]>,
     /// The ledger and the length of its marks, if those fit.
     ledger: Option<(&'a Ledger, usize)>,
+    descriptor: Option<Vec<u8>>,
     limits: &'a Limits,
 }
 
@@ -21,6 +22,7 @@ impl<'a> RiderCapacity<'a> {
         map: CommitMap,
         shard: Option<&'a [u8]>,
         ledger: Option<&'a Ledger>,
+        descriptor: Option<Vec<u8>>,
         limits: &'a Limits,
     ) -> Self {
         let map = match shard {
@@ -38,6 +40,7 @@ impl<'a> RiderCapacity<'a> {
             map,
             shard,
             ledger,
+            descriptor,
             limits,
         }
     }
@@ -50,9 +53,13 @@ impl<'a> RiderCapacity<'a> {
         self.map
     }
 
-    /// Returns true if the rider has more than the application's bytes.
+    /// Returns true if other sections take space from the application's.
     pub(super) fn is_shared(&self) -> bool {
         self.shard.is_some() || self.ledger.is_some()
+    }
+
+    pub(super) fn has_descriptor(&self) -> bool {
+        self.descriptor.is_some()
     }
 
     pub(super) fn max_bytes(&self) -> usize {
@@ -77,22 +84,39 @@ impl<'a> RiderCapacity<'a> {
     /// Returns the whole rider to store with the application's, or why that does not fit. It has sections only where a
     /// reader needs them.
     pub(super) fn offer(&self, application: Rider) -> Result<Offer, &'static str> {
+        if self.has_descriptor() {
+            let described = self.sections(application.clone(), self.descriptor.clone());
+            if let Ok(offer) = self.offer_bytes(described.encode()) {
+                return Ok(offer);
+            }
+        }
         let bytes = match application {
             Rider::None if self.ledger.is_none() => return Ok(self.shard_alone()),
             Rider::Present(bytes) if !self.is_shared() && is_unambiguous(&bytes) => bytes,
             Rider::Dropped | Rider::Unreadable if !self.is_shared() => return Ok(Offer::Marker),
-            application => self.sections(application).encode(),
+            application => self.sections(application, None).encode(),
         };
+        self.offer_bytes(bytes)
+    }
+
+    fn offer_bytes(&self, bytes: Vec<u8>) -> Result<Offer, &'static str> {
         let fits = bytes.len() <= self.map.max_rider_bytes();
         let rider = RiderBytes::new(bytes).ok().filter(|_| fits);
         rider.map(Offer::Rider).ok_or("no_room")
     }
 
     /// Returns all sections. The ledger's attempts get the space that the others leave.
-    fn sections(&self, application: Rider) -> Sections {
+    fn sections(&self, application: Rider, descriptor: Option<Vec<u8>>) -> Sections {
         let own = (application != Rider::None).then(|| application.bytes().map_or(0, <[u8]>::len));
-        let others = own.into_iter().chain(self.shard.map(<[u8]>::len));
+        let others = [
+            own,
+            self.shard.map(<[u8]>::len),
+            descriptor.as_ref().map(Vec::len),
+        ]
+        .into_iter()
+        .flatten();
         let mut sections = Sections::new(application, self.shard.map(<[u8]>::to_vec));
+        sections.descriptor = descriptor;
         sections.ledger = self.ledger.map(|(ledger, _)| {
             ledger.encode(Sections::max_section_bytes(
                 self.map.max_rider_bytes(),

@@ -6,6 +6,7 @@
 //! | the epoch, which distinguishes its records and results from those of other assignments | the core, and `slots.rs` |
 //! | the permission to commit, and the rider that the broker has stored | [`OwnedPartitions`](crate::cluster::owned::OwnedPartitions) |
 //! | the pending `prepare` hook | `preparations.rs` |
+//! | what its commits say of its fold | `descriptors.rs` |
 //! | the topic id | `topic_ids.rs`, and `Shared` for its records |
 //!
 //! Only [`Partitions::begin_assignment`] and [`Partitions::end_assignments`] create and remove this state. The
@@ -52,6 +53,8 @@ impl Partitions {
             restored,
             assigned,
             state,
+            stored,
+            fold,
         } = continued;
         // The fencing token must be set before the core grants the partition's lease. See `Shared::admit` for the
         // reason.
@@ -85,6 +88,7 @@ impl Partitions {
         if let Some(state) = state {
             core.attach_state(slot, state);
         }
+        let fold = self.begin_descriptor(core, slot, &stored, fold);
         self.join_merge(core, slot, partition);
         if self.pauses.contains(partition) {
             core.pause_by_user(slot);
@@ -93,10 +97,14 @@ impl Partitions {
         cx.notify(|observer| observer.restored(partition, committed));
         cx.notify(|observer| observer.assigned(partition));
         tracing::debug!(%partition, committed, from = %core.base(slot), "starting the partition");
-        match self
-            .preparations
-            .start(core, cluster, (slot, epoch), &assigned, committed, now)
-        {
+        match self.preparations.start(
+            core,
+            cluster,
+            (slot, epoch),
+            &assigned,
+            (committed, fold),
+            now,
+        ) {
             Some(failed) => self.on_prepared(core, cx, failed, now),
             None => Ok(()),
         }
@@ -141,6 +149,7 @@ impl Partitions {
         let mut ended = Vec::new();
         for (slot, partition) in partitions {
             ended.extend(cx.slots.epoch(*slot).map(|_| partition));
+            self.folds.remove(slot);
             self.preparations.remove(*slot);
             self.topic_ids.on_unassigned(partition, core.base(*slot));
             // Check this before `core.revoked`, which drops the partition's commit state.

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use keyway_causal::sections_of;
 use keyway_core::{PartitionSlot, Restored};
+use keyway_rider::descriptor::{FoldState, StateDescriptor};
 use keyway_rider::{Rider, StateCell};
 
 use super::Partitions;
 use crate::api::errors::stop::StopReason;
+use crate::api::hooks::FoldCheck;
 use crate::api::rider::Assigned;
 use crate::base::runbook;
 use crate::cluster::kafka::restore::ResolvedStart;
@@ -21,6 +23,16 @@ pub(crate) struct Continued {
     pub(super) restored: Restored,
     pub(super) assigned: Assigned,
     pub(super) state: Option<StateCell>,
+    /// The descriptor in the commit.
+    pub(super) stored: StateDescriptor,
+    pub(super) fold: Fold,
+}
+
+pub(super) enum Fold {
+    /// This member has no fold for the partition. Its commits still describe one that was removed.
+    Absent(Option<FoldState>),
+    /// The decision needs the changelog, so it is made while the partition is prepared.
+    Unchecked(FoldCheck),
 }
 
 impl Partitions {
@@ -38,6 +50,21 @@ impl Partitions {
         let partition = cx.slots.partition(slot);
         let restored = core.gate().adjust_start(slot, partition, &found.restored)?;
         let sections = sections_of(&restored.rider);
+        let stored = sections.descriptor.as_deref().map(StateDescriptor::decode);
+        if stored == Some(None) {
+            tracing::warn!(topic = &*partition.topic, %partition, runbook = runbook::METADATA_DISCARDED, "ignoring a damaged state descriptor");
+        }
+        let stored = stored.flatten().unwrap_or_default();
+        let check = FoldCheck {
+            partition: partition.clone(),
+            committed: restored.committed,
+            stored: stored.fold,
+            accepted_losses: self.fold_settings.accepted_losses.clone(),
+        };
+        let fold = match self.fold_settings.changelogs.contains_key(&partition.topic) {
+            true => Fold::Unchecked(check),
+            false => Fold::Absent(check.decide(None)?),
+        };
         let assigned = Assigned {
             partition: partition.clone(),
             offset: restored.committed.unwrap_or(restored.start).get(),
@@ -53,6 +80,8 @@ impl Partitions {
             restored,
             assigned,
             state,
+            stored,
+            fold,
         })
     }
 }

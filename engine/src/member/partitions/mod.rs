@@ -14,6 +14,7 @@ mod causal;
 mod cluster_id;
 mod contested;
 mod continuity;
+mod descriptors;
 mod eager_pause;
 mod keep_alive;
 mod lease;
@@ -29,12 +30,13 @@ mod stale;
 mod topic_ids;
 mod topics;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{PartitionSlot, Timestamp};
 use keyway_offsets::Progress;
+use keyway_rider::descriptor::FoldState;
 
 pub(super) use self::assignments::start_position;
 use self::audit::Audit;
@@ -59,7 +61,7 @@ use super::gate::EngineCore;
 use super::slots::without_slots;
 use crate::api::causal_status::CausalStatus;
 use crate::api::errors::stop::StopReason;
-use crate::api::hooks::{Prepared, Preparing};
+use crate::api::hooks::{FoldSettings, Prepared, Preparing};
 use crate::api::rider::RiderSettings;
 use crate::api::subscription::Subscription;
 use crate::base::replies::Replies;
@@ -96,6 +98,9 @@ pub(crate) struct Partitions {
     /// The assignments as the commit threads see them.
     owned: Arc<OwnedPartitions>,
     riders: RiderSettings,
+    fold_settings: FoldSettings,
+    /// What the commits of assigned partitions say of their folds.
+    folds: BTreeMap<PartitionSlot, FoldState>,
     sequencing: Sequencing,
     /// The barriers of merged topics, except those in flight.
     barriers: Vec<Barrier>,
@@ -138,6 +143,8 @@ impl Partitions {
             lease: Lease::start::<C>(settings, core, now),
             owned,
             riders: settings.riders.clone(),
+            fold_settings: settings.hooks.folds.clone(),
+            folds: BTreeMap::new(),
             barriers: merges::barriers(settings.sequencing.as_ref()),
             sequencing: settings.sequencing.clone().unwrap_or_default(),
             has_fences: settings.client.client.get("group.instance.id").is_none(),
@@ -348,7 +355,15 @@ impl Partitions {
             return Ok(());
         }
         let partition = cx.slots.partition(slot);
-        prepared.result?;
+        if prepared.result.is_err() && self.fold_settings.changelogs.contains_key(&partition.topic)
+        {
+            // Other partitions must not commit to a fold that is about to be rolled back.
+            core.end_commits();
+        }
+        if let Some(fold) = prepared.result? {
+            self.describe_fold(core, slot, fold);
+            core.release_commits(slot, now);
+        }
         if let Some(since) = self.preparations.remove(slot) {
             tracing::info!(%partition, took = ?now.since(since), "the partition is prepared");
         }

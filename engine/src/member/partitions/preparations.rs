@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use keyway_core::{Epoch, PartitionSlot, Timestamp};
 
 use crate::api::hooks::{
-    Completeness, Hooks, Preparation, Prepared, Preparing, Progress, not_prepared,
+    Completeness, FoldCheck, Hooks, Preparation, Prepared, Preparing, Progress, not_prepared,
 };
 use crate::api::rider::Assigned;
 use crate::base::panics::{PANICKED, caught};
@@ -52,7 +52,7 @@ impl Preparations {
         cluster: &impl Cluster,
         assignment @ (slot, _): (PartitionSlot, Epoch),
         assigned: &Assigned,
-        committed: Option<i64>,
+        (committed, fold): (Option<i64>, Option<FoldCheck>),
         now: Timestamp,
     ) -> Option<Prepared> {
         let prepare = self.hooks.prepare.as_ref()?;
@@ -62,6 +62,8 @@ impl Preparations {
             partition: assigned.partition.clone(),
             assignment,
             committed,
+            fold,
+            checked_fold: OnceLock::new(),
             records: Completeness::new(
                 core.map(slot),
                 Some(core.progress(slot)).filter(|it| !it.key_offsets().is_empty()),

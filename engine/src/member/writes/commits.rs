@@ -1,6 +1,6 @@
 //! Passes commits and transactions to the cluster, handles their responses, and replies to callers that wait for a commit.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use crossbeam_channel::Sender;
 use keyway_core::{
@@ -34,13 +34,13 @@ impl Writes {
         cluster: &mut impl Cluster,
         cx: &Context,
         plan: CommitPlan,
-        timestamps: BTreeMap<PartitionSlot, i64>,
+        encoding: MapEncoding,
     ) {
         self.begin_commit_span(cx, &plan);
         self.commit_hooks.keep_maps(core, cx, &plan);
         cluster.commit(CommitJob {
             names: plan_partitions(cx, &plan),
-            encoding: map_encoding(core, &plan, timestamps),
+            encoding,
             plan,
         });
     }
@@ -66,14 +66,14 @@ impl Writes {
         cx: &Context,
         transaction: Transaction<Message>,
         stamp: Stamp,
-        timestamps: BTreeMap<PartitionSlot, i64>,
+        encoding: MapEncoding,
     ) {
         self.commit_hooks.keep_maps(core, cx, &transaction.plan);
         let parts = transaction.plan.partitions.iter();
         let dead_letter_topics = parts.map(|part| cx.slots.dead_letters(part.slot));
         let job = TransactionJob {
             names: plan_partitions(cx, &transaction.plan),
-            encoding: map_encoding(core, &transaction.plan, timestamps),
+            encoding,
             letters: dead_letter_topics.collect(),
             origin: self.origin(cluster),
             stamp,
@@ -193,28 +193,6 @@ impl Writes {
             let _ = waiter.reply.send(result);
             false
         });
-    }
-}
-
-fn map_encoding(
-    core: &EngineCore,
-    plan: &CommitPlan,
-    timestamps: BTreeMap<PartitionSlot, i64>,
-) -> MapEncoding {
-    let parts = plan.partitions.iter();
-    let with_key_offsets =
-        parts.filter_map(|part| Some((part.slot, core.planned_progress(part)?.clone())));
-    let parts = plan.partitions.iter();
-    let beside_shards =
-        parts.filter_map(|part| Some((part.slot, core.planned_beside_gate(part)?.clone())));
-    let parts = plan.partitions.iter();
-    let ledgers = parts.filter_map(|part| Some((part.slot, core.planned_ledger(part)?.clone())));
-    MapEncoding {
-        ledgers: ledgers.collect(),
-        timestamps,
-        with_key_offsets: with_key_offsets.collect(),
-        beside_shards: beside_shards.collect(),
-        ..core.map_format().into()
     }
 }
 

@@ -1,6 +1,7 @@
 //! What can happen to topics and offsets while a group is stopped. For Keyway's own tests, and not under semver.
 
 use keyway_offsets::Offset;
+use keyway_rider::descriptor::metadata_after_reset;
 
 use super::TestCluster;
 use crate::kafka::{TopicId, TopicPartition};
@@ -38,8 +39,11 @@ impl TestCluster {
         partition: &TopicPartition,
         to: Offset,
     ) -> &mut Self {
-        let metadata = String::new();
-        self.engine(group).log.commit(partition, to, None, metadata);
+        let log = &mut self.engine(group).log;
+        let commit = log.commits().find(|(name, ..)| *name == partition);
+        let metadata = commit
+            .and_then(|(_, from, rider)| metadata_after_reset(from, &rider, log.generation as u32));
+        log.commit(partition, to, None, metadata.unwrap_or_default());
         self
     }
 }
