@@ -37,7 +37,24 @@ impl GroupPartition {
 impl CausalGate {
     /// Loads the group's commits for all partitions of all its topics. Call this at each assignment, before
     /// [`Core::assigned`](keyway_core::Core::assigned).
+    ///
+    /// A partition without a commit joins behind all that the shards name, although those include the causes of records that were only received.
     pub fn read_group(&mut self, partitions: &[GroupPartition]) {
+        self.read_commits(partitions);
+        if mutated(Mutant::OtherShardsIgnored) {
+            return;
+        }
+        for mut shard in partitions.iter().filter_map(GroupPartition::shard) {
+            shard
+                .learned
+                .retain(|channel, _| self.commits.get(channel).is_none());
+            self.join(&shard.learned);
+        }
+    }
+
+    /// Like [`read_group`](Self::read_group), for a caller that finds the partitions to [`join`](Self::join) itself.
+    #[doc(hidden)]
+    pub fn read_commits(&mut self, partitions: &[GroupPartition]) {
         if !self.losses.is_read() {
             self.check_copartitioned();
         }
@@ -49,7 +66,6 @@ impl CausalGate {
             self.read_partition(read);
         }
         for shard in partitions.iter().filter_map(GroupPartition::shard) {
-            self.detect_new_channels(&shard.learned);
             self.store_out_of_scope(shard.learned.iter());
         }
         self.check_header_size();
@@ -111,12 +127,20 @@ impl CausalGate {
             .read(shard, partition, |topic| channels.is_gated(topic));
     }
 
-    /// Detects newly subscribed partitions: they appear in the stored frontier, but the group has no committed offset
-    /// for them.
-    fn detect_new_channels(&mut self, learned: &Causes) {
-        for (channel, position) in learned.iter() {
-            let is_gated = self.channels.is_gated(channel.topic());
-            if !is_gated || self.commits.get(channel).is_some() {
+    /// Records that the shards of a deleted topic are gone. `witness` is a partition whose commit shows that there were some.
+    #[doc(hidden)]
+    pub fn shards_deleted(&mut self, witness: Channel) {
+        self.losses.record_missing_shard(witness);
+    }
+
+    /// Stops for newly subscribed partitions, or skips their records. `delivered` has, for each, the highest offset whose effects
+    /// the group has processed.
+    #[doc(hidden)]
+    pub fn join(&mut self, delivered: &Causes) {
+        for (channel, position) in delivered.iter() {
+            let has_joined =
+                self.owns(channel) || self.commits.get(channel) >= Some(position.next());
+            if has_joined || !self.channels.is_gated(channel.topic()) {
                 continue;
             }
             if self.config.skip_joined {

@@ -53,7 +53,7 @@ use crate::base::log_limit::LineKind;
 /// # let _ = keyway::Route::handler(handle);
 /// ```
 pub struct Record {
-    message: Message,
+    pub(crate) message: Message,
     shared: Arc<Shared>,
     epoch: Epoch,
     /// The assignment's fencing token; 0 for none.

@@ -77,8 +77,11 @@ anchors! {
     /// Records of one key are in different lanes.
     ORDER_CONFLICT = "order-conflict";
     /// Topics of a co-partitioned group have different partitioners.
-    RIDER_STATE_LOST = "rider-state-lost";
     PARTITIONER_MISMATCH = "partitioner-mismatch";
+    /// A rider state has restarted from a dropped or unreadable rider.
+    RIDER_STATE_LOST = "rider-state-lost";
+    /// The running members of a causal group differ.
+    MEMBERS_DIFFER = "members-differ";
     /// Incomplete records are approaching the end of the topic's retention.
     RETENTION_AT_RISK = "retention-at-risk";
     /// The catch-up consumer can't read the records of deferred keys.

@@ -83,7 +83,7 @@ pub struct Commit {
     pub offset: i64,
     /// The hole map: the records above the offset that are complete. It ends at the lowest offset of a deferred key.
     pub map: HoleMap,
-    /// The rider that was committed with the offset. Of a rider with sections, the application's.
+    /// The rider that was committed with the offset. Of a rider with sections, the application's. With causal delivery alone, the shard.
     pub rider: Rider,
     /// The offset metadata string as sent to the broker; empty if there is neither a hole map nor a rider.
     pub metadata: String,
@@ -217,6 +217,12 @@ impl Log {
             offset: stored.offset.get(),
             map,
             rider: match metadata.rider.bytes().and_then(Sections::decode) {
+                Some(Sections {
+                    application: Rider::None,
+                    shard: Some(shard),
+                    ledger: None,
+                    ..
+                }) => Rider::Present(shard),
                 Some(sections) => sections.application,
                 None => metadata.rider,
             },

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use keyway::causality::{HEADER, Shard};
+use keyway::causality::{HEADER, Shard, sections_of};
 use keyway::offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway::rider::{Sections, read};
 use keyway::{
@@ -118,9 +118,9 @@ fn rider_state_counts_once_beside_a_shard() {
 }
 
 #[test]
-fn one_kind_is_stored_plain() {
+fn application_rider_alone_is_plain() {
     let shard = stored(&run_one(causal()));
-    assert!(Shard::decode(shard.bytes().expect("a rider")).is_ok());
+    assert!(Shard::of(&shard).is_some());
     assert_eq!(stored(&run_one(causal().rider(|_| None))), shard);
     assert_eq!(
         stored(&run_one(supplying(not_causal(), b"mine"))),
@@ -130,8 +130,11 @@ fn one_kind_is_stored_plain() {
 
 #[test]
 fn ambiguous_application_rider_is_wrapped() {
-    for builder in [causal(), supplying(causal(), b"inner")] {
-        let ambiguous = stored(&run_one(builder));
+    let shared = stored(&run_one(supplying(causal(), b"inner")));
+    for ambiguous in [
+        present(&Shard::of(&shared).expect("a shard").encode()),
+        shared,
+    ] {
         let (builder, restored) =
             watching(supplying(not_causal(), ambiguous.bytes().expect("a rider")));
         run_one(builder).crash().run();
@@ -157,23 +160,49 @@ fn causal_group_can_add_a_supplier() {
 }
 
 #[test]
-fn turning_a_section_off_writes_a_plain_rider() {
-    let cases = [
-        (causal(), stored(&run_one(causal()))),
-        (supplying(not_causal(), b"new"), present(b"new")),
+fn section_stays_while_its_progress_does() {
+    for (builder, application, has_shard) in [
+        (causal(), Rider::Dropped, true),
+        (causal().remember_failures(), Rider::Dropped, true),
+        (supplying(not_causal(), b"mine"), present(b"mine"), false),
         (
             not_causal().rider(|_| panic!("on purpose")),
-            present(b"mine"),
+            Rider::Dropped,
+            false,
         ),
-        (not_causal(), Rider::None),
-    ];
-    for (builder, expected) in cases {
+        (not_causal().remember_failures(), Rider::Dropped, false),
+        (not_causal(), Rider::Dropped, false),
+    ] {
         let mut engine = run_one(supplying(causal(), b"mine"));
+        let before = stored(&engine);
         engine
             .restart_as(builder)
             .expect("valid")
             .advance(2 * SECOND);
-        assert_eq!(stored(&engine), expected);
+        engine.stop(SECOND).expect("no error");
+        assert_eq!(stored(&engine), before);
+        engine
+            .restart()
+            .feed("answers", 0, "k", "v")
+            .advance(2 * SECOND);
+        let after = sections_of(&stored(&engine));
+        assert_eq!(
+            (after.application, after.shard.is_some()),
+            (application, has_shard)
+        );
+    }
+}
+
+#[test]
+fn leftover_shard_is_no_dropped_rider() {
+    // With the lower limit the descriptor does not fit, so the shard is a plain rider, as in 0.1.5.
+    for (limit, has_sections) in [(4_096, true), (70, false)] {
+        let mut engine = run_one(causal().map_format(MapFormat::Java).metadata_limit(limit));
+        assert_eq!(sections(&engine).is_some(), has_sections);
+        assert!(Shard::of(&stored(&engine)).is_some_and(|shard| !shard.is_lossy));
+        engine.restart_as(not_causal()).expect("valid");
+        engine.feed("answers", 0, "k", "v").advance(2 * SECOND);
+        assert_eq!(stored(&engine), Rider::None);
     }
 }
 

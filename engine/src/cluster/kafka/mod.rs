@@ -129,7 +129,13 @@ impl KafkaThreads<'_> {
         };
         let topic_queries =
             self.start_thread("keyway-look", move |queries| fetcher.run(queries))?;
-        let causal_queries = self.start_causal(token_source.clone())?;
+        let preparers = Arc::new(PreparingThreads {
+            client: self.settings.user_client.clone(),
+            tokens: token_source.clone(),
+            responses: self.responses.clone(),
+            threads: Default::default(),
+        });
+        let causal_queries = self.start_causal(token_source.clone(), preparers.clone())?;
         let writes = self.start_writer()?;
         let sends = Sends::new(
             Producers::new(
@@ -147,18 +153,12 @@ impl KafkaThreads<'_> {
         );
         let barriers = BarrierPoller {
             config: self.settings.user_client.clone(),
-            tokens: token_source.clone(),
+            tokens: token_source,
             clock: self.shared.clock().clone(),
             replies: self.responses.map(Response::Barrier),
             clients: Default::default(),
         };
         let panics = self.responses.map(Response::Defect);
-        let preparers = Arc::new(PreparingThreads {
-            client: self.settings.user_client.clone(),
-            tokens: token_source,
-            responses: self.responses.clone(),
-            threads: Default::default(),
-        });
         let tokens = provider.map(|provider| TokenRefresher {
             provider,
             runtime: self.runtime,
@@ -259,6 +259,7 @@ impl KafkaThreads<'_> {
     fn start_causal(
         &self,
         tokens: Option<TokenSource>,
+        logs: Arc<dyn Preparers>,
     ) -> Result<Option<Sender<CausalQuery>>, StartError> {
         let Some(causal) = &self.settings.causal else {
             return Ok(None);
@@ -276,6 +277,7 @@ impl KafkaThreads<'_> {
             settings: causal.clone(),
             request_token: tokens.map(TokenSource::into_requester),
             max_window: self.settings.limits.max_window,
+            logs,
             replies: self.responses.map(Response::Causal),
         };
         self.start_thread("keyway-causal", move |queries| reader.run(queries))

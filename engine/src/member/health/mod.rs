@@ -374,6 +374,7 @@ impl HealthMonitor {
         let mut of_topics = lag::troubles(&self.lag_trends, &status, now.since(self.started_at));
         of_topics.extend(self.fetch_states.troubles(&status, now));
         of_topics.extend(view.partitions.unowned_troubles(now));
+        of_topics.extend(view.partitions.causal_trouble(now));
         of_topics.extend(self.unhandled_shares.troubles(&cx.slots, view.writes, now));
         of_topics.extend(self.outages.troubles(&status, &lanes, now));
         of_topics.extend(

@@ -160,6 +160,7 @@ impl Partitions {
             cx.slots.set_epoch(*slot, None);
             core.revoked(*slot);
         }
+        self.causal.on_assignments_ended(cx.now());
         for partition in ended {
             cx.notify(|observer| observer.left(partition));
         }

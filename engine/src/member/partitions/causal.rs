@@ -9,24 +9,31 @@
 //! No record of an assignment starts until the group's commits are read. Each commit stores a part (shard) of the
 //! causal frontier, and without all parts the causal header of an output could omit causes.
 
+mod peers;
 mod status;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_causal::{CausalGate, Channel, Reading};
+use keyway_causal::{CausalGate, Channel, Reading, TopicId};
 use keyway_core::{PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
+use keyway_rider::descriptor::{GatedTopics, fingerprint};
 
+use self::peers::Peers;
 use crate::base::runbook;
 use crate::cluster::Cluster;
-use crate::cluster::kafka::causal::reader::{CausalQuery, CausalResponse, GroupSnapshot};
+use crate::cluster::kafka::causal::reader::{
+    CausalQuery, CausalResponse, GroupQuery, GroupSnapshot, Scope,
+};
 use crate::cluster::kafka::restore::RestoreResponse;
 use crate::cluster::kafka::topic_query::TopicIdsFetched;
+use crate::config::resolved::Settings;
 use crate::kafka::{ClientError, DeniedWhat, TopicPartition};
 use crate::member::gate::EngineCore;
 use crate::member::slots::Slots;
+use crate::status::snapshot::Trouble;
 
 /// The initial interval for polling other members' commits while records wait for them. It is short because some members
 /// commit twenty times a second.
@@ -56,7 +63,7 @@ pub(super) struct CausalRequests {
     last_served_request_id: u64,
     /// The id of the latest start offset request that needs the group's commits.
     group_needed_for: u64,
-    /// When to request the group's commits again, after an unusable response.
+    /// When to request the group's commits again, after an unusable response or a change of topics.
     retry_group_at: Option<Timestamp>,
     /// Resolved start offsets that can't be used until the group's commits have been read.
     blocked_restores: Vec<RestoreResponse>,
@@ -79,6 +86,12 @@ pub(super) struct CausalRequests {
     budget_warned_at: Option<Timestamp>,
     /// The error of the latest request, if it failed.
     last_error: Option<ClientError>,
+    scope: Scope,
+    /// What this member's state descriptors say, once it has read the group's commits.
+    gated: Option<GatedTopics>,
+    /// The subscribed topics whose deletion is confirmed.
+    deleted_topics: Vec<TopicId>,
+    peers: Peers,
 }
 
 /// The effect of a response on the rest of the member.
@@ -92,6 +105,32 @@ pub(crate) enum CausalUpdate {
 }
 
 impl CausalRequests {
+    pub(super) fn new(settings: &Settings) -> Self {
+        let scope = settings.causal.as_ref().map(|it| Scope {
+            is_copartitioned: it.causal.is_copartitioned,
+            follows_lineage: it.causal.follows_lineage,
+        });
+        Self {
+            scope: scope.unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn gated(&self) -> Option<&GatedTopics> {
+        self.gated.as_ref()
+    }
+
+    pub(super) fn trouble(&self, now: Timestamp) -> Option<Trouble> {
+        self.peers.trouble(now)
+    }
+
+    /// Schedules a comparison with the members that get this one's partitions.
+    pub(super) fn on_assignments_ended(&mut self, now: Timestamp) {
+        if self.gated.is_some() {
+            self.peers.schedule_check(now);
+        }
+    }
+
     pub(super) fn last_error(&self) -> Option<&ClientError> {
         self.last_error.as_ref()
     }
@@ -100,19 +139,37 @@ impl CausalRequests {
     pub(super) fn read_group_for(
         &mut self,
         job: u64,
+        gate: &CausalGate,
         cluster: &mut impl Cluster,
         topics: &[Arc<str>],
     ) {
-        self.group_needed_for = job;
-        self.request_group(cluster, topics);
+        (self.group_needed_for, self.retry_group_at) = (job, None);
+        self.request_group(Some(job), gate, cluster, topics);
     }
 
-    fn request_group(&mut self, cluster: &mut impl Cluster, topics: &[Arc<str>]) {
-        self.retry_group_at = None;
-        cluster.causal_query(CausalQuery::Group {
-            id: self.group_needed_for,
+    fn request_group(
+        &self,
+        id: Option<u64>,
+        gate: &CausalGate,
+        cluster: &mut impl Cluster,
+        topics: &[Arc<str>],
+    ) {
+        let writer = cluster
+            .member()
+            .map(|member| fingerprint(member.id.as_bytes()));
+        cluster.causal_query(CausalQuery::Group(GroupQuery {
+            id,
             topics: topics.to_vec(),
-        });
+            known_ids: topics
+                .iter()
+                .filter_map(|topic| gate.topic_id(topic))
+                .collect(),
+            deleted_ids: self.deleted_topics.clone(),
+            writer: writer
+                .or(self.gated().map(|it| it.writer))
+                .unwrap_or_default(),
+            scope: self.scope,
+        }));
     }
 
     /// Returns the resolved start offsets if the group's commits have been read. Otherwise stores them until then.
@@ -137,7 +194,21 @@ impl CausalRequests {
     ) -> CausalUpdate {
         match response {
             CausalResponse::Group {
-                id,
+                id: None,
+                group_snapshot: Err(_),
+            } => self.peers.schedule_check(now),
+            CausalResponse::Group {
+                id: None,
+                group_snapshot: Ok(group),
+            } => {
+                self.compare_peers(slots, &group, now);
+                // A new epoch says that the shards of removed topics were copied, so they must be read first.
+                if self.gated() != Some(&group.changes.gated) {
+                    self.retry_group_at = Some(now);
+                }
+            }
+            CausalResponse::Group {
+                id: Some(id),
                 group_snapshot: Ok(metadata),
             } => {
                 if let Some(gate) = core.gate_mut().as_causal_mut() {
@@ -151,6 +222,13 @@ impl CausalRequests {
                         return CausalUpdate::TopicMissing;
                     }
                     apply_group_metadata(gate, slots, &metadata);
+                }
+                self.compare_peers(slots, &metadata, now);
+                self.peers.schedule_check(now);
+                if self.gated.replace(metadata.changes.gated) != self.gated {
+                    slots
+                        .assigned()
+                        .for_each(|(slot, _)| core.rewrite_rider(slot));
                 }
                 self.last_error = None;
                 self.scanned_records = None;
@@ -196,6 +274,15 @@ impl CausalRequests {
         CausalUpdate::Other
     }
 
+    fn compare_peers(&mut self, slots: &Slots, group: &GroupSnapshot, now: Timestamp) {
+        let own = slots
+            .assigned()
+            .filter_map(|(_, it)| Channel::from_kafka(group.topic(&it.topic)?, it.partition));
+        let own = BTreeSet::from_iter(own);
+        self.peers
+            .compare(group, |channel| own.contains(&channel), now);
+    }
+
     fn retry_group(&mut self, error: ClientError, now: Timestamp) {
         self.last_error = Some(error);
         self.retry_group_at = Some(now.after(RETRY_DELAY));
@@ -207,7 +294,10 @@ impl CausalRequests {
             gate.suspects().next().is_some() || !gate.foreign_waited_for().is_empty()
         });
         let next_poll_at = needs_poll.then_some(self.next_poll_at);
-        self.retry_group_at.into_iter().chain(next_poll_at)
+        self.retry_group_at
+            .into_iter()
+            .chain(next_poll_at)
+            .chain(self.peers.check_at)
     }
 
     /// Returns when the loop has to wake for a poll that may be needed. Cheaper than [`Self::deadlines`].
@@ -226,12 +316,15 @@ impl CausalRequests {
         subscribed: &[Arc<str>],
         now: Timestamp,
     ) {
-        if self.retry_group_at.is_some_and(|at| now >= at) {
-            self.request_group(cluster, subscribed);
-        }
         let Some(gate) = core.gate().as_causal() else {
             return;
         };
+        if self.retry_group_at.is_some_and(|at| now >= at) {
+            self.read_group_for(self.group_needed_for, gate, cluster, subscribed);
+        }
+        if self.peers.check_at.take_if(|at| now >= *at).is_some() {
+            self.request_group(None, gate, cluster, subscribed);
+        }
         if self.is_polling || now < self.next_poll_at {
             return;
         }
@@ -323,6 +416,8 @@ impl CausalRequests {
                     "the topic was deleted: releasing the records that wait for it"
                 );
                 gate.topic_deleted(id);
+                self.deleted_topics.push(id);
+                self.retry_group_at = Some(now);
             }
         }
         core.pass_gate(now);
@@ -347,7 +442,11 @@ fn apply_group_metadata(gate: &mut CausalGate, slots: &Slots, metadata: &GroupSn
     for (name, id, partitions) in &metadata.topics {
         gate.add_topic(name, *id, *partitions);
     }
-    gate.read_group(&metadata.partitions);
+    gate.read_commits(&metadata.partitions);
+    gate.join(&metadata.changes.delivered);
+    if let Some(witness) = metadata.changes.lost_shards {
+        gate.shards_deleted(witness);
+    }
     if let Some(causes) = &metadata.rebuilt {
         gate.rebuilt(causes);
     }

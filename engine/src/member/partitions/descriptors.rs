@@ -20,7 +20,7 @@ impl Partitions {
         plan: &CommitPlan,
     ) -> BTreeMap<PartitionSlot, StateDescriptor> {
         let all = plan.partitions.iter().map(|part| {
-            let gated = None;
+            let gated = self.causal.gated().cloned();
             (
                 part.slot,
                 StateDescriptor {
@@ -41,6 +41,13 @@ impl Partitions {
         stored: &StateDescriptor,
         fold: Fold,
     ) -> Option<FoldCheck> {
+        if self
+            .causal
+            .gated()
+            .is_some_and(|own| stored.gated.as_ref() != Some(own))
+        {
+            core.rewrite_rider(slot);
+        }
         self.folds.remove(&slot);
         self.folds.extend(stored.fold.map(|fold| (slot, fold)));
         match fold {

@@ -75,6 +75,7 @@ use crate::config::resolved::Settings;
 use crate::config::sequencing::Sequencing;
 use crate::kafka::{ClientError, TopicId, TopicPartition, max_poll_interval};
 use crate::status::health::NotReady;
+use crate::status::snapshot::Trouble;
 
 /// The member's subscription, group membership and assignments.
 pub(crate) struct Partitions {
@@ -137,7 +138,7 @@ impl Partitions {
                 max_poll_interval(&settings.client.client),
             ),
             out_of_range: OutOfRangeMaps::default(),
-            causal: CausalRequests::default(),
+            causal: CausalRequests::new(settings),
             pauses: Pauses::default(),
             preparations: Preparations::new(settings.hooks.clone(), prepared),
             lease: Lease::start::<C>(settings, core, now),
@@ -398,6 +399,10 @@ impl Partitions {
     /// Returns when other members' commits may have to be polled.
     pub(crate) fn causal_wake_at(&self, core: &EngineCore) -> Timestamp {
         self.causal.wake_at(core)
+    }
+
+    pub(crate) fn causal_trouble(&self, now: Timestamp) -> Option<Trouble> {
+        self.causal.trouble(now)
     }
 
     pub(crate) fn on_causal_response(

@@ -242,8 +242,9 @@ impl Partitions {
             truncations: restore.truncations.clone(),
             cancelled: Arc::clone(&restore.cancelled),
         }));
-        if core.gate().as_causal().is_some() {
-            self.causal.read_group_for(id, cluster, self.topics.names());
+        if let Some(gate) = core.gate().as_causal() {
+            self.causal
+                .read_group_for(id, gate, cluster, self.topics.names());
         }
     }
 

@@ -107,6 +107,8 @@ pub enum TroubleKind {
     /// Within the last hour, two topics of a [co-partitioned](crate::Causal::copartitioned) group had different
     /// partitioners, so effects could start before their causes.
     PartitionerMismatch,
+    /// A running member of this causal group has other topics, or no causal delivery, so effects can start before their causes.
+    MembersDiffer,
     /// Records wait for a cause that fails or hangs in this member, or has not completed for 10 s beyond the commit interval.
     /// The trouble's topic, partition and offset are those of the cause.
     WaitsForCause,
@@ -127,7 +129,7 @@ pub enum TroubleKind {
 
 impl TroubleKind {
     /// The kinds that a member reports.
-    pub(crate) const OF_MEMBERS: [Self; 29] = [
+    pub(crate) const OF_MEMBERS: [Self; 30] = [
         Self::Denied,
         Self::CrashLoop,
         Self::CircuitOpen,
@@ -151,6 +153,7 @@ impl TroubleKind {
         Self::Expiring,
         Self::OrderConflict,
         Self::PartitionerMismatch,
+        Self::MembersDiffer,
         Self::WaitsForCause,
         Self::FetchThrottled,
         Self::FallsBehind,
@@ -215,6 +218,11 @@ impl TroubleKind {
                 "rider_state_lost",
                 RIDER_STATE_LOST,
                 "a rider state was lost",
+            ],
+            Self::MembersDiffer => [
+                "members_differ",
+                MEMBERS_DIFFER,
+                "the members of a causal group differ",
             ],
             Self::OnHold => ["on_hold", ON_HOLD, "a record is on hold"],
             Self::MetadataNotStored => [

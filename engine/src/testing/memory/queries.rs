@@ -7,7 +7,9 @@ use keyway_causal::GroupPartition;
 use keyway_offsets::Offset;
 
 use super::MemoryCluster;
-use crate::cluster::Response;
+use crate::api::errors::group::GroupError;
+use crate::api::hooks::LogReader;
+use crate::cluster::kafka::causal::changes::{GroupQueries, topic_changes};
 use crate::cluster::kafka::causal::reader::{
     CausalQuery, CausalResponse, GroupSnapshot, foreign_map,
 };
@@ -15,7 +17,8 @@ use crate::cluster::kafka::topic_query::{
     AuditResult, EndOffsets, FoundTopics, GroupOwners, TopicIdsFetched, TopicQuery, TopicsListed,
 };
 use crate::cluster::retention::Retention;
-use crate::kafka::TopicPartition;
+use crate::cluster::{Cluster, Response};
+use crate::kafka::{ClientError, TopicId, TopicPartition};
 
 impl MemoryCluster {
     pub(super) fn respond_to_topic_query(&mut self, query: TopicQuery) {
@@ -102,8 +105,8 @@ impl MemoryCluster {
 
     pub(super) fn respond_to_causal_query(&mut self, query: CausalQuery) {
         let response = match query {
-            CausalQuery::Group { id, topics } => {
-                let known = topics.into_iter().filter(|_| !self.omits_topics);
+            CausalQuery::Group(query) => {
+                let known = query.topics.iter().filter(|_| !self.omits_topics).cloned();
                 let topics = known.map(|topic| {
                     let partitions = self.log.records.reported_partitions(&topic);
                     let id = self.log.records.id(&topic);
@@ -121,11 +124,19 @@ impl MemoryCluster {
                 let group_snapshot = GroupSnapshot {
                     topics: topics.collect(),
                     partitions: committed.collect(),
-                    rebuilt: None,
+                    ..GroupSnapshot::default()
                 };
+                let map_of = |part: &GroupPartition| {
+                    let name = TopicPartition::new(part.topic.as_str(), part.partition as i32);
+                    Some(self.log.committed(&name, self.max_window)?.map)
+                };
+                let changes = topic_changes(&query, &group_snapshot, map_of, self);
                 CausalResponse::Group {
-                    id,
-                    group_snapshot: Ok(group_snapshot),
+                    id: query.id,
+                    group_snapshot: changes.map(|changes| GroupSnapshot {
+                        changes,
+                        ..group_snapshot
+                    }),
                 }
             }
             CausalQuery::Committed { channels, reading } => {
@@ -148,5 +159,28 @@ impl MemoryCluster {
             }
         };
         self.reply(Response::Causal(response));
+    }
+}
+
+impl GroupQueries for MemoryCluster {
+    fn member_ids(&self) -> Result<Vec<String>, ClientError> {
+        Ok(Vec::from_iter(self.member().map(|member| member.id)))
+    }
+
+    fn topic_ids(&self) -> Result<Vec<TopicId>, ClientError> {
+        Ok(self
+            .log
+            .topics()
+            .iter()
+            .map(|topic| self.log.records.id(topic))
+            .collect())
+    }
+
+    fn open_logs(&self) -> Result<Box<dyn LogReader>, GroupError> {
+        self.preparers().open()
+    }
+
+    fn report_progress(&self, _: u64) -> bool {
+        true
     }
 }

@@ -9,7 +9,10 @@ use crossbeam_channel::Receiver;
 use keyway_causal::{Causes, Channel, GroupPartition, Reading, Shard, TopicId};
 use keyway_offsets::{HoleMap, Offset, Partition};
 
+use super::changes::{GroupQueries, TopicChanges, topic_changes};
 use super::rebuild::{completed_end, rebuild};
+use crate::api::errors::group::GroupError;
+use crate::api::hooks::{LogReader, Preparers};
 use crate::base::replies::Replies;
 use crate::config::causal::CausalSettings;
 use crate::kafka::{
@@ -22,13 +25,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A query for causal delivery.
 #[derive(Debug)]
 pub(crate) enum CausalQuery {
-    /// Fetches the ids and partition counts of these topics, and all of the group's committed offsets. Sent for each
-    /// assignment.
-    Group {
-        /// The correlation id of the response.
-        id: u64,
-        topics: Vec<Arc<str>>,
-    },
+    /// Fetches the ids and partition counts of the topics, and all of the group's committed offsets.
+    Group(GroupQuery),
     /// Fetches the group's committed offsets for these channels (partitions, as causal delivery identifies them).
     Committed {
         channels: Vec<(Channel, TopicPartition)>,
@@ -36,14 +34,35 @@ pub(crate) enum CausalQuery {
     },
 }
 
+#[derive(Debug, Default)]
+pub(crate) struct GroupQuery {
+    /// The request for start offsets that waits for the response. `None` to compare only this member with the others.
+    pub(crate) id: Option<u64>,
+    pub(crate) topics: Vec<Arc<str>>,
+    /// The ids that the member already has for those topics. A broker that has just started may omit some.
+    pub(crate) known_ids: Vec<TopicId>,
+    /// Those of them whose deletion the member has seen.
+    pub(crate) deleted_ids: Vec<TopicId>,
+    /// The fingerprint of the member's id.
+    pub(crate) writer: u32,
+    pub(crate) scope: Scope,
+}
+
+/// Which of its causes a record waits for.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Scope {
+    pub(crate) is_copartitioned: bool,
+    pub(crate) follows_lineage: bool,
+}
+
 /// The response to a [`CausalQuery`].
 #[derive(Debug)]
 pub(crate) enum CausalResponse {
     Group {
-        id: u64,
+        id: Option<u64>,
         group_snapshot: Result<GroupSnapshot, ClientError>,
     },
-    /// The number of records re-read so far to rebuild the causal frontier.
+    /// The number of records re-read so far, to rebuild the causal frontier or for a joining topic.
     Scanned(u64),
     Committed {
         /// The committed offset of each partition; `None` if it has none. Partitions whose offset fetch failed are
@@ -57,16 +76,27 @@ pub(crate) enum CausalResponse {
 }
 
 /// A snapshot of the group's topics and committed offsets.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct GroupSnapshot {
     /// Each topic's name, id and partition count. Missing topics are omitted.
     pub(crate) topics: Vec<(Arc<str>, TopicId, u32)>,
     pub(crate) partitions: Vec<GroupPartition>,
     /// The group's lost causal frontier, if it could be rebuilt.
     pub(crate) rebuilt: Option<Causes>,
+    pub(crate) changes: TopicChanges,
 }
 
 impl GroupSnapshot {
+    /// Returns the commits of the topics that the group consumes.
+    pub(crate) fn subscribed_commits(&self) -> impl Iterator<Item = (Channel, &GroupPartition)> {
+        self.partitions.iter().filter_map(|part| {
+            Some((
+                Channel::new(self.topic(&part.topic)?, part.partition)?,
+                part,
+            ))
+        })
+    }
+
     /// Returns the id of a topic that the group consumes.
     pub(crate) fn topic(&self, name: &str) -> Option<TopicId> {
         let mut topics = self.topics.iter();
@@ -85,6 +115,8 @@ pub(crate) struct CausalReader {
     /// Supplies tokens to the client that rebuilds a lost frontier.
     pub(crate) request_token: Option<TokenRequester>,
     pub(crate) max_window: u64,
+    /// Opens the client that reads stamps for a joining topic.
+    pub(crate) logs: Arc<dyn Preparers>,
     pub(crate) replies: Replies<CausalResponse>,
 }
 
@@ -93,9 +125,9 @@ impl CausalReader {
     pub(crate) fn run(self, queries: &Receiver<CausalQuery>) {
         for query in queries {
             let response = match query {
-                CausalQuery::Group { id, topics } => CausalResponse::Group {
-                    id,
-                    group_snapshot: self.fetch_snapshot(&topics),
+                CausalQuery::Group(query) => CausalResponse::Group {
+                    id: query.id,
+                    group_snapshot: self.fetch_snapshot(&query),
                 },
                 CausalQuery::Committed { channels, reading } => self.committed(&channels, reading),
             };
@@ -106,7 +138,8 @@ impl CausalReader {
         drop(self.admin);
     }
 
-    fn fetch_snapshot(&self, topics: &[Arc<str>]) -> Result<GroupSnapshot, ClientError> {
+    fn fetch_snapshot(&self, query: &GroupQuery) -> Result<GroupSnapshot, ClientError> {
+        let topics = &query.topics;
         let all = self.group.partitions(REQUEST_TIMEOUT)?;
         let ids = self.group.topic_ids(topics, REQUEST_TIMEOUT)?;
         let mut known = Vec::with_capacity(topics.len());
@@ -145,20 +178,27 @@ impl CausalReader {
         let mut group_snapshot = GroupSnapshot {
             topics: known,
             partitions,
-            rebuilt: None,
+            ..GroupSnapshot::default()
         };
-        if self.settings.causal.rebuild_lost_frontier {
-            let report_progress = |records| {
-                let scanned = CausalResponse::Scanned(records);
-                self.replies.send(scanned)
-            };
+        let map_of = |part: &GroupPartition| {
+            let name = TopicPartition::new(part.topic.as_str(), part.partition as i32);
+            let channel = Channel::new(part.shard()?.topic, part.partition)?;
+            foreign_map(
+                channel,
+                &name,
+                (part.committed, metadata.get(&name)?),
+                self.max_window,
+            )
+        };
+        group_snapshot.changes = topic_changes(query, &group_snapshot, map_of, self)?;
+        if self.settings.causal.rebuild_lost_frontier && query.id.is_some() {
             group_snapshot.rebuilt = rebuild(
                 &self.settings,
                 self.request_token.clone(),
                 &self.group,
                 &group_snapshot,
                 |name, part| completed_end(part, &metadata[name], self.max_window),
-                report_progress,
+                |records| self.report_progress(records),
             )?;
         }
         Ok(group_snapshot)
@@ -193,6 +233,47 @@ impl CausalReader {
             reading,
             failure,
         }
+    }
+}
+
+impl GroupQueries for CausalReader {
+    /// Returns no members if the brokers can't describe groups.
+    fn member_ids(&self) -> Result<Vec<String>, ClientError> {
+        if self.group.is_mock_cluster() {
+            return Ok(Vec::new());
+        }
+        let client = self
+            .settings
+            .open_record_reader(self.request_token.clone())?;
+        client.poll_events();
+        match client.describe(REQUEST_TIMEOUT) {
+            Ok(group) => Ok(group
+                .assignments
+                .into_iter()
+                .map(|it| it.member_id)
+                .collect()),
+            Err(error) if error.is_transient() => Err(error),
+            Err(_) => Ok(Vec::new()),
+        }
+    }
+
+    fn topic_ids(&self) -> Result<Vec<TopicId>, ClientError> {
+        let names = Vec::from_iter(
+            self.group
+                .topics(REQUEST_TIMEOUT)?
+                .into_iter()
+                .map(Arc::from),
+        );
+        let ids = self.group.topic_ids(&names, REQUEST_TIMEOUT)?;
+        Ok(ids.into_iter().filter_map(|(_, id)| id.ok()?).collect())
+    }
+
+    fn open_logs(&self) -> Result<Box<dyn LogReader>, GroupError> {
+        self.logs.open()
+    }
+
+    fn report_progress(&self, records: u64) -> bool {
+        self.replies.send(CausalResponse::Scanned(records))
     }
 }
 

@@ -39,7 +39,9 @@ pub(crate) fn rebuild(
     end_of: impl Fn(&TopicPartition, &GroupPartition) -> i64,
     mut report_progress: impl FnMut(u64) -> bool,
 ) -> Result<Option<Causes>, ClientError> {
-    if group_snapshot.partitions.iter().all(|part| part.is_whole()) {
+    if group_snapshot.changes.lost_shards.is_none()
+        && group_snapshot.partitions.iter().all(|part| part.is_whole())
+    {
         return Ok(None);
     }
     let Some(wanted) = consumed_ranges(group, group_snapshot, end_of)? else {

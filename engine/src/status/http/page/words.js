@@ -206,6 +206,11 @@ const TROUBLES = {
     next: "The state has restarted without its earlier records. This is listed for an hour.",
     advice: "Correct what depends on it, and find out why the previous owner dropped its rider.",
   }),
+  members_differ: () => ({
+    title: "The members of a causal group differ",
+    next: "Effects can start before their causes until all members are alike.",
+    advice: "Finish the rollout, or roll it back.",
+  }),
   metadata_not_stored: () => ({
     title: "The broker does not store commit metadata",
     next: "After a restart or rebalance, all records above the committed offset run again.",

@@ -1,0 +1,183 @@
+//! Finds out from the state descriptors how a causal group's topics have changed.
+//!
+//! The commits of a removed topic stay, and members replace the others one by one. So each change has an *epoch*:
+//!
+//! ```text
+//!   epoch              1       2       3
+//!   answers' commit    a, q    a       a, q
+//!   questions' commit  a, q    ------> still 1: it has missed an epoch, so it joins
+//! ```
+//!
+//! While running members differ, the epoch stays, and has the topics of them all. Nothing joins then: the old members go on
+//! running effects, so there is no delivered past to start behind.
+
+use std::collections::BTreeSet;
+
+use keyway_causal::{Causes, Channel, GroupPartition, TopicId};
+use keyway_offsets::{HoleMap, Offset};
+use keyway_rider::descriptor::{GatedTopics, StateDescriptor, fingerprint};
+
+use super::delivered::delivered_past;
+use super::reader::{GroupQuery, GroupSnapshot};
+use crate::api::errors::group::GroupError;
+use crate::api::hooks::LogReader;
+use crate::base::runbook;
+use crate::kafka::ClientError;
+
+/// The further requests that a change of topics needs.
+pub(crate) trait GroupQueries {
+    fn member_ids(&self) -> Result<Vec<String>, ClientError>;
+
+    /// Returns the ids of all topics in the cluster.
+    fn topic_ids(&self) -> Result<Vec<TopicId>, ClientError>;
+
+    fn open_logs(&self) -> Result<Box<dyn LogReader>, GroupError>;
+
+    /// Reports how many records have been read. Returns false to cancel.
+    fn report_progress(&self, records: u64) -> bool;
+}
+
+/// How this member's topics differ from those in the group's commits.
+#[derive(Debug, Default)]
+pub(crate) struct TopicChanges {
+    /// What this member's descriptors say.
+    pub(crate) gated: GatedTopics,
+    /// True if a running member has other topics.
+    pub(crate) is_mixed: bool,
+    /// A partition whose descriptor names a topic that was deleted with its shards.
+    pub(crate) lost_shards: Option<Channel>,
+    /// For each joining partition, the highest offset whose effects have run.
+    pub(crate) delivered: Causes,
+}
+
+/// A commit with the topics that its writer gated.
+type Described<'a> = (&'a GroupPartition, GatedTopics);
+
+fn fingerprint_of(id: &TopicId) -> u32 {
+    fingerprint(&id.bytes())
+}
+
+/// `map_of` returns the hole map of a commit in the snapshot.
+pub(crate) fn topic_changes(
+    query: &GroupQuery,
+    group: &GroupSnapshot,
+    map_of: impl Fn(&GroupPartition) -> Option<HoleMap>,
+    cluster: &impl GroupQueries,
+) -> Result<TopicChanges, ClientError> {
+    let ids = group
+        .topics
+        .iter()
+        .map(|(_, id, _)| id)
+        .chain(&query.known_ids);
+    let topics = BTreeSet::from_iter(
+        ids.filter(|id| !query.deleted_ids.contains(id))
+            .map(fingerprint_of),
+    );
+    let described = group
+        .partitions
+        .iter()
+        .filter_map(|part| Some((part, StateDescriptor::of(&part.rider).gated?)));
+    let mut described: Vec<Described<'_>> = described.collect();
+
+    let others = described
+        .iter()
+        .filter(|(_, it)| it.topics != topics && it.writer != query.writer);
+    let others = BTreeSet::from_iter(others.map(|(_, it)| it.writer));
+    let is_mixed = !others.is_empty()
+        && cluster
+            .member_ids()?
+            .iter()
+            .any(|id| others.contains(&fingerprint(id.as_bytes())));
+
+    let latest_epoch = described.iter().map(|(_, it)| it.epoch).max().unwrap_or(0);
+    described.retain(|(_, it)| it.epoch == latest_epoch);
+    let latest = BTreeSet::from_iter(described.iter().flat_map(|(_, it)| &it.topics).copied());
+    let epoch = latest_epoch.saturating_add(u32::from(!is_mixed && latest != topics));
+    let mut changes = TopicChanges {
+        gated: GatedTopics {
+            epoch,
+            writer: query.writer,
+            topics,
+        },
+        is_mixed,
+        ..TopicChanges::default()
+    };
+    if query.id.is_none() {
+        return Ok(changes);
+    }
+    changes.lost_shards = lost_shards(query, group, &described, cluster)?;
+    if !is_mixed {
+        let has_missed_effects = |commit: &GroupPartition, topic: TopicId| {
+            match StateDescriptor::of(&commit.rider).gated {
+                Some(stored) => epoch - stored.epoch > 1,
+                None => !latest.is_empty() && !latest.contains(&fingerprint_of(&topic)),
+            }
+        };
+        let received = received_past(group, has_missed_effects);
+        changes.delivered = delivered_past(received, group, query.scope, map_of, cluster)?;
+    }
+    Ok(changes)
+}
+
+/// Returns the causes in joining partitions that the group has received, and has not run.
+fn received_past(
+    group: &GroupSnapshot,
+    has_missed_effects: impl Fn(&GroupPartition, TopicId) -> bool,
+) -> Causes {
+    let mut received = Causes::new();
+    for shard in group.partitions.iter().filter_map(GroupPartition::shard) {
+        received.merge_all(&shard.learned);
+    }
+    received.retain(|channel, _| {
+        group
+            .topics
+            .iter()
+            .any(|(_, id, count)| *id == channel.topic() && channel.partition() < *count)
+    });
+    for (channel, commit) in group.subscribed_commits() {
+        // Co-partitioned and lineage groups store causes above a commit all the time.
+        let is_ahead =
+            received.get(channel).map_or(Offset::ZERO, |it| it.next()) > commit.committed;
+        if !(is_ahead && has_missed_effects(commit, channel.topic())) {
+            received.remove(channel);
+        }
+    }
+    received
+}
+
+/// Looks for a topic of the latest epoch that no longer exists. A member that has seen the topic has read its shards, and so has the
+/// one that began a later epoch.
+fn lost_shards(
+    query: &GroupQuery,
+    group: &GroupSnapshot,
+    latest: &[Described<'_>],
+    cluster: &impl GroupQueries,
+) -> Result<Option<Channel>, ClientError> {
+    let with_shards = group
+        .partitions
+        .iter()
+        .filter_map(|part| Some(part.shard()?.topic));
+    let own = group
+        .topics
+        .iter()
+        .map(|(_, id, _)| id)
+        .chain(&query.known_ids)
+        .copied();
+    let mut existing = BTreeSet::from_iter(own.chain(with_shards).map(|id| fingerprint_of(&id)));
+    let witness = |existing: &BTreeSet<u32>| {
+        let mut naming = latest
+            .iter()
+            .filter(|(_, it)| !it.topics.is_subset(existing));
+        naming.find_map(|(part, _)| Channel::new(group.topic(&part.topic)?, part.partition))
+    };
+    if witness(&existing).is_some() {
+        // The topic may just have no commit yet.
+        existing.extend(cluster.topic_ids()?.iter().map(fingerprint_of));
+    }
+    Ok(witness(&existing).inspect(|_| {
+        tracing::warn!(
+            runbook = runbook::CAUSAL_DELIVERY,
+            "a topic that the group consumed was deleted or recreated, and its commits had a part of the causal frontier: the frontier is lost"
+        );
+    }))
+}

@@ -1,0 +1,84 @@
+//! Watches for running members that have other topics, or no causal delivery.
+//!
+//! Members learn of each other only from their commits, which follow a rebalance. So the commits are read again shortly after each
+//! one, and from then on for as long as they differ.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use keyway_causal::Channel;
+use keyway_core::Timestamp;
+use keyway_offsets::Offset;
+use keyway_rider::descriptor::StateDescriptor;
+
+use crate::base::runbook;
+use crate::cluster::kafka::causal::reader::GroupSnapshot;
+use crate::status::snapshot::{Trouble, TroubleKind};
+
+/// Long enough for the new owners of a rebalance to have committed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+const OTHER_TOPICS: &str = "a running member has other topics";
+const NOT_CAUSAL: &str = "a running member has no causal delivery";
+
+#[derive(Default)]
+pub(super) struct Peers {
+    pub(super) check_at: Option<Timestamp>,
+    /// Other members' commits that have no shard, each with the offset at which it was first seen.
+    without_shard: BTreeMap<Channel, Offset>,
+    /// How members differ, and since when.
+    difference: Option<(&'static str, Timestamp)>,
+}
+
+impl Peers {
+    pub(super) fn schedule_check(&mut self, now: Timestamp) {
+        self.check_at = Some(now.after(CHECK_INTERVAL));
+    }
+
+    pub(super) fn compare(
+        &mut self,
+        group: &GroupSnapshot,
+        is_own: impl Fn(Channel) -> bool,
+        now: Timestamp,
+    ) {
+        let seen = std::mem::take(&mut self.without_shard);
+        let (mut has_plain_member, mut is_unsettled) = (false, false);
+        for (channel, commit) in group
+            .subscribed_commits()
+            .filter(|(channel, _)| !is_own(*channel))
+        {
+            if commit.shard().is_none() {
+                // A causal owner would add a shard before it moves the offset.
+                let first = seen.get(&channel).copied().unwrap_or(commit.committed);
+                has_plain_member |= first != commit.committed;
+                self.without_shard.insert(channel, first);
+            }
+            // A causal owner would have replaced this member's descriptor, even while idle.
+            let stored = StateDescriptor::of(&commit.rider).gated;
+            is_unsettled |= stored.is_some_and(|it| it.writer == group.changes.gated.writer);
+        }
+        let difference = group
+            .changes
+            .is_mixed
+            .then_some(OTHER_TOPICS)
+            .or(has_plain_member.then_some(NOT_CAUSAL));
+        match (self.difference, difference) {
+            (None, Some(how)) => tracing::warn!(
+                runbook = runbook::MEMBERS_DIFFER,
+                "{how}: effects can start before their causes"
+            ),
+            (Some(_), None) => tracing::info!("the members of the causal group are alike again"),
+            _ => {}
+        }
+        let since = self.difference.map_or(now, |(_, since)| since);
+        self.difference = difference.map(|how| (how, since));
+        if is_unsettled || difference.is_some() || !self.without_shard.is_empty() {
+            self.schedule_check(now);
+        }
+    }
+
+    pub(super) fn trouble(&self, now: Timestamp) -> Option<Trouble> {
+        let (how, since) = self.difference?;
+        Some(Trouble::new(TroubleKind::MembersDiffer, now.since(since)).with_error(how))
+    }
+}
