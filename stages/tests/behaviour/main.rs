@@ -5,6 +5,8 @@
 mod changelog;
 mod declarations;
 // check: soak
+mod deploys;
+// check: soak
 mod model;
 mod order;
 mod outages;
