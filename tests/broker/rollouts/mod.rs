@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use keyway_tests::count;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
 use keyway_tests::{http_service, wait};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
@@ -63,14 +64,17 @@ fn roll_out(partitions: i32, from: &[&str], to: &[&str]) -> Rollout {
     let until_balanced = |pods: &[Pod]| {
         wait::until("a balanced group", WAIT_TIMEOUT, || {
             let share = partitions as usize / pods.len();
-            pods.iter()
-                .all(|pod| pod.partitions() == share)
+            count::each_exactly(pods.iter().map(Pod::partitions), &vec![share; pods.len()])
                 .then_some(())
         });
     };
     let until_called = |records| {
         wait::until(&format!("{records} calls"), WAIT_TIMEOUT, || {
-            (calls.lock().expect("an unpoisoned lock").len() >= records as usize).then_some(())
+            count::at_least(
+                calls.lock().expect("an unpoisoned lock").len(),
+                records as usize,
+            )
+            .then_some(())
         });
     };
 
