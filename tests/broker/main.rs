@@ -69,6 +69,8 @@ mod requests;
 mod reset;
 mod retention;
 // check: consumer-protocol
+mod rider_states;
+// check: consumer-protocol
 mod riders;
 mod rollouts;
 // check: consumer-protocol
@@ -95,8 +97,24 @@ mod upgrade;
 
 use std::time::Duration;
 
+use keyway::CommitMode;
+
 /// The timeout for one operation of a healthy engine.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+
+const COMMIT_MODES: [CommitMode; 2] = [
+    CommitMode::Periodic(Duration::from_millis(50)),
+    CommitMode::Transactional(Duration::from_millis(50)),
+];
+
+/// Runs the cases of a test at once, since each mostly waits for the broker.
+fn in_parallel<T: Send>(cases: impl IntoIterator<Item = T>, test: impl Fn(T) + Sync) {
+    std::thread::scope(|scope| {
+        for case in cases {
+            scope.spawn(|| test(case));
+        }
+    });
+}
 
 /// Returns true for half of all offsets. The choice is deterministic, and has no pattern that would compress.
 fn pseudo_random_bit(offset: i64) -> bool {

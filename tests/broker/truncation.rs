@@ -41,9 +41,14 @@ fn truncate_log(earlier_restarts: usize) {
     after.group.clone_from(&world.group);
     after.forget(|_| true);
     after.fill(100, 10);
-    let second = after.member("second").start();
+    let (sender, truncated) = std::sync::mpsc::channel();
+    let second = after
+        .member("second")
+        .with(|builder| builder.on_assigned(move |it| _ = sender.send(it.log_truncated)))
+        .start();
     after.until_finished(100);
     second.end();
+    assert_eq!(truncated.try_iter().last(), Some(true));
     assert_eq!(after.committed_holes(), [(100, 0)]);
     after.verify(&CLEAN);
 }

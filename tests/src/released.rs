@@ -56,27 +56,33 @@ impl Release {
             if let Some(folder) = env::var_os(COMMANDS_ENV_VAR) {
                 return Path::new(&folder).join(format!("keyway-{}", self.version));
             }
-            self.program("cli", "keyway")
+            self.program("cli/src/main.rs", "keyway")
         })
     }
 
     /// Returns the path of the release's `keyway-bench`, which is built like [`Self::keyway`].
     pub fn bench(&self) -> PathBuf {
-        self.program("bench", "keyway-bench")
+        self.program("bench/src/main.rs", "keyway-bench")
     }
 
-    fn program(&self, package_dir: &str, name: &str) -> PathBuf {
+    /// Returns the path of the release's `fault-member`, which can run a fold.
+    pub fn fault_member(&self) -> PathBuf {
+        self.program("tests/faults/member/main.rs", "fault-member")
+    }
+
+    fn program(&self, source: &str, name: &str) -> PathBuf {
         let name = format!("{name}-{}", self.commit);
         let path = profile_dir().join("examples").join(&name);
         if !path.exists() {
-            build(self, package_dir, &name);
+            build(self, source, &name);
         }
         path
     }
 }
 
 /// Builds in the current target directory, so that only the release's own crates are compiled.
-fn build(release: &Release, package_dir: &str, name: &str) {
+fn build(release: &Release, source: &str, name: &str) {
+    let (package_dir, main) = source.split_once('/').expect("a file of a package");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let tree = folder.path();
     extract_release(release, tree);
@@ -91,7 +97,7 @@ fn build(release: &Release, package_dir: &str, name: &str) {
     // Built as an example, the release gets the same dependency features as the tests, and doesn't overwrite the
     // current program.
     edit_file(&tree.join(package_dir).join("Cargo.toml"), |manifest| {
-        format!("{manifest}\n[[example]]\nname = \"{name}\"\npath = \"src/main.rs\"\n")
+        format!("{manifest}\n[[example]]\nname = \"{name}\"\npath = \"{main}\"\n")
     });
     let unoptimised = ["offsets", "rider", "records", "causal", "core"]
         .map(|name| format!("--config=profile.dev.package.keyway-{name}.opt-level=0"));

@@ -176,3 +176,26 @@ fn unreadable_state_stops_the_stage() {
     assert!(matches!(error.fault(), Fault::UnreadableState { .. }));
     assert_eq!(test.engine(STAGE).dead_letters(), []);
 }
+
+/// The offsets move far beyond the changelog's last entry, which must not look like a loss.
+#[test]
+fn quiet_fold_is_never_stopped() {
+    let plain = application_of(joining_stage());
+    for application in [plain.clone().causal(keyway::Causal::default()), plain] {
+        let mut test = application.clone().test_with_partitions(2);
+        test.send_words("a", "x").run();
+        for _ in 0..3 {
+            test.send_words("a", "keep keep").run().crash(STAGE).run();
+            test.engine(STAGE)
+                .revoke("words", 0)
+                .lose("words", 1)
+                .run()
+                .assign("words", 0)
+                .assign("words", 1);
+            test.advance(31 * 24 * 3_600 * SECOND);
+            assert_eq!(test.engine(STAGE).status().troubles, []);
+            test.redeploy(application.clone());
+        }
+        assert_eq!(test.send_words("a", "y").run().state_of("a"), "xy");
+    }
+}

@@ -6,6 +6,8 @@
 
 mod frontier;
 mod order;
+// check: consumer-protocol
+mod topic_changes;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

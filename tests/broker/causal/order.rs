@@ -238,6 +238,11 @@ fn deleted_unread_records_stop_the_member() {
         }
     );
     assert_eq!(world.seen(|seen| seen.started_by("second")), []);
+    assert_eq!(
+        forum.member("third").start().join_failed(),
+        reason,
+        "a restart must not hide the loss"
+    );
 }
 
 /// The example prints a plain and a causal timeline, whose code differs in one line. It fails if the causal one shows

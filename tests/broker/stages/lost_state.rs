@@ -7,14 +7,14 @@ use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, ResourceSpecifier};
 
 use super::*;
 
-fn block_on<F: Future>(future: F) -> F::Output {
+pub(super) fn block_on<F: Future>(future: F) -> F::Output {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     runtime.expect("a runtime").block_on(future)
 }
 
 const PROTOCOLS: [&str; 2] = ["classic", "consumer"];
 
-impl Fixture {
+impl Namespace<'_> {
     /// Deletes all changelog records, as retention would under a wrong cleanup policy. Returns the new log start
     /// offset.
     fn truncate_changelog(&self) -> i64 {
@@ -43,7 +43,7 @@ impl Fixture {
     }
 
     /// Starts an application, and returns the error that stops it before it becomes ready.
-    fn startup_error(&self, application: Application) -> StageError {
+    pub(super) fn startup_error(&self, application: Application) -> StageError {
         let running = application
             .start(&self.cluster.client())
             .expect("the application starts");

@@ -1,5 +1,7 @@
 //! Stages on a real cluster: behaviour that their test harness can't simulate, and agreement with that harness.
 
+// check: consumer-protocol
+mod deploys;
 mod generated;
 mod joins;
 mod lost_state;
@@ -35,17 +37,20 @@ fn concatenating_stage() -> Stage {
 }
 
 /// A namespace for the groups and topics of one test.
-struct Fixture {
-    cluster: &'static Cluster,
+struct Namespace<'c> {
+    cluster: &'c Cluster,
     name: String,
 }
 
-impl Fixture {
+/// A namespace on a shared cluster.
+type Fixture = Namespace<'static>;
+
+impl<'c> Namespace<'c> {
     fn empty() -> Self {
         Self::on(Cluster::start())
     }
 
-    fn on(cluster: &'static Cluster) -> Self {
+    fn on(cluster: &'c Cluster) -> Self {
         Self {
             cluster,
             name: cluster.unique("stages"),

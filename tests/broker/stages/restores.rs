@@ -10,7 +10,7 @@ use keyway_tests::cluster::RESTARTABLE;
 use super::*;
 use crate::reader::OpenTransaction;
 
-impl Fixture {
+impl Namespace<'_> {
     /// Writes a changelog entry for source offset 0, as an earlier owner would have.
     fn write_state(&self, key: &str, text: &str) {
         let entry = Entry {
@@ -118,7 +118,22 @@ fn recreate_changelog_while_stopped(fixture: &Fixture) {
     fixture
         .cluster
         .produce_transaction(&fixture.topic("state"), entries, true);
-    assert_eq!(fixture.run_durable(directory.path(), "z").0, "z");
+    let error = fixture.startup_error(fixture.durable_application(directory.path()));
+    assert_eq!(
+        fixture
+            .run_word(accepting_deletion(fixture, directory.path(), &error), "z")
+            .0,
+        "z"
+    );
+}
+
+/// Returns the durable application that accepts the deleted changelog of this error.
+fn accepting_deletion(fixture: &Fixture, directory: &Path, error: &StageError) -> Application {
+    let stage = deploys::accepting(concatenating_stage(), &deploys::loss_in(error, "deleted"));
+    fixture
+        .application()
+        .stage(stage)
+        .stores(Fjall::open(directory).expect("the store opens"))
 }
 
 #[test]
@@ -160,12 +175,13 @@ fn recreate_changelog_while_running(fixture: &Fixture) {
     cluster.produce_transaction(&changelog, entries, true);
 
     let other = start(fixture.application().stage(concatenating_stage()));
-    wait::until("a rebalance", WAIT_TIMEOUT, || {
-        [&durable, &other]
-            .into_iter()
-            .find_map(|member| state(member, "tail").flatten())
+    let [error, _] = [durable, other].map(|member| {
+        wait::until("the member stops", WAIT_TIMEOUT, || {
+            member.ended().map(drop)
+        });
+        member.wait().expect_err("a state loss")
     });
-    stop(other);
+    let durable = start(accepting_deletion(fixture, directory.path(), &error));
     let (old, head) = wait::until("the partition has returned", WAIT_TIMEOUT, || {
         state(&durable, "tail").flatten()?;
         state(&durable, "a").zip(state(&durable, "head"))

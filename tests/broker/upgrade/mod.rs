@@ -51,6 +51,7 @@ fn earlier_releases_build() {
         let decoded = run_json_with(release.keyway(), &decode);
         assert_eq!(decoded.json["highest_seen"], 109, "{decoded:?}");
     }
+    assert!(released::V0_1_5.fault_member().exists());
 }
 
 /// Returns the arguments of `keyway run` for the world's group, with default options and a rider.

@@ -1,0 +1,384 @@
+//! Topics that join or leave a causal group, and members that differ. In each partition, answer N is caused by question N.
+
+use std::ops::Range;
+
+use keyway::TroubleKind;
+use keyway::causality::CausalStop;
+use keyway_tests::world::Member;
+use keyway_tests::{released, telemetry};
+
+use super::*;
+use crate::{COMMIT_MODES, in_parallel};
+
+/// Members compare their commits every 10 s, and need up to three rounds.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(90);
+
+struct Deploys {
+    forum: ForumFixture<'static>,
+    mode: CommitMode,
+}
+
+fn in_each_mode(test: impl Fn(&Deploys) + Sync) {
+    telemetry::keep();
+    in_parallel(COMMIT_MODES, |mode| {
+        test(&Deploys {
+            forum: ForumFixture::new(),
+            mode,
+        });
+    });
+}
+
+fn skipping() -> Causal {
+    Causal::default().skip_joined()
+}
+
+impl Deploys {
+    fn questions(&self) -> &str {
+        &self.forum.world.topic
+    }
+
+    fn answers(&self) -> &str {
+        &self.forum.answer_topic
+    }
+
+    fn post(&self, offsets: Range<i64>) {
+        let places = || {
+            offsets
+                .clone()
+                .flat_map(|offset| [(0, offset), (1, offset)])
+        };
+        let record = |partition| Written::from((Some(partition), Some("k"), ""));
+        let answer = |(partition, offset)| {
+            let clock = clock_after(&[cause_at(self.forum.question_topic_id, partition, offset)]);
+            record(partition).header(HEADER, Some(&clock.stamp()))
+        };
+        let cluster = self.forum.world.cluster;
+        cluster.produce(
+            self.questions(),
+            places().map(|(partition, _)| record(partition)),
+        );
+        cluster.produce(self.answers(), places().map(answer));
+    }
+
+    fn both(&self, name: &str, causal: Causal) -> MemberBuilder {
+        self.with_mode(self.forum.member_with(name, causal))
+    }
+
+    fn answers_only(&self, name: &str) -> MemberBuilder {
+        self.both(name, Causal::default()).topics(&[self.answers()])
+    }
+
+    fn with_mode(&self, member: MemberBuilder) -> MemberBuilder {
+        let mode = self.mode;
+        member.with(move |builder| builder.commit_mode(mode))
+    }
+
+    fn until_committed(&self, topic: &str, offset: i64) {
+        let world = &self.forum.world;
+        wait::until(&format!("{topic} at {offset}"), 2 * STEP_TIMEOUT, || {
+            let offsets = world
+                .cluster
+                .committed(&world.group, topic)
+                .into_iter()
+                .map(|it| it.offset);
+            count::each_exactly(offsets, &[offset; 2]).then_some(())
+        });
+    }
+
+    /// Runs a member that receives all answers, and completes those below `end`.
+    fn run_answers_below(&self, member: MemberBuilder, end: i64) {
+        self.forum.world.fail(move |_, offset| offset >= end);
+        let member = member.start();
+        self.until_committed(self.answers(), end);
+        member.end();
+        self.forum.world.heal();
+    }
+
+    /// Checks that exactly these questions have run, each once and before its answer.
+    #[track_caller]
+    fn assert_questions_ran(&self, end: i64, has_run: impl Fn(i64) -> bool) {
+        for at in (0..end).flat_map(|offset| [(0, offset), (1, offset)]) {
+            let [question, answer] = [self.questions(), self.answers()]
+                .map(|topic| self.forum.event_indices(Kind::Done, topic, at));
+            assert_eq!(question.len(), usize::from(has_run(at.1)), "{at:?}");
+            assert!(question < answer, "{at:?}");
+        }
+    }
+
+    #[track_caller]
+    fn assert_join_stops_at(&self, expected: i64) {
+        let error = self.both("strict", Causal::default()).start().join_failed();
+        assert!(
+            matches!(error, StopReason::Causal(CausalStop::ChannelJoined { position, .. }) if position.get() == expected),
+            "{error}"
+        );
+    }
+
+    fn has_warned_of_skipping_more(&self) -> bool {
+        !telemetry::logged(&[
+            "more may be skipped",
+            &self.forum.question_topic_id.to_string(),
+        ])
+        .is_empty()
+    }
+}
+
+fn differs(member: &Member) -> bool {
+    assert!(member.ended().is_none(), "{:?}", member.ended());
+    member
+        .status()
+        .troubles
+        .iter()
+        .any(|it| it.kind == TroubleKind::MembersDiffer)
+}
+
+fn until_differs(member: &Member, expected: bool) {
+    wait::until("the trouble changes", COMPARISON_TIMEOUT, || {
+        (differs(member) == expected).then_some(())
+    });
+}
+
+#[test]
+fn lagging_group_skips_only_delivered_causes() {
+    in_each_mode(|group| {
+        group.post(0..200);
+        group.run_answers_below(group.answers_only("old"), 23);
+        // Recent records are enough.
+        group
+            .forum
+            .world
+            .cluster
+            .delete_records(group.answers(), 0, 10);
+        group.assert_join_stops_at(22);
+        group.run_answers_below(group.both("new", skipping()), 200);
+        group.assert_questions_ran(200, |offset| offset >= 23);
+        assert!(!group.has_warned_of_skipping_more());
+    });
+}
+
+#[test]
+fn unknown_delivered_past_is_a_warning() {
+    in_each_mode(|group| {
+        group.post(0..20);
+        group.run_answers_below(group.answers_only("old"), 20);
+        group
+            .forum
+            .world
+            .cluster
+            .delete_records(group.answers(), 0, 20);
+        group.post(20..30);
+        group.run_answers_below(group.both("new", skipping()), 30);
+        group.assert_questions_ran(30, |offset| offset >= 20);
+        assert!(group.has_warned_of_skipping_more());
+    });
+}
+
+#[test]
+fn returning_topic_joins_like_a_new_one() {
+    in_each_mode(|group| {
+        group.post(0..10);
+        group.run_answers_below(group.both("first", Causal::default()), 10);
+        group.post(10..100);
+        group.run_answers_below(group.answers_only("second"), 40);
+        group.assert_join_stops_at(39);
+        // Whichever member commits first must not hide the join from the other.
+        let members = ["a", "b"].map(|name| group.both(name, skipping()).start());
+        group.until_committed(group.answers(), 100);
+        assert!(!members.iter().any(differs));
+        _ = members.map(Member::end);
+        group.post(100..101);
+        group.run_answers_below(group.both("last", Causal::default()), 101);
+        group.assert_questions_ran(101, |offset| !(10..40).contains(&offset));
+    });
+}
+
+#[test]
+fn deleted_topic_loses_the_frontier() {
+    in_each_mode(|group| {
+        let cluster = group.forum.world.cluster;
+        let [retired, deleted, recreated] =
+            ["retired", "deleted", "recreated"].map(|it| cluster.unique(it));
+        let all = [group.answers(), &recreated, &deleted, &retired];
+        all[1..]
+            .iter()
+            .for_each(|topic| cluster.create_topic(topic, 2, &[]));
+        let start = |topics: usize, causal| {
+            let member = group
+                .forum
+                .copying_member_with(&cluster.unique("member"), causal);
+            group.with_mode(member).topics(&all[..topics]).start()
+        };
+        let run = |topics, causal, end| {
+            let member = start(topics, causal);
+            group.until_committed(group.answers(), end);
+            all[1..topics]
+                .iter()
+                .for_each(|topic| group.until_committed(topic, 0));
+            member.end();
+        };
+        let assert_lost = |topics| {
+            let error = start(topics, Causal::default()).join_failed();
+            assert!(
+                matches!(
+                    error,
+                    StopReason::SendingRefused(StampError::FrontierLost { .. })
+                ),
+                "{error}"
+            );
+        };
+        // A topic that has left the group before its deletion has passed its shards on.
+        for (topics, end) in [(4, 1), (3, 2), (3, 3)] {
+            group.post(end - 1..end);
+            run(topics, Causal::default(), end);
+            if end == 2 {
+                cluster.delete_topic(&retired);
+            }
+        }
+
+        cluster.delete_topic(&deleted);
+        group.post(3..4);
+        assert_lost(2);
+        assert_lost(2);
+        run(2, Causal::default().accept_lost_frontier(), 4);
+
+        cluster.delete_topic(&recreated);
+        cluster.create_topic(&recreated, 2, &[]);
+        group.post(4..5);
+        assert_lost(2);
+        run(2, Causal::default().rebuild_lost_frontier(), 5);
+    });
+}
+
+#[test]
+#[ignore = "brokers"]
+fn rolling_change_of_topics_is_a_trouble() {
+    in_parallel([Causal::default(), skipping()], |causal| {
+        roll_topics(&causal);
+    });
+}
+
+fn roll_topics(causal: &Causal) {
+    in_each_mode(|group| {
+        group.post(0..10);
+        let old = group.answers_only("old").start();
+        group.until_committed(group.answers(), 10);
+        let new = group.both("new", causal.clone()).start();
+        group.until_committed(group.questions(), 10);
+        until_differs(&new, true);
+        old.end();
+        until_differs(&new, false);
+        for partition in 0..2 {
+            group.forum.until_done(group.questions(), (partition, 0));
+        }
+
+        // A rolling removal counts once the last member with the topic has left.
+        let without = group.answers_only("without").start();
+        until_differs(&without, true);
+        new.end();
+        until_differs(&without, false);
+        without.until_assigned(2);
+        group.post(10..20);
+        group.until_committed(group.answers(), 20);
+        without.end();
+        group.assert_join_stops_at(19);
+    });
+}
+
+#[test]
+#[ignore = "brokers"]
+fn member_without_causal_delivery_is_a_trouble() {
+    in_each_mode(|group| {
+        let causal = group.both("causal", Causal::default()).start();
+        group.until_committed(group.answers(), 0);
+        let plain = group
+            .forum
+            .world
+            .member("plain")
+            .topics(&[group.questions(), group.answers()]);
+        let plain = group.with_mode(plain).start();
+        plain.until_assigned(2);
+        let mut end = 0;
+        let found = wait::try_until_every(Duration::from_secs(2), COMPARISON_TIMEOUT, || {
+            end += 1;
+            group.post(end - 1..end);
+            differs(&causal).then_some(())
+        });
+        assert!(found.is_some());
+        plain.end();
+        until_differs(&causal, false);
+        causal.end();
+    });
+}
+
+#[test]
+#[ignore = "upgrade"]
+fn rollout_from_0_1_5_and_back_is_quiet() {
+    in_each_mode(|group| {
+        let (world, log) = (
+            &group.forum.world,
+            tempfile::NamedTempFile::new().expect("a file"),
+        );
+        let mut arguments = vec![
+            "run",
+            "--causal",
+            "--brokers",
+            world.cluster.bootstrap(),
+            "--group",
+            &world.group,
+        ];
+        arguments.extend([
+            "--topic",
+            group.questions(),
+            "--topic",
+            group.answers(),
+            "--output",
+            &group.forum.out,
+        ]);
+        arguments
+            .extend(matches!(group.mode, CommitMode::Transactional(_)).then_some("--exactly-once"));
+        let start_old = || {
+            command::Running::program_logged(
+                released::V0_1_5.keyway(),
+                &arguments,
+                log.as_file().try_clone().expect("a file"),
+            )
+        };
+        let stop_old = |old: command::Running| {
+            old.signal("TERM");
+            assert!(old.join(STEP_TIMEOUT).success());
+        };
+        let mut end = 0;
+        let mut work = || {
+            end += 5;
+            group.post(end - 5..end);
+            group.until_committed(group.answers(), end);
+            group.until_committed(group.questions(), end);
+        };
+        let mut old = start_old();
+        work();
+        let new = group.with_mode(group.forum.copying_member("new")).start();
+        for _ in 0..2 {
+            new.until_assigned(2);
+            work();
+            stop_old(old);
+            new.until_assigned(4);
+            work();
+            assert_eq!(new.status().troubles, []);
+            old = start_old();
+        }
+        new.end();
+        work();
+        stop_old(old);
+        assert_eq!(group.forum.outputs().len() as i64, 4 * end);
+        for partition in partitions(&crate::group::group(world, "inspect", &[])) {
+            assert_eq!(partition["causal_shard"]["lossy"], false);
+        }
+        let log = std::fs::read_to_string(log.path()).expect("the log");
+        assert!(
+            !["rider-dropped", "causal-delivery", "metadata-discarded"]
+                .iter()
+                .any(|it| log.contains(it)),
+            "{log}"
+        );
+    });
+}
