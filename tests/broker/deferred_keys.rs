@@ -87,6 +87,26 @@ fn next_member_catches_up() {
     assert_eq!(world.verify(&CLEAN).repeated, 0);
 }
 
+#[test]
+fn same_lane_batches_catch_up() {
+    let world = stopped_with_deferred_key();
+    let (sender, batches) = std::sync::mpsc::channel();
+    let handler = move |records: Vec<keyway::Record>| {
+        let offsets = Vec::from_iter(records.iter().map(keyway::Record::offset));
+        sender.send(offsets).expect("the test is running");
+    };
+    let member = world
+        .member("second")
+        .with(|builder| builder.batch_handler(handler).batch_same_lane(true))
+        .start();
+    until_caught_up(&world);
+    member.end();
+    let batches = Vec::from_iter(batches.try_iter());
+    let bad = (0..RECORDS as i64).filter(|offset| is_bad(*offset));
+    assert_eq!(batches.concat(), Vec::from_iter(bad));
+    assert!(batches.iter().any(|batch| batch.len() > 1));
+}
+
 /// The group consumer sees the topic missing, and forgets its leader epoch. The idle catch-up consumer does not.
 #[test]
 #[ignore = "brokers"]

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use keyway_offsets::OffsetRange;
+use keyway_offsets::{Offset, OffsetRange};
 use keyway_rider::Update;
 
 use super::Core;
@@ -15,6 +15,7 @@ use crate::base::{
     Pushback, Report, ResultKind, RouteId, Sending, StopCause, Task, TaskRef, TaskResult,
     Timestamp, Verdict, WorkerIndex, WorkerReport, mutated,
 };
+use crate::parts::deferred_keys::key::DeferredKey;
 use crate::parts::flow_control::rate_limit::ADMITTED;
 use crate::resilience::{Call, Charge};
 use crate::state::lanes::{Awaits, Waiting};
@@ -307,6 +308,10 @@ impl<P, G: Gate<P>> Core<P, G> {
                 None if self.is_behind_a_retry(&at) => self.rerun(at, payload, now),
                 None => self.complete_or_stage(at, update, now),
             },
+            Verdict::Skipped if self.would_pass_key_offset(&at) => {
+                let starts = self.deferral_handler().discard_from(&at);
+                self.refund_starts(starts, now);
+            }
             Verdict::Skipped => {
                 self.stats.count_skipped(&at);
                 self.complete_or_stage(at, None, now);
@@ -362,7 +367,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns true if an earlier record of the lane will run again, unlike one that is skipped or dead-lettered.
-    fn is_behind_a_retry(&self, at: &TaskRef) -> bool {
+    pub(super) fn is_behind_a_retry(&self, at: &TaskRef) -> bool {
         let lane = self.lanes.get(at.lane);
         match self.partitions[at.slot.index()].phase {
             Phase::Assigned => lane
@@ -397,13 +402,35 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.complete(&[at], now);
     }
 
-    /// Applies the record's update to the state of its partition.
+    /// Applies the record's update to the state of its partition, once a commit would cover the record.
     pub(super) fn apply_state_update(&mut self, at: TaskRef, update: &Update) {
-        let applied = self.partitions[at.slot.index()].rider.apply(update);
+        if !self.is_deferred_in_batch(&at) {
+            return self.update_state(at.slot, at.offset, update);
+        }
+        let keys = &mut self.partitions[at.slot.index()].deferred;
+        if let Some(key) = keys.get_mut(self.lanes.get(at.lane).id) {
+            key.pending_updates.insert(at.offset, update.clone());
+        }
+    }
+
+    /// Applies the pending updates that the key offset has passed with this record.
+    fn apply_pending_updates(&mut self, at: &TaskRef) {
+        let lane = self.lanes.get(at.lane).id;
+        while let Some((offset, update)) = self.partitions[at.slot.index()]
+            .deferred
+            .get_mut(lane)
+            .and_then(DeferredKey::pop_covered_update)
+        {
+            self.update_state(at.slot, offset, &update);
+        }
+    }
+
+    fn update_state(&mut self, slot: PartitionSlot, offset: Offset, update: &Update) {
+        let applied = self.partitions[slot.index()].rider.apply(update);
         if let Err(fault) = applied {
             self.commands.push_back(Command::StateLost {
-                slot: at.slot,
-                offset: at.offset,
+                slot,
+                offset,
                 fault,
             });
         }
@@ -431,10 +458,13 @@ impl<P, G: Gate<P>> Core<P, G> {
         } else {
             let is_staged = self.config.commit.transactional;
             for at in records {
-                partition.finish(self.lanes.get(at.lane), at, is_staged);
+                self.partitions[slot.index()].finish(self.lanes.get(at.lane), at, is_staged);
+                self.apply_pending_updates(at);
             }
         }
-        partition.committed.record_completion(now);
+        self.partitions[slot.index()]
+            .committed
+            .record_completion(now);
         for at in records {
             self.gate.completed(slot, at.offset);
         }

@@ -3,7 +3,7 @@
 use keyway_offsets::{KeySelector, Offset};
 
 use super::Core;
-use crate::base::{Gate, LaneId, PartitionSlot, RouteId, TenantFn, Timestamp};
+use crate::base::{Gate, LaneId, PartitionSlot, RouteId, TaskRef, TenantFn, Timestamp};
 use crate::parts::catch_up::CatchUp;
 use crate::parts::deferred_keys::DeferralRule;
 use crate::parts::ordering::LaneNames;
@@ -21,8 +21,8 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Declares that the route's lanes are [those of](LaneNames::hashed) the ordering keys that `selector` gives, and
-    /// whether its keys may be deferred. A route without this must have no ordering to be assigned key offsets. Neither
-    /// may have batches with several records of a lane.
+    /// whether its keys may be deferred. A route without this must have no ordering to be assigned key offsets. One
+    /// whose batches have several records of a lane must not defer keys.
     #[doc(hidden)]
     pub fn order_by(&mut self, route: RouteId, selector: KeySelector, may_defer: bool) {
         let rule = match may_defer {
@@ -131,6 +131,21 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.deferral_handler().share_buffer(slot);
         self.after_deferral_changes(slot, now);
         self.dispatch_all(now);
+    }
+
+    /// Returns true if a key offset covers the record, and its batch may have had earlier records of its key.
+    pub(super) fn is_deferred_in_batch(&self, at: &TaskRef) -> bool {
+        let partition = &self.partitions[at.slot.index()];
+        let batch = self.routes[partition.route.index()].config.batch;
+        batch.is_some_and(|batch| batch.same_lane)
+            && partition
+                .deferred
+                .owns(self.lanes.get(at.lane).id, at.offset)
+    }
+
+    /// Returns true if the record must not finish yet, because no key offset could say so.
+    pub(super) fn would_pass_key_offset(&self, at: &TaskRef) -> bool {
+        self.is_deferred_in_batch(at) && self.is_behind_a_retry(at)
     }
 
     pub(super) fn review_deferral_if_due(&mut self, now: Timestamp) {

@@ -142,7 +142,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         now: Timestamp,
     ) {
         // A worker goes on with a lane that is being rewound.
-        if self.pipelining.is_some() && self.lanes.get(at.lane).is_behind_a_failure(at.offset) {
+        let is_rewound =
+            self.pipelining.is_some() && self.lanes.get(at.lane).is_behind_a_failure(at.offset);
+        if is_rewound || self.would_pass_key_offset(&at) {
             return self.rerun(at, payload, now);
         }
         match self.lanes.get(at.lane).pipelined() > 0 && !mutated(Mutant::GiveUpPassesPipeline) {

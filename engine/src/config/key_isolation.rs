@@ -29,6 +29,8 @@ pub(crate) struct KeyIsolation {
 pub(crate) enum KeyOffsetSupport {
     /// Its lanes are the keys of this selector. It can defer them, and resume from their key offsets.
     Ordered(KeySelector),
+    /// Like `Ordered`, with `batch_same_lane`: it defers no keys, since its batches need their backlogs in memory.
+    Batched(KeySelector),
     /// It defers no keys, but can resume from the key offsets of any selector.
     Unordered,
     /// It can't resume from key offsets, for this reason.
@@ -69,6 +71,7 @@ impl Settings {
             match (support, self.key_isolation.defers_keys) {
                 (_, Some(false)) => Deferral::Never("has `defer_keys` off"),
                 (KeyOffsetSupport::None(reason), _) => Deferral::Never(reason),
+                (KeyOffsetSupport::Batched(_), _) => Deferral::Never("has `batch_same_lane`"),
                 (KeyOffsetSupport::Unordered, _) => Deferral::Never("has no ordering"),
                 _ if self.map_format != MapFormat::Compact => {
                     Deferral::Never("writes Java's map format")
@@ -99,16 +102,19 @@ impl KeyIsolation {
         is_causal: bool,
         has_state_hooks: bool,
     ) -> KeyOffsetSupport {
-        use KeyOffsetSupport::{None, Ordered, Unordered};
+        use KeyOffsetSupport::{Batched, None, Ordered, Unordered};
+        let keyed = match route.handler.is_batch() && route.batch.same_lane {
+            true => Batched,
+            false => Ordered,
+        };
         match route.lane_rule() {
             _ if is_causal => None("uses causal delivery"),
-            _ if route.handler.is_batch() && route.batch.same_lane => None("has `batch_same_lane`"),
             // A hook that was written before key offsets existed would restore or store the wrong state.
             _ if has_state_hooks && !self.has_stage_hooks && self.defers_keys != Some(true) => {
                 None(HAS_STATE_HOOKS)
             }
-            LaneRule::Ordering(Ordering::Key) => Ordered(KeySelector::Key),
-            LaneRule::Selector(selector) => Ordered(selector),
+            LaneRule::Ordering(Ordering::Key) => keyed(KeySelector::Key),
+            LaneRule::Selector(selector) => keyed(selector),
             LaneRule::Ordering(Ordering::Unordered) => Unordered,
             LaneRule::Ordering(_) => None("orders by partition"),
             LaneRule::Custom(_) => None("orders with `lane_by`"),
@@ -120,8 +126,10 @@ impl KeyOffsetSupport {
     /// Returns why the route can't resume from the key offsets of `stored`, as the end of "this member ...".
     pub(crate) fn conflict_with(&self, stored: &KeySelector) -> Option<String> {
         match self {
-            Self::Ordered(own) if own != stored => Some(format!("orders by {own}")),
-            Self::Ordered(_) | Self::Unordered => None,
+            Self::Ordered(own) | Self::Batched(own) if own != stored => {
+                Some(format!("orders by {own}"))
+            }
+            Self::Ordered(_) | Self::Batched(_) | Self::Unordered => None,
             Self::None(reason) => Some((*reason).to_owned()),
         }
     }

@@ -2,6 +2,7 @@
 
 mod by_default;
 mod hooks;
+mod same_lane;
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -265,7 +266,7 @@ fn restart_resumes_from_the_key_offset() {
 #[test]
 fn conflicting_settings_stop_the_member() {
     type Change = fn(Builder) -> Builder;
-    let changes: [(Change, &str); 6] = [
+    let changes: [(Change, &str); 5] = [
         (
             |builder| builder.ordering(Ordering::Partition),
             "orders by partition",
@@ -278,10 +279,6 @@ fn conflicting_settings_stop_the_member() {
         (
             |builder| builder.causal(Causal::default()),
             "uses causal delivery",
-        ),
-        (
-            |builder| builder.batch_handler(|_| ()).batch_same_lane(true),
-            "has `batch_same_lane`",
         ),
         (
             |builder| {

@@ -1,8 +1,9 @@
 //! One deferred key: which of its records are in memory, and which are left in the log.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use keyway_offsets::{KeyOffset, Offset, OffsetRange};
+use keyway_rider::Update;
 
 use crate::base::{LaneId, Mutant, Timestamp, mutated};
 use crate::parts::flow_control::buffers::Capacity;
@@ -22,6 +23,9 @@ pub(crate) struct DeferredKey {
     /// The records in the lane, waiting or in flight, each with its size in the buffers.
     unfinished: VecDeque<(Offset, u32)>,
     unfinished_bytes: usize,
+    /// The state updates of finished records that the key offset has not passed. Without transactions, a record may finish
+    /// while an earlier one of its batch waits for its write, and would run again after a crash.
+    pub(crate) pending_updates: BTreeMap<Offset, Update>,
     /// The range in which the key's records are not in memory.
     unread: Option<OffsetRange>,
     /// An estimate of the key's records in `unread`.
@@ -54,6 +58,7 @@ impl DeferredKey {
             staged: VecDeque::new(),
             unfinished: VecDeque::new(),
             unfinished_bytes: 0,
+            pending_updates: BTreeMap::new(),
             unread: None,
             unread_records: 0,
             unloaded: 0,
@@ -264,6 +269,13 @@ impl DeferredKey {
         }
     }
 
+    /// Removes and returns the first pending update, if the key offset has passed its record.
+    pub(crate) fn pop_covered_update(&mut self) -> Option<(Offset, Update)> {
+        let end = self.unfinished().next().unwrap_or(Offset::MAX);
+        let first = self.pending_updates.first_entry()?;
+        (*first.key() < end).then(|| first.remove_entry())
+    }
+
     /// Removes a staged record whose transaction was committed.
     pub(super) fn commit(&mut self, offset: Offset) {
         if self.staged.front() == Some(&offset) {
@@ -285,7 +297,8 @@ impl DeferredKey {
     pub(crate) fn truncate_after(&mut self, offset: Offset) -> usize {
         let kept = self.staged.partition_point(|staged| *staged <= offset);
         let mut dropped: Vec<Offset> = self.staged.drain(kept..).collect();
-        let staged = dropped.len();
+        dropped.extend(self.pending_updates.split_off(&offset.next()).into_keys());
+        let finished = dropped.len();
         let kept = self
             .unfinished
             .partition_point(|(other, _)| *other <= offset);
@@ -294,7 +307,7 @@ impl DeferredKey {
             self.unfinished_bytes -= bytes as usize;
         }
         self.unfinished.shrink_to(2 * kept);
-        if let (Some(&first), Some(&last)) = (dropped.first(), dropped.last()) {
+        if let (Some(&first), Some(&last)) = (dropped.iter().min(), dropped.iter().max()) {
             self.unread_records += dropped.len() as u64;
             self.unloaded += dropped.len() as u64;
             self.unread = Some(match self.unread {
@@ -303,6 +316,6 @@ impl DeferredKey {
                 None => OffsetRange { first, last },
             });
         }
-        dropped.len() - staged
+        dropped.len() - finished
     }
 }

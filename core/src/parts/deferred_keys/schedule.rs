@@ -9,7 +9,7 @@ use super::key::DeferredKey;
 use crate::base::{Mutant, Timestamp, mutated};
 
 /// A key asks for a read once this part of its limit is free: half.
-const ASKING_PART: usize = 2;
+pub(crate) const ASKING_PART: usize = 2;
 
 /// A key keeps up with a read if this part of its limit is free: a quarter.
 pub(crate) const KEEPING_UP_PART: usize = 4;

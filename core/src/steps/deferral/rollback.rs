@@ -6,7 +6,8 @@
 //! ```
 //!
 //! An ordinary lane keeps the skip of 7, as a complete offset in the map. A key offset can't express it, and its payload
-//! is gone. So everything behind the record that runs again is discarded, and read again later.
+//! is gone. So everything behind the record that runs again is discarded, and read again later. So is a skip behind a failure
+//! in the same batch.
 
 use std::collections::BTreeMap;
 
@@ -86,6 +87,20 @@ impl<P> DeferralHandler<'_, P> {
             keys.version += 1;
         }
         dropped.iter().filter(|at| at.attempt > 1).count() as u64
+    }
+
+    /// Makes a returning record unread, with all later ones of its key. Returns how many starts to refund.
+    pub(crate) fn discard_from(&mut self, at: &TaskRef) -> u64 {
+        let dropped = self.take_queued_behind(at.lane, at.offset);
+        dropped.iter().for_each(|at| self.unload(at));
+        let keys = &mut self.partitions[at.slot.index()].deferred;
+        let key = keys.get_mut(self.lanes.get(at.lane).id);
+        if let Some((key, before)) = key.zip(Offset::new(at.offset.get() - 1)) {
+            key.discarded_in_flight += key.truncate_after(before) - dropped.len();
+            keys.version += 1;
+        }
+        self.drop_if_discarded(at);
+        1 + dropped.iter().filter(|at| at.attempt > 1).count() as u64
     }
 
     /// Removes the deferred records behind `offset` that wait in a lane, with their failures.

@@ -176,7 +176,7 @@ impl<P> DeferralHandler<'_, P> {
                 && (partition.always_fits_with(first, last)
                     || mutated(Mutant::RejoinWithoutMapRoom))
         });
-        if !is_read || !is_past || !fits {
+        if !is_read || !is_past || !fits || !key.pending_updates.is_empty() {
             return;
         }
         let unfinished: Vec<_> = key.unfinished().collect();

@@ -5,6 +5,7 @@
 
 use super::Dispatcher;
 use crate::base::{BatchConfig, Gate, LaneIndex, RouteId, Timestamp};
+use crate::parts::deferred_keys::schedule::ASKING_PART;
 use crate::parts::flow_control::buffers::Capacity;
 use crate::state::lanes::{Blocker, LaneState};
 use crate::state::partition::Partition;
@@ -71,13 +72,24 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             .filter(|its| its.may_start())
         {
             ready = ready.plus(partition.queue.ready_load);
-            if is_held_up_by_ready(partition) {
+            if is_held_up_by_ready(partition)
+                || (batch.same_lane && self.holds_up_catch_up(partition))
+            {
                 return true;
             }
         }
         ready.fills(&batch)
             || (self.buffers.are_at_pause_threshold()
                 && FULL_BUFFER_PARTS * ready.bytes >= self.buffers.totals().bytes())
+    }
+
+    /// Returns true if a deferred key reads no more of its backlog until its ready records are done.
+    fn holds_up_catch_up(&self, partition: &Partition<P>) -> bool {
+        let (keys, lanes) = (&partition.deferred, &*self.picker.lanes);
+        keys.iter()
+            .filter(|key| key.unread().is_some() && !key.has_free(ASKING_PART, keys.share))
+            .filter_map(|key| lanes.find(key.lane))
+            .any(|index| lanes.get(index).state == LaneState::Ready)
     }
 
     /// Makes the bounds exact, unless it finds a full batch first. Returns true if it does.

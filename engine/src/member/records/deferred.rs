@@ -86,7 +86,9 @@ impl DeferredKeys {
         for ((route, support), deferral) in
             (0..).map(RouteId).zip(&support).zip(settings.deferrals())
         {
-            let KeyOffsetSupport::Ordered(selector) = support.clone() else {
+            let (KeyOffsetSupport::Ordered(selector) | KeyOffsetSupport::Batched(selector)) =
+                support.clone()
+            else {
                 continue;
             };
             match deferral {
