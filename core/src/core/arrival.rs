@@ -110,7 +110,8 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         self.review_buffers_if_due(now);
         if self.partitions[slot.index()].is_paused_as_full()
-            && self.routes[route.index()].batching.is_lingering()
+            && (self.routes[route.index()].batching.is_lingering()
+                || self.routes[route.index()].has_causal_merge())
         {
             self.dispatch_ready(route, now);
         }
@@ -147,10 +148,14 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         let index = self.lanes.get_or_insert(id, slot);
         task.at.lane = index;
+        let route = self.partitions[slot.index()].route;
         if awaiting_causes {
             self.awaiting_causes.insert((slot, task.at.offset), index);
+            let held = self.partitions[slot.index()].held_mut();
+            if let Some(held) = held.filter(|_| self.routes[route.index()].has_causal_merge()) {
+                held.insert(task.at.offset, self.stats.timestamp_of(&task.payload));
+            }
         }
-        let route = self.partitions[slot.index()].route;
         if !awaiting_causes && fast_path {
             if let Some(worker) = self.dispatcher().fast_path_worker(route, task.at) {
                 self.dispatcher().start_at(route, worker, task, now);
@@ -338,6 +343,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         let Some(index) = self.awaiting_causes.remove(&(slot, offset)) else {
             return false;
         };
+        if let Some(held) = self.partitions[slot.index()].held_mut() {
+            held.release(offset);
+        }
         if self.lanes.get_mut(index).release_from_gate(offset) {
             self.queue_lane(index, now);
         } else {

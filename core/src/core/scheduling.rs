@@ -183,7 +183,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     #[doc(hidden)]
     pub fn merge_by_timestamp(&mut self, route: RouteId, topics: usize, idle_wait: Duration) {
         if let Some(sequencing) = &mut self.routes[route.index()].sequencing {
-            sequencing.merge = Some(Merge::new(topics, idle_wait));
+            sequencing.merge = Some(Merge::new(topics, idle_wait, self.gate.keeps_cut()));
         }
     }
 

@@ -91,7 +91,12 @@ impl<P, G: Gate<P>> Core<P, G> {
             .stage(at, lane, carried, update, bytes);
         self.mark_complete(&[at], now);
         let bounds = self.config.buffers;
-        if self.staging_handler().should_commit_early(at.slot, &bounds) {
+        // A causal merge would stand still for the rest of the interval, once for each of its inputs.
+        let partition = &self.partitions[at.slot.index()];
+        let delays_fetch = partition.is_paused_as_full()
+            && self.routes[partition.route.index()].has_causal_merge()
+            && !partition.is_clogged();
+        if delays_fetch || self.staging_handler().should_commit_early(at.slot, &bounds) {
             self.commits.schedule_commit_at(now);
         }
     }

@@ -175,6 +175,11 @@ impl<P> Route<P> {
             .on_call(tasks.iter().map(|task| &task.at), lane, now);
     }
 
+    #[inline]
+    pub(crate) fn has_causal_merge(&self) -> bool {
+        self.merge().is_some_and(|merge| merge.is_causal)
+    }
+
     /// Returns true if the circuit breaker and a merge let a ready lane be dispatched by `until`.
     pub(crate) fn may_dispatch_by(&self, until: Timestamp) -> bool {
         self.has_waiting_lanes()

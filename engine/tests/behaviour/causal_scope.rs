@@ -1,5 +1,7 @@
 //! The co-partitioned scope of causal delivery.
 
+mod merge;
+
 use std::time::Duration;
 
 use keyway::causality::{CausalStop, HEADER};

@@ -1,5 +1,7 @@
 //! Re-keying before a join, with two instances and an upstream stage that starts late.
 
+mod causal;
+
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use keyway_stages::{Application, Stage, Step, Topic, Utf8};

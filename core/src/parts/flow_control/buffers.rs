@@ -34,6 +34,9 @@ const SHARED_FIFTHS: usize = 4;
 /// partition before fetching pauses for all. One compressed fetch of small records may take two fifths, which 2 would pause.
 const FREE_CAPACITY_MULTIPLIER: usize = 3;
 
+/// A paused partition is resumed when it is down to this part of its limits.
+pub(crate) const RESUME_DIVISOR: usize = 4;
+
 /// A limit is nearly reached if less than this part of it is free.
 const NEARLY_FULL_DIVISOR: usize = 16;
 
@@ -271,8 +274,9 @@ impl Buffers {
     /// they may take another quarter.
     pub(crate) fn may_resume(&self, own: Buffered, deferred: Capacity) -> bool {
         let limit = self.partition_limits();
-        let is_low =
-            |own: usize, deferred: usize, limit: usize| own <= limit / 4 + deferred.min(limit / 4);
+        let is_low = |own: usize, deferred: usize, limit: usize| {
+            own <= limit / RESUME_DIVISOR + deferred.min(limit / 4)
+        };
         is_low(own.records, deferred.records, limit.records)
             && is_low(own.bytes, deferred.bytes, limit.bytes)
     }

@@ -1,12 +1,16 @@
 //! A partition's state under sequential dispatch, and as the input of a merge.
 
+pub(crate) mod held;
+
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
 use keyway_offsets::Offset;
 
+use self::held::HeldRecords;
 use super::{Partition, Phase};
-use crate::base::{LaneIndex, Mutant, Timestamp, WorkerIndex, mutated};
+use crate::base::{LaneIndex, Mutant, PartitionSlot, Timestamp, WorkerIndex, mutated};
+use crate::parts::flow_control::buffers::RESUME_DIVISOR;
 
 /// The state of one partition under sequential dispatch.
 #[derive(Debug, Default)]
@@ -19,6 +23,8 @@ pub(crate) struct SequenceState {
     pub(crate) stale_records: usize,
     /// Records that wait in a lane with records in flight. Such lanes are in no queue. Outdated entries are skipped.
     pub(crate) in_flight_lanes: BinaryHeap<Reverse<(Offset, LaneIndex)>>,
+    /// Set while a causal merge waits for a result: one of its partitions, and how many records that has in flight.
+    pub(crate) awaits_result: Option<(PartitionSlot, usize)>,
     /// Set if the partition is merged with others.
     pub(crate) merge_input: Option<MergeInput>,
 }
@@ -79,6 +85,9 @@ pub(crate) struct MergeInput {
     pub(crate) idle_waits: VecDeque<(Offset, Timestamp)>,
     /// When the idle wait of the last fetch that was removed from `idle_waits` ends.
     pub(crate) older_idle_until: Timestamp,
+    pub(crate) held: HeldRecords,
+    /// In a causal merge, the timestamps of the last records that started, including all that are in flight.
+    pub(crate) started: VecDeque<Option<i64>>,
 }
 
 impl MergeInput {
@@ -129,6 +138,43 @@ impl<P> Partition<P> {
 
     pub(crate) fn merge_place(&self) -> Option<MergePlace> {
         self.sequence.merge_input.as_ref().map(|input| input.place)
+    }
+
+    pub(crate) fn held_mut(&mut self) -> Option<&mut HeldRecords> {
+        Some(&mut self.sequence.merge_input.as_mut()?.held)
+    }
+
+    /// Returns true if a record waits for its causes, and keeps its place in the merge.
+    pub(crate) fn is_next_held(&self) -> bool {
+        let input = self.sequence.merge_input.as_ref();
+        input.is_some_and(|input| input.held.first_awaited().is_some())
+    }
+
+    /// Returns true if waiting records fill the buffer or the hole map, so that no result or commit makes way for others.
+    pub(crate) fn is_clogged(&self) -> bool {
+        let waiting = (self.tracker.incomplete_received() as usize).saturating_sub(self.in_flight);
+        (self.is_paused_as_full() && waiting > self.buffered.records() / RESUME_DIVISOR)
+            || (self.queue.lanes_behind_map() > 0 && self.in_flight == 0)
+    }
+
+    /// Returns true if no more records can come before the causes of overtaken ones have run.
+    pub(crate) fn is_clogged_by_causes(&self) -> bool {
+        let input = self.sequence.merge_input.as_ref();
+        input.is_some_and(|input| input.held.has_overtaken()) && self.is_clogged()
+    }
+
+    /// Records the timestamp of a record that is about to start.
+    pub(crate) fn advance_merge_time(&mut self, timestamp: Option<i64>) {
+        if let Some(MergeInput { started, .. }) = &mut self.sequence.merge_input {
+            started.drain(..started.len().saturating_sub(self.in_flight));
+            started.push_back(timestamp);
+        }
+    }
+
+    /// Returns the timestamp of the first record in flight, or else of the last one that ran.
+    pub(crate) fn merge_time(&self) -> Option<i64> {
+        let started = &self.sequence.merge_input.as_ref()?.started;
+        *started.get(started.len().saturating_sub(self.in_flight.max(1)))?
     }
 
     /// Returns true if everything in the log was received, as far as is known, and the hole map blocks none of it.

@@ -9,6 +9,8 @@
 //! | is at its log end, and written by an upstream stage | then until that stage has caught up; see [`UpstreamBarrier`] |
 //! | is paused, as during a restore | until it is resumed |
 //! | has unfetched records, is blocked by its hole map, or is not assigned | at most [`MAX_MERGE_WAIT`] |
+//! | has a record that waits for its causes | if they are newer, while the member has older work |
+//! | can take no more records before such causes have run | not at all |
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -17,6 +19,7 @@ use keyway_offsets::Offset;
 
 use crate::base::{LaneIndex, Mutant, PartitionSlot, Timestamp, mutated};
 use crate::state::partition::Partition;
+use crate::state::partition::sequence::held::HeldRecords;
 use crate::state::partition::sequence::{MergeInput, MergePlace, UpstreamBarrier};
 
 /// The max wait for an input that delivers nothing although it is not at its log end. It outlasts a leader election and
@@ -24,17 +27,24 @@ use crate::state::partition::sequence::{MergeInput, MergePlace, UpstreamBarrier}
 #[doc(hidden)]
 pub const MAX_MERGE_WAIT: Duration = Duration::from_secs(60);
 
+/// How often a merge that waits for others is checked. They may move on without a result, which would cause a dispatch.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
+
 /// The merged sequences of a route.
 #[derive(Debug)]
 pub(crate) struct Merge {
     pub(crate) topics: usize,
     idle_wait: Duration,
+    /// True if the gate holds records until others have run.
+    pub(crate) is_causal: bool,
     /// For each partition number, one input per topic.
     pub(crate) groups: BTreeMap<i32, Vec<Input>>,
     /// When the first idle wait ends.
     idle_until: Timestamp,
     /// When the first wait for unfetched records times out.
     timeout_at: Timestamp,
+    /// When a wait for other merges is checked again.
+    recheck_at: Timestamp,
     /// Inputs whose wait has timed out since the last call of [`Merge::take_timeouts`].
     timeouts: Vec<MergePlace>,
     /// The topics that an upstream stage writes.
@@ -52,13 +62,15 @@ pub(crate) struct Input {
 }
 
 impl Merge {
-    pub(crate) fn new(topics: usize, idle_wait: Duration) -> Self {
+    pub(crate) fn new(topics: usize, idle_wait: Duration, is_causal: bool) -> Self {
         Self {
             topics,
             idle_wait,
+            is_causal,
             groups: BTreeMap::new(),
             idle_until: Timestamp::NEVER,
             timeout_at: Timestamp::NEVER,
+            recheck_at: Timestamp::NEVER,
             timeouts: Vec::new(),
             with_upstream: BTreeSet::new(),
             barrier_requests: BTreeSet::new(),
@@ -92,6 +104,8 @@ impl Merge {
             barrier: None,
             idle_waits: VecDeque::new(),
             older_idle_until: Timestamp::ZERO,
+            held: HeldRecords::default(),
+            started: VecDeque::new(),
         });
     }
 
@@ -118,10 +132,15 @@ impl Merge {
     /// Forgets the waits that the last dispatch found. The next one finds those that remain.
     pub(crate) fn clear_deadlines(&mut self) {
         (self.idle_until, self.timeout_at) = (Timestamp::NEVER, Timestamp::NEVER);
+        self.recheck_at = Timestamp::NEVER;
+    }
+
+    pub(crate) fn schedule_recheck(&mut self, now: Timestamp) {
+        self.recheck_at = now.after(RECHECK_INTERVAL);
     }
 
     pub(crate) fn deadline(&self) -> Timestamp {
-        self.idle_until.min(self.timeout_at)
+        self.idle_until.min(self.timeout_at).min(self.recheck_at)
     }
 
     /// Returns true if records wait for an input that has unfetched ones.

@@ -20,6 +20,9 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             turns.extend(state.queue.slots());
         }
         for slot in turns.drain(..) {
+            if self.picker.awaits_result(slot) {
+                continue;
+            }
             let has_started = match self.picker.merged_with(route, slot) {
                 Some(slots) => self.serve_sequence(route, slot, &slots, now),
                 None => self.serve_sequence(route, slot, &[slot], now),
@@ -143,6 +146,8 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         now: Timestamp,
     ) {
         self.picker.partitions[task.at.slot.index()].sequence.worker = Some(worker);
+        self.picker
+            .record_merged_start(route, task.at.slot, &task.payload);
         self.start_at(route, worker, task, now);
     }
 }

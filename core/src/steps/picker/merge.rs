@@ -1,12 +1,24 @@
 //! Chooses the next record of a [merge](crate::state::route::merge).
 
+mod causal;
+
 use keyway_offsets::Offset;
 
 use super::Picker;
 use super::sequence::Next;
 use crate::base::{Mutant, PartitionSlot, RouteId, Timestamp, mutated};
-use crate::state::partition::sequence::MergePlace;
+use crate::state::partition::sequence::{MergePlace, UpstreamBarrier};
 use crate::state::route::merge::Input;
+
+/// The oldest ready record of a merge.
+struct Oldest {
+    timestamp: Option<i64>,
+    offset: Offset,
+    slot: PartitionSlot,
+    next: Next,
+    /// The inputs at their log end, by topic.
+    idle: Vec<(usize, Option<UpstreamBarrier>)>,
+}
 
 impl<P> Picker<'_, P> {
     /// Returns the assigned partitions of the merge that `slot` is in, if it is in one.
@@ -42,6 +54,35 @@ impl<P> Picker<'_, P> {
         now: Timestamp,
     ) -> Option<(PartitionSlot, Next)> {
         let partition = self.partitions[member.index()].merge_place()?.partition;
+        let Oldest {
+            offset,
+            slot,
+            next,
+            idle,
+            ..
+        } = loop {
+            let oldest = self.oldest_ready(route, partition, now)?;
+            let record = (oldest.timestamp, oldest.offset, oldest.slot);
+            if !self.routes[route.index()].has_causal_merge()
+                || !self.overtake_held(route, record, now)?
+            {
+                break oldest;
+            }
+        };
+        let merge = self.routes[route.index()].merge_mut()?;
+        let input = self.partitions[slot.index()]
+            .sequence
+            .merge_input
+            .as_mut()?;
+        if merge.must_await_idle(&idle, input.idle_until(offset), now) {
+            return None;
+        }
+        input.record_start(offset, now);
+        Some((slot, next))
+    }
+
+    /// Returns `None` if no record is ready, or the merge waits for an input that is paused or has unfetched records.
+    fn oldest_ready(&mut self, route: RouteId, partition: i32, now: Timestamp) -> Option<Oldest> {
         let mut oldest: Option<(Option<i64>, Offset, PartitionSlot, Next)> = None;
         let (mut idle, mut is_paused, mut unfetched) = (Vec::new(), false, Vec::new());
         for topic in 0..self.routes[route.index()].merge()?.topics {
@@ -64,6 +105,10 @@ impl<P> Picker<'_, P> {
                 }
             } else if state.is_some_and(|state| !state.may_start()) {
                 is_paused = true;
+            } else if state
+                .is_some_and(|state| state.is_next_held() || state.is_clogged_by_causes())
+            {
+                // No fetch is needed to place this input, or none can come.
             } else if let Some(state) = state.filter(|state| state.is_idle()) {
                 let barrier = state.sequence.merge_input.as_ref()?.barrier;
                 idle.push((topic, barrier));
@@ -76,20 +121,18 @@ impl<P> Picker<'_, P> {
                 ..Input::default()
             };
         }
-        let (_, offset, slot, next) = oldest.filter(|_| !is_paused)?;
+        let (timestamp, offset, slot, next) = oldest.filter(|_| !is_paused)?;
         let merge = self.routes[route.index()].merge_mut()?;
         unfetched.retain(|place| merge.must_await(*place, now));
         if !unfetched.is_empty() && !mutated(Mutant::MergeIgnoresUnfetched) {
             return None;
         }
-        let input = self.partitions[slot.index()]
-            .sequence
-            .merge_input
-            .as_mut()?;
-        if merge.must_await_idle(&idle, input.idle_until(offset), now) {
-            return None;
-        }
-        input.record_start(offset, now);
-        Some((slot, next))
+        Some(Oldest {
+            timestamp,
+            offset,
+            slot,
+            next,
+            idle,
+        })
     }
 }
