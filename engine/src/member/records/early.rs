@@ -23,6 +23,8 @@ use keyway_offsets::Offset;
 use super::deliver::total_bytes;
 use crate::api::record::Message;
 use crate::config::budget::EARLY_BYTES_PER_FREE_BYTE;
+use crate::config::resolved::Settings;
+use crate::config::sequencing::Sequencing;
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 
@@ -45,6 +47,8 @@ pub(super) struct EarlyRecords {
     queues: BTreeMap<Assignment, Queue>,
     /// The total size of all queues.
     bytes: usize,
+    /// True with a merge by timestamp, which would wait for the queued records before it runs their causes.
+    is_bypassed: bool,
 }
 
 /// The early records of one assignment.
@@ -58,6 +62,14 @@ struct Queue {
 }
 
 impl EarlyRecords {
+    pub(super) fn new(settings: &Settings) -> Self {
+        let sequencing = settings.sequencing.as_ref();
+        Self {
+            is_bypassed: sequencing.is_some_and(Sequencing::has_merge),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.queues.is_empty()
     }
@@ -98,7 +110,7 @@ impl EarlyRecords {
             .as_causal()
             .is_some_and(|gate| gate.has_prefix_wait(None));
         let is_backlog = arrivals.len() >= MIN_BACKLOG;
-        if (has_held && is_backlog) || self.queues.contains_key(&assignment) {
+        if (has_held && is_backlog && !self.is_bypassed) || self.queues.contains_key(&assignment) {
             let queue = self.queues.entry(assignment).or_default();
             // A few new records inherit the last deadline instead of extending it, so the queue empties once the
             // backlog is processed.

@@ -110,7 +110,7 @@ impl Records {
                 .then(PartitionerCheck::default),
             delivery: Delivery::new(settings),
             skips_wakes: settings.skips_wakes,
-            early: EarlyRecords::default(),
+            early: EarlyRecords::new(settings),
             deferred: DeferredKeys::new(settings, core, seed),
             stuck_calls: StuckCallDetector::new(settings),
             progress: ProcessingStats::default(),
