@@ -10,7 +10,7 @@ use keyway_tests::{cluster, command, count, released, wait};
 const MEMBERS: usize = 10;
 const PARTITIONS: i32 = 10;
 
-/// Thirty members that serve their status without a pause would slow the broker down.
+/// Forty members that serve their status without a pause would slow the broker down.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 struct Group<'w> {
@@ -28,7 +28,8 @@ impl Group<'_> {
             "run -b {brokers} -G {group} -t {topic} --handler noop -X {}",
             self.property
         );
-        if number.is_multiple_of(3) {
+        // With unequal subscriptions, librdkafka's sticky assignor can abort the process: see `docs/guarantees.md`.
+        if number.is_multiple_of(3) || self.property.contains("sticky") {
             arguments += &format!(" -t {}", self.second_topic);
         }
         if self.is_static {
@@ -109,6 +110,12 @@ fn rolling_restarts_cause_no_repair() {
     thread::scope(|scope| {
         scope.spawn(|| restart_all(cooperative, false));
         scope.spawn(|| restart_all(cooperative, true));
+        scope.spawn(|| {
+            restart_all(
+                "partition.assignment.strategy=range -X group.protocol=classic",
+                true,
+            )
+        });
         // A member that has missed a revocation keeps its partitions for this long: see `docs/brokers.md`.
         scope.spawn(|| {
             restart_all(
