@@ -9,7 +9,7 @@ use keyway_tests::cluster::Cluster;
 use keyway_tests::count;
 use keyway_tests::event_log::Kind;
 use keyway_tests::proxy::{INIT_PRODUCER_ID, Proxy};
-use keyway_tests::world::{MemberBuilder, WAIT_TIMEOUT, World};
+use keyway_tests::world::{MemberBuilder, Protocol, WAIT_TIMEOUT, World};
 
 fn transactional_member(world: &World<'_>, proxy: &Proxy) -> MemberBuilder {
     let mode = CommitMode::Transactional(Duration::from_millis(50));
@@ -83,6 +83,10 @@ fn former_owner_does_not_initialize_id() {
     proxy.set_disconnected(true);
     let second = world.member("second").start();
     second.until_completed(1);
+    if Protocol::consumer_is_default() {
+        // Only the coordinator's response ends the session, and the partition stays with its new owner.
+        proxy.set_disconnected(false);
+    }
     world.until("the loss", |seen| seen.count(Kind::Lost, "first") > 0);
     first.stop(WAIT_TIMEOUT);
     proxy.set_disconnected(false);
