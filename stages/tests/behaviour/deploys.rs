@@ -156,9 +156,20 @@ impl Search<'_> {
 fn state_survives_random_deploys() {
     let seeds = std::env::var("KEYWAY_DEPLOY_SEEDS").unwrap_or("0..40".into());
     let (from, to) = seeds.split_once("..").expect("FROM..TO");
-    let seeds = from.parse::<u64>().unwrap()..to.parse().unwrap();
+    search(&Vec::from_iter(
+        from.parse::<u64>().unwrap()..to.parse().unwrap(),
+    ));
+}
+
+/// In these, a topic joins just after another was recreated with the shard that named it.
+#[test]
+fn lost_shard_does_not_hide_a_join() {
+    search(&[11_174, 11_293, 11_544, 11_814]);
+}
+
+fn search(seeds: &[u64]) {
     let (mut coverage, mut failures) = (Coverage::new(), Vec::new());
-    for seed in seeds.clone() {
+    for &seed in seeds {
         let (mut rng, mut steps) = (Rng::with_seed(seed), Vec::new());
         let mut search = Search {
             program: Program::random(&mut rng),
@@ -169,7 +180,7 @@ fn state_survives_random_deploys() {
             rng,
         };
         failures.extend(search.run().err().map(|it| format!("seed {seed}: {it}")));
-        if seeds.end - seeds.start == 1 {
+        if seeds.len() == 1 {
             println!("{}", steps.join("\n"));
         }
     }

@@ -187,6 +187,9 @@ impl Oracle {
         }
         if program.accepts_lost_frontier {
             self.frontier.clear();
+            // The accepted loss includes how far the group has come in topics that it does not consume.
+            self.answered
+                .retain(|_, _| program.topics.contains(&QUESTIONS));
         }
         if let Some(stamp) = &life.stamp {
             let omitted = self

@@ -11,13 +11,13 @@
 //! While running members differ, the epoch stays, and has the topics of them all. Nothing joins then: the old members go on
 //! running effects, so there is no delivered past to start behind.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use keyway_causal::{Causes, Channel, GroupPartition, TopicId};
-use keyway_offsets::{HoleMap, Offset};
+use keyway_causal::{Causes, Channel, GroupPartition, Position, TopicId};
+use keyway_offsets::HoleMap;
 use keyway_rider::descriptor::{GatedTopics, StateDescriptor, fingerprint};
 
-use super::delivered::delivered_past;
+use super::delivered::{Joining, delivered_past};
 use super::reader::{GroupQuery, GroupSnapshot};
 use crate::api::errors::group::GroupError;
 use crate::api::hooks::LogReader;
@@ -107,42 +107,50 @@ pub(crate) fn topic_changes(
     }
     changes.lost_shards = lost_shards(query, group, &described, cluster)?;
     if !is_mixed {
-        let has_missed_effects = |commit: &GroupPartition, topic: TopicId| {
-            match StateDescriptor::of(&commit.rider).gated {
-                Some(stored) => epoch - stored.epoch > 1,
-                None => !latest.is_empty() && !latest.contains(&fingerprint_of(&topic)),
-            }
+        let has_missed_effects = |topic: TopicId, commit: Option<&GroupPartition>| match commit
+            .and_then(|it| StateDescriptor::of(&it.rider).gated)
+        {
+            Some(stored) => epoch - stored.epoch > 1,
+            None => !latest.is_empty() && !latest.contains(&fingerprint_of(&topic)),
         };
-        let received = received_past(group, has_missed_effects);
-        changes.delivered = delivered_past(received, group, query.scope, map_of, cluster)?;
+        let joining = joining_partitions(group, changes.lost_shards.is_some(), has_missed_effects);
+        changes.delivered = delivered_past(&joining, group, query.scope, map_of, cluster)?;
     }
     Ok(changes)
 }
 
-/// Returns the causes in joining partitions that the group has received, and has not run.
-fn received_past(
+/// Returns the joining partitions whose effects may have run before their records.
+fn joining_partitions(
     group: &GroupSnapshot,
-    has_missed_effects: impl Fn(&GroupPartition, TopicId) -> bool,
-) -> Causes {
-    let mut received = Causes::new();
-    for shard in group.partitions.iter().filter_map(GroupPartition::shard) {
-        received.merge_all(&shard.learned);
+    has_lost_shards: bool,
+    has_missed_effects: impl Fn(TopicId, Option<&GroupPartition>) -> bool,
+) -> Joining {
+    let mut joining = Joining {
+        is_frontier_lost: has_lost_shards,
+        ..Joining::default()
+    };
+    for shard in group.partitions.iter().map(GroupPartition::shard) {
+        joining.is_frontier_lost |= shard.as_ref().is_none_or(|shard| shard.is_lossy);
+        joining
+            .received
+            .merge_all(&shard.map(|shard| shard.learned).unwrap_or_default());
     }
-    received.retain(|channel, _| {
-        group
-            .topics
-            .iter()
-            .any(|(_, id, count)| *id == channel.topic() && channel.partition() < *count)
-    });
-    for (channel, commit) in group.subscribed_commits() {
-        // Co-partitioned and lineage groups store causes above a commit all the time.
-        let is_ahead =
-            received.get(channel).map_or(Offset::ZERO, |it| it.next()) > commit.committed;
-        if !(is_ahead && has_missed_effects(commit, channel.topic())) {
-            received.remove(channel);
+    let commits = BTreeMap::from_iter(group.subscribed_commits());
+    for (_, topic, partitions) in &group.topics {
+        for channel in (0..*partitions).filter_map(|number| Channel::new(*topic, number)) {
+            let commit = commits.get(&channel).copied();
+            let is_ahead =
+                joining.received.get(channel).map(Position::next) > commit.map(|it| it.committed);
+            // Co-partitioned and lineage groups store causes above a commit all the time.
+            let is_new = is_ahead && commit.is_none();
+            if is_new
+                || ((is_ahead || joining.is_frontier_lost) && has_missed_effects(*topic, commit))
+            {
+                joining.partitions.push(channel);
+            }
         }
     }
-    received
+    joining
 }
 
 /// Looks for a topic of the latest epoch that no longer exists. A member that has seen the topic has read its shards, and so has the

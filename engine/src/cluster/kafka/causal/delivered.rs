@@ -9,7 +9,7 @@
 
 use std::ops::{ControlFlow, Range};
 
-use keyway_causal::{CarriesCauses, Causes, CausesView, GroupPartition, Lineage};
+use keyway_causal::{CarriesCauses, Causes, CausesView, Channel, GroupPartition, Lineage};
 use keyway_offsets::{HoleMap, Offset};
 
 use super::changes::GroupQueries;
@@ -25,6 +25,15 @@ use crate::kafka::{ClientError, TopicPartition};
 const WINDOW: i64 = 10_000;
 
 #[derive(Default)]
+pub(super) struct Joining {
+    pub(super) partitions: Vec<Channel>,
+    /// The causes in the group's shards.
+    pub(super) received: Causes,
+    /// True if the group may have received more than that.
+    pub(super) is_frontier_lost: bool,
+}
+
+#[derive(Default)]
 struct Scan {
     scope: Scope,
     of_complete: Causes,
@@ -34,16 +43,16 @@ struct Scan {
     records: u64,
 }
 
-/// Narrows the `received` past of joining partitions to the causes of complete records.
+/// Returns the causes of complete records in the joining partitions.
 pub(super) fn delivered_past(
-    received: Causes,
+    joining: &Joining,
     group: &GroupSnapshot,
     scope: Scope,
     map_of: impl Fn(&GroupPartition) -> Option<HoleMap>,
     cluster: &impl GroupQueries,
 ) -> Result<Causes, ClientError> {
-    if received.is_empty() {
-        return Ok(received);
+    if joining.partitions.is_empty() {
+        return Ok(Causes::new());
     }
     tracing::info!(
         "a topic joins the causal group: reading the stamps around the committed offsets"
@@ -70,14 +79,13 @@ pub(super) fn delivered_past(
         if !cluster.report_progress(scan.records) {
             return Err(ClientError::Closed);
         }
-        if received
-            .iter()
-            .all(|(channel, position)| scan.of_complete.covers(channel, position))
-        {
+        let is_found =
+            |channel: &Channel| scan.of_complete.get(*channel) >= joining.received.get(*channel);
+        if !joining.is_frontier_lost && joining.partitions.iter().all(is_found) {
             break;
         }
     }
-    Ok(scan.narrow(&received))
+    Ok(scan.delivered(joining))
 }
 
 impl Scan {
@@ -133,18 +141,19 @@ impl Scan {
         Some(())
     }
 
-    fn narrow(&self, received: &Causes) -> Causes {
+    fn delivered(&self, joining: &Joining) -> Causes {
         let (mut delivered, mut unknown) = (Causes::new(), Vec::new());
-        for (channel, highest) in received.iter() {
+        for &channel in &joining.partitions {
             let found = self.of_complete.get(channel);
             // Recent records that have run name the partition, and those that wait account for the rest.
-            let is_plausible = found >= Some(highest)
-                || (found.is_some() && self.of_incomplete.get(channel) > found);
-            if self.is_partial && !is_plausible {
-                unknown.push(format!("{channel}@{highest}"));
-                delivered.merge(channel, highest);
-            } else if let Some(found) = found {
-                delivered.merge(channel, found.min(highest));
+            let is_explained = found.is_some() && self.of_incomplete.get(channel) > found;
+            let assumed = joining
+                .received
+                .get(channel)
+                .filter(|highest| self.is_partial && !is_explained && Some(*highest) > found);
+            unknown.extend(assumed.map(|highest| format!("{channel}@{highest}")));
+            if let Some(position) = assumed.or(found) {
+                delivered.merge(channel, position);
             }
         }
         if !unknown.is_empty() {
