@@ -154,6 +154,8 @@ fn play(cluster: &Cluster, seed: u64) {
     let world = World::on(cluster, PARTITIONS, &[]);
     cluster.grant(Resource::Topic(&world.topic));
     cluster.grant(Resource::Group(&world.group));
+    // Brokers apply metadata in order, so one that serves a later topic has the ACLs. Under KIP-848 a denial is fatal.
+    cluster.create_topic(&cluster.unique("later"), NODES as i32, &[]);
     let round_trip = if fault == Fault::SlowBrokers {
         random.below(50..300)
     } else {
