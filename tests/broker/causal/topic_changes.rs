@@ -297,13 +297,9 @@ fn member_without_causal_delivery_is_a_trouble() {
             .topics(&[group.questions(), group.answers()]);
         let plain = group.with_mode(plain).start();
         plain.until_assigned(2);
-        let mut end = 0;
-        let found = wait::try_until_every(Duration::from_secs(2), COMPARISON_TIMEOUT, || {
-            end += 1;
-            group.post(end - 1..end);
-            differs(&causal).then_some(())
-        });
-        assert!(found.is_some());
+        // Until it commits a record, it keeps the shards that it has found.
+        group.post(0..1);
+        until_differs(&causal, true);
         plain.end();
         until_differs(&causal, false);
         causal.end();

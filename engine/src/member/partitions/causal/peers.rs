@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use keyway_causal::Channel;
 use keyway_core::Timestamp;
-use keyway_offsets::Offset;
 use keyway_rider::descriptor::StateDescriptor;
 
 use crate::base::runbook;
@@ -24,8 +23,8 @@ const NOT_CAUSAL: &str = "a running member has no causal delivery";
 #[derive(Default)]
 pub(super) struct Peers {
     pub(super) check_at: Option<Timestamp>,
-    /// Other members' commits that have no shard, each with the offset at which it was first seen.
-    without_shard: BTreeMap<Channel, Offset>,
+    /// Other members' commits that have no shard, each with the time at which it was first seen.
+    without_shard: BTreeMap<Channel, Timestamp>,
     /// How members differ, and since when.
     difference: Option<(&'static str, Timestamp)>,
 }
@@ -48,9 +47,9 @@ impl Peers {
             .filter(|(channel, _)| !is_own(*channel))
         {
             if commit.shard().is_none() {
-                // A causal owner would add a shard before it moves the offset.
-                let first = seen.get(&channel).copied().unwrap_or(commit.committed);
-                has_plain_member |= first != commit.committed;
+                // A causal owner adds a shard with its first commit, even while idle.
+                let first = seen.get(&channel).copied().unwrap_or(now);
+                has_plain_member |= now.since(first) >= CHECK_INTERVAL;
                 self.without_shard.insert(channel, first);
             }
             // A causal owner would have replaced this member's descriptor, even while idle.
