@@ -114,7 +114,7 @@ fn rolling_restarts_cause_no_repair() {
             restart_all(
                 "partition.assignment.strategy=range -X group.protocol=classic",
                 true,
-            )
+            );
         });
         // A member that has missed a revocation keeps its partitions for this long: see `docs/brokers.md`.
         scope.spawn(|| {
