@@ -274,7 +274,7 @@ impl ReadBack {
     fn verify(&self) -> Result<(), String> {
         let bad = ORDERS / INVALID_EVERY;
         match self.violations.first() {
-            Some(violation) => Err(violation.clone()),
+            Some(violation) => Err(format!("{violation} ({} orders were read)", self.orders)),
             None if (self.orders, self.dead_letters) == (ORDERS - bad, bad) => Ok(()),
             None => Err(self.to_string()),
         }

@@ -154,6 +154,16 @@ impl Cluster {
         client
     }
 
+    /// Returns a producer that keeps the order of its records. A new topic's leader may reject the first batch and accept
+    /// the second, even from an idempotent producer. So only one request is in flight.
+    fn producer(&self) -> Result<BaseProducer, Box<dyn Error>> {
+        Ok(self
+            .bare_client()
+            .set("max.in.flight", "1")
+            .set("enable.idempotence", "true")
+            .create()?)
+    }
+
     /// Returns the client properties of a member of the group.
     pub fn client(&self) -> ClientConfig {
         let mut client = self.bare_client();
@@ -196,7 +206,7 @@ impl Cluster {
     /// # Errors
     /// If the brokers reject them.
     pub fn produce(&self, records: u64, keys: u64) -> Result<(), Box<dyn Error>> {
-        let producer: BaseProducer = self.bare_client().create()?;
+        let producer = self.producer()?;
         for number in 0..records {
             let (key, value) = (
                 format!("key-{}", number % keys),
@@ -222,7 +232,7 @@ impl Cluster {
         &self,
         records: impl IntoIterator<Item = (K, V)>,
     ) -> Result<(), Box<dyn Error>> {
-        let producer: BaseProducer = self.bare_client().create()?;
+        let producer = self.producer()?;
         for (key, value) in records {
             let record = BaseRecord::to(&self.name)
                 .key(key.as_ref())
@@ -242,7 +252,7 @@ impl Cluster {
         keys: impl IntoIterator<Item = impl AsRef<str>>,
         headers: &[(&str, &[u8])],
     ) -> Result<(), Box<dyn Error>> {
-        let producer: BaseProducer = self.bare_client().create()?;
+        let producer = self.producer()?;
         let headers = headers
             .iter()
             .fold(OwnedHeaders::new(), |all, &(key, value)| {
@@ -340,5 +350,34 @@ impl fmt::Display for Cluster {
             &self.bootstrap
         };
         write!(f, "{location}, topic {}", self.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keyway::testing::{MockFault, MockRequest};
+
+    use super::*;
+
+    #[test]
+    fn retried_batch_keeps_its_place() {
+        let cluster = Cluster::in_process("orders", 1).expect("a mock cluster");
+        let broker = cluster.mock.as_ref().expect("the mock");
+        broker
+            .set_round_trip(1, Duration::from_millis(100))
+            .expect("a known broker");
+        broker.fail_requests(MockRequest::Produce, &[MockFault::UnknownTopic]);
+        // More than one batch.
+        let values = || (0..20_000_u32).map(u32::to_be_bytes);
+        cluster
+            .produce_all(values().map(|value| ("key", value)))
+            .expect("written records");
+        let records = broker.records("orders").expect("read records");
+        assert!(
+            records
+                .iter()
+                .map(|record| record.value().expect("a value"))
+                .eq(values())
+        );
     }
 }

@@ -59,6 +59,7 @@ fn orders_of_a_customer_run_in_order() -> Result<(), Box<dyn Error>> {
     let (_kafka, brokers) = start_kafka()?;
     let producer: BaseProducer = ClientConfig::new()
         .set("bootstrap.servers", &brokers)
+        .set("max.in.flight", "1")
         .create()?;
     for item in ["book", "pen"] {
         let order = BaseRecord::to("orders").key("ann").payload(item);
