@@ -1,15 +1,14 @@
 //! A real core with its ready queues, driven in virtual time as the engine's loop does.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{
     Arrival, BatchConfig, BufferConfig, CatchUp, Command, CommitAnswer, CommitConfig,
-    CommitFinished, CommitPlan, Core, CoreConfig, Epoch, LaneNames, Next, OpenGate,
-    PartitionAnswer, PartitionSlot, QueueWorker, ReadyQueue, Restored, RetryPolicy, RiderSource,
-    RouteConfig, RouteId, SLOW_ATTEMPT, Setup, Shape, Task, TaskResult, TimedResult, Timestamp,
-    Verdict, Work, WorkerIndex, WorkerReport,
+    CommitFinished, CommitPlan, Core, CoreConfig, Epoch, FailureCause, LaneNames, Next,
+    PartitionAnswer, PartitionSlot, Pushback, QueueWorker, ReadyQueue, Restored, RetryPolicy,
+    RiderSource, RouteConfig, RouteId, SLOW_ATTEMPT, Setup, Shape, Task, TaskResult, TimedResult,
+    Timestamp, Verdict, Work, WorkerIndex, WorkerReport,
 };
 use keyway_offsets::{KeySelector, Limits, Offset};
 use keyway_rider::{CommitMap, MapFormat, Offer, Rider};
@@ -18,6 +17,7 @@ use super::client::Client;
 use super::scenario::{
     BUDGET, BUFFER_BYTES, Class, MILLI, RECORD_OVERHEAD, Record, SECOND, Scenario,
 };
+use crate::support::invariance::{Change, changed_core};
 
 const MAX_POLL_RECORDS: usize = 1_000;
 const MAX_SLEEP: u64 = 100 * MILLI;
@@ -34,14 +34,21 @@ const STALL_TIME: u64 = 3_600 * SECOND;
 pub(super) struct Outcome {
     /// When all records were done, except those of an overloaded key.
     pub(super) drain_time: u64,
-    /// How long each live record waited for its start.
-    pub(super) live_waits: Vec<u64>,
+    /// How long each live record waited for its start, in ascending order.
+    live_waits: Vec<u64>,
     /// The max number of records in the core, and of those in the core or the client.
     pub(super) peak_buffered: usize,
     pub(super) peak_in_memory: usize,
     /// The max number of backlog records that were received while one partition with a backlog had none in the core.
     pub(super) max_overtaken: usize,
     pub(super) downloaded: usize,
+}
+
+impl Outcome {
+    pub(super) fn live_p99(&self) -> u64 {
+        let rank = self.live_waits.len() * 99 / 100;
+        self.live_waits.get(rank).copied().unwrap_or(0)
+    }
 }
 
 enum Runner {
@@ -73,6 +80,7 @@ pub(super) struct Member<'s> {
     status_at: u64,
     completed_at: u64,
     remaining: usize,
+    ended_calls: usize,
     /// The number of backlog records received so far, and what it was when each partition was last served.
     received: usize,
     served_at: Vec<usize>,
@@ -124,7 +132,7 @@ impl<'s> Member<'s> {
             map_format: MapFormat::Compact,
             ..Setup::default()
         };
-        let mut core = Core::<Record>::with_setup(config, setup, Arc::default(), OpenGate);
+        let mut core = changed_core::<Record>(scenario.change, config, setup);
         core.set_key_hasher(names.clone(), |_, record| Some(record.key));
         for route in (0..queues.len() as u16).map(RouteId) {
             core.defer_if_blocked(route, KeySelector::Key);
@@ -167,6 +175,7 @@ impl<'s> Member<'s> {
                 .flatten()
                 .filter(|its| its.class != Class::Excess)
                 .count(),
+            ended_calls: 0,
             received: 0,
             served_at: vec![0; logs.len()],
             outcome: Outcome::default(),
@@ -199,6 +208,7 @@ impl<'s> Member<'s> {
                 self.scenario
             );
         }
+        self.outcome.live_waits.sort_unstable();
         self.outcome.drain_time = self.now;
         self.outcome.downloaded += self.client.downloaded;
         self.outcome
@@ -365,6 +375,11 @@ impl<'s> Member<'s> {
                     worker,
                     work,
                 } => self.dispatch(route, worker, work),
+                Command::TakeBack { route, worker } if !self.scenario.is_pinned => {
+                    let mut tasks = Vec::new();
+                    self.queues[route.index()].recall(&mut tasks);
+                    self.core.taken_back(route, worker, &mut tasks, self.time());
+                }
                 Command::Pause(slot) => self.client.set_paused(slot.index(), true),
                 Command::Resume(slot) => self.client.set_paused(slot.index(), false),
                 Command::Commit(plan) => self.commit(&plan),
@@ -445,15 +460,26 @@ impl<'s> Member<'s> {
             tasks,
         }: Call,
     ) -> bool {
+        self.ended_calls += 1;
+        let is_rejected =
+            self.scenario.change == Some(Change::OneRejection) && self.ended_calls == 10;
         for Task { at, payload } in &tasks {
             self.served_at[at.slot.index()] = self.received;
-            self.remaining -= usize::from(payload.class != Class::Excess);
+            self.remaining -= usize::from(payload.class != Class::Excess && !is_rejected);
         }
         self.completed_at = self.now;
         let busy = Duration::from_nanos(tasks[0].payload.call_time);
-        let mut finished = tasks
-            .iter()
-            .map(|task| TaskResult::new(task.at, Verdict::Done));
+        let mut finished = tasks.iter().map(|&Task { at, payload }| match is_rejected {
+            true => TaskResult {
+                at,
+                verdict: Verdict::Failed {
+                    payload,
+                    after: None,
+                },
+                cause: FailureCause::Pushback(Pushback::Overloaded),
+            },
+            false => TaskResult::new(at, Verdict::Done),
+        });
         match runner {
             Runner::Queue(worker) => self.take_next(route, worker, finished.next().zip(Some(busy))),
             Runner::Direct(worker) => {

@@ -3,6 +3,7 @@
 //! All bounds are judged in each run, so that none is bought with another. `KEYWAY_SCENARIOS=0..500` selects the seeds of `loss_rate`.
 
 mod client;
+mod invariance;
 mod member;
 mod plain;
 mod scenario;
@@ -12,7 +13,7 @@ use std::collections::{BTreeMap, HashMap};
 use self::client::Sizes;
 use self::member::Member;
 use self::scenario::{BUDGET, BUFFER_BYTES, Keys, MILLI, REFILL_BYTES, Record, SECOND, Scenario};
-use crate::support::seeds::selected_seeds;
+use crate::support::seeds::{assert_rare, selected_seeds};
 
 /// The time for the first fetches, which no limit on the throughput includes.
 const STARTUP_TIME: u64 = 200 * MILLI;
@@ -55,7 +56,7 @@ fn min_times(scenario: &Scenario, logs: &[Vec<Record>]) -> (u64, u64) {
 /// Returns the bounds that a scenario misses, and prints by which factor.
 fn losses(scenario: &Scenario) -> Vec<Bound> {
     let logs = scenario.logs();
-    let mut outcome = Member::new(scenario, &logs).run();
+    let outcome = Member::new(scenario, &logs).run();
     let (bytes, records) = (
         scenario.buffered_bytes(),
         logs.iter().map(Vec::len).sum::<usize>(),
@@ -63,17 +64,12 @@ fn losses(scenario: &Scenario) -> Vec<Bound> {
     let (by_workers, by_key) = min_times(scenario, &logs);
     let slack = (2 * scenario.call_millis + scenario.linger_millis) * MILLI;
     let (throughput, best_time) = match scenario.keys {
-        Keys::Overloaded => (Bound::Limit, by_key),
+        Keys::Overloaded(_) => (Bound::Limit, by_key),
         _ if scenario.backlog < 1.0 => {
             (Bound::Limit, by_workers.max(by_key) + STARTUP_TIME + slack)
         }
         _ => (Bound::Plain, plain::drain_time(scenario, &logs) + slack),
     };
-    outcome.live_waits.sort_unstable();
-    let p99 = outcome
-        .live_waits
-        .get(outcome.live_waits.len() * 99 / 100)
-        .copied();
     let (sizes, refill) = (Sizes::of(scenario), REFILL_BYTES / bytes);
     let has_few_keys = by_key > by_workers || matches!(scenario.keys, Keys::Few(..=100));
     let downloads = records * 3 / 2 + records.div_ceil(refill) * (sizes.prefetch + sizes.fetch);
@@ -90,7 +86,7 @@ fn losses(scenario: &Scenario) -> Vec<Bound> {
         ),
         (
             Bound::Latency,
-            p99.unwrap_or(0) as f64 / (2 * SECOND + slack) as f64,
+            outcome.live_p99() as f64 / (2 * SECOND + slack) as f64,
         ),
         (
             Bound::Fairness,
@@ -130,16 +126,14 @@ fn only_known_losses() {
 fn loss_rate() {
     let seeds = selected_seeds().unwrap_or(0..2_000);
     let (count, mut lost, mut by_bound) = (seeds.end - seeds.start, 0, BTreeMap::<_, u64>::new());
-    for seed in seeds {
+    for seed in seeds.clone() {
         let losses = losses(&Scenario::draw(seed));
-        lost += u64::from(!losses.is_empty());
+        lost += usize::from(!losses.is_empty());
         for bound in losses {
             *by_bound.entry(bound).or_default() += 1;
         }
     }
     println!("lost {lost} of {count} scenarios: {by_bound:?}");
     assert_eq!(by_bound.get(&Bound::Memory), None);
-    // Chance exceeds four standard deviations in fewer than one of a thousand runs.
-    let expected = count as f64 * MAX_LOSS_RATE;
-    assert!(lost as f64 <= expected + 4.0 * expected.sqrt());
+    assert_rare(lost, &seeds, MAX_LOSS_RATE);
 }

@@ -1,5 +1,6 @@
 //! Seeded scenarios in which nothing fails: backlogs, live traffic and busy keys.
 
+use crate::support::invariance::Change;
 use crate::support::seeds::{Dice, uniform};
 
 pub(super) const MILLI: u64 = 1_000_000;
@@ -45,8 +46,8 @@ pub(super) enum Keys {
     Zipf,
     /// Each key has this many consecutive records.
     Runs(usize),
-    /// There is no backlog. One key gets three times the records that it can run, beside others in its partition.
-    Overloaded,
+    /// There is no backlog. In this many partitions, one key gets three times the records that it can run, beside others.
+    Overloaded(usize),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +69,7 @@ pub(super) struct Scenario {
     pub(super) call_millis: u64,
     pub(super) batch: usize,
     pub(super) linger_millis: u64,
+    pub(super) change: Option<Change>,
 }
 
 impl Scenario {
@@ -89,7 +91,7 @@ impl Scenario {
                 Hot(0.06),
                 Zipf,
                 Runs(20),
-                Overloaded,
+                Overloaded(1),
             ]),
             backlogged: dice.pick(&[1, 2, 3, 12, 12, 48, 200]),
             backlog: dice.pick(&[0.6, 2.0, lasting]),
@@ -107,6 +109,7 @@ impl Scenario {
             call_millis: dice.pick(&[5, 20, 50, 200]),
             batch,
             linger_millis: if batch > 1 { dice.pick(&[0, 100]) } else { 0 },
+            change: None,
         }
     }
 
@@ -145,13 +148,18 @@ impl Scenario {
                 Keys::Many | Keys::Hot(_) => any,
                 Keys::Zipf => MANY_KEYS.powf(draw) as u64,
                 Keys::Runs(length) => (index / length) as u64,
-                Keys::Overloaded => {
+                Keys::Overloaded(partitions) => {
                     let (key, class) = if draw < 0.6 {
                         (0, Class::Excess)
                     } else {
                         (any, Class::Live)
                     };
-                    logs[0].push(record(key, index as u64 * call_time / 5, class, &mut dice));
+                    logs[index % partitions].push(record(
+                        key,
+                        (index / partitions) as u64 * call_time / 5,
+                        class,
+                        &mut dice,
+                    ));
                     continue;
                 }
             };

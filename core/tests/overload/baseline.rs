@@ -47,7 +47,7 @@ const DOCUMENTED_WITH_BATCHES: Sample = Sample {
 const SIGNIFICANCE: f64 = 0.001 / 4.0;
 
 /// A scenario whose first run comes close to a loss is decided by the sums of this many.
-const RUNS: u64 = 8;
+pub(super) const RUNS: u64 = 8;
 
 /// Healthy records are given up by chance, so thousands of scenarios would have a false alarm. One gets this many runs.
 const RUNS_IF_GIVEN_UP: u64 = 128;
@@ -83,7 +83,7 @@ struct Sample {
 /// What one consumer has achieved, as sums over runs.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Results {
-    runs: f64,
+    pub(super) runs: f64,
     pub(super) completed: f64,
     /// A record that is not done counts with its age at the end.
     pub(super) p99_seconds: f64,
@@ -99,7 +99,7 @@ impl Results {
         results
     }
 
-    fn add(&mut self, model: &Model, end: u32) {
+    pub(super) fn add(&mut self, model: &Model, end: u32) {
         let mut ended_at = vec![super::model::at_second(end); model.arrived.len()];
         for call in model.calls(0..end) {
             if call.record.response == Response::Done {

@@ -14,6 +14,9 @@ pub(super) enum Proxy {
     None,
     RespondsWith502,
     RespondsWith503,
+    /// The server itself is up, but what it depends on is not.
+    RespondsWith500,
+    DropsPackets,
 }
 
 impl Proxy {
@@ -25,6 +28,8 @@ impl Proxy {
             Self::None => Response::Reset,
             Self::RespondsWith502 => Response::BadGateway,
             Self::RespondsWith503 => Response::Bare503,
+            Self::RespondsWith500 => Response::Error,
+            Self::DropsPackets => Response::TimedOut,
         }
     }
 
@@ -49,6 +54,8 @@ pub(super) struct Faults {
     pub(super) noise: Option<(f64, Response)>,
     pub(super) downtimes: Vec<Downtime>,
     pub(super) proxy: Proxy,
+    /// The first call from this time on gets a 429.
+    pub(super) rejects_once_at: Option<Timestamp>,
     /// True if the calls in flight finish during a downtime.
     pub(super) is_graceful: bool,
     /// True if the duration of every fourth call is unknown, as in a report that also has a failure.
@@ -59,10 +66,13 @@ pub(super) struct Faults {
 
 impl Faults {
     /// Returns the response to a call that does not reach the server. `luck` is random, from 0 to 1.
-    pub(super) fn at_start(&self, luck: [f64; 2], now: Timestamp) -> Option<Response> {
+    pub(super) fn at_start(&mut self, luck: [f64; 2], now: Timestamp) -> Option<Response> {
         let is_hit = |down: &Downtime| down.during.contains(&now) && luck[0] <= down.share;
         match self.noise {
             _ if self.downtimes.iter().any(is_hit) => Some(self.proxy.while_down()),
+            _ if self.rejects_once_at.take_if(|at| *at <= now).is_some() => {
+                Some(Response::Rejected)
+            }
             Some((share, response)) if luck[1] <= share => Some(response),
             _ => None,
         }

@@ -1,19 +1,21 @@
-//! The consumers of the model. This one is Keyway: a real core, set up as the engine does.
+//! The consumers of the model. This one is Keyway: a real core with its ready queue, set up as the engine does.
 
-use std::sync::Arc;
+use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use keyway_core::{
     Adaptive, Arrival, BatchConfig, BufferConfig, CircuitPolicy, Command, CommitConfig, Core,
-    CoreConfig, Epoch, FailureCause, LaneNames, OpenGate, OverloadPolicy, PartitionSlot, Pushback,
-    Restored, RetryPolicy, RiderSource, RouteConfig, RouteId, RouteSetup, RouteStatus, Setup,
-    Shape, Symptom, Task, TaskResult, Timestamp, Verdict, Work, WorkerIndex, WorkerReport,
+    CoreConfig, Epoch, FailureCause, LaneNames, Next, OverloadPolicy, PartitionSlot, Pushback,
+    QueueWorker, ReadyQueue, Restored, RetryPolicy, RiderSource, RouteConfig, RouteId, RouteSetup,
+    RouteStatus, Setup, Shape, Symptom, Task, TaskResult, TimedResult, Timestamp, Verdict, Work,
+    WorkerIndex, WorkerReport,
 };
 use keyway_offsets::{KeySelector, Limits, Offset, ThresholdRatio};
 use keyway_rider::Rider;
 
 use super::model::{Record, SECOND};
 use super::server::Response;
+use crate::support::invariance::{Change, changed_core};
 
 const ROUTE: RouteId = RouteId(0);
 
@@ -68,6 +70,7 @@ pub(super) struct Settings {
     pub(super) batch: Option<usize>,
     pub(super) has_tenants: bool,
     pub(super) partitions: usize,
+    pub(super) change: Option<Change>,
 }
 
 impl Default for Settings {
@@ -79,6 +82,7 @@ impl Default for Settings {
             batch: None,
             has_tenants: false,
             partitions: 3,
+            change: None,
         }
     }
 }
@@ -120,6 +124,11 @@ pub(super) struct Keyway {
     settings: Settings,
     /// The epoch and the next offset of each partition.
     partitions: Vec<(Epoch, i64)>,
+    queue: ReadyQueue<Record>,
+    /// The pool's workers, by the id of their record.
+    workers: HashMap<u32, QueueWorker<Record>>,
+    /// The records that they have taken, and whose calls begin next.
+    taken: VecDeque<Task<Record>>,
 }
 
 impl Keyway {
@@ -141,7 +150,10 @@ impl Keyway {
             routes: vec![route],
             ..Setup::default()
         };
-        let mut core = Core::with_setup(settings.config(shape), setup, Arc::default(), OpenGate);
+        let mut core = changed_core(settings.change, settings.config(shape), setup);
+        if matches!(shape, Shape::Pool { .. }) {
+            core.use_ready_queue(ROUTE);
+        }
         if settings.has_tenants {
             let selector = KeySelector::TenantLanes {
                 tenant: KeySelector::Header("tenant".into()).into(),
@@ -165,6 +177,16 @@ impl Keyway {
             core,
             settings,
             partitions,
+            queue: ReadyQueue::default(),
+            workers: HashMap::new(),
+            taken: VecDeque::new(),
+        }
+    }
+
+    fn take_next(&mut self, mut worker: QueueWorker<Record>, result: Option<TimedResult<Record>>) {
+        if let (Next::Record(task, ()), _) = self.queue.next(&mut worker, result, |_| Some(())) {
+            self.workers.insert(task.payload.id, worker);
+            self.taken.push_back(task);
         }
     }
 
@@ -209,16 +231,23 @@ impl Consumer for Keyway {
         let (cause, after) = (self.cause(response), call.retry_after);
         let result = |Task { at, payload }: Task<Record>| {
             let verdict = match response {
+                Response::Done if payload.is_ignored => Verdict::Skipped,
                 Response::Done => Verdict::Done,
                 _ => Verdict::Failed { payload, after },
             };
             TaskResult { at, verdict, cause }
         };
         let is_error = !matches!(response, Response::Done | Response::Rejected);
+        let pool_worker = self.workers.remove(&call.tasks[0].payload.id);
+        let mut finished = Vec::from_iter(call.tasks.into_iter().map(result));
+        if let Some(worker) = pool_worker {
+            self.take_next(worker, finished.pop().zip(Some(call.took)));
+            self.queue.take_results(&mut finished, &mut Vec::new());
+        }
         let report = WorkerReport {
             route: ROUTE,
             worker: call.worker,
-            finished: call.tasks.into_iter().map(result).collect(),
+            finished,
             busy: call.took,
             slow: 1,
             batch_failed: self.settings.batch.is_some() && is_error,
@@ -235,8 +264,8 @@ impl Consumer for Keyway {
     }
 
     fn next_action(&mut self, now: Timestamp) -> Option<Action> {
-        loop {
-            match self.core.next_command()? {
+        while let Some(command) = self.core.next_command() {
+            match command {
                 Command::PassedOver { payload, .. } => return Some(Action::GiveUp(payload)),
                 Command::Dispatch {
                     work: Work::Batch(tasks),
@@ -244,13 +273,22 @@ impl Consumer for Keyway {
                     ..
                 } => return Some(Action::Call(worker, tasks)),
                 Command::Dispatch {
+                    work, worker: None, ..
+                } => drop(self.queue.push(work)),
+                Command::TakeBack { worker, .. } => {
+                    let mut tasks = Vec::new();
+                    self.queue.recall(&mut tasks);
+                    if !tasks.is_empty() {
+                        self.core.taken_back(ROUTE, worker, &mut tasks, now);
+                    }
+                }
+                Command::Dispatch {
                     work: Work::Records(mut tasks),
-                    worker,
+                    worker: worker @ Some(from),
                     ..
                 } => {
                     // Before the first report, a worker may get a second record. The engine takes it back from a slow call.
                     if tasks.len() > 1 {
-                        let from = worker.unwrap_or(WorkerIndex(0));
                         self.core
                             .taken_back(ROUTE, from, &mut tasks.split_off(1), now);
                     }
@@ -259,9 +297,13 @@ impl Consumer for Keyway {
                 _ => {}
             }
         }
+        for worker in self.queue.staff(self.core.concurrency(ROUTE)).new_workers {
+            self.take_next(worker, None);
+        }
+        Some(Action::Call(None, vec![self.taken.pop_front()?]))
     }
 
     fn status(&self) -> Option<RouteStatus> {
-        self.core.status().routes.pop()
+        self.core.status().routes.into_iter().next()
     }
 }

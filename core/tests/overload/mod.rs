@@ -5,7 +5,9 @@ mod batches;
 mod corner_cases;
 mod crashes;
 mod faults;
+mod invariance;
 mod liveness;
+mod long_incidents;
 mod member;
 mod model;
 #[cfg(feature = "mutants")]

@@ -19,6 +19,7 @@ const TENANTS: u32 = 7;
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 const REJECTION_TIME: Duration = Duration::from_millis(1);
+const SKIP_TIME: Duration = Duration::from_micros(10);
 
 /// The number of keys if each record has its own.
 pub(super) const UNIQUE: u32 = u32::MAX;
@@ -55,11 +56,15 @@ pub(super) struct Record {
     pub(super) key: u32,
     pub(super) tenant: [u8; 1],
     pub(super) is_bad: bool,
+    /// True if the handler skips it without a call.
+    pub(super) is_ignored: bool,
     pub(super) arrived_at: Timestamp,
     pub(super) calls: u32,
     /// The response to its latest call.
     pub(super) response: Response,
 }
+
+impl keyway_core::Prefetch for Record {}
 
 /// One record's part in a finished call.
 #[derive(Clone, Copy, Debug)]
@@ -98,6 +103,10 @@ pub(super) struct Model {
     pub(super) keys: u32,
     /// The fraction of the keys that is bad.
     pub(super) bad_share: f64,
+    /// The fraction of the healthy records that the handler skips.
+    pub(super) ignored_share: f64,
+    /// After this time a call fails, although the server would respond.
+    pub(super) timeout: Duration,
     pub(super) trouble: Option<Trouble>,
     pub(super) faults: Faults,
     /// How the server rejects a call beyond its capacity.
@@ -109,7 +118,7 @@ pub(super) struct Model {
     /// The arrival time and the key of each scripted record that is still to come, and whether it is bad.
     script: VecDeque<(Timestamp, u32, bool)>,
     members: Vec<Member>,
-    dependency: Dependency,
+    pub(super) dependency: Dependency,
     now: Timestamp,
     next_arrival: Timestamp,
     in_flight: Vec<Option<InFlight>>,
@@ -135,6 +144,8 @@ impl Model {
             linger: Duration::from_nanos(1),
             keys: 2_000,
             bad_share: 0.0,
+            ignored_share: 0.0,
+            timeout: Duration::MAX,
             trouble: None,
             faults: Faults::default(),
             when_full: Response::Rejected,
@@ -195,6 +206,14 @@ impl Model {
     /// Sets the records that arrive, in order of time. Each goes to the member that owns its key.
     pub(super) fn script(&mut self, records: Vec<(Timestamp, u32, bool)>) {
         (self.traffic, self.script) = (Traffic::Scripted, records.into());
+    }
+
+    /// Forgets the records so far, which must be complete, and has the script begin again.
+    pub(super) fn forget_records(&mut self) {
+        self.arrived.clear();
+        self.calls.clear();
+        self.given_up.clear();
+        self.next_arrival = self.now;
     }
 
     pub(super) fn status(&self) -> RouteStatus {
@@ -294,6 +313,8 @@ impl Model {
                 key,
                 tenant: [(key % TENANTS) as u8],
                 is_bad,
+                is_ignored: !is_bad
+                    && uniform(!self.seed - self.arrived.len() as u64) <= self.ignored_share,
                 arrived_at: self.now,
                 calls: 0,
                 response: Response::Done,
@@ -379,6 +400,9 @@ impl Model {
 
     /// Returns the response to a call, and its duration.
     fn call(&mut self, tasks: &[Task<Record>]) -> (Response, Duration) {
+        if tasks.iter().all(|task| task.payload.is_ignored) {
+            return (Response::Done, SKIP_TIME);
+        }
         let [replica, noise, draw] = self.luck(&tasks[0].payload);
         let factor = match self.spread {
             Spread::Uniform(width) => 1.0 + width * (2.0 * draw - 1.0),
@@ -410,9 +434,12 @@ impl Model {
             }
         };
         let cut_off = self.faults.cut_off(replica, took, self.now);
-        cut_off.map_or((response, took), |took| {
-            (self.faults.proxy.when_cut_off(), took)
-        })
+        match (cut_off, self.faults.proxy.when_cut_off()) {
+            (Some(_), Response::TimedOut) => (Response::TimedOut, TIMEOUT),
+            (Some(took), response) => (response, took),
+            (None, _) if took > self.timeout => (Response::TimedOut, self.timeout),
+            (None, _) => (response, took),
+        }
     }
 
     /// Takes the server down, and cuts off all its calls. Returns the result of the call that has caused it.

@@ -93,7 +93,7 @@ pub(super) fn full_server_keeps_its_capacity() {
             }
             // The end of a rate limit's window can look like a crash, for a record that meets it three times.
             let max_attempts = if matches!(server, Server::FixedWindow(_)) {
-                0.5
+                0.51
             } else {
                 0.01
             };

@@ -11,8 +11,9 @@ use keyway_core::{CircuitPolicy, Exhausted, RetryPolicy, Timestamp};
 
 use super::faults::{Downtime, Faults, Proxy};
 use super::member::{Handler, Settings};
-use super::model::{Model, SECOND, Spread};
-use super::server::{Response, TIMEOUT, Trouble, UNLIMITED};
+use super::model::{Model, SECOND, Spread, at_second};
+use super::server::{Response, Server, TIMEOUT, Trouble, UNLIMITED};
+use crate::support::invariance::Change;
 use crate::support::seeds::Dice;
 
 /// The engine's default.
@@ -81,7 +82,7 @@ enum Load {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Incident {
+pub(super) enum Incident {
     None,
     /// Each minute, a third of the replicas is down for 10 s.
     RollingDeploys,
@@ -90,21 +91,29 @@ enum Incident {
     /// The same, three times with 4 s between them.
     ThreeRestarts(f64),
     RestartEachMinute(f64),
+    /// The server queues calls before this many workers, which stall for 45 s.
+    Stall(usize),
+    /// This many records in a row are bad, and get this response.
+    BadRun(usize, Response),
+    /// The calls of this percentage of the keys hang.
+    HangingKeys(u32),
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Scenario {
     seed: u64,
     load: Load,
     keys: u32,
     is_zipf: bool,
-    latency_millis: u64,
+    pub(super) latency_millis: u64,
     spread: Spread,
     noise: Option<(f64, Response)>,
-    incident: Incident,
+    pub(super) incident: Incident,
     proxy: Proxy,
     bad_records: usize,
-    members: u32,
+    ignored_share: f64,
+    is_graceful: bool,
+    pub(super) members: u32,
     concurrency: u32,
     pub(super) settings: Settings,
     pub(super) seconds: u32,
@@ -118,6 +127,86 @@ impl Scenario {
     /// Like [`Scenario::draw`], for a sink: a few slow calls at a time, each with a batch.
     pub(super) fn draw_with_batches(seed: u64) -> Self {
         Self::draw_with(seed, Some(Dice(!seed >> 1).pick(&[10, 10, 100])))
+    }
+
+    /// Draws one long incident, often with little traffic, few lanes or slow calls.
+    pub(super) fn draw_long(seed: u64) -> Self {
+        let dice = &mut Dice(seed << 20 | 1 << 19);
+        let concurrency = dice.pick(&[4, 16, 16, 64]);
+        let defaults = match dice.pick(&Handler::ALL) {
+            Handler::Command => command_defaults(concurrency),
+            handler => Settings {
+                handler,
+                circuit: (dice.fraction() < 0.7).then(CircuitPolicy::default),
+                ..Settings::default()
+            },
+        };
+        let responses = [Response::Error, Response::BadGateway, Response::TimedOut];
+        let outage = Incident::Restart(dice.pick(&[60.0, 300.0, 300.0, 3_600.0]));
+        let bad_run = Incident::BadRun(dice.pick(&[2, 3, 5, 10, 20]), dice.pick(&responses));
+        let (stall, hangs) = (
+            Incident::Stall(dice.pick(&[2, 4])),
+            Incident::HangingKeys(dice.pick(&[10, 30, 60])),
+        );
+        let incident = dice.pick(&[outage, outage, outage, bad_run, bad_run, stall, hangs]);
+        let mut latency_millis = dice.pick(&[20, 20, 200, 2_000, 10_000]);
+        let mut keys = dice.pick(&[1, 2, 3, 4, 5, 6, 40, 100_000, 100_000]);
+        let mut rate = dice.pick(&[1.0 / 60.0, 0.04, 0.2, 1.0, 5.0]);
+        if incident == stall || incident == hangs {
+            keys = dice.pick(&[100, 1_000]);
+        }
+        if let Incident::Stall(workers) = incident {
+            latency_millis = dice.pick(&[1_500, 4_000]);
+            rate = dice.pick(&[0.3, 0.6, 1.5])
+                * records_per_second(workers as u32, None, latency_millis);
+        }
+        Self {
+            seed,
+            load: Load::Trickle(rate),
+            keys,
+            is_zipf: false,
+            latency_millis,
+            spread: Spread::Uniform(dice.pick(&[0.01, 0.5])),
+            noise: None,
+            incident,
+            proxy: dice.pick(&[
+                Proxy::None,
+                Proxy::RespondsWith502,
+                Proxy::RespondsWith503,
+                Proxy::RespondsWith500,
+                Proxy::DropsPackets,
+                Proxy::DropsPackets,
+            ]),
+            bad_records: 0,
+            ignored_share: dice.pick(&[0.0, 0.0, 0.1, 0.5]),
+            is_graceful: dice.pick(&[false, true]),
+            members: dice.pick(&[1, 1, 1, 3]),
+            concurrency,
+            settings: Settings {
+                retry: with_attempts(dice.pick(&[0, 5, 5, 5, 10])),
+                has_tenants: dice.fraction() < 0.15,
+                partitions: dice.pick(&[1, 4]),
+                batch: (dice.fraction() < 0.15).then_some(10),
+                ..defaults
+            },
+            seconds: match incident {
+                Incident::Restart(seconds) => seconds as u32 + 300,
+                Incident::BadRun(..) => 3_600,
+                _ => 900,
+            },
+        }
+    }
+
+    /// Returns the second at which the scenario begins.
+    fn start(&self) -> u32 {
+        match self.settings.change {
+            Some(Change::EarlierIncident) => 1_200,
+            _ => 0,
+        }
+    }
+
+    pub(super) fn end(&self) -> u32 {
+        self.start() + self.seconds
     }
 
     fn draw_with(seed: u64, batch: Option<usize>) -> Self {
@@ -191,6 +280,8 @@ impl Scenario {
             incident: dice.pick(&incidents),
             proxy: dice.pick(&Proxy::ALL),
             bad_records: dice.pick(&[0, 0, 1, 3]),
+            ignored_share: 0.0,
+            is_graceful: false,
             members,
             concurrency,
             settings,
@@ -209,17 +300,48 @@ impl Scenario {
         let dice = &mut Dice(!(seed << 30) >> 1);
         let mut model = Model::seeded(UNLIMITED, self.latency_millis, seed);
         (model.spread, model.settings) = (self.spread, self.settings);
-        model.trouble = Some(Trouble::Fails);
+        if self.settings.change == Some(Change::MorePartitions) {
+            model.settings.partitions *= 2;
+        }
+        model.script(Vec::new());
+        for _ in 0..self.members {
+            match is_plain {
+                true => model.join_plain(self.concurrency),
+                false => model.join(self.concurrency, Off),
+            };
+        }
+        if self.start() > 0 {
+            self.play_earlier_outage(&mut model);
+        }
+        model.ignored_share = self.ignored_share;
+        model.trouble = Some(match self.incident {
+            Incident::BadRun(_, response) => Trouble::Gets(response),
+            Incident::HangingKeys(_) => Trouble::Hangs,
+            _ => Trouble::Fails,
+        });
         // Stored records may be done within moments, so their incident comes early.
-        let first = match self.load {
-            Load::Stored(_) => dice.fraction(),
-            _ => 5.0 + 10.0 * dice.fraction(),
-        };
+        let first = f64::from(self.start())
+            + match self.load {
+                Load::Stored(_) => dice.fraction(),
+                _ => 5.0 + 10.0 * dice.fraction(),
+            };
+        if let Incident::Stall(workers) = self.incident {
+            (model.server, model.timeout) = (Server::Queues(workers), TIMEOUT);
+            model
+                .dependency
+                .stall(at_second(first as u32)..at_second(first as u32 + 45));
+        }
         model.faults = Faults {
+            is_graceful: self.is_graceful,
+            rejects_once_at: (self.settings.change == Some(Change::OneRejection))
+                .then_some(at_second(1)),
             noise: self.noise,
             proxy: self.proxy,
             downtimes: match self.incident {
-                Incident::None => Vec::new(),
+                Incident::None
+                | Incident::Stall(_)
+                | Incident::BadRun(..)
+                | Incident::HangingKeys(_) => Vec::new(),
                 Incident::RollingDeploys => downtimes((first, 60.0, 4), 10.0, 1.0 / 3.0),
                 Incident::Restart(seconds) => downtimes((first, 0.0, 1), seconds, 1.0),
                 Incident::ThreeRestarts(seconds) => {
@@ -230,14 +352,16 @@ impl Scenario {
             ..Faults::default()
         };
         model.script(self.records(dice));
-        for _ in 0..self.members {
-            match is_plain {
-                true => model.join_plain(self.concurrency),
-                false => model.join(self.concurrency, Off),
-            };
-        }
-        model.run_until(self.seconds);
+        model.run_until(self.end());
         model
+    }
+
+    /// Plays a minute of downtime among 100 records.
+    fn play_earlier_outage(&self, model: &mut Model) {
+        model.faults.proxy = self.proxy;
+        model.faults.downtimes = downtimes((10.0, 0.0, 1), 60.0, 1.0);
+        model.script((0..100).map(|key| (at_second(key), key, false)).collect());
+        model.run_until(self.start()).forget_records();
     }
 
     /// Returns the arrival time and the key of each record, and whether it is bad.
@@ -254,7 +378,7 @@ impl Scenario {
             Load::Steady => (0.4 * capacity * seconds, 2.5 / capacity),
             Load::Backlog => (1.05 * capacity * seconds, 0.0),
         };
-        let (mut second, keys) = (0.0, f64::from(self.keys));
+        let (mut second, keys) = (f64::from(self.start()), f64::from(self.keys));
         let mut records = Vec::from_iter((0..count as usize).map(|_| {
             second += gap * dice.fraction().ln().abs();
             let key = match self.is_zipf {
@@ -270,6 +394,13 @@ impl Scenario {
         // The bad records are in the first quarter, so that there is time to give them up.
         for _ in 0..self.bad_records {
             records[(dice.fraction() * count / 4.0) as usize].2 = true;
+        }
+        for (index, (_, key, is_bad)) in records.iter_mut().enumerate() {
+            *is_bad |= match self.incident {
+                Incident::BadRun(length, _) => (3..3 + length).contains(&index),
+                Incident::HangingKeys(percent) => *key % 100 < percent,
+                _ => false,
+            };
         }
         records
     }
@@ -287,13 +418,14 @@ impl fmt::Display for Scenario {
         };
         write!(
             f,
-            "seed {}: {:?} for {} s, {}{zipf} keys, {} bad | {} ms {:?}, {:?}, {:?}, proxy {:?} | {:?}{breaker}{tenants}, {} x {} x {}, \
+            "seed {}: {:?} for {} s, {}{zipf} keys, {} bad, {} skipped | {} ms {:?}, {:?}, {:?}, proxy {:?} | {:?}{breaker}{tenants}, {} x {} x {}, \
              {:?} attempts",
             self.seed,
             self.load,
             self.seconds,
             self.keys,
             self.bad_records,
+            self.ignored_share,
             self.latency_millis,
             self.spread,
             self.noise,

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::ops::Range;
 use std::time::Duration;
 
 use keyway_core::Timestamp;
@@ -18,7 +19,7 @@ pub(super) enum Server {
     FixedWindow(usize),
     /// It accepts this many calls per second, with a burst of one second.
     TokenBucket(usize),
-    /// It runs this many calls at once, and queues the others.
+    /// It runs this many calls at once, and queues the others. It also finishes those that have timed out.
     Queues(usize),
 }
 
@@ -61,6 +62,8 @@ struct Load {
     busy_until: BinaryHeap<Reverse<Timestamp>>,
     /// The time of the latest call in seconds, and how much of a rate limit was used then.
     used: (f64, f64),
+    /// No call makes progress in this time.
+    stall: Range<Timestamp>,
 }
 
 impl Load {
@@ -90,8 +93,12 @@ impl Load {
             Server::Queues(workers) if self.busy_until.len() >= workers => self.busy_until.pop()?.0,
             _ => now,
         };
-        self.busy_until.push(Reverse(starts_at.after(latency)));
-        Some(starts_at.after(latency))
+        let mut ends_at = starts_at.after(latency);
+        if ends_at > self.stall.start {
+            ends_at = ends_at.after(self.stall.end.since(starts_at.max(self.stall.start)));
+        }
+        self.busy_until.push(Reverse(ends_at));
+        Some(ends_at)
     }
 }
 
@@ -102,6 +109,10 @@ pub(super) struct Dependency {
 }
 
 impl Dependency {
+    pub(super) fn stall(&mut self, during: Range<Timestamp>) {
+        self.all.stall = during;
+    }
+
     /// Returns the response to a call, and its duration unless it is a rejection.
     pub(super) fn call(
         &mut self,

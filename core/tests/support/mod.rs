@@ -2,6 +2,7 @@
 //! result of each attempt and commit.
 
 mod commits;
+pub(crate) mod invariance;
 pub(crate) mod seeds;
 mod settings;
 mod workers;

@@ -29,3 +29,14 @@ pub(crate) fn selected_seeds() -> Option<Range<u64>> {
     let seeds = bounds.and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
     Some(seeds.expect("KEYWAY_SCENARIOS has the form 0..5000"))
 }
+
+/// Asserts that at most this `share` of the seeds was found. Chance exceeds the margin, four standard deviations, in fewer
+/// than one of a thousand runs.
+#[track_caller]
+pub(crate) fn assert_rare(found: usize, seeds: &Range<u64>, share: f64) {
+    let expected = (seeds.end - seeds.start) as f64 * share;
+    assert!(
+        found as f64 <= expected + 4.0 * expected.sqrt(),
+        "{found} of {seeds:?}"
+    );
+}
