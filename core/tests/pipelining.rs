@@ -9,6 +9,7 @@ const SLOT: PartitionSlot = PartitionSlot(0);
 /// Runs the records 0 to 4 of one key, of which 3 has no outputs. None is acknowledged.
 fn five_in_pipeline(config: CoreConfig) -> Fixture {
     let pipelining = Some(Pipelining {
+        is_skipped: |_| false,
         take_skipped: |_| false,
     });
     let mut fixture = Fixture::with_setup(

@@ -2,7 +2,8 @@
 
 use super::Core;
 use crate::base::{
-    CircuitState, Command, Gate, ResultKind, RouteId, TaskRef, Timestamp, WorkerReport,
+    CircuitState, Command, Gate, ResultKind, RouteId, TaskRef, TaskResult, Timestamp, Verdict,
+    WorkerReport,
 };
 use crate::resilience::{BreakerChange, Call, Calls, Effects};
 use crate::state::lanes::Lane;
@@ -35,8 +36,19 @@ impl<P, G: Gate<P>> Core<P, G> {
         let mut all = done.iter().chain(finished.clone().map(|its| &its.at));
         let has_retries = || all.any(|at| !self.lanes.get(at.lane).failures.is_empty());
         let records = done.len() + finished.len();
+        let is_pipelined_skip = |result: &TaskResult<P>| match (&result.verdict, self.pipelining) {
+            (
+                Verdict::Staged {
+                    payload, bytes: 0, ..
+                },
+                Some(its),
+            ) => (its.is_skipped)(payload),
+            _ => false,
+        };
         if !is_guarded
-            && finished.clone().all(|its| its.verdict.is_success())
+            && finished
+                .clone()
+                .all(|its| its.verdict.is_success() && !is_pipelined_skip(its))
             && route
                 .resilience
                 .on_successes(records, &summary, has_retries)
@@ -44,10 +56,14 @@ impl<P, G: Gate<P>> Core<P, G> {
             return;
         }
         let done = done.iter().map(|at| (*at, (ResultKind::Succeeded, None)));
-        let finished = finished.map(|its| (its.at, route.resilience.classify(its, now)));
+        let finished = finished.map(|its| match is_pipelined_skip(its) {
+            true => (its.at, (ResultKind::Skipped, None)),
+            false => (its.at, route.resilience.classify(its, now)),
+        });
         let call = |(at, (kind, symptom)): (TaskRef, _)| {
             let is_current = self.partitions[at.slot.index()].is_current(at.epoch);
-            let call = self.lanes.get(at.lane).call(at, kind, is_current);
+            let mut call = self.lanes.get(at.lane).call(at, kind, is_current);
+            route.resilience.classify_skip(&mut call);
             Call { symptom, ..call }
         };
         calls.extend(done.chain(finished).map(call));

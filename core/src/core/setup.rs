@@ -53,7 +53,9 @@ impl<P> Default for Setup<P> {
 /// [`Verdict::Staged`](crate::Verdict::Staged), with 0 bytes if it has no outputs, so that it can be rewound.
 #[derive(Debug)]
 pub struct Pipelining<P> {
-    /// Returns true if the handler has skipped the record, and removes that mark.
+    /// Returns true if the handler has skipped the record.
+    pub is_skipped: fn(&P) -> bool,
+    /// Like `is_skipped`, and removes that mark.
     pub take_skipped: fn(&P) -> bool,
 }
 

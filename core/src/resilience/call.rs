@@ -80,6 +80,17 @@ impl Resilience {
         (kind, None)
     }
 
+    /// Makes the skip of a record that has failed a success: "already done" is the usual response after a timeout. But in a
+    /// batch, a record that the handler ignores fails with the others.
+    pub(crate) fn classify_skip(&self, call: &mut Call) {
+        if call.kind == ResultKind::Skipped
+            && call.last_failure.is_some()
+            && self.config.batch.is_none()
+        {
+            call.kind = ResultKind::Succeeded;
+        }
+    }
+
     fn classify_failure(
         &self,
         cause: FailureCause,
@@ -117,9 +128,11 @@ impl Call {
     pub(super) fn attempt(&self, config: &RouteConfig, kind: FailureKind) -> Attempt {
         let retry = &config.retry;
         let is_dead_letter = match self.kind {
-            ResultKind::Succeeded | ResultKind::Skipped => return Attempt::Succeeded,
-            // After a pushback the dependency is up, but has not shown that it works.
-            ResultKind::NotStarted | ResultKind::Pushback(..) => return Attempt::NotStarted,
+            ResultKind::Succeeded => return Attempt::Succeeded,
+            // After a pushback the dependency is up, but has not shown that it works. A skip may not have called it.
+            ResultKind::NotStarted | ResultKind::Skipped | ResultKind::Pushback(..) => {
+                return Attempt::NotStarted;
+            }
             ResultKind::Failed | ResultKind::OutputsFailed => {
                 let is_last = retry.is_last(self.at.attempt);
                 return Attempt::Failed { kind, is_last };

@@ -246,6 +246,7 @@ impl Resilience {
     fn report_to_suspects(&mut self, calls: &Calls<'_>, started: u32) {
         let (is_batch, now) = (self.config.batch.is_some(), calls.now);
         let batch_size = self.is_whole_batch(calls).then_some(started);
+        let is_successful_batch = is_batch && calls.of_kind(ResultKind::Succeeded).next().is_some();
         for (position, call) in calls.each.iter().enumerate() {
             let next = calls.each.get(position + 1);
             let is_repeated = |next: &Call| next.at.lane == call.at.lane && next.kind == call.kind;
@@ -253,7 +254,8 @@ impl Resilience {
                 continue;
             }
             let result = match call.kind {
-                ResultKind::Succeeded | ResultKind::Skipped => CallResult::Success,
+                ResultKind::Succeeded => CallResult::Success,
+                ResultKind::Skipped if is_successful_batch => CallResult::Success,
                 _ if call.is_rejection() => CallResult::Rejection(calls.duration(call)),
                 ResultKind::Failed | ResultKind::GivenUp | ResultKind::DeadLetter => {
                     CallResult::Failure(calls.duration(call))
@@ -322,7 +324,7 @@ impl Resilience {
     fn report_to_breaker(&mut self, calls: &Calls<'_>) -> Option<BreakerChange> {
         let circuit = self.circuit.as_mut()?;
         for call in calls.each {
-            if matches!(call.kind, ResultKind::Succeeded | ResultKind::Skipped) {
+            if call.kind == ResultKind::Succeeded {
                 circuit.successes.add(1, call.last_failure.is_some());
             }
         }

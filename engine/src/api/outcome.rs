@@ -233,7 +233,8 @@ pub enum Outcome {
     /// ([`Route::dead_letters`](crate::Route::dead_letters)). It is complete once the broker has acknowledged the dead
     /// letter, and its lane waits until then. On a route without such a topic the record is put on hold.
     DeadLetter(Reason),
-    /// The record is skipped, and counts as complete.
+    /// The record is skipped, and counts as complete. Return this for records that you ignore: unlike a success, it does not
+    /// tell a circuit breaker that the dependency works.
     Skip,
     /// The engine stops. The record stays incomplete, and runs again after the next start.
     Stop(Reason),

@@ -119,6 +119,7 @@ fn new_core(settings: &Settings, leases: Arc<Leases>) -> EngineCore {
         filter: settings.filter.for_core(),
         chains_lanes: settings.stages_done_records,
         pipelining: settings.pipelines_outputs.then_some(Pipelining {
+            is_skipped: Message::is_skipped,
             take_skipped: Message::take_skipped,
         }),
         ledger: settings.remembers_failures.then(|| LedgerSetup {

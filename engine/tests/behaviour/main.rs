@@ -41,6 +41,7 @@ mod ordering;
 mod outputs;
 mod overload;
 mod pipelining;
+mod recovery;
 mod rejected_outputs;
 mod retention;
 mod rider_sections;

@@ -231,6 +231,10 @@ impl Message {
         Message::Shared(shared)
     }
 
+    pub(crate) fn is_skipped(&self) -> bool {
+        matches!(self, Message::Shared(shared) if lock(&shared.attachments).is_skipped)
+    }
+
     /// Removes the mark of [`Message::with_skip`], and returns true if it was set.
     pub(crate) fn take_skipped(&self) -> bool {
         match self {

@@ -93,6 +93,7 @@ impl Member {
                 mark_blamed: |record, _| record,
             }),
             pipelining: scenario.pipelines_outputs.then_some(Pipelining {
+                is_skipped: |record| record.id % 5 == 0,
                 take_skipped: |record| record.id % 5 == 0,
             }),
             routes: vec![route],
