@@ -21,6 +21,7 @@
 //!        '- otherwise                                        one (**)  growing backoff   -'
 //!
 //!   (*) but never the last two         (**) refunded if a breaker opens, unless others have succeeded meanwhile
+//!   While nothing succeeds, a route with a breaker lets only a few last attempts count (`ration`).
 //!   After a failure that took a second or more, the key's calls share a bulkhead (`suspects`).
 //! ```
 //!
@@ -35,6 +36,7 @@ mod limit;
 mod onsets;
 mod outage;
 mod probes;
+mod ration;
 mod report;
 mod starts;
 mod suspects;
@@ -85,6 +87,7 @@ pub(crate) struct Resilience {
     /// When the last backoff of a [`Charge::Victim`] ends.
     victims_due_at: Timestamp,
     has_one_host: bool,
+    rations_give_ups: bool,
 }
 
 /// A setting beyond the route's [`RouteConfig`].
@@ -108,6 +111,8 @@ pub(crate) enum Setting {
     EarlyProbes,
     /// All calls go to the same host, so no record can cause a refused connection.
     OneHost,
+    /// [Rations](ration) the records that are given up while nothing succeeds.
+    Rationing,
 }
 
 /// The policy's part of a route's status.
@@ -117,6 +122,7 @@ pub(crate) struct PolicyStatus {
     pub(crate) latency_limit: Option<u32>,
     pub(crate) circuit: Option<CircuitState>,
     pub(crate) is_fully_rejected: bool,
+    pub(crate) is_rationing: bool,
     pub(crate) suspects: usize,
     pub(crate) tenants_in_trouble: Option<usize>,
 }
@@ -135,6 +141,7 @@ impl Resilience {
             was_tripped_in_report: false,
             victims_due_at: Timestamp::ZERO,
             has_one_host: false,
+            rations_give_ups: false,
         }
     }
 
@@ -159,6 +166,7 @@ impl Resilience {
                 let circuit = circuit.get_or_insert_with(Circuit::for_dead_letters_only);
                 circuit.dead_letter_streak = Some(DeadLetterStreak::new(max));
             }
+            Setting::Rationing => self.rations_give_ups = true,
             Setting::OneHost => self.has_one_host = true,
             Setting::EarlyProbes => circuit.iter_mut().for_each(Circuit::enable_early_probes),
         }
@@ -210,6 +218,12 @@ impl Resilience {
             latency_limit: self.limit.by_latency(concurrency),
             circuit: outage.or(self.circuit.as_ref().map(Circuit::state)),
             is_fully_rejected: outage.is_some(),
+            is_rationing: !self.is_breaker_tripped()
+                && (self.outage.is_rationing()
+                    || self
+                        .tenants
+                        .as_ref()
+                        .is_some_and(|its| its.is_any_rationed())),
             suspects: self.suspects.waiting_suspects(),
             tenants_in_trouble: self.tenants.as_ref().map(|its| its.states().len()),
         }

@@ -156,6 +156,9 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
     if args.causal {
         builder = builder.causal(causal(args)?);
     }
+    if args.until_idle.is_some() {
+        builder = keyway::for_command::until_idle(builder);
+    }
     if options.guard.forbids_breakers(args) {
         builder = keyway::for_command::without_tenant_breakers(builder);
     }

@@ -77,6 +77,16 @@ impl RetryPolicy {
         grown.min(self.max.as_secs_f64())
     }
 
+    /// Returns how many attempts of a record begin within `time` of its first, up to `max`.
+    pub(crate) fn attempts_within(&self, time: Duration, max: u32) -> u32 {
+        let mut seconds = 0.0;
+        let is_last_in_time = |attempt: &u32| {
+            seconds += self.seconds_after(*attempt);
+            self.is_last(*attempt) || seconds > time.as_secs_f64()
+        };
+        (1..max).find(is_last_in_time).unwrap_or(max)
+    }
+
     /// Returns the sum of the delays between this attempt and the last one, without jitter; `None` without a limit.
     pub fn delays_from(&self, attempt: u32) -> Option<Duration> {
         let last = self.attempts?.get();

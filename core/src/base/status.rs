@@ -153,6 +153,9 @@ pub struct RouteStatus {
     /// True if `circuit` is open only because every call is rejected as overloaded.
     #[doc(hidden)]
     pub is_fully_rejected: bool,
+    /// True if records repeat their last attempt, because nothing has succeeded since they first failed.
+    #[doc(hidden)]
+    pub is_rationing: bool,
     /// The number of suspect lanes that wait for the bulkhead.
     #[doc(hidden)]
     pub suspects: usize,

@@ -85,10 +85,13 @@ impl<P, G: Gate<P>> Core<P, G> {
         if mutated(Mutant::RestForgotten) {
             arrivals.clear();
         }
+        let records = (self.stats.counters.received - received) as usize;
+        self.routes[route.index()]
+            .resilience
+            .on_arrivals(records, now);
         waits |= self.handle_gaps(slot, before, now);
         if waits {
             self.lane_queue().queue_partition(slot);
-            let records = (self.stats.counters.received - received) as usize;
             self.dispatcher()
                 .picker
                 .prioritize_arrivals(slot, records, now);

@@ -91,6 +91,8 @@ pub struct RouteSetup {
     pub has_early_probes: bool,
     /// True if all calls go to the same host.
     pub has_one_host: bool,
+    /// True if the run must end soon, even by giving up records in an outage.
+    pub is_finite: bool,
 }
 
 impl Default for RouteSetup {
@@ -103,6 +105,7 @@ impl Default for RouteSetup {
             dead_letter_streak: None,
             has_early_probes: true,
             has_one_host: false,
+            is_finite: false,
         }
     }
 }
@@ -139,6 +142,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
             if let Some(max) = own.dead_letter_streak {
                 policy.configure(Setting::DeadLetterStreak(max));
+            }
+            if !own.is_finite {
+                policy.configure(Setting::Rationing);
             }
             if own.has_one_host {
                 policy.configure(Setting::OneHost);

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use super::circuit::detector::{FailureKind, SuccessCounters};
 use super::onsets::{Attribution, MAX_VICTIM_BACKOFF};
+use super::ration::MIN_RATIONED_BACKOFF;
 use super::{Call, Calls, Resilience};
 use crate::base::{
-    EndedBatch, Mutant, Pushback, ResultKind, Split, Symptom, TaskRef, TaskResult, Timestamp,
-    Verdict, WorkerReport, mutated,
+    EndedBatch, Exhausted, Mutant, Pushback, ResultKind, Split, Symptom, TaskRef, TaskResult,
+    Timestamp, Verdict, WorkerReport, mutated,
 };
 
 /// What a call that did not succeed costs its record.
@@ -17,7 +18,7 @@ pub(crate) enum Charge {
     Pushback(Pushback),
     /// No attempt: the next one has the same number.
     Spared,
-    /// No attempt either, since another record may have caused an outage. The backoff grows, as this may be a bad record.
+    /// No attempt either, since there may be an outage. The backoff grows, as this may be a bad record.
     Victim,
     /// No attempt either, since the whole batch has failed and the record has few left.
     Batch,
@@ -90,6 +91,11 @@ impl Resilience {
             // delay the others in it, so only the failures since the last success count.
             max_steps = split.map_or(max_steps, |split| split.failures);
         }
+        let is_rationed =
+            charge.uses_attempt() && retry.is_last(attempt) && !self.admit_give_up(call, now);
+        if is_rationed {
+            charge = Charge::Victim;
+        }
         let first = batch.map_or(call.at, |its| its.first);
         let backoff = |steps: u32| {
             let attempt = steps.min(max_steps);
@@ -98,6 +104,7 @@ impl Resilience {
         let (usual, mut delay) = (backoff(attempt), Duration::ZERO);
         if charge == Charge::Victim && !mutated(Mutant::SparedRetryAtOnce) {
             delay = backoff(call.unspared_attempt()).min(MAX_VICTIM_BACKOFF);
+            delay = delay.max(MIN_RATIONED_BACKOFF * u32::from(is_rationed));
             self.victims_due_at = self.victims_due_at.max(now.after(delay));
         }
         NextCall {
@@ -105,6 +112,44 @@ impl Resilience {
             delay: delay.max(usual),
             extra_delay: delay.saturating_sub(usual),
             batch_size: batch.and_then(EndedBatch::retry_size),
+        }
+    }
+
+    /// Returns true if the [rations](super::ration) of its route and its tenant let a last attempt count, and charges them.
+    fn admit_give_up(&mut self, call: &Call, now: Timestamp) -> bool {
+        let is_rationed = self.rations_give_ups
+            && self.config.circuit.is_some()
+            && self.config.retry.exhausted != Exhausted::Stop
+            && (call.kind == ResultKind::Failed || call.is_ambiguous())
+            && call.at.attempt > 1;
+        let Some(last) = call.last_failure.filter(|_| is_rationed) else {
+            return true;
+        };
+        let of_tenant = self
+            .tenants
+            .as_mut()
+            .and_then(|its| its.outage_mut(call.tenant?));
+        let mut outages = [Some(&mut self.outage), of_tenant];
+        let is_admitted = outages
+            .iter_mut()
+            .flatten()
+            .all(|its| its.allows_give_up(call, last.first_failed_at, now));
+        for outage in outages.into_iter().flatten().filter(|_| is_admitted) {
+            outage.record_give_up(last.first_failed_at, now);
+        }
+        is_admitted
+    }
+
+    /// Counts new records.
+    #[inline]
+    pub(crate) fn on_arrivals(&mut self, records: usize, now: Timestamp) {
+        if let Some((ration, policy)) = self
+            .outage
+            .ration
+            .as_mut()
+            .zip(self.config.circuit.as_ref())
+        {
+            ration.record_arrivals(records, (policy, &self.config.retry), now);
         }
     }
 

@@ -9,12 +9,18 @@
 //! | `limit::Gap` | for how long was no call *accepted*? | the success of an earlier call does not end it |
 //! | `tenants::spread` | how many *tenants* are in trouble? | only a healthy tenant's success ends rejections |
 
+use std::ops::Range;
 use std::time::Duration;
 
+use super::Call;
+use super::ration::Ration;
 use crate::base::{Streak, Timestamp};
 
 /// Every call counts as rejected after this many rejections over this long.
 const FULLY_REJECTED: (u32, Duration) = (20, Duration::from_secs(30));
+
+/// How long after the end of an outage its calls may still time out.
+const MAX_HANG: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, Debug)]
 struct Rejections {
@@ -31,17 +37,58 @@ pub(super) struct Outage {
     /// A route counts only the batches that have failed as a whole.
     failures: u32,
     rejections: Option<Rejections>,
+    /// When the latest successful call began. One that was in flight when the dependency went down shows nothing.
+    accepted_at: Timestamp,
+    /// The longest recent time in which no successful call began. Calls that hang in it end after it.
+    longest_gap: Range<Timestamp>,
+    /// Set once a record has been given up.
+    pub(super) ration: Option<Box<Ration>>,
 }
 
 impl Outage {
     #[inline]
-    pub(super) fn record_success(&mut self, now: Timestamp) {
+    pub(super) fn record_success(&mut self, began: Timestamp, now: Timestamp) {
+        let Range { start, end } = self.longest_gap;
         *self = Self {
             succeeded_at: Some(now),
             streak: Streak(self.streak.0.wrapping_add(1)),
             failures: 0,
             rejections: None,
+            accepted_at: self.accepted_at.max(began),
+            longest_gap: match began.since(end) > end.since(start).min(MAX_HANG) {
+                true => self.accepted_at..began,
+                false => start..end,
+            },
+            ration: None,
         };
+    }
+
+    /// Returns false if the record of this last attempt must not be given up yet. It has first failed at `failed_at`.
+    pub(super) fn allows_give_up(
+        &mut self,
+        call: &Call,
+        failed_at: Timestamp,
+        now: Timestamp,
+    ) -> bool {
+        match self.accepted_at > failed_at {
+            true => {
+                failed_at < self.longest_gap.start || call.dispatched_at >= self.longest_gap.end
+            }
+            false => self.ration.as_mut().is_none_or(|its| its.request(now)),
+        }
+    }
+
+    pub(super) fn record_give_up(&mut self, failed_at: Timestamp, now: Timestamp) {
+        if self.accepted_at <= failed_at {
+            let ration = self
+                .ration
+                .get_or_insert_with(|| Box::new(Ration::new(failed_at)));
+            ration.record_give_up(now);
+        }
+    }
+
+    pub(super) fn is_rationing(&self) -> bool {
+        self.ration.as_ref().is_some_and(|its| its.is_binding())
     }
 
     pub(super) fn record_failure(&mut self) {

@@ -110,15 +110,17 @@ impl Resilience {
         let dispatches = calls
             .of_kind(ResultKind::Succeeded)
             .map(|call| call.dispatched_at);
+        let dispatched_at = dispatches.max();
+        let began = dispatched_at.unwrap_or(calls.now.before(latency.unwrap_or_default()));
         self.limit.record_successes(
             count,
-            (latency, dispatches.max()),
+            (latency, dispatched_at),
             calls.concurrency,
             calls.wall_millis,
             calls.now,
         );
         self.suspects.record_any_success(latency);
-        self.outage.record_success(calls.now);
+        self.outage.record_success(began, calls.now);
     }
 
     /// Records that a record was taken back. If it was a probe, another may start. `is_lane_idle` is false while the lane's
@@ -331,12 +333,20 @@ impl Resilience {
         let (before, successes, now) = (circuit.state(), circuit.successes, calls.now);
         // Probes count whatever their tenant.
         let tenants = self.tenants.as_ref().filter(|_| circuit.is_closed());
+        let mut is_delayed = || {
+            self.outage
+                .ration
+                .as_mut()
+                .is_some_and(|its| before == CircuitState::Closed && its.absorbs_failure(now))
+        };
         let attempts = calls.each.iter().map(|call| {
             let is_routes = tenants.is_none_or(|its| its.is_failure_routes(call.tenant));
             // Otherwise two bad records could open the breaker, which would then spare them for ever.
             let is_extra = before == CircuitState::Closed && call.is_extra_retry(&self.config);
             match call.attempt(&self.config, call.failure_kind(successes)) {
-                Attempt::Failed { .. } if !is_routes || is_extra => (call.at, Attempt::NotStarted),
+                Attempt::Failed { .. } if !is_routes || is_extra || is_delayed() => {
+                    (call.at, Attempt::NotStarted)
+                }
                 attempt => (call.at, attempt),
             }
         });

@@ -21,6 +21,7 @@ use self::spread::{FailureSpread, RejectionSpread};
 use self::state::{TenantResult, TenantState};
 use super::circuit::Circuit;
 use super::circuit::detector::Attempt;
+use super::outage::Outage;
 use super::suspects::RejectionScope;
 use crate::base::{LaneId, Mutant, Timestamp, mutated};
 
@@ -73,6 +74,14 @@ impl Tenants {
 
     pub(crate) fn states(&self) -> impl ExactSizeIterator<Item = &TenantState> {
         self.in_trouble.values()
+    }
+
+    pub(super) fn outage_mut(&mut self, tenant: TenantId) -> Option<&mut Outage> {
+        Some(&mut self.in_trouble.get_mut(&tenant)?.outage)
+    }
+
+    pub(super) fn is_any_rationed(&self) -> bool {
+        self.states().any(|state| state.outage.is_rationing())
     }
 
     /// Returns the number of tenants whose breaker is not closed.
@@ -158,8 +167,10 @@ impl Tenants {
             return;
         };
         let is_settled = self.update(tenant, |state| {
+            // The records that were kept must still find this success.
+            let was_rationed = state.outage.is_rationing();
             state.record_success(result, now);
-            state.is_settled(now)
+            state.is_settled(now) && !was_rationed
         });
         if is_settled == Some(true) {
             self.in_trouble.remove(&tenant);

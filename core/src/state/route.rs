@@ -300,6 +300,7 @@ impl<P> Route<P> {
             concurrency: self.configured_concurrency,
             circuit: policy.circuit,
             is_fully_rejected: policy.is_fully_rejected,
+            is_rationing: policy.is_rationing,
             suspects: policy.suspects,
             tenants_in_trouble: policy.tenants_in_trouble,
             leaving: self.workers.iter().filter(is_leaving).count(),

@@ -176,6 +176,8 @@ pub(super) fn noise_beside_bad_records_is_no_outage() {
                 [below("calls", 5.2)],
                 |seed| {
                     let mut model = with_bad_records(&[(200.0, rate, share)], seed);
+                    // Rationing would add calls once the traffic ends.
+                    model.settings.is_finite = true;
                     model.faults.noise = Some((noise, Response::Error));
                     [calls_per_bad_record(&mut model)]
                 },

@@ -173,6 +173,8 @@ pub(super) fn bad_records_get_exactly_their_attempts() {
                 targets,
                 |seed| {
                     let mut model = with_records(settings, topic, 3, seed);
+                    // Only a finite run gives up several records without a success.
+                    model.settings.is_finite = matches!(topic, Topic::Silent(_));
                     let calls = model.join(16, Off).run_until(60).calls(0..60);
                     let calls = calls.filter(|call| call.record.is_bad).count();
                     [

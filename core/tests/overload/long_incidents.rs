@@ -44,13 +44,9 @@ fn no_silent_stall() {
 }
 
 #[test]
-#[ignore = "soak"]
 fn five_minute_outage_gives_up_three_at_most() {
     let mut missed = 0;
-    for mut scenario in selected_seeds()
-        .unwrap_or(0..1_000)
-        .map(Scenario::draw_long)
-    {
+    for mut scenario in selected_seeds().unwrap_or(0..300).map(Scenario::draw_long) {
         (scenario.incident, scenario.seconds, scenario.members) =
             (Incident::Restart(300.0), 450, 1);
         scenario.settings.retry = with_attempts(5);
@@ -62,4 +58,30 @@ fn five_minute_outage_gives_up_three_at_most() {
         missed += u32::from(given_up > 3);
     }
     assert_eq!(missed, 0);
+}
+
+/// A finite run rations nothing.
+#[test]
+fn rationing_delays_bad_records_by_15_minutes_at_most() {
+    let mut late = Vec::new();
+    for seed in selected_seeds().unwrap_or(0..300) {
+        let mut scenario = Scenario::draw_long(seed);
+        let settings = scenario.settings;
+        if !matches!(scenario.incident, Incident::BadRun(..))
+            || settings.circuit.and(settings.retry.attempts).is_none()
+        {
+            continue;
+        }
+        scenario.settings.is_finite = true;
+        let Some(end) = end_of_bad_records(&scenario.run(0, false)) else {
+            continue;
+        };
+        (scenario.settings, scenario.seconds) = (settings, end as u32 + 15 * 60);
+        if end_of_bad_records(&scenario.run(0, false)).is_none() {
+            late.push(format!(
+                "{scenario}, which ends at {end} s without rationing"
+            ));
+        }
+    }
+    assert!(late.is_empty(), "{}", late.join("\n"));
 }

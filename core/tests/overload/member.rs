@@ -69,6 +69,7 @@ pub(super) struct Settings {
     /// A batch with a bad key is treated like that key.
     pub(super) batch: Option<usize>,
     pub(super) has_tenants: bool,
+    pub(super) is_finite: bool,
     pub(super) partitions: usize,
     pub(super) change: Option<Change>,
 }
@@ -81,6 +82,7 @@ impl Default for Settings {
             circuit: Some(CircuitPolicy::default()),
             batch: None,
             has_tenants: false,
+            is_finite: false,
             partitions: 3,
             change: None,
         }
@@ -144,6 +146,7 @@ impl Keyway {
                 ..OverloadPolicy::default()
             },
             has_one_host: settings.handler == Handler::Command,
+            is_finite: settings.is_finite,
             ..RouteSetup::default()
         };
         let setup = Setup::<Record> {

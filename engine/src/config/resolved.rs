@@ -144,6 +144,8 @@ pub(crate) struct Settings {
     pub(crate) remembers_failures: bool,
     /// Whether the command serves its admin API; `None` in the library.
     pub(crate) admin_api: Option<bool>,
+    /// True if the command stops the engine once it is idle.
+    pub(crate) ends_when_idle: bool,
     pub(crate) sequencing: Option<Sequencing>,
     pub(crate) skips_wakes: bool,
     pub(crate) filter: RecordFilter,

@@ -42,6 +42,12 @@ pub fn hidden_by_transaction(part: &PartitionStatus) -> Option<i64> {
     Some(end.saturating_sub(part.window.next))
 }
 
+/// Declares that the run ends once it is idle, so that no record waits beyond its last attempt.
+pub fn until_idle(mut builder: Builder) -> Builder {
+    builder.ends_when_idle = true;
+    builder
+}
+
 /// Lets a tenant that is down use up its attempts, instead of opening a circuit breaker of its own.
 pub fn without_tenant_breakers(mut builder: Builder) -> Builder {
     builder.key_isolation.has_no_tenant_breakers = true;

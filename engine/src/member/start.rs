@@ -164,6 +164,7 @@ fn route_setup(route: &RoutePlan, settings: &Settings) -> RouteSetup {
         has_early_probes: route.circuit.is_some_and(|its| its.has_early_probes()),
         // Only the command sets this, and it has one URL.
         has_one_host: settings.admin_api.is_some(),
+        is_finite: settings.ends_when_idle || settings.record_limit.is_some(),
     }
 }
 

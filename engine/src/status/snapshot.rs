@@ -191,6 +191,8 @@ pub struct RouteStatus {
     pub calls: usize,
     /// True if `circuit` is open only because every call is rejected as overloaded.
     pub(crate) is_fully_rejected: bool,
+    /// True if records repeat their last attempt, because nothing has succeeded since they first failed.
+    pub(crate) is_rationing: bool,
     /// Keys that are rejected or fail slowly, and wait for their share of the workers.
     pub(crate) suspects: usize,
     /// The number of tenants for which state is kept, if the route has tenants.

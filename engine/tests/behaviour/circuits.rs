@@ -177,7 +177,8 @@ fn few_poison_records_keep_breaker_closed() {
         };
         engine.feed("t", 0, key, "");
     }
-    engine.advance(120 * SECOND);
+    // Nothing else succeeds, so they are rationed at first.
+    engine.advance(16 * 60 * SECOND);
     assert_eq!((engine.buffered(), count_skipped(&engine)), (0, 20));
 }
 

@@ -13,7 +13,7 @@ struct Bucket {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Window {
+pub(crate) struct Window {
     buckets: VecDeque<Bucket>,
     attempts: u32,
     failed: u32,
@@ -21,7 +21,7 @@ pub(super) struct Window {
 
 impl Window {
     /// Records one attempt, and evicts those that the policy no longer counts.
-    pub(super) fn record(&mut self, failed: bool, policy: &CircuitPolicy, now: Timestamp) {
+    pub(crate) fn record(&mut self, failed: bool, policy: &CircuitPolicy, now: Timestamp) {
         match self.buckets.back_mut() {
             Some(last) if last.at == now && last.failed == failed => last.attempts += 1,
             _ => self.buckets.push_back(Bucket {
@@ -48,11 +48,11 @@ impl Window {
     }
 
     /// Returns true if the window has enough attempts, and their failure rate is at the threshold or above.
-    pub(super) fn exceeds_failure_rate(&self, policy: &CircuitPolicy) -> bool {
+    pub(crate) fn exceeds_failure_rate(&self, policy: &CircuitPolicy) -> bool {
         self.attempts >= policy.at_least && policy.exceeds_rate(self.failed, self.attempts)
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.buckets.clear();
         (self.attempts, self.failed) = (0, 0);
     }

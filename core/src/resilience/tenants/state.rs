@@ -63,7 +63,7 @@ impl RecentLanes {
 pub(crate) struct TenantState {
     circuit: Circuit,
     /// Batches with other tenants count as one failure together.
-    outage: Outage,
+    pub(super) outage: Outage,
     /// The lanes whose first attempt has failed since the last success began.
     failed_lanes: RecentLanes,
     rejected_lanes: RecentLanes,
@@ -162,7 +162,7 @@ impl TenantState {
 
     /// Returns true if there is nothing to remember for a tenant without records.
     pub(super) fn is_outdated(&self, now: Timestamp) -> bool {
-        let memory = match self.circuit.has_dead_letter_streak() {
+        let memory = match self.circuit.has_dead_letter_streak() || self.outage.ration.is_some() {
             true => STREAK_MEMORY,
             false => MEMORY,
         };
@@ -226,7 +226,7 @@ impl TenantState {
     }
 
     pub(super) fn record_success(&mut self, result: &TenantResult, now: Timestamp) {
-        self.outage.record_success(now);
+        self.outage.record_success(result.started_at, now);
         self.was_in_failed_batch = false;
         // A slow call that began before an outage says nothing about it.
         self.failed_lanes

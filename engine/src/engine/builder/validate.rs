@@ -292,6 +292,7 @@ impl Builder {
                 log_keys: self.log_keys,
                 remembers_failures: self.remembers_failures,
                 admin_api: self.admin_api,
+                ends_when_idle: self.ends_when_idle,
                 sequencing,
                 skips_wakes: self.skips_wakes,
                 filter: self.filter,

@@ -57,6 +57,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
                 .map(|state| CircuitStatus::of(state, self.now)),
             leaving: route.leaving,
             is_fully_rejected: route.is_fully_rejected,
+            is_rationing: route.is_rationing,
             suspects: route.suspects,
             tenants_in_trouble: route.tenants_in_trouble,
             batch_limit: self.view.core.batch_limit(route.route, self.now),

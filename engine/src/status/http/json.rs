@@ -167,6 +167,7 @@ fn route_json((route, letters): (&RouteStatus, &Option<String>)) -> Value {
         "limit_reason": route.limit_reason_name(),
         "latency_limit": route.latency_limit,
         "all_rejected": route.is_fully_rejected,
+        "give_ups_rationed": route.is_rationing,
         "suspects": route.suspects,
         "tenants_in_trouble": route.tenants_in_trouble,
         "tenants_in_trouble_limit": route.tenants_in_trouble.map(|_| MAX_TENANTS_IN_TROUBLE),

@@ -31,6 +31,9 @@ pub(super) fn explain(mut verdict: Verdict, status: &Status) -> Verdict {
     {
         "Every call is rejected as overloaded".clone_into(&mut verdict.headline);
     }
+    if status.keys_failing() > 0 && status.routes.iter().any(|route| route.is_rationing) {
+        verdict.explanation += " This may be an outage, so only a few records are given up until a call succeeds, for up to 15 minutes.";
+    }
     if let Some(reason) = reason {
         let words = WaitWords::of(reason);
         verdict.reason = Some(words.name);

@@ -170,7 +170,8 @@ fn poison_record_does_not_keep_the_breaker_open() {
         let key = String::from_utf8_lossy(probe.key.as_deref().expect("a key"));
         service.break_keys(&key, Fault::Fails);
     }
-    engine.advance(MINUTE);
+    // The second is rationed.
+    engine.advance(2 * MINUTE);
     assert_eq!(
         (service.remaining("big"), engine.dead_letters().len()),
         (2, 2)
