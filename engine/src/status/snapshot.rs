@@ -322,6 +322,8 @@ pub struct PartitionStatus {
     pub(crate) paused_by_delay: bool,
     /// True if it is paused only until the buffers are next refilled.
     pub(crate) awaits_refill: bool,
+    /// The lowest offset that has failed, and blocks its key.
+    pub(crate) first_failing: Option<i64>,
     /// The number of its records that are not due yet.
     pub(crate) delayed: u64,
     /// How much of the retention the oldest incomplete record has used, if that record is stuck or loses ground.

@@ -124,3 +124,19 @@ fn rationing_has_exceptions() {
         |builder: Builder| builder.retry(Retry::every(SECOND).attempts(1, Exhausted::DeadLetter));
     assert_eq!(dead_letters("bad", once), 3);
 }
+
+#[test]
+fn blocked_lanes_are_named() {
+    let (mut engine, _) = start(|builder| builder);
+    for value in ["bad", "", ""] {
+        engine.feed_all("t", 0, (0..6).map(|key| (key.to_string(), value)));
+    }
+    engine.advance(2 * MINUTE);
+    for _ in 0..10 {
+        let explanation = explanation(engine.advance(SECOND));
+        assert!(
+            explanation.contains("give them up, beginning with t-0 at offset"),
+            "{explanation}"
+        );
+    }
+}

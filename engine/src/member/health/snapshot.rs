@@ -110,6 +110,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
             paused: part.paused,
             paused_by_delay: part.paused_by_delay,
             awaits_refill: part.awaits_refill,
+            first_failing: lanes.failing.iter().min().map(|offset| offset.get()),
             // The core also shows a partition as paused by the user while it is being prepared.
             paused_by_user: part.paused_by_user
                 && self.view.partitions.is_paused_by_user(partition),

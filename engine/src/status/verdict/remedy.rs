@@ -1,8 +1,8 @@
-//! Tells blocked calls from slow ones. More concurrency helps slow calls, but only adds to those that wait for a lock.
+//! The remedies that name a record, and how blocked calls are told from slow ones. More concurrency helps slow calls, but only adds to those that wait for a lock.
 
 use std::time::Duration;
 
-use keyway_core::WaitReason;
+use keyway_core::{RouteId, WaitReason};
 
 use super::EVIDENCE_GRACE;
 use super::wording::time;
@@ -17,6 +17,9 @@ const INITIAL_CALL_TIME: Duration = Duration::from_secs(30);
 /// The number of samples that the usual duration is estimated from.
 const ESTIMATE_SAMPLES: usize = 30;
 
+/// The max number of failing records that a remedy names. The log has more.
+const MAX_NAMED_RECORDS: usize = 3;
+
 /// Returns what an operator can do about records that wait for this reason.
 pub(in crate::status) fn remedy(status: &Status, reason: WaitReason) -> String {
     let awaits_calls = matches!(
@@ -30,7 +33,30 @@ pub(in crate::status) fn remedy(status: &Status, reason: WaitReason) -> String {
             call.partition,
             call.offset
         ),
+        _ if reason == WaitReason::CircuitBreaker => {
+            status.waiting.remedy(reason).to_owned() + &if_records_are_bad(status)
+        }
         _ => status.waiting.remedy(reason).to_owned(),
+    }
+}
+
+/// Returns the remedy for an open breaker whose probes find only bad records. That can't be told from an outage.
+fn if_records_are_bad(status: &Status) -> String {
+    let is_open = |route: RouteId| status.routes[route.index()].is_circuit_open();
+    let parts = status.partitions.iter().filter(|part| is_open(part.route));
+    let places = parts.filter_map(|part| {
+        Some(format!(
+            "{} at offset {}",
+            part.partition, part.first_failing?
+        ))
+    });
+    let places = Vec::from_iter(places.take(MAX_NAMED_RECORDS));
+    match places.is_empty() {
+        true => String::new(),
+        false => format!(
+            " If it works, bad records block all keys: give them up, beginning with {}.",
+            places.join(", ")
+        ),
     }
 }
 
