@@ -22,7 +22,8 @@
 //!
 //!   (*) but never the last two         (**) refunded if a breaker opens, unless others have succeeded meanwhile
 //!   While nothing succeeds, a route with a breaker lets only a few last attempts count (`ration`).
-//!   After a failure that took a second or more, the key's calls share a bulkhead (`suspects`).
+//!   After a failure that took a second or more, the key's calls share a bulkhead (`suspects`). If most calls fail
+//!   that slowly, the route makes fewer (`limit`).
 //! ```
 //!
 //! `call` classifies a result, `report` passes it to the parts above and to `outage`, and `attempts` decides its line. `starts`,

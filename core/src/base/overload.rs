@@ -104,4 +104,6 @@ pub enum LimitReason {
     Rejections,
     /// The dependency's latency, with [`Adaptive::Enforce`].
     Latency,
+    /// Most calls have timed out, or failed as slowly.
+    Timeouts,
 }

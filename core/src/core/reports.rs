@@ -28,6 +28,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             is_retried_whole,
             concurrency: route.concurrency(),
             max_running: route.max_running_records(),
+            in_flight: 0,
             wall_millis: self.stats.wall().millis(now),
             now,
         };
@@ -68,6 +69,10 @@ impl<P, G: Gate<P>> Core<P, G> {
         };
         calls.extend(done.chain(finished).map(call));
         summary.each = calls;
+        if calls.iter().any(|call| call.kind == ResultKind::Failed) {
+            // Only a pool's runs still count after their report.
+            summary.in_flight = route.calls() + u32::from(!route.has_runs());
+        }
         let effects = {
             let mut tenants = self.lanes.iter().filter_map(|lane| lane.tenant);
             route.resilience.on_report(&summary, &mut tenants)

@@ -51,6 +51,8 @@ pub(crate) struct Calls<'a> {
     /// The route's concurrency, and how many records can be in calls at once.
     pub(crate) concurrency: u32,
     pub(crate) max_running: usize,
+    /// The calls in flight, these included. It is counted only if one has failed.
+    pub(crate) in_flight: u32,
     pub(crate) wall_millis: i64,
     pub(crate) now: Timestamp,
 }

@@ -1,14 +1,16 @@
-//! The concurrency limit in force on a route: the lowest of the configured one, and those by rejections and by latency.
+//! The concurrency limit in force on a route: the lowest of the configured one, and those by rejections, timeouts and latency.
 
 pub(crate) mod latency;
 mod noise;
 pub(crate) mod rejections;
+pub(crate) mod timeouts;
 
 use std::time::Duration;
 
 use self::latency::LatencyLimit;
 use self::noise::{Noise, Phase};
 use self::rejections::{RecentSuccesses, RejectionLimit};
+use self::timeouts::TimeoutLimit;
 use super::Call;
 use super::outage::Outage;
 use crate::base::{Adaptive, CircuitState, LimitReason, Mutant, Timestamp, mutated};
@@ -42,6 +44,7 @@ pub(crate) struct ConcurrencyLimit {
     recent: RecentSuccesses,
     by_rejections: Option<RejectionLimit>,
     by_latency: Option<LatencyLimit>,
+    pub(super) by_timeouts: TimeoutLimit,
     noise: Noise,
     gap: Option<Gap>,
     /// When the latest gap was taken for a restart, and until when that is known to be wrong.
@@ -61,7 +64,10 @@ impl ConcurrencyLimit {
     /// Returns true if there is nothing to track, as on most routes.
     #[inline]
     pub(crate) fn is_unused(&self) -> bool {
-        self.forget_at.is_none() && self.by_latency.is_none()
+        self.forget_at.is_none()
+            && self.by_latency.is_none()
+            && self.by_timeouts.limit().is_none()
+            && !self.is_in_force
     }
 
     fn enforced_by_latency(&self, ceiling: u32) -> Option<u32> {
@@ -74,14 +80,15 @@ impl ConcurrencyLimit {
         self.is_in_force
     }
 
-    /// Returns true if another call may start beside `calls`.
-    pub(crate) fn allows(&self, calls: u32, ceiling: u32) -> bool {
+    /// Returns true if another call may start beside `calls`. A probe does not wait for the calls that hang.
+    pub(crate) fn allows(&self, calls: u32, ceiling: u32, is_probe: bool) -> bool {
         self.by_rejections
             .as_ref()
             .is_none_or(|limit| limit.allows(calls))
             && self
                 .enforced_by_latency(ceiling)
                 .is_none_or(|limit| calls < limit)
+            && (is_probe || self.by_timeouts.limit().is_none_or(|limit| calls < limit))
     }
 
     #[inline]
@@ -255,7 +262,9 @@ impl ConcurrencyLimit {
 
     /// Puts the limit in force if it is needed, or lifts it. Returns true if it has come into force.
     pub(crate) fn update_force(&mut self, ceiling: u32) -> bool {
-        let is_needed = self.by_rejections.is_some() || self.enforced_by_latency(ceiling).is_some();
+        let is_needed = self.by_rejections.is_some()
+            || self.by_timeouts.limit().is_some()
+            || self.enforced_by_latency(ceiling).is_some();
         !std::mem::replace(&mut self.is_in_force, is_needed) && is_needed
     }
 
@@ -296,6 +305,11 @@ impl ConcurrencyLimit {
         by_rejections
             .into_iter()
             .chain(by_latency)
+            .chain(
+                self.by_timeouts
+                    .limit()
+                    .map(|limit| (limit.into(), LimitReason::Timeouts)),
+            )
             .fold(configured, lower)
     }
 

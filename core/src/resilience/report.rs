@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use super::circuit::detector::{Attempt, FailureKind};
 use super::circuit::{Circuit, FailureEffect};
+use super::limit::timeouts::Timing;
 use super::suspects::{CallResult, LaneResult, RejectionScope};
 use super::tenants::TenantId;
 use super::tenants::state::TenantResult;
-use super::{Call, Calls, Resilience};
+use super::{Call, Calls, Resilience, SLOW_FAILURE};
 use crate::base::{CircuitState, Mutant, Pushback, ResultKind, Timestamp, mutated};
 
 /// What the caller has to do after a report.
@@ -66,9 +67,14 @@ impl Resilience {
             Duration::ZERO
         };
         self.count_successes(successes, &Calls { busy, ..*calls });
+        self.report_timeouts(calls);
+        let breaker = self.report_to_breaker(calls);
+        if let Some(BreakerChange::Opened(_)) = breaker {
+            self.limit.by_timeouts.halve_if_timing_out(calls.now);
+        }
         Effects {
             opened_tenants,
-            breaker: self.report_to_breaker(calls),
+            breaker,
             has_recovered: self.take_recovery(calls),
         }
     }
@@ -117,6 +123,13 @@ impl Resilience {
             (latency, dispatched_at),
             calls.concurrency,
             calls.wall_millis,
+            calls.now,
+        );
+        let took = latency.unwrap_or(calls.now.since(began));
+        self.limit.by_timeouts.record_successes(
+            count,
+            Timing { began, took },
+            calls.concurrency,
             calls.now,
         );
         self.suspects.record_any_success(latency);
@@ -299,6 +312,30 @@ impl Resilience {
         }
         if self.suspects.take_new_evidence() {
             self.limit.undo_decreases(now);
+        }
+    }
+
+    /// Passes the route's slow failures to its limit. Probes are too few to be the cause of theirs.
+    fn report_timeouts(&mut self, calls: &Calls<'_>) {
+        let max_calls = match self.config.batch {
+            _ if self.is_breaker_tripped() => 0,
+            Some(_) => calls.batch_failed.into(),
+            None => usize::MAX,
+        };
+        for call in calls.of_kind(ResultKind::Failed).take(max_calls) {
+            let (began, took) = (call.dispatched_at, calls.duration(call));
+            if took >= SLOW_FAILURE
+                && self.tenants.as_ref().is_none_or(|its| {
+                    its.is_failure_routes(call.tenant) || its.may_be_route_outage()
+                })
+            {
+                self.limit.by_timeouts.record_failure(
+                    Timing { began, took },
+                    (calls.in_flight, calls.concurrency),
+                    self.config.circuit,
+                    calls.now,
+                );
+            }
         }
     }
 

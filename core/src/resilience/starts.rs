@@ -14,7 +14,11 @@ impl Resilience {
             .as_ref()
             .map_or(u32::MAX, Circuit::allowed_calls);
         match self.limit.is_in_force() {
-            true => by_breaker.min(self.limit.allows(calls(), concurrency).into()),
+            true => by_breaker.min(
+                self.limit
+                    .allows(calls(), concurrency, self.is_breaker_tripped())
+                    .into(),
+            ),
             false => by_breaker,
         }
     }
@@ -25,7 +29,7 @@ impl Resilience {
         circuit.is_none_or(|its| its.allowed_calls() > 0 || its.next_scheduled_probe() <= until)
     }
 
-    /// Returns true while rejections or latency limit the concurrency.
+    /// Returns true while rejections, timeouts or latency limit the concurrency.
     #[inline]
     pub(crate) fn limits_concurrency(&self) -> bool {
         self.limit.is_in_force()

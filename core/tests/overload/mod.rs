@@ -19,6 +19,7 @@ mod plain;
 mod scenario;
 mod scenes;
 mod server;
+mod timeouts;
 
 use std::ops::Range;
 use std::time::Duration;

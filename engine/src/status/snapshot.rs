@@ -202,7 +202,7 @@ pub struct RouteStatus {
 }
 
 /// The names of [`LimitReason`], in the status and the metrics.
-pub(crate) const LIMIT_REASONS: [&str; 3] = ["configured", "rejections", "latency"];
+pub(crate) const LIMIT_REASONS: [&str; 4] = ["configured", "rejections", "latency", "timeouts"];
 
 /// Returns the name of the setting that raises a limit on batches.
 pub(crate) fn batch_setting(limit: BatchLimit) -> &'static str {
@@ -217,10 +217,11 @@ pub(crate) fn batch_setting(limit: BatchLimit) -> &'static str {
 
 impl RouteStatus {
     pub(crate) fn limit_reason_name(&self) -> &'static str {
-        let [configured, rejections, latency] = LIMIT_REASONS;
+        let [configured, rejections, latency, timeouts] = LIMIT_REASONS;
         match self.limit_reason {
             LimitReason::Rejections => rejections,
             LimitReason::Latency => latency,
+            LimitReason::Timeouts => timeouts,
             _ => configured,
         }
     }

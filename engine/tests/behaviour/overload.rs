@@ -395,7 +395,8 @@ fn hanging_keys_wait_as_suspects() {
         let status = engine.feed("t", 0, "healthy", "").advance(SECOND).status();
         assert!(second < 6 || status.completed == second + 1, "{second} s");
     }
-    let status = json_of(&mut engine, "/status");
+    // Past the backoff of a call that has just timed out.
+    let status = json_of(engine.advance(SECOND / 2), "/status");
     assert_json_contains(&status["routes"][0], json!({"calls": 4, "suspects": 6}));
 }
 

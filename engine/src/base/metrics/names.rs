@@ -189,7 +189,7 @@ metrics! {
     /// Limit by latency, whether observed or enforced. Without `adaptive`, the configured limit.
     CALLS_LATENCY_LIMIT = "keyway_calls_latency_limit", Gauge [topic];
     /// Routes, by what sets their concurrency limit.
-    ROUTES_LIMITED = "keyway_routes_limited", Gauge [reason: configured rejections latency];
+    ROUTES_LIMITED = "keyway_routes_limited", Gauge [reason: configured rejections latency timeouts];
     /// Times that a record's call was rejected as overloaded.
     CALLS_OVERLOADED = "keyway_calls_overloaded_total", Counter;
     /// Times that a handler postponed a record, or a dependency was unavailable.

@@ -1,0 +1,130 @@
+//! A server that queues calls beyond their timeout, and the hangs that look like it.
+
+use keyway_core::Adaptive::Off;
+use keyway_core::LimitReason;
+
+use super::faults::Proxy;
+use super::member::Settings;
+use super::model::{Model, SECOND, Spread, Traffic, at_second};
+use super::scenario::{BACKOFF, command_defaults, downtimes, with_attempts};
+use super::scenes::{Scenes, at_least, below};
+use super::server::{Server, Trouble, UNLIMITED};
+
+fn all_settings() -> [(&'static str, Settings); 4] {
+    let library = Settings {
+        retry: BACKOFF,
+        ..Settings::default()
+    };
+    [
+        (
+            "command",
+            Settings {
+                retry: with_attempts(10),
+                ..command_defaults(64)
+            },
+        ),
+        ("breaker", library),
+        (
+            "tenants",
+            Settings {
+                has_tenants: true,
+                ..library
+            },
+        ),
+        (
+            "no breaker",
+            Settings {
+                circuit: None,
+                ..library
+            },
+        ),
+    ]
+}
+
+/// The calls a second that [`small_server`] completes.
+const CAPACITY: f64 = 4.0 / 1.5;
+
+fn small_server(settings: Settings, seed: u64) -> Model {
+    let mut model = Model::seeded(Server::Queues(4), 1_500, seed);
+    (model.settings, model.timeout) = (settings, 20 * SECOND);
+    model
+}
+
+#[test]
+fn stalled_server_is_caught_up_with() {
+    let mut scenes = Scenes::default();
+    for (name, settings) in all_settings() {
+        scenes.play(
+            name,
+            [below("backlog", 10.0), below("given up", 0.1)],
+            |seed| {
+                let mut model = small_server(settings, seed);
+                model.traffic = Traffic::Live(0.62 * CAPACITY);
+                model.dependency.stall(at_second(30)..at_second(75));
+                let (done, _) = model.join(64, Off).run_until(435).rates(0..435);
+                [
+                    model.arrived.len() as f64 - (435.0 * done).round(),
+                    model.given_up.len() as f64,
+                ]
+            },
+        );
+    }
+    scenes.assert_met();
+}
+
+#[test]
+fn backlog_uses_a_queueing_server() {
+    let mut scenes = Scenes::default();
+    for (name, settings) in all_settings() {
+        for (members, spread) in [
+            (1, Spread::Uniform(0.01)),
+            (3, Spread::Uniform(0.01)),
+            (3, Spread::Exponential),
+        ] {
+            scenes.play(
+                &format!("{name}, {members} members, {spread:?}"),
+                [at_least("capacity", 0.7)],
+                |seed| {
+                    let mut model = small_server(settings, seed);
+                    model.spread = spread;
+                    for _ in 0..members {
+                        model.join(64, Off);
+                    }
+                    [model.run_until(1_800).rates(0..1_800).0 / CAPACITY]
+                },
+            );
+        }
+    }
+    scenes.assert_met();
+}
+
+#[test]
+fn plain_hang_leaves_no_limit() {
+    for (name, settings) in all_settings() {
+        for seconds in [40, 300, 3_600] {
+            let mut model = Model::seeded(UNLIMITED, 200, 1);
+            (model.settings, model.faults.proxy) = (settings, Proxy::DropsPackets);
+            model.faults.downtimes = downtimes((5.0, 0.0, 1), seconds.into(), 1.0);
+            // The last calls that hang take 30 s more.
+            let end = 5 + seconds + 40;
+            let (rate, _) = model.join(64, Off).run_until(end + 5).rates(end..end + 5);
+            assert!(rate > 0.9 * 320.0, "{name}, {seconds} s: {rate}");
+        }
+    }
+}
+
+#[test]
+fn hanging_keys_lower_no_limit() {
+    for (name, settings) in all_settings() {
+        for share in [0.1, 0.4, 0.7] {
+            let mut model = Model::seeded(UNLIMITED, 200, 1);
+            (model.settings, model.bad_share, model.trouble) =
+                (settings, share, Some(Trouble::Hangs));
+            model.join(64, Off);
+            let is_limited = |second: &u32| {
+                model.run_until(*second).status().limit_reason != LimitReason::Configured
+            };
+            assert_eq!((0..600).find(is_limited), None, "{name}, {share}");
+        }
+    }
+}
