@@ -219,6 +219,29 @@ fn noise_does_not_keep_the_limit_low() {
 }
 
 #[test]
+fn unlimited_server_is_used_at_any_latency() {
+    for millis in [1, 10, 100, 500, 1_000, 3_000, 5_000, 10_000] {
+        for (ceiling, spread) in [
+            (64, Spread::Uniform(0.01)),
+            (64, Spread::Exponential),
+            (256, Spread::Uniform(0.5)),
+        ] {
+            let mut model = Model::new(Server::Queues(10_000), millis);
+            model.spread = spread;
+            // The limit begins at four calls.
+            let measured = 2 + 60 * millis as u32 / 1_000..3 + 200 * millis as u32 / 1_000;
+            model.join(ceiling, Enforce).run_until(measured.end);
+            assert_rates(
+                &model,
+                measured,
+                0.8 * f64::from(ceiling) * 1e3 / millis as f64,
+                0.0,
+            );
+        }
+    }
+}
+
+#[test]
 fn slow_tail_is_no_congestion() {
     for (fraction, ceiling) in [(0.02, 24), (0.1, 24), (0.1, 200)] {
         let [without, with] = [Off, Enforce].map(|adaptive| {

@@ -35,8 +35,12 @@ const CONGESTED_RATIO: f64 = 1.45;
 /// The min number of calls, and the min time, that a round measures.
 const MIN_SAMPLE: (f64, Duration) = (16.0, Duration::from_millis(100));
 
-/// The time between two probes, in milliseconds.
+/// The min time between two probes, in milliseconds.
 const PROBE_INTERVAL_MILLIS: i64 = 20_000;
+
+/// With slow calls, the interval doubles until it has this many round trips: enough to regain what a probe has taken. Powers of
+/// two keep the probes of members together.
+const ROUND_TRIPS_PER_PROBE: u128 = 40;
 
 /// The max number of reports that a round keeps: its latest.
 const MAX_REPORTS: usize = 1_024;
@@ -145,7 +149,18 @@ impl LatencyLimit {
         now: Timestamp,
     ) {
         let probe = wall_millis.div_euclid(PROBE_INTERVAL_MILLIS);
-        if self.probe.replace(probe).is_some_and(|last| last != probe)
+        let latency = if self.latency.is_zero() {
+            mean
+        } else {
+            self.latency
+        };
+        let intervals =
+            (ROUND_TRIPS_PER_PROBE * latency.as_millis()).div_ceil(PROBE_INTERVAL_MILLIS as u128);
+        let doublings = intervals.next_power_of_two().ilog2().min(i64::BITS - 1);
+        if self
+            .probe
+            .replace(probe)
+            .is_some_and(|last| last >> doublings != probe >> doublings)
             && self.enforced(ceiling).is_some()
         {
             (self.baseline, self.congestion, self.is_probing) = (f64::INFINITY, None, true);
