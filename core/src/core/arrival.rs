@@ -21,7 +21,6 @@ use crate::state::lanes::{Awaits, Waiting};
 use crate::state::partition::{Partition, Phase};
 use crate::state::route::Route;
 use crate::state::route::merge::Merge;
-use crate::steps::admission::is_metered;
 use crate::steps::back_pressure::review::{Consumption, RESUME_TIME};
 use crate::steps::deferral::arrival::Intercepted;
 
@@ -417,12 +416,13 @@ impl<P, G: Gate<P>> Core<P, G> {
         let has_filled = self.buffers.state.is_filling() && self.buffers.are_at_pause_threshold();
         if has_filled || now >= self.buffer_deadline() {
             self.update_share_mode();
-            let routes = Vec::from_iter(self.routes.iter().map(|route| self.consumption(route)));
+            let routes =
+                Vec::from_iter(self.routes.iter().map(|route| self.consumption(route, now)));
             self.back_pressure().review(&routes, now);
         }
     }
 
-    fn consumption(&self, route: &Route<P>) -> Consumption {
+    fn consumption(&self, route: &Route<P>, now: Timestamp) -> Consumption {
         if !self.awaiting_causes.is_empty() {
             return Consumption::Gated;
         }
@@ -431,7 +431,8 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         // Behind a rate limit, a circuit breaker or slow writes, the duration of calls says nothing about how long records last.
         let is_unlimited = route.service.is_measured()
-            && !is_metered(route, &self.rate_limiter)
+            && !route.is_throttled(now)
+            && route.shedding.policy().delay.is_zero()
             && !self.outputs.are_full();
         let per_worker =
             route.service.attempts_within(RESUME_TIME) as usize * usize::from(is_unlimited);

@@ -128,6 +128,8 @@ pub(crate) struct Suspects {
     lists: [VecDeque<LaneIndex>; WaitList::ALL.len()],
     /// The time of the latest rejection or slow failure, until it is forgotten.
     troubled_at: Option<Timestamp>,
+    /// True if a slow failure is among those.
+    pub(super) has_hung: bool,
     /// The duration of the latest successful call that was timed.
     success_time: Duration,
 }
@@ -267,6 +269,7 @@ impl Suspects {
         let wasted = result.wasted_time();
         if result.is_rejection() || wasted.is_some() {
             self.troubled_at = Some(now);
+            self.has_hung |= wasted.is_some();
         } else if !self.is_active() {
             return false;
         }

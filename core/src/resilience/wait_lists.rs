@@ -87,6 +87,16 @@ impl Resilience {
         self.suspects.history(lane).runs_alone(now)
     }
 
+    #[inline]
+    pub(crate) fn has_hanging_batches(&self) -> bool {
+        self.suspects.has_hung && self.config.batch.is_some()
+    }
+
+    /// Returns true if the lane's history keeps it out of the ready queue, or out of shared batches.
+    pub(crate) fn is_kept_apart(&self, lane: LaneId, now: Timestamp) -> bool {
+        self.separates_suspects() && self.batch_partner(lane, now) != Some(BatchPartner::Ready)
+    }
+
     /// Returns true if lanes of these tenants may share a batch.
     pub(crate) fn may_share_batch(
         &self,

@@ -35,6 +35,9 @@ const SLOW_CALL: Duration = Duration::from_millis(3);
 /// The same for each record of a batch.
 const SLOW_BATCH_RECORD: Duration = Duration::from_micros(40);
 
+/// A rate limit binds for this long after its latest delay.
+const RATE_LIMIT_MEMORY: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 pub(crate) struct Route<P> {
     pub(crate) config: RouteConfig,
@@ -60,6 +63,7 @@ pub(crate) struct Route<P> {
     extra_concurrency: u32,
     pub(crate) queue: RouteQueue,
     pub(crate) priorities: Priorities,
+    rate_limited_until: Timestamp,
     /// Set if the records of a partition start one after the other.
     pub(crate) sequencing: Option<Sequencing>,
     pub(crate) batching: Batching,
@@ -89,6 +93,7 @@ impl<P> Route<P> {
             extra_concurrency: 0,
             queue: RouteQueue::default(),
             priorities: Priorities::default(),
+            rate_limited_until: Timestamp::ZERO,
             sequencing: None,
             batching: Batching::default(),
         }
@@ -99,6 +104,17 @@ impl<P> Route<P> {
     pub(crate) fn allowed_calls(&self) -> u32 {
         self.resilience
             .allowed_calls(|| self.calls(), self.concurrency())
+    }
+
+    /// Records that a rate limit delays a record until this time.
+    pub(crate) fn record_rate_limit(&mut self, until: Timestamp) {
+        self.rate_limited_until = self.rate_limited_until.max(until.after(RATE_LIMIT_MEMORY));
+    }
+
+    /// Returns true if the failure policy limits the calls, or a rate limit binds.
+    #[inline]
+    pub(crate) fn is_throttled(&self, now: Timestamp) -> bool {
+        self.resilience.is_metered() || now < self.rate_limited_until
     }
 
     /// Returns the number of calls in flight.

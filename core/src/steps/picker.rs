@@ -119,6 +119,9 @@ impl<P> Picker<'_, P> {
         let Some(blocker) = self.blocker_of(index, now) else {
             return true;
         };
+        if let Blocker::RateLimit(until, _) = blocker {
+            self.routes[route.index()].record_rate_limit(until);
+        }
         match blocker {
             Blocker::Shed(reason) => self.shed_front(route, index, reason, now),
             Blocker::Paused => self.queue().remove_partition(slot),

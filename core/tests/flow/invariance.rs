@@ -74,3 +74,37 @@ fn changes_rarely_matter() {
     let seeds = selected_seeds().unwrap_or(0..1_000);
     assert_rare(variant_seeds(seeds.clone(), matters).len(), &seeds, 0.01);
 }
+
+#[test]
+fn hot_keys_keep_their_priority() {
+    for change in [
+        Change::Rate,
+        Change::Expiry,
+        Change::Filter,
+        Change::OneRejection,
+    ] {
+        for (is_pinned, batch, workers) in [(false, 1, 16), (true, 1, 16), (false, 8, 2)] {
+            let scenario = Scenario {
+                keys: Keys::Hot(0.06),
+                backlog: 0.6,
+                is_pinned,
+                batch,
+                workers,
+                ..twelve_partitions()
+            };
+            assert!(!matters_in(scenario, change));
+        }
+    }
+}
+
+fn twelve_partitions() -> Scenario {
+    Scenario {
+        backlogged: 12,
+        live: 0,
+        record_bytes: 1_000,
+        call_millis: 20,
+        batch: 1,
+        linger_millis: 0,
+        ..Scenario::draw(0)
+    }
+}

@@ -17,7 +17,6 @@ use crate::state::lanes::{Lane, LaneState, UNSPLIT, Waiting};
 use crate::state::partition::Partition;
 use crate::state::route::Route;
 use crate::state::route::priority::HotLane;
-use crate::steps::admission::is_metered;
 
 /// A lane is hot if it needs this share of the time that the route's backlog takes. At 1 it is the critical path already,
 /// and the wait in which it became so is lost.
@@ -42,16 +41,17 @@ const SCANNED_LANES_PER_RETURN: usize = 4;
 const MAX_SCANNED_LANES: usize = 1_024;
 
 impl<P> Picker<'_, P> {
-    /// Returns true if lanes may pass the route's queue. Tenants, sequences and suspects have orders of their own, and a
-    /// metered route checks each start at the head of the queue.
+    /// Returns true if lanes may pass the route's queue. Tenants and sequences have orders of their own. While something
+    /// other than the workers limits the route, hot lanes would take all that it allows. A batch that hangs would hold all of them.
     #[inline]
-    fn has_priorities(&self, route: RouteId) -> bool {
+    fn has_priorities(&self, route: RouteId, now: Timestamp) -> bool {
         let state = &self.routes[route.index()];
         state.has_slow_calls()
             && state.tenants.is_none()
             && !state.is_sequential()
-            && !state.resilience.separates_suspects()
-            && !is_metered(state, self.limits.rate_limiter)
+            && !state.is_throttled(now)
+            && !state.resilience.has_hanging_batches()
+            && !self.limits.rate_limiter.delays_all()
     }
 
     /// Gives a partition a priority turn for each record that has just arrived, if it is live.
@@ -62,7 +62,7 @@ impl<P> Picker<'_, P> {
         now: Timestamp,
     ) {
         let route = self.partitions[slot.index()].route;
-        if !self.has_priorities(route) {
+        if !self.has_priorities(route, now) {
             return self.partitions[slot.index()].backlog.stop_counting();
         }
         let (partition, state) = (
@@ -91,7 +91,7 @@ impl<P> Picker<'_, P> {
             .priorities
             .hot
             .record_return(index);
-        if self.has_priorities(route) {
+        if self.has_priorities(route, now) {
             self.prioritize_lane(route, index, now);
         }
     }
@@ -171,7 +171,7 @@ impl<P> Picker<'_, P> {
         fits: Fits<'_, P>,
         now: Timestamp,
     ) -> Option<LaneIndex> {
-        if !self.has_priorities(route) {
+        if !self.has_priorities(route, now) {
             self.routes[route.index()].priorities.clear();
             return None;
         }
@@ -234,7 +234,7 @@ impl<P> Picker<'_, P> {
         }
     }
 
-    /// Returns true if a lane can start now, and is no retry: the queue limits the turns of those.
+    /// Returns true if a lane can start now, and is no retry or suspect: the queue limits the turns of those.
     fn may_pass(&mut self, index: LaneIndex, fits: Fits<'_, P>, now: Timestamp) -> bool {
         let lane = self.lanes.get(index);
         let partition = &self.partitions[lane.slot.index()];
@@ -246,6 +246,7 @@ impl<P> Picker<'_, P> {
         lane.state == LaneState::Ready
             && partition.may_start()
             && !lane.has_failed_front()
+            && !policy.is_kept_apart(lane.id, now)
             && lane
                 .waiting
                 .front()

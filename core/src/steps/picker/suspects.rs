@@ -124,6 +124,7 @@ impl<P> Picker<'_, P> {
         let (state, lane) = (&self.routes[route.index()], self.lanes.get(first));
         if !state.priorities.is_empty()
             && limit == UNSPLIT
+            && !state.resilience.is_kept_apart(lane.id, now)
             && !state
                 .resilience
                 .is_crash_suspect((lane.slot, lane.first_in_flight))
