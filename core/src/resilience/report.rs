@@ -176,13 +176,16 @@ impl Resilience {
         (delay, BreakerChange::between(before, circuit.state()))
     }
 
-    /// Returns true if a batch has several lanes with one result, which then says nothing about any of them.
+    /// Returns true if a batch has several lanes with one result, which then says nothing about any of them. A rejection
+    /// may be due to its size, so then several records of one lane suffice.
     fn is_whole_batch(&self, calls: &Calls<'_>) -> bool {
         let each = calls.each.iter();
         let mut started = each.filter(|call| call.kind != ResultKind::NotStarted);
         self.config.batch.is_some()
             && started.next().is_some_and(|first| {
-                started.clone().any(|other| other.at.lane != first.at.lane)
+                started
+                    .clone()
+                    .any(|other| other.at.lane != first.at.lane || other.is_rejection())
                     && started.all(|other| other.kind == first.kind)
             })
     }

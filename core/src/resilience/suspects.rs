@@ -69,7 +69,7 @@ impl RejectionScope {
 pub(crate) struct LaneResult {
     pub(crate) lane: LaneId,
     pub(crate) result: CallResult,
-    /// The size of the batch, if it had several lanes and failed or was rejected as a whole.
+    /// The size of the batch, if it failed or was rejected as a whole.
     pub(crate) batch_size: Option<u32>,
     /// True if that batch's failure may have been random.
     pub(crate) may_be_noise: bool,

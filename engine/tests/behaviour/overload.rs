@@ -444,3 +444,25 @@ fn delayed_backlogs_await_their_refill() {
         PARTITIONS as usize * RECORDS
     );
 }
+
+#[test]
+fn rejected_batch_of_one_lane_is_halved() {
+    for max in [1, 7, 50] {
+        let builder =
+            base_builder().batch_handler(move |records: Vec<Record>| match records.len() > max {
+                true => Err(Failure::overloaded("too many")),
+                false => Ok(()),
+            });
+        let mut engine = engine(
+            one_attempt(builder)
+                .batch_same_lane(true)
+                .ordering(Ordering::Partition),
+        );
+        feed_keys(&mut engine, 120).advance(5 * MINUTE);
+        assert_eq!(
+            (engine.buffered(), engine.dead_letters().len()),
+            (0, 0),
+            "{max}"
+        );
+    }
+}
