@@ -169,7 +169,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         } else {
             Awaits::CALL
         };
-        if self.lanes.get_mut(index).append(Waiting::new(task, awaits)) {
+        if self.lanes.get_mut(index).append(Waiting::new(task, awaits))
+            || self.end_superseded_hold(index, 1, now)
+        {
             self.queue_lane(index, now);
         } else {
             self.lane_queue().record_appended(index);

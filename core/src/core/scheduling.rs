@@ -47,6 +47,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         self.dispatcher().reopen_lane(route, index);
         self.give_up_if_requested(index, now);
+        self.end_superseded_hold(index, usize::MAX, now);
         self.queue_lane(index, now);
         self.dispatcher().end_linger_if_busy(route, index, now);
     }

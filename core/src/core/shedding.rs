@@ -1,10 +1,36 @@
 //! Completes the records that a dispatch has [shed](crate::state::route::shedding).
 
 use super::Core;
-use crate::base::{Gate, Mutant, RouteId, Task, TaskRef, Timestamp, mutated};
+use crate::base::{Gate, LaneIndex, Mutant, RouteId, Task, TaskRef, Timestamp, mutated};
 use crate::state::lanes::{LaneState, Shed};
 
 impl<P, G: Gate<P>> Core<P, G> {
+    /// Ends the hold of a lane with nothing in flight if one of its `newest` records supersedes it, so that the held record is
+    /// shed at its turn. Returns true if it did. A record that has stopped the engine has no such hold.
+    #[inline]
+    pub(super) fn end_superseded_hold(
+        &mut self,
+        index: LaneIndex,
+        newest: usize,
+        now: Timestamp,
+    ) -> bool {
+        let lane = self.lanes.get(index);
+        if lane.in_flight > 0 || !lane.has_held_front() {
+            return false;
+        }
+        let route = &self.routes[self.partitions[lane.slot.index()].route.index()];
+        let Some(at) = route
+            .shedding
+            .superseded_at((lane, newest), &route.hooks, &self.stats, now)
+        else {
+            return false;
+        };
+        self.failure_handler().end_delay(index);
+        self.lanes.get_mut(index).back_off(at);
+        self.lane_queue().unqueue(index);
+        true
+    }
+
     /// Completes what the last dispatch has shed. Returns true if there was any, since more records may then start.
     pub(super) fn complete_shed(&mut self, route: RouteId, now: Timestamp) -> bool {
         let shedding = &mut self.routes[route.index()].shedding;

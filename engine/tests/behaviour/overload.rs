@@ -466,3 +466,52 @@ fn rejected_batch_of_one_lane_is_halved() {
         );
     }
 }
+
+#[test]
+fn successor_that_would_run_supersedes_a_hold() {
+    for delay in [Duration::ZERO, 10 * SECOND] {
+        let builder = base_builder().handler(|record: &Record| match record.offset() {
+            0 => Err(Failure::give_up("invalid")),
+            _ => Ok(()),
+        });
+        let mut engine = engine(
+            builder
+                .latest_wins()
+                .delay(delay)
+                .expire_after(MINUTE, Exhausted::Skip),
+        );
+        feed_at(&mut engine, "key", 0).advance(2 * MINUTE);
+        // Both have expired.
+        assert_eq!(
+            feed_at(&mut engine, "key", -90_000)
+                .advance(MINUTE)
+                .buffered(),
+            2
+        );
+        assert_eq!(problem_kinds(&mut engine), ["on_hold"]);
+        feed_at(&mut engine, "key", 0).advance(MINUTE);
+        assert_eq!(
+            (attempted_offsets(&engine, 0), committed_offset(&engine, 0)),
+            (vec![0, 2], Some(3))
+        );
+        assert!(problem_kinds(&mut engine).is_empty());
+    }
+}
+
+#[test]
+fn record_that_arrives_during_the_call_supersedes_its_hold() {
+    let builder = base_builder().async_handler(|record: Record| async move {
+        tokio::time::sleep(2 * SECOND).await;
+        match record.offset() {
+            0 => Err(Failure::give_up("invalid")),
+            _ => Ok(()),
+        }
+    });
+    let mut engine = engine(builder.latest_wins());
+    feed_at(&mut engine, "key", 0).advance(SECOND);
+    feed_at(&mut engine, "key", 0).advance(MINUTE);
+    assert_eq!(
+        (attempted_offsets(&engine, 0), committed_offset(&engine, 0)),
+        (vec![0, 1], Some(2))
+    );
+}

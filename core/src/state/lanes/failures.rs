@@ -89,6 +89,16 @@ impl<P> Lane<P> {
             .is_some_and(|offset| self.failure_index(offset).is_ok())
     }
 
+    /// Returns true if the retry policy has put the lane's first record on hold.
+    #[inline]
+    pub(crate) fn has_held_front(&self) -> bool {
+        self.is_on_hold()
+            && self
+                .failures
+                .iter()
+                .any(|its| its.is_on_hold && Some(its.offset) == self.front())
+    }
+
     /// Returns true if a call of the lane's first record was rejected or found the dependency unavailable.
     pub(crate) fn has_pushed_back_front(&self) -> bool {
         let pushbacks = self.pushbacks.as_ref();

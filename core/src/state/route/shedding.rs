@@ -106,12 +106,32 @@ impl<P> Shedding<P> {
         {
             return Some(Blocker::Shed(Shed::Superseded));
         }
+        self.expiry(first, stats, now).map(Blocker::Shed)
+    }
+
+    fn expiry(&self, payload: &P, stats: &Stats<P>, now: Timestamp) -> Option<Shed> {
         let (max_age, then) = self.policy.expiry?;
         let age = stats
             .wall()
-            .plausible_age((stats.lens().timestamp)(first)?, now)?;
+            .plausible_age((stats.lens().timestamp)(payload)?, now)?;
         let is_dead_letter = then == Exhausted::DeadLetter;
-        (age > max_age).then_some(Blocker::Shed(Shed::Expired { is_dead_letter }))
+        (age > max_age).then_some(Shed::Expired { is_dead_letter })
+    }
+
+    /// Returns from when on the lane's first record is superseded, if one of its `newest` successors would run.
+    pub(crate) fn superseded_at(
+        &self,
+        (lane, newest): (&Lane<P>, usize),
+        hooks: &OverloadHooks<P>,
+        stats: &Stats<P>,
+        now: Timestamp,
+    ) -> Option<Timestamp> {
+        let mut records = lane.waiting.iter().map(|its| &its.task.payload);
+        let first = records.next().filter(|_| self.policy.latest_wins)?;
+        let would_run = |its: &&P| !self.is_filtered(its) && self.expiry(its, stats, now).is_none();
+        records.clone().rev().take(newest).find(would_run)?;
+        let next = records.find(|its| !self.is_filtered(its))?;
+        (hooks.same_key)(first, next).then(|| self.delayed_until(next, stats, now).unwrap_or(now))
     }
 
     /// Returns when the first of these records is due, if all of them are delayed.
