@@ -68,7 +68,7 @@ impl PartitionStatus {
             letters_out: partition.dead_letters_in_flight,
             letters_waiting: partition.dead_letters_waiting,
             paused: partition.is_paused(),
-            awaits_refill: partition.fetch.pause == Some(Pause::AwaitsRefill),
+            awaits_refill: partition.awaits_refill(),
             paused_by_delay: matches!(partition.fetch.pause, Some(Pause::Delayed(_))),
             paused_by_user: partition.paused_by_user,
             lanes_paced: counts.rate_limited[slot.index()],

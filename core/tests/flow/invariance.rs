@@ -108,3 +108,22 @@ fn twelve_partitions() -> Scenario {
         ..Scenario::draw(0)
     }
 }
+
+#[test]
+fn overloaded_keys_are_deferred_after_a_backlog() {
+    for (partitions, call_millis, record_bytes, workers) in [
+        (6, 700, 10_000, 64),
+        (12, 200, 30_000, 64),
+        (12, 700, 30_000, 40),
+    ] {
+        let scenario = Scenario {
+            keys: Keys::Overloaded(partitions),
+            backlog: 6.0,
+            record_bytes,
+            workers,
+            call_millis,
+            ..twelve_partitions()
+        };
+        assert!(!matters_in(scenario, Change::EarlierIncident));
+    }
+}

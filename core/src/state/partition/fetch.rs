@@ -51,6 +51,10 @@ impl<P> Partition<P> {
         self.fetch.pause == Some(Pause::Full)
     }
 
+    pub(crate) fn awaits_refill(&self) -> bool {
+        self.fetch.pause == Some(Pause::AwaitsRefill)
+    }
+
     /// Returns the number of offsets that are known to be in the log, and were not received.
     pub(crate) fn unfetched(&self) -> Option<u64> {
         let offsets = self.fetch.log_end?.get() - self.tracker.next().get();

@@ -307,12 +307,14 @@ impl<P> DeferralHandler<'_, P> {
             return None;
         }
         let (route, max_keys) = (&self.routes[partition.route.index()], self.max_keys());
-        let is_paused = partition.is_paused_as_full();
+        let has_idle_workers =
+            route.queue.is_empty() && route.accepts_more() && !self.outputs.are_full();
+        // Awaiting a refill is normal while workers are busy. If they are idle, a few keys delay it.
+        let is_paused =
+            partition.is_paused_as_full() || (partition.awaits_refill() && has_idle_workers);
         let is_blocked = is_paused || partition.is_map_blocking() || self.buffers.are_full();
         let is_cautious = partition.deferred.rule == DeferralRule::IfBlocked
             && !mutated(Mutant::DefersHealthyKeys);
-        let has_idle_workers =
-            route.queue.is_empty() && route.accepts_more() && !self.outputs.are_full();
         // Only fetches report the log end, so that of a paused partition is stale.
         let has_more = partition.is_paused()
             || partition.unfetched() != Some(0)

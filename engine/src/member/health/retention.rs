@@ -142,8 +142,9 @@ impl RetentionWatch {
             let has_waited =
                 lanes.oldest_age.max(Some(now.since(watch.base_since))) >= Some(MIN_WAIT);
             let is_watched = has_waited || part.deferred.is_some();
-            // A failing key may soon have to be deferred, which depends on the topic's cleanup policy.
-            if is_watched || (part.keys_failing > 0 && status.member_info.defers_keys) {
+            // A failing or overloaded key may soon have to be deferred, which depends on the topic's cleanup policy.
+            let may_block = part.keys_failing > 0 || part.paused;
+            if is_watched || (may_block && status.member_info.defers_keys) {
                 let topic = self
                     .topics
                     .entry(Arc::clone(&part.partition.topic))
