@@ -112,6 +112,27 @@ fn hazards_of_tenants_log_warnings() {
     assert_eq!(warnings(), [1, 1]);
 }
 
+#[test]
+fn latest_wins_in_a_sequence_logs_a_warning() {
+    telemetry::keep();
+    let warnings_after = |builder: Builder| {
+        let _ = builder.build().expect("a valid configuration");
+        telemetry::logged(&["WARN", "add `parallel_keys`"]).len()
+    };
+    let builder = || {
+        base_builder()
+            .topics(["t"])
+            .handler(reject)
+            .latest_wins()
+            .commit_mode(keyway::CommitMode::Transactional(SECOND))
+    };
+    assert_eq!(warnings_after(builder()), 0);
+    assert_eq!(
+        warnings_after(keyway::for_stages::sequence(builder(), Default::default())),
+        1
+    );
+}
+
 /// The warning is the only sign that these settings have no effect.
 #[test]
 fn unused_setting_logs_a_warning() {

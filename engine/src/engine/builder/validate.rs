@@ -306,6 +306,7 @@ impl Builder {
         check_ledger(&keyway.settings)?;
         check_pipelining(&keyway.settings)?;
         warn_if_no_key_can_be_deferred(&keyway.settings);
+        warn_if_nothing_is_superseded(&keyway.settings);
         Ok(keyway)
     }
 
@@ -411,6 +412,18 @@ impl Builder {
             "at least 1 offset",
         )?;
         Ok(Limits::new(self.metadata_limit, ratio).with_max_window(self.max_window))
+    }
+}
+
+fn warn_if_nothing_is_superseded(settings: &Settings) {
+    let route = settings
+        .default_route
+        .and_then(|route| settings.routes.get(route));
+    if settings.sequencing.is_some() && route.is_some_and(|route| route.overload.latest_wins) {
+        tracing::warn!(
+            runbook = runbook::SETTINGS,
+            "`latest_wins` sheds no backlog in a stage that keeps its partition's order: add `parallel_keys`"
+        );
     }
 }
 
