@@ -130,6 +130,8 @@ fn queueing(topic: &str) -> Value {
         Limit::Queue(20),
         100,
     );
+    // Calls take a constant time, so the workers move in step, and a call waits for a whole one or not at all. The median
+    // would jump between the two.
     let mut latencies: Vec<_> = server
         .calls(MEASURED)
         .iter()
@@ -137,7 +139,8 @@ fn queueing(topic: &str) -> Value {
         .collect();
     json!({
         "share_of_capacity": server.rates(MEASURED).0 / 200.0,
-        "latency_ratio": median(&mut latencies) / 0.1,
+        "latency_ratio": latencies.iter().sum::<f64>() / latencies.len() as f64 / 0.1,
+        "median_latency_ratio": median(&mut latencies) / 0.1,
     })
 }
 
