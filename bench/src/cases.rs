@@ -143,6 +143,9 @@ pub fn all(records: u64) -> Vec<Case> {
     cases.extend([
         exactly_once_case(records * 2),
         backlog_case(records / 5),
+        distant_transactions_case(records / 2),
+        transform_case(records / 5),
+        filter_case(records / 10),
         fold_case("stages-new-keys", records / 5, records / 5),
         fold_case("stages-few-keys", 1_000, records / 5),
         restore_case(records),
@@ -426,6 +429,40 @@ fn backlog_case(records: u64) -> Case {
         work: Work::Spin(Duration::from_micros(20)),
         at_once: None,
         ..exactly_once_case(records)
+    }
+}
+
+/// Creates a case in which the size of a transaction limits the rate.
+fn distant_transactions_case(records: u64) -> Case {
+    Case {
+        name: "exactly-once-50ms".to_owned(),
+        title: "an output for each record, 50 ms from the broker".to_owned(),
+        round_trip: Duration::from_millis(50),
+        ..exactly_once_case(records)
+    }
+}
+
+fn transform_case(records: u64) -> Case {
+    Case {
+        name: "transform".to_owned(),
+        title: "a transform of 1 kB of JSON".to_owned(),
+        load: Load::Orders { records },
+        work: Work::Transform,
+        at_once: None,
+        ..exactly_once_case(records)
+    }
+}
+
+fn filter_case(records: u64) -> Case {
+    Case {
+        name: "filter".to_owned(),
+        title: "a filter that keeps 1 % of its records of 10 kB".to_owned(),
+        load: Load::Sized {
+            bytes: 10_000,
+            records,
+        },
+        work: Work::Filter,
+        ..transform_case(records)
     }
 }
 

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::cases::{Case, Section};
 use crate::contender::{Contender, Measurement, STAGE, Task, Work, tune_fetching};
 use crate::http;
-use crate::topics::{self, COMPACTED, VALUE_BYTES};
+use crate::topics::{self, COMPACTED};
 
 /// The timeout of one run.
 const RUN_TIMEOUT: Duration = Duration::from_secs(600);
@@ -109,7 +109,7 @@ impl Entrant {
         // Java's engine can't report its last commit, so it is told when a reader has all outputs.
         if let Some(output) = awaited.as_ref().filter(|_| self.contender.is_java()) {
             let has_ended = || !matches!(process.0.try_wait(), Ok(None));
-            read_outputs(cluster, output, task.records, has_ended)?;
+            read_outputs(cluster, output, task, has_ended)?;
             let stdin = process
                 .0
                 .stdin
@@ -128,7 +128,7 @@ impl Entrant {
         let has_finished = task.seconds.is_none() || measured.records >= task.records;
         if let Some(output) = awaited.filter(|_| has_finished && !self.contender.is_java()) {
             // Verified after the measurement, so that the reader takes no CPU from the contender.
-            read_outputs(cluster, &output, task.records, || false)?;
+            read_outputs(cluster, &output, task, || false)?;
         }
         Ok(measured)
     }
@@ -215,11 +215,11 @@ fn contender_command(program: &Path) -> Command {
     command
 }
 
-/// Reads committed outputs until each record has one. A duplicate is reported as an error.
+/// Reads committed outputs until each record has its own. A duplicate is reported as an error.
 fn read_outputs(
     cluster: &Cluster,
     topic: &str,
-    records: u64,
+    task: &Task,
     mut has_ended: impl FnMut() -> bool,
 ) -> Result<(), String> {
     let consumer: BaseConsumer = tune_fetching(&mut cluster.client())
@@ -232,8 +232,8 @@ fn read_outputs(
     consumer
         .subscribe(&[topic])
         .map_err(|error| error.to_string())?;
-    let (start_time, mut missing) = (Instant::now(), records);
-    let mut seen = vec![false; records as usize];
+    let mut seen = Vec::from_iter((0..task.records).map(|number| !task.work.has_output(number)));
+    let (start_time, mut missing) = (Instant::now(), seen.iter().filter(|seen| !**seen).count());
     while missing > 0 {
         let Some(output) = consumer.poll(Duration::from_millis(100)) else {
             if start_time.elapsed() > RUN_TIMEOUT || has_ended() {
@@ -244,11 +244,10 @@ fn read_outputs(
             continue;
         };
         let output = output.map_err(|error| error.to_string())?;
-        // Take the last bytes of the payload: a changelog entry has a header before the record's value.
-        let value = output.payload().and_then(<[u8]>::last_chunk::<VALUE_BYTES>);
-        let number = value.and_then(|value| value.first_chunk());
-        let number = number.map(|number| u64::from_be_bytes(*number) as usize);
-        match number.and_then(|number| seen.get_mut(number)) {
+        let number = output
+            .payload()
+            .and_then(|value| task.work.source_of(value));
+        match number.and_then(|number| seen.get_mut(number as usize)) {
             Some(seen) if !*seen => *seen = true,
             _ => {
                 return Err(format!(

@@ -53,6 +53,17 @@ pub fn order_json(id: u64, customer: &str, random: &mut fastrand::Rng) -> Vec<u8
     serde_json::to_vec(&order).expect("an order serializes to JSON")
 }
 
+/// Decodes an order, and encodes it again.
+pub fn transcode(value: &[u8]) -> Vec<u8> {
+    let order: Order = serde_json::from_slice(value).expect("the value is an order");
+    serde_json::to_vec(&order).expect("an order serializes to JSON")
+}
+
+/// Returns the id of an order.
+pub fn order_id(value: &[u8]) -> Option<u64> {
+    Some(serde_json::from_slice::<Order>(value).ok()?.id)
+}
+
 /// Decodes an order, encodes it again, and posts it to the service on this loopback port.
 pub async fn post(port: u16, value: &[u8]) {
     static URI: OnceLock<Uri> = OnceLock::new();
@@ -62,9 +73,7 @@ pub async fn post(port: u16, value: &[u8]) {
         Client::builder(TokioExecutor::new()).build(connector)
     });
     let uri = URI.get_or_init(|| format!("http://127.0.0.1:{port}/").parse().expect("a URI"));
-    let order: Order = serde_json::from_slice(value).expect("the value is an order");
-    let body = serde_json::to_vec(&order).expect("an order serializes to JSON");
-    let request = Request::post(uri.clone()).body(Full::from(body));
+    let request = Request::post(uri.clone()).body(Full::from(transcode(value)));
     let response = CLIENT.request(request.expect("a request")).await;
     let body = response.expect("the service responds").into_body();
     body.collect().await.expect("the response is complete");

@@ -262,8 +262,13 @@ fn fill_zipf(cluster: &Cluster, skew: u8, records: u64) -> String {
 }
 
 fn fill_sized(cluster: &Cluster, bytes: usize, records: u64) -> String {
-    let (topic, value) = (create_empty(cluster, "sized", &[]), vec![b'v'; bytes]);
-    produce_values(cluster, &topic, 10_000, (0..records).map(|_| &value));
+    let topic = create_empty(cluster, "sized", &[]);
+    let value = |number| {
+        let mut value = value_of(number).to_vec();
+        value.resize(bytes, b'v');
+        value
+    };
+    produce_values(cluster, &topic, 10_000, (0..records).map(value));
     topic
 }
 

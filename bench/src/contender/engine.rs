@@ -81,7 +81,7 @@ pub(super) fn run(task: &Task) -> Measurement {
     };
     let mut measured = match task.output {
         Some(_) if task.contender != Contender::Transactional => wait_for_acks(&engine, task),
-        Some(_) if task.work == Work::NoOp => wait_for_commit(&engine, task.records),
+        Some(_) if !matches!(task.work, Work::Spin(_)) => wait_for_commit(&engine, task.records),
         Some(_) => Measurement {
             full_map: Some(sample_full_map(&engine, task.records)),
             ..wait_for_commit(&engine, task.records)
@@ -191,7 +191,7 @@ fn sample_full_map(engine: &Engine, records: u64) -> f64 {
 fn with_workload(builder: Builder, work: Work) -> Builder {
     let handler = move |record: &Record| work.handle(record.value().unwrap_or_default());
     match work {
-        Work::NoOp => builder.handler(handler),
+        Work::NoOp | Work::Transform | Work::Filter => builder.handler(handler),
         Work::Spin(_) => builder.cpu_handler(handler),
         Work::Wait(_) | Work::Uneven | Work::Http(_) => with_async_handler(builder, work),
     }
@@ -203,13 +203,12 @@ fn with_async_handler(builder: Builder, work: Work) -> Builder {
     })
 }
 
-/// Writes an output with the same key and value for each record.
+/// Writes the workload's outputs, each with its record's key.
 fn with_outputs(builder: Builder, topic: &str, work: Work) -> Builder {
     let topic: Arc<str> = topic.into();
     let handler = move |record: &Record| {
-        let value = record.value().unwrap_or_default();
-        work.handle(value);
-        Output::to(Arc::clone(&topic)).key_of(record).value(value)
+        let value = work.output(record.value().unwrap_or_default())?;
+        Some(Output::to(Arc::clone(&topic)).key_of(record).value(value))
     };
     builder.handler(handler)
 }

@@ -1,17 +1,38 @@
 //! A pipeline by hand: a poll loop that produces an output for each record. It commits the offsets once the outputs are
 //! acknowledged or, for exactly-once, in a transaction with them.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rdkafka::Message as _;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
-use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
+use rdkafka::producer::{
+    BaseRecord, DeliveryResult, Producer as _, ProducerContext, ThreadedProducer,
+};
+use rdkafka::{ClientContext, Message as _};
 
 use super::engine::{COMMIT_INTERVAL, COMMIT_TIMEOUT, TRANSACTION_INTERVAL};
 use super::{Contender, Measurement, Task, loops, meter};
 
-type Producer = ThreadedProducer<DefaultProducerContext>;
+type Producer = ThreadedProducer<Deliveries>;
+
+/// Remembers a failed delivery, after which no offset may be committed.
+#[derive(Default)]
+struct Deliveries {
+    has_failed: AtomicBool,
+}
+
+impl ClientContext for Deliveries {}
+
+impl ProducerContext for Deliveries {
+    type DeliveryOpaque = ();
+
+    fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
+        if result.is_err() {
+            self.has_failed.store(true, Ordering::Release);
+        }
+    }
+}
 
 /// How long to wait for the producer's queue to drain before checking it again.
 const DRAIN_INTERVAL: Duration = Duration::from_micros(500);
@@ -42,13 +63,13 @@ pub(super) fn run(task: &Task) -> Measurement {
                 }
                 Instant::now()
             });
-            let value = message.payload().unwrap_or_default();
-            task.work.handle(value);
-            let key = message.key().unwrap_or_default();
-            let mut output = BaseRecord::to(topic).key(key).payload(value);
-            while let Err((_, rejected)) = producer.send(output) {
-                output = rejected;
-                thread::sleep(DRAIN_INTERVAL);
+            if let Some(value) = task.work.output(message.payload().unwrap_or_default()) {
+                let key = message.key().unwrap_or_default();
+                let mut output = BaseRecord::to(topic).key(key).payload(&*value);
+                while let Err((_, rejected)) = producer.send(output) {
+                    output = rejected;
+                    thread::sleep(DRAIN_INTERVAL);
+                }
             }
             remaining -= 1;
         }
@@ -68,11 +89,14 @@ fn producer(task: &Task, is_transactional: bool) -> Producer {
     // Keyway's defaults, so that both write the same bytes.
     config
         .set("compression.type", "lz4")
+        .set("partitioner", "murmur2_random")
         .set("enable.idempotence", "true");
     if is_transactional {
         config.set("transactional.id", &task.group);
     }
-    let producer: Producer = config.create().expect("failed to create the producer");
+    let producer: Producer = config
+        .create_with_context(Deliveries::default())
+        .expect("failed to create the producer");
     if is_transactional {
         producer
             .init_transactions(COMMIT_TIMEOUT)
@@ -86,6 +110,10 @@ fn flush(producer: &Producer) {
     while producer.in_flight_count() > 0 {
         thread::sleep(DRAIN_INTERVAL);
     }
+    assert!(
+        !producer.context().has_failed.load(Ordering::Acquire),
+        "an output was not delivered"
+    );
 }
 
 fn commit(consumer: &BaseConsumer, producer: &Producer) {

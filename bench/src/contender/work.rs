@@ -1,5 +1,6 @@
 //! What a handler does with a record. All contenders share this code.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{meter, trickle};
 use crate::http;
+use crate::topics::VALUE_BYTES;
 
 /// A handler's workload per record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +26,14 @@ pub enum Work {
     Uneven,
     /// Posts the record's JSON to the service on this loopback port. In a case it is 0, for the benchmark's own service.
     Http(u16),
+    /// Decodes the record's JSON, and encodes it again as its output.
+    Transform,
+    /// Copies 1 % of the records to the output.
+    Filter,
 }
+
+/// A prime, so that every key has records with and without outputs.
+const FILTER_KEEPS_ONE_IN: u64 = 101;
 
 impl Work {
     /// Returns true if only an async handler can do this work.
@@ -39,6 +48,33 @@ impl Work {
         meter::count_handled();
     }
 
+    /// Handles a record on this thread, and returns the value of its output.
+    #[inline]
+    pub(super) fn output(self, value: &[u8]) -> Option<Cow<'_, [u8]>> {
+        let output = match self {
+            Work::Transform => Some(http::transcode(value).into()),
+            Work::Filter if !self.has_output(number_of(value)) => None,
+            _ => Some(value.into()),
+        };
+        self.handle(value);
+        output
+    }
+
+    /// Returns true if the record with this number has an output.
+    pub(crate) fn has_output(self, number: u64) -> bool {
+        self != Work::Filter || number % FILTER_KEEPS_ONE_IN == 0
+    }
+
+    /// Returns the number of the record that has written this output.
+    pub(crate) fn source_of(self, output: &[u8]) -> Option<u64> {
+        match self {
+            Work::Transform => http::order_id(output),
+            Work::Filter => Some(number_of(output)),
+            // A changelog entry has a header before the record's value.
+            _ => Some(number_of(output.last_chunk::<VALUE_BYTES>()?)),
+        }
+    }
+
     /// Handles a record in an async handler.
     pub(super) async fn handle_async(self, value: &[u8]) {
         self.start(value);
@@ -47,7 +83,7 @@ impl Work {
             Work::Uneven => tokio::time::sleep(uneven_time(value)).await,
             // Boxed, so that the futures of the other workloads stay small.
             Work::Http(port) => Box::pin(http::post(port, value)).await,
-            Work::NoOp | Work::Spin(_) => {}
+            Work::NoOp | Work::Spin(_) | Work::Transform | Work::Filter => {}
         }
         meter::count_handled();
     }
@@ -63,11 +99,14 @@ impl Work {
     }
 }
 
-fn uneven_time(value: &[u8]) -> Duration {
-    let number = value
+fn number_of(value: &[u8]) -> u64 {
+    value
         .first_chunk()
-        .map_or(0, |number| u64::from_be_bytes(*number));
-    let mut random = fastrand::Rng::with_seed(number);
+        .map_or(0, |number| u64::from_be_bytes(*number))
+}
+
+fn uneven_time(value: &[u8]) -> Duration {
+    let mut random = fastrand::Rng::with_seed(number_of(value));
     Duration::from_millis(if random.u8(..100) == 0 {
         500
     } else {
@@ -81,11 +120,13 @@ fn thread_cpu() -> Duration {
 }
 
 impl fmt::Display for Work {
-    /// Writes `nothing`, `uneven`, `spin:MICROS`, `wait:MICROS` or `http:PORT`.
+    /// Writes `nothing`, `uneven`, `transform`, `filter`, `spin:MICROS`, `wait:MICROS` or `http:PORT`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Work::NoOp => f.write_str("nothing"),
             Work::Uneven => f.write_str("uneven"),
+            Work::Transform => f.write_str("transform"),
+            Work::Filter => f.write_str("filter"),
             Work::Spin(time) => write!(f, "spin:{}", time.as_micros()),
             Work::Wait(time) => write!(f, "wait:{}", time.as_micros()),
             Work::Http(port) => write!(f, "http:{port}"),
@@ -103,11 +144,13 @@ impl FromStr for Work {
         match name {
             "nothing" => Ok(Work::NoOp),
             "uneven" => Ok(Work::Uneven),
+            "transform" => Ok(Work::Transform),
+            "filter" => Ok(Work::Filter),
             "spin" => Ok(Work::Spin(time)),
             "wait" => Ok(Work::Wait(time)),
             "http" => number.parse().map(Work::Http).map_err(invalid),
             _ => Err(format!(
-                "invalid workload {text:?}: expected `nothing`, `uneven`, `spin:MICROS`, `wait:MICROS` or `http:PORT`"
+                "invalid workload {text:?}: expected `nothing`, `uneven`, `transform`, `filter`, `spin:MICROS`, `wait:MICROS` or `http:PORT`"
             )),
         }
     }
