@@ -24,6 +24,7 @@ mod failures;
 mod invariants;
 mod pipelining;
 mod reports;
+mod reruns;
 mod scheduling;
 mod setup;
 mod shedding;
@@ -41,6 +42,7 @@ pub use self::setup::{LedgerSetup, Pipelining, RouteSetup, Setup};
 use crate::base::{
     Command, CoreConfig, Gate, LaneIndex, OpenGate, PartitionSlot, Task, TaskRef, Timestamp,
 };
+use crate::parts::batch_writes::BatchWrites;
 use crate::parts::commits::keep_alive::KeepAlives;
 use crate::parts::commits::rider::RiderRefresh;
 use crate::parts::commits::schedule::Commits;
@@ -100,6 +102,7 @@ pub struct Core<P, G = OpenGate> {
     buffers: Buffers,
     flow_reviews: Reviews,
     outputs: Outputs,
+    batch_writes: BatchWrites<P>,
 
     stats: Stats<P>,
     commands: VecDeque<Command<P>>,
@@ -156,6 +159,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             spare_vectors: TaskVectors::default(),
             start_limit: StartLimit::default(),
             draining: false,
+            batch_writes: BatchWrites::default(),
             chains_lanes: false,
             pipelining: None,
             success_buffer: Vec::new(),
@@ -326,6 +330,7 @@ impl<P, G> Core<P, G> {
 
     fn write_handler(&mut self) -> WriteHandler<'_, P> {
         WriteHandler {
+            batch_writes: &mut self.batch_writes,
             lanes: &mut self.lanes,
             partitions: &mut self.partitions,
             outputs: &mut self.outputs,

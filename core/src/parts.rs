@@ -1,6 +1,7 @@
 //! Self-contained pieces of state, such as buffers and rate limits. None knows a lane, partition or route.
 
 pub(crate) mod backlog;
+pub(crate) mod batch_writes;
 pub(crate) mod catch_up;
 pub(crate) mod commits;
 pub(crate) mod crashes;

@@ -419,10 +419,10 @@ fn successes_behind_a_retry_rerun() {
 }
 
 #[test]
-fn successes_behind_a_give_up_wait_only_for_a_hold() {
+fn successes_wait_for_a_hold_or_a_dead_letter() {
     for (exhausted, completed) in [
         (Exhausted::Hold, 2),
-        (Exhausted::DeadLetter, 4),
+        (Exhausted::DeadLetter, 2),
         (Exhausted::Skip, 5),
     ] {
         let fixture = succeed_behind(|payload| Verdict::GiveUp { payload }, exhausted, false);

@@ -263,6 +263,8 @@ mutants! {
         RerunShed,
         /// A record is skipped or dead-lettered while an earlier one of its lane waits for an acknowledgement.
         GiveUpPassesPipeline,
+        /// A success without outputs is final, although the write of an earlier record of its lane can still be rejected.
+        SuccessPassesWrite,
     }
     /// The mutants of the failure policy and of priority scheduling. Each costs throughput or attempts, which a test of the core measures.
     POLICY {

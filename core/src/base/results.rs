@@ -77,8 +77,13 @@ pub struct WorkerReport<P> {
 }
 
 impl<P> Report<P> {
-    /// Moves the results into a [`WorkerReport`].
-    pub(crate) fn take(&mut self) -> WorkerReport<P> {
+    /// Moves the results into a [`WorkerReport`], where 0 bytes always mean that a record has no outputs.
+    pub(crate) fn take(&mut self, is_transactional: bool) -> WorkerReport<P> {
+        for finished in self.finished.iter_mut().filter(|_| is_transactional) {
+            if let Verdict::Staged { bytes, .. } = &mut finished.verdict {
+                *bytes = (*bytes).max(1);
+            }
+        }
         let results = self.finished.drain(..);
         WorkerReport {
             route: self.route,

@@ -81,11 +81,11 @@ pub enum Verdict<P> {
         /// counts them.
         bytes: u32,
     },
-    /// The handler finished the record, which completes with the transaction that carries its outputs. Replaces
+    /// The handler finished the record, and its lane continues. It runs again if an earlier record of its lane does. Replaces
     /// `Outputs` when commits are transactional.
     ///
-    /// Without transactions, 0 `bytes` mean a success without outputs, which runs again if an earlier record of its lane
-    /// does. Report that instead of `Done` behind a failure of the same lane in a batch.
+    /// Without transactions, 0 `bytes` mean a success without outputs. Report that instead of `Done` in a batch, behind any
+    /// result that [closes the lane](Self::closes_lane).
     Staged {
         /// The payload with the outputs. It returns to its lane if they are rejected.
         payload: P,

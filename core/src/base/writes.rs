@@ -25,6 +25,18 @@ pub struct Sending<P> {
     pub held_back: bool,
 }
 
+impl<P> Sending<P> {
+    pub(crate) fn new(at: TaskRef, payload: P, update: Option<Update>, bytes: u32) -> Self {
+        Self {
+            at,
+            payload,
+            update,
+            bytes,
+            held_back: false,
+        }
+    }
+}
+
 /// A record whose outputs the broker has all acknowledged.
 #[derive(Debug, PartialEq, Eq)]
 #[doc(alias = "acknowledged outputs")]
@@ -97,6 +109,12 @@ pub struct Staged<P> {
 }
 
 impl<P> Staged<P> {
+    /// Returns false if the broker can reject nothing of the record. It may still keep its payload for a rerun.
+    #[doc(hidden)]
+    pub fn has_writes(&self) -> bool {
+        self.bytes > 0 || matches!(self.carried, Carried::Letter { .. })
+    }
+
     /// Returns a key that sorts the records of all partitions as they were staged: each after its causes.
     pub fn order(&self) -> impl Ord + use<P> {
         self.order

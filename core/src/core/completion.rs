@@ -10,6 +10,7 @@ use keyway_offsets::{Offset, OffsetRange};
 use keyway_rider::Update;
 
 use super::Core;
+use super::reruns::Ending;
 use crate::base::{
     Carried, Command, EndedBatch, Exhausted, Finished, Gate, LaneIndex, Mutant, PartitionSlot,
     Pushback, Report, ResultKind, RouteId, Sending, StopCause, Task, TaskRef, TaskResult,
@@ -35,14 +36,14 @@ impl<P, G: Gate<P>> Core<P, G> {
         mut report: Report<P>,
         now: Timestamp,
     ) -> Vec<Finished<P>> {
-        self.reported(done, report.take(), now);
+        self.reported(done, report.take(self.is_transactional()), now);
         report.finished
     }
 
     /// Event: a batch call returns some of its records and continues with the others. Returns the emptied vector for
     /// reuse.
     pub fn returned_early(&mut self, mut report: Report<P>, now: Timestamp) -> Vec<Finished<P>> {
-        self.reported_early(report.take(), now);
+        self.reported_early(report.take(self.is_transactional()), now);
         report.finished
     }
 
@@ -277,13 +278,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         if self.drop_if_discarded(&at, was_refunded, now) {
             return;
         }
-        let with_outputs = |payload, update, bytes| Sending {
-            at,
-            payload,
-            update,
-            bytes,
-            held_back: false,
-        };
         match verdict {
             Verdict::Done => self.complete_or_stage(at, None, now),
             Verdict::DoneWith(update) => self.complete_or_stage(at, Some(update), now),
@@ -291,24 +285,13 @@ impl<P, G: Gate<P>> Core<P, G> {
                 payload,
                 update,
                 bytes,
-            } => self.send_outputs(with_outputs(payload, update, bytes), now),
+            } => self.send_outputs(Sending::new(at, payload, update, bytes), now),
             Verdict::Staged {
                 payload,
                 update,
                 bytes,
-            } => match self.pipelining {
-                Some(pipelining) => {
-                    let is_skipped = bytes == 0 && (pipelining.take_skipped)(&payload);
-                    self.add_to_pipeline(with_outputs(payload, update, bytes), is_skipped, now);
-                }
-                None if self.is_transactional() => {
-                    self.stage_or_hold_back(with_outputs(payload, update, bytes), now);
-                }
-                None if bytes > 0 => self.send_outputs(with_outputs(payload, update, bytes), now),
-                None if self.is_behind_a_retry(&at) => self.rerun(at, payload, now),
-                None => self.complete_or_stage(at, update, now),
-            },
-            Verdict::Skipped if self.would_pass_key_offset(&at) => {
+            } => self.apply_success(Sending::new(at, payload, update, bytes), now),
+            Verdict::Skipped if self.must_rerun(&at, Ending::Skip) => {
                 let starts = self.deferral_handler().discard_from(&at);
                 self.refund_starts(starts, now);
             }
@@ -319,7 +302,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             Verdict::Failed { payload, .. }
             | Verdict::GiveUp { payload }
             | Verdict::DeadLetter { payload }
-                if self.depends_on_rollback(&at) =>
+                if self.must_rerun(&at, Ending::Failure) =>
             {
                 self.rerun(at, payload, now);
             }
@@ -366,19 +349,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
-    /// Returns true if an earlier record of the lane will run again, unlike one that is skipped or dead-lettered.
-    pub(super) fn is_behind_a_retry(&self, at: &TaskRef) -> bool {
-        let lane = self.lanes.get(at.lane);
-        match self.partitions[at.slot.index()].phase {
-            Phase::Assigned => lane
-                .returned
-                .iter()
-                .any(|its| its.task.at.offset < at.offset),
-            // During a revoke, failed records are left to the next owner instead of returning to their lane.
-            _ => lane.is_behind_a_failure(at.offset),
-        }
-    }
-
     /// Updates the lane after a result. For a pool, frees one unit of concurrency if this was the last record of its
     /// run.
     fn after_result(&mut self, route: RouteId, index: LaneIndex, now: Timestamp) {
@@ -394,7 +364,8 @@ impl<P, G: Gate<P>> Core<P, G> {
         now: Timestamp,
     ) {
         if self.is_transactional() {
-            return self.stage(at, Carried::Nothing, update, 0, now);
+            self.stage(at, Carried::Nothing, update, 0);
+            return self.after_staging(&[at], now);
         }
         if let Some(update) = &update {
             self.apply_state_update(at, update);
@@ -447,6 +418,11 @@ impl<P, G: Gate<P>> Core<P, G> {
         let Some(first) = records.first() else { return };
         let slot = first.slot;
         let partition = &mut self.partitions[slot.index()];
+        if !partition.reruns.is_empty() {
+            for at in records {
+                partition.reruns.remove(&at.offset);
+            }
+        }
         if partition.deferred.is_empty() {
             for consecutive in records.chunk_by(|one, next| next.offset == one.offset.next()) {
                 let (first, last) = (consecutive[0], consecutive[consecutive.len() - 1]);

@@ -136,16 +136,15 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Returns true if a key offset covers the record, and its batch may have had earlier records of its key.
     pub(super) fn is_deferred_in_batch(&self, at: &TaskRef) -> bool {
         let partition = &self.partitions[at.slot.index()];
-        let batch = self.routes[partition.route.index()].config.batch;
-        batch.is_some_and(|batch| batch.same_lane)
+        self.has_same_lane_batches(at.slot)
             && partition
                 .deferred
                 .owns(self.lanes.get(at.lane).id, at.offset)
     }
 
-    /// Returns true if the record must not finish yet, because no key offset could say so.
-    pub(super) fn would_pass_key_offset(&self, at: &TaskRef) -> bool {
-        self.is_deferred_in_batch(at) && self.is_behind_a_retry(at)
+    pub(super) fn has_same_lane_batches(&self, slot: PartitionSlot) -> bool {
+        let route = &self.routes[self.partitions[slot.index()].route.index()];
+        route.config.batch.is_some_and(|batch| batch.same_lane)
     }
 
     pub(super) fn review_deferral_if_due(&mut self, now: Timestamp) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use keyway_offsets::Offset;
 
 use super::Core;
+use super::reruns::Ending;
 use crate::base::{
     Command, DeadLetter, EndedBatch, Exhausted, Gate, LaneIndex, LetterBound, Mutant,
     PartitionSlot, Pushback, RouteId, StopCause, TaskRef, Timestamp, mutated,
@@ -126,13 +127,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         lane.update_failure(at.offset, |failure| failure.usual_retry_at = None);
     }
 
-    /// Reruns a record that did not fail. The retry policy is bypassed, and no attempt is used.
-    pub(super) fn rerun(&mut self, at: TaskRef, payload: P, now: Timestamp) {
-        self.refund_starts(u64::from(at.attempt == 1), now);
-        self.failure_handler()
-            .repeat_attempt(at, payload, Duration::ZERO, None, now);
-    }
-
     /// Applies the route's policy to a record whose last attempt has failed.
     pub(super) fn give_up(
         &mut self,
@@ -141,10 +135,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         payload: P,
         now: Timestamp,
     ) {
-        // A worker goes on with a lane that is being rewound.
-        let is_rewound =
-            self.pipelining.is_some() && self.lanes.get(at.lane).is_behind_a_failure(at.offset);
-        if is_rewound || self.would_pass_key_offset(&at) {
+        if self.must_rerun(&at, Ending::GiveUp) {
             return self.rerun(at, payload, now);
         }
         match self.lanes.get(at.lane).pipelined() > 0 && !mutated(Mutant::GiveUpPassesPipeline) {

@@ -27,24 +27,11 @@ impl<P, G: Gate<P>> Core<P, G> {
         now: Timestamp,
     ) {
         let (at, has_outputs) = (sending.at, sending.bytes > 0);
-        let lane = self.lanes.get_mut(at.lane);
-        if lane.is_behind_a_failure(at.offset)
-            || lane.pipeline().is_some_and(|its| its.is_rewinding())
-        {
-            lane.mark_failed(at.offset);
-            return match has_outputs {
-                true => self.await_outputs(Sending {
-                    held_back: true,
-                    ..sending
-                }),
-                false => self.rerun(at, sending.payload, now),
-            };
-        }
         if has_outputs {
             self.outputs.add(sending.bytes);
             self.write_handler().begin_pipelined(at, Stage::Sending);
             self.commands.push_back(Command::Send(sending));
-        } else if lane.pipelined() > 0 {
+        } else if self.lanes.get(at.lane).pipelined() > 0 {
             let Sending {
                 payload, update, ..
             } = sending;
@@ -113,7 +100,6 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Applies what a record's handler has returned, just before the record completes.
     fn finish_pipelined(&mut self, at: TaskRef, update: Option<Update>, is_skipped: bool) {
-        self.partitions[at.slot.index()].reruns.remove(&at.offset);
         if is_skipped {
             self.stats.count_skipped(&at);
         }
@@ -170,9 +156,6 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.lane_queue().unqueue(index);
                 self.failure_handler().reset_before_rewind(index);
             }
-            if matches!(stage, Stage::Done { .. }) && !mutated(Mutant::RerunShed) {
-                self.partitions[at.slot.index()].reruns.insert(at.offset);
-            }
             match stage {
                 Stage::Rejected(payload) if is_first => {
                     self.apply_handler_result(
@@ -191,10 +174,8 @@ impl<P, G: Gate<P>> Core<P, G> {
                 }
                 Stage::Done { payload, .. }
                 | Stage::Rejected(payload)
-                | Stage::NotSent(payload)
-                | Stage::GivenUp(payload, _) => {
-                    self.rerun(at, payload, now);
-                }
+                | Stage::NotSent(payload) => self.rerun_success(at, payload, now),
+                Stage::GivenUp(payload, _) => self.rerun(at, payload, now),
                 Stage::Sending => debug_assert!(false, "a rewind waits for all responses"),
             }
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use keyway_rider::Update;
 
 use super::Core;
+use super::reruns::Ending;
 use crate::base::{
     Carried, CommitAnswer, CommitFinished, DeadLetter, Gate, Mutant, PartitionAnswer,
     PartitionSlot, Sending, Staged, TaskRef, Timestamp, Verdict, mutated,
@@ -34,48 +35,44 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.chains_lanes = self.is_transactional();
     }
 
-    /// Returns true if this record's result may depend on an earlier record that was rolled back.
-    pub(super) fn depends_on_rollback(&self, at: &TaskRef) -> bool {
-        self.chains_lanes && self.lanes.get(at.lane).is_behind_a_failure(at.offset)
-    }
-
-    /// Stages outputs for the next transaction, unless an earlier record of the lane has to run again.
-    pub(super) fn stage_or_hold_back(&mut self, mut sending: Sending<P>, now: Timestamp) {
-        let lane = self.lanes.get(sending.at.lane);
-        sending.held_back = lane.is_behind_a_failure(sending.at.offset);
-        match sending.held_back {
-            true => self.await_outputs(sending),
-            false => self.stage_outputs(sending, now),
-        }
-    }
-
-    /// Stages a record whose outputs go with a transaction.
-    fn stage_outputs(&mut self, outputs: Sending<P>, now: Timestamp) {
+    /// Stages a success. It keeps its payload if its own writes, or earlier ones of its lane, can be rejected.
+    #[inline]
+    pub(super) fn stage_success(&mut self, success: Sending<P>) {
         let Sending {
             at,
             payload,
             update,
             bytes,
             ..
-        } = outputs;
+        } = success;
+        let follows_write = || {
+            self.staging.has_writes_of(self.lanes.get(at.lane).id)
+                && !mutated(Mutant::SuccessPassesWrite)
+        };
+        let carried = match bytes > 0 || follows_write() {
+            true => Carried::Outputs(payload),
+            false => Carried::Nothing,
+        };
         self.outputs.add(bytes);
-        self.stage(at, Carried::Outputs(payload), update, bytes, now);
+        self.stage(at, carried, update, bytes);
     }
 
     /// Stages a dead letter, to be written with a transaction.
     pub(super) fn stage_dead_letter(&mut self, letter: DeadLetter<P>, now: Timestamp) {
         let DeadLetter { at, payload, tries } = letter;
-        self.stage(at, Carried::Letter { payload, tries }, None, 0, now);
+        self.stage(at, Carried::Letter { payload, tries }, None, 0);
+        self.after_staging(&[at], now);
     }
 
     /// Stages a finished record: its lane is free at once, and the record is complete with its transaction.
+    /// [`Self::after_staging`] must follow.
+    #[inline]
     pub(super) fn stage(
         &mut self,
         at: TaskRef,
         carried: Carried<P>,
         update: Option<Update>,
         bytes: u32,
-        now: Timestamp,
     ) {
         let lane = self.lanes.get(at.lane);
         if lane.failed_at().is_some_and(|failed| failed < at.offset)
@@ -86,10 +83,14 @@ impl<P, G: Gate<P>> Core<P, G> {
                 .raise_floor(lane.id, at.offset);
         }
         let lane = lane.id;
-        let at = self
-            .staging_handler()
+        self.staging_handler()
             .stage(at, lane, carried, update, bytes);
-        self.mark_complete(&[at], now);
+    }
+
+    /// Updates a partition for these records of it, which were just staged.
+    pub(super) fn after_staging(&mut self, records: &[TaskRef], now: Timestamp) {
+        let Some(at) = records.first() else { return };
+        self.mark_complete(records, now);
         let bounds = self.config.buffers;
         // A causal merge would stand still for the rest of the interval, once for each of its inputs.
         let partition = &self.partitions[at.slot.index()];
@@ -184,8 +185,8 @@ impl<P, G: Gate<P>> Core<P, G> {
                     .deferred
                     .commit(staged.lane, staged.at.offset);
                 match staged.carried {
-                    Carried::Nothing => {}
-                    Carried::Outputs(_) => self.stats.count_sent(&staged.at),
+                    Carried::Outputs(_) if staged.has_writes() => self.stats.count_sent(&staged.at),
+                    Carried::Nothing | Carried::Outputs(_) => {}
                     Carried::Letter { .. } => self.stats.count_dead_letter(&staged.at),
                 }
             }
@@ -214,7 +215,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 continue;
             }
             let stage = &mut self.partitions[index].staged_records;
-            let back = stage.take_where(|staged| matches!(staged.carried, Carried::Outputs(_)));
+            let back = stage.take_where(|staged| staged.bytes > 0);
             if !back.is_empty() {
                 self.partitions[index].overflow.record_rollback();
             }
@@ -229,7 +230,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Rolls staged records back to their lanes. Rejected outputs count as a failed attempt; rejected dead letters are
-    /// retried later. Later records of the same lane rerun too, so that their outputs stay in order.
+    /// retried later. Later successes of the same lane [rerun](super::reruns) too.
     fn roll_back(&mut self, slot: PartitionSlot, mut back: Vec<Staged<P>>, now: Timestamp) {
         let partition = &mut self.partitions[slot.index()];
         partition
@@ -298,21 +299,17 @@ impl<P, G: Gate<P>> Core<P, G> {
         };
         match staged.carried {
             // Not reached: a record without outputs can't be rejected.
-            Carried::Nothing => self.stage(at, Carried::Nothing, staged.update, 0, now),
+            Carried::Nothing => self.complete_or_stage(at, staged.update, now),
             Carried::Outputs(payload) if staged.refused => {
                 self.stats.counters.sends_failed += 1;
                 let after = None;
                 let verdict = Verdict::Failed { payload, after };
                 self.apply_handler_result(at, verdict, None, None, now);
             }
-            Carried::Outputs(payload) => self.await_outputs(Sending {
-                at,
-                payload,
-                update: staged.update,
-                bytes: staged.bytes,
-                held_back: true,
-            }),
-            Carried::Letter { payload, .. } if self.depends_on_rollback(&at) => {
+            Carried::Outputs(payload) => {
+                self.discard_success(Sending::new(at, payload, staged.update, staged.bytes), now);
+            }
+            Carried::Letter { payload, .. } if self.must_rerun(&at, Ending::Failure) => {
                 self.rerun(at, payload, now);
             }
             Carried::Letter { payload, tries } => {

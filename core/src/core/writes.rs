@@ -1,6 +1,7 @@
 //! Outputs and dead letters: requests their writes, and applies the broker's responses.
 
 use super::Core;
+use super::reruns::Ending;
 use crate::base::{
     Acknowledged, Command, DeadLetter, Gate, LaneIndex, Mutant, RouteId, Sending, Sent, Task,
     TaskRef, Timestamp, Verdict, WriteKind, mutated,
@@ -24,7 +25,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Sends a record's outputs. Its lane waits until they are acknowledged.
     pub(super) fn send_outputs(&mut self, mut sending: Sending<P>, now: Timestamp) {
         let at = sending.at;
-        sending.held_back = self.lanes.get(at.lane).is_behind_a_failure(at.offset);
+        sending.held_back = self.must_rerun(&at, Ending::Success { has_outputs: true });
         if mutated(Mutant::OutputsNotAwaited) {
             self.commands.push_back(Command::Send(sending));
             self.complete(&[at], now);
@@ -36,13 +37,14 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Emits the send command, and blocks the record's lane until the response.
     pub(super) fn await_outputs(&mut self, sending: Sending<P>) {
         self.write_handler().begin_send(&sending.at, sending.bytes);
+        self.track_batch_write(&sending.at);
         self.commands.push_back(Command::Send(sending));
     }
 
     /// Event: the broker has acknowledged all outputs of this record, which makes it complete.
     pub fn outputs_acknowledged(&mut self, sent: Sent, now: Timestamp) {
         let mut responses = Responses::default();
-        self.acknowledge(sent, &mut responses);
+        self.acknowledge(sent, &mut responses, now);
         self.after_responses(responses, now);
     }
 
@@ -67,7 +69,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 ..
             } = sending;
             let Some(position) = self.position_in_pipeline(&at) else {
-                self.acknowledge(Sent { at, update, bytes }, &mut responses);
+                self.acknowledge(Sent { at, update, bytes }, &mut responses, now);
                 continue;
             };
             self.outputs.remove(bytes);
@@ -92,7 +94,12 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.after_responses(responses, now);
     }
 
-    fn acknowledge(&mut self, Sent { at, update, bytes }: Sent, responses: &mut Responses) {
+    fn acknowledge(
+        &mut self,
+        Sent { at, update, bytes }: Sent,
+        responses: &mut Responses,
+        now: Timestamp,
+    ) {
         if mutated(Mutant::OutputsNotAwaited) {
             return;
         }
@@ -103,6 +110,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
             responses.completed.push(at);
         }
+        self.release_successes(at.lane, now);
         if self.lanes.get(at.lane).in_flight == 0 {
             responses.unblocked.push(at.lane);
         }
@@ -173,7 +181,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             return self.fail_in_pipeline((at, position), bytes, Stage::NotSent(payload), now);
         }
         if self.write_handler().end_send(&at, bytes) && !self.drop_if_discarded(&at, false, now) {
-            self.rerun(at, payload, now);
+            self.rerun_success(at, payload, now);
         }
         self.after_write(&at, now);
     }
@@ -226,6 +234,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             return;
         }
         self.write_handler().begin_write(&at, WriteKind::DeadLetter);
+        self.track_batch_write(&at);
     }
 
     /// Tries again to write the dead letter at the front of a lane.
@@ -288,6 +297,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Unblocks the lane after the broker's response.
     fn after_write(&mut self, at: &TaskRef, now: Timestamp) {
         let route = self.partitions[at.slot.index()].route;
+        self.release_successes(at.lane, now);
         self.advance_lane(route, at.lane, now);
         self.after_results(route, now);
     }

@@ -177,7 +177,7 @@ impl<P> StagedRecords<P> {
     }
 
     /// Adds to `back` the staged records that must be rolled back along with it, and sorts `back` by offset. The added
-    /// records are the later ones of the same lanes that have outputs or, if lanes are chained, a dead letter.
+    /// records are the later ones of the same lanes that have succeeded or, if lanes are chained, have a dead letter.
     pub(crate) fn add_dependents(&mut self, back: &mut Vec<Staged<P>>, chains_lanes: bool) {
         let mut lowest_offset: BTreeMap<LaneId, Offset> = BTreeMap::new();
         for staged in &*back {

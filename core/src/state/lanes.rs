@@ -361,13 +361,6 @@ impl<P> Lane<P> {
         self.waiting.front().map(|waiting| waiting.task.at.offset)
     }
 
-    /// Returns true if an earlier record of the lane must run again, so that the outputs of the record at `offset`
-    /// would be written out of order.
-    pub(crate) fn is_behind_a_failure(&self, offset: Offset) -> bool {
-        self.failed_at().is_some_and(|failed| failed < offset)
-            && !mutated(Mutant::OutputsBeforeEarlierOnes)
-    }
-
     /// Resets the lane after its in-flight records have all returned. A pending retry delay is kept.
     pub(crate) fn reopen(&mut self) {
         if std::mem::replace(&mut self.flow, Flow::Open) == Flow::Open {

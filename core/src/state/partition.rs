@@ -78,8 +78,8 @@ pub(crate) struct Partition<P> {
     pub(crate) on_hold: usize,
     /// Records whose outputs are being sent.
     pub(crate) outputs_in_flight: usize,
-    /// Pipelined records that have succeeded, and run again because an older output of their key may follow theirs. They are
-    /// never shed, or the key would end on that output.
+    /// Records that have succeeded, and run again behind an older record of their key. They are never shed, or the key would
+    /// end on that record.
     pub(crate) reruns: BTreeSet<Offset>,
     /// Dead letters that are being written.
     pub(crate) dead_letters_in_flight: usize,

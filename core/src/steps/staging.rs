@@ -37,7 +37,8 @@ pub(crate) struct StagingHandler<'a, P> {
 }
 
 impl<P> StagingHandler<'_, P> {
-    /// Stages a record in its partition. Returns `at` with the buffer bytes that the record still uses.
+    /// Stages a record in its partition.
+    #[inline]
     pub(crate) fn stage(
         &mut self,
         mut at: TaskRef,
@@ -45,7 +46,7 @@ impl<P> StagingHandler<'_, P> {
         carried: Carried<P>,
         update: Option<Update>,
         bytes: u32,
-    ) -> TaskRef {
+    ) {
         if matches!(carried, Carried::Nothing) {
             let freed = at.bytes.saturating_sub(STAGED_ENTRY_BYTES);
             at.bytes -= freed;
@@ -54,18 +55,19 @@ impl<P> StagingHandler<'_, P> {
         }
 
         let order = self.staging.add_staged((at.slot, at.offset), at.bytes);
-        self.partitions[at.slot.index()]
-            .staged_records
-            .push(Staged {
-                at,
-                carried,
-                bytes,
-                refused: false,
-                update,
-                lane,
-                order,
-            });
-        at
+        let staged = Staged {
+            at,
+            carried,
+            bytes,
+            refused: false,
+            update,
+            lane,
+            order,
+        };
+        if staged.has_writes() {
+            self.staging.add_write(lane);
+        }
+        self.partitions[at.slot.index()].staged_records.push(staged);
     }
 
     /// Returns true if staged records use so much of the buffers that they should be committed before the interval
@@ -93,5 +95,8 @@ impl<P> StagingHandler<'_, P> {
     pub(crate) fn remove_staged(&mut self, staged: &Staged<P>) {
         self.staging.remove_staged(staged.at.bytes);
         self.outputs.remove(staged.bytes);
+        if staged.has_writes() {
+            self.staging.remove_write(staged.lane);
+        }
     }
 }

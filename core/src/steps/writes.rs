@@ -5,6 +5,7 @@
 //! is blocked, unless outputs are pipelined.
 
 use crate::base::{Counters, TaskRef, WriteKind};
+use crate::parts::batch_writes::BatchWrites;
 use crate::parts::flow_control::buffers::Buffers;
 use crate::parts::flow_control::outputs::Outputs;
 use crate::state::lanes::LaneTable;
@@ -13,6 +14,7 @@ use crate::state::partition::Partition;
 
 /// Handler that tracks the outputs and dead letters in flight.
 pub(crate) struct WriteHandler<'a, P> {
+    pub(crate) batch_writes: &'a mut BatchWrites<P>,
     pub(crate) lanes: &'a mut LaneTable<P>,
     pub(crate) partitions: &'a mut [Partition<P>],
     pub(crate) outputs: &'a mut Outputs,
@@ -51,6 +53,7 @@ impl<P> WriteHandler<'_, P> {
         let lane = self.lanes.get_mut(at.lane);
         lane.in_flight -= 1;
         lane.writes -= 1;
+        self.batch_writes.remove_write(at);
         self.count_ended(at, kind)
     }
 

@@ -282,6 +282,10 @@ impl Output {
     }
 }
 
+/// The bytes that a record without outputs counts toward a transaction, if a commit hook may add some. That is less than any
+/// output counts, and above 0, so that halving a slow transaction's size limit also reduces its number of such records.
+pub(crate) const STAGED_RECORD_BYTES: u32 = 64;
+
 /// Returns how many bytes a record's outputs count against the in-flight limit: their payload plus a fixed overhead
 /// each.
 pub(crate) fn accounted_bytes(outputs: &[Output]) -> u32 {

@@ -1,8 +1,8 @@
 //! Executes the core's commands. This is the engine's only match on them.
 
 use keyway_core::{
-    Carried, Command, CommitFinished, CommitOverflow, CommitPlan, DeadLetter, RouteId, Sending,
-    Staged, Timestamp, Transaction, WorkerIndex,
+    Command, CommitFinished, CommitOverflow, CommitPlan, DeadLetter, RouteId, Sending, Staged,
+    Timestamp, Transaction, WorkerIndex,
 };
 
 use super::context::warn_on_error;
@@ -182,8 +182,7 @@ impl<C: Cluster> Member<C> {
     }
 
     fn start_transaction(&mut self, transaction: Transaction<Message>, now: Timestamp) {
-        let produces = |staged: &Staged<Message>| !matches!(staged.carried, Carried::Nothing);
-        let stamp = match transaction.staged.iter().flatten().any(produces) {
+        let stamp = match transaction.staged.iter().flatten().any(Staged::has_writes) {
             true => self.causal_stamp(now),
             false => Some(None),
         };

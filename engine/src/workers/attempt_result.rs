@@ -10,7 +10,7 @@ use crate::api::context::Shared;
 use crate::api::errors::build::MAX_DURATION;
 use crate::api::observer::Observer;
 use crate::api::outcome::{Outcome, Reason};
-use crate::api::output::{self, Output};
+use crate::api::output::{self, Output, STAGED_RECORD_BYTES};
 use crate::api::record::{Message, Record};
 use crate::api::trace::{OpenSpan, Traced};
 use crate::api::wake::SKIP_WAKES_HINT;
@@ -351,10 +351,6 @@ fn outputs_verdict(
     }
 }
 
-/// The size in bytes that a record without outputs counts toward a transaction. It is above 0, so that halving a slow
-/// transaction's size limit also reduces its number of such records.
-const STAGED_RECORD_BYTES: u32 = 64;
-
 /// Returns the `Verdict` for a record that is done and has no outputs.
 #[inline]
 pub(super) fn done_verdict(
@@ -362,29 +358,28 @@ pub(super) fn done_verdict(
     update: Option<Update>,
     shared: &Shared,
 ) -> Verdict<Message> {
-    match shared.stages_done_records() {
-        true => rerunnable_verdict(payload, update, true),
-        // The record runs again if the outputs of an earlier one fail.
-        false if shared.pipelines_outputs() => rerunnable_verdict(payload, update, false),
-        false => update.map_or(Verdict::Done, Verdict::DoneWith),
+    if shared.stages_done_records() {
+        Verdict::Staged {
+            payload: payload.with_outputs(Vec::new()),
+            update,
+            bytes: STAGED_RECORD_BYTES,
+        }
+    } else if shared.stages_outputs() || shared.pipelines_outputs() {
+        rerunnable_verdict(payload, update)
+    } else {
+        update.map_or(Verdict::Done, Verdict::DoneWith)
     }
 }
 
 /// Like [`done_verdict`], but always keeps the payload, so that the core can run the record again.
 #[inline]
-pub(super) fn rerunnable_verdict(
-    payload: Message,
-    update: Option<Update>,
-    is_transactional: bool,
-) -> Verdict<Message> {
-    let (payload, bytes) = match is_transactional {
-        true => (payload.with_outputs(Vec::new()), STAGED_RECORD_BYTES),
-        false => (payload, 0),
-    };
+pub(super) fn rerunnable_verdict(payload: Message, update: Option<Update>) -> Verdict<Message> {
+    // An earlier attempt may have left outputs.
+    drop(payload.take_outputs());
     Verdict::Staged {
         payload,
         update,
-        bytes,
+        bytes: 0,
     }
 }
 

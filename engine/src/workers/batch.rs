@@ -102,25 +102,21 @@ pub(super) fn batch_results(
     }
     let mut shared = Arc::clone(shared);
     let mut finished = Vec::with_capacity(count);
-    let mut failed_lanes = BTreeSet::new();
+    let mut closed_lanes = BTreeSet::new();
     for (retained, attempt) in retained.into_iter().zip(results) {
-        // A success behind a failure of its lane must run again after the retry, or the older record is applied last.
-        let kept = failed_lanes
+        // A success behind a failure or outputs of its lane may have to run again, or the older record is applied last.
+        let kept = closed_lanes
             .contains(&retained.at.lane)
             .then(|| Message::Shared(Arc::clone(&retained.native)));
         let mut result;
         (result, shared) = retained.finish(attempt, observer, shared);
         result.verdict = match (result.verdict, kept) {
-            (Verdict::Done, Some(payload)) => {
-                rerunnable_verdict(payload, None, shared.stages_outputs())
-            }
-            (Verdict::DoneWith(update), Some(payload)) => {
-                rerunnable_verdict(payload, Some(update), shared.stages_outputs())
-            }
+            (Verdict::Done, Some(payload)) => rerunnable_verdict(payload, None),
+            (Verdict::DoneWith(update), Some(payload)) => rerunnable_verdict(payload, Some(update)),
             (verdict, _) => verdict,
         };
-        if result.verdict.closes_lane() && !matches!(result.verdict, Verdict::Outputs { .. }) {
-            failed_lanes.insert(result.at.lane);
+        if result.verdict.closes_lane() {
+            closed_lanes.insert(result.at.lane);
         }
         finished.push(result);
     }

@@ -43,6 +43,7 @@ mod overload;
 mod pipelining;
 mod recovery;
 mod rejected_outputs;
+mod reruns;
 mod retention;
 mod rider_sections;
 mod riders;

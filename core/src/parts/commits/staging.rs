@@ -1,11 +1,13 @@
 //! Staging state shared by all partitions: the order and totals of staged records, and the size limit of the next
 //! transaction.
 
-use std::collections::BTreeMap;
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 
+use foldhash::fast::FixedState;
 use keyway_offsets::Offset;
 
-use crate::base::{PartitionSlot, StageOrder};
+use crate::base::{LaneId, PartitionSlot, StageOrder};
 
 /// Totals of the records that are staged or in the transaction in flight, and the size limit of the next transaction.
 #[derive(Debug, Default)]
@@ -14,6 +16,8 @@ pub(crate) struct Staging {
     records: usize,
     /// The buffer bytes of the staged records.
     bytes: usize,
+    /// For each lane, the number of records with outputs or a dead letter. The lane table forgets a lane whose records are all staged.
+    writes: HashMap<LaneId, u32, FixedState>,
     /// Staged records that were rolled back because the broker rejected their writes. Records staged later may depend
     /// on them causally.
     rolled_back: BTreeMap<(PartitionSlot, Offset), StageOrder>,
@@ -37,6 +41,26 @@ impl Staging {
             self.last_sequence += 1;
             StageOrder(self.last_sequence)
         })
+    }
+
+    #[inline]
+    pub(crate) fn add_write(&mut self, lane: LaneId) {
+        *self.writes.entry(lane).or_default() += 1;
+    }
+
+    #[inline]
+    pub(crate) fn remove_write(&mut self, lane: LaneId) {
+        if let Entry::Occupied(mut writes) = self.writes.entry(lane) {
+            *writes.get_mut() -= 1;
+            if *writes.get() == 0 {
+                writes.remove();
+            }
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_writes_of(&self, lane: LaneId) -> bool {
+        self.writes.contains_key(&lane)
     }
 
     /// Removes a record that is neither staged nor in a transaction any more.

@@ -1,7 +1,7 @@
 //! Chooses how many staged records a transaction includes, so that it contains no effect without its cause and can be
 //! written within its timeout.
 
-use crate::base::{Carried, Gate, PartitionSlot, StageOrder, Timestamp};
+use crate::base::{Gate, PartitionSlot, StageOrder, Timestamp};
 use crate::parts::commits::schedule::Commits;
 use crate::parts::commits::staging::Staging;
 use crate::parts::staged_records::HoleMapBudget;
@@ -68,8 +68,7 @@ impl<P, G: Gate<P>> TransactionBound<'_, P, G> {
             .partitions
             .iter()
             .flat_map(|part| part.staged_records.iter());
-        // Test the variant, not the size: an output may have neither key nor value.
-        let writing = staged.filter(|staged| !matches!(staged.carried, Carried::Nothing));
+        let writing = staged.filter(|staged| staged.has_writes());
         writing.map(|staged| staged.order).min()
     }
 

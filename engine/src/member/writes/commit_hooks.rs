@@ -16,7 +16,7 @@ use keyway_offsets::HoleMap;
 
 use crate::api::errors::stop::StopReason;
 use crate::api::hooks::{CommitOutputsFn, Completeness, Completing, Stored};
-use crate::api::output::Output;
+use crate::api::output::{Output, STAGED_RECORD_BYTES};
 use crate::api::record::Message;
 use crate::base::panics::{PANICKED, caught};
 use crate::kafka::OutputEnds;
@@ -82,9 +82,8 @@ impl CommitHooks {
             }
         }
         // A record that joined the transaction without outputs must not be counted as sent.
-        for Staged { carried, .. } in stored_records(finished, staged) {
-            if matches!(carried, Carried::Outputs(message) if message.read_outputs(<[_]>::is_empty))
-            {
+        for Staged { carried, bytes, .. } in stored_records(finished, staged) {
+            if *bytes == STAGED_RECORD_BYTES {
                 *carried = Carried::Nothing;
             }
         }

@@ -60,7 +60,7 @@ impl World {
     }
 
     fn encode(
-        &self,
+        &mut self,
         plan: &CommitPlan,
         part: &PartitionPlan,
         staged: &[Staged<Record>],
@@ -95,6 +95,15 @@ impl World {
                     .judge
                     .check_pipelined_plan(&commit, &partition.log)?;
             }
+        }
+        if self.member.kind != Kind::Unordered {
+            let Partition { judge, log, .. } = &mut self.partitions[part.slot.index()];
+            for staged in staged {
+                if let Carried::Letter { payload, .. } = &staged.carried {
+                    judge.forget_write(payload);
+                }
+            }
+            judge.check_newest_last(&commit, log)?;
         }
         let ids = staged
             .iter()
@@ -155,7 +164,7 @@ impl World {
                 payload: record, ..
             } = &staged.carried
             {
-                staged.refused = self.fails_write(record, 4);
+                staged.refused = staged.has_writes() && self.fails_write(record, 4);
             }
         }
         if request.staged.iter().flatten().any(|staged| staged.refused) {

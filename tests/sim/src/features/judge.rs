@@ -35,6 +35,15 @@ impl Commit {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LastRun {
+    Succeeded,
+    /// It has succeeded, and an older record of its key has started since.
+    Outdated,
+    /// It has started again, or was given up.
+    Void,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Judge {
     /// The records whose work is done for good: finished by any member, or committed in a transaction.
@@ -49,6 +58,8 @@ pub(super) struct Judge {
     /// For each record whose last run has written pipelined outputs, their place among all such writes.
     writes: BTreeMap<u64, usize>,
     write_count: usize,
+    /// The records that have succeeded under this assignment, and the last run of each.
+    successes: BTreeMap<u64, LastRun>,
 }
 
 impl Judge {
@@ -56,6 +67,7 @@ impl Judge {
         self.restored = commit.map_or(Ids::new(), |commit| commit.completed(log));
         self.handled.clear();
         self.reported.clear();
+        self.successes.clear();
     }
 
     /// Forgets the running records.
@@ -93,6 +105,15 @@ impl Judge {
             self.restored.contains(&record.id) || (self.handled.contains(&record.id) && !may_rerun);
         ensure(!is_again, "replay", || format!("{record:?} runs again"))?;
         if is_ordered && record.key.is_some() {
+            for later in log
+                .from(record.offset + 1)
+                .iter()
+                .filter(|its| its.key == record.key)
+            {
+                if let Some(run @ LastRun::Succeeded) = self.successes.get_mut(&later.id) {
+                    *run = LastRun::Outdated;
+                }
+            }
             let other = self
                 .running
                 .iter()
@@ -128,6 +149,31 @@ impl Judge {
         self.done.extend(is_done.then_some(record.id));
     }
 
+    pub(super) fn succeed(&mut self, record: &Record) {
+        self.successes.insert(record.id, LastRun::Succeeded);
+    }
+
+    /// Checks that each key ends on its newest record: no older one has run after a committed success, or can still do so.
+    pub(super) fn check_newest_last(&self, commit: &Commit, log: &Log) -> Check {
+        let completed = commit.completed(log);
+        let mut incomplete_keys = BTreeSet::new();
+        for record in log.records.iter().filter(|record| record.key.is_some()) {
+            if !completed.contains(&record.id) {
+                incomplete_keys.insert(record.key);
+                continue;
+            }
+            let is_last = match self.successes.get(&record.id) {
+                Some(LastRun::Succeeded) => !incomplete_keys.contains(&record.key),
+                Some(LastRun::Outdated) => false,
+                Some(LastRun::Void) | None => true,
+            };
+            ensure(is_last, "newest last", || {
+                format!("{record:?} is committed, and an older record runs after it")
+            })?;
+        }
+        Ok(())
+    }
+
     pub(super) fn write_pipelined(&mut self, record: &Record) {
         self.done.insert(record.id);
         self.write_count += 1;
@@ -141,12 +187,15 @@ impl Judge {
 
     /// Returns true if the record has succeeded before, under this assignment.
     pub(super) fn is_rerun(&self, record: &Record) -> bool {
-        self.handled.contains(&record.id)
+        self.successes.contains_key(&record.id)
     }
 
     /// Records that a record's earlier outputs no longer count, since it runs again or is given up.
     pub(super) fn forget_write(&mut self, record: &Record) {
         self.writes.remove(&record.id);
+        self.successes
+            .entry(record.id)
+            .and_modify(|run| *run = LastRun::Void);
     }
 
     /// Checks that a commit completes a prefix of each key, whose outputs were last written in order.

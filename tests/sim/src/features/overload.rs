@@ -78,13 +78,12 @@ impl World {
         })
     }
 
-    /// Checks that a dispatched record is neither early nor expired. A pipelined record that runs again may be expired.
+    /// Checks that a dispatched record is neither early nor expired. A success that runs again may be expired.
     pub(super) fn check_age(&self, record: &Record) -> Check {
         let Some((policy, _)) = self.scenario.overload else {
             return Ok(());
         };
-        let is_rerun = self.scenario.pipelines_outputs
-            && self.partitions[record.slot.index()].judge.is_rerun(record);
+        let is_rerun = self.partitions[record.slot.index()].judge.is_rerun(record);
         let (age, max_age) = (
             self.age(record),
             policy

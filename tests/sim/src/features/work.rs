@@ -170,6 +170,11 @@ impl World {
             Some(_) => runner.take(&member.leases, 0, self.now),
             None => drop(runner.take_from(&mut member.pool, &member.leases, 0, self.now)),
         }
+        let may_rerun = self.scenario.is_transactional()
+            || self.scenario.pipelines_outputs
+            || self.scenario.core.routes[0]
+                .batch
+                .is_some_and(|batch| batch.same_lane);
         let mut ahead = Vec::new();
         for task in runner.running.iter_mut().flat_map(|call| &mut call.tasks) {
             task.payload
@@ -181,7 +186,7 @@ impl World {
                 (&task.payload, &ahead),
                 &partition.log,
                 is_ordered,
-                self.scenario.is_transactional() || self.scenario.pipelines_outputs,
+                may_rerun,
             )?;
             ahead.push(task.payload.id);
         }
@@ -297,10 +302,35 @@ impl World {
             .batch
             .then(|| !is_rejected && self.fails_batch(&call.tasks));
         for Task { at, payload } in call.tasks {
-            let (verdict, cause) = self.result(payload, is_rejected, batch_failed == Some(true));
+            let (mut verdict, cause) =
+                self.result(payload, is_rejected, batch_failed == Some(true));
+            let closes_lane =
+                |its: &TaskResult<_>| its.at.lane == at.lane && its.verdict.closes_lane();
+            // With transactions, some records give up their payload, as skipped ones do, and stay staged behind a rollback.
+            let is_final =
+                is_transactional && matches!(verdict, Verdict::Done) && payload.id % 3 > 0;
+            if !is_final
+                && matches!(verdict, Verdict::Done)
+                && (is_transactional || results.iter().any(closes_lane))
+            {
+                verdict = Verdict::Staged {
+                    payload,
+                    update: None,
+                    bytes: 0,
+                };
+            }
             let is_current = self.is_current(&at);
             let judge = &mut self.partitions[at.slot.index()].judge;
             judge.end(&payload);
+            if is_current
+                && !is_final
+                && matches!(
+                    verdict,
+                    Verdict::Done | Verdict::Outputs { .. } | Verdict::Staged { .. }
+                )
+            {
+                judge.succeed(&payload);
+            }
             let awaits_write = matches!(
                 verdict,
                 Verdict::Outputs { .. } | Verdict::DeadLetter { .. }

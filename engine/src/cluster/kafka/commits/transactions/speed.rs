@@ -4,8 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::Carried;
-
 use super::Transactor;
 use super::staged::{StagedWrites, topics_of};
 use crate::kafka::{ClientError, NotWritten};
@@ -94,8 +92,7 @@ impl Transactor {
         error: &ClientError,
     ) -> Option<(u64, NotWritten)> {
         let numbered = writes.records().zip(first..);
-        let mut written =
-            numbered.filter(|((staged, _), _)| !matches!(staged.carried, Carried::Nothing));
+        let mut written = numbered.filter(|((staged, _), _)| staged.has_writes());
         let ((alone, dead_letters), number) = written.next()?;
         if written.next().is_some() || self.throttled_for().is_some() {
             return None;
