@@ -126,19 +126,22 @@ impl<P, G: Gate<P>> Core<P, G> {
         if (self.routes[route.index()].has_runs() || is_plain_batch) && !self.is_transactional() {
             group_successes(&mut finished, &mut run);
         }
-        for same_assignment in
-            run.chunk_by(|one, next| (one.slot, one.epoch) == (next.slot, next.epoch))
-        {
-            self.apply_successes(route, same_assignment, now);
-        }
-        run.clear();
-        self.success_buffer = run;
+        self.apply_runs(route, &mut run, now);
+        let may_group = !self.routes[route.index()].resilience.needs_each_result();
         let mut failures = calls.iter().filter(|call| call.kind.is_retried());
         for result in finished.drain(..) {
+            let rest = match may_group {
+                true => self.add_to_run(result, &mut run),
+                false => Some(result),
+            };
+            let Some(result) = rest else { continue };
+            self.apply_runs(route, &mut run, now);
             let is_failure = matches!(result.verdict, Verdict::Failed { .. });
             let failure = is_failure.then(|| failures.next()).flatten();
             self.apply_result(route, result, failure, batch, now);
         }
+        self.apply_runs(route, &mut run, now);
+        self.success_buffer = run;
         calls.clear();
         self.call_buffer = calls;
         self.after_results(route, now);
@@ -192,7 +195,51 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.plan_if_due(now);
     }
 
-    /// Applies a run of successes from one worker: records of one assignment, without outputs or state updates.
+    /// Stages a success or applies its state update, and leaves the rest to [`Self::apply_runs`]. Returns the result if it must
+    /// be applied by itself.
+    #[inline]
+    fn add_to_run(
+        &mut self,
+        result: TaskResult<P>,
+        run: &mut Vec<TaskRef>,
+    ) -> Option<TaskResult<P>> {
+        let at = result.at;
+        if !self.is_result_current(&at) || !self.partitions[at.slot.index()].deferred.is_empty() {
+            return Some(result);
+        }
+        let is_transactional = self.is_transactional();
+        match result.verdict {
+            Verdict::Staged {
+                payload,
+                update,
+                bytes,
+            } if is_transactional
+                && !self.must_rerun(
+                    &at,
+                    Ending::Success {
+                        has_outputs: bytes > 0,
+                    },
+                ) =>
+            {
+                self.stage_success(Sending::new(at, payload, update, bytes));
+            }
+            Verdict::DoneWith(update) if !is_transactional => self.apply_state_update(at, &update),
+            _ => return Some(result),
+        }
+        run.push(at);
+        None
+    }
+
+    /// Applies and removes the successes in `runs`.
+    #[inline]
+    fn apply_runs(&mut self, route: RouteId, runs: &mut Vec<TaskRef>, now: Timestamp) {
+        for run in runs.chunk_by(|one, next| (one.slot, one.epoch) == (next.slot, next.epoch)) {
+            self.apply_successes(route, run, now);
+        }
+        runs.clear();
+    }
+
+    /// Applies a run of successes from one worker: records of one assignment that are staged, or need no write.
     ///
     /// A fast handler finishes thousands of mostly consecutive records between two loop iterations. So the partition is
     /// updated once per run, and only the lanes are updated per record.
@@ -201,7 +248,10 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.buffers.take_back(run.len());
         if self.is_result_current(first) {
             self.partitions[first.slot.index()].in_flight -= run.len();
-            self.complete(run, now);
+            match self.is_transactional() {
+                true => self.after_staging(run, now),
+                false => self.complete(run, now),
+            }
         } else {
             run.iter().for_each(|at| self.discard_late_result(at));
         }

@@ -36,8 +36,7 @@ pub(crate) struct Dispatcher<'a, P, G> {
 impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     /// Returns true if new records of the route may bypass the ready queue, through [`Self::fast_path_worker`].
     pub(crate) fn has_fast_path(&mut self, route: RouteId) -> bool {
-        // When records have outputs, the output capacity is checked for each record.
-        let has_capacity = !self.outputs.are_recently_produced() && self.outputs.have_capacity();
+        let has_capacity = self.outputs.have_capacity();
         // Tenants' lanes take turns.
         let may_bypass = self.route(route).pipelines_lanes() && self.route(route).tenants.is_none();
         may_bypass && has_capacity && !self.picker.leases.is_halted()
@@ -47,7 +46,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     /// with its lane's records in flight, or any with capacity for a new lane.
     #[inline]
     pub(crate) fn fast_path_worker(&mut self, route: RouteId, at: TaskRef) -> Option<WorkerIndex> {
-        let is_admitted = self.picker.admits_new(route, at);
+        let is_admitted = self.may_queue_outputs() && self.picker.admits_new(route, at);
         is_admitted.then(|| self.worker_for_new(route, at))?
     }
 
