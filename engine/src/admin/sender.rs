@@ -145,7 +145,10 @@ impl Sender {
         let count = reports.len();
         self.unacknowledged -= count;
         if self.failure.is_none() {
-            self.failure = reports.into_iter().find_map(|report| report.result.err());
+            self.failure = reports
+                .into_iter()
+                .find_map(|report| report.result.err())
+                .map(|failure| *failure);
         }
         count > 0
     }

@@ -14,7 +14,7 @@ use super::TopicPartition;
 use super::config::{producer_config, transactional_config};
 use super::errors::{BatchContext, ClientError, FailureCause, is_neighbour_error};
 use super::leaks::Leaks;
-use super::native::{Failure, NativeProducer, Outgoing, ProducerEvent, PurgeScope};
+use super::native::{BatchReport, Failure, NativeProducer, Outgoing, ProducerEvent, PurgeScope};
 use super::statistics::producer_epoch;
 use super::token::OauthToken;
 use crate::base::metrics::{CLIENT_THROTTLED, series};
@@ -47,7 +47,7 @@ impl fmt::Debug for Producer {
 pub(crate) struct DeliveryReport {
     /// The sequence number passed to [`Producer::produce`].
     pub(crate) number: u64,
-    pub(crate) result: Result<(), NotWritten>,
+    pub(crate) result: Result<(), Box<NotWritten>>,
 }
 
 /// Why a message was not written.
@@ -213,12 +213,9 @@ impl Producer {
         let (mut events, mut reports) = (Vec::new(), Vec::new());
         while reports.len() < MAX_REPORTS_PER_POLL && self.native.next(timeout, &mut events) {
             timeout = Duration::ZERO;
-            let context = batch_context(&events);
-            reports.extend(
-                events
-                    .drain(..)
-                    .filter_map(|event| self.handle_event(event, context)),
-            );
+            for event in events.drain(..) {
+                self.handle_event(event, &mut reports);
+            }
         }
         for throttled in self.native.take_throttles() {
             self.throttling.record(throttled.broker, throttled.time);
@@ -231,17 +228,20 @@ impl Producer {
         self.throttling.until()
     }
 
-    fn handle_event(&self, event: ProducerEvent, context: BatchContext) -> Option<DeliveryReport> {
+    fn handle_event(&self, event: ProducerEvent, reports: &mut Vec<DeliveryReport>) {
         match event {
-            ProducerEvent::DeliveryReport { number, result } => Some(DeliveryReport {
-                number,
-                result: result.map_err(|failed| {
-                    self.reason(failed.failure, failed.topic.unwrap_or_default(), context)
-                }),
-            }),
-            ProducerEvent::WrittenTo(partition, end) => {
-                self.ends.borrow_mut().insert(partition, end);
-                None
+            ProducerEvent::Batch(batch) => {
+                let (first, context) = (reports.len(), batch_context(&batch));
+                reports.extend(batch.numbers.iter().map(|&number| DeliveryReport {
+                    number,
+                    result: Ok(()),
+                }));
+                for (index, failed) in batch.failures {
+                    let reason =
+                        self.reason(failed.failure, failed.topic.unwrap_or_default(), context);
+                    reports[first + index].result = Err(Box::new(reason));
+                }
+                self.ends.borrow_mut().extend(batch.end);
             }
             ProducerEvent::Error(failure) => {
                 // Messages that fail for this reason carry it in their own delivery reports.
@@ -250,17 +250,14 @@ impl Producer {
                     text = failure.text,
                     "the producer reported an error and keeps retrying"
                 );
-                None
             }
             ProducerEvent::Statistics(json) => {
                 self.epoch.set(producer_epoch(&json).or(self.epoch.get()));
-                None
             }
             ProducerEvent::TokenRefresh => {
                 if let Some(request) = &self.request_token {
                     request();
                 }
-                None
             }
         }
     }
@@ -349,16 +346,12 @@ impl Producer {
     }
 }
 
-/// Classifies a batch from the events that librdkafka returned together.
-fn batch_context(events: &[ProducerEvent]) -> BatchContext {
-    let named = events.iter().any(|event| match event {
-        ProducerEvent::DeliveryReport {
-            result: Err(failed),
-            ..
-        } => is_neighbour_error(failed.failure.code),
-        _ => false,
-    });
-    match events {
+fn batch_context(batch: &BatchReport) -> BatchContext {
+    let named = batch
+        .failures
+        .iter()
+        .any(|(_, failed)| is_neighbour_error(failed.failure.code));
+    match batch.numbers[..] {
         [_] => BatchContext::None,
         _ if named => BatchContext::Named,
         _ => BatchContext::Unnamed,

@@ -33,6 +33,7 @@ mod producer;
 mod properties;
 mod queries;
 mod raw;
+mod topic_handles;
 mod transactions;
 
 pub(crate) use callbacks::CallbackEvent;
@@ -48,7 +49,9 @@ pub(crate) use message::HeaderSource;
 pub(crate) use message::NativeRecord;
 pub(crate) use mock::MockCluster;
 pub use partitioner::{crc32_partition_of, partition_of};
-pub(crate) use producer::{NativeProducer, Outgoing, ProducerEvent, PurgeScope, RawHeader};
+pub(crate) use producer::{
+    BatchReport, NativeProducer, Outgoing, ProducerEvent, PurgeScope, RawHeader,
+};
 pub(crate) use properties::property_names;
 pub use queries::acls::Rights;
 pub(crate) use queries::describe::Description;

@@ -5,15 +5,14 @@
 
 use std::ffi::{c_char, c_void};
 use std::ptr::{self, NonNull};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rdkafka::ClientConfig;
 use rdkafka_sys::{
-    self as sys, rd_kafka_headers_t, rd_kafka_t, rd_kafka_topic_t, rd_kafka_type_t,
-    rd_kafka_vtype_t as Vtype, rd_kafka_vu_t,
+    self as sys, rd_kafka_headers_t, rd_kafka_t, rd_kafka_type_t, rd_kafka_vtype_t as Vtype,
+    rd_kafka_vu_t,
 };
-use smallvec::SmallVec;
 
 use super::callbacks::{self, Callbacks, Throttled};
 use super::client::{self, MessageFailure};
@@ -21,6 +20,7 @@ use super::credentials;
 use super::group::{Event, Queue, partition_count, set_token, set_token_failure};
 use super::message::Report;
 use super::raw::{self, ErrorText, Failure};
+use super::topic_handles::TopicHandles;
 use crate::kafka::config::diagnose;
 use crate::kafka::{TopicPartition, log};
 
@@ -31,8 +31,7 @@ pub(crate) struct NativeProducer {
     queue: Option<Queue>,
     /// The log callback's data, which must live as long as the handle.
     callbacks: Box<Callbacks>,
-    /// The topics with their own partitioner. librdkafka keeps a topic's configuration while it has a reference.
-    topics: Mutex<Vec<NonNull<rd_kafka_topic_t>>>,
+    topics: Mutex<TopicHandles>,
 }
 
 // SAFETY: librdkafka's handles and queues may be used from any thread.
@@ -66,16 +65,21 @@ pub(crate) enum PurgeScope {
     All,
 }
 
+/// The delivery reports of one batch.
+#[derive(Debug, Default)]
+pub(crate) struct BatchReport {
+    /// The sequence numbers of its messages, in order.
+    pub(crate) numbers: Vec<u64>,
+    /// The messages that were not written, by their index in `numbers`.
+    pub(crate) failures: Vec<(usize, MessageFailure)>,
+    /// One past its last offset, if it was written.
+    pub(crate) end: Option<(TopicPartition, i64)>,
+}
+
 /// An event of a producer.
 #[derive(Debug)]
 pub(crate) enum ProducerEvent {
-    /// The delivery report of the message with this sequence number.
-    DeliveryReport {
-        number: u64,
-        result: Result<(), MessageFailure>,
-    },
-    /// One past the last offset of a batch that was written.
-    WrittenTo(TopicPartition, i64),
+    Batch(BatchReport),
     /// A client-level error.
     Error(Failure),
     /// The statistics as JSON.
@@ -128,8 +132,8 @@ impl NativeProducer {
         let (name, value) = (raw::c_string(topic)?, raw::c_string(partitioner)?);
         let mut text = ErrorText::new();
         // SAFETY: a live producer, C strings that are copied, and a buffer of the given size. The configuration is ours to
-        // destroy until `rd_kafka_topic_new`, which takes it even if it fails.
-        let topic = unsafe {
+        // destroy until `configure`, which takes it even if it fails.
+        unsafe {
             let config = sys::rd_kafka_default_topic_conf_dup(self.handle());
             let result = sys::rd_kafka_topic_conf_set(
                 config,
@@ -142,23 +146,19 @@ impl NativeProducer {
                 sys::rd_kafka_topic_conf_destroy(config);
                 return Err(Failure::invalid(text.read()));
             }
-            NonNull::new(sys::rd_kafka_topic_new(
-                self.handle(),
-                name.as_ptr(),
-                config,
-            ))
-        };
-        let topic = topic.ok_or_else(|| Failure::invalid("librdkafka rejects the topic's name"))?;
-        self.topics
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(topic);
-        Ok(())
+            self.topics().configure(self.handle(), &name, config)
+        }
+    }
+
+    fn topics(&self) -> MutexGuard<'_, TopicHandles> {
+        self.topics.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Passes a message to librdkafka, which copies it. Its delivery report carries `number`, unless this call fails.
     pub(crate) fn produce(&self, message: &Outgoing<'_>, number: u64) -> Result<(), Failure> {
-        let topic = TopicName::new(message.topic)?;
+        let mut topics = self.topics();
+        // SAFETY: this producer, which drops the cache first.
+        let topic = unsafe { topics.get(self.handle(), message.topic) }?;
         let headers = Headers::of(message.headers)?;
         let (key, key_size) = raw_parts(message.key);
         let (value, value_size) = raw_parts(message.value);
@@ -167,8 +167,8 @@ impl NativeProducer {
             part.u.mem = sys::rd_kafka_vu_s__bindgen_ty_1__bindgen_ty_1 { ptr: start, size };
             part
         };
-        let mut of_topic = part(Vtype::RD_KAFKA_VTYPE_TOPIC);
-        of_topic.u.cstr = topic.0.as_ptr().cast();
+        let mut of_topic = part(Vtype::RD_KAFKA_VTYPE_RKT);
+        of_topic.u.rkt = topic;
         let mut flags = part(Vtype::RD_KAFKA_VTYPE_MSGFLAGS);
         flags.u.i = sys::RD_KAFKA_MSG_F_COPY;
         let mut opaque = part(Vtype::RD_KAFKA_VTYPE_OPAQUE);
@@ -200,7 +200,8 @@ impl NativeProducer {
                 self.handle(),
                 arguments.as_ptr(),
                 arguments.len(),
-            ))?;
+            ))
+            .inspect_err(|_| topics.clear())?;
         }
         headers.release();
         Ok(())
@@ -214,7 +215,13 @@ impl NativeProducer {
         };
         // SAFETY: a live event.
         match unsafe { sys::rd_kafka_event_type(event.0.as_ptr()) } {
-            sys::RD_KAFKA_EVENT_DR => append_reports(&event, into),
+            sys::RD_KAFKA_EVENT_DR => {
+                let batch = batch_report(&event);
+                if !batch.failures.is_empty() {
+                    self.topics().clear();
+                }
+                into.push(ProducerEvent::Batch(batch));
+            }
             sys::RD_KAFKA_EVENT_ERROR => {
                 // SAFETY: a live event, whose text is copied.
                 let (code, text) = unsafe {
@@ -298,15 +305,7 @@ impl Drop for NativeProducer {
     fn drop(&mut self) {
         credentials::unregister(self.handle);
         self.queue = None;
-        for topic in self
-            .topics
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner)
-            .drain(..)
-        {
-            // SAFETY: owned, and destroyed once, before its producer.
-            unsafe { sys::rd_kafka_topic_destroy(topic.as_ptr()) };
-        }
+        *self.topics() = TopicHandles::default();
         // SAFETY: owned, destroyed once; its queue is gone. Purged messages have no reader any more.
         unsafe {
             sys::rd_kafka_purge(
@@ -320,8 +319,9 @@ impl Drop for NativeProducer {
     }
 }
 
-/// Appends the delivery reports of an event. Written messages of one event are one batch, in order.
-fn append_reports(event: &Event, into: &mut Vec<ProducerEvent>) {
+/// Reads the delivery reports of an event. Written messages of one event are one batch, in order.
+fn batch_report(event: &Event) -> BatchReport {
+    let mut batch = BatchReport::default();
     let mut last = None;
     loop {
         // SAFETY: a live event; its messages live as long, and there are no more after null.
@@ -331,19 +331,17 @@ fn append_reports(event: &Event, into: &mut Vec<ProducerEvent>) {
         };
         // SAFETY: one of the event's messages, and the event outlives the report.
         let report = unsafe { Report::of(message) };
-        into.push(ProducerEvent::DeliveryReport {
-            number: report.number(),
-            result: report.failure().map_or(Ok(()), Err),
-        });
+        if let Some(failure) = report.failure() {
+            batch.failures.push((batch.numbers.len(), failure));
+        }
+        batch.numbers.push(report.number());
         last = Some(report);
     }
     let written = last.filter(|last| last.failure().is_none());
     if let Some((Some(topic), partition, offset @ 0..)) = written.map(|last| last.location()) {
-        into.push(ProducerEvent::WrittenTo(
-            TopicPartition::new(topic, partition),
-            offset + 1,
-        ));
+        batch.end = Some((TopicPartition::new(topic, partition), offset + 1));
     }
+    batch
 }
 
 /// Returns a zeroed argument of this kind.
@@ -359,21 +357,6 @@ fn raw_parts(bytes: Option<&[u8]>) -> (*mut c_void, usize) {
     bytes.map_or((ptr::null_mut(), 0), |bytes| {
         (bytes.as_ptr().cast_mut().cast(), bytes.len())
     })
-}
-
-/// A topic's name as a C string. Any name that Kafka accepts, up to 249 bytes, needs no allocation.
-struct TopicName(SmallVec<[u8; 256]>);
-
-impl TopicName {
-    #[inline]
-    fn new(name: &str) -> Result<Self, Failure> {
-        if name.contains('\0') {
-            return Err(Failure::invalid("a NUL byte in a topic name"));
-        }
-        let mut bytes = SmallVec::from_slice(name.as_bytes());
-        bytes.push(0);
-        Ok(Self(bytes))
-    }
 }
 
 /// A header list, owned until librdkafka takes ownership; null for no headers.

@@ -225,7 +225,7 @@ impl Writer {
             let mut reports = self.producers.poll(timeout).into_iter();
             while let Some(DeliveryReport { number, result }) = reports.next() {
                 self.prefetch_for(reports.as_slice());
-                self.handle_report(number, result);
+                self.handle_report(number, result.map_err(|failure| *failure));
             }
             self.flush_acks();
         }

@@ -301,7 +301,7 @@ impl ProduceProgress {
                 Ok(()) => self.unacknowledged = self.unacknowledged.saturating_sub(1),
                 Err(failure) => {
                     self.is_halted |= !failure.error.is_denied();
-                    self.record_failure(number, failure, batches);
+                    self.record_failure(number, *failure, batches);
                 }
             }
         }
