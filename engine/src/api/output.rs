@@ -1,10 +1,12 @@
 //! Outputs: records that a handler returns to have them sent.
 
+mod packed;
 pub(crate) mod schema_ids;
 mod topics;
 
 use std::sync::Arc;
 
+pub(crate) use self::packed::{PackedOutput, PackedOutputs};
 use self::schema_ids::CopiedSchemaIds;
 pub(crate) use self::topics::OutputTopics;
 use crate::api::origin::ORIGIN_HEADER;
@@ -198,11 +200,6 @@ impl Output {
         &self.topic
     }
 
-    /// Returns the lineage header that goes with `stamp`, if the output has one.
-    pub(crate) fn lineage_header(&self, stamp: Option<&[u8]>) -> Option<Vec<u8>> {
-        self.lineage.as_ref()?.encode(stamp?)
-    }
-
     /// The size of key, value and headers, in bytes.
     pub(crate) fn size(&self) -> usize {
         let len = |part: &Option<Vec<u8>>| part.as_ref().map_or(0, Vec::len);
@@ -270,16 +267,6 @@ impl Output {
 pub struct NotJson {
     topic: Arc<str>,
     reason: String,
-}
-
-impl Output {
-    /// Prefetches the key and the start of the value.
-    #[inline]
-    pub(crate) fn prefetch(&self) {
-        for bytes in self.key.iter().chain(&self.value) {
-            crate::kafka::prefetch_value(&bytes[..]);
-        }
-    }
 }
 
 /// The bytes that a record without outputs counts toward a transaction, if a commit hook may add some. That is less than any

@@ -5,29 +5,38 @@ use std::sync::Arc;
 
 use keyway_causal::{HEADER, LINEAGE_HEADER, is_reserved};
 
-use crate::api::output::Output;
+use crate::api::output::PackedOutput;
 use crate::api::record::Message;
-use crate::kafka::{ClientError, NotWritten, RawHeader};
+use crate::kafka::{ClientError, NotWritten, Outgoing, RawHeader};
 
 /// The value of the `parsley.causes` header for an outgoing record; `None` without causal delivery.
 pub(crate) type Stamp = Option<Arc<[u8]>>;
 
-/// Returns the headers to send with an output. `of` is the input record that produced it.
+/// Calls `send` with an output and the headers that the engine adds. `of` is the input record that produced it.
 ///
 /// # Errors
 /// When the application has set a reserved header: the output can never be sent.
-pub(crate) fn output_headers<'m>(
-    output: &'m Output,
-    of: Option<&'m Message>,
-    stamp: Option<&'m [u8]>,
-    lineage: Option<&'m [u8]>,
-) -> Result<Vec<RawHeader<'m>>, NotWritten> {
+#[inline]
+pub(crate) fn send_stamped<T>(
+    output: &PackedOutput<'_>,
+    of: Option<&Message>,
+    stamp: Option<&[u8]>,
+    send: impl FnOnce(&Outgoing<'_>) -> Result<T, NotWritten>,
+) -> Result<T, NotWritten> {
+    let ((message, headers), lineage) = (output.unpack(), output.lineage_header(stamp));
     let copied = stamp.and_then(|_| of?.raw_header(HEADER));
-    let mut headers = with_causes_header(output.raw_headers(), stamp, copied).map_err(|name| {
-        NotWritten::message_error(ClientError::reserved_header(&name), output.topic())
+    let mut headers = with_causes_header(headers, stamp, copied).map_err(|name| {
+        NotWritten::message_error(ClientError::reserved_header(&name), output.topic)
     })?;
-    headers.extend(lineage.map(|lineage| (LINEAGE_HEADER.as_bytes(), Some(lineage))));
-    Ok(headers)
+    headers.extend(
+        lineage
+            .as_deref()
+            .map(|lineage| (LINEAGE_HEADER.as_bytes(), Some(lineage))),
+    );
+    send(&Outgoing {
+        headers: &headers,
+        ..message
+    })
 }
 
 /// Returns the headers with the causes header `stamp` added, replacing one that was `copied` from the input record.

@@ -159,6 +159,7 @@ impl<C: Cluster> Member<C> {
             .request_deferred_restores(&self.core, &mut self.cluster);
         // The next transaction runs while the records of this one are freed.
         self.execute_commands(now);
+        super::writes::drop_staged(response.staged);
     }
 
     /// Joins the group once the initial metadata is known. After an error, the restorer retries by itself.

@@ -1,11 +1,8 @@
 //! Outputs captured by the test kit.
 
 use super::letters::header_text;
-use crate::api::output::Output;
-use crate::api::record::Message;
 use crate::base::debug_text::debug_as_text;
-use crate::cluster::causal_header::output_headers;
-use crate::kafka::{NotWritten, RawHeader};
+use crate::kafka::Outgoing;
 
 /// An output that was sent; from [`TestEngine::outputs`](super::TestEngine::outputs).
 #[derive(Clone, PartialEq, Eq)]
@@ -28,28 +25,16 @@ pub struct TestOutput {
 debug_as_text!(TestOutput: topic, partition, timestamp; key, value, headers);
 
 impl TestOutput {
-    /// Copies an output as it is sent. `of` is its input record.
-    pub(crate) fn of(
-        output: &Output,
-        of: Option<&Message>,
-        stamp: Option<&[u8]>,
-    ) -> Result<Self, NotWritten> {
-        let lineage = output.lineage_header(stamp);
-        Ok(Self::with_headers(
-            output,
-            &output_headers(output, of, stamp, lineage.as_deref())?,
-        ))
-    }
-
-    pub(super) fn with_headers(output: &Output, headers: &[RawHeader<'_>]) -> Self {
+    /// Copies a message as it is sent.
+    pub(super) fn of(message: &Outgoing<'_>) -> Self {
         let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
-        let message = output.outgoing(headers);
         Self {
             topic: message.topic.to_owned(),
             partition: message.partition,
             key: owned(message.key),
             value: owned(message.value),
-            headers: headers
+            headers: message
+                .headers
                 .iter()
                 .map(|(name, value)| (name.to_vec(), owned(*value)))
                 .collect(),

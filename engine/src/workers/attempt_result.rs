@@ -10,7 +10,7 @@ use crate::api::context::Shared;
 use crate::api::errors::build::MAX_DURATION;
 use crate::api::observer::Observer;
 use crate::api::outcome::{Outcome, Reason};
-use crate::api::output::{self, Output, STAGED_RECORD_BYTES};
+use crate::api::output::{self, Output, PackedOutputs, STAGED_RECORD_BYTES};
 use crate::api::record::{Message, Record};
 use crate::api::trace::{OpenSpan, Traced};
 use crate::api::wake::SKIP_WAKES_HINT;
@@ -290,11 +290,11 @@ impl AttemptResult {
                 if let Some(writer) = shared.lineage_writer() {
                     writer.attach(&mut outputs, [&payload]);
                 }
-                outputs_verdict(payload, outputs, None, shared)
+                outputs_verdict(payload, &outputs, None, shared)
             }
             // A handler that updates the partition's state depends on more than its input, so there is no lineage.
             Outcome::SendWith(outputs, update) => {
-                outputs_verdict(payload, outputs, Some(update), shared)
+                outputs_verdict(payload, &outputs, Some(update), shared)
             }
             Outcome::Skip if shared.pipelines_outputs() => {
                 done_verdict(payload.with_skip(), None, shared)
@@ -327,11 +327,12 @@ impl AttemptResult {
 /// Returns the `Verdict` for a record that is done once these outputs are sent.
 fn outputs_verdict(
     payload: Message,
-    outputs: Vec<Output>,
+    outputs: &[Output],
     update: Option<Update>,
     shared: &Shared,
 ) -> Verdict<Message> {
-    let bytes = output::accounted_bytes(&outputs);
+    let bytes = output::accounted_bytes(outputs);
+    let outputs = PackedOutputs::new(outputs);
     // Outputs to a topic that rejects messages are kept out of the transaction. They would abort it for the other records
     // too.
     let is_staged =
@@ -360,7 +361,7 @@ pub(super) fn done_verdict(
 ) -> Verdict<Message> {
     if shared.stages_done_records() {
         Verdict::Staged {
-            payload: payload.with_outputs(Vec::new()),
+            payload: payload.with_outputs(PackedOutputs::default()),
             update,
             bytes: STAGED_RECORD_BYTES,
         }

@@ -149,10 +149,6 @@ impl DeadLetters {
         &self.topic
     }
 
-    pub(crate) fn shared_topic(&self) -> &Arc<str> {
-        &self.topic
-    }
-
     pub(crate) fn form(&self) -> DeadLetterFormat {
         self.form
     }

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-use super::Output;
+use super::{Output, PackedOutputs};
 use crate::api::errors::stop::StopReason;
 use crate::api::subscription::{ByTopic, Subscription};
 use crate::base::setting_names::Setting;
@@ -167,7 +167,7 @@ impl OutputTopics {
     }
 
     /// Returns the cached error if one of these outputs goes to a topic in backoff; `None` if all may be sent.
-    pub(crate) fn cached_rejection(&self, outputs: &[Output]) -> Option<NotWritten> {
+    pub(crate) fn cached_rejection(&self, outputs: &PackedOutputs) -> Option<NotWritten> {
         if !self.any_rejects() {
             return None;
         }
@@ -175,9 +175,8 @@ impl OutputTopics {
             .rejecting
             .read()
             .unwrap_or_else(PoisonError::into_inner);
-        outputs.iter().find_map(|output| {
-            let topic = output.topic();
-            let backoff = rejecting.get(&**topic)?;
+        outputs.topics().find_map(|topic| {
+            let backoff = rejecting.get(topic)?;
             (Instant::now() < backoff.until)
                 .then(|| NotWritten::message_error(backoff.error.clone(), topic))
         })
@@ -353,17 +352,17 @@ mod tests {
         let output_topics = OutputTopics::default();
         assert!(
             output_topics
-                .cached_rejection(&outputs_to(&["a"]))
+                .cached_rejection(&PackedOutputs::new(&outputs_to(&["a"])))
                 .is_none()
         );
         output_topics.mark_rejecting("a", &ClientError::missing_topic("a"));
         let rejection = output_topics
-            .cached_rejection(&outputs_to(&["b", "a"]))
+            .cached_rejection(&PackedOutputs::new(&outputs_to(&["b", "a"])))
             .expect("a cached rejection");
         assert!(rejection.is_message_error() && rejection.topic == "a");
         assert!(
             output_topics
-                .cached_rejection(&outputs_to(&["b"]))
+                .cached_rejection(&PackedOutputs::new(&outputs_to(&["b"])))
                 .is_none()
         );
         assert!(output_topics.is_rejecting("a"));
@@ -371,7 +370,7 @@ mod tests {
         assert!(
             !output_topics.is_rejecting("a")
                 && output_topics
-                    .cached_rejection(&outputs_to(&["a"]))
+                    .cached_rejection(&PackedOutputs::new(&outputs_to(&["a"])))
                     .is_none()
         );
     }

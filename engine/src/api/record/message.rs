@@ -8,7 +8,7 @@ use keyway_offsets::KeySelector;
 
 use crate::api::context::Shared;
 use crate::api::outcome::Reason;
-use crate::api::output::Output;
+use crate::api::output::PackedOutputs;
 use crate::api::trace::{OpenSpan, Traced};
 pub(crate) use crate::base::error_text::shown_error;
 use crate::base::error_text::stored_error;
@@ -35,7 +35,7 @@ struct Attachments {
     /// Set if the handler has skipped the record while outputs are pipelined.
     is_skipped: bool,
     /// The handler's outputs, on their way to the writer.
-    outputs: Vec<Output>,
+    outputs: PackedOutputs,
     spans: Option<Box<Traced>>,
 }
 
@@ -252,22 +252,31 @@ impl Message {
     }
 
     /// Attaches the outputs of the record's handler.
-    pub(crate) fn with_outputs(self, outputs: Vec<Output>) -> Self {
-        let shared = self.into_shared();
-        lock(&shared.attachments).outputs = outputs;
-        Message::Shared(shared)
+    pub(crate) fn with_outputs(self, outputs: PackedOutputs) -> Self {
+        let Message::Owned(native) = self else {
+            self.change_outputs(|attached| *attached = outputs);
+            return self;
+        };
+        let attachments = Mutex::new(Attachments {
+            outputs,
+            ..Attachments::default()
+        });
+        Message::Shared(Arc::new(SharedRecord {
+            native,
+            attachments,
+        }))
     }
 
     /// Calls `read` with the attached outputs.
-    pub(crate) fn read_outputs<T>(&self, read: impl FnOnce(&[Output]) -> T) -> T {
+    pub(crate) fn read_outputs<T>(&self, read: impl FnOnce(&PackedOutputs) -> T) -> T {
         match self {
-            Message::Owned(_) => read(&[]),
+            Message::Owned(_) => read(&PackedOutputs::default()),
             Message::Shared(shared) => read(&lock(&shared.attachments).outputs),
         }
     }
 
     /// Changes the outputs that [`Message::with_outputs`] has attached.
-    pub(crate) fn change_outputs(&self, change: impl FnOnce(&mut Vec<Output>)) {
+    pub(crate) fn change_outputs(&self, change: impl FnOnce(&mut PackedOutputs)) {
         if let Message::Shared(shared) = self {
             change(&mut lock(&shared.attachments).outputs);
         }
@@ -301,9 +310,9 @@ impl Message {
     }
 
     /// Removes and returns the attached outputs.
-    pub(crate) fn take_outputs(&self) -> Vec<Output> {
+    pub(crate) fn take_outputs(&self) -> PackedOutputs {
         match self {
-            Message::Owned(_) => Vec::new(),
+            Message::Owned(_) => PackedOutputs::default(),
             Message::Shared(shared) => std::mem::take(&mut lock(&shared.attachments).outputs),
         }
     }

@@ -8,8 +8,8 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 
 use super::writer::{FailingTopics, IDLE_POLL_INTERVAL, Producers, REPORT_POLL_INTERVAL};
 use crate::api::hooks::{SendError, SendRequest};
-use crate::api::output::Output;
-use crate::cluster::causal_header::{Stamp, output_headers};
+use crate::api::output::{PackedOutput, PackedOutputs};
+use crate::cluster::causal_header::{Stamp, send_stamped};
 use crate::kafka::{ClientError, DeliveryReport, NotWritten};
 
 /// How long a producer that is being replaced waits for its delivery reports. New requests wait meanwhile.
@@ -70,7 +70,7 @@ impl Sends {
         for DeliveryReport { number, result } in self.producers.poll(timeout) {
             if let Some(mut in_flight) = self.in_flight.remove(&number) {
                 in_flight.pending_reports -= 1;
-                in_flight.failure = in_flight.failure.or(result.err());
+                in_flight.failure = in_flight.failure.or(result.err().map(|failure| *failure));
                 self.complete_or_keep(number, in_flight);
             }
         }
@@ -99,12 +99,12 @@ impl Sends {
         if let Some(error) = self.producers.discard_if_fatal() {
             self.fail_in_flight(&error);
         }
-        let outputs = &request.outputs;
-        let is_wanted = |topic: &str| outputs.iter().any(|output| **output.topic() == *topic);
+        let outputs = PackedOutputs::new(&request.outputs);
+        let is_wanted = |topic: &str| outputs.topics().any(|other| other == topic);
         self.topics.refresh_missing(&mut self.producers, is_wanted);
         self.last_sequence += 1;
         let mut pending_reports = 0;
-        let produce = |output| self.produce(output, &stamp).map(|()| pending_reports += 1);
+        let produce = |output| self.produce(&output, &stamp).map(|()| pending_reports += 1);
         let failure = outputs.iter().try_for_each(produce).err();
         let in_flight = InFlightSend {
             request,
@@ -114,12 +114,13 @@ impl Sends {
         self.complete_or_keep(self.last_sequence, in_flight);
     }
 
-    fn produce(&mut self, output: &Output, stamp: &Stamp) -> Result<(), NotWritten> {
-        let headers = output_headers(output, None, stamp.as_deref(), None)?;
-        match self.producers.current() {
-            Ok(producer) => producer.produce(&output.outgoing(&headers), self.last_sequence),
-            Err(error) => Err(NotWritten::producer_error(error, output.topic())),
-        }
+    fn produce(&mut self, output: &PackedOutput<'_>, stamp: &Stamp) -> Result<(), NotWritten> {
+        send_stamped(output, None, stamp.as_deref(), |message| {
+            match self.producers.current() {
+                Ok(producer) => producer.produce(message, self.last_sequence),
+                Err(error) => Err(NotWritten::producer_error(error, output.topic)),
+            }
+        })
     }
 
     fn complete_or_keep(&mut self, number: u64, in_flight: InFlightSend) {

@@ -40,7 +40,7 @@ unsafe impl Send for NativeProducer {}
 unsafe impl Sync for NativeProducer {}
 
 /// A message for [`NativeProducer::produce`], which copies it.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Outgoing<'m> {
     pub(crate) topic: &'m str,
     /// The partition; `None` to choose it by the key.

@@ -16,7 +16,7 @@ use keyway_offsets::HoleMap;
 
 use crate::api::errors::stop::StopReason;
 use crate::api::hooks::{CommitOutputsFn, Completeness, Completing, Stored};
-use crate::api::output::{Output, STAGED_RECORD_BYTES};
+use crate::api::output::{Output, PackedOutputs, STAGED_RECORD_BYTES};
 use crate::api::record::Message;
 use crate::base::panics::{PANICKED, caught};
 use crate::kafka::OutputEnds;
@@ -28,8 +28,8 @@ pub(super) struct CommitHooks {
     commit_outputs: Option<Arc<CommitOutputsFn>>,
     /// What the commit in flight completes in each partition. Kept only if there is an observer.
     hole_maps: BTreeMap<PartitionSlot, Completeness>,
-    /// For each output that the hook added, the index of its partition in the commit and the index of its record.
-    added_outputs: Vec<(usize, usize)>,
+    /// For each record that the hook added outputs to: the index of its partition in the commit, its index, and its own outputs.
+    added_outputs: Vec<(usize, usize, PackedOutputs)>,
 }
 
 impl CommitHooks {
@@ -60,10 +60,16 @@ impl CommitHooks {
         let results = parts.map(|(part, staged)| call_hook(core, cx, &**hook, part, staged));
         let by_partition: Vec<_> = results.collect::<Result<_, _>>()?;
         for (part, outputs) in by_partition.into_iter().enumerate() {
+            let mut by_record = BTreeMap::<_, Vec<_>>::new();
             for (record, output) in outputs {
+                by_record.entry(record).or_default().push(output);
+            }
+            for (record, added) in by_record {
                 if let Carried::Outputs(message) = &staged[part][record].carried {
-                    message.change_outputs(|outputs| outputs.push(output));
-                    self.added_outputs.push((part, record));
+                    message.change_outputs(|outputs| {
+                        let own = std::mem::replace(outputs, outputs.followed_by(&added));
+                        self.added_outputs.push((part, record, own));
+                    });
                 }
             }
         }
@@ -76,9 +82,9 @@ impl CommitHooks {
         finished: &CommitFinished,
         staged: &mut [Vec<Staged<Message>>],
     ) {
-        for (part, record) in self.added_outputs.drain(..) {
+        for (part, record, own) in self.added_outputs.drain(..) {
             if let Carried::Outputs(message) = &staged[part][record].carried {
-                message.change_outputs(|outputs| drop(outputs.pop()));
+                message.change_outputs(|outputs| *outputs = own);
             }
         }
         // A record that joined the transaction without outputs must not be counted as sent.

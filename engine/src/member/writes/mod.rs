@@ -12,7 +12,7 @@ mod outputs;
 
 use std::sync::Arc;
 
-use keyway_core::{Acknowledged, Prefetch as _, RouteId, Timestamp};
+use keyway_core::{Carried, Prefetch as _, RouteId, Staged, Timestamp};
 
 use self::commit_hooks::CommitHooks;
 use self::commits::CommitWaiter;
@@ -93,7 +93,10 @@ impl Writes {
         match reply {
             WriterReply::Acknowledged { sent, recovered } => {
                 self.output_errors.clear_topics(&recovered);
-                core.all_outputs_acknowledged(prefetching(sent), now);
+                core.all_outputs_acknowledged(
+                    prefetching(sent, |ack| Some(&ack.sending.payload)),
+                    now,
+                );
             }
             WriterReply::Failed { sending, failure } => {
                 self.on_write_failed(core, cx, sending, failure, now);
@@ -173,17 +176,27 @@ impl Writes {
     }
 }
 
-/// Yields acknowledged records, and prefetches those that follow. They have left the cache, and are about to be dropped.
-fn prefetching(acks: Vec<Acknowledged<Message>>) -> impl Iterator<Item = Acknowledged<Message>> {
-    let mut acks = acks.into_iter();
+/// Drops the records of a finished transaction.
+pub(super) fn drop_staged(staged: Vec<Vec<Staged<Message>>>) {
+    for records in staged {
+        let records = prefetching(records, |staged| match &staged.carried {
+            Carried::Outputs(message) => Some(message),
+            Carried::Nothing | Carried::Letter { .. } => None,
+        });
+        records.for_each(drop);
+    }
+}
+
+/// Yields records, and prefetches those that follow. They have left the cache, and are about to be dropped.
+fn prefetching<T>(
+    records: Vec<T>,
+    message: impl Fn(&T) -> Option<&Message>,
+) -> impl Iterator<Item = T> {
+    let mut records = records.into_iter();
     std::iter::from_fn(move || {
-        let ahead = |distance| {
-            acks.as_slice()
-                .get(distance)
-                .map(|ack: &Acknowledged<Message>| &ack.sending.payload)
-        };
+        let ahead = |distance: usize| records.as_slice().get(distance).and_then(&message);
         ahead(2 * PREFETCH_DISTANCE).inspect(|message| message.prefetch_shared());
         ahead(PREFETCH_DISTANCE).inspect(|message| message.prefetch());
-        acks.next()
+        records.next()
     })
 }

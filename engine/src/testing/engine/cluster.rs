@@ -148,7 +148,7 @@ impl TestCluster {
     /// Writes a record as a producer outside the engines does. Unless they are set, its partition follows from the key (0
     /// without one), and its timestamp is [`wall_millis`](Self::wall_millis).
     pub fn send(&mut self, output: Output) -> &mut Self {
-        let output = TestOutput::with_headers(&output, &output.raw_headers());
+        let output = TestOutput::of(&output.outgoing(&output.raw_headers()));
         self.topics.produce(output, self.wall_millis());
         self
     }

@@ -9,9 +9,9 @@ use super::MemoryCluster;
 use super::interleave::interleave;
 use crate::api::dead_letters::{DeadLetters, Origin, OutgoingDeadLetter};
 use crate::api::hooks::SendError;
-use crate::api::output::Output;
+use crate::api::output::{PackedOutput, PackedOutputs};
 use crate::api::record::{Message, Record};
-use crate::cluster::causal_header::Stamp;
+use crate::cluster::causal_header::{Stamp, send_stamped};
 use crate::cluster::kafka::commits::{
     RejectedRecord, Speed, Transacted, TransactionJob, dead_letter_record, in_writing_order,
     reject_staged,
@@ -60,26 +60,26 @@ impl MemoryCluster {
             sent: vec![acknowledge(sending, false, &self.shared, observer)],
             recovered: outputs
                 .iter()
-                .map(|output| output.topic().to_string())
+                .map(|output| output.topic.to_string())
                 .collect(),
         }
     }
 
     pub(super) fn write_standalone(&mut self, SendJob { request, stamp }: SendJob) {
         self.made_progress = true;
-        let written = self.write_outputs(&request.outputs, None, &stamp);
+        let written = self.write_outputs(&PackedOutputs::new(&request.outputs), None, &stamp);
         request.set_result(written.map_err(|refused| SendError::of(refused.0)));
     }
 
     /// Writes outputs up to the first rejected one. Those before it stay visible, as on Kafka.
     fn write_outputs(
         &mut self,
-        outputs: &[Output],
+        outputs: &PackedOutputs,
         of: Option<&Message>,
         stamp: &Stamp,
     ) -> Result<(), Rejection> {
-        for output in outputs {
-            let output = self.materialize(output, of, stamp)?;
+        for output in outputs.iter() {
+            let output = self.materialize(&output, of, stamp)?;
             self.append_if_shared(|| output.clone());
             self.log.outputs.push(output);
         }
@@ -89,16 +89,19 @@ impl MemoryCluster {
     /// Returns an output as consumers would see it, or why it can't be written.
     fn materialize(
         &self,
-        output: &Output,
+        output: &PackedOutput<'_>,
         of: Option<&Message>,
         stamp: &Stamp,
     ) -> Result<TestOutput, Rejection> {
-        let read = TestOutput::of(output, of, stamp.as_deref()).map_err(|failure| {
+        let read = send_stamped(output, of, stamp.as_deref(), |message| {
+            Ok(TestOutput::of(message))
+        })
+        .map_err(|failure| {
             let why = send_error_text(&failure);
             Box::new((failure, why))
         })?;
         match &self.log.rejects_outputs {
-            Some(refuses) if refuses(&read) => Err(injected_rejection(output.topic())),
+            Some(refuses) if refuses(&read) => Err(injected_rejection(output.topic)),
             _ => Ok(read),
         }
     }
@@ -155,7 +158,7 @@ impl MemoryCluster {
             Carried::Outputs(message) => message.read_outputs(|outputs| {
                 outputs
                     .iter()
-                    .find_map(|output| self.materialize(output, Some(message), stamp).err())
+                    .find_map(|output| self.materialize(&output, Some(message), stamp).err())
             }),
             Carried::Letter { .. } => self
                 .log

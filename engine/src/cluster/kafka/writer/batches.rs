@@ -96,7 +96,7 @@ impl Batches {
     }
 
     /// Records that a message is in flight.
-    pub(crate) fn add(&mut self, topic: &Arc<str>, bytes: usize) {
+    pub(crate) fn add(&mut self, topic: &str, bytes: usize) {
         let bytes = at_least_one(bytes);
         self.messages += 1;
         self.bytes += bytes;
@@ -110,7 +110,7 @@ impl Batches {
             bytes,
             limit: None,
         };
-        self.topics.insert(Arc::clone(topic), in_flight);
+        self.topics.insert(topic.into(), in_flight);
     }
 
     /// Records a message's delivery report. `is_accepted` is true if the broker accepted the message.

@@ -11,7 +11,7 @@ use smallvec::{SmallVec, smallvec};
 use super::Messages;
 use crate::api::context::Shared;
 use crate::api::dead_letters::{DeadLetters, Origin};
-use crate::api::output::Output;
+use crate::api::output::PackedOutputs;
 use crate::api::record::{Message, Record};
 use crate::cluster::causal_header::Stamp;
 use crate::kafka::{ClientError, NotWritten, Producer};
@@ -27,7 +27,7 @@ pub(crate) enum Job {
 #[derive(Debug)]
 pub(crate) struct OutputsJob {
     pub(crate) sending: Sending<Message>,
-    pub(crate) outputs: Vec<Output>,
+    pub(crate) outputs: PackedOutputs,
     pub(crate) stamp: Stamp,
 }
 
@@ -140,10 +140,10 @@ impl Job {
     }
 
     /// Returns the outputs; none for a dead letter.
-    pub(super) fn output_list(&self) -> &[Output] {
+    pub(super) fn output_list(&self) -> Option<&PackedOutputs> {
         match self {
-            Job::Outputs(job) => &job.outputs,
-            Job::DeadLetter(_) => &[],
+            Job::Outputs(job) => Some(&job.outputs),
+            Job::DeadLetter(_) => None,
         }
     }
 }
@@ -194,7 +194,7 @@ impl ActiveJob {
             }
         };
         Self {
-            is_written: smallvec![false; content.messages().sizes().count()],
+            is_written: smallvec![false; content.messages().len()],
             content,
             next: 0,
             in_flight: 0,
@@ -218,19 +218,19 @@ impl ActiveJob {
     }
 
     /// Returns the outputs; none for a dead letter.
-    pub(super) fn output_list(&self) -> &[Output] {
+    pub(super) fn output_list(&self) -> Option<&PackedOutputs> {
         match &self.content {
-            Content::Outputs(job) => &job.outputs,
-            Content::DeadLetter(_) => &[],
+            Content::Outputs(job) => Some(&job.outputs),
+            Content::DeadLetter(_) => None,
         }
     }
 
-    pub(super) fn topics(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub(super) fn topics(&self) -> impl Iterator<Item = &str> {
         self.content.messages().sizes().map(|(topic, _)| topic)
     }
 
     /// Returns the topic and the size in bytes of a message.
-    pub(super) fn message(&self, index: usize) -> Option<(&Arc<str>, usize)> {
+    pub(super) fn message(&self, index: usize) -> Option<(&str, usize)> {
         self.content.messages().get(index)
     }
 
@@ -393,7 +393,9 @@ mod tests {
             bytes: 0,
             held_back: false,
         };
-        let outputs = topics.iter().map(|topic| Output::to(*topic)).collect();
+        let outputs = PackedOutputs::new(&Vec::from_iter(
+            topics.iter().map(|topic| crate::Output::to(*topic)),
+        ));
         let job = Job::Outputs(OutputsJob {
             sending,
             outputs,

@@ -1,19 +1,17 @@
 //! The messages that are written for one record: its outputs, or its dead letter.
 
-use std::sync::Arc;
-
 use crate::api::context::Shared;
 use crate::api::dead_letters::{DeadLetters, Origin, OutgoingDeadLetter};
-use crate::api::output::Output;
+use crate::api::output::PackedOutputs;
 use crate::api::record::{Message, Record};
-use crate::cluster::causal_header::output_headers;
+use crate::cluster::causal_header::send_stamped;
 use crate::kafka::{NotWritten, Producer};
 
 /// The messages that are written for one record.
 #[derive(Clone, Copy)]
 pub(crate) enum Messages<'r> {
     Outputs {
-        outputs: &'r [Output],
+        outputs: &'r PackedOutputs,
         of: &'r Message,
     },
     /// The record's dead letter, which is a single message.
@@ -25,20 +23,27 @@ pub(crate) enum Messages<'r> {
 }
 
 impl<'r> Messages<'r> {
+    pub(crate) fn len(self) -> usize {
+        match self {
+            Self::Outputs { outputs, .. } => outputs.len(),
+            Self::DeadLetter { .. } => 1,
+        }
+    }
+
     /// Returns the topic and the size in bytes of the message at `index`.
-    pub(crate) fn get(self, index: usize) -> Option<(&'r Arc<str>, usize)> {
+    pub(crate) fn get(self, index: usize) -> Option<(&'r str, usize)> {
         match self {
             Self::Outputs { outputs, .. } => outputs
                 .get(index)
-                .map(|output| (output.topic(), output.size())),
+                .map(|output| (output.topic, output.size())),
             Self::DeadLetter { record, to, .. } => {
-                (index == 0).then(|| (to.shared_topic(), record.size()))
+                (index == 0).then(|| (to.topic(), record.size()))
             }
         }
     }
 
     /// Returns the topic and the size in bytes of each message, in order.
-    pub(crate) fn sizes(self) -> impl Iterator<Item = (&'r Arc<str>, usize)> + use<'r> {
+    pub(crate) fn sizes(self) -> impl Iterator<Item = (&'r str, usize)> + use<'r> {
         (0..).map_while(move |index| self.get(index))
     }
 
@@ -58,9 +63,9 @@ impl<'r> Messages<'r> {
                 let Some(output) = outputs.get(index) else {
                     return Ok(());
                 };
-                let lineage = output.lineage_header(stamp);
-                let headers = output_headers(output, Some(of), stamp, lineage.as_deref())?;
-                producer.produce(&output.outgoing(&headers), number)
+                send_stamped(&output, Some(of), stamp, |message| {
+                    producer.produce(message, number)
+                })
             }
             Self::DeadLetter { record, to, origin } => {
                 let now = shared.clock().wall_millis();

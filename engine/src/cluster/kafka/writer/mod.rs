@@ -68,7 +68,7 @@ pub(crate) use self::topics::FailingTopics;
 use self::window::Window;
 use crate::api::context::Shared;
 use crate::api::observer::Observer;
-use crate::api::output::Output;
+use crate::api::output::PackedOutputs;
 use crate::api::record::Message;
 use crate::base::replies::Replies;
 use crate::cluster::owned::OwnedPartitions;
@@ -291,13 +291,10 @@ impl Writer {
     }
 
     fn begin_new_job(&mut self) -> Option<JobId> {
-        let outputs = |levels| {
-            self.new_jobs
-                .get(levels * PREFETCH_DISTANCE)
-                .map_or(&[][..], Job::output_list)
-        };
-        prefetch_value(outputs(2));
-        outputs(1).first().map(Output::prefetch);
+        self.new_jobs
+            .get(PREFETCH_DISTANCE)
+            .and_then(Job::output_list)
+            .map(PackedOutputs::prefetch);
         self.new_jobs.pop_front().map(|job| self.begin(job))
     }
 
@@ -317,11 +314,10 @@ impl Writer {
                 .get(reports.get::<usize>(levels * PREFETCH_DISTANCE)?.number as usize)?;
             self.jobs.get(message.job.key)
         };
-        job(3).map(prefetch_value);
-        job(2).map(ActiveJob::output_list).map(prefetch_value);
+        job(2).map(prefetch_value);
         job(1)
-            .and_then(|job| job.output_list().first())
-            .map(Output::prefetch);
+            .and_then(ActiveJob::output_list)
+            .map(PackedOutputs::prefetch);
     }
 
     /// Resumes the jobs that wait for their topic's in-flight limit.
@@ -359,7 +355,7 @@ impl Writer {
             active.mark_revoked();
         }
         if !self.topics.is_empty() {
-            let topics = active.topics().map(|topic| &**topic);
+            let topics = active.topics();
             let failing = topics.filter(|topic| self.topics.contains(topic));
             active.failing_topics = failing.map(str::to_owned).collect();
         }
@@ -373,7 +369,7 @@ impl Writer {
                     .is_some_and(|first| first < id)
             };
             if self.batches.is_at_limit(topic, bytes) || is_behind_older() {
-                self.queues.add_blocked(Arc::clone(topic), id);
+                self.queues.add_blocked(topic.into(), id);
                 active.is_queued = true;
                 return;
             }
@@ -422,7 +418,7 @@ impl Writer {
         let Some(active) = self.jobs.get(id.key) else {
             return;
         };
-        let is_wanted = |topic: &str| active.topics().any(|other| **other == *topic);
+        let is_wanted = |topic: &str| active.topics().any(|other| other == topic);
         if self.topics.refresh_missing(&mut self.producers, is_wanted) {
             self.topic_refreshed_at = Some(Instant::now());
         }

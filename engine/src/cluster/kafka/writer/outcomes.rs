@@ -32,7 +32,7 @@ impl Writer {
             JobOutcome::Again => {
                 active.is_queued = true;
                 let next = active.next().and_then(|next| active.message(next));
-                match next.map(|(topic, _)| Arc::clone(topic)) {
+                match next.map(|(topic, _)| Arc::from(topic)) {
                     Some(topic) => self.queues.add_blocked(topic, id),
                     None => self.queues.add(id),
                 }

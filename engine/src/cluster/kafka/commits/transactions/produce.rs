@@ -4,14 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keyway_core::{CommitAnswer, Staged};
+use keyway_core::{Carried, CommitAnswer, Staged};
 
 use super::staged::{StagedMessages, StagedWrites, dead_letter_record, reject_staged, topics_of};
 use super::{POLL_INTERVAL, RejectedRecord, Transactor};
 use crate::api::dead_letters::DeadLetters;
 use crate::api::record::Message;
 use crate::base::panics::guarded;
-use crate::cluster::kafka::writer::{Batches, Messages, Producers, send_error_text};
+use crate::cluster::kafka::writer::{
+    Batches, Messages, PREFETCH_DISTANCE, Producers, send_error_text,
+};
 use crate::kafka::{ClientError, DeliveryReport, DeniedWhat, NotWritten, PurgeScope};
 
 /// The number of records to produce between two polls for delivery reports.
@@ -82,7 +84,12 @@ impl Transactor {
         // Discards the end offsets of an aborted transaction.
         self.producers.take_end_offsets();
         let (origin, stamp) = (writes.origin().clone(), writes.stamp().clone());
-        for (staged, dead_letters) in writes.records_mut() {
+        let mut records = Vec::from_iter(writes.records_mut()).into_iter();
+        while let Some((staged, dead_letters)) = records.next() {
+            let ahead = records.as_slice().get(PREFETCH_DISTANCE);
+            if let Some(Carried::Outputs(message)) = ahead.map(|(staged, _)| &staged.carried) {
+                message.prefetch_shared();
+            }
             self.state.last_sequence += 1;
             let messages = StagedMessages::of(staged, dead_letters, &origin, &self.shared);
             if let Some(messages) = messages {

@@ -142,10 +142,9 @@ pub(super) fn topics_of(
     dead_letters: Option<&DeadLetters>,
 ) -> Vec<Arc<str>> {
     match (&staged.carried, dead_letters) {
-        (Carried::Outputs(message), _) => message.read_outputs(|outputs| {
-            let outputs = outputs.iter();
-            outputs.map(|output| Arc::clone(output.topic())).collect()
-        }),
+        (Carried::Outputs(message), _) => {
+            message.read_outputs(|outputs| outputs.topics().map(Arc::from).collect())
+        }
         (Carried::Letter { .. }, Some(to)) => vec![to.topic().into()],
         _ => Vec::new(),
     }
@@ -199,6 +198,8 @@ pub(crate) fn reject_staged(
     let carried = std::mem::replace(&mut staged.carried, Carried::Nothing);
     staged.carried = match carried {
         Carried::Outputs(message) => {
+            // They would keep their buffer until the retry.
+            drop(message.take_outputs());
             Carried::Outputs(record_failure(&staged.at, message, why, shared, observer))
         }
         other => other,
