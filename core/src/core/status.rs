@@ -112,6 +112,15 @@ impl<P, G: Gate<P>> Core<P, G> {
             || self.outputs.are_recently_produced()
     }
 
+    /// Returns true if transactions are as large as the output capacity allows, and records wait because of that.
+    #[doc(hidden)]
+    pub fn are_transactions_full(&self) -> bool {
+        let is_largest = |bytes| bytes >= self.config.buffers.output_bytes / 2;
+        self.is_transactional()
+            && self.staging.max_bytes().is_none_or(is_largest)
+            && self.outputs.are_full()
+    }
+
     /// Returns true if some buffered records wait for a broker's acknowledgement.
     pub fn is_writing(&self) -> bool {
         self.outputs.have_writes_in_flight()

@@ -148,6 +148,8 @@ pub struct Status {
     pub(crate) fetch_max_bytes: u64,
     /// True if the member lags, and mostly waits for fetches that their size limit cuts off.
     pub(crate) is_fetch_limited: bool,
+    /// True if the outputs of transactions use their whole share of the memory budget.
+    pub(crate) are_transactions_full: bool,
     /// True if the member has been ready at some time.
     pub(crate) was_ready: bool,
     pub(crate) started: Timestamp,

@@ -21,6 +21,8 @@ pub(crate) struct Waiting {
     pub(crate) overload_error: Option<String>,
     /// True if outputs are acknowledged as usual, and each key waits for that.
     pub(crate) awaits_round_trips: bool,
+    /// True if transactions commit as usual, and their size limits the rate.
+    pub(crate) is_transaction_limited: bool,
     /// True if workers are idle while a few keys fill the buffers, and `defer_keys` would read past them.
     pub(crate) suggests_deferral: bool,
 }
@@ -32,6 +34,10 @@ impl Waiting {
             WaitReason::Writes if self.awaits_round_trips => {
                 "Each key waits a round trip to the broker for each record. It does not with `pipeline_outputs` \
                  (--pipeline-outputs), or with transactions (--exactly-once)."
+            }
+            WaitReason::Writes if self.is_transaction_limited => {
+                "Transactions are at their size limit, a 32nd of the memory budget. With distant brokers, raise `memory_budget` \
+                 (--memory-budget)."
             }
             WaitReason::KeyOrder if self.suggests_deferral => {
                 "A few keys fill the buffers while workers are idle. If other keys follow them, as in an import that is sorted by \

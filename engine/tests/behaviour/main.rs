@@ -55,6 +55,7 @@ mod status_helpers;
 mod stream_time;
 mod streams;
 mod tenants;
+mod transaction_size;
 mod transactions;
 mod troubles;
 mod unavailable;

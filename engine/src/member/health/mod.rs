@@ -362,6 +362,7 @@ impl HealthMonitor {
             ownership: view.partitions.ownership().clone(),
             causal,
             client_error: self.recent_transient_error(now).cloned(),
+            are_transactions_full: view.core.are_transactions_full(),
             ..builder.build(core_status, &mut lanes, stuck)
         };
         let fetch_stats = view.cluster.fetch_stats();

@@ -114,6 +114,7 @@ impl WaitWatch {
         let is_unproven = stalled_for >= EVIDENCE_GRACE || oldest > MAX_RECENT_WAIT || is_large;
         self.unproven_since = is_unproven.then(|| self.unproven_since.unwrap_or(now));
         let blocked_since = self.blocked.values().map(|(_, since)| *since).min();
+        let are_writes_healthy = status.send_error.is_none() && stalled_for < EVIDENCE_GRACE;
         status.waiting = Waiting {
             records,
             stalled_for,
@@ -123,10 +124,8 @@ impl WaitWatch {
                 .map(|since| now.since(since).max(stalled_for)),
             overload_error: self.overload_error(lanes, now),
             suggests_deferral,
-            awaits_round_trips: self.awaits_acks
-                && status.sending > 0
-                && status.send_error.is_none()
-                && stalled_for < EVIDENCE_GRACE,
+            awaits_round_trips: self.awaits_acks && status.sending > 0 && are_writes_healthy,
+            is_transaction_limited: status.are_transactions_full && are_writes_healthy,
         };
     }
 

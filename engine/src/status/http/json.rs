@@ -145,6 +145,7 @@ fn limits_json(member_info: &MemberInfo, status: &Status) -> Value {
         "full": status.full,
         "fetch_max_bytes": status.fetch_max_bytes,
         "fetch_limited": status.is_fetch_limited,
+        "transaction_limited": status.waiting.is_transaction_limited,
         "metadata_chars": status.max_map_chars(),
         "metadata_limit_chars": status.metadata_limit,
         "commit_every_s": seconds(member_info.commit_every),
