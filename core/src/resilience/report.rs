@@ -70,7 +70,7 @@ impl Resilience {
         self.report_timeouts(calls);
         let breaker = self.report_to_breaker(calls);
         if let Some(BreakerChange::Opened(_)) = breaker {
-            self.limit.by_timeouts.halve_if_timing_out(calls.now);
+            self.limit.by_timeouts.cut_if_timing_out(calls.now);
         }
         Effects {
             opened_tenants,

@@ -90,7 +90,7 @@ fn backlog_uses_a_queueing_server() {
                     for _ in 0..members {
                         model.join(64, Off);
                     }
-                    [model.run_until(1_800).rates(0..1_800).0 / CAPACITY]
+                    [model.run_until(900).rates(0..900).0 / CAPACITY]
                 },
             );
         }

@@ -1,7 +1,7 @@
 //! The concurrency limit that follows timeouts, for a dependency that queues calls and also finishes the abandoned ones.
 //!
 //! Once its queue is longer than the timeout, such a dependency works only on abandoned calls, and retries keep it that way.
-//! So the limit halves when most calls fail slowly. Their duration stands for the timeout, which may be a proxy's.
+//! So the limit is cut when most calls fail slowly. Their duration stands for the timeout, which may be a proxy's.
 //!
 //! | after that | the limit |
 //! |---|---|
@@ -20,6 +20,10 @@ const MIN_CALLS: u32 = 5;
 
 /// The lowest limit. It leaves a worker beside one call that hangs.
 const MIN_LIMIT: u32 = 2;
+
+/// What divides the limit if successes were near the timeout, or there were none. Several members may share the queue, and each
+/// cut that is too small costs the minutes in which it drains.
+const QUEUE_DIVISOR: u32 = 8;
 
 /// By how many the timeouts must outnumber the successes, if at least as many calls are in flight.
 const MIN_EXCESS: u32 = 20;
@@ -82,8 +86,8 @@ pub(crate) struct TimeoutLimit {
     peak: u32,
     /// The duration of the latest one.
     timeout: Duration,
-    halved_at: Timestamp,
-    /// The first halving since a success.
+    cut_at: Timestamp,
+    /// The first cut since a success.
     futile_since: Option<Timestamp>,
     /// The success that began last.
     newest_success: Option<Timing>,
@@ -113,7 +117,7 @@ impl TimeoutLimit {
         let is_no_timeout = self
             .newest_success
             .is_some_and(|its| its.outlasts(call.took));
-        if call.began < self.halved_at || overtaker.is_some() || is_no_timeout {
+        if call.began < self.cut_at || overtaker.is_some() || is_no_timeout {
             return;
         }
         self.peak = in_flight.max(if self.excess == 0 { 0 } else { self.peak });
@@ -128,21 +132,24 @@ impl TimeoutLimit {
             None => MIN_EXCESS.min(self.peak),
         };
         if self.excess >= needed {
-            self.halve_if_timing_out(now);
+            self.cut_if_timing_out(now);
         }
     }
 
-    pub(crate) fn halve_if_timing_out(&mut self, now: Timestamp) {
+    pub(crate) fn cut_if_timing_out(&mut self, now: Timestamp) {
         let used = self.limit().map_or(self.peak, |limit| limit.min(self.peak));
         if self.excess >= MIN_CALLS && (used >= MIN_CALLS || self.lowered.is_some()) {
+            let was_quick = self
+                .newest_success
+                .is_some_and(|its| its.took < self.timeout / 2);
             self.lowered = Some(Lowered {
-                limit: MIN_LIMIT.max(used / 2),
+                limit: MIN_LIMIT.max(used / if was_quick { 2 } else { QUEUE_DIVISOR }),
                 changed_at: now,
                 round: Round::default(),
                 min_latency: f64::INFINITY,
                 step: 0,
             });
-            (self.excess, self.halved_at) = (0, now);
+            (self.excess, self.cut_at) = (0, now);
             self.futile_since.get_or_insert(now);
         }
     }
