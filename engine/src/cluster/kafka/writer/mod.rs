@@ -110,6 +110,9 @@ pub(crate) const HELD_BACK: &str = "an earlier record of its key is being retrie
 /// How many records ahead each level of their data is prefetched. Thousands are in flight, so they leave the cache.
 pub(crate) const PREFETCH_DISTANCE: usize = 4;
 
+/// For how many delivery reports the jobs are looked up in one loop, so that their cache misses overlap.
+const REPORTS_PER_PREFETCH: usize = 32;
+
 /// A message that librdkafka has not reported yet.
 #[derive(Clone, Copy)]
 struct InFlight {
@@ -224,7 +227,9 @@ impl Writer {
             };
             let mut reports = self.producers.poll(timeout).into_iter();
             while let Some(DeliveryReport { number, result }) = reports.next() {
-                self.prefetch_for(reports.as_slice());
+                if reports.len() % REPORTS_PER_PREFETCH == 0 {
+                    self.prefetch_for(reports.as_slice());
+                }
                 self.handle_report(number, result.map_err(|failure| *failure));
             }
             self.flush_acks();
@@ -308,16 +313,12 @@ impl Writer {
 
     /// Prefetches the jobs of the next delivery reports, and the outputs that are dropped with them.
     fn prefetch_for(&self, reports: &[DeliveryReport]) {
-        let job = |levels| {
-            let message = self
-                .in_flight
-                .get(reports.get::<usize>(levels * PREFETCH_DISTANCE)?.number as usize)?;
-            self.jobs.get(message.job.key)
-        };
-        job(2).map(prefetch_value);
-        job(1)
-            .and_then(ActiveJob::output_list)
-            .map(PackedOutputs::prefetch);
+        let next = reports.iter().take(REPORTS_PER_PREFETCH);
+        let messages = next.filter_map(|report| self.in_flight.get(report.number as usize));
+        let jobs = messages.filter_map(|message| self.jobs.get(message.job.key));
+        jobs.clone().for_each(prefetch_value);
+        jobs.filter_map(ActiveJob::output_list)
+            .for_each(PackedOutputs::prefetch);
     }
 
     /// Resumes the jobs that wait for their topic's in-flight limit.
