@@ -357,6 +357,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.rerun(at, payload, now);
             }
             Verdict::Failed { payload, after } => {
+                self.end_failed_rerun(&at);
                 let of_outputs = || {
                     self.lanes
                         .get(at.lane)

@@ -172,9 +172,10 @@ impl<P, G: Gate<P>> Core<P, G> {
                 Stage::Done { .. } if mutated(Mutant::SuccessorsNotRewound) => {
                     self.complete(&[at], now);
                 }
-                Stage::Done { payload, .. }
-                | Stage::Rejected(payload)
-                | Stage::NotSent(payload) => self.rerun_success(at, payload, now),
+                Stage::Done { payload, .. } => self.rerun_success(at, payload, true, now),
+                Stage::Rejected(payload) | Stage::NotSent(payload) => {
+                    self.rerun_success(at, payload, false, now);
+                }
                 Stage::GivenUp(payload, _) => self.rerun(at, payload, now),
                 Stage::Sending => debug_assert!(false, "a rewind waits for all responses"),
             }

@@ -133,7 +133,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             .get_mut(success.at.lane)
             .mark_failed(success.at.offset);
         match success.bytes {
-            0 => self.rerun_success(success.at, success.payload, now),
+            0 => self.rerun_success(success.at, success.payload, false, now),
             _ => self.await_outputs(Sending {
                 held_back: true,
                 ..success
@@ -142,11 +142,28 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Reruns a record whose handler has succeeded, and exempts it from shedding.
-    pub(super) fn rerun_success(&mut self, at: TaskRef, payload: P, now: Timestamp) {
+    pub(super) fn rerun_success(
+        &mut self,
+        at: TaskRef,
+        payload: P,
+        is_acknowledged: bool,
+        now: Timestamp,
+    ) {
         if !mutated(Mutant::RerunShed) {
-            self.partitions[at.slot.index()].reruns.insert(at.offset);
+            *self.partitions[at.slot.index()]
+                .reruns
+                .entry(at.offset)
+                .or_default() |= is_acknowledged;
         }
         self.rerun(at, payload, now);
+    }
+
+    /// Lets a rerun that has failed be shed again, so that a bad record does not block its key for good.
+    pub(super) fn end_failed_rerun(&mut self, at: &TaskRef) {
+        let reruns = &mut self.partitions[at.slot.index()].reruns;
+        if reruns.get(&at.offset) == Some(&false) {
+            reruns.remove(&at.offset);
+        }
     }
 
     /// Returns a record to its lane. The retry policy is bypassed, and no attempt is used.

@@ -181,7 +181,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             return self.fail_in_pipeline((at, position), bytes, Stage::NotSent(payload), now);
         }
         if self.write_handler().end_send(&at, bytes) && !self.drop_if_discarded(&at, false, now) {
-            self.rerun_success(at, payload, now);
+            self.rerun_success(at, payload, false, now);
         }
         self.after_write(&at, now);
     }

@@ -9,7 +9,7 @@ pub(crate) mod queue;
 pub(crate) mod rider;
 pub(crate) mod sequence;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use keyway_offsets::{Offset, Progress, Tracker};
 
@@ -79,8 +79,8 @@ pub(crate) struct Partition<P> {
     /// Records whose outputs are being sent.
     pub(crate) outputs_in_flight: usize,
     /// Records that have succeeded, and run again behind an older record of their key. They are never shed, or the key would
-    /// end on that record.
-    pub(crate) reruns: BTreeSet<Offset>,
+    /// end on that record. The value is true if the success was acknowledged, so that an older output may have followed its own.
+    pub(crate) reruns: BTreeMap<Offset, bool>,
     /// Dead letters that are being written.
     pub(crate) dead_letters_in_flight: usize,
     /// Dead letters that could not be written and wait for another try.
@@ -119,7 +119,7 @@ impl<P> Partition<P> {
             in_flight: 0,
             on_hold: 0,
             outputs_in_flight: 0,
-            reruns: BTreeSet::new(),
+            reruns: BTreeMap::new(),
             dead_letters_in_flight: 0,
             dead_letters_waiting: 0,
             fetch: FetchState::default(),

@@ -114,7 +114,7 @@ pub(crate) fn blocker<P>(
         return Some(Blocker::Metered);
     };
     let is_unchecked = lane.in_flight > 0 && mutated(Mutant::QueuedRecordUnchecked);
-    if route.shedding.is_enabled() && !is_unchecked && !partition.reruns.contains(&at.offset) {
+    if route.shedding.is_enabled() && !is_unchecked && !partition.reruns.contains_key(&at.offset) {
         if let Some(blocker) = route
             .shedding
             .blocker(lane, &route.hooks, limits.stats, now)

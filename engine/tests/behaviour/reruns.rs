@@ -111,3 +111,19 @@ fn rerun_does_not_expire() {
         },
     );
 }
+
+#[test]
+fn failed_rerun_expires() {
+    in_each_mode(
+        |builder| builder.expire_after(SECOND, Exhausted::Skip),
+        |engine, mode| {
+            engine.refuse_outputs(true);
+            for value in ["create", "create"] {
+                let record = TestRecord::new("t", 0).key("a").value(value);
+                engine.feed_record(record.timestamp(TestCluster::new().wall_millis()));
+            }
+            engine.advance(60 * SECOND);
+            assert_eq!(engine.status().completed, 2, "{mode}");
+        },
+    );
+}
