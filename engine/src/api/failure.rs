@@ -23,7 +23,7 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 /// |---|---|
 /// | `?`, `Failure::from` | a retry, with the backoff of the route's [`Retry`](crate::Retry) policy |
 /// | [`Failure::http_status`] | what the status and its `Retry-After` call for |
-/// | [`Failure::connection`] | a retry that uses no attempt while the dependency restarts |
+/// | [`Failure::connect_failed`], [`Failure::connection_lost`] | a retry that uses no attempt while the dependency restarts |
 /// | [`Failure::retry_after`] | a retry, after a delay that the handler chooses |
 /// | [`Failure::overloaded`], [`Failure::overloaded_for`] | a retry that uses no attempt, and a lower concurrency |
 /// | [`Failure::unavailable`] | a retry that uses no attempt, for an outage that no record can cause |
@@ -66,6 +66,7 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 ///
 /// `Failure` implements neither `std::error::Error` nor `Display`: if it did, `?` could not convert every error into it. Its
 /// text is [`Failure::reason`], and [`Failure::into_boxed`] makes it a standard error.
+/// To trace a function that returns one, use `#[instrument(skip_all, err(Debug))]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     reason: Reason,
@@ -139,8 +140,8 @@ impl Failure {
     /// use keyway::{Failure, Record};
     ///
     /// fn forward(record: &Record) -> Result<(), Failure> {
-    ///     let mut stream = TcpStream::connect("localhost:2003").map_err(|error| Failure::connection(true, error))?;
-    ///     stream.write_all(record.value().unwrap_or_default()).map_err(|error| Failure::connection(false, error))
+    ///     let mut stream = TcpStream::connect("localhost:2003").map_err(Failure::connect_failed)?;
+    ///     stream.write_all(record.value().unwrap_or_default()).map_err(Failure::connection_lost)
     /// }
     /// ```
     #[doc(alias("ConnectionRefused", "ConnectionReset", "is_connect"))]
@@ -149,6 +150,16 @@ impl Failure {
             true => Symptom::NotSent,
             false => Symptom::CutOff,
         })
+    }
+
+    /// Returns the failure for a connection that could not be opened, so that nothing was sent. See [`Failure::connection`].
+    pub fn connect_failed(error: impl Into<Failure>) -> Self {
+        Self::connection(true, error)
+    }
+
+    /// Returns the failure for a connection that broke, so that the request may have arrived. See [`Failure::connection`].
+    pub fn connection_lost(error: impl Into<Failure>) -> Self {
+        Self::connection(false, error)
     }
 
     /// Returns a failure that is retried after `delay`. See [`Outcome::retry_after`].

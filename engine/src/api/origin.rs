@@ -7,6 +7,8 @@
 //! Programs copy headers to the records that they derive, and a copied origin would make those look like one record. So
 //! the header counts only in the topic `to`, and only a replay sends it.
 
+use std::fmt;
+
 use keyway_causal::TopicId;
 
 use crate::api::context::RecordId;
@@ -15,6 +17,8 @@ use crate::api::subscription::is_topic_name;
 pub(crate) const ORIGIN_HEADER: &str = "keyway.origin";
 
 /// Where a record was first written: a key for idempotent writes. See [`Record::origin`](crate::Record::origin).
+///
+/// Displayed as `topic/partition/offset`, followed by `@` and the topic id if that is known.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub struct RecordOrigin {
@@ -22,6 +26,13 @@ pub struct RecordOrigin {
     pub id: RecordId,
     /// The id of that topic, if it was [known](crate::Record::topic_id). It tells a recreated topic from the former one.
     pub topic_id: Option<TopicId>,
+}
+
+impl fmt::Display for RecordOrigin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.id.fmt(f)?;
+        self.topic_id.iter().try_for_each(|id| write!(f, "@{id}"))
+    }
 }
 
 impl RecordOrigin {
@@ -71,6 +82,21 @@ mod tests {
             assert_eq!(RecordOrigin::decode(extended.as_bytes(), "t"), Some(origin));
             assert_eq!(RecordOrigin::decode(text.as_bytes(), "u"), None);
         }
+    }
+
+    #[test]
+    fn display_tells_recreated_topics_apart() {
+        let id = "5b6f1c1b0e0f4c6f9d8a7b6c5d4e3f2a";
+        let text = |header: &str| {
+            RecordOrigin::decode(header.as_bytes(), "t")
+                .expect("valid")
+                .to_string()
+        };
+        assert_eq!(text("to=t;from=u/3/9"), "u/3/9");
+        assert_eq!(
+            text(&format!("to=t;from=u/3/9;topic_id={id}")),
+            format!("u/3/9@{id}")
+        );
     }
 
     #[test]
