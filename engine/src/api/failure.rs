@@ -1,5 +1,6 @@
 //! The error type for handlers that use `?`: an error plus the action to take.
 
+use std::cell::Cell;
 use std::error::Error;
 use std::fmt::{self, Display};
 use std::time::Duration;
@@ -199,7 +200,8 @@ impl Failure {
     }
 
     /// Wraps this in a standard error, for middleware that needs one, such as tower's `timeout`. Converting that error, or one
-    /// that has it as a source, back into a `Failure` restores the action.
+    /// that has it as a source, back into a `Failure` restores the action. So does a handler that returns it, also within an
+    /// `anyhow::Error`.
     ///
     /// ```
     /// use keyway::Failure;
@@ -219,8 +221,25 @@ impl Failure {
 
     /// Converts a handler's error that only implements `Display`.
     pub(crate) fn of_display(error: impl Display) -> Self {
-        let (reason, is_undecodable) = Undecodable::detect(error);
-        Self::classified(reason, is_undecodable)
+        let mut is_undecodable = false;
+        let (reason, boxed) = format_and_unbox(|| {
+            let reason;
+            (reason, is_undecodable) = Undecodable::detect(error);
+            reason
+        });
+        match boxed {
+            Some(inner) => inner.with_text(reason),
+            None => Self::classified(reason, is_undecodable),
+        }
+    }
+
+    /// Returns this failure with the text of an error that has wrapped it.
+    fn with_text(&self, mut reason: Reason) -> Self {
+        (reason.kind, reason.symptom) = (self.reason.kind, self.reason.symptom);
+        Self {
+            reason,
+            action: self.action,
+        }
     }
 
     /// Chooses the action for an error. `is_undecodable` is true if a codec's error is at its root.
@@ -258,8 +277,31 @@ impl Failure {
 #[derive(Debug)]
 struct BoxedFailure(Failure);
 
+thread_local! {
+    /// The [`BoxedFailure`] that this thread formatted last. One can't be downcast within an `anyhow::Error`, or within a
+    /// handler's error that only implements `Display`, but formatting those formats it too.
+    static LAST_FORMATTED: Cell<Option<Failure>> = const { Cell::new(None) };
+}
+
+/// Does nothing while the thread exits, when a destructor may still log an error.
+fn replace_formatted(failure: Option<Failure>) -> Option<Failure> {
+    LAST_FORMATTED
+        .try_with(|last| last.replace(failure))
+        .ok()
+        .flatten()
+}
+
+/// Returns an error's text, and the boxed failure with which that text ends.
+fn format_and_unbox(format: impl FnOnce() -> Reason) -> (Reason, Option<Failure>) {
+    replace_formatted(None);
+    let text = format();
+    let boxed = replace_formatted(None).filter(|it| text.as_str().ends_with(it.reason.as_str()));
+    (text, boxed)
+}
+
 impl Display for BoxedFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        replace_formatted(Some(self.0.clone()));
         f.write_str(self.0.reason.as_str())
     }
 }
@@ -269,15 +311,10 @@ impl Error for BoxedFailure {}
 impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for Failure {
     fn from(error: E) -> Self {
         let error: Box<dyn Error + Send + Sync> = error.into();
-        let mut reason = Reason::from_formatting(|| format_with_sources(&*error));
-        if let Some(BoxedFailure(inner)) =
-            source_chain(&*error).find_map(|cause| cause.downcast_ref())
-        {
-            (reason.kind, reason.symptom) = (inner.reason.kind, inner.reason.symptom);
-            return Self {
-                reason,
-                action: inner.action,
-            };
+        let reason = Reason::from_formatting(|| format_with_sources(&*error));
+        let root = source_chain(&*error).last();
+        if let Some(inner) = root.and_then(|root| format_and_unbox(|| Reason::of(root)).1) {
+            return inner.with_text(reason);
         }
         Self::classified(
             reason,
@@ -396,6 +433,32 @@ mod tests {
             "no response: timed out"
         );
         assert_eq!(text(&["a", "", "c"]), "a: c");
+    }
+
+    #[test]
+    fn action_survives_anyhow() {
+        let constructors: [fn(&'static str) -> Failure; 5] = [
+            Failure::give_up,
+            Failure::stop,
+            Failure::unavailable,
+            Failure::overloaded,
+            Failure::connection_lost,
+        ];
+        for new in constructors {
+            let wrapped = || anyhow::anyhow!(new("declined").into_boxed());
+            for convert in [Failure::from, Failure::of_display] {
+                assert_eq!(convert(wrapped()), new("declined"));
+                assert_eq!(
+                    convert(wrapped().context("can't charge")),
+                    new("can't charge: declined")
+                );
+                // Its text alone has no action.
+                assert_eq!(
+                    convert(anyhow::anyhow!(wrapped().to_string())),
+                    Failure::from("declined")
+                );
+            }
+        }
     }
 
     /// An error that is its own source.
