@@ -4,9 +4,46 @@ use crate::common::run_stderr;
 use crate::common::topic::{Topic, finish};
 use crate::http::{OK, Server};
 
-const RESERVED: &str = "Host content_length Transfer-Encoding content-encoding Connection TE Upgrade Expect Forwarded X_Forwarded_For \
-    x.forwarded.host X-Original-URL X-HTTP-Method-Override X-Real-IP Proxy AUTHORIZATION Proxy-Authorization Cookie X-Api-Key \
-    app-api-key remote_user Idempotency_Key keyway-offset keyway_topic traceparent User-Agent";
+const RESERVED: &str = "Host content_length Transfer-Encoding content-encoding Connection TE Upgrade Expect Forwarded \
+    x.forwarded.host Proxy AUTHORIZATION Proxy-Authorization Cookie X-Api-Key \
+    app-api-key Idempotency_Key keyway-offset keyway_topic traceparent User-Agent";
+
+const ONLY_BY_NAME: &str = "signature destination origin X_Forwarded_For X-Original-URL X-HTTP-Method-Override X-Real-IP remote_user app-override";
+
+#[test]
+fn ordinary_names_pass_if_typed_in_full() {
+    let (topic, server) = (Topic::new(), Server::start(|_| OK.to_owned()));
+    let headers = Vec::from_iter(ONLY_BY_NAME.split(' ').map(|name| (name, Some("passed"))));
+    topic.add("k", Some("v"), &headers);
+    let options = format!(
+        "--records 1 --pass-headers app-*,{}",
+        ONLY_BY_NAME.replace(' ', ",")
+    );
+    finish(&mut topic.command(&server.address, &options), 0);
+    let request = server.requests().remove(0);
+    assert_eq!(
+        request
+            .headers
+            .iter()
+            .filter(|(_, value)| value == "passed")
+            .count(),
+        headers.len()
+    );
+}
+
+#[test]
+fn event_gains_no_content_type() {
+    let (topic, server) = (Topic::new(), Server::start(|_| OK.to_owned()));
+    topic.add("k", Some("event"), &[("ce_specversion", Some("1.0"))]);
+    topic.add("k", Some("other"), &[]);
+    finish(
+        &mut topic.command(&server.address, "--records 2 --pass-headers ce_*"),
+        0,
+    );
+    let requests = server.requests().into_iter();
+    let has_type = requests.map(|it| it.headers.iter().any(|(name, _)| name == "content-type"));
+    assert_eq!(Vec::from_iter(has_type), [false, true]);
+}
 
 #[test]
 fn forbidden_names_are_usage_errors() {
@@ -50,6 +87,7 @@ fn record_sets_only_the_passed_headers() {
     let mut headers = Vec::from_iter(
         RESERVED
             .split(' ')
+            .chain(ONLY_BY_NAME.split(' '))
             .chain(others)
             .map(|name| (name, Some("forged"))),
     );

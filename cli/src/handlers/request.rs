@@ -41,7 +41,7 @@ pub(crate) struct RequestOptions {
     /// With http:URL: send these record headers under their own names
     ///
     /// A name that ends with * is a prefix. ce_* sends CloudEvents in their HTTP binding, and makes "record" the default of
-    /// --content-type. Headers that frame, route or authenticate a request can't be passed, nor can Keyway's own or those
+    /// --content-type. Headers for framing, the host or credentials can't be passed, nor can Keyway's own or those
     /// of --header. Not with --batch.
     #[arg(long, value_name = "NAME,..", value_delimiter = ',', value_parser = HeaderPattern::parse)]
     pub(super) pass_headers: Vec<HeaderPattern>,
@@ -111,6 +111,7 @@ pub(super) struct Requests {
     decodes_keys: bool,
     key_schemas: KeySchemas,
     content_type: Option<ContentType>,
+    passes_content_type: bool,
     /// The names of the headers to forward; `None` for all.
     forwarded: Option<Vec<String>>,
     hinted: Once,
@@ -148,6 +149,7 @@ impl Requests {
         Self {
             decodes_keys: options.decode_keys,
             key_schemas: KeySchemas::default(),
+            passes_content_type: passed.is_some(),
             content_type: options
                 .content_type
                 .clone()
@@ -174,7 +176,7 @@ impl Requests {
             .is_none_or(|patterns| patterns.iter().any(matches))
     }
 
-    pub(super) fn content_type(&self, record: &Record) -> HeaderValue {
+    pub(super) fn content_type(&self, record: &Record) -> Option<HeaderValue> {
         let of_record = |name: &[u8]| {
             let header = record
                 .headers()
@@ -184,12 +186,16 @@ impl Requests {
             HeaderValue::from_bytes(header.value()?).ok()
         };
         match &self.content_type {
-            Some(ContentType::Fixed(content_type)) => content_type.clone(),
-            Some(ContentType::OfRecord) if self.registry.is_some() => JSON,
+            Some(ContentType::Fixed(content_type)) => Some(content_type.clone()),
+            Some(ContentType::OfRecord) if self.registry.is_some() => Some(JSON),
             Some(ContentType::OfRecord) => of_record(b"content-type")
                 .or_else(|| of_record(b"ce_datacontenttype"))
-                .unwrap_or(OCTET_STREAM),
-            None => OCTET_STREAM,
+                // A CloudEvent's receiver would take a default for the attribute `datacontenttype`.
+                .or_else(|| {
+                    (!self.passes_content_type || of_record(b"ce_specversion").is_none())
+                        .then_some(OCTET_STREAM)
+                }),
+            None => Some(OCTET_STREAM),
         }
     }
 
@@ -233,7 +239,7 @@ impl Requests {
     pub(super) fn declared_json<'r>(&self, record: &'r Record) -> Option<&'r [u8]> {
         record
             .value()
-            .filter(|_| is_json(&self.content_type(record)))
+            .filter(|_| self.content_type(record).as_ref().is_some_and(is_json))
     }
 
     /// Warns once if a value seems to need an option. `is_body` is true if the value is the body of an HTTP request.
@@ -274,6 +280,7 @@ impl Default for Requests {
             decodes_keys: false,
             key_schemas: KeySchemas::default(),
             content_type: None,
+            passes_content_type: false,
             forwarded: None,
             hinted: Once::new(),
         }

@@ -43,7 +43,11 @@ pub(super) fn of(
     requests: &Requests,
 ) -> Result<HeaderMap, String> {
     let mut headers = HeaderMap::new();
-    headers.insert(CONTENT_TYPE, requests.content_type(record));
+    headers.extend(
+        requests
+            .content_type(record)
+            .map(|value| (CONTENT_TYPE, value)),
+    );
     headers.insert(USER_AGENT, KEYWAY_USER_AGENT);
     let origin = record.origin();
     headers.insert(IDEMPOTENCY_KEY, text(&origin.id.to_string())?);

@@ -38,7 +38,7 @@ impl HeaderPattern {
             .ok_or(
                 "list names or prefixes of letters, digits, '-', '_' and '.', like ce_*,tenant",
             )?;
-        if let Some(purpose) = reserved::purpose_of(&normalized) {
+        if let Some(purpose) = reserved::purpose_of(&normalized, prefix.is_some()) {
             return Err(format!(
                 "a record can't set a header that {purpose}: leave it out, and read it from keyway-header"
             ));
@@ -142,10 +142,12 @@ impl PassedHeaders {
 
     /// Returns the pattern that passes a header, if a record may set it.
     fn pattern_for(&self, normalized: &str) -> Option<&HeaderPattern> {
-        let pattern = self.patterns.iter().find(|its| its.matches(normalized))?;
+        let pattern = self.patterns.iter().find(|its| {
+            its.matches(normalized) && reserved::purpose_of(normalized, its.is_prefix).is_none()
+        })?;
         let is_taken =
             CONTENT_TYPES.contains(&normalized) || self.fixed.iter().any(|name| name == normalized);
-        (!is_taken && reserved::purpose_of(normalized).is_none()).then_some(pattern)
+        (!is_taken).then_some(pattern)
     }
 }
 
