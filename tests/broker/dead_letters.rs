@@ -243,6 +243,7 @@ fn assert_list_show_replay(form: fn(String) -> DeadLetters) {
     }
     let once = Some(("keyway.dlq.replays".to_owned(), Some(b"1".to_vec())));
     for record in &mut after {
+        assert_eq!(record.headers.pop().expect("a header").0, "keyway.replay");
         assert_eq!(record.headers.pop(), once);
     }
     assert_eq!(
@@ -312,7 +313,7 @@ fn assert_replayed_once(form: fn(String) -> DeadLetters) {
         assert_eq!(all.len(), sent, "{options:?}");
         let count = |value: &str| {
             let header = ("keyway.dlq.replays".to_owned(), Some(value.into()));
-            let with = |record: &&Received| record.headers == [header.clone()];
+            let with = |record: &&Received| matches!(&record.headers[..], [count, (mark, _)] if *count == header && mark == "keyway.replay");
             all.iter().filter(with).count()
         };
         assert_eq!(count(replays), RECORDS, "{options:?}");

@@ -1,11 +1,12 @@
-//! The identity that a record can keep across replays, and the header that stores it.
+//! The identity that a record can keep across replays, and the headers that only a replay sends.
 //!
 //! ```text
 //!   keyway.origin: to=orders;from=orders/3/942;topic_id=5b6f1c1b0e0f4c6f9d8a7b6c5d4e3f2a
+//!   keyway.replay: to=orders;from=orders/3/942;topic_id=5b6f1c1b0e0f4c6f9d8a7b6c5d4e3f2a;group=mailer
 //! ```
 //!
 //! Programs copy headers to the records that they derive, and a copied origin would make those look like one record. So
-//! the header counts only in the topic `to`, and only a replay sends it.
+//! these headers count only in the topic `to`, and other outputs drop them.
 
 use std::fmt;
 
@@ -15,6 +16,15 @@ use crate::api::context::RecordId;
 use crate::api::subscription::is_topic_name;
 
 pub(crate) const ORIGIN_HEADER: &str = "keyway.origin";
+pub(crate) const REPLAY_HEADER: &str = "keyway.replay";
+
+/// The last field of [`REPLAY_HEADER`], since a group's name can have any character.
+const GROUP_FIELD: &str = ";group=";
+
+/// Returns true for a header that only a replay sends.
+pub(crate) fn is_replay_header(name: &[u8]) -> bool {
+    name == ORIGIN_HEADER.as_bytes() || name == REPLAY_HEADER.as_bytes()
+}
 
 /// Where a record was first written: a key for idempotent writes. See [`Record::origin`](crate::Record::origin).
 ///
@@ -62,6 +72,30 @@ impl RecordOrigin {
                 offset: from.next()?.parse().ok().filter(|number| *number >= 0)?,
             },
             topic_id: field("topic_id=").map(str::parse).transpose().ok()?,
+        })
+    }
+}
+
+/// Marks a record that was replayed to its own topic, whose other readers have seen it before.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Replay {
+    /// The record's position before its first replay.
+    pub first: RecordOrigin,
+    /// The group that gave the record up there.
+    pub group: String,
+}
+
+impl Replay {
+    pub(crate) fn encode(&self, topic: &str) -> String {
+        format!("{}{GROUP_FIELD}{}", self.first.encode(topic), self.group)
+    }
+
+    /// Like [`RecordOrigin::decode`].
+    pub(crate) fn decode(value: &[u8], topic: &str) -> Option<Self> {
+        let (first, group) = std::str::from_utf8(value).ok()?.split_once(GROUP_FIELD)?;
+        Some(Self {
+            first: RecordOrigin::decode(first.as_bytes(), topic)?,
+            group: group.to_owned(),
         })
     }
 }

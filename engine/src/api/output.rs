@@ -9,7 +9,7 @@ use std::sync::Arc;
 pub(crate) use self::packed::{PackedOutput, PackedOutputs};
 use self::schema_ids::CopiedSchemaIds;
 pub(crate) use self::topics::OutputTopics;
-use crate::api::origin::ORIGIN_HEADER;
+use crate::api::origin::is_replay_header;
 use crate::api::record::{Record, UnreadableHeaders};
 use crate::base::debug_text::debug_as_text;
 use crate::kafka::{Outgoing, RawHeader};
@@ -39,11 +39,11 @@ pub struct Output {
     schema_ids: CopiedSchemaIds,
     /// The records that this output descends from, if lineages are written.
     pub(super) lineage: Option<Arc<keyway_causal::Lineage>>,
-    /// The origin header of a replayed record. One in `headers` is a copy, and is not sent.
-    pub(super) origin: Option<Box<str>>,
+    /// The headers that only a replay sends. Those in `headers` are copies, and are not sent.
+    replay_headers: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-debug_as_text!(Output: topic, partition, timestamp; key, value, headers; hide schema_ids, lineage, origin);
+debug_as_text!(Output: topic, partition, timestamp; key, value, headers; hide schema_ids, lineage, replay_headers);
 
 impl Output {
     /// Creates an output to this topic. Key and value are null until they are set. To avoid copying the name for each
@@ -58,7 +58,7 @@ impl Output {
             timestamp: None,
             schema_ids: CopiedSchemaIds::default(),
             lineage: None,
-            origin: None,
+            replay_headers: Vec::new(),
         }
     }
 
@@ -161,8 +161,8 @@ impl Output {
     }
 
     /// Appends all headers of a record. `__key_schema_id` and `__value_schema_id` are sent only if the output has the
-    /// record's key or value, since readers would decode other bytes with the wrong schema. `keyway.origin` is never
-    /// sent, however it was added, since an output has an [origin](Record::origin) of its own.
+    /// record's key or value, since readers would decode other bytes with the wrong schema. `keyway.origin` and
+    /// `keyway.replay` are never sent, however they were added, since an output has an [origin](Record::origin) of its own.
     ///
     /// # Errors
     /// When the record's headers are malformed.
@@ -196,6 +196,14 @@ impl Output {
         }
     }
 
+    pub(crate) fn add_replay_header(
+        &mut self,
+        name: impl Into<Vec<u8>>,
+        value: impl Into<Vec<u8>>,
+    ) {
+        self.replay_headers.push((name.into(), value.into()));
+    }
+
     pub(crate) fn topic(&self) -> &Arc<str> {
         &self.topic
     }
@@ -209,9 +217,10 @@ impl Output {
             + len(&self.value)
             + headers
             + self
-                .origin
-                .as_ref()
-                .map_or(0, |origin| ORIGIN_HEADER.len() + origin.len())
+                .replay_headers
+                .iter()
+                .map(|(name, value)| name.len() + value.len())
+                .sum::<usize>()
     }
 
     /// The value of the last header with this name, unless it is null.
@@ -241,10 +250,12 @@ impl Output {
             Vec::from_iter(headers.map(|(name, value)| (name.as_slice(), value.as_deref())));
         self.schema_ids
             .remove_stale(&mut headers, self.key.as_deref(), self.value.as_deref());
-        headers.retain(|(name, _)| *name != ORIGIN_HEADER.as_bytes());
-        if let Some(origin) = &self.origin {
-            headers.push((ORIGIN_HEADER.as_bytes(), Some(origin.as_bytes())));
-        }
+        headers.retain(|(name, _)| !is_replay_header(name));
+        headers.extend(
+            self.replay_headers
+                .iter()
+                .map(|(name, value)| (&name[..], Some(&value[..]))),
+        );
         headers
     }
 

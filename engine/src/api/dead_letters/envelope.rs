@@ -6,7 +6,7 @@
 use keyway_records::{Header as BlockHeader, Record as Block, decode_record, encode_record};
 
 use super::write::{header_names, is_causal};
-use crate::api::origin::ORIGIN_HEADER;
+use crate::api::origin::is_replay_header;
 use crate::api::record::{Header, Record};
 
 /// Kafka's value for a record without a timestamp.
@@ -129,8 +129,8 @@ fn match_omitted(count: usize, outer: Vec<Header<'_>>) -> Option<Vec<Header<'_>>
 }
 
 fn are_same<'l>(inner: &[Header<'l>], outer: &[Header<'l>]) -> bool {
-    // A dead letter that was copied to another topic has lost its outer origin.
-    let is_copied = |header: &&Header<'_>| header.name_bytes() != ORIGIN_HEADER.as_bytes();
+    // A dead letter that was copied to another topic has lost the outer headers of its replay.
+    let is_copied = |header: &&Header<'_>| !is_replay_header(header.name_bytes());
     inner
         .iter()
         .filter(is_copied)

@@ -6,6 +6,7 @@ use keyway_causal::TopicId;
 
 use super::envelope;
 use super::write::header_names;
+use crate::api::origin::ORIGIN_HEADER;
 use crate::api::output::Output;
 use crate::api::record::{Header, Record, UnreadableHeaders};
 
@@ -18,7 +19,7 @@ use crate::api::record::{Header, Record, UnreadableHeaders};
 /// // A handler for a dead-letter topic that replays each record to its original partition.
 /// fn replay(letter: &Record) -> Outcome {
 ///     match DeadLetter::open(letter) {
-///         Ok(dead) => dead.output().into(),
+///         Ok(dead) => dead.replay().into(),
 ///         Err(error) => Outcome::GiveUp(error.to_string().into()),
 ///     }
 /// }
@@ -136,7 +137,9 @@ impl<'l> DeadLetter<'l> {
         let headers = self.headers.iter();
         let mut output =
             Output::to(topic).headers(headers.map(|header| (header.name_bytes(), header.value())));
-        output.origin = self.kept_origin().map(|origin| origin.encode(topic).into());
+        if let Some(origin) = self.kept_origin() {
+            output.add_replay_header(ORIGIN_HEADER, origin.encode(topic));
+        }
         if let Some(key) = self.key {
             output = output.key(key);
         }

@@ -6,15 +6,15 @@
 use super::read::DeadLetter;
 use super::write::header_names::REPLAYS;
 use crate::api::context::RecordId;
-use crate::api::origin::{ORIGIN_HEADER, RecordOrigin};
+use crate::api::origin::{ORIGIN_HEADER, REPLAY_HEADER, RecordOrigin, Replay};
 use crate::api::output::Output;
 
 impl DeadLetter<'_> {
     /// Returns how many times the record was replayed before: the number in its header `keyway.dlq.replays`, or 0 without one.
     pub fn replays(&self) -> u32 {
-        let mut headers = self.headers.iter().rev();
-        let count_header = headers.find(|header| header.name_bytes() == REPLAYS.as_bytes());
-        let text = count_header.and_then(|header| std::str::from_utf8(header.value()?).ok());
+        let text = self
+            .header(REPLAYS)
+            .and_then(|value| std::str::from_utf8(value).ok());
         match text.map(str::parse) {
             Some(Ok(replays)) => replays,
             // Another program has changed the header. There was at least one replay.
@@ -24,11 +24,17 @@ impl DeadLetter<'_> {
     }
 
     /// Returns the same as [`DeadLetter::output`], and adds 1 to the number in the header `keyway.dlq.replays`.
+    /// The header `keyway.replay` names the group that gave the record up, so that other groups' receipts skip it.
     pub fn replay(&self) -> Output {
-        self.with_replay_count(DeadLetter::output)
+        let mut output = self.with_replay_count(DeadLetter::output);
+        if let Some(mark) = self.replay_mark() {
+            output.add_replay_header(REPLAY_HEADER, mark.encode(&self.story.topic));
+        }
+        output
     }
 
     /// Returns the same as [`DeadLetter::output_to`], and adds 1 to the number in the header `keyway.dlq.replays`.
+    /// It has no `keyway.replay`, since the readers of another topic have not seen the record.
     pub fn replay_to(&self, topic: &str) -> Output {
         self.with_replay_count(|dead| dead.output_to(topic))
     }
@@ -48,22 +54,44 @@ impl DeadLetter<'_> {
 
     /// Returns the origin for a replay to store. The record's own header counts only if it did where the record failed.
     pub(super) fn kept_origin(&self) -> Option<RecordOrigin> {
-        let story = &self.story;
-        let header = self
-            .headers
-            .iter()
-            .rfind(|header| header.name() == Some(ORIGIN_HEADER));
-        let earlier = header.and_then(|header| RecordOrigin::decode(header.value()?, &story.topic));
-        earlier.or_else(|| {
-            self.keeps_identity.then(|| RecordOrigin {
-                id: RecordId {
-                    topic: story.topic.clone(),
-                    partition: story.partition,
-                    offset: story.offset,
-                },
-                topic_id: story.topic_id,
-            })
+        let earlier = self
+            .header(ORIGIN_HEADER)
+            .and_then(|value| RecordOrigin::decode(value, &self.story.topic));
+        earlier.or_else(|| self.keeps_identity.then(|| self.position()))
+    }
+
+    fn replay_mark(&self) -> Option<Replay> {
+        let earlier = self
+            .header(REPLAY_HEADER)
+            .and_then(|value| Replay::decode(value, &self.story.topic));
+        Some(match earlier {
+            // A group that gives up another's replay has seen the original too. Receipts recognize further copies by `first`.
+            Some(earlier) if earlier.first.topic_id.is_some() => earlier,
+            _ => Replay {
+                group: self.story.group.clone()?,
+                first: self.position(),
+            },
         })
+    }
+
+    fn header(&self, name: &str) -> Option<&[u8]> {
+        self.headers
+            .iter()
+            .rfind(|header| header.name() == Some(name))?
+            .value()
+    }
+
+    /// Returns where the record failed.
+    fn position(&self) -> RecordOrigin {
+        let story = &self.story;
+        RecordOrigin {
+            id: RecordId {
+                topic: story.topic.clone(),
+                partition: story.partition,
+                offset: story.offset,
+            },
+            topic_id: story.topic_id,
+        }
     }
 
     fn with_replay_count(&self, output: impl FnOnce(&Self) -> Output) -> Output {
@@ -106,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn replay_only_increments_the_count() {
+    fn replay_adds_its_count_and_group() {
         for form in [DeadLetterFormat::Headers, DeadLetterFormat::Envelope] {
             let own: [RawHeader<'_>; 2] = [(b"a", Some(b"1")), (b"a", None)];
             let mut headers = own.to_vec();
@@ -116,9 +144,30 @@ mod tests {
                 assert_eq!(dead.replays(), replays);
                 headers = own.to_vec();
                 headers.push((b"keyway.dlq.replays", Some(next_count.as_bytes())));
-                assert_eq!(dead.replay().raw_headers(), headers);
                 assert_eq!(dead.replay_to("u").raw_headers(), headers);
+                headers.push((b"keyway.replay", Some(b"to=t;from=t/3/42;group=g")));
+                assert_eq!(dead.replay().raw_headers(), headers);
             }
+        }
+    }
+
+    #[test]
+    fn first_mark_stays_in_its_topic() {
+        let first = "to=t;from=t/1/7;topic_id=5b6f1c1b0e0f4c6f9d8a7b6c5d4e3f2a;group=a;topic_id=b";
+        for (earlier, expected) in [
+            (first, first),
+            ("to=t;from=t/1/7;group=a", "to=t;from=t/3/42;group=g"),
+            ("to=u;from=u/1/7;group=a", "to=t;from=t/3/42;group=g"),
+        ] {
+            let headers = [(REPLAY_HEADER.as_bytes(), Some(earlier.as_bytes()))];
+            let letter = dead_letter_with(&headers, DeadLetterFormat::Envelope);
+            let replay = DeadLetter::open(&letter).expect("a dead letter").replay();
+            assert_eq!(
+                replay.raw_headers()[1..],
+                [(headers[0].0, Some(expected.as_bytes()))]
+            );
+            let copy = Output::copy_of(&record(&headers, None), "t").expect("readable");
+            assert!(copy.raw_headers().is_empty());
         }
     }
 

@@ -209,7 +209,7 @@ fn build(max_bytes: usize, fill: impl Fn(&mut BytesMut)) -> Bytes {
 }
 
 fn max_packed_bytes(output: &Output) -> usize {
-    let fields = 5 + 2 * (output.headers.len() + usize::from(output.origin.is_some()));
+    let fields = 5 + 2 * (output.headers.len() + output.replay_headers.len());
     WORD + output.topic.len() + output.size() + fields * (1 + size_of::<u64>())
 }
 
