@@ -44,6 +44,7 @@ impl DlqFixture {
                 ("offset", n.to_string()),
                 ("last_failure", ((1_577_836_800 + n) * 1_000).to_string()),
                 ("error", error),
+                ("group", format!("{source_topic}-failed")),
             ];
             let letter = Record::from((None, Some(format!("k{}", n % 10)), n.to_string()));
             metadata.iter().fold(letter, |letter, (name, value)| {
@@ -292,6 +293,40 @@ fn replay_rejects_a_group_with_members() {
         assert_eq!(rejected.json["error"]["name"], "group_live", "{rejected:?}");
         assert_eq!((rejected.code, dlq.replayed_values()), (1, vec![]));
     }
+}
+
+#[test]
+fn replay_warns_without_progress() {
+    let dlq = DlqFixture::new(1, 4, |n| n < 2);
+    let warns = |line| {
+        dlq.run(line).json["warnings"]
+            .to_string()
+            .contains("has no progress")
+    };
+    assert!(warns("replay") && warns("replay --error busy --yes"));
+    assert!(!warns("replay"));
+}
+
+#[test]
+fn dry_run_names_other_groups() {
+    let dlq = DlqFixture::new(1, 4, |_| true);
+    let (cluster, orders) = (dlq.world.cluster, &dlq.source_topic);
+    for (name, topic) in [
+        ("failed", orders),
+        ("other", orders),
+        ("unrelated", &dlq.world.topic),
+    ] {
+        let group = format!("{orders}-{name}");
+        cluster
+            .commit_all_as_other_program(&group, topic, &[(0, 0, b"")])
+            .expect("a new group");
+    }
+    let (report, other) = (
+        dlq.run("replay --timeout 120s").json,
+        format!("{orders}-other"),
+    );
+    assert_eq!(report["other_groups"], serde_json::json!([other]));
+    assert!(report["warnings"].to_string().contains(&other));
 }
 
 #[test]

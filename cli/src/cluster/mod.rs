@@ -1,6 +1,7 @@
 //! Shared code of the commands that query a cluster: connection options, admin clients and error reporting.
 
 pub(crate) mod compaction;
+pub(crate) mod groups;
 pub(crate) mod members;
 pub(crate) mod monitor;
 pub(crate) mod polling;
@@ -91,6 +92,13 @@ impl Target {
         Ok(self
             .connection_named(group)?
             .open(self.timeout(), transactions)?)
+    }
+
+    pub(crate) fn admin_clients(&self) -> Result<AdminClients, CommandError> {
+        Ok(AdminClients {
+            connection: self.connection_named(ADMIN_GROUP)?,
+            timeout: self.timeout(),
+        })
     }
 
     /// Returns the connection for `group`, ignoring the group given in the options.

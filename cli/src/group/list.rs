@@ -1,22 +1,17 @@
 //! `keyway group list`.
 
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc;
-use std::thread;
 
 use keyway::group::GroupError;
 use serde::Serialize;
 
 use super::{CommandError, NamedError, print_json, print_text};
+use crate::cluster::groups::query_each;
 use crate::cluster::members::{LeftTopics, set_owners};
 use crate::cluster::position::{fetch_positions, totals};
 use crate::cluster::{AdminClients, ClusterArgs};
 use crate::output::exit;
 use crate::output::table::{Row, or_unknown, pluralize, table};
-
-/// Max number of groups queried concurrently. Each needs a client with one thread per broker, and mostly waits.
-const MAX_CONCURRENT_GROUPS: usize = 16;
 
 /// List all consumer groups with their remaining work and lag
 ///
@@ -52,21 +47,7 @@ struct GroupSummary {
 pub(super) fn list(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
     let admin_clients = args.cluster_args.admin_clients()?;
     let names = admin_clients.cluster()?.all_groups()?;
-    let (next, (sender, read)) = (AtomicUsize::new(0), mpsc::channel());
-    let work = || {
-        while let Some(name) = names.get(next.fetch_add(1, Ordering::Relaxed)) {
-            // The receiver outlives these threads.
-            let _ = sender.send(GroupSummary::of(&admin_clients, name));
-        }
-    };
-    thread::scope(|scope| {
-        for _ in 1..MAX_CONCURRENT_GROUPS.min(names.len()) {
-            // If spawning fails, the other threads do the work.
-            let _ = thread::Builder::new().spawn_scoped(scope, work);
-        }
-        work();
-    });
-    let mut groups: Vec<GroupSummary> = read.try_iter().collect();
+    let mut groups = query_each(&names, |name| GroupSummary::of(&admin_clients, name));
     groups.sort_by(|entry, other| entry.group.cmp(&other.group));
     let report = Report { groups };
     match json {

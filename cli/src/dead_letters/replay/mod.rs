@@ -15,6 +15,7 @@
 mod commits;
 mod filtered;
 mod preflight;
+mod readers;
 mod report;
 
 use std::collections::BTreeMap;
@@ -55,8 +56,9 @@ const DEFERRED_DELAY: Duration = Duration::from_secs(366 * 24 * 3_600);
 
 /// Send the records of a dead-letter topic back to their original topics. This is a dry run unless --yes is given
 ///
-/// A record is sent with its original key, value, headers and timestamp. Only the failure headers are removed, and
-/// keyway.dlq.replays counts its replays. The dead letters stay in the topic. Dead letters that arrive after the start
+/// A record is sent with its original key, value, headers and timestamp. Only the failure headers are removed.
+/// keyway.dlq.replays counts its replays, and keyway.replay names the group that gave it up.
+/// The dead letters stay in the topic. Dead letters that arrive after the start
 /// are not sent. A record that was replayed before and failed again is skipped, unless --again is given.
 ///
 /// Progress is committed to a consumer group, so you can interrupt the command and rerun it: it resumes, and resends at
@@ -67,11 +69,11 @@ const DEFERRED_DELAY: Duration = Duration::from_secs(366 * 24 * 3_600);
 /// a filtered replay.
 ///
 /// Prints {"topic":..,"group":..,"dry_run":..,"letters":N,"replayed_before":N,"others":N,"topics":{"orders":N,..},
-/// "keep_identity":..,"replayed":N,"hidden":[{"partition":..,"offset":..}],"warnings":[..]}.
+/// "keep_identity":..,"replayed":N,"hidden":[{"partition":..,"offset":..}],"other_groups":[..],"warnings":[..]}.
 ///
 /// "letters" is the number of records to send, and "topics" their destinations. "replayed_before" were skipped because
 /// they had already been replayed. "others" are records in the topic that are not dead letters. "hidden" are the
-/// offsets from which an open transaction hides a partition's records.
+/// offsets from which an open transaction hides a partition's records. "other_groups" get records that they did not give up.
 ///
 /// Exit code 1 if the topic does not exist, --to is compacted, the progress group has members, or not everything was sent.
 /// Exit code 2 if the progress group has commits for another topic.
@@ -135,12 +137,15 @@ struct ReplayPlan {
     letters: BTreeMap<Pass, u64>,
     /// The offsets of the dead letters that each pass has to send, if filters are set.
     selection: BTreeMap<Pass, Selection>,
+    failed_groups: readers::FailedGroups,
 }
 
 pub(super) fn replay(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
     let group = open_progress_group(args)?;
     let (plan, mut report) = plan_replay(args, &group)?;
-    report.warnings = preflight::check_targets(args, &group, &report)?;
+    let of_targets = preflight::check_targets(args, &group, &report)?;
+    report.warnings.extend(of_targets);
+    readers::report_others(args, &group, &plan.failed_groups, &mut report)?;
     drop(group);
     for warning in &report.warnings {
         print_error(escape::line(warning));
@@ -230,12 +235,23 @@ fn plan_replay(args: &Args, group: &Group) -> Result<(ReplayPlan, Report), Comma
                     plan.selection.entry(pass).or_default().push(record);
                 }
                 let to = args.outputs.to.clone().unwrap_or(dead_letter.story.topic);
+                plan.failed_groups
+                    .entry(to.clone())
+                    .or_default()
+                    .insert(dead_letter.story.group);
                 *report.topics.entry(to).or_default() += 1;
             }
             Err(_) => report.others += 1,
         }
         ControlFlow::Continue(())
     })?;
+    for (pass, committed) in [(Pass::First, &first), (Pass::Again, &again)] {
+        if committed.is_empty() && plan.letters.contains_key(&pass) {
+            report
+                .warnings
+                .push(preflight::no_progress_warning(&pass.group(group.id())));
+        }
+    }
     if !skipped.is_empty() {
         // Some skipped dead letters may already have been sent with --again. If that pass's group can't be read for
         // lack of an ACL, assume that none were.

@@ -67,3 +67,11 @@ pub(super) fn check_targets(
     }
     Ok(warnings)
 }
+
+/// A first replay can't be told from one whose progress has expired.
+pub(super) fn no_progress_warning(group: &str) -> String {
+    format!(
+        "Group {group} has no progress, so the replay begins with the oldest dead letter. Kafka deletes the progress after seven \
+         idle days by default: if you have replayed this topic before, add --since with the time of that replay."
+    )
+}

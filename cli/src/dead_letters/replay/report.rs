@@ -21,6 +21,7 @@ pub(super) struct Report {
     pub(super) topics: BTreeMap<String, u64>,
     pub(super) replayed: u64,
     pub(super) hidden: Vec<HiddenOffset>,
+    pub(super) other_groups: Vec<String>,
     pub(super) warnings: Vec<String>,
 }
 
