@@ -78,6 +78,8 @@ pub use base::metrics;
 #[doc(hidden)]
 pub use engine::for_command;
 #[doc(hidden)]
+pub use engine::for_receipts;
+#[doc(hidden)]
 pub use engine::for_stages;
 #[doc(hidden)]
 pub use kafka::certificates as for_tls;

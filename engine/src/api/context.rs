@@ -120,6 +120,7 @@ impl Fences {
 pub(crate) struct Shared {
     leases: Arc<Leases>,
     fences: Fences,
+    group: Box<str>,
     /// Boxed, since each lookup writes to its lock.
     topic_ids: Box<TopicIdHistory>,
     clock: Clock,
@@ -148,6 +149,7 @@ impl Shared {
         Self {
             leases,
             fences: Fences::new(),
+            group: Box::default(),
             topic_ids: Box::default(),
             clock,
             keeps_long_errors: false,
@@ -174,6 +176,17 @@ impl Shared {
             keeps_long_errors,
             ..self
         }
+    }
+
+    pub(crate) fn in_group(self, group: &str) -> Self {
+        Self {
+            group: group.into(),
+            ..self
+        }
+    }
+
+    pub(crate) fn group(&self) -> &str {
+        &self.group
     }
 
     /// Sets whether log lines include record keys.

@@ -98,6 +98,11 @@ impl Record {
             .detect_loop(self.topic(), outputs)
     }
 
+    /// The group that reads this record.
+    pub(crate) fn group(&self) -> &str {
+        self.shared.group()
+    }
+
     /// The assignment under which this attempt began.
     pub(crate) fn epoch(&self) -> Epoch {
         self.epoch

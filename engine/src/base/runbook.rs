@@ -80,6 +80,8 @@ anchors! {
     PARTITIONER_MISMATCH = "partitioner-mismatch";
     /// A rider state has restarted from a dropped or unreadable rider.
     RIDER_STATE_LOST = "rider-state-lost";
+    /// The database with the receipts has failed over, or was restored.
+    DATABASE_RESTORED = "database-restored";
     /// The running members of a causal group differ.
     MEMBERS_DIFFER = "members-differ";
     /// Incomplete records are approaching the end of the topic's retention.

@@ -196,6 +196,7 @@ impl Settings {
     /// Creates the data that the threads of one member share.
     pub(crate) fn shared(&self, leases: Arc<Leases>, clock: Clock) -> Arc<Shared> {
         let shared = Shared::with_clock(leases, clock)
+            .in_group(self.client.client.get("group.id").unwrap_or_default())
             .keeping_long_errors(self.has_dead_letters())
             .logging_keys(self.log_keys)
             .handling_wakes(self.handles_wakes)

@@ -4,6 +4,7 @@ pub(crate) mod builder;
 mod fetch_sample;
 #[cfg(feature = "serde")]
 pub mod for_command;
+pub mod for_receipts;
 pub mod for_stages;
 #[cfg(feature = "signal")]
 pub(crate) mod signal;

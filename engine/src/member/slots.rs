@@ -22,6 +22,8 @@ struct SlotEntry {
     route: RouteId,
     /// The epoch of the current assignment; `None` while the partition is unassigned or being restored.
     epoch: Option<Epoch>,
+    /// The offset from which the current assignment has read.
+    start: i64,
 }
 
 /// The partition in each of the core's slots. An unassigned partition keeps its slot until the next assignment.
@@ -92,6 +94,7 @@ impl Slots {
             partition: partition.clone(),
             route,
             epoch: None,
+            start: 0,
         };
         match self.entries.get_mut(slot.index()) {
             Some(freed) => *freed = entry,
@@ -161,6 +164,14 @@ impl Slots {
     pub(crate) fn set_epoch(&mut self, slot: PartitionSlot, epoch: Option<Epoch>) {
         self.entries[slot.index()].epoch = epoch;
         self.by_token.clear();
+    }
+
+    pub(crate) fn start(&self, slot: PartitionSlot) -> i64 {
+        self.entries[slot.index()].start
+    }
+
+    pub(crate) fn set_start(&mut self, slot: PartitionSlot, offset: i64) {
+        self.entries[slot.index()].start = offset;
     }
 
     /// Returns true if the partition is assigned and restored.

@@ -322,6 +322,10 @@ pub struct PartitionStatus {
     pub(crate) fetch_confirmed: Duration,
     /// The log end offset as of the last fetch.
     pub(crate) fetched_end: Option<i64>,
+    /// The log start offset as of the last fetch.
+    pub(crate) log_start: Option<i64>,
+    /// The offset from which this assignment has read.
+    pub(crate) start: i64,
     pub(crate) paused_by_delay: bool,
     /// True if it is paused only until the buffers are next refilled.
     pub(crate) awaits_refill: bool,

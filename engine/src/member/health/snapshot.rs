@@ -97,6 +97,8 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
             not_deferred: None,
             log_end,
             fetched_end,
+            log_start: self.view.cluster.log_start(partition),
+            start: self.cx.slots.start(part.slot),
             fetch: FetchState::Behind,
             fetch_confirmed: Duration::ZERO,
             caught_up: self.view.cluster.is_caught_up(partition),

@@ -68,6 +68,7 @@ impl Partitions {
             core.log_end_fetched(slot, log_end, now);
         }
         cx.slots.set_epoch(slot, Some(epoch));
+        cx.slots.set_start(slot, core.base(slot).get());
         self.owned
             .add(slot, epoch, restored.rider.clone(), found.stored.clone());
         if self.lease.assigns_by_topic_id() {

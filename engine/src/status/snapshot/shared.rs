@@ -1,8 +1,11 @@
 //! The latest status snapshot, published by the member loop and read by any thread.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::{MemberInfo, Status};
+use keyway_core::Timestamp;
+
+use super::{MemberInfo, Status, Trouble, TroubleKind};
 use crate::base::clock::Clock;
 use crate::base::metrics::Registry;
 use crate::config::resolved::Settings;
@@ -14,6 +17,8 @@ pub(crate) struct SharedStatus {
     pub(crate) heartbeat: LoopHeartbeat,
     pub(crate) metrics: Arc<Registry>,
     status: Mutex<Arc<Status>>,
+    /// The reports of `keyway-receipts` by their source, and when each was first published.
+    restores: Mutex<BTreeMap<usize, (String, Option<Timestamp>)>>,
 }
 
 impl SharedStatus {
@@ -24,6 +29,7 @@ impl SharedStatus {
             heartbeat: LoopHeartbeat::new(clock),
             metrics: Registry::current(),
             status: Mutex::default(),
+            restores: Mutex::default(),
         };
         shared_status.publish(Status::default());
         shared_status
@@ -36,6 +42,26 @@ impl SharedStatus {
 
     pub(crate) fn status(&self) -> Arc<Status> {
         Arc::clone(&self.status.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Starts or ends a [`TroubleKind::DatabaseRestored`].
+    pub(crate) fn report_restore(&self, source: usize, remedy: Option<String>) {
+        let mut restores = self.restores.lock().unwrap_or_else(PoisonError::into_inner);
+        match remedy {
+            Some(remedy) => restores.entry(source).or_default().0 = remedy,
+            None => drop(restores.remove(&source)),
+        }
+    }
+
+    pub(crate) fn restore_troubles(&self, now: Timestamp) -> Vec<Trouble> {
+        let mut restores = self.restores.lock().unwrap_or_else(PoisonError::into_inner);
+        Vec::from_iter(restores.values_mut().map(|(remedy, since)| {
+            Trouble::new(
+                TroubleKind::DatabaseRestored,
+                now.since(*since.get_or_insert(now)),
+            )
+            .with_error(remedy)
+        }))
     }
 
     /// Returns a snapshot's health, updated with the current liveness of the member loop.

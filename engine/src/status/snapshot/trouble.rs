@@ -88,6 +88,8 @@ pub enum TroubleKind {
     RecordsDeleted,
     /// Within the last hour, a [rider state](crate::Builder::rider_state) restarted from a dropped or unreadable rider.
     RiderStateLost,
+    /// The database of `keyway-receipts` has failed over or was restored, so it may have lost writes.
+    DatabaseRestored,
     /// A record that is stuck or falls behind has used half of its topic's retention, or exists only in memory.
     RetentionAtRisk,
     /// The broker drops the metadata of commits, so hole maps are lost.
@@ -129,7 +131,7 @@ pub enum TroubleKind {
 
 impl TroubleKind {
     /// The kinds that a member reports.
-    pub(crate) const OF_MEMBERS: [Self; 30] = [
+    pub(crate) const OF_MEMBERS: [Self; 31] = [
         Self::Denied,
         Self::CrashLoop,
         Self::CircuitOpen,
@@ -144,6 +146,7 @@ impl TroubleKind {
         Self::OnHold,
         Self::RecordsDeleted,
         Self::RiderStateLost,
+        Self::DatabaseRestored,
         Self::RetentionAtRisk,
         Self::MetadataNotStored,
         Self::MapFull,
@@ -218,6 +221,11 @@ impl TroubleKind {
                 "rider_state_lost",
                 RIDER_STATE_LOST,
                 "a rider state was lost",
+            ],
+            Self::DatabaseRestored => [
+                "database_restored",
+                DATABASE_RESTORED,
+                "the database may have lost writes",
             ],
             Self::MembersDiffer => [
                 "members_differ",

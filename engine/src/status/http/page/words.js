@@ -206,6 +206,11 @@ const TROUBLES = {
     next: "The state has restarted without its earlier records. This is listed for an hour.",
     advice: "Correct what depends on it, and find out why the previous owner dropped its rider.",
   }),
+  database_restored: () => ({
+    title: "The database may have lost writes",
+    next: "New records are applied. No receipt is pruned until you confirm.",
+    advice: "Reset the group and confirm, or only confirm after a switchover without loss.",
+  }),
   members_differ: () => ({
     title: "The members of a causal group differ",
     next: "Effects can start before their causes until all members are alike.",

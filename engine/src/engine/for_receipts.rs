@@ -1,0 +1,76 @@
+//! What `keyway-receipts` needs of the engine beyond its public API. Not under semver.
+
+use std::ops::Range;
+
+pub use crate::api::origin::Replay;
+use crate::api::origin::{REPLAY_HEADER, is_replay_header};
+use crate::api::output::Output;
+use crate::api::record::Record;
+use crate::engine::Engine;
+use crate::status::snapshot::{PartitionStatus, Status};
+
+/// Returns the group that reads a record.
+pub fn group_of_record(record: &Record) -> &str {
+    record.group()
+}
+
+/// Returns a member's group.
+pub fn group_of_member(status: &Status) -> &str {
+    &status.member_info.group
+}
+
+/// Returns the mark of a record that was replayed to its own topic.
+pub fn replay_of(record: &Record) -> Option<Replay> {
+    Replay::decode(record.header(REPLAY_HEADER).ok()??.value()?, record.topic())
+}
+
+/// Returns the offsets that this assignment has read and committed.
+pub fn committed_range(status: &PartitionStatus) -> Range<i64> {
+    status.start..status.committed.unwrap_or(0).max(status.start)
+}
+
+/// Returns the log start offset as of the last fetch.
+pub fn log_start(status: &PartitionStatus) -> Option<i64> {
+    status.log_start
+}
+
+/// Shows in the status that a database was restored, or with `None` that it is repaired. `source` tells databases apart.
+pub fn report_restore(engine: &Engine, source: usize, remedy: Option<String>) {
+    engine.shared_status.report_restore(source, remedy);
+}
+
+/// An output as it is sent.
+#[derive(Debug)]
+#[allow(missing_docs)]
+pub struct OutputParts<'o> {
+    pub topic: &'o str,
+    pub partition: Option<i32>,
+    pub timestamp: Option<i64>,
+    pub key: Option<&'o [u8]>,
+    pub value: Option<&'o [u8]>,
+    pub headers: Vec<(&'o [u8], Option<&'o [u8]>)>,
+}
+
+/// Returns what the producer gets for an output.
+pub fn parts_of(output: &Output) -> OutputParts<'_> {
+    let message = output.outgoing(&[]);
+    OutputParts {
+        topic: message.topic,
+        partition: message.partition,
+        timestamp: message.timestamp,
+        key: message.key,
+        value: message.value,
+        headers: output.raw_headers(),
+    }
+}
+
+/// Adds a header from [`parts_of`], even one that only a replay may send.
+pub fn restore_header(mut output: Output, name: Vec<u8>, value: Option<Vec<u8>>) -> Output {
+    match value {
+        Some(value) if is_replay_header(&name) => {
+            output.add_replay_header(name, value);
+            output
+        }
+        value => output.headers([(name, value)]),
+    }
+}

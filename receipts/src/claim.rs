@@ -1,0 +1,166 @@
+//! Claims records, and stores their outputs, within the handler's transaction.
+//!
+//! ```text
+//!   has a receipt, or lies in a pruned range? ----------- yes --> its stored outputs, if any
+//!   another group's replay? ----------------------------- yes --> skip
+//!   an own replay, of which another copy was applied? --- yes --> skip
+//!   otherwise it is new
+//! ```
+
+use std::slice;
+use std::sync::atomic::Ordering;
+
+use keyway::for_receipts::{group_of_record, replay_of};
+use keyway::{Failure, Outcome, Output, Record, RecordOrigin};
+
+use crate::executor::{Executor, call, unexpected_result};
+use crate::{Receipts, outputs};
+
+const NO_TOPIC_ID: &str = "receipts need the topic's id, and the brokers reported none: \
+                           check that they run Kafka 2.8 or later, then restart";
+
+/// What a transaction must do with a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum Claim {
+    /// Apply the record in this transaction.
+    New,
+    /// Apply nothing, and return this outcome. It has the record's stored outputs, unless they are pruned.
+    Repeat(Outcome),
+}
+
+impl Receipts {
+    /// Inserts a record's receipt. Call it first in the transaction that applies the record.
+    ///
+    /// A frozen member's locks would block the partition's next owner. So if the session has no
+    /// `idle_in_transaction_session_timeout` or `statement_timeout`, the transaction gets one of 10 s or 5 s.
+    ///
+    /// # Errors
+    /// The executor's. [`Failure::stop`] if the name belongs to another group, or the record has no topic id.
+    pub async fn claim(&self, tx: &mut impl Executor, record: &Record) -> Result<Claim, Failure> {
+        let mut claims = self.claim_batch(tx, slice::from_ref(record)).await?;
+        claims.pop().ok_or_else(unexpected_result)
+    }
+
+    /// Like [`Receipts::claim`], with one statement for a batch. Returns a claim for each record, in order.
+    ///
+    /// # Errors
+    /// As [`Receipts::claim`].
+    pub async fn claim_batch(
+        &self,
+        tx: &mut impl Executor,
+        records: &[Record],
+    ) -> Result<Vec<Claim>, Failure> {
+        let Some(first) = records.first() else {
+            return Ok(Vec::new());
+        };
+        let positions = self.positions(records)?;
+        let owner = self.check_owner(tx, group_of_record(first)).await?;
+        let mut claims = insert_receipts(tx, positions).await?;
+        for (record, claim) in records.iter().zip(&mut claims) {
+            let (Claim::New, Some(replay)) = (&claim, replay_of(record)) else {
+                continue;
+            };
+            if !owner.is_or_was(&replay.group) || !self.claim_replay(tx, &replay.first).await? {
+                self.0.skipped_replays.fetch_add(1, Ordering::Relaxed);
+                *claim = Claim::Repeat(Outcome::Skip);
+            }
+        }
+        Ok(claims)
+    }
+
+    /// Returns true for the first copy of a replayed record. A dead letter can be written twice and replayed twice, at any time,
+    /// so these receipts have a log of their own, which is never pruned.
+    async fn claim_replay(
+        &self,
+        tx: &mut impl Executor,
+        first: &RecordOrigin,
+    ) -> Result<bool, Failure> {
+        // Without it, another record may have had this position before the topic was recreated.
+        let Some(topic) = first.topic_id else {
+            return Ok(true);
+        };
+        let log = format!("{}.replayed", self.log(topic, first.id.partition));
+        Ok(insert_receipts(tx, vec![log, first.id.offset.to_string()]).await? == [Claim::New])
+    }
+
+    /// Stores the outputs of a [new](Claim::New) record. Returns the outcome for the handler to return after its commit.
+    ///
+    /// A record that runs again gets them from its claim. Outputs that are not stored are lost then.
+    ///
+    /// # Errors
+    /// The executor's.
+    pub async fn store(
+        &self,
+        tx: &mut impl Executor,
+        record: &Record,
+        outputs: Vec<Output>,
+    ) -> Result<Outcome, Failure> {
+        self.store_batch(tx, &[(record, &outputs)]).await?;
+        Ok(outcome_of(outputs))
+    }
+
+    /// Like [`Receipts::store`], with one statement for the new records of a batch.
+    ///
+    /// # Errors
+    /// The executor's.
+    pub async fn store_batch(
+        &self,
+        tx: &mut impl Executor,
+        results: &[(&Record, impl AsRef<[Output]> + Sync)],
+    ) -> Result<(), Failure> {
+        let results = Vec::from_iter(
+            results
+                .iter()
+                .filter(|(_, outputs)| !outputs.as_ref().is_empty()),
+        );
+        if results.is_empty() {
+            return Ok(());
+        }
+        let mut arguments = self.positions(results.iter().map(|(record, _)| *record))?;
+        for (_, outputs) in results {
+            arguments.push(outputs::encode(outputs.as_ref())?);
+        }
+        call(tx, "store", arguments).await.map(drop)
+    }
+
+    /// Returns the records' logs, followed by their offsets.
+    fn positions<'r>(
+        &self,
+        records: impl IntoIterator<Item = &'r Record>,
+    ) -> Result<Vec<String>, Failure> {
+        let (mut logs, mut offsets) = (Vec::new(), Vec::new());
+        for record in records {
+            let topic = record
+                .topic_id()
+                .ok_or_else(|| Failure::stop(NO_TOPIC_ID))?;
+            logs.push(self.log(topic, record.partition()));
+            offsets.push(record.offset().to_string());
+        }
+        logs.append(&mut offsets);
+        Ok(logs)
+    }
+}
+
+async fn insert_receipts(
+    tx: &mut impl Executor,
+    positions: Vec<String>,
+) -> Result<Vec<Claim>, Failure> {
+    let count = positions.len() / 2;
+    let results = call(tx, "claim", positions).await?;
+    if results.len() != count {
+        return Err(unexpected_result());
+    }
+    let claims = results.iter().map(|result| match result.as_str() {
+        "new" => Ok(Claim::New),
+        stored => Ok(Claim::Repeat(outcome_of(outputs::decode(stored)?))),
+    });
+    claims.collect()
+}
+
+fn outcome_of(outputs: Vec<Output>) -> Outcome {
+    match outputs.is_empty() {
+        true => Outcome::Done,
+        false => Outcome::Send(outputs),
+    }
+}

@@ -1,0 +1,67 @@
+//! The interface to a driver, and what PostgreSQL's errors mean for a record.
+//!
+//! Every operation is a call of one SQL function, from text to text. That keeps adapters short, and a pooler that confuses
+//! prepared statements can't take one of ours for another.
+
+use keyway::Failure;
+
+const STATEMENT: &str = "SELECT keyway_receipts($1)";
+
+const POOLER_HINT: &str = "a pooler in transaction mode must support prepared statements: use PgBouncer 1.21 or later with \
+                           max_prepared_statements above 0, or session mode";
+
+/// Runs a statement with your driver: in the handler's transaction for claims, and on a pool for pruning.
+pub trait Executor: Send {
+    /// Runs `sql`, which has one parameter of type `text[]`, and returns one row with one `text[]`. Prepare it once for each
+    /// connection, and convert the server's errors with [`classify`].
+    fn query(
+        &mut self,
+        sql: &'static str,
+        parameter: &[String],
+    ) -> impl Future<Output = Result<Vec<String>, Failure>> + Send;
+}
+
+/// Calls an operation of the SQL function `keyway_receipts`.
+pub(crate) async fn call(
+    executor: &mut impl Executor,
+    operation: &str,
+    mut arguments: Vec<String>,
+) -> Result<Vec<String>, Failure> {
+    arguments.insert(0, operation.to_owned());
+    executor.query(STATEMENT, &arguments).await
+}
+
+pub(crate) fn unexpected_result() -> Failure {
+    Failure::stop(
+        "keyway_receipts() returned an unexpected result: check that the Executor returns the row's whole array",
+    )
+}
+
+/// Returns the failure for an error of the server, from any statement.
+///
+/// | SQLSTATE | failure |
+/// |---|---|
+/// | an invalid value or a constraint violation (classes 22 and 23) | [`Failure::give_up`], without the message, which quotes the record |
+/// | the server has ended the session | [`Failure::connection_lost`] |
+/// | the server is read-only, or a pooler has lost a prepared statement | [`Failure::unavailable`] |
+/// | any other, such as a deadlock or a timeout | a retry |
+pub fn classify(sqlstate: &str, error: impl Into<Failure>) -> Failure {
+    let failure = error.into();
+    let hint = |hint| format!("{}: {hint}", failure.reason());
+    let mentions = |text| failure.reason().as_str().contains(text);
+    match (sqlstate.get(..2), sqlstate) {
+        (_, "26000" | "42P05") => Failure::unavailable(hint(POOLER_HINT)),
+        // A pooler also uses this code when it has lost its server.
+        (_, "08P01") if mentions("prepared statement") => Failure::unavailable(hint(POOLER_HINT)),
+        (_, "42883") if mentions("keyway_receipts(") => Failure::unavailable(hint(
+            "run keyway_receipts::SCHEMA, and check the search_path",
+        )),
+        (_, "25006") => Failure::unavailable(failure),
+        (Some("22" | "23"), _) => Failure::give_up(format!("rejected with SQLSTATE {sqlstate}")),
+        (Some("08"), _)
+        | (_, "25P03" | "25P04" | "57P01" | "57P02" | "57P03" | "57P04" | "57P05") => {
+            Failure::connection_lost(failure)
+        }
+        _ => failure,
+    }
+}

@@ -1,0 +1,56 @@
+#![doc = include_str!("../README.md")]
+
+mod claim;
+mod executor;
+mod outputs;
+mod owner;
+mod prune;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, RwLock};
+
+use keyway::TopicId;
+
+pub use self::claim::Claim;
+pub use self::executor::{Executor, classify};
+
+/// One SQL statement that installs or upgrades the tables and functions, in the first schema of the `search_path`.
+///
+/// Several members may run it at once, and beside members of an earlier release. If the schema is current or newer, it changes
+/// nothing and needs no privileges.
+pub const SCHEMA: &str = include_str!("schema.sql");
+
+/// The receipts of one consumer group in one database. Clones share their state.
+#[derive(Clone, Debug)]
+pub struct Receipts(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    name: String,
+    /// The owner that the pruner has last read, which saves each claim a query.
+    owner: RwLock<Option<Arc<owner::Owner>>>,
+    skipped_replays: AtomicU64,
+}
+
+impl Receipts {
+    /// Returns the receipts with this name. Use the group's name, and keep it if you rename the group.
+    ///
+    /// A name belongs to the first group that uses it. A claim by another group stops that group's engine.
+    pub fn new(name: &str) -> Self {
+        Self(Arc::new(Shared {
+            name: name.to_owned(),
+            owner: RwLock::default(),
+            skipped_replays: AtomicU64::new(0),
+        }))
+    }
+
+    /// Returns how often a claim has skipped a replayed dead letter: another group's, or a second copy of this group's.
+    pub fn skipped_replays(&self) -> u64 {
+        self.0.skipped_replays.load(Ordering::Relaxed)
+    }
+
+    /// Returns a partition's key in the tables. A recreated topic reuses its name and offsets, but not its id.
+    fn log(&self, topic: TopicId, partition: i32) -> String {
+        format!("{}/{topic}/{partition}", self.0.name)
+    }
+}

@@ -1,0 +1,85 @@
+//! The group that owns a name. Two groups with one name would each skip what the other has applied.
+
+use std::sync::{Arc, PoisonError};
+
+use keyway::Failure;
+
+use crate::Receipts;
+use crate::executor::{Executor, call, unexpected_result};
+
+#[derive(Debug)]
+pub(crate) struct Owner {
+    group: String,
+    former_groups: Vec<String>,
+}
+
+impl Owner {
+    pub(crate) fn is_or_was(&self, group: &str) -> bool {
+        self.group == group || self.former_groups.iter().any(|former| former == group)
+    }
+}
+
+impl Receipts {
+    /// Returns the owner, if it is `group`. The result is not cached, since the transaction may roll back.
+    pub(crate) async fn check_owner(
+        &self,
+        tx: &mut impl Executor,
+        group: &str,
+    ) -> Result<Arc<Owner>, Failure> {
+        let cached = self
+            .0
+            .owner
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        match cached.filter(|owner| owner.group == group) {
+            Some(owner) => Ok(owner),
+            None => self.reject_other(self.register(tx, group).await?, group),
+        }
+    }
+
+    /// Reads and caches the owner. Fails if it is not `group`.
+    pub(crate) async fn refresh_owner(
+        &self,
+        pool: &mut impl Executor,
+        group: &str,
+    ) -> Result<(), Failure> {
+        let owner = self.register(pool, group).await?;
+        *self.0.owner.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&owner));
+        self.reject_other(owner, group).map(drop)
+    }
+
+    /// Makes `group` the owner if there is none.
+    async fn register(
+        &self,
+        executor: &mut impl Executor,
+        group: &str,
+    ) -> Result<Arc<Owner>, Failure> {
+        let mut former_groups = call(
+            executor,
+            "register",
+            vec![self.0.name.clone(), group.to_owned()],
+        )
+        .await?;
+        let group = former_groups.pop().ok_or_else(unexpected_result)?;
+        Ok(Arc::new(Owner {
+            group,
+            former_groups,
+        }))
+    }
+
+    fn reject_other(&self, owner: Arc<Owner>, group: &str) -> Result<Arc<Owner>, Failure> {
+        if owner.group == group {
+            return Ok(owner);
+        }
+        let (name, owner, group) = (literal(&self.0.name), literal(&owner.group), literal(group));
+        Err(Failure::stop(format!(
+            "the receipts {name} belong to group {owner}: give each group its own name, or after a rename run `SELECT transfer_receipts({name}, {group})`"
+        )))
+    }
+}
+
+/// Quotes a name for a statement that an operator will copy.
+pub(crate) fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
