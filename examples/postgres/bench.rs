@@ -1,4 +1,5 @@
-//! Measures what receipts cost, beside the same handler without them and a loop that stores each partition's offset.
+//! Measures what receipts cost, with and without stored outputs. The peers are those of release 0.1.5, the same handler
+//! without them, and a loop that stores each partition's offset.
 //!
 //! `cargo run --release -p keyway-postgres --example receipts_bench [-- --rounds N --records N]`
 //!
@@ -7,6 +8,10 @@
 
 #![allow(clippy::unwrap_used)]
 
+#[path = "sqlx/adapter.rs"]
+mod adapter;
+#[path = "sqlx/payments.rs"]
+mod payments;
 #[path = "tests/plain.rs"]
 mod plain;
 #[allow(dead_code)]
@@ -15,15 +20,17 @@ mod proxy;
 #[allow(dead_code)]
 #[path = "tests/schema.rs"]
 mod schema;
+#[path = "tests/service.rs"]
+mod service;
+#[path = "tests/v0_1_5.rs"]
+mod v0_1_5;
 
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use deadpool_postgres::Pool;
 use futures_util::StreamExt as _;
-use keyway::{Keyway, Record, StartAt};
-use keyway_postgres::receipts::Receipts;
+use keyway::{CommitMode, Keyway, StartAt};
 use keyway_postgres::{database, ledger};
 use keyway_tests::benchmarks::{numeric_options, print_figures};
 use keyway_tests::cluster::Cluster;
@@ -37,6 +44,7 @@ use tokio::time::sleep;
 
 use crate::proxy::Proxy;
 use crate::schema::{RUNTIME, Schema};
+use crate::service::{Service, Variant};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PARTITIONS: i32 = 4;
@@ -49,12 +57,14 @@ const WINDOW: Duration = Duration::from_secs(2);
 /// The records that the current contender has booked.
 static BOOKED: AtomicU64 = AtomicU64::new(0);
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Contender {
-    Receipts,
-    Plain,
-    Loop,
-}
+/// Each contender's name in the results, and its handler. The loop has none.
+const CONTENDERS: [(&str, Option<Variant>); 5] = [
+    ("receipts", Some(Variant::Ledger)),
+    ("released", Some(Variant::Released)),
+    ("outbox", Some(Variant::Outbox)),
+    ("plain", Some(Variant::Plain)),
+    ("loop", None),
+];
 
 /// A contender's sums over all rounds.
 #[derive(Default)]
@@ -102,38 +112,35 @@ fn machine_cpu() -> Duration {
 struct Run {
     cluster: &'static Cluster,
     topic: String,
-    pool: Pool,
+    events: String,
+    url: String,
     batch: usize,
 }
 
 impl Run {
-    async fn engine(self, has_receipts: bool, totals: &mut Totals) {
+    async fn engine(self, variant: Variant, totals: &mut Totals) {
         let group = self.cluster.unique("bench");
-        let receipts = Receipts::new(&group);
-        let state = (self.pool.clone(), receipts.clone());
-        let book = move |(pool, receipts), batch: Vec<Record>| async move {
-            let count = batch.len() as u64;
-            let result = match has_receipts {
-                true => ledger::book((pool, receipts), batch).await,
-                false => plain::book(pool, batch).await,
-            };
-            result.map(|()| _ = BOOKED.fetch_add(count, Relaxed))
-        };
-        let builder = database::configure(Keyway::builder(self.cluster.client()))
+        let service = Service::new(variant, &self.url, &group, &self.events);
+        let mut builder = database::configure(Keyway::builder(self.cluster.client()))
             .group(&group)
             .topics([&self.topic])
             .start_at(StartAt::Earliest);
-        let builder = match self.batch {
-            1 => builder.async_handler_with(state, move |state, record| book(state, vec![record])),
-            batch => builder
-                .async_batch_handler_with(state, book)
-                .batch_max(batch)
-                .concurrency(BATCH_CONCURRENCY),
-        };
+        if self.batch > 1 {
+            builder = builder.concurrency(BATCH_CONCURRENCY);
+        }
+        if variant == Variant::Outbox {
+            builder = builder.commit_mode(CommitMode::Transactional(Duration::from_millis(100)));
+        }
+        let builder = service.handle(
+            builder,
+            self.batch,
+            || (),
+            |booked| _ = BOOKED.fetch_add(booked.unwrap_or(0) as u64, Relaxed),
+        );
         let engine = builder.build().unwrap().start().unwrap();
         tokio::select! {
             report = engine.run_until(totals.measure(), TIMEOUT) => assert_eq!(report.unwrap().failed, 0),
-            never = receipts.prune_forever(&self.pool, &engine), if has_receipts => match never {},
+            never = service.prune_forever(&engine), if variant != Variant::Plain => match never {},
         }
     }
 
@@ -156,7 +163,8 @@ impl Run {
             .unwrap();
         consumer.assign(&assignment).unwrap();
 
-        let mut client = self.pool.get().await.unwrap();
+        let pool = database::pool(self.url.parse().unwrap()).unwrap();
+        let mut client = pool.get().await.unwrap();
         let store = "INSERT INTO floors VALUES ($1, $2) ON CONFLICT (log) DO UPDATE SET floor = $2";
         let (store, log) = (client.prepare(store).await.unwrap(), partition.to_string());
         let mut batches = consumer.stream().ready_chunks(self.batch);
@@ -173,10 +181,12 @@ impl Run {
 }
 
 fn main() {
-    let options = numeric_options([("rounds", 2), ("records", 400_000)]);
+    let options = numeric_options([("rounds", 3), ("records", 400_000)]);
     let (cluster, server) = (Cluster::start(), Postgres::dedicated());
     let topic = cluster.unique("payments");
     cluster.create_topic(&topic, PARTITIONS, &[]);
+    let events = cluster.unique("booked");
+    cluster.create_topic(&events, PARTITIONS, &[]);
     let payment = |number: u64| (None, Some((number % ACCOUNTS).to_string()), "1");
     cluster.produce(&topic, (0..options["records"]).map(payment));
 
@@ -185,21 +195,24 @@ fn main() {
             0 => server.port(),
             _ => Proxy::start(server.port(), Duration::from_millis(millis)).port,
         };
-        let mut results = [Contender::Receipts, Contender::Plain, Contender::Loop]
-            .map(|it| (it, Totals::default()));
+        let mut results = CONTENDERS.map(|it| (it, Totals::default()));
         for _ in 0..options["rounds"] {
-            for (contender, totals) in &mut results {
-                let (topic, pool) = (topic.clone(), Schema::create(&server).pool(port));
+            results.rotate_left(1);
+            for ((contender, variant), totals) in &mut results {
+                let schema = match variant {
+                    Some(Variant::Released) => Schema::with_tables(&server, v0_1_5::SCHEMA),
+                    _ => Schema::create(&server),
+                };
                 let run = Run {
                     cluster,
-                    topic,
-                    pool,
+                    topic: topic.clone(),
+                    events: events.clone(),
+                    url: schema.url(port),
                     batch,
                 };
-                match contender {
-                    Contender::Receipts => RUNTIME.block_on(run.engine(true, totals)),
-                    Contender::Plain => RUNTIME.block_on(run.engine(false, totals)),
-                    Contender::Loop => RUNTIME.block_on(run.loops(totals)),
+                match variant {
+                    Some(variant) => RUNTIME.block_on(run.engine(*variant, totals)),
+                    None => RUNTIME.block_on(run.loops(totals)),
                 }
                 let booked = BOOKED.swap(0, Relaxed);
                 assert!(
@@ -208,10 +221,9 @@ fn main() {
                 );
             }
         }
-        let [receipts, plain, loops] = results.map(|(_, totals)| totals.figures());
         print_figures(
             &format!("postgres-{batch}-{millis}ms"),
-            &json!({ "receipts": receipts, "plain": plain, "loop": loops }),
+            &Value::from_iter(results.map(|((name, _), totals)| (name, totals.figures()))),
         );
     }
 }

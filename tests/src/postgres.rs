@@ -1,6 +1,8 @@
 //! A real PostgreSQL server on loopback: a container if its image is already on the Docker engine, and otherwise a process
 //! from the system's package. Either is removed when the test process exits, even if that is killed.
 
+mod pooler;
+
 use std::hash::{BuildHasher as _, RandomState};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -13,6 +15,7 @@ use testcontainers::core::ContainerPort;
 use testcontainers::runners::SyncRunner as _;
 use testcontainers::{Container, GenericImage, ImageExt as _};
 
+pub use self::pooler::PgBouncer;
 use crate::cluster::docker::bind_to_loopback;
 use crate::cluster::{cleanup, ports, unique};
 use crate::wait;
@@ -56,13 +59,30 @@ impl Postgres {
     /// # Panics
     /// If neither backend is available. The message names what is missing.
     pub fn dedicated() -> Self {
+        Self::create(true)
+    }
+
+    /// Starts a server that can have a [replica](Postgres::replica) and be [dumped](Postgres::dump). It is never a container.
+    pub fn primary() -> Self {
+        assert!(
+            find_programs().is_some(),
+            "this test needs PostgreSQL's server programs (Debian: postgresql)"
+        );
+        Self::create(false)
+    }
+
+    fn create(may_be_container: bool) -> Self {
         let port = ports::free(1)[0];
         let password = format!("{:016x}", RandomState::new().hash_one(port));
         let image = env::var("KEYWAY_POSTGRES_IMAGE").unwrap_or_else(|_| DEFAULT_IMAGE.into());
-        let backend = if docker(&["image", "inspect", &image]).is_ok() {
+        let backend = if may_be_container && docker(&["image", "inspect", &image]).is_ok() {
             Backend::Container(Box::new(container(&image, port, &password)))
         } else if let Some(programs) = find_programs() {
-            Backend::Process(Process::create(programs, &password))
+            let process = Process::create(programs, &password);
+            let options =
+                format!("-U postgres --pwfile=password -A {AUTH_METHOD} -E UTF8 --no-sync");
+            process.run("initdb", &Vec::from_iter(options.split(' ')));
+            Backend::Process(process)
         } else {
             panic!(
                 "no PostgreSQL to test against. Either of these is enough:\n  \
@@ -77,6 +97,48 @@ impl Postgres {
         };
         server.start();
         server
+    }
+
+    /// Starts a streaming replica.
+    #[must_use]
+    pub fn replica(&self) -> Self {
+        let process = Process::create(self.process().programs.clone(), &self.password);
+        process.run(
+            "pg_basebackup",
+            &["-R", "-c", "fast", "--no-sync", "-d", &self.url(self.port)],
+        );
+        let replica = Self {
+            port: ports::free(1)[0],
+            password: self.password.clone(),
+            backend: Backend::Process(process),
+        };
+        replica.start();
+        replica
+    }
+
+    /// Promotes this stopped replica, on the port of its stopped primary.
+    pub fn take_over(&mut self, primary: &Self) {
+        self.port = primary.port;
+        self.start();
+        self.process().run("pg_ctl", &["promote"]);
+    }
+
+    /// Dumps the database. Returns a function that replaces its contents with the dump.
+    pub fn dump(&self) -> impl FnOnce() {
+        let (process, url) = (self.process(), self.url(self.port));
+        let tool = move |name: &str, arguments: [&str; 2]| {
+            let mut command = unprivileged(&process.programs.join(name), &process.folder);
+            run(command.args(["-d", &url]).args(arguments)).expect(name);
+        };
+        tool("pg_dump", ["-Fc", "--file=dump"]);
+        move || tool("pg_restore", ["--clean", "dump"])
+    }
+
+    fn process(&self) -> &Process {
+        match &self.backend {
+            Backend::Process(process) => process,
+            Backend::Container(_) => panic!("start this server with Postgres::primary"),
+        }
     }
 
     /// Returns the server's port on 127.0.0.1.
@@ -145,7 +207,18 @@ fn container(image: &str, port: u16, password: &str) -> Container<GenericImage> 
 fn find_programs() -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let has_server = |folder: &PathBuf| folder.join("initdb").is_file();
-    env::split_paths(&path).find(has_server).or_else(|| {
+    // The path may have links to only some of them.
+    let resolve = |folder: PathBuf| {
+        Some(
+            folder
+                .join("initdb")
+                .canonicalize()
+                .ok()?
+                .parent()?
+                .to_owned(),
+        )
+    };
+    env::split_paths(&path).find_map(resolve).or_else(|| {
         let versions = fs::read_dir("/usr/lib/postgresql").ok()?.flatten();
         let folders = versions.map(|version| version.path().join("bin"));
         folders.filter(has_server).max()
@@ -175,14 +248,11 @@ impl Process {
             .stderr(Stdio::null())
             .spawn()
             .expect("sh is installed");
-        let process = Self {
+        Self {
             programs,
             folder,
             cleaner,
-        };
-        let options = format!("-U postgres --pwfile=password -A {AUTH_METHOD} -E UTF8 --no-sync");
-        process.run("initdb", &Vec::from_iter(options.split(' ')));
-        process
+        }
     }
 
     fn run(&self, program: &str, arguments: &[&str]) {

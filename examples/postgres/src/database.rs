@@ -4,9 +4,13 @@ use std::error::Error as _;
 use std::io;
 use std::time::Duration;
 
-use deadpool_postgres::{BuildError, Client, Manager, Pool, Runtime};
+use deadpool_postgres::{
+    BuildError, Client, ConfigConnectImpl, Connect, Manager, ManagerConfig, Pool, Runtime,
+};
+use futures_util::future::BoxFuture;
 use keyway::{Builder, Circuit, Failure};
-use tokio_postgres::error::{DbError, Severity};
+use tokio::task::JoinHandle;
+use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::{Config, Error, NoTls};
 
 /// The first cancels a slow statement. The second releases the locks of a frozen member.
@@ -22,16 +26,40 @@ const CONCURRENCY: u32 = 32;
 
 /// Creates a pool with a connection for each call, and one for pruning.
 pub fn pool(mut config: Config) -> Result<Pool, BuildError> {
-    // The URL's own options come last, so they win.
-    let options = config.get_options().unwrap_or_default();
-    config.options(format!("{SERVER_TIMEOUTS} {options}"));
     config.keepalives_idle(NETWORK_TIMEOUT);
     config.tcp_user_timeout(NETWORK_TIMEOUT);
-    Pool::builder(Manager::new(config, NoTls))
-        .max_size(CONCURRENCY as usize + 1)
-        .create_timeout(Some(NETWORK_TIMEOUT))
-        .runtime(Runtime::Tokio1)
-        .build()
+    Pool::builder(Manager::from_connect(
+        config,
+        WithTimeouts(ConfigConnectImpl { tls: NoTls }),
+        ManagerConfig::default(),
+    ))
+    .max_size(CONCURRENCY as usize + 1)
+    .create_timeout(Some(NETWORK_TIMEOUT))
+    .runtime(Runtime::Tokio1)
+    .build()
+}
+
+/// Connects with [`SERVER_TIMEOUTS`], or without them if a pooler rejects options. A claim then sets them for its transaction.
+struct WithTimeouts<C>(C);
+
+impl<C: Connect> Connect for WithTimeouts<C> {
+    fn connect(
+        &self,
+        config: &Config,
+    ) -> BoxFuture<'_, Result<(tokio_postgres::Client, JoinHandle<()>), Error>> {
+        let (plain, mut with_timeouts) = (config.clone(), config.clone());
+        // The URL's own options come last, so they win.
+        let options = config.get_options().unwrap_or_default();
+        with_timeouts.options(format!("{SERVER_TIMEOUTS} {options}").trim_end());
+        Box::pin(async move {
+            match self.0.connect(&with_timeouts).await {
+                Err(error) if error.code() == Some(&SqlState::PROTOCOL_VIOLATION) => {
+                    self.0.connect(&plain).await
+                }
+                result => result,
+            }
+        })
+    }
 }
 
 /// Sets the limits for a handler that uses the [`pool`].
@@ -44,8 +72,7 @@ pub fn configure(builder: Builder) -> Builder {
 
 /// Takes a connection from the pool. If that fails, the record was not sent and can't be the cause.
 pub async fn connect(pool: &Pool) -> Result<Client, Failure> {
-    let client = pool.get().await;
-    client.map_err(|error| Failure::connection(true, error))
+    pool.get().await.map_err(Failure::connect_failed)
 }
 
 /// Returns the server's error if it is about the data: an invalid value (class 22) or a constraint violation (class 23).
@@ -56,17 +83,10 @@ pub fn rejection(error: &Error) -> Option<&DbError> {
 
 /// Tells a bad record from a lost connection and from errors that a retry may fix.
 pub fn classify(error: Error) -> Failure {
-    if let Some(rejection) = rejection(&error) {
-        // The server's message quotes the record, which does not belong in a log.
-        let code = rejection.code().code();
-        return Failure::give_up(format!("rejected with SQLSTATE {code}"));
-    }
-    let severity = error.as_db_error().and_then(DbError::parsed_severity);
-    let is_lost = error.is_closed()
-        || error.source().is_some_and(|cause| cause.is::<io::Error>())
-        || matches!(severity, Some(Severity::Fatal | Severity::Panic));
-    match is_lost {
-        true => Failure::connection(false, error),
-        false => error.into(),
+    let is_lost = error.is_closed() || error.source().is_some_and(|cause| cause.is::<io::Error>());
+    match error.code().cloned() {
+        Some(sqlstate) => keyway_receipts::classify(sqlstate.code(), error),
+        None if is_lost => Failure::connection_lost(error),
+        None => error.into(),
     }
 }

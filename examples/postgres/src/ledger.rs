@@ -7,7 +7,7 @@ use keyway::{Failure, Record};
 use tokio_postgres::Error;
 use tokio_postgres::error::DbError;
 
-use crate::database::{classify, connect, rejection};
+use crate::database::{classify, connect};
 use crate::receipts::Receipts;
 
 /// The ledger's tables.
@@ -22,18 +22,15 @@ pub type Payment<'r> = (Option<&'r [u8]>, Option<&'r [u8]>);
 
 /// Books a batch in one transaction.
 pub async fn book((pool, receipts): (Pool, Receipts), batch: Vec<Record>) -> Result<(), Failure> {
+    receipts.install(&pool).await?;
     let mut client = connect(&pool).await?;
     let tx = client.transaction().await.map_err(classify)?;
     let claimed = receipts.claim(&tx, &batch).await?;
     let payments = claimed.iter().map(|record| (record.key(), record.value()));
-    let Err(error) = add_and_commit(tx, payments.collect()).await else {
-        return Ok(());
-    };
-    match (rejection(&error), &batch[..]) {
-        (Some(reason), [record]) => store_rejected(&mut client, &receipts, record, reason).await,
-        // Keyway splits a rejected batch until the bad record is alone.
-        _ => Err(classify(error)),
-    }
+    // Keyway splits a rejected batch until the bad record is alone.
+    add_and_commit(tx, payments.collect())
+        .await
+        .map_err(classify)
 }
 
 /// Books a single record.
@@ -60,6 +57,8 @@ pub async fn add_and_commit(
 }
 
 /// Stores a rejected record with its receipt, so that no redelivery books it or stores it again.
+///
+/// That is final, and Keyway sees a success. Use it only for an error that no later change of the code or the tables can fix.
 pub async fn store_rejected(
     client: &mut Client,
     receipts: &Receipts,

@@ -1,9 +1,12 @@
-//! Writes records to PostgreSQL: an [`upsert`], and a [`ledger`] that books each payment exactly once with [`receipts`].
+//! Writes records to PostgreSQL with tokio-postgres: an [`upsert`], a [`ledger`] that books each payment exactly once, and an
+//! [`outbox`] that also publishes an event. The folder `sqlx` has the last with sqlx.
 //!
-//! This is code to copy. `docs/database.md` explains it.
+//! `docs/database.md` explains them.
 
+pub mod adapter;
 pub mod database;
 pub mod ledger;
+pub mod outbox;
 pub mod receipts;
 pub mod upsert;
 

@@ -1,46 +1,47 @@
-//! Deduplicates records within the handler's transaction.
-//!
-//! A record has been applied if it has a receipt, or if its offset is below its log's floor. The floor follows the
-//! group's committed offset, so only recent records need a receipt.
+//! `keyway-receipts` for a handler without outputs, on this example's pool.
 
-use std::collections::HashSet;
 use std::convert::Infallible;
 use std::iter::zip;
 use std::sync::Arc;
 use std::time::Duration;
 
 use deadpool_postgres::{Pool, Transaction};
-use keyway::causality::TopicId;
-use keyway::{Engine, Failure, PartitionStatus, Record};
-use tokio::time::{sleep, timeout};
-use tokio_postgres::Error;
+use keyway::{Engine, Failure, Record};
+use keyway_receipts::Claim;
+pub use keyway_receipts::SCHEMA;
+use tokio::sync::OnceCell;
 
-use crate::database::{CALL_TIMEOUT, classify, connect};
+use crate::adapter::Adapter;
+use crate::database::{classify, connect};
 
-/// The tables and functions. They don't depend on the application.
-pub const SCHEMA: &str = include_str!("receipts.sql");
-
-const PRUNE_INTERVAL: Duration = Duration::from_secs(1);
-
-const NO_TOPIC_ID: &str = "receipts need the topic's id, and the brokers reported none: \
-                           check that they run Kafka 2.8 or later, then restart";
+const INSTALL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The receipts of one consumer group.
 #[derive(Clone)]
 pub struct Receipts {
-    group: Arc<str>,
+    receipts: keyway_receipts::Receipts,
+    installed: Arc<OnceCell<()>>,
 }
 
 impl Receipts {
     /// Returns the receipts of this group.
     pub fn new(group: &str) -> Self {
-        let group = group.into();
-        Self { group }
+        Self {
+            receipts: keyway_receipts::Receipts::new(group),
+            installed: Arc::default(),
+        }
     }
 
-    /// A recreated topic reuses its name and offsets, but not its id.
-    fn log(&self, topic: TopicId, partition: i32) -> String {
-        format!("{}/{topic}/{partition}", self.group)
+    /// Installs or upgrades the schema, once.
+    pub(crate) async fn install(&self, pool: &Pool) -> Result<(), Failure> {
+        let install = || async {
+            connect(pool)
+                .await?
+                .batch_execute(SCHEMA)
+                .await
+                .map_err(classify)
+        };
+        self.installed.get_or_try_init(install).await.copied()
     }
 
     /// Inserts the records' receipts. Returns the records that this transaction must apply, in their order.
@@ -49,57 +50,20 @@ impl Receipts {
         tx: &Transaction<'_>,
         records: &'r [Record],
     ) -> Result<Vec<&'r Record>, Failure> {
-        let log = |record: &Record| Some(self.log(record.topic_id()?, record.partition()));
-        let logs: Option<Vec<_>> = records.iter().map(log).collect();
-        let logs = logs.ok_or_else(|| Failure::stop(NO_TOPIC_ID))?;
-        let offsets: Vec<_> = records.iter().map(Record::offset).collect();
-        let claimed = insert_receipts(tx, &logs, &offsets)
-            .await
-            .map_err(classify)?;
-        Ok(zip(records, claimed)
-            .filter_map(|(record, is_new)| is_new.then_some(record))
-            .collect())
+        let claims = self.receipts.claim_batch(&mut Adapter(tx), records).await?;
+        let new = zip(records, claims).filter(|(_, claim)| *claim == Claim::New);
+        Ok(new.map(|(record, _)| record).collect())
     }
 
-    /// Keeps deleting the receipts below the engine's committed offsets. Run it in a `select!` with the engine.
+    /// Keeps deleting the receipts that the engine has committed. Run it in a `select!` with the engine.
     pub async fn prune_forever(&self, pool: &Pool, engine: &Engine) -> Infallible {
-        loop {
-            sleep(PRUNE_INTERVAL).await;
-            let mut last_failure = None;
-            for partition in &engine.status().partitions {
-                last_failure = self.prune(pool, partition).await.err().or(last_failure);
-            }
-            if let Some(failure) = last_failure {
-                tracing::warn!("can't prune receipts, will retry: {}", failure.reason());
-            }
+        while let Err(failure) = self.install(pool).await {
+            tracing::warn!(
+                "can't install the receipts' schema, will retry: {}",
+                failure.reason()
+            );
+            tokio::time::sleep(INSTALL_RETRY_DELAY).await;
         }
+        self.receipts.prune_forever(Adapter(pool), engine).await
     }
-
-    /// An outdated status is safe: all records below an offset that was ever committed are done.
-    async fn prune(&self, pool: &Pool, status: &PartitionStatus) -> Result<(), Failure> {
-        if let (Some(topic), Some(committed)) = (status.topic_id, status.committed) {
-            let log = self.log(topic, status.partition.partition);
-            let (client, prune) = (connect(pool).await?, "SELECT prune($1, $2)");
-            timeout(CALL_TIMEOUT, client.execute(prune, &[&log, &committed])).await??;
-        }
-        Ok(())
-    }
-}
-
-/// Returns for each position whether it is new.
-async fn insert_receipts(
-    tx: &Transaction<'_>,
-    logs: &[String],
-    offsets: &[i64],
-) -> Result<Vec<bool>, Error> {
-    // This is cheaper for the server than a batch of one.
-    if let ([log], [offset]) = (logs, offsets) {
-        let claim = tx.prepare_cached("SELECT claim($1, $2)").await?;
-        return Ok(vec![tx.query_one(&claim, &[log, offset]).await?.get(0)]);
-    }
-    let claim = tx.prepare_cached("SELECT * FROM claim_batch($1, $2)");
-    let rows = tx.query(&claim.await?, &[&logs, &offsets]).await?;
-    let new: HashSet<(&str, i64)> = rows.iter().map(|row| (row.get(0), row.get(1))).collect();
-    let is_new = zip(logs, offsets).map(|(log, offset)| new.contains(&(log.as_str(), *offset)));
-    Ok(is_new.collect())
 }

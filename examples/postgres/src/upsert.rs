@@ -2,6 +2,7 @@
 
 use deadpool_postgres::Pool;
 use keyway::{Builder, Failure, Record};
+use tokio_postgres::types::Type;
 
 use crate::database::{classify, configure, connect};
 
@@ -10,9 +11,11 @@ const UPSERT: &str = "INSERT INTO profiles (id, profile) VALUES ($1, $2)
 
 async fn save(pool: Pool, record: Record) -> Result<(), Failure> {
     let client = connect(&pool).await?;
-    let upsert = client.prepare_cached(UPSERT).await.map_err(classify)?;
     let (id, profile) = (record.key(), record.value());
-    let result = client.execute(&upsert, &[&id, &profile]).await;
+    // An unnamed statement passes any pooler.
+    let result = client
+        .execute_typed(UPSERT, &[(&id, Type::BYTEA), (&profile, Type::BYTEA)])
+        .await;
     result.map(drop).map_err(classify)
 }
 

@@ -1,19 +1,21 @@
-//! The ledger through faults, with single records and with batches.
+//! The ledger through faults, with both drivers, with single records and with batches.
 //!
 //! A fault strikes while the proxy holds a chosen message. Where that repeats a payment which is booked already, the
 //! same scenario must leave a wrong balance without receipts.
 
 use std::collections::BTreeMap;
-use std::thread;
 use std::time::Duration;
 
 use keyway_tests::postgres::Postgres;
 use keyway_tests::{count, wait};
 
 use crate::TIMEOUT;
-use crate::fixture::{ACCOUNTS, Ledger, PARTITIONS};
+use crate::fixture::{ACCOUNTS, Ledger, PARTITIONS, for_each_handler};
 use crate::member::Handler;
 use crate::proxy::{BEGIN_REQUEST, COMMIT_REQUEST, COMMIT_RESPONSE};
+use crate::service::Variant;
+
+const WITH_CONTROL: &[Variant] = &[Variant::Ledger, Variant::Sqlx, Variant::Plain];
 
 type Scenario = fn(&mut Ledger<'_>);
 
@@ -21,7 +23,7 @@ fn verify(server: &Postgres, handler: Handler, scenario: Scenario) {
     let mut ledger = Ledger::new(server, handler);
     scenario(&mut ledger);
     let errors = ledger.errors();
-    if handler.has_receipts {
+    if handler.variant != Variant::Plain {
         assert_eq!(errors, BTreeMap::new());
     } else {
         assert!(!errors.is_empty(), "the fault duplicated no payment");
@@ -29,29 +31,16 @@ fn verify(server: &Postgres, handler: Handler, scenario: Scenario) {
     }
 }
 
-fn for_each_handler(receipts: &[bool], run: impl Fn(Handler) + Copy + Send) {
-    thread::scope(|scope| {
-        for &has_receipts in receipts {
-            for is_batched in [false, true] {
-                let handler = Handler {
-                    has_receipts,
-                    is_batched,
-                };
-                let named = thread::Builder::new().name(format!("{handler:?}"));
-                named.spawn_scoped(scope, move || run(handler)).unwrap();
-            }
-        }
-    });
-}
-
 fn correct_only_with_receipts(scenario: Scenario) {
-    for_each_handler(&[true, false], |it| {
+    for_each_handler(WITH_CONTROL, |it| {
         verify(Postgres::shared(), it, scenario);
     });
 }
 
 fn correct_with_receipts(scenario: Scenario) {
-    for_each_handler(&[true], |it| verify(Postgres::shared(), it, scenario));
+    for_each_handler(&[Variant::Ledger, Variant::Sqlx], |it| {
+        verify(Postgres::shared(), it, scenario);
+    });
 }
 
 #[test]
@@ -78,11 +67,11 @@ fn frozen_past_its_session() {
         ledger.pay();
         let successor = ledger.member();
         ledger.until_pruned();
-        assert_eq!(zombie.proxy.commits(), 0);
+        assert_eq!(zombie.proxy.transactions(), 0);
         begin.forward();
         zombie.process.resume();
-        wait::until("the zombie's COMMIT", TIMEOUT, || {
-            (zombie.proxy.commits() > 0).then_some(())
+        wait::until("the zombie's transaction to end", TIMEOUT, || {
+            (zombie.proxy.transactions() > 0).then_some(())
         });
         ledger.pay();
         ledger.finish(successor);
@@ -110,14 +99,14 @@ fn frozen_with_locks() {
 #[test]
 #[ignore = "faults"]
 fn database_restart() {
-    for_each_handler(&[true, false], |handler| {
+    for_each_handler(WITH_CONTROL, |handler| {
         verify(&Postgres::dedicated(), handler, |ledger| {
             let member = ledger.member();
             let response = member.proxy.hold(COMMIT_RESPONSE, || ledger.pay());
             ledger.schema.server.crash();
             drop(response);
             ledger.pay();
-            member.until_logged("failed: Error occurred while creating a new object");
+            member.until_logged("connect failed: ");
             ledger.schema.server.start();
             ledger.schema.reconnect();
             ledger.finish(member);
@@ -133,7 +122,7 @@ fn lost_commit_responses() {
         for _ in 0..5 {
             drop(member.proxy.hold(COMMIT_RESPONSE, || ledger.pay()));
         }
-        member.until_logged("failed: connection closed");
+        member.until_logged("connection lost: ");
         ledger.finish(member);
     });
 }
@@ -145,7 +134,7 @@ fn handler_timeout() {
     correct_only_with_receipts(|ledger| {
         let member = ledger.member_with(|options| {
             options.timeout = Duration::from_secs(3);
-            options.url += "%20-cidle_in_transaction_session_timeout=0";
+            options.url += "%20-cidle_in_transaction_session_timeout=1h";
         });
         let commit = member.proxy.hold(COMMIT_REQUEST, || ledger.pay_to([0]));
         member.until_next_call();
@@ -188,7 +177,7 @@ fn stuck_key() {
                 .flat_map(|other| [0, other]),
         );
         let member = ledger.member();
-        member.until_logged("ERROR: stuck");
+        member.until_logged(": stuck");
         wait::try_until_every(Duration::from_millis(200), TIMEOUT, || {
             let errors = ledger.errors();
             (count::exactly(errors.len(), 1) && errors.contains_key("0")).then_some(())
@@ -212,18 +201,36 @@ fn offset_reset() {
     correct_only_with_receipts(|ledger| {
         ledger.pay();
         ledger.finish(ledger.member());
-        let (cluster, name) = (ledger.cluster, &ledger.name);
-        let offsets = [(0, 0, &b""[..]), (1, 37, b"")];
-        wait::until("the group to be empty", TIMEOUT, || {
-            cluster
-                .commit_all_as_other_program(name, name, &offsets)
-                .ok()
-        });
+        ledger.reset([0, 37]);
         let member = ledger.member();
         ledger.until_pruned();
-        assert!(member.proxy.commits() > 0, "no record was redelivered");
+        assert!(member.proxy.transactions() > 0, "no record was redelivered");
         ledger.pay();
         ledger.finish(member);
+    });
+}
+
+#[test]
+#[ignore = "faults"]
+fn reset_books_what_was_never_read() {
+    correct_with_receipts(|ledger| {
+        ledger.pay();
+        for _ in 0..2 {
+            let member = ledger.member_with(|options| options.starts_at_end = true);
+            ledger.until_committed();
+            ledger.pay();
+            ledger
+                .schema
+                .until_count("sum(committed) FROM receipt_commits", ledger.payments);
+            assert_eq!(ledger.schema.query("SELECT count(*) FROM receipts"), ["0"]);
+            member.stop();
+            // An operator skips a backlog.
+            ledger.pay();
+            ledger.reset([ledger.payments / 2; 2]);
+        }
+        ledger.reset([0, 0]);
+        ledger.finish(ledger.member());
+        assert!(ledger.schema.query("TABLE receipt_ranges").is_empty());
     });
 }
 

@@ -1,6 +1,7 @@
 //! A topic of payments on a real broker, its ledger, and the balances that the ledger should have.
 
 use std::collections::BTreeMap;
+use std::thread;
 use std::time::Duration;
 
 use keyway_tests::cluster::Cluster;
@@ -11,17 +12,41 @@ use crate::TIMEOUT;
 use crate::member::{Handler, Member, Options};
 use crate::proxy::Proxy;
 use crate::schema::Schema;
+use crate::service::Variant;
 
 pub(crate) const PARTITIONS: i32 = 2;
 pub(crate) const ACCOUNTS: i64 = 50;
+
+/// Runs a scenario for each variant, with single records and with batches, all at once.
+pub(crate) fn for_each_handler(variants: &[Variant], run: impl Fn(Handler) + Copy + Send) {
+    thread::scope(|scope| {
+        for &variant in variants {
+            for is_batched in [false, true] {
+                let handler = Handler {
+                    variant,
+                    is_batched,
+                };
+                let named = thread::Builder::new().name(format!("{handler:?}"));
+                named.spawn_scoped(scope, move || run(handler)).unwrap();
+            }
+        }
+    });
+}
 
 pub(crate) struct Ledger<'s> {
     pub(crate) cluster: &'static Cluster,
     pub(crate) schema: Schema<'s>,
     /// The name of both the topic and the group.
     pub(crate) name: String,
+    /// The topic of the outputs.
+    pub(crate) events: String,
+    /// The number of payments. The nth has n cents.
+    pub(crate) payments: i64,
+    /// Whitespace after each amount.
+    pub(crate) padding: String,
+    /// The port of the pooler that new members connect to.
+    pub(crate) pooler: Option<u16>,
     handler: Handler,
-    payments: i64,
     expected: BTreeMap<String, i64>,
 }
 
@@ -30,12 +55,19 @@ impl<'s> Ledger<'s> {
         let cluster = Cluster::start();
         let name = cluster.unique("ledger");
         cluster.create_topic(&name, PARTITIONS, &[]);
+        let events = format!("{name}.booked");
+        if matches!(handler.variant, Variant::Outbox | Variant::Sqlx) {
+            cluster.create_topic(&events, 1, &[]);
+        }
         Self {
             cluster,
             schema: Schema::create(server),
             name,
             handler,
             payments: 0,
+            events,
+            padding: String::new(),
+            pooler: None,
             expected: BTreeMap::new(),
         }
     }
@@ -46,13 +78,22 @@ impl<'s> Ledger<'s> {
     }
 
     pub(crate) fn member_with(&self, change: impl FnOnce(&mut Options)) -> Member {
-        let proxy = Proxy::start(self.schema.server.port(), Duration::ZERO);
+        let proxy = Proxy::start(
+            self.pooler.unwrap_or(self.schema.server.port()),
+            Duration::ZERO,
+        );
         let mut options = Options {
             brokers: self.cluster.bootstrap().to_owned(),
             name: self.name.clone(),
-            url: self.schema.url(proxy.port),
+            url: match self.pooler {
+                Some(_) => self.schema.server.url(proxy.port),
+                None => self.schema.url(proxy.port),
+            },
             handler: self.handler,
             timeout: 10 * TIMEOUT,
+            events: self.events.clone(),
+            is_transactional: false,
+            starts_at_end: false,
         };
         change(&mut options);
         Member::start(&options, proxy)
@@ -72,7 +113,7 @@ impl<'s> Ledger<'s> {
             (
                 Some(account as i32 % partitions),
                 Some(account.to_string()),
-                self.payments.to_string(),
+                format!("{}{}", self.payments, self.padding),
             )
         });
         self.cluster.produce(&self.name, records);
@@ -87,13 +128,29 @@ impl<'s> Ledger<'s> {
             self.schema.until_count(&floor, *end);
         }
         // After a reset, the floors are ahead of the commits.
+        self.until_committed();
+        self.schema.until_count("count(*) FROM receipts", 0);
+        self.schema.until_count("count(*) FROM receipt_outputs", 0);
+    }
+
+    #[track_caller]
+    pub(crate) fn until_committed(&self) {
         let ends = self.cluster.end_offsets(&self.name);
         wait::try_until_every(Duration::from_millis(200), TIMEOUT, || {
-            let commits = self.cluster.committed(group, &self.name);
+            let commits = self.cluster.committed(&self.name, &self.name);
             count::each_exactly(commits.iter().map(|commit| commit.offset), &ends).then_some(())
         })
         .expect("the group commits all records");
-        self.schema.until_count("count(*) FROM receipts", 0);
+    }
+
+    /// Moves the offsets of the stopped group.
+    pub(crate) fn reset(&self, offsets: [i64; 2]) {
+        let offsets = [(0, offsets[0], &b""[..]), (1, offsets[1], b"")];
+        wait::until("the group to be empty", TIMEOUT, || {
+            self.cluster
+                .commit_all_as_other_program(&self.name, &self.name, &offsets)
+                .ok()
+        });
     }
 
     pub(crate) fn finish(&self, member: Member) {

@@ -1,9 +1,8 @@
 //! The handlers in this process, on the mock broker.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use keyway::{Builder, Engine, Failure, Keyway, Outcome, StartAt};
+use keyway::{Builder, Engine, Failure, Keyway, Outcome, StartAt, TroubleKind};
 use keyway_examples::Cluster;
 use keyway_postgres::database::{classify, configure, connect};
 use keyway_postgres::receipts::Receipts;
@@ -58,45 +57,73 @@ fn upsert_keeps_latest_value() {
     );
 }
 
+#[track_caller]
+pub(crate) fn until_on_hold(engine: &Engine, records: usize) {
+    wait::until("records on hold", TIMEOUT, || {
+        let on_hold: usize = engine.status().partitions.iter().map(|it| it.on_hold).sum();
+        count::exactly(on_hold, records).then_some(())
+    });
+}
+
 #[test]
-fn rejected_records_are_stored_once() {
+fn payments_outlast_an_early_migration() {
     for batch_max in [1, 8] {
         let (cluster, schema) = set_up();
-        let payments = [
-            ("a", "1"),
-            ("b", "100000001"),
-            ("c", "ten"),
-            ("d", "4"),
-            ("b", "2"),
-        ];
-        cluster.produce_all(payments).unwrap();
-        // A second group with the same receipts gets every record again.
-        for group in ["first", "second"] {
-            let state = (schema.pool(schema.server.port()), Receipts::new("ledger"));
-            let engine = start(&cluster, group, |builder| {
-                configure(builder)
-                    .async_batch_handler_with(state, ledger::book)
-                    .batch_max(batch_max)
-                    .batch_wait(Duration::from_millis(100))
-                    .concurrency(1)
-            });
-            until_completed(&engine, 5);
-            assert_eq!(schema.query(BALANCES), ["a=1", "b=2", "d=4"]);
-            let rejected =
-                "SELECT record || ' ' || convert_from(value, 'UTF8') FROM rejected ORDER BY 1";
-            assert_eq!(
-                schema.query(rejected),
-                ["payments/0/1 100000001", "payments/0/2 ten"]
-            );
-            assert_eq!(schema.query("SELECT count(*) FROM receipts"), ["5"]);
-            // From now on only its receipt keeps the large payment from being booked.
-            schema.query("ALTER TABLE accounts DROP CONSTRAINT IF EXISTS credit_limit");
-        }
+        schema.query("ALTER TABLE accounts ADD currency text NOT NULL");
+        cluster
+            .produce_all([("a", "1"), ("b", "2"), ("c", "ten"), ("a", "4")])
+            .unwrap();
+        let state = (schema.pool(schema.server.port()), Receipts::new("ledger"));
+        let engine = start(&cluster, "ledger", |builder| {
+            configure(builder)
+                .async_batch_handler_with(state, ledger::book)
+                .batch_max(batch_max)
+                .concurrency(1)
+        });
+        until_on_hold(&engine, 3);
+        schema.query("ALTER TABLE accounts DROP currency");
+        engine.retry_all().unwrap();
+        until_completed(&engine, 3);
+        until_on_hold(&engine, 1);
+        assert_eq!(schema.query(BALANCES), ["a=5", "b=2"]);
     }
 }
 
 #[test]
-fn receipts_stay_bounded() {
+fn rejected_record_is_stored_once() {
+    let (cluster, schema) = set_up();
+    cluster.produce_all([("a", "ten")]).unwrap();
+    let error = schema.session().query("SELECT 'ten'::int").unwrap_err();
+    let state = (
+        schema.pool(schema.server.port()),
+        error.as_db_error().unwrap().clone(),
+    );
+    let engine = start(&cluster, "ledger", |builder| {
+        builder.async_handler_with(state, |(pool, reason), record| async move {
+            let (mut client, receipts) = (connect(&pool).await?, Receipts::new("ledger"));
+            ledger::store_rejected(&mut client, &receipts, &record, &reason).await?;
+            ledger::store_rejected(&mut client, &receipts, &record, &reason).await
+        })
+    });
+    until_completed(&engine, 1);
+    assert_eq!(
+        schema.query("SELECT record FROM rejected"),
+        ["payments/0/0"]
+    );
+}
+
+#[test]
+fn claim_sets_only_missing_timeouts() {
+    let schema = Schema::create(Postgres::shared());
+    let show = "SHOW statement_timeout; SHOW idle_in_transaction_session_timeout";
+    let claim = format!("BEGIN; SELECT keyway_receipts('{{claim,a,1}}'); {show}; COMMIT; {show}");
+    assert_eq!(schema.query(&claim)[1..], ["5s", "10s", "0", "0"]);
+    schema.query("SET statement_timeout = '1h'; SET idle_in_transaction_session_timeout = '2h'");
+    assert_eq!(schema.query(&claim)[1..], ["1h", "2h", "1h", "2h"]);
+}
+
+#[test]
+fn pruner_bounds_receipts_and_reports_restores() {
     let (cluster, schema) = set_up();
     let (pool, receipts) = (schema.pool(schema.server.port()), Receipts::new("group"));
     let state = (pool.clone(), receipts.clone());
@@ -113,6 +140,22 @@ fn receipts_stay_bounded() {
         assert_eq!(schema.query("SELECT count(*) FROM receipts"), ["0"]);
     }
     assert_eq!(schema.query(BALANCES), ["a=150", "b=150"]);
+
+    for (change, is_reported) in [
+        ("UPDATE receipt_names SET history = ''", true),
+        ("SELECT confirm_receipts('group')", false),
+    ] {
+        schema.query(change);
+        wait::until(change, TIMEOUT, || {
+            let mut kinds = engine
+                .status()
+                .troubles
+                .clone()
+                .into_iter()
+                .map(|it| it.kind);
+            (kinds.any(|it| it == TroubleKind::DatabaseRestored) == is_reported).then_some(())
+        });
+    }
     pruner.abort();
     RUNTIME.block_on(pruner).unwrap_err();
 }
@@ -148,14 +191,11 @@ fn errors_are_classified() {
     );
     for sql in ["SELECT pg_terminate_backend(pg_backend_pid())", "SELECT 1"] {
         let lost = fail(sql);
-        assert_eq!(lost, Failure::connection(false, lost.reason().as_str()));
+        assert_eq!(lost, Failure::connection_lost(lost.reason().as_str()));
     }
     server.crash();
     let refused = RUNTIME
         .block_on(connect(&schema.pool(server.port())))
         .unwrap_err();
-    assert_eq!(
-        refused,
-        Failure::connection(true, refused.reason().as_str())
-    );
+    assert_eq!(refused, Failure::connect_failed(refused.reason().as_str()));
 }

@@ -1,17 +1,30 @@
-//! Tests the example against a real PostgreSQL server. `faults` also uses a real broker.
+//! Tests the example against a real PostgreSQL server. Those that use `fixture` also need a real broker.
 
 #![allow(clippy::unwrap_used)]
 
+#[path = "../sqlx/adapter.rs"]
+mod adapter;
+#[path = "../sqlx/payments.rs"]
+mod payments;
+
+mod failover;
 mod faults;
 mod fixture;
 mod handlers;
+mod install;
 mod member;
+mod outbox;
 mod page;
 mod plain;
+mod pooler;
 mod program;
 mod proxy;
 mod pruning;
 mod released;
+mod replays;
 mod schema;
+mod service;
+mod test_kit;
+mod v0_1_5;
 
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(180);

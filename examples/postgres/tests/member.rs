@@ -5,22 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fs, thread};
 
-use keyway::{Keyway, Record, StartAt};
-use keyway_postgres::receipts::Receipts;
-use keyway_postgres::{database, ledger};
+use keyway::{CommitMode, Failure, Keyway, StartAt};
+use keyway_postgres::database;
 use keyway_tests::command::Running;
 use keyway_tests::wait;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
+use crate::TIMEOUT;
 use crate::proxy::Proxy;
-use crate::{TIMEOUT, plain};
+use crate::service::{Service, Variant};
 
 const CALL_STARTED: &str = "call started";
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Handler {
-    pub(crate) has_receipts: bool,
+    pub(crate) variant: Variant,
     pub(crate) is_batched: bool,
 }
 
@@ -32,6 +32,9 @@ pub(crate) struct Options {
     pub(crate) url: String,
     pub(crate) handler: Handler,
     pub(crate) timeout: Duration,
+    pub(crate) events: String,
+    pub(crate) is_transactional: bool,
+    pub(crate) starts_at_end: bool,
 }
 
 pub(crate) struct Member {
@@ -63,11 +66,17 @@ impl Member {
         }
     }
 
+    /// Returns the first line with this text.
+    pub(crate) fn logged(&self, text: &str) -> Option<String> {
+        let log = self.log.text();
+        log.split_inclusive('\n')
+            .find(|line| line.contains(text) && line.ends_with('\n'))
+            .map(str::to_owned)
+    }
+
     #[track_caller]
-    pub(crate) fn until_logged(&self, text: &str) {
-        wait::until(text, TIMEOUT, || {
-            self.log.text().contains(text).then_some(())
-        });
+    pub(crate) fn until_logged(&self, text: &str) -> String {
+        wait::until(text, TIMEOUT, || self.logged(text))
     }
 
     #[track_caller]
@@ -110,19 +119,13 @@ async fn run() {
     };
     let options: Options = serde_json::from_str(&options).unwrap();
     tracing_subscriber::fmt().with_ansi(false).init();
-    let pool = database::pool(options.url.parse().unwrap()).unwrap();
-    let receipts = Receipts::new(&options.name);
-    let state = (pool.clone(), receipts.clone());
-    let book = move |(pool, receipts), batch: Vec<Record>| async move {
-        println!("{CALL_STARTED}");
-        let result = match options.handler.has_receipts {
-            true => ledger::book((pool, receipts), batch).await,
-            false => plain::book(pool, batch).await,
-        };
-        // The engine's own log is rate-limited.
-        result.inspect_err(|failure| println!("failed: {}", failure.reason()))
-    };
-    let builder = database::configure(Keyway::connect(&options.brokers))
+    let service = Service::new(
+        options.handler.variant,
+        &options.url,
+        &options.name,
+        &options.events,
+    );
+    let mut builder = database::configure(Keyway::connect(&options.brokers))
         .property("session.timeout.ms", "6000")
         .property("heartbeat.interval.ms", "500")
         .property("topic.metadata.refresh.interval.ms", "1000")
@@ -134,20 +137,46 @@ async fn run() {
         .commit_interval(Duration::from_millis(200))
         .retry_delay(Duration::from_millis(200))
         .timeout(options.timeout);
-    let builder = match options.handler.is_batched {
-        true => builder.async_batch_handler_with(state, book).batch_max(10),
-        false => builder.async_handler_with(state, move |state, record| book(state, vec![record])),
-    };
+    if options.is_transactional {
+        builder = builder.commit_mode(CommitMode::Transactional(Duration::from_millis(200)));
+    }
+    if options.starts_at_end {
+        builder = builder.start_at(StartAt::Latest);
+    }
+    let batch_max = if options.handler.is_batched { 10 } else { 1 };
+    let builder = service.handle(
+        builder,
+        batch_max,
+        || println!("{CALL_STARTED}"),
+        log_failure,
+    );
     let engine = builder.build().unwrap().start().unwrap();
     let parent = parent_id();
     let orphaned = async {
         while parent_id() == parent {
+            if let Some(trouble) = engine.status().troubles.iter().find(|it| it.is_bad()) {
+                println!(
+                    "trouble {}: {}",
+                    trouble.kind.name(),
+                    trouble.error.as_deref().unwrap_or_default()
+                );
+            }
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     };
     tokio::select! {
         result = engine.run_until_signal(TIMEOUT) => assert_eq!(result.unwrap().left_running, 0),
-        never = receipts.prune_forever(&pool, &engine) => match never {},
+        never = service.prune_forever(&engine) => match never {},
         () = orphaned => engine.abandon(),
+    }
+}
+
+/// The engine's own log is rate-limited.
+fn log_failure(result: Result<usize, &Failure>) {
+    let Err(failure) = result else { return };
+    match failure.reason().as_str() {
+        text if *failure == Failure::connect_failed(text) => println!("connect failed: {text}"),
+        text if *failure == Failure::connection_lost(text) => println!("connection lost: {text}"),
+        text => println!("failed: {text}"),
     }
 }

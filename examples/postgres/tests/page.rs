@@ -3,22 +3,30 @@
 #[test]
 fn page_quotes_the_example() {
     let sources = [
-        include_str!("../src/ledger.rs"),
-        include_str!("../src/receipts.sql"),
+        include_str!("../sqlx/main.rs"),
+        include_str!("../sqlx/payments.rs"),
+        include_str!("test_kit.rs"),
         include_str!("../src/upsert.rs"),
     ];
     let page = include_str!("../../../docs/database.md");
     let blocks = page
         .split("```")
-        .filter_map(|block| block.strip_prefix("sql\n").or(block.strip_prefix("rust\n")));
+        .filter_map(|block| Some(block.strip_prefix("rust")?.split_once('\n')?.1));
     let blocks = Vec::from_iter(blocks);
     assert_eq!(blocks.len(), sources.len());
-    assert!(blocks.contains(&keyway_postgres::receipts::SCHEMA));
+    let squeeze = |code: &str| String::from_iter(code.split_whitespace());
     for item in blocks.iter().flat_map(|block| block.split("\n\n")) {
-        let is_quoted = sources.iter().any(|source| source.contains(item));
+        let is_quoted = sources
+            .iter()
+            .any(|source| squeeze(source).contains(&squeeze(item)));
         assert!(
             is_quoted || item.starts_with("use "),
-            "not in src/:\n{item}"
+            "not in the example:\n{item}"
         );
     }
+}
+
+#[test]
+fn sqlx_adapter_is_short() {
+    assert!(include_str!("../sqlx/adapter.rs").lines().count() <= 60);
 }

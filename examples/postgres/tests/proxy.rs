@@ -11,10 +11,15 @@ use std::time::{Duration, Instant};
 use crate::TIMEOUT;
 
 // Messages of the wire protocol: a type, a length and a text. A client waits for the previous response before it sends
-// these requests, so each of the three starts a read.
-pub(crate) const BEGIN_REQUEST: &[u8] = b"Q\0\0\0\x16START TRANSACTION\0";
-pub(crate) const COMMIT_REQUEST: &[u8] = b"Q\0\0\0\x0bCOMMIT\0";
-pub(crate) const COMMIT_RESPONSE: &[u8] = b"C\0\0\0\x0bCOMMIT\0";
+// these requests, so each of them starts a read.
+pub(crate) const BEGIN_REQUEST: Message =
+    &[b"Q\0\0\0\x16START TRANSACTION\0", b"Q\0\0\0\x0aBEGIN\0"];
+pub(crate) const COMMIT_REQUEST: Message = &[b"Q\0\0\0\x0bCOMMIT\0"];
+pub(crate) const COMMIT_RESPONSE: Message = &[b"C\0\0\0\x0bCOMMIT\0"];
+const ROLLBACK_RESPONSE: Message = &[b"C\0\0\0\x0dROLLBACK\0"];
+
+/// A message in the spelling of each driver.
+type Message = &'static [&'static [u8]];
 
 /// A message that the proxy holds. Dropping it closes its connection.
 pub(crate) struct Held(Sender<()>);
@@ -28,8 +33,8 @@ impl Held {
 /// It listens until the process exits.
 pub(crate) struct Proxy {
     pub(crate) port: u16,
-    commits: AtomicU64,
-    wanted: Mutex<Option<(&'static [u8], Sender<Held>)>>,
+    transactions: AtomicU64,
+    wanted: Mutex<Option<(Message, Sender<Held>)>>,
 }
 
 impl Proxy {
@@ -37,7 +42,7 @@ impl Proxy {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let proxy = Arc::new(Self {
             port: listener.local_addr().unwrap().port(),
-            commits: AtomicU64::new(0),
+            transactions: AtomicU64::new(0),
             wanted: Mutex::default(),
         });
         let shared = Arc::clone(&proxy);
@@ -55,16 +60,16 @@ impl Proxy {
 
     /// Calls `cause`, and waits until the proxy holds the next such message.
     #[track_caller]
-    pub(crate) fn hold(&self, message: &'static [u8], cause: impl FnOnce()) -> Held {
+    pub(crate) fn hold(&self, message: Message, cause: impl FnOnce()) -> Held {
         let (sender, held) = channel();
         *self.wanted.lock().unwrap() = Some((message, sender));
         cause();
         held.recv_timeout(TIMEOUT).expect("the message is sent")
     }
 
-    /// Returns the number of transactions that the server has committed.
-    pub(crate) fn commits(&self) -> u64 {
-        self.commits.load(SeqCst)
+    /// Returns the number of transactions that the server has committed or rolled back.
+    pub(crate) fn transactions(&self) -> u64 {
+        self.transactions.load(SeqCst)
     }
 
     /// Reads and writes on separate threads, so that the delays of pipelined requests overlap.
@@ -91,14 +96,15 @@ impl Proxy {
 
     /// Blocks while the test holds these bytes.
     fn may_forward(&self, bytes: &[u8]) -> bool {
-        if bytes.starts_with(COMMIT_RESPONSE) {
-            self.commits.fetch_add(1, SeqCst);
+        let is = |message: Message| message.iter().any(|it| bytes.starts_with(it));
+        if is(COMMIT_RESPONSE) || is(ROLLBACK_RESPONSE) {
+            self.transactions.fetch_add(1, SeqCst);
         }
         let wanted = self
             .wanted
             .lock()
             .unwrap()
-            .take_if(|(message, _)| bytes.starts_with(message));
+            .take_if(|(message, _)| is(message));
         wanted.is_none_or(|(_, test)| {
             let (forward, decision) = channel();
             test.send(Held(forward)).is_ok() && decision.recv().is_ok()

@@ -9,7 +9,9 @@ use crate::schema::Schema;
 
 use Claim::{Duplicate, Retry, Skip};
 
-const CLAIMS: [&str; 2] = [
+const CLAIMS: [&str; 4] = [
+    "SELECT 1 WHERE (keyway_receipts('{claim,log,5}'))[1] = 'new'",
+    "SELECT 1 WHERE (keyway_receipts('{claim,log,log,5,4}'))[1] = 'new'",
     "SELECT 1 WHERE claim('log', 5)",
     "SELECT * FROM claim_batch('{log}', '{5}')",
 ];
@@ -23,22 +25,33 @@ enum Claim {
 }
 
 /// Returns the result for each isolation level, from the weakest. The zombie's transaction begins before the prune commits.
-fn race(schema: &Schema<'_>, claim: &str, has_floor: bool, is_blocked: bool) -> [Claim; 3] {
+/// `start` is the offset from which the group has read.
+fn race(
+    schema: &Schema<'_>,
+    claim: &str,
+    start: i64,
+    has_floor: bool,
+    is_blocked: bool,
+) -> [Claim; 3] {
     let (owner, zombie) = (schema.session(), schema.session());
     ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"].map(|level| {
-        schema.query("DELETE FROM floors; DELETE FROM receipts");
+        schema.query("DELETE FROM floors; DELETE FROM receipts; DELETE FROM receipt_ranges");
         if has_floor {
-            schema.query("SELECT prune('log', 2)");
+            schema.query(&format!("SELECT prune_receipts('log', {start}, 2)"));
         }
         let begin = format!("BEGIN ISOLATION LEVEL {level}");
         let first = owner.query(&format!("{begin}; {claim}; COMMIT")).unwrap();
         assert_eq!(first.len(), 1, "a new record is claimed");
-        schema.query("DELETE FROM floors WHERE floor = 0");
+        if !has_floor {
+            schema.query("DELETE FROM floors");
+        }
 
         let pid = &zombie
             .query(&format!("{begin}; SELECT pg_backend_pid()"))
             .unwrap()[0];
-        owner.query("BEGIN; SELECT prune('log', 6)").unwrap();
+        owner
+            .query(&format!("BEGIN; SELECT prune_receipts('log', {start}, 6)"))
+            .unwrap();
         let resume = || zombie.query(&format!("{claim}; COMMIT"));
         let result = thread::scope(|scope| {
             let blocked = is_blocked.then(|| scope.spawn(resume));
@@ -64,11 +77,11 @@ fn race(schema: &Schema<'_>, claim: &str, has_floor: bool, is_blocked: bool) -> 
 #[test]
 fn claim_during_prune_is_no_duplicate() {
     let schema = Schema::create(Postgres::shared());
-    for has_floor in [false, true] {
+    for (start, has_floor) in [(0, false), (0, true), (1, false), (1, true)] {
         for is_blocked in [false, true] {
             for claim in CLAIMS {
                 assert_eq!(
-                    race(&schema, claim, has_floor, is_blocked),
+                    race(&schema, claim, start, has_floor, is_blocked),
                     [Skip, Retry, Retry]
                 );
             }
@@ -82,7 +95,7 @@ fn reading_floor_within_insert_duplicates() {
     let claim = "INSERT INTO receipts SELECT log, 5 FROM floors WHERE floor <= 5
                  ON CONFLICT DO NOTHING RETURNING *";
     assert_eq!(
-        race(&schema, claim, true, true),
+        race(&schema, claim, 0, true, true),
         [Duplicate, Duplicate, Duplicate]
     );
 }
@@ -96,7 +109,7 @@ fn reading_floor_without_lock_duplicates() {
     for is_blocked in [false, true] {
         for claim in CLAIMS {
             assert_eq!(
-                race(&schema, claim, true, is_blocked),
+                race(&schema, claim, 0, true, is_blocked),
                 [Skip, Duplicate, Duplicate]
             );
         }
@@ -126,4 +139,48 @@ fn backlog_is_pruned_in_steps() {
         schema.query("SELECT prune('a', 1000000)");
         assert_eq!(schema.query("SELECT count(*) FROM receipts"), [remaining]);
     }
+}
+
+/// Whatever is pruned in whatever order, exactly the offsets that were claimed or committed count as applied.
+#[test]
+fn ranges_match_a_model() {
+    const OFFSETS: usize = 40;
+    let schema = Schema::create(Postgres::shared());
+    for seed in 0..50 {
+        let (mut random, mut applied) = (fastrand::Rng::with_seed(seed), [false; OFFSETS]);
+        for _ in 0..12 {
+            let low = random.usize(..OFFSETS);
+            let high = OFFSETS.min(low + random.usize(..8));
+            applied[low..high].fill(true);
+            schema.query(&match random.bool() {
+                true => format!("SELECT prune_receipts('{seed}', {low}, {high})"),
+                false => format!(
+                    "SELECT claim('{seed}', n) FROM generate_series({low}, {high} - 1) AS n"
+                ),
+            });
+            let claims = format!(
+                "BEGIN; SELECT claim('{seed}', n) FROM generate_series(0, {OFFSETS} - 1) AS n; ROLLBACK"
+            );
+            assert_eq!(
+                schema.query(&claims),
+                applied.map(|it| if it { "f" } else { "t" }),
+                "seed {seed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn gap_closes_when_full_or_deleted() {
+    let schema = Schema::create(Postgres::shared());
+    let floor_after = |low, high, log_start| {
+        schema.query(&format!(
+            "SELECT commit_receipts('n', 'a', 't:0', {low}, {high}, {log_start})"
+        ));
+        schema.query("SELECT floor || ' ' || (SELECT count(*) FROM receipts) FROM floors")
+    };
+    schema.query("SELECT claim('a', n) FROM generate_series(0, 19) AS n WHERE n <> 12");
+    assert_eq!(floor_after(5, 10, 0), ["10 9"]);
+    assert_eq!(floor_after(15, 20, 0), ["10 4"]);
+    assert_eq!(floor_after(15, 20, 15), ["20 0"]);
 }

@@ -10,8 +10,8 @@ use keyway_tests::postgres::Postgres;
 
 use crate::handlers::{BALANCES, start, until_completed};
 use crate::schema::{RUNTIME, Schema};
+use crate::v0_1_5::SCHEMA;
 
-const SCHEMA: &str = include_str!("../../../compat/stored/0.1.5/postgres-schema.sql");
 const ROWS: &str = include_str!("../../../compat/stored/0.1.5/postgres-rows.sql");
 
 /// The id that the topic has in [`ROWS`].
@@ -40,11 +40,11 @@ fn receipts_of_0_1_5_prevent_duplicates() {
                 .concurrency(1)
         });
         until_completed(&engine, 6);
-        cluster.produce_all([("e", "eleven")]).unwrap();
+        cluster.produce_all([("e", "11")]).unwrap();
         until_completed(&engine, 7);
-        assert_eq!(schema.query(BALANCES), ["a=9", "b=18", "c=4"]);
+        assert_eq!(schema.query(BALANCES), ["a=9", "b=18", "c=4", "e=11"]);
         let rejected = "SELECT convert_from(key, 'UTF8') FROM rejected ORDER BY 1";
-        assert_eq!(schema.query(rejected), ["d", "e"]);
+        assert_eq!(schema.query(rejected), ["d"]);
 
         let pruner = RUNTIME.spawn(async move { receipts.prune_forever(&pool, &engine).await });
         schema.until_count("floor FROM floors", 7);

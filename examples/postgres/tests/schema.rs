@@ -21,7 +21,7 @@ pub(crate) static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().u
 pub(crate) struct Session(Client);
 
 impl Session {
-    fn open(url: &str) -> Self {
+    pub(crate) fn open(url: &str) -> Self {
         let (client, connection) = RUNTIME
             .block_on(tokio_postgres::connect(url, NoTls))
             .unwrap();
@@ -42,7 +42,7 @@ impl Session {
 
 pub(crate) struct Schema<'s> {
     pub(crate) server: &'s Postgres,
-    name: String,
+    pub(crate) name: String,
     session: Mutex<Session>,
 }
 

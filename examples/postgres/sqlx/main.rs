@@ -1,0 +1,63 @@
+//! A service with sqlx that books each record of `payments` and publishes it to `payments.booked`, both exactly once.
+//!
+//! `DATABASE_URL=postgres://.. BROKERS=HOST:PORT cargo run -p keyway-postgres --example sqlx_payments [-- --batches]`
+
+mod adapter;
+mod payments;
+
+use std::env;
+use std::error::Error;
+use std::time::Duration;
+
+use keyway::{Circuit, CommitMode, Keyway, StartAt};
+use keyway_receipts::Receipts;
+
+use crate::adapter::Sqlx;
+use crate::payments::{Payments, book, book_batch};
+
+const CONCURRENCY: u32 = 32;
+
+const ACCOUNTS: &str =
+    "CREATE TABLE IF NOT EXISTS accounts (account text PRIMARY KEY, balance bigint NOT NULL)";
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().init();
+    let variable = |name| env::var(name).map_err(|_| format!("set {name}"));
+    let (url, brokers) = (variable("DATABASE_URL")?, variable("BROKERS")?);
+
+    let pool = adapter::pool(&url, CONCURRENCY)?;
+    sqlx::raw_sql(keyway_receipts::SCHEMA)
+        .execute(&pool)
+        .await?;
+    let receipts = Receipts::new("ledger");
+
+    sqlx::raw_sql(ACCOUNTS).execute(&pool).await?;
+    let app = Payments {
+        pool: pool.clone(),
+        receipts: receipts.clone(),
+        events: "payments.booked".into(),
+    };
+
+    let builder = Keyway::connect(&brokers)
+        .group("ledger")
+        .topics(["payments"])
+        .start_at(StartAt::Earliest)
+        .commit_mode(CommitMode::Transactional(Duration::from_millis(100)))
+        .concurrency(CONCURRENCY)
+        .timeout(Duration::from_secs(30))
+        .circuit(Circuit::default());
+
+    let builder = match env::args().any(|argument| argument == "--batches") {
+        true => builder.async_batch_handler_with(app, book_batch),
+        false => builder.async_handler_with(app, book),
+    };
+
+    let engine = builder.build()?.start()?;
+    tokio::select! {
+        report = engine.run_until_signal(Duration::from_secs(30)) => report?,
+        never = receipts.prune_forever(Sqlx(&pool), &engine) => match never {},
+    };
+
+    Ok(())
+}

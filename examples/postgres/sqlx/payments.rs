@@ -1,0 +1,62 @@
+//! Books a payment and publishes an event. A record's key is the account, and its value is the amount in cents, as text.
+
+use std::sync::Arc;
+
+use keyway::{Failure, Outcome, Output, Record};
+use keyway_receipts::{Claim, Receipts};
+use sqlx::{PgConnection, PgPool};
+
+use crate::adapter::{begin, classify};
+
+const ADD: &str = "
+    INSERT INTO accounts VALUES (convert_from($1, 'UTF8'), convert_from($2, 'UTF8')::bigint)
+    ON CONFLICT (account) DO UPDATE SET balance = accounts.balance + excluded.balance";
+
+#[derive(Clone)]
+pub(crate) struct Payments {
+    pub(crate) pool: PgPool,
+    pub(crate) receipts: Receipts,
+    /// The topic of the events.
+    pub(crate) events: Arc<str>,
+}
+
+pub(crate) async fn book(app: Payments, record: Record) -> Result<Outcome, Failure> {
+    let mut tx = begin(&app.pool).await?;
+    if let Claim::Repeat(outcome) = app.receipts.claim(&mut tx, &record).await? {
+        return Ok(outcome);
+    }
+    add_to_balance(&mut tx.0, &record).await?;
+    let event = Output::copy_of(&record, app.events)?;
+    let outcome = app.receipts.store(&mut tx, &record, vec![event]).await?;
+    tx.0.commit().await.map_err(classify)?;
+    Ok(outcome)
+}
+
+pub(crate) async fn book_batch(app: Payments, batch: Vec<Record>) -> Result<Vec<Outcome>, Failure> {
+    let mut tx = begin(&app.pool).await?;
+    let claims = app.receipts.claim_batch(&mut tx, &batch).await?;
+    let (mut new, mut outcomes) = (Vec::new(), Vec::new());
+    for (record, claim) in batch.iter().zip(claims) {
+        outcomes.push(match claim {
+            Claim::Repeat(outcome) => outcome,
+            Claim::New => {
+                let event = Output::copy_of(record, Arc::clone(&app.events))?;
+                new.push((record, [event.clone()]));
+                event.into()
+            }
+        });
+    }
+    // Batches that lock their accounts in the same order can't deadlock.
+    new.sort_by_key(|(record, _)| record.key());
+    for (record, _) in &new {
+        add_to_balance(&mut tx.0, record).await?;
+    }
+    app.receipts.store_batch(&mut tx, &new).await?;
+    tx.0.commit().await.map_err(classify)?;
+    Ok(outcomes)
+}
+
+async fn add_to_balance(tx: &mut PgConnection, record: &Record) -> Result<(), Failure> {
+    let add = sqlx::query(ADD).bind(record.key()).bind(record.value());
+    add.execute(tx).await.map(drop).map_err(classify)
+}

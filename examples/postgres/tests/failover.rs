@@ -1,0 +1,132 @@
+//! A database that has gone back is repaired by the steps that a member reports. The members are no superusers.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+
+use keyway_tests::postgres::Postgres;
+use keyway_tests::{command, wait};
+
+use crate::TIMEOUT;
+use crate::fixture::{ACCOUNTS, Ledger, for_each_handler};
+use crate::member::Member;
+use crate::schema::Session;
+use crate::service::Variant;
+
+const TROUBLE: &str = "trouble database_restored: ";
+
+fn verify(scenario: fn(&Postgres, &mut Ledger<'_>, Member)) {
+    for_each_handler(&[Variant::Ledger, Variant::Sqlx], |handler| {
+        let primary = Postgres::primary();
+        let mut ledger = Ledger::new(&primary, handler);
+        let schema = &ledger.schema.name;
+        ledger.schema.query(&format!(
+            "CREATE ROLE service; GRANT USAGE ON SCHEMA {schema} TO service; GRANT ALL ON ALL TABLES IN SCHEMA {schema} TO service"
+        ));
+        ledger.pay();
+        let member = member(&ledger);
+        ledger.until_pruned();
+        scenario(&primary, &mut ledger, member);
+    });
+}
+
+fn member(ledger: &Ledger<'_>) -> Member {
+    ledger.member_with(|options| options.url += "%20-crole=service")
+}
+
+/// Returns the statement that lists the resets, and the one that confirms.
+fn reported_steps(member: &Member) -> [String; 2] {
+    let report = member.until_logged(TROUBLE);
+    let statements = report.split('`').skip(1).step_by(2);
+    Vec::from_iter(statements.map(|sql| format!("SET LOCAL ROLE service; {sql}")))
+        .try_into()
+        .unwrap()
+}
+
+fn repair(ledger: &mut Ledger<'_>, running: Member) {
+    ledger.pay();
+    ledger.until_committed();
+    let [list, confirm] = reported_steps(&running);
+    assert_eq!(ledger.errors().len() as i64, ACCOUNTS, "writes are lost");
+    running.stop();
+    for reset in ledger.schema.query(&list) {
+        let output = Command::new("/bin/sh")
+            .args(["-c", &reset])
+            .env("PATH", command::keyway().parent().unwrap())
+            .env("BROKERS", ledger.cluster.bootstrap())
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{reset}: {output:?}");
+    }
+    ledger.schema.query(&confirm);
+    ledger.finish(member(ledger));
+    assert_eq!(ledger.errors(), BTreeMap::new());
+}
+
+/// Returns a replica that has streamed some payments, and was then stopped.
+fn stopped_replica(primary: &Postgres, ledger: &mut Ledger<'_>) -> Postgres {
+    let replica = primary.replica();
+    ledger.pay();
+    ledger.until_pruned();
+    let session = Session::open(&ledger.schema.url(replica.port()));
+    wait::until("the replica to catch up", TIMEOUT, || {
+        (session.query("SELECT sum(floor) FROM floors").unwrap() == [ledger.payments.to_string()])
+            .then_some(())
+    });
+    replica.crash();
+    replica
+}
+
+#[test]
+#[ignore = "receipts"]
+fn replica_that_lags() {
+    verify(|primary, ledger, member| {
+        let mut replica = stopped_replica(primary, ledger);
+        ledger.pay();
+        ledger.until_pruned();
+        primary.crash();
+        replica.take_over(primary);
+        ledger.schema.reconnect();
+        repair(ledger, member);
+    });
+}
+
+#[test]
+#[ignore = "receipts"]
+fn restored_dump() {
+    verify(|primary, ledger, first| {
+        let restore = primary.dump();
+        ledger.pay();
+        ledger.finish(first);
+        restore();
+        repair(ledger, member(ledger));
+    });
+}
+
+#[test]
+#[ignore = "receipts"]
+fn switchover_needs_only_confirmation() {
+    verify(|primary, ledger, member| {
+        let mut replica = stopped_replica(primary, ledger);
+        primary.crash();
+        replica.take_over(primary);
+        ledger.schema.reconnect();
+        ledger.pay();
+        ledger.schema.query(&reported_steps(&member)[1]);
+        ledger.finish(member);
+        assert_eq!(ledger.errors(), BTreeMap::new());
+    });
+}
+
+#[test]
+#[ignore = "receipts"]
+fn restart_and_vacuum_are_not_reported() {
+    verify(|primary, ledger, member| {
+        primary.crash();
+        primary.start();
+        ledger.schema.reconnect();
+        ledger.schema.query("VACUUM FULL receipts");
+        ledger.pay();
+        ledger.until_pruned();
+        assert_eq!(member.logged(TROUBLE), None);
+    });
+}

@@ -1,0 +1,103 @@
+//! Installing the schema, and upgrading that of release 0.1.5.
+
+use std::collections::BTreeMap;
+use std::thread;
+
+use keyway_receipts::SCHEMA;
+use keyway_tests::postgres::Postgres;
+
+use crate::fixture::{Ledger, for_each_handler};
+use crate::proxy::COMMIT_RESPONSE;
+use crate::schema::Schema;
+use crate::service::Variant;
+use crate::v0_1_5;
+
+#[test]
+fn members_install_at_once() {
+    for level in ["read committed", "serializable"] {
+        for tables in ["", v0_1_5::SCHEMA] {
+            let schema = Schema::with_tables(Postgres::shared(), tables);
+            thread::scope(|scope| {
+                for session in [(); 4].map(|()| schema.session()) {
+                    session
+                        .query(&format!("SET default_transaction_isolation = '{level}'"))
+                        .unwrap();
+                    scope.spawn(move || session.query(SCHEMA).unwrap());
+                }
+            });
+            assert_eq!(
+                schema.query("SELECT keyway_receipts('{claim,a,a,1,2}')"),
+                ["{new,new}"]
+            );
+        }
+    }
+}
+
+#[test]
+fn newer_schema_stays() {
+    let schema = Schema::create(Postgres::shared());
+    schema.query(
+        "CREATE OR REPLACE FUNCTION receipts_version() RETURNS int AS 'SELECT 3' LANGUAGE sql",
+    );
+    assert_eq!(
+        schema.query(&format!("{SCHEMA} SELECT receipts_version()")),
+        ["3"]
+    );
+}
+
+#[test]
+fn applications_table_is_not_adopted() {
+    let schema = Schema::with_tables(Postgres::shared(), "CREATE TABLE receipts (total int)");
+    let error = schema.session().query(SCHEMA).unwrap_err();
+    assert!(format!("{error:?}").contains("search_path"), "{error:?}");
+}
+
+#[test]
+fn upgrade_by_another_role_keeps_access() {
+    let schema = Schema::with_tables(Postgres::shared(), v0_1_5::SCHEMA);
+    let name = &schema.name;
+    schema.query(&format!(
+        "CREATE ROLE {name}; GRANT USAGE ON SCHEMA {name} TO {name}; GRANT ALL ON receipts, floors TO {name};
+         {SCHEMA} SET ROLE {name}; {SCHEMA} SELECT prune('a', 5)"
+    ));
+    assert_eq!(
+        schema.query("SELECT claim('a', 4) UNION ALL SELECT claim('a', 5)"),
+        ["f", "t"]
+    );
+}
+
+/// The old member keeps its connections and prepared statements through the upgrade.
+#[test]
+#[ignore = "faults"]
+fn rolling_upgrade_and_back() {
+    for_each_handler(&[Variant::Released], |handler| {
+        let mut ledger = Ledger::new(Postgres::shared(), handler);
+        ledger.schema = Schema::with_tables(Postgres::shared(), v0_1_5::SCHEMA);
+        let old = ledger.member();
+        ledger.pay();
+        ledger
+            .schema
+            .until_count("sum(floor) FROM floors", ledger.payments);
+        let response = old.proxy.hold(COMMIT_RESPONSE, || ledger.pay());
+        ledger.schema.query(SCHEMA);
+        response.forward();
+        ledger.pay();
+        ledger.until_pruned();
+        assert_eq!(
+            (old.logged("failed: "), old.logged("can't prune")),
+            (None, None)
+        );
+
+        let mut member = old;
+        for variant in [Variant::Ledger, Variant::Released] {
+            let _response = member.proxy.hold(COMMIT_RESPONSE, || ledger.pay());
+            member.process.kill();
+            member = ledger.member_with(|options| options.handler.variant = variant);
+            ledger.until_pruned();
+        }
+        member.stop();
+        ledger.reset([0, 0]);
+        ledger.finish(ledger.member_with(|options| options.handler.variant = Variant::Ledger));
+        assert_eq!(ledger.errors(), BTreeMap::new());
+    });
+}

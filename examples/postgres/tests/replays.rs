@@ -1,0 +1,116 @@
+//! Replayed dead letters, and the group that owns a name.
+
+use keyway::dead_letters::DeadLetter;
+use keyway::testing::{TestEngine, TestRecord};
+use keyway::{Builder, DeadLetters, Failure, Keyway, Record};
+use keyway_receipts::Receipts;
+use keyway_tests::postgres::Postgres;
+
+use crate::handlers::BALANCES;
+use crate::payments::{Payments, book_batch};
+use crate::schema::{RUNTIME, Schema};
+use crate::{TIMEOUT, adapter};
+
+fn builder(group: &str, topic: &str) -> Builder {
+    Keyway::connect("unused:9092").group(group).topics([topic])
+}
+
+fn ledger(schema: &Schema<'_>, group: &str, receipts: &Receipts, batch_max: usize) -> TestEngine {
+    let url = schema.url(schema.server.port());
+    let app = Payments {
+        pool: RUNTIME.block_on(async { adapter::pool(&url, 4) }).unwrap(),
+        receipts: receipts.clone(),
+        events: "booked".into(),
+    };
+    let book = |app, batch| async { RUNTIME.spawn(book_batch(app, batch)).await? };
+    let builder = builder(group, "payments").async_batch_handler_with(app, book);
+    TestEngine::new(
+        builder
+            .batch_max(batch_max)
+            .batch_same_lane(true)
+            .concurrency(1),
+    )
+    .unwrap()
+}
+
+/// Returns the replay to `payments` of a payment that `group` has given up in a partition of `topic`.
+fn replay(group: &str, topic: &str, partition: i32, cents: &str) -> TestRecord {
+    let record = |topic, headers: &[(Vec<u8>, Option<Vec<u8>>)]| {
+        let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
+        headers.iter().fold(
+            TestRecord::new(topic, 0).key("a").value(cents),
+            |record, (name, value)| {
+                record.header(text(name).as_str(), text(value.as_ref().unwrap()).as_str())
+            },
+        )
+    };
+    let service = builder(group, topic).handler(|_: &Record| Failure::dead_letter("rejected"));
+    let mut service = TestEngine::new(service.dead_letters(DeadLetters::headers("dead"))).unwrap();
+    service.feed(topic, partition, "a", cents).run();
+    let tool = builder("tool", "dead").handler(|it: &Record| {
+        DeadLetter::open(it).map(|it| match it.story.topic.as_str() {
+            "payments" => it.replay(),
+            _ => it.replay_to("payments"),
+        })
+    });
+    let mut tool = TestEngine::new(tool).unwrap();
+    tool.feed_record(record("dead", &service.dead_letters()[0].headers))
+        .run();
+    record("payments", &tool.outputs()[0].headers)
+}
+
+#[test]
+fn only_own_replays_are_booked_and_once() {
+    for batch_max in [1, 8] {
+        let (schema, receipts) = (Schema::create(Postgres::shared()), Receipts::new("ledger"));
+        let mut engine = ledger(&schema, "ledger", &receipts, batch_max);
+        let copied = TestRecord::new("payments", 0).key("a").value("1000");
+        for record in [
+            replay("mailer", "payments", 1, "1"),
+            replay("ledger", "payments", 1, "10"),
+            replay("ledger", "payments", 1, "10"),
+            replay("mailer", "imports", 1, "100"),
+            copied.header("keyway.replay", "to=orders;from=orders/0/0;group=mailer"),
+        ] {
+            engine.feed_record(record);
+        }
+        assert_eq!(engine.settle(TIMEOUT).outputs().len(), 3);
+        assert_eq!(receipts.skipped_replays(), 2);
+        assert_eq!(engine.crash().settle(TIMEOUT).outputs().len(), 6);
+        assert_eq!(schema.query(BALANCES), ["a=1110"]);
+    }
+}
+
+#[test]
+fn name_belongs_to_one_group_until_transferred() {
+    let (schema, receipts) = (
+        Schema::create(Postgres::shared()),
+        Receipts::new("o'ledger"),
+    );
+    let run = |group| {
+        let mut engine = ledger(&schema, group, &receipts, 1);
+        engine.feed("payments", 0, "a", "1").settle(TIMEOUT);
+        engine
+    };
+    let stop_reason = |group| {
+        run(group)
+            .ended()
+            .unwrap()
+            .as_ref()
+            .unwrap_err()
+            .to_string()
+    };
+    assert!(run("first").ended().is_none());
+    let reason = stop_reason("second");
+    schema.query(
+        reason
+            .split('`')
+            .find(|it| it.starts_with("SELECT"))
+            .expect(&reason),
+    );
+    run("second")
+        .feed_record(replay("first", "payments", 1, "10"))
+        .settle(TIMEOUT);
+    assert_eq!(schema.query(BALANCES), ["a=11"]);
+    assert!(stop_reason("first").contains("belong to group 'second'"));
+}
