@@ -22,9 +22,12 @@ const RECORDS: usize = 600;
 async fn send(request: reqwest::RequestBuilder) -> Result<(), Failure> {
     let response = request.send().await.map_err(|error| {
         let error = error.without_url();
-        match error.is_connect() || (error.is_request() && !error.is_timeout()) {
-            true => Failure::connection(error.is_connect(), error),
-            false => error.into(),
+        if error.is_connect() {
+            Failure::connect_failed(error)
+        } else if error.is_request() && !error.is_timeout() {
+            Failure::connection_lost(error)
+        } else {
+            error.into()
         }
     })?;
     let status = response.status();
