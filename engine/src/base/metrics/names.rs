@@ -1,4 +1,4 @@
-//! Every metric: its name, kind, labels and help text. A test compares `docs/metrics.md` with this list.
+//! Every metric: its name, kind, labels and help text. A test generates `docs/metrics.md` from this list.
 
 use keyway_core::Durations;
 
@@ -103,7 +103,7 @@ metrics! {
     RECORDS_COMPLETED = "keyway_records_completed_total", Counter;
     /// Fetched records skipped because the hole map marks them complete.
     RECORDS_SKIPPED_COMPLETE = "keyway_records_skipped_complete_total", Counter;
-    /// Incomplete offsets skipped because they were deleted from the log, usually by retention. Estimated for deferred keys.
+    /// Incomplete offsets skipped because they were deleted from the log, as by retention. Estimated for deferred keys.
     OFFSETS_DELETED = "keyway_offsets_deleted_total", Counter;
     /// Records without the header that orders their route. They are ordered by their key.
     RECORDS_WITHOUT_ORDER_HEADER = "keyway_records_without_order_header_total", Counter;

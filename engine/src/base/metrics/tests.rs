@@ -5,6 +5,7 @@ use metrics::{
     Counter, Gauge, GaugeFn, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit,
 };
 
+use super::names::{ALL, Metric};
 use super::registry::{Registry, inherited, series, set_gauge};
 use super::{Labels, NOT_READY, READY};
 use crate::kafka::TopicPartition;
@@ -92,24 +93,41 @@ fn engine_threads_inherit_labels() {
     );
 }
 
+fn table_row(metric: &Metric) -> String {
+    let labels = Vec::from_iter(metric.labels.iter().map(|name| format!("`{name}`")));
+    let labels = [labels.join(", "), metric.values.join(", ")].join(": ");
+    let labels = labels.trim_end_matches(": ");
+    let (name, kind, help) = (metric.name, metric.kind.name(), metric.help);
+    format!("| `{name}` | {kind} | {labels} | {help} |\n")
+}
+
+/// Returns the tables of `docs/metrics.md`. Each plain comment in the list of metrics begins a section.
+fn tables() -> String {
+    let (_, list) = include_str!("names.rs")
+        .split_once("\nmetrics! {")
+        .expect("the list");
+    let (mut text, mut remaining) = (String::new(), ALL.iter());
+    for line in list.lines() {
+        if let Some(heading) = line.strip_prefix("    // ") {
+            text.extend(["\n## ", heading, "\n\n"]);
+            text.push_str("| name | type | labels | meaning |\n|---|---|---|---|\n");
+        } else if line.contains(" = \"keyway_") {
+            text.push_str(&table_row(remaining.next().expect("a metric")));
+        }
+    }
+    assert_eq!(remaining.len(), 0, "metrics without a row");
+    text
+}
+
 #[test]
 fn docs_list_exactly_these_metrics() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
-    let page = std::fs::read_to_string(page).expect("the page");
-    let mut rows = page.lines().filter(|line| line.starts_with("| `keyway_"));
-    for metric in super::names::ALL {
-        let labels: Vec<_> = metric
-            .labels
-            .iter()
-            .map(|name| format!("`{name}`"))
-            .collect();
-        let labels = [labels.join(", "), metric.values.join(", ")].join(": ");
-        let labels = labels.trim_end_matches(": ");
-        let (name, kind, help) = (metric.name, metric.kind.name(), metric.help);
-        assert_eq!(
-            rows.next(),
-            Some(&*format!("| `{name}` | {kind} | {labels} | {help} |"))
-        );
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
+    let page = std::fs::read_to_string(path).expect("the page");
+    let (introduction, _) = page.split_once("\n## ").expect("a section");
+    let current = format!("{introduction}{}", tables());
+    if std::env::var_os("KEYWAY_WRITE_DOCS").is_some() {
+        std::fs::write(path, current).expect("a writable page");
+    } else {
+        assert_eq!(page, current, "rerun with KEYWAY_WRITE_DOCS=1");
     }
-    assert_eq!(rows.next(), None);
 }
