@@ -1,5 +1,5 @@
 //! The failure policy of a route: what a result says about its dependency, whether it uses an attempt, and what it slows down.
-//! `docs/failure-policy.md` describes it for users.
+//! `docs/failures.md` describes it for users.
 //!
 //! ```text
 //!   a call ends. The first line that applies decides:        attempt   its key waits     the route

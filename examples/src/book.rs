@@ -24,8 +24,6 @@ mod key_isolation {}
 mod monitoring {}
 #[doc = include_str!("../../docs/outputs.md")]
 mod outputs {}
-#[doc = include_str!("../../docs/overload.md")]
-mod overload {}
 #[doc = include_str!("../../docs/recipes.md")]
 mod recipes {}
 #[doc = include_str!("../../docs/riders.md")]
@@ -36,8 +34,6 @@ mod running {}
 mod start {}
 #[doc = include_str!("../../docs/state.md")]
 mod state {}
-#[doc = include_str!("../../docs/failure-policy.md")]
-mod failure_policy {}
 #[doc = include_str!("../../docs/poison-records.md")]
 mod poison_records {}
 #[doc = include_str!("../../docs/tenants.md")]

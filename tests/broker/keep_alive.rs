@@ -131,7 +131,7 @@ fn quiet_commit_outlives_offset_retention() {
 }
 
 /// The topic is recreated while a keep-alive waits for its check. If it had passed that, Kafka would accept the old offset: see
-/// `docs/guarantees.md`.
+/// `docs/known-limits.md`.
 #[test]
 fn recreated_topic_does_not_get_old_offset() {
     let world = World::new(1);

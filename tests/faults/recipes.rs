@@ -229,7 +229,7 @@ fn manual_has_the_tested_join() {
     let (_, code) = include_str!("member/join.rs")
         .split_once("\n\n")
         .expect("a module comment");
-    assert!(include_str!("../../docs/stages-joins.md").contains(&code.replace("pub(crate) ", "")));
+    assert!(include_str!("../../docs/stages.md").contains(&code.replace("pub(crate) ", "")));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What each implementation commits besides the offset and its metadata. `docs/decisions/0002-what-commits-carry.md`
+//! What each implementation commits besides the offset and its metadata. The setting `maps_without_epoch`
 //! relies on these facts, so a test fails if one changes.
 
 use std::time::Duration;

@@ -48,10 +48,6 @@ mod pages {
     mod stages {}
     #[doc = include_str!("../../docs/stages-state.md")]
     mod state {}
-    #[doc = include_str!("../../docs/stages-time.md")]
-    mod time {}
-    #[doc = include_str!("../../docs/stages-joins.md")]
-    mod joins {}
     #[doc = include_str!("../../docs/schema-registry.md")]
     mod schema_registry {}
 }

@@ -1,4 +1,6 @@
 //! A worker's current handler call, visible to other threads.
+//!
+//! Each worker publishes it in atomics, since a shared map would cost a hash, a lock and an allocation for each call.
 
 use keyway_offsets::Offset;
 

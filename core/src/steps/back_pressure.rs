@@ -3,6 +3,10 @@
 //! A partition is paused at its own limit in [`Buffers`], at the [high watermark](crate::parts::flow_control::watermarks), or by
 //! the user. This file reacts to one partition's events, and [`review`] looks at all partitions together.
 //! The [hole map](crate::state::partition::hole_map) is a second kind of back-pressure, which delays the start of records instead of their fetch.
+//!
+//! librdkafka has one queue for all partitions. Not polling it blocks them all, and pausing a partition discards its
+//! prefetch. So the member stops polling only while the buffers turn over quickly. Otherwise it pauses all backlogs
+//! together, which discards one prefetch and not one for each.
 
 pub(crate) mod review;
 

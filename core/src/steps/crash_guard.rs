@@ -1,6 +1,9 @@
 //! The steps of the [crash guard](crate::parts::crashes::guard): takes over a ledger, chooses lone calls, and ends a crash loop.
 //!
 //! A lane whose first record is not in the wave waits in its partition's list. The [waves] are refilled from these lists.
+//!
+//! A crash takes all calls in flight with it, so a record is blamed only for crashes during which it ran alone. Waves
+//! begin after the second crash, because one kill is routine and waves need frequent commits.
 
 mod waves;
 

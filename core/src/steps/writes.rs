@@ -3,6 +3,8 @@
 //!
 //! While the record waits, no worker is occupied, and the record counts against the buffer limits like any other. Its lane
 //! is blocked, unless outputs are pipelined.
+//!
+//! A rejected output is a failed attempt, so that one retry policy decides what becomes of every record.
 
 use crate::base::{Counters, TaskRef, WriteKind};
 use crate::parts::batch_writes::BatchWrites;

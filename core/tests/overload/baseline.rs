@@ -1,7 +1,7 @@
-//! The search for scenarios in which Keyway does worse than plain retries. `docs/simulations.md` lists what it finds.
+//! The search for scenarios in which Keyway does worse than plain retries. `core/tests/README.md` lists what it finds.
 //!
 //! The default tests run fixed seeds, and list each loss. The soak runs fresh seeds, and compares their rate of losses with the
-//! manual's. `KEYWAY_SCENARIOS=0..5000` selects its seeds. With `--nocapture`, each loss is printed.
+//! listed one. `KEYWAY_SCENARIOS=0..5000` selects its seeds. With `--nocapture`, each loss is printed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,6 +1,6 @@
 //! Bad records that block few lanes, or all: Keyway must get past them wherever plain retries do.
 //!
-//! The exceptions look exactly like an outage, and `docs/failures.md` names them under "Limitations".
+//! The exceptions look exactly like an outage, and `docs/failures.md` names them under "Where Keyway has to guess".
 
 use keyway_core::Adaptive::Off;
 use keyway_core::{CircuitPolicy, CircuitState, Timestamp};

@@ -7,7 +7,7 @@
 //! Numbers are zigzag varints, as everywhere in Kafka's record format 2.
 //!
 //! librdkafka's own functions copy each header to a new allocation, and allocate even for records without headers.
-//! Using them would slow down the member thread (decision 21).
+//! Using them would slow down the member thread.
 
 /// Wire-format headers that are known to be complete.
 #[derive(Clone, Copy, Debug)]

@@ -28,7 +28,7 @@ impl Group<'_> {
             "run -b {brokers} -G {group} -t {topic} --handler noop -X {}",
             self.property
         );
-        // With unequal subscriptions, librdkafka's sticky assignor can abort the process: see `docs/guarantees.md`.
+        // With unequal subscriptions, librdkafka's sticky assignor can abort the process: see `docs/known-limits.md`.
         if number.is_multiple_of(3) || self.property.contains("sticky") {
             arguments += &format!(" -t {}", self.second_topic);
         }

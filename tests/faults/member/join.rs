@@ -1,4 +1,4 @@
-//! The join of `docs/stages-joins.md`. A test checks that the page has this code.
+//! The join of `docs/stages.md`. A test checks that the page has this code.
 
 use std::time::Duration;
 

@@ -11,6 +11,8 @@
 //! | has unfetched records, is blocked by its hole map, or is not assigned | at most [`MAX_MERGE_WAIT`] |
 //! | has a record that waits for its causes | if they are newer, while the member has older work |
 //! | can take no more records before such causes have run | not at all |
+//!
+//! An upstream stage's progress comes from its commits. Watermarks in the topic would change what other readers see.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Applies a commit's response, partition by partition.
+//!
+//! A large commit is split into requests that can fail separately, and an ACL or the metadata limit can reject single
+//! partitions.
 
 use super::CommitHandler;
 use crate::base::{

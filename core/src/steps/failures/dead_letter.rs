@@ -8,6 +8,9 @@
 //!            ^                          \--> failed: waits at the front of its lane for a retry
 //!            '------------ later -----------------'
 //! ```
+//!
+//! The write is retried for ever, since a fallback would be one more way to lose a record. The core retries it, and not
+//! the writer, so that buffers, revokes and shutdown need no second set of rules.
 
 use std::time::Duration;
 

@@ -11,6 +11,8 @@
 //! | the oldest record of the backlog | where all new records wait |
 //!
 //! A circuit breaker's probe keeps this order: it passes only lanes that have failed.
+//!
+//! Sorting the outputs instead would not do: a transaction could include a record while an earlier one still runs.
 
 use std::cmp::Reverse;
 use std::time::Duration;

@@ -2,6 +2,8 @@
 //!
 //! An envelope is a record block whose headers are the failure metadata and whose value is the record's own block. Both
 //! therefore share one format, checksum and decoder.
+//!
+//! Readers detect an envelope by its content, since a marker header would change the record's headers.
 
 use keyway_records::{Header as BlockHeader, Record as Block, decode_record, encode_record};
 

@@ -1,4 +1,6 @@
 //! Builds the message that is produced to a dead-letter topic.
+//!
+//! Its timestamp is the time of writing. With the record's own, retention could delete it before anyone reads it.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
 //! Builds the offset metadata of one commit: encodes each hole map, requests each partition's rider once, and combines
 //! the map with the rider.
+//!
+//! A rider state is never stored without its map, because the repeated records would count twice. A supplier's rider
+//! is, since it must tolerate repeats anyway.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

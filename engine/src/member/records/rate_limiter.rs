@@ -9,6 +9,9 @@
 //! ```
 //!
 //! Only the member's thread uses them, so the mutex is never contended.
+//!
+//! The limits apply at dispatch: limiting the fetch allows no rate per key, and waiting in a worker blocks its queue.
+//! The key's limit comes first because `governor` can't return a permit, so a hot key would use up those of the others.
 
 mod keyed;
 

@@ -10,6 +10,9 @@
 //! A failed request is retried for as long as the assignment lasts. A timeout is never treated as "nothing committed".
 //! Only the topic id is optional, unless the hole map is bound to it.
 //! The bad metadata policy applies only to metadata that can't be decoded, or a hole map that does not fit the log.
+//!
+//! Under an eager protocol librdkafka takes an assignment as a whole, so one missing leader would block every
+//! partition. Late partitions are therefore assigned paused, and start when their response arrives.
 
 #[cfg(feature = "serde")]
 pub(crate) mod dry_run;

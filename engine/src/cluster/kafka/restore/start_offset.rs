@@ -1,4 +1,8 @@
 //! Chooses a partition's start offset from its committed offset and its log range.
+//!
+//! Keyway commits the newest leader epoch that it has read, which covers the hole map as well as the offset. Java's
+//! Parallel Consumer and MirrorMaker 2 commit none. The former's maps are valid and the latter's are shifted, so only
+//! the user can decide about them, with `maps_without_epoch`.
 
 use keyway_core::Restored;
 use keyway_offsets::{Encoding, HoleMap, Offset, Partition, Progress};
