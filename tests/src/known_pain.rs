@@ -1,4 +1,4 @@
-//! Checks that every test that `tests/known-pain.md` cites exists.
+//! Checks that every test that `tests/known-pain.md` or `tests/README.md` cites exists.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -37,8 +37,9 @@ fn missing_citations(root: &Path, line: &str) -> Vec<String> {
 fn all_cited_tests_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let root = root.parent().expect("the workspace");
-    let page = fs::read_to_string(root.join("tests/known-pain.md")).expect("the page");
-    let lines = page.lines().filter(|line| line.starts_with('|'));
+    let read = |path: &str| fs::read_to_string(root.join(path)).expect("the page");
+    let pages = [read("tests/known-pain.md"), read("tests/README.md")].concat();
+    let lines = pages.lines().filter(|line| line.starts_with('|'));
     let missing: Vec<_> = lines
         .flat_map(|line| missing_citations(root, line))
         .collect();
