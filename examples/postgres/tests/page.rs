@@ -3,6 +3,7 @@
 #[test]
 fn page_quotes_the_example() {
     let sources = [
+        include_str!("../sqlx/adapter.rs"),
         include_str!("../sqlx/main.rs"),
         include_str!("../sqlx/payments.rs"),
         include_str!("test_kit.rs"),

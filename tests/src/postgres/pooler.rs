@@ -4,7 +4,7 @@ use std::env;
 use std::net::{Ipv4Addr, TcpStream};
 use std::process::{Child, Command, Stdio};
 
-use super::{Postgres, STARTUP_TIMEOUT, unprivileged};
+use super::{Postgres, STARTUP_TIMEOUT};
 use crate::cluster::ports;
 use crate::wait;
 
@@ -26,7 +26,7 @@ impl PgBouncer {
         let program = env::var("KEYWAY_PGBOUNCER").unwrap_or_else(|_| "pgbouncer".into());
         let output = Command::new(&program).arg("--version").output();
         let version = output
-            .expect("PgBouncer is missing: ./check --install interop")
+            .expect("PgBouncer is missing: ./check --install receipts")
             .stdout;
         let minor = String::from_utf8_lossy(&version)
             .split('.')
@@ -38,15 +38,21 @@ impl PgBouncer {
         } else {
             ""
         };
+        // PgBouncer does not run as root.
+        let user = if rustix::process::geteuid().is_root() {
+            "user = nobody"
+        } else {
+            ""
+        };
         let port = ports::free(1)[0];
         let settings = format!(
             "[databases]\n\
              postgres = host=127.0.0.1 port={} user=postgres password={} connect_query='SET search_path = {schema}'\n\
              [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n\
-             pool_mode = transaction\n{prepared}\n{settings}",
+             pool_mode = transaction\n{user}\n{prepared}\n{settings}",
             server.port, server.password
         );
-        let process = unprivileged("sh".as_ref(), "/".as_ref())
+        let process = Command::new("sh")
             .args(["-c", SCRIPT, &program])
             .env("SETTINGS", settings)
             .stdin(Stdio::piped())
