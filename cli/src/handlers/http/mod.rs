@@ -6,6 +6,9 @@
 //!                                                                      overloaded: fewer calls, and no attempt is used
 //!                                                                      reject   a retry would fail too
 //! ```
+//!
+//! It uses hyper directly: reqwest would add a layer, and ureq needs a thread per call. Certificates come from the system's store,
+//! which has private authorities and does not go stale like a bundled list.
 
 mod headers;
 mod passed;
