@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 use keyway::{LimitError, Limits, Reason};
 
 use super::exhaustion::Exhaustion;
-use crate::output::log;
 
 /// How long a lowered limit is held. It doubles when raising the limit exhausts the host again, since that also
 /// endangers the running children and the connections to the brokers.
@@ -133,7 +132,7 @@ impl Concurrency {
         }
         if calls < state.applied {
             tracing::warn!(
-                runbook = log::SETTINGS,
+                runbook = crate::output::log::SETTINGS,
                 "{cause}: lowered the concurrency from {} to {calls} for a while. Raise that limit, or lower \
                  --concurrency",
                 state.applied

@@ -4,8 +4,6 @@ use std::sync::Once;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::output::log;
-
 /// The requests in flight may take the memory budget divided by this.
 const BUDGET_DIVISOR: usize = 4;
 
@@ -46,7 +44,7 @@ impl DecodedMemory {
         drop((request, body));
         self.warned.call_once(|| {
             tracing::warn!(
-                runbook = log::SETTINGS,
+                runbook = crate::output::log::SETTINGS,
                 "decoded values in flight take {} MiB, so further calls wait: raise --memory-budget for more concurrency",
                 self.limit_kib >> 10
             );

@@ -259,7 +259,7 @@ impl Requests {
             _ => return,
         };
         self.hinted
-            .call_once(|| tracing::warn!(runbook = log::SETTINGS, "{hint}"));
+            .call_once(|| tracing::warn!(runbook = crate::output::log::SETTINGS, "{hint}"));
     }
 }
 

@@ -9,7 +9,6 @@ use tokio::sync::Mutex;
 
 use super::source::Source;
 use super::token;
-use crate::output::log;
 
 /// How long a failure is returned to other clients before the source is asked again.
 const FAILURE_TTL_MILLIS: i64 = 1_000;
@@ -83,7 +82,7 @@ impl State {
             .is_some_and(|old| old.principal != token.principal)
         {
             tracing::warn!(
-                runbook = log::DENIED,
+                runbook = crate::output::log::DENIED,
                 "the new token has another principal: brokers close the connections at their next re-authentication, and the \
                  new principal needs the same ACLs"
             );
@@ -98,7 +97,7 @@ impl State {
         if self.valid_token().is_some() {
             tracing::warn!(
                 error,
-                runbook = log::DENIED,
+                runbook = crate::output::log::DENIED,
                 "could not renew the OAUTHBEARER token: using the current one until it expires"
             );
         }

@@ -11,7 +11,6 @@ use std::{fmt, io, thread};
 use keyway::ClientConfig;
 use keyway::for_command::{rotate_credentials, translate_jaas, watch_tls_file};
 
-use crate::output::log;
 use crate::parse::text_file;
 use crate::properties::trimmed;
 
@@ -129,7 +128,7 @@ impl Rotation {
             let error = self.poll().err();
             if let Some(error) = error.as_ref().filter(|_| error != logged) {
                 tracing::warn!(
-                    runbook = log::DENIED,
+                    runbook = crate::output::log::DENIED,
                     "keeping the current SASL credentials: {error}"
                 );
             }

@@ -16,7 +16,6 @@ use rustix::fs::{FlockOperation, flock};
 
 use super::torn_tail::is_torn;
 use crate::output::error::FatalError;
-use crate::output::log;
 
 /// The timestamp of a block that has none.
 const NO_TIMESTAMP: i64 = -1;
@@ -190,7 +189,7 @@ fn repair(path: &Path, file: &File, error: ReadError) -> Result<u64, OpenError> 
     }
     file.set_len(offset).map_err(OpenError::Io)?;
     tracing::warn!(
-        runbook = log::SETTINGS,
+        runbook = crate::output::log::SETTINGS,
         "{}: removed an incomplete last block of {present} bytes, at byte {offset}",
         path.display()
     );

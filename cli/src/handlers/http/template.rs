@@ -8,7 +8,6 @@ use std::{env, fmt};
 use hyper::HeaderMap;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, TRANSFER_ENCODING};
 
-use crate::output::log;
 use crate::parse::text_file;
 
 /// How often files are read again, so that a rotated token takes effect.
@@ -141,7 +140,7 @@ impl ExtraHeaders {
                 Err(error) => {
                     current.is_stale = true;
                     tracing::warn!(
-                        runbook = log::SETTINGS,
+                        runbook = crate::output::log::SETTINGS,
                         "{error}: sending the previous value"
                     );
                 }
