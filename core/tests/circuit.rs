@@ -422,7 +422,7 @@ fn isolated_retries_do_not_open_breaker() {
 
 // Without `FailureKind::Flaky`, a dependency that serves one call in four would exhaust the attempts of most records.
 #[test]
-pub(super) fn overloaded_dependency_exhausts_no_record() {
+fn overloaded_dependency_exhausts_no_record() {
     let mut config = pool(4);
     config.routes[0].circuit = Some(CircuitPolicy::default());
     config.routes[0].retry = RetryPolicy {
@@ -475,7 +475,7 @@ fn failure_after_success_is_not_refunded() {
 }
 
 #[test]
-pub(super) fn tolerates_1000_failures_after_closing() {
+fn tolerates_1000_failures_after_closing() {
     let mut fixture = with_open_breaker(pool(4));
     fixture.advance_clock(OPEN_TIME);
     while let Some(offset) = fixture.running().first().copied() {

@@ -67,7 +67,7 @@ fn assert_drains_at_limit(partitions: &[(i64, i64)]) {
 }
 
 #[test]
-pub(crate) fn hot_backlog_drains_at_the_limit() {
+fn hot_backlog_drains_at_the_limit() {
     for count in [1, 12, 48, 200] {
         let mut partitions = vec![(0, 9_400 / count); count as usize];
         partitions[0].0 = 600;
@@ -100,7 +100,7 @@ fn hot_keys_are_found_in_the_backlog() {
 
 /// Each needs four fifths of an equal share. Together that is more than the half of the workers that hot lanes leave.
 #[test]
-pub(crate) fn live_partitions_keep_their_share() {
+fn live_partitions_keep_their_share() {
     for config in shapes() {
         let mut fixture = slow(config, 13);
         for slot in 10..13 {

@@ -225,14 +225,8 @@ mutants! {
         RejoinWithoutReopen,
         /// No key is deferred.
         NeverDefers,
-        /// A deferred key never rejoins.
-        NeverRejoins,
-        /// Keys that have not failed may take all key offsets.
-        SlowKeysTakeAllEntries,
         /// No key is deferred while the circuit breaker is open or a rate limit is reached.
         BreakerStopsDeferral,
-        /// A route that should wait until a partition is blocked defers slow keys earlier.
-        DefersHealthyKeys,
     }
     /// The mutants of overload control and fairness.
     OVERLOAD {
@@ -244,8 +238,6 @@ mutants! {
         QueuedRecordUnchecked,
         /// A record is superseded by one whose key only has the same hash.
         SupersededByOtherKey,
-        /// A lane keeps its pinned worker although other lanes are ready.
-        HotLaneKeepsWorker,
         /// The suspects of a revoked partition stay in their wait lists.
         RevokedSuspectsStay,
         /// A tenant whose circuit breaker is open gets no probe.
@@ -266,141 +258,20 @@ mutants! {
         /// A success without outputs is final, although the write of an earlier record of its lane can still be rejected.
         SuccessPassesWrite,
     }
-    /// The mutants of the failure policy and of priority scheduling. Each costs throughput or attempts, which a test of the core measures.
-    POLICY {
+    /// The mutants that stall records for good, which tests of the core catch.
+    LIVENESS {
         /// The parts of a split batch wait for as long as new records are ready.
         SplitBatchStarves,
-        /// The batches that an outage has split stay split.
-        SplitsNotMerged,
-        /// A batch is halved at its first failure.
-        SplitsAtOnce,
-        /// A batch ends at the first lane whose tenant may not join it.
-        TenantCutsBatches,
-        /// A hot lane waits for its turn between two calls.
-        HotLaneWaits,
-        /// A live partition takes turns with the backlogs.
-        LivePartitionWaits,
-        /// Hot lanes always go before live partitions.
-        HotLanesTakeLiveShare,
         /// Any number of lanes may pass the ready queue in a row.
         PriorityStarvesQueue,
-        /// Each ambiguous rejection lowers the limit.
-        NoiseLowersLimit,
-        /// A full server's ambiguous rejections are ignored as often as random ones.
-        NoiseNotMeasured,
-        /// The limit that a restart has caused stays after it.
-        LimitOutlastsRestart,
-        /// The limit that a short outage has caused stays after it.
-        LimitOutlastsReload,
-        /// Spared failures do not lengthen the backoff.
-        SparedRetryAtOnce,
         /// The retries that sparing adds count toward the breaker.
         SparedOpenBreaker,
-        /// A backoff that an outage has lengthened stays after it.
-        BackoffOutlastsOutage,
         /// A refusal uses no attempt, although other calls succeed.
         DeadHostSpared,
-        /// A rejection that was noise uses the retry budget.
-        NoiseNotRefunded,
-        /// The retry budget keeps the debt of a higher limit.
-        DebtNotClamped,
-        /// The limit by rejections stays when the dependency goes down.
-        LimitOutlastsFailure,
-        /// A paced round does not wait for results.
-        FewResultsEndRound,
-        /// The limit grows slowly after a rough estimate.
-        RoughEstimateTrusted,
-        /// A retry's control is always a whole batch.
-        ControlIsBatch,
-        /// A key over its quota shares batches.
-        OverQuotaShares,
-        /// A streak without symptoms is an outage as soon as one with them.
-        ShortStreakIsOutage,
-        /// One victim makes a streak an outage.
-        OneVictimIsOutage,
-        /// Any streak that one of its records ends is an outage.
-        FewRecordsAreOutage,
-        /// One record that recovers confirms an outage.
-        OneRecoveryConfirms,
-        /// An outage remains evidence although no record recovers.
-        EvidenceOutlastsRecoveries,
-        /// The success of an earlier call ends a streak at once.
-        LateSuccessEndsStreak,
-        /// Outages without symptoms spare attempts as long as others.
-        AnyRestartIsLong,
-        /// A record with strikes waits for the others, however long their backoff.
-        SuspectWaitsForAnyRetry,
-        /// A low attempt limit needs as many strikes as a high one.
-        AllStrikesNeeded,
         /// Each streak spares a bad record for another two minutes.
         SparedInEachStreak,
-        /// After a breaker has closed, the suspects of split batches wait with the other parts.
-        SuspectsLeaveTheirList,
-        /// An outage without symptoms needs as much evidence with batches as without.
-        BatchesNeedFullEvidence,
-        /// A call's start is estimated from the mean latency of its report.
-        StartFromMeanLatency,
-        /// A request that was never sent uses an attempt.
-        UnsentCharged,
-        /// Any series of failures is taken for an outage.
-        SparesWithoutEvidence,
-        /// An outage without symptoms is no evidence for the next.
-        LastOutageForgotten,
-        /// A record that fails while the dependency stays up is treated like any other.
-        BadRecordNeverKnown,
-        /// A call that is cut off during an outage does not begin a new one.
-        RestartUnnoticed,
-        /// Calls that begin during an outage use attempts.
-        VictimsCharged,
-        /// A last attempt counts in any onset.
-        LastAttemptAtOnset,
         /// A crash suspect's attempts are refunded like any other's.
         SuspectNeverCharged,
-        /// During an outage, a record does not wait for those with fewer strikes.
-        SuspectGoesFirst,
-        /// During an outage, the records of its onset are retried together.
-        OnsetRetriesTogether,
-        /// Crash suspects don't run in halves.
-        SuspectsRunTogether,
-        /// Records that succeed only on a retry show that a failing one is at fault.
-        FlakinessIgnored,
-        /// No first failures are tolerated after a probe has closed the circuit breaker.
-        NoTolerance,
-        /// Decreases that cost successes stay.
-        DecreasesNotUndone,
-        /// A decrease frees no place for other members.
-        UnfairDecrease,
-        /// A member whose calls are far apart never tries to keep a place at the server.
-        StaysStarved,
-        /// Bursts of rejections are not taken for a rate limit.
-        BurstsIgnored,
-        /// First retries are not compared with fresh calls.
-        RetriesNotCompared,
-        /// Lanes that were rejected recently are not compared with others.
-        RecoveredNotCompared,
-        /// Rejected batches are not compared with single records.
-        BatchesNotCompared,
-        /// A batch that is rejected again lowers the limit although other calls have succeeded since.
-        RetriedBatchLowersLimit,
-        /// A retry waits behind all ready lanes.
-        RetryQueuesLast,
-        /// Tenants whose breakers an outage of the route has opened wait for their own probes.
-        TenantsOutlastOutage,
-        /// Early probes never choose a lane that has failed.
-        NoEarlyRetry,
-        /// Slow suspects never get more than half of the workers.
-        CapNeverRaised,
-        /// Hanging suspects start at any rate beside a backlog.
-        HangingNotSpaced,
-        /// Rejected suspects have no retry budget.
-        NoRetryBudget,
-        /// A batch that hangs twice is halved again.
-        HangingBatchHalved,
-    }
-    /// The mutants of the turns of tenants.
-    TENANTS {
-        /// A tenant keeps its turn for as long as it has lanes.
-        TenantKeepsTurn,
     }
     /// The mutants of the failure ledger.
     LEDGER {

@@ -102,7 +102,7 @@ impl Resilience {
             after.unwrap_or_else(|| retry.delay(&TaskRef { attempt, ..first }))
         };
         let (usual, mut delay) = (backoff(attempt), Duration::ZERO);
-        if charge == Charge::Victim && !mutated(Mutant::SparedRetryAtOnce) {
+        if charge == Charge::Victim {
             delay = backoff(call.unspared_attempt()).min(MAX_VICTIM_BACKOFF);
             delay = delay.max(MIN_RATIONED_BACKOFF * u32::from(is_rationed));
             self.victims_due_at = self.victims_due_at.max(now.after(delay));
@@ -169,7 +169,7 @@ impl Resilience {
             }
         }
         let has_breaker = self.config.circuit.is_some();
-        let is_unsent = call.symptom == Some(Symptom::NotSent) && !mutated(Mutant::UnsentCharged);
+        let is_unsent = call.symptom == Some(Symptom::NotSent);
         let is_tenants_outage = self.tenants.as_ref().is_some_and(|tenants| {
             tenants.is_tripped(call.tenant) || (has_breaker && tenants.may_be_route_outage())
         });
@@ -200,7 +200,7 @@ impl Resilience {
         if has_recovered {
             self.victims_due_at = Timestamp::ZERO;
         }
-        has_recovered && !mutated(Mutant::BackoffOutlastsOutage)
+        has_recovered
     }
 
     fn after_pushback(&self, call: &Call, pushback: Pushback, after: Option<Duration>) -> NextCall {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::Resilience;
 use super::outage::Outage;
-use crate::base::{EndedBatch, Mutant, Split, Streak, mutated};
+use crate::base::{EndedBatch, Split, Streak};
 
 /// The number of parts that must succeed, with no failure between them, before the others of their streak are merged. One
 /// bad record lets one part succeed in each round, and two let two.
@@ -48,7 +48,7 @@ impl Splits {
         let retries = split.map_or(0, |split| split.whole_retries);
         let allowed = self.noise.div_ceil(2).max(split.is_none().into());
         self.noise = self.noise.saturating_sub((retries > 0).into());
-        match retries < allowed && !mutated(Mutant::SplitsAtOnce) {
+        match retries < allowed {
             true => retries + 1,
             false => 0,
         }
@@ -62,7 +62,7 @@ impl Splits {
         }
         let successes = self.recovered.entry(split.streak).or_default();
         *successes += 1;
-        *successes == SUCCESSES_BEFORE_MERGE && !mutated(Mutant::SplitsNotMerged)
+        *successes == SUCCESSES_BEFORE_MERGE
     }
 }
 

@@ -13,7 +13,7 @@ use self::rejections::{RecentSuccesses, RejectionLimit};
 use self::timeouts::TimeoutLimit;
 use super::Call;
 use super::outage::Outage;
-use crate::base::{Adaptive, CircuitState, LimitReason, Mutant, Timestamp, mutated};
+use crate::base::{Adaptive, CircuitState, LimitReason, Timestamp};
 
 /// A failure shows that the dependency is down if it has only rejected calls for this long. That is more than the usual window
 /// of a rate limit.
@@ -122,8 +122,7 @@ impl ConcurrencyLimit {
             self.noise.record_successes(calls, self.phase());
             let latency = latency.unwrap_or_default();
             // A mean says too little about whether a call began before a short outage, or after it.
-            let began = dispatched_at.filter(|_| !mutated(Mutant::StartFromMeanLatency));
-            self.lift_after_restart(began.unwrap_or(now.before(latency)), latency);
+            self.lift_after_restart(dispatched_at.unwrap_or(now.before(latency)), latency);
         }
         if let Some(limit) = &mut self.by_rejections {
             limit.record_successes(calls, latency);
@@ -143,10 +142,8 @@ impl ConcurrencyLimit {
             gap.last.since(gap.first) >= MIN_RESTART.0.max(latency.mul_f64(MIN_RESTART.1));
         // The falling limit may have allowed no call near the end of a restart, and a proxy reloads within a moment. But the
         // window of a rate limit looks the same, and shows in rejections right after the limit was lifted.
-        let is_over = gap.was_unlimited
-            && self.by_rejections.is_some()
-            && began >= gap.last_dispatch
-            && !mutated(Mutant::LimitOutlastsReload);
+        let is_over =
+            gap.was_unlimited && self.by_rejections.is_some() && began >= gap.last_dispatch;
         let may_be_restart =
             gap.is_ambiguous && (is_over || began.since(gap.first) >= MIN_RESTART.0);
         if self
@@ -157,7 +154,7 @@ impl ConcurrencyLimit {
             self.rate_limited_until = began.after(FORGET_AFTER);
         }
         let is_restart = is_long || (may_be_restart && began >= self.rate_limited_until);
-        if is_restart && !mutated(Mutant::LimitOutlastsRestart) {
+        if is_restart {
             (self.by_rejections, self.noise) = (None, Noise::default());
             self.lifted_at = Some(began.after(latency));
         }
@@ -219,7 +216,6 @@ impl ConcurrencyLimit {
         if outage
             .rejected_since()
             .is_some_and(|since| now.since(since) >= DOWN_AFTER)
-            && !mutated(Mutant::LimitOutlastsFailure)
         {
             outage.forget_rejections();
             self.by_rejections = None;

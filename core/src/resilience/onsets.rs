@@ -125,7 +125,7 @@ impl Streak {
 
     /// Returns true if it is too long for the dependency to have stayed up.
     fn is_long(&self, until: Timestamp) -> bool {
-        let min = match self.has_symptoms || mutated(Mutant::ShortStreakIsOutage) {
+        let min = match self.has_symptoms {
             true => MIN_OUTAGE.0,
             false => MIN_OUTAGE.1,
         };
@@ -133,7 +133,7 @@ impl Streak {
     }
 
     fn has_victims(&self) -> bool {
-        self.victims + usize::from(mutated(Mutant::OneVictimIsOutage)) >= MIN_VICTIMS
+        self.victims >= MIN_VICTIMS
     }
 
     fn may_be_restart(&self, now: Timestamp) -> bool {
@@ -184,15 +184,10 @@ pub(super) struct Onsets {
 impl Onsets {
     pub(super) fn new(config: &RouteConfig, max_call_time: Duration) -> Self {
         let attempts = config.retry.attempts.map_or(u32::MAX, |max| max.get());
-        let last_strike = match mutated(Mutant::AllStrikesNeeded) {
-            true => u32::MAX,
-            false => attempts.saturating_add(SPARE_STRIKES),
-        };
+        let last_strike = attempts.saturating_add(SPARE_STRIKES);
         let (min_records, min_recoveries) = match config.batch {
-            Some(_) if !mutated(Mutant::BatchesNeedFullEvidence) => MIN_WITH_BATCHES,
-            _ if mutated(Mutant::FewRecordsAreOutage) => (MIN_WITH_BATCHES.0, MIN_RECOVERIES),
-            _ if mutated(Mutant::OneRecoveryConfirms) => (MIN_RECORDS, MIN_WITH_BATCHES.1),
-            _ => (MIN_RECORDS, MIN_RECOVERIES),
+            Some(_) => MIN_WITH_BATCHES,
+            None => (MIN_RECORDS, MIN_RECOVERIES),
         };
         Self {
             min_records,
@@ -260,12 +255,9 @@ impl Onsets {
             // fewest strikes go first, and those with any run one at a time.
             Some(streak) => {
                 let mut fewer = streak.failed_at[..own.into()].iter().flatten();
-                (fewer.any(|at| {
-                    now.since(*at) < MAX_FAILURE_GAP || mutated(Mutant::SuspectWaitsForAnyRetry)
-                }) && !mutated(Mutant::SuspectGoesFirst))
-                    || (others.next().is_some() && !mutated(Mutant::OnsetRetriesTogether))
+                fewer.any(|at| now.since(*at) < MAX_FAILURE_GAP) || others.next().is_some()
             }
-            None if own < SUSPECT_STRIKES || mutated(Mutant::SuspectsRunTogether) => false,
+            None if own < SUSPECT_STRIKES => false,
             // The call that can convict a record runs beside no other suspect.
             None => {
                 let others = others.filter(|strikes| *strikes >= SUSPECT_STRIKES);
@@ -294,11 +286,7 @@ impl Onsets {
 
     pub(super) fn record_success(&mut self, call: &Call, now: Timestamp) {
         let began = call.dispatched_at;
-        let is_over = |its: &mut Streak| {
-            began >= its.since
-                || now.since(its.since) > REPORT_SKEW
-                || mutated(Mutant::LateSuccessEndsStreak)
-        };
+        let is_over = |its: &mut Streak| began >= its.since || now.since(its.since) > REPORT_SKEW;
         let ended = self.streak.take_if(is_over);
         let was_long = ended.as_ref().is_some_and(|its| its.is_long(began));
         self.streaks_without_recovery = match call.last_failure {
@@ -314,9 +302,7 @@ impl Onsets {
             Some(streak) if !was_long => {
                 for record in streak.failing {
                     self.clear_strikes(record);
-                    if !mutated(Mutant::BadRecordNeverKnown) {
-                        self.known_bad.insert(record);
-                    }
+                    self.known_bad.insert(record);
                 }
             }
             Some(streak)
@@ -360,7 +346,6 @@ impl Onsets {
             its.is_unreachable
                 && call.symptom == Some(Symptom::CutOff)
                 && its.is_long(call.dispatched_at)
-                && !mutated(Mutant::RestartUnnoticed)
         };
         if let Some(streak) = self.streak.take_if(has_restarted) {
             self.end_outage(streak, now);
@@ -397,22 +382,12 @@ impl Onsets {
         let last = self.last_outage.as_ref();
         let last = last.filter(|its| its.is_confirmed() && now.since(its.at) < MAX_RESTART);
         match (call.symptom, last) {
-            _ if mutated(Mutant::SparesWithoutEvidence) => Some(MAX_RESTART),
             // A route without a circuit breaker is meant to use its attempts in a single outage.
             (Some(_), _) if self.has_breaker || last.is_some() => Some(MAX_RESTART),
-            _ if self.streaks_without_recovery > MAX_STREAKS_WITHOUT_RECOVERY
-                && !mutated(Mutant::EvidenceOutlastsRecoveries) =>
-            {
-                None
-            }
+            _ if self.streaks_without_recovery > MAX_STREAKS_WITHOUT_RECOVERY => None,
             // If outages have symptoms on this route, a failure without one is the record's.
-            (None, Some(last)) if !last.had_symptoms && !mutated(Mutant::LastOutageForgotten) => {
-                let min = if mutated(Mutant::AnyRestartIsLong) {
-                    MAX_RESTART
-                } else {
-                    MIN_RESTART
-                };
-                Some((2 * last.length).clamp(min, MAX_RESTART))
+            (None, Some(last)) if !last.had_symptoms => {
+                Some((2 * last.length).clamp(MIN_RESTART, MAX_RESTART))
             }
             _ => None,
         }
@@ -429,12 +404,7 @@ impl Onsets {
         if call.dispatched_at <= streak.onset_until && streak.onset.contains(&record) {
             return match strikes {
                 0 => Attribution::Unknown,
-                _ if is_last
-                    && strikes < self.last_strike
-                    && !mutated(Mutant::LastAttemptAtOnset) =>
-                {
-                    Attribution::Other
-                }
+                _ if is_last && strikes < self.last_strike => Attribution::Other,
                 _ if is_suspect && (strikes > SUSPECT_STRIKES || !call.is_ambiguous()) => {
                     Attribution::Own
                 }
@@ -458,7 +428,7 @@ impl Onsets {
         let is_victim = streak.may_be_restart(now)
             && (now.since(failing_since) < MAX_RESTART || mutated(Mutant::SparedInEachStreak))
             && (streak.is_long(now) || (is_last && streak.failing.contains(&record)));
-        match is_victim && !mutated(Mutant::VictimsCharged) {
+        match is_victim {
             true => Attribution::Other,
             false => Attribution::Unknown,
         }

@@ -5,7 +5,7 @@ use keyway_offsets::Offset;
 use super::circuit::EARLY_PROBE_INTERVAL;
 use super::onsets::Onsets;
 use super::{ProbeCandidates, Resilience};
-use crate::base::{CircuitState, Mutant, PartitionSlot, Timestamp, mutated};
+use crate::base::{CircuitState, PartitionSlot, Timestamp};
 
 /// The request for a probe's record. Whoever gets it lets one of the candidates start next, or returns false if there is none.
 pub(crate) struct ProbeQuery<'a> {
@@ -41,7 +41,7 @@ impl Resilience {
         }
         // With few keys, all have failed when the breaker opens, and a short restart would stop the route until the scheduled
         // probe. In a long outage, retries would only add calls.
-        let may_be_retry = circuit.has_just_opened() && !mutated(Mutant::NoEarlyRetry);
+        let may_be_retry = circuit.has_just_opened();
         let has_record = self.choose_among(ProbeCandidates::NeverFailed, &mut promote)
             || (may_be_retry && self.choose_among(ProbeCandidates::WithoutStrikes, &mut promote));
         let circuit = self.circuit.as_mut()?;

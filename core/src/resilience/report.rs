@@ -9,7 +9,7 @@ use super::suspects::{CallResult, LaneResult, RejectionScope};
 use super::tenants::TenantId;
 use super::tenants::state::TenantResult;
 use super::{Call, Calls, Resilience, SLOW_FAILURE};
-use crate::base::{CircuitState, Mutant, Pushback, ResultKind, Timestamp, mutated};
+use crate::base::{CircuitState, Pushback, ResultKind, Timestamp};
 
 /// What the caller has to do after a report.
 #[derive(Debug, Default)]
@@ -301,7 +301,7 @@ impl Resilience {
                 ResultKind::Pushback(Pushback::Overloaded, after) if is_calls => {
                     let is_noise =
                         is_routes && call.is_ambiguous() && self.limit.absorbs_as_noise();
-                    if is_noise && !mutated(Mutant::NoiseNotRefunded) {
+                    if is_noise {
                         self.suspects.refund_rejection();
                     }
                     self.outage.record_rejection(now);

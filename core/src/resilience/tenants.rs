@@ -23,7 +23,7 @@ use super::circuit::Circuit;
 use super::circuit::detector::Attempt;
 use super::outage::Outage;
 use super::suspects::RejectionScope;
-use crate::base::{LaneId, Mutant, Timestamp, mutated};
+use crate::base::{LaneId, Timestamp};
 
 /// The max number of a route's tenants that have state: about 10 MB. Further ones count for the route.
 pub const MAX_TENANTS_IN_TROUBLE: usize = 16_384;
@@ -122,7 +122,7 @@ impl Tenants {
         lane: LaneId,
         now: Timestamp,
     ) -> Option<Timestamp> {
-        let is_route_down = self.is_route_down() && !mutated(Mutant::TenantsOutlastOutage);
+        let is_route_down = self.is_route_down();
         self.state(tenant)?.blocked_until(lane, is_route_down, now)
     }
 
@@ -155,7 +155,7 @@ impl Tenants {
 
     pub(crate) fn record_success(&mut self, result: &TenantResult, now: Timestamp) {
         // An outage of the route has ended, so the tenants whose breakers it has opened are probably up too.
-        if self.is_route_down() && !mutated(Mutant::TenantsOutlastOutage) {
+        if self.is_route_down() {
             self.expedite_probes(now);
         }
         self.failures.record_success(result.started_at);

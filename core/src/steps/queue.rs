@@ -76,8 +76,7 @@ impl<P> LaneQueue<'_, P> {
             // While calls fail, new records tell more about the dependency than retries.
             let is_retry = !lane.failures.is_empty()
                 && !route.resilience.is_failing()
-                && lane.has_failed_front()
-                && !mutated(Mutant::RetryQueuesLast);
+                && lane.has_failed_front();
             if route.tenants.is_some() {
                 lane.state = LaneState::Blocked(Blocker::TenantTurn);
                 partition.queue.awaiting_turn += 1;
@@ -232,10 +231,9 @@ impl<P> LaneQueue<'_, P> {
                     .front()
                     .is_some_and(|first| first.batch_limit != UNSPLIT);
                 // A suspect looks for the rest of its batch only in its wait list.
-                let list = state.wait_list(lane).filter(|_| {
-                    state.resilience.separates_suspects()
-                        && !mutated(Mutant::SuspectsLeaveTheirList)
-                });
+                let list = state
+                    .wait_list(lane)
+                    .filter(|_| state.resilience.separates_suspects());
                 if is_split {
                     lane.state = LaneState::Blocked(list.map_or(Blocker::Split, Blocker::Suspect));
                     match list {

@@ -303,7 +303,7 @@ fn loss_rate_of_batches() {
 
 /// Three keys share a batch, and three restarts fall in step with their backoffs.
 #[test]
-pub(super) fn split_batch_outlasts_three_restarts() {
+fn split_batch_outlasts_three_restarts() {
     let mut scenario = Scenario::draw_with_batches(681);
     for attempts in [3, 4, 5, 6] {
         scenario.settings.retry = with_attempts(attempts);
@@ -343,18 +343,18 @@ fn constructors_match_the_command() {
 
 /// Three quick restarts open the breakers of all tenants, on a route without one.
 #[test]
-pub(super) fn tenants_recover_with_their_service() {
+fn tenants_recover_with_their_service() {
     assert_eq!(losses(&Scenario::draw(687)), []);
 }
 
 /// Each of twenty keys has failed when the breaker opens.
 #[test]
-pub(super) fn few_keys_recover_before_the_scheduled_probe() {
+fn few_keys_recover_before_the_scheduled_probe() {
     assert_eq!(losses(&Scenario::draw(1_211)), []);
 }
 
 /// A thousand keys are ready whenever a bad record's backoff ends.
 #[test]
-pub(super) fn retries_pass_a_backlog() {
+fn retries_pass_a_backlog() {
     assert_eq!(losses(&Scenario::draw(1_177)), []);
 }

@@ -117,7 +117,7 @@ pub(super) fn batches_regain_their_size() {
 }
 
 #[test]
-pub(super) fn outage_leaves_few_calls() {
+fn outage_leaves_few_calls() {
     for (count, size, seconds) in [(2_000, 2_000, 300), (2_000, 100, 300), (500, 500, 40)] {
         for settings in all_settings(4) {
             let mut model = sink(settings, size);
@@ -161,7 +161,7 @@ fn bad_record_costs_logarithmic_calls() {
 }
 
 #[test]
-pub(super) fn noise_and_tenants_cost_few_calls() {
+fn noise_and_tenants_cost_few_calls() {
     for (has_tenants, noise) in [(false, 0.25), (true, 0.1), (true, 0.25)] {
         let [own, plain] = [false, true].map(|is_plain| {
             let mut model = sink(

@@ -17,7 +17,7 @@ use super::server::{Response, Server, Trouble, UNLIMITED};
 use crate::support::seeds::uniform;
 
 #[test]
-pub(super) fn noise_leaves_the_retry_budget() {
+fn noise_leaves_the_retry_budget() {
     let mut scenes = Scenes::default();
     for (keys, share) in [(8, 0.25), (8, 0.4), (100, 0.25), (100, 0.4)] {
         scenes.play(
@@ -34,7 +34,7 @@ pub(super) fn noise_leaves_the_retry_budget() {
 }
 
 #[test]
-pub(super) fn few_keys_resume_after_rejections() {
+fn few_keys_resume_after_rejections() {
     let mut scenes = Scenes::default();
     for (keys, concurrency) in [(3, 16), (5, 16), (8, 16), (5, 100), (8, 100)] {
         scenes.play(
@@ -52,7 +52,7 @@ pub(super) fn few_keys_resume_after_rejections() {
 }
 
 #[test]
-pub(super) fn breaker_opens_after_rejections() {
+fn breaker_opens_after_rejections() {
     let mut scenes = Scenes::default();
     for settings in [Settings::default(), command_defaults(16)] {
         scenes.play(
@@ -73,7 +73,7 @@ pub(super) fn breaker_opens_after_rejections() {
 }
 
 #[test]
-pub(super) fn low_rate_limits_are_used() {
+fn low_rate_limits_are_used() {
     let mut scenes = Scenes::default();
     for server in [
         Server::TokenBucket(3),
@@ -100,7 +100,7 @@ pub(super) fn low_rate_limits_are_used() {
 }
 
 #[test]
-pub(super) fn rejected_keys_in_most_batches() {
+fn rejected_keys_in_most_batches() {
     let mut scenes = Scenes::default();
     for (size, share) in [(50, 0.05), (10, 0.1)] {
         scenes.play(
@@ -118,7 +118,7 @@ pub(super) fn rejected_keys_in_most_batches() {
 }
 
 #[test]
-pub(super) fn keys_over_their_quota_run_alone() {
+fn keys_over_their_quota_run_alone() {
     let mut scenes = Scenes::default();
     for keys in [1, 5, 20] {
         scenes.play(
@@ -167,7 +167,7 @@ fn calls_per_bad_record(model: &mut Model) -> f64 {
 }
 
 #[test]
-pub(super) fn noise_beside_bad_records_is_no_outage() {
+fn noise_beside_bad_records_is_no_outage() {
     let mut scenes = Scenes::default();
     for (rate, share) in [(0.3, 0.2), (3.0, 0.1)] {
         for noise in [0.02, 0.2] {
@@ -188,7 +188,7 @@ pub(super) fn noise_beside_bad_records_is_no_outage() {
 }
 
 #[test]
-pub(super) fn one_restart_spares_bad_records_briefly() {
+fn one_restart_spares_bad_records_briefly() {
     let mut scenes = Scenes::default();
     for (rate, seconds) in [(0.001, 60.0), (0.1, 40.0), (0.5, 30.0)] {
         scenes.play(
@@ -214,7 +214,7 @@ pub(super) fn one_restart_spares_bad_records_briefly() {
 }
 
 #[test]
-pub(super) fn poison_is_found_despite_late_reports() {
+fn poison_is_found_despite_late_reports() {
     let mut scenes = Scenes::default();
     for (attempts, skew) in [(1, 0), (2, 0), (2, 20), (5, 20)] {
         scenes.play(
@@ -246,7 +246,7 @@ pub(super) fn poison_is_found_despite_late_reports() {
 
 /// The restart cuts off one call, and a second record fails later.
 #[test]
-pub(super) fn onset_does_not_wait_for_a_long_backoff() {
+fn onset_does_not_wait_for_a_long_backoff() {
     let mut scenes = Scenes::default();
     scenes.play("a backoff of a minute", [below("slowest", 65.0)], |seed| {
         let settings = Settings {

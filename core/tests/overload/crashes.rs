@@ -119,12 +119,12 @@ pub(super) fn poison_is_found_on_a_live_topic() {
 }
 
 #[test]
-pub(super) fn poison_is_found_on_a_silent_topic() {
+fn poison_is_found_on_a_silent_topic() {
     find_poison_behind_each_proxy(&[Topic::Silent(1), Topic::Silent(12), Topic::Silent(100)]);
 }
 
 #[test]
-pub(super) fn poison_is_found_without_a_breaker() {
+fn poison_is_found_without_a_breaker() {
     let mut scenes = Scenes::default();
     let settings = Settings {
         circuit: None,
@@ -137,7 +137,7 @@ pub(super) fn poison_is_found_without_a_breaker() {
 }
 
 #[test]
-pub(super) fn poison_is_found_without_symptoms() {
+fn poison_is_found_without_symptoms() {
     let mut scenes = Scenes::default();
     for circuit in [None, Some(CircuitPolicy::default())] {
         for topic in [Topic::Live(1.0), Topic::Live(10.0)] {
@@ -148,7 +148,7 @@ pub(super) fn poison_is_found_without_symptoms() {
 }
 
 #[test]
-pub(super) fn bad_records_get_exactly_their_attempts() {
+fn bad_records_get_exactly_their_attempts() {
     let mut scenes = Scenes::default();
     for settings in [
         command(5),
@@ -190,7 +190,7 @@ pub(super) fn bad_records_get_exactly_their_attempts() {
 }
 
 #[test]
-pub(super) fn restarts_neither_hold_nor_spare_records() {
+fn restarts_neither_hold_nor_spare_records() {
     let mut scenes = Scenes::default();
     for settings in [command(5), library(Some(CircuitPolicy::default()))] {
         for (restarts, seconds) in [((2.0, 5.0, 3), 2.0), ((2.0, 60.0, 4), 3.0)] {
@@ -222,7 +222,7 @@ pub(super) fn restarts_neither_hold_nor_spare_records() {
 }
 
 #[test]
-pub(super) fn unsent_requests_use_no_attempt() {
+fn unsent_requests_use_no_attempt() {
     for (topic, has_breaker) in [
         (Topic::Silent(1), true),
         (Topic::Live(0.1), true),

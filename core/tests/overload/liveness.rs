@@ -152,7 +152,7 @@ pub(super) fn gateway_errors_on_all_lanes_end() {
 }
 
 #[test]
-pub(super) fn spared_failures_back_off() {
+fn spared_failures_back_off() {
     let mut scenes = Scenes::default();
     for (bad, rate) in [(2, 0.0), (3, 0.0), (3, 0.03), (3, 0.1), (3, 0.5), (3, 5.0)] {
         let scene = format!("{bad} bad records beside {rate} healthy ones a second");

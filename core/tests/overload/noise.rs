@@ -53,7 +53,7 @@ fn assert_keeps_up(faults: &[(&str, Faults)]) {
 }
 
 #[test]
-pub(super) fn random_503s_cost_no_throughput() {
+fn random_503s_cost_no_throughput() {
     let noise = |share| Faults {
         noise: Some((share, Response::Bare503)),
         ..Faults::default()
@@ -66,7 +66,7 @@ pub(super) fn random_503s_cost_no_throughput() {
 }
 
 #[test]
-pub(super) fn deploys_cost_no_throughput() {
+fn deploys_cost_no_throughput() {
     let deploy = |seconds, share| Faults {
         downtimes: downtimes((10.0, 60.0, 2), seconds, share),
         proxy: Proxy::RespondsWith503,
@@ -79,7 +79,7 @@ pub(super) fn deploys_cost_no_throughput() {
 }
 
 #[test]
-pub(super) fn full_server_keeps_its_capacity() {
+fn full_server_keeps_its_capacity() {
     let mut scenes = Scenes::default();
     for server in [
         Server::Rejects(10),

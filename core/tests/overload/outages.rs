@@ -46,7 +46,7 @@ pub(super) fn max_latency(model: &Model, end: u32) -> f64 {
 
 /// A proxy reloads every 30 s. New calls get a bare 503 meanwhile, and those in flight finish.
 #[test]
-pub(super) fn short_outage_leaves_no_limit() {
+fn short_outage_leaves_no_limit() {
     let mut scenes = Scenes::default();
     for (concurrency, millis) in [(48, 1_500), (48, 400), (16, 100), (200, 4_000)] {
         for seconds in [0.1, 0.3, 0.8, 1.5, 3.0] {
@@ -74,7 +74,7 @@ pub(super) fn short_outage_leaves_no_limit() {
 
 /// The batches that both restarts cut off become crash suspects.
 #[test]
-pub(super) fn suspects_are_cleared_as_batches() {
+fn suspects_are_cleared_as_batches() {
     let mut scenes = Scenes::default();
     for (size, rate) in [(50, 100.0), (10, 30.0), (200, 200.0)] {
         for restarts in [
@@ -108,7 +108,7 @@ pub(super) fn suspects_are_cleared_as_batches() {
 
 /// With few lanes, no circuit breaker opens, and only their retries can find the end of the outage.
 #[test]
-pub(super) fn few_lanes_recover_quickly() {
+fn few_lanes_recover_quickly() {
     let mut scenes = Scenes::default();
     for keys in [2, 3, 4, 8] {
         for (proxy, seconds) in [

@@ -45,7 +45,7 @@ fn attempts_used(model: &Model) -> f64 {
 const NO_ATTEMPT: Target = below("attempts used", 0.01);
 
 #[test]
-pub(super) fn rejected_keys_cost_the_others_nothing() {
+fn rejected_keys_cost_the_others_nothing() {
     let mut scenes = Scenes::default();
     for keys in [2_000, UNIQUE] {
         for retry_after in [None, Some(SECOND)] {
@@ -90,7 +90,7 @@ fn rejected_keys_with_every_handler_kind() {
 }
 
 #[test]
-pub(super) fn tenant_over_its_quota_keeps_that_quota() {
+fn tenant_over_its_quota_keeps_that_quota() {
     let mut scenes = Scenes::default();
     for (quota, members) in [
         (Server::FixedWindow(10), 1),
@@ -120,7 +120,7 @@ pub(super) fn tenant_over_its_quota_keeps_that_quota() {
 }
 
 #[test]
-pub(super) fn tenant_over_its_quota_in_batches() {
+fn tenant_over_its_quota_in_batches() {
     let mut scenes = Scenes::default();
     for (batch, retry_after, linger_millis, spread) in [
         (10, Some(SECOND), 1, Spread::Uniform(0.2)),
@@ -212,7 +212,7 @@ fn true_overload_is_not_taken_for_bad_keys() {
 }
 
 #[test]
-pub(super) fn rejected_keys_at_a_full_server() {
+fn rejected_keys_at_a_full_server() {
     let mut scenes = Scenes::default();
     for (server, has_retry_after) in [
         (Server::Rejects(50), false),
@@ -247,7 +247,7 @@ fn until_each_has_failed(model: &mut Model) -> u32 {
 }
 
 #[test]
-pub(super) fn hanging_keys_leave_workers_for_the_others() {
+fn hanging_keys_leave_workers_for_the_others() {
     let mut scenes = Scenes::default();
     for (keys, shape, batch) in [
         (400, Shape::Pool { concurrency: 16 }, None),
@@ -271,7 +271,7 @@ pub(super) fn hanging_keys_leave_workers_for_the_others() {
 }
 
 #[test]
-pub(super) fn hanging_keys_barely_slow_a_backlog() {
+fn hanging_keys_barely_slow_a_backlog() {
     let mut scenes = Scenes::default();
     let targets = [at_least("healthy", 0.9), at_least("hanging calls", 5.0)];
     scenes.play("E: 10 of 400 keys, a backlog", targets, |seed| {
@@ -361,7 +361,7 @@ fn late_members_gain_a_share() {
 }
 
 #[test]
-pub(super) fn members_share_a_small_server() {
+fn members_share_a_small_server() {
     let mut scenes = Scenes::default();
     for (places, workers, millis) in [(10, 16, 50), (10, 16, 200), (10, 100, 200), (50, 100, 200)] {
         let scene = format!("F: {places} places, {workers} workers, {millis} ms");
@@ -377,7 +377,7 @@ pub(super) fn members_share_a_small_server() {
 }
 
 #[test]
-pub(super) fn members_share_a_server_with_retry_after() {
+fn members_share_a_server_with_retry_after() {
     let mut scenes = Scenes::default();
     for (places, workers, millis) in [(20, 16, 50), (20, 16, 200), (20, 64, 200), (50, 100, 200)] {
         let scene = format!("F: {places} places, {workers} workers, {millis} ms, Retry-After");
@@ -394,7 +394,7 @@ pub(super) fn members_share_a_server_with_retry_after() {
 }
 
 #[test]
-pub(super) fn few_rejected_records_release_their_batches() {
+fn few_rejected_records_release_their_batches() {
     let mut scenes = Scenes::default();
     for (records, bad, batch) in [(4_000, 10, 200), (4_000, 3, 500), (1_000, 8, 50)] {
         for retry_after in [None, Some(SECOND)] {

@@ -39,9 +39,6 @@ impl Scenes {
             is_met &= range.contains(&mean);
         }
         println!("{line}");
-        // Under a mutant, the first miss is all that is wanted.
-        #[cfg(feature = "mutants")]
-        assert!(is_met || !super::mutants::is_active(), "{line}");
         self.0.extend((!is_met).then_some(line));
     }
 

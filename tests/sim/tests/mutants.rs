@@ -18,7 +18,13 @@ fn every_mutant_is_caught() {
 /// Takes every list that has no test of its own, so that a new one can't be forgotten.
 #[test]
 fn every_feature_mutant_is_caught() {
-    let others = [Mutant::ALL, Mutant::POLICY, Mutant::CAUSAL, Mutant::LINEAGE].concat();
+    let others = [
+        Mutant::ALL,
+        Mutant::LIVENESS,
+        Mutant::CAUSAL,
+        Mutant::LINEAGE,
+    ]
+    .concat();
     let mut mutants = Mutant::EVERY.to_vec();
     mutants.retain(|mutant| !others.contains(mutant));
     assert_all_caught::<FeatureSim>(&mutants, "tests/feature-mutants.txt");

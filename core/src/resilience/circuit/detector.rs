@@ -15,7 +15,7 @@
 //! again.
 
 use super::window::Window;
-use crate::base::{CircuitPolicy, Mutant, Timestamp, mutated};
+use crate::base::{CircuitPolicy, Timestamp};
 
 /// How many first failures are tolerated after a probe has closed the breaker. It is also the number of calls that a
 /// second outage can cost if it follows within the policy's window.
@@ -63,9 +63,7 @@ impl SuccessCounters {
         let first_try = self.without_failure - previous.without_failure;
         match self.after_failure - previous.after_failure {
             0 if first_try == 0 => FailureKind::Repeated,
-            recovered if recovered > first_try && !mutated(Mutant::FlakinessIgnored) => {
-                FailureKind::Flaky
-            }
+            recovered if recovered > first_try => FailureKind::Flaky,
             _ => FailureKind::Isolated,
         }
     }
@@ -147,9 +145,8 @@ impl OutageDetector {
     }
 
     pub(super) fn has_tolerance(&self, now: Timestamp) -> bool {
-        self.tolerance.is_some_and(|(left, expires)| {
-            left > 0 && now < expires && !mutated(Mutant::NoTolerance)
-        })
+        self.tolerance
+            .is_some_and(|(left, expires)| left > 0 && now < expires)
     }
 
     /// Takes one first failure from the tolerance budget. Returns false if the budget is used up or has expired.

@@ -4,8 +4,6 @@
 //! throughput. Each success therefore pays for one ambiguous rejection that is ignored. At a full server that would cost one
 //! rejection per success. So while a limit is in force, a success pays only for the rejections that a decrease does not cure.
 
-use crate::base::{Mutant, mutated};
-
 /// The number of ignored rejections that can be saved up.
 const MAX_SAVED: f64 = 8.0;
 
@@ -40,7 +38,6 @@ impl Noise {
         }
         let earned = match phase {
             Phase::Unlimited => 1.0,
-            _ if mutated(Mutant::NoiseNotMeasured) => 1.0,
             _ => (SLACK * self.rejections / (self.successes + 1.0)).min(1.0),
         };
         self.debt = (self.debt - earned * f64::from(calls)).max(0.0);
@@ -57,7 +54,7 @@ impl Noise {
     }
 
     pub(super) fn has_budget(&self) -> bool {
-        self.debt + 1.0 <= MAX_SAVED && !mutated(Mutant::NoiseLowersLimit)
+        self.debt + 1.0 <= MAX_SAVED
     }
 
     fn count(&mut self, rejections: u32, successes: u32) {

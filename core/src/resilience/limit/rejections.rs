@@ -14,7 +14,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::base::{Mutant, Timestamp, mutated};
+use crate::base::Timestamp;
 
 /// The min length of a round.
 const MIN_ROUND: Duration = Duration::from_millis(200);
@@ -315,12 +315,7 @@ impl RejectionLimit {
         let mut length = MIN_ROUND
             .max(self.latency().saturating_mul(2))
             .max(self.window().min(max_hint));
-        if self.is_paced()
-            && self.results() < MIN_RESULTS.0
-            && self.held == 0
-            && !is_doubling
-            && !mutated(Mutant::FewResultsEndRound)
-        {
+        if self.is_paced() && self.results() < MIN_RESULTS.0 && self.held == 0 && !is_doubling {
             length = length.max(MIN_RESULTS.1);
         }
         self.round.started_at.after(length)
@@ -359,12 +354,12 @@ impl RejectionLimit {
         let is_starved = self.is_paced()
             && self.latency().div_f64(self.limit) >= STARVED_PAUSE
             && (self.window().is_zero() || now >= self.next_trial_at);
-        if is_starved && self.round.successes > 0 && !mutated(Mutant::StaysStarved) {
+        if is_starved && self.round.successes > 0 {
             (self.limit, self.growth_rounds) = (1.0, 0);
             (self.keeps_place, self.next_trial_at) = (true, now.after(TRIAL_INTERVAL));
             self.retry_after = Duration::ZERO;
         } else if self.is_overloaded() {
-            if mutated(Mutant::DecreasesNotUndone) || !self.undo_if_costly() {
+            if !self.undo_if_costly() {
                 self.decrease(calls, recent);
             }
         } else if self.round.was_binding {
@@ -427,12 +422,9 @@ impl RejectionLimit {
         let accepted = accepted.min(used);
         // After an outage, nothing is known about the capacity, and the search starts at full speed.
         (self.limit, self.growth_rounds) = match accepted > 0.0 {
-            true if self.held > 0 && calls == 0 && !mutated(Mutant::RoughEstimateTrusted) => {
-                (accepted, ROUGH_ESTIMATE_ROUNDS)
-            }
+            true if self.held > 0 && calls == 0 => (accepted, ROUGH_ESTIMATE_ROUNDS),
             true if accepted >= FAIR_DECREASE.0
-                && (self.window().is_zero() || (!self.has_bursts && self.held == 0))
-                && !mutated(Mutant::UnfairDecrease) =>
+                && (self.window().is_zero() || (!self.has_bursts && self.held == 0)) =>
             {
                 let (_, calls, fraction) = FAIR_DECREASE;
                 self.has_given_way = !self.has_given_way;
@@ -447,7 +439,6 @@ impl RejectionLimit {
             false => (OUTAGE_FACTOR * used, DOUBLING_AFTER),
         };
         self.has_bursts = accepted > 0.0
-            && !mutated(Mutant::BurstsIgnored)
             && (self.has_bursts
                 || (calls == 0 && self.round.rejections >= MIN_REJECTIONS && self.held > 0));
         self.limit = self

@@ -15,7 +15,7 @@ use super::batch_comparison::BatchTest;
 use super::history::{Cause, History, RouteTotals};
 use super::paired_comparison::{Side, SignTest};
 use super::{CallResult, LaneResult, WaitList};
-use crate::base::{LaneId, Mutant, Timestamp, mutated};
+use crate::base::{LaneId, Timestamp};
 
 /// "Nearly all": more than this many successes for each rejection that counted against the route.
 const SUCCESSES_PER_REJECTION: u64 = 10;
@@ -71,9 +71,7 @@ impl Attribution {
 
     /// Returns true if the next fresh call is a control, and the latest one gave no evidence since it was rejected too.
     pub(super) fn wants_single_control(&self, has_retry: bool, now: Timestamp) -> bool {
-        self.wants_control(has_retry, now)
-            && self.retries.were_both_rejected()
-            && !mutated(Mutant::ControlIsBatch)
+        self.wants_control(has_retry, now) && self.retries.were_both_rejected()
     }
 
     pub(super) fn record_start(
@@ -84,9 +82,7 @@ impl Attribution {
         now: Timestamp,
     ) {
         match history.wait_list() {
-            Some(WaitList::Retry)
-                if !history.is_split() && !mutated(Mutant::RetriesNotCompared) =>
-            {
+            Some(WaitList::Retry) if !history.is_split() => {
                 self.retries.record_start(lane, Side::Tested, now);
             }
             Some(_) => {}
@@ -95,7 +91,7 @@ impl Attribution {
                 if self.wants_control(has_retry, now) {
                     self.retries.record_start(lane, Side::Control, now);
                 }
-                if history.has_recovered(now) && !mutated(Mutant::RecoveredNotCompared) {
+                if history.has_recovered(now) {
                     self.recovered.record_start(lane, Side::Tested, now);
                 } else if self.recovered.open_side(now) == Some(Side::Tested) {
                     self.recovered.record_start(lane, Side::Control, now);
@@ -123,7 +119,7 @@ impl Attribution {
         let is_beyond_limit = self.batches.has_call(of.lane);
         self.has_new_evidence |= self.batches.record_result(of.lane, of.result, now);
         let is_rejected_batch = is_rejection && of.batch_size.is_some();
-        if is_rejected_batch && of.is_calls && !mutated(Mutant::BatchesNotCompared) {
+        if is_rejected_batch && of.is_calls {
             self.batches.record_rejected_batch(now);
         }
         if !is_rejection && of.result != CallResult::Success {
@@ -157,7 +153,7 @@ impl Attribution {
         let is_batch = of.batch_size.is_some();
         let is_load = match is_batch {
             // A few bad records keep their batches coming back, halved, after all others are done.
-            true => successes == 0 || others_are_ready || mutated(Mutant::RetriedBatchLowersLimit),
+            true => successes == 0 || others_are_ready,
             // A single key without other traffic must not lower the limit.
             false => rejections > 0,
         };

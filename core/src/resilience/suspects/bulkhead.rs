@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{CallResult, WaitList};
-use crate::base::{LaneId, Mutant, Timestamp, mutated};
+use crate::base::{LaneId, Timestamp};
 
 /// The rejections of suspects that each success pays for, and those that each second pays for. One per worker can be
 /// saved up.
@@ -63,9 +63,7 @@ impl Bulkhead {
         self.refill(RETRY_BUDGET.1 * now.since(self.refilled_at).as_secs_f64());
         (self.workers, self.refilled_at) = (workers, now);
         // After the limit has fallen, the debt of more workers would stop a route with few keys for up to a minute.
-        if !mutated(Mutant::DebtNotClamped) {
-            self.spent = self.spent.min(workers.into());
-        }
+        self.spent = self.spent.min(workers.into());
     }
 
     pub(super) fn refill(&mut self, rejections: f64) {
@@ -102,16 +100,11 @@ impl Bulkhead {
         let has_backlog = self
             .demand_since
             .is_some_and(|since| now.since(since) >= BACKLOG_TIME);
-        let raised_cap = if others_are_ready || mutated(Mutant::CapNeverRaised) {
-            0
-        } else {
-            self.raised_cap
-        };
+        let raised_cap = if others_are_ready { 0 } else { self.raised_cap };
         match list {
             _ if others_are_ready && self.has_had_turn => false,
-            WaitList::Rejected => self.overdraft() <= 0.0 || mutated(Mutant::NoRetryBudget),
+            WaitList::Rejected => self.overdraft() <= 0.0,
             _ if has_backlog
-                && !mutated(Mutant::HangingNotSpaced)
                 && !is_from_batch
                 && now < self.start_rates[list as usize].next_start =>
             {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{CallResult, LaneResult, WaitList};
-use crate::base::{Exhausted, LaneId, Mutant, RetryPolicy, TaskRef, Timestamp, mutated};
+use crate::base::{Exhausted, LaneId, RetryPolicy, TaskRef, Timestamp};
 
 /// How long a rejection, a slow failure or a success between rejections is remembered.
 pub(crate) const MEMORY: Duration = Duration::from_secs(60);
@@ -111,7 +111,7 @@ impl History {
 
     /// Returns true if the lane has been a suspect recently, and has succeeded since.
     fn is_over_quota(self, now: Timestamp) -> bool {
-        self.was_suspect && is_recent(self.rejected_at, now) && !mutated(Mutant::OverQuotaShares)
+        self.was_suspect && is_recent(self.rejected_at, now)
     }
 
     /// Returns true if the latest result was that of a whole batch, and may well be another key's fault.
@@ -185,8 +185,7 @@ impl History {
                         if self.slow_failures > 0
                             && !is_outage
                             && !of.may_be_noise
-                            && of.is_worth_singles
-                            && !mutated(Mutant::HangingBatchHalved) =>
+                            && of.is_worth_singles =>
                     {
                         Batching::Alone
                     }

@@ -14,7 +14,7 @@ use std::collections::{HashMap, VecDeque};
 
 use foldhash::fast::RandomState;
 
-use crate::base::{LaneIndex, Mutant, PartitionSlot, mutated};
+use crate::base::{LaneIndex, PartitionSlot};
 use crate::resilience::TenantId;
 use crate::state::partition::queue::insert_retry;
 
@@ -73,8 +73,6 @@ impl TenantTurns {
             let next = self.pop_of(tenant);
             if self.slots.get(&tenant).is_none_or(VecDeque::is_empty) {
                 self.slots.remove(&tenant);
-            } else if mutated(Mutant::TenantKeepsTurn) {
-                self.tenants.push_front(tenant);
             } else {
                 self.tenants.push_back(tenant);
             }

@@ -83,8 +83,7 @@ impl<P> Route<P> {
         self.has_capacity(worker)
             && (std::mem::replace(&mut self.workers[worker.index()].continued_in_turn, turn)
                 != turn
-                || self.queue.is_empty()
-                || mutated(Mutant::HotLaneKeepsWorker))
+                || self.queue.is_empty())
     }
 
     /// Returns a worker without records, unless a fast handler still has records queued. Those are reported or taken back

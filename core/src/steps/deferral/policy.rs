@@ -269,8 +269,7 @@ impl<P> DeferralHandler<'_, P> {
         match is_stuck {
             Some(true) => key.mark_stuck(),
             Some(false) => {}
-            None if key.load().records > MAX_REJOINING_RECORDS || mutated(Mutant::NeverRejoins) => {
-            }
+            None if key.load().records > MAX_REJOINING_RECORDS => {}
             None => self.rejoin(slot, lane),
         }
     }
@@ -313,8 +312,7 @@ impl<P> DeferralHandler<'_, P> {
         let is_paused =
             partition.is_paused_as_full() || (partition.awaits_refill() && has_idle_workers);
         let is_blocked = is_paused || partition.is_map_blocking() || self.buffers.are_full();
-        let is_cautious = partition.deferred.rule == DeferralRule::IfBlocked
-            && !mutated(Mutant::DefersHealthyKeys);
+        let is_cautious = partition.deferred.rule == DeferralRule::IfBlocked;
         // Only fetches report the log end, so that of a paused partition is stale.
         let has_more = partition.is_paused()
             || partition.unfetched() != Some(0)
@@ -503,8 +501,7 @@ impl<P> DeferralHandler<'_, P> {
         ((is_in_the_way || holds_base) && self.key_for(index).is_some()).then_some(Candidate {
             lane: index,
             records,
-            is_urgent: is_in_the_way
-                && (failure.is_some() || mutated(Mutant::SlowKeysTakeAllEntries)),
+            is_urgent: is_in_the_way && failure.is_some(),
         })
     }
 

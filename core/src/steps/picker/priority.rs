@@ -72,9 +72,7 @@ impl<P> Picker<'_, P> {
         let queue = &mut partition.queue;
         let sharing = state.queue.len() + usize::from(!queue.in_route_queue);
         let rate = f64::from(state.concurrency()) / state.service.mean().as_secs_f64();
-        if queue.fair_share.charge(records, rate / sharing as f64, now)
-            && !mutated(Mutant::LivePartitionWaits)
-        {
+        if queue.fair_share.charge(records, rate / sharing as f64, now) {
             let waiting = partition
                 .buffered
                 .records()
@@ -101,7 +99,7 @@ impl<P> Picker<'_, P> {
         if self.partitions[lane.slot.index()].queue.priority_turns > 0 && !lane.is_empty() {
             state.priorities.add_live(lane.slot, now);
         }
-        if state.max_running_lanes() == 1 || mutated(Mutant::HotLaneWaits) {
+        if state.max_running_lanes() == 1 {
             return;
         }
         state.queue.update_records(self.partitions);
@@ -180,9 +178,7 @@ impl<P> Picker<'_, P> {
         if state.queue.passed() >= max_passed && !mutated(Mutant::PriorityStarvesQueue) {
             return None;
         }
-        let order = match now.since(state.priorities.live_since) < MAX_LIVE_WAIT
-            || mutated(Mutant::HotLanesTakeLiveShare)
-        {
+        let order = match now.since(state.priorities.live_since) < MAX_LIVE_WAIT {
             true => [Self::next_hot_lane, Self::next_live_lane],
             false => [Self::next_live_lane, Self::next_hot_lane],
         };

@@ -2,7 +2,7 @@
 //! [split batches](crate::state::route::batching), and keeps them apart in batches.
 
 use super::Picker;
-use crate::base::{LaneIndex, Mutant, RouteId, Timestamp, mutated};
+use crate::base::{LaneIndex, RouteId, Timestamp};
 use crate::resilience::{BatchPartner, Resilience, SLOW_FAILURE, WaitList};
 use crate::state::lanes::{Lane, LaneState, UNSPLIT, Waiting};
 
@@ -79,7 +79,7 @@ impl<P> Picker<'_, P> {
         now: Timestamp,
     ) {
         let state = &self.routes[route.index()];
-        if state.tenants.is_none() || mutated(Mutant::TenantCutsBatches) {
+        if state.tenants.is_none() {
             return;
         }
         let (id, tenant) = (self.lanes.get(first).id, self.lanes.get(first).tenant);
