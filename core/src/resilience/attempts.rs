@@ -153,42 +153,61 @@ impl Resilience {
         }
     }
 
+    /// Follows the [module's diagram](super), line by line. [`Resilience::on_failure`] adds batches and rations.
     fn charge(&self, call: &Call, now: Timestamp) -> Charge {
-        let is_last = self.config.retry.is_last(call.at.attempt);
-        let attribution = match &self.onsets {
-            Some(onsets) if call.kind == ResultKind::Failed || call.is_ambiguous() => {
-                onsets.attribution(call, is_last, now)
+        let attribution = self.attribution(call, now);
+        match (call.kind, attribution) {
+            (ResultKind::Pushback(pushback, _), _)
+                if !self.is_rejected_alone(call, attribution, now) =>
+            {
+                Charge::Pushback(pushback)
             }
-            _ => Attribution::Unknown,
-        };
-        if let ResultKind::Pushback(pushback, _) = call.kind {
-            let is_keys_fault =
-                call.is_rejection() && self.suspects.history(call.lane).uses_attempt(now);
-            if !is_keys_fault && !matches!(attribution, Attribution::Own | Attribution::Sole) {
-                return Charge::Pushback(pushback);
-            }
-        }
-        let has_breaker = self.config.circuit.is_some();
-        let is_unsent = call.symptom == Some(Symptom::NotSent);
-        let is_tenants_outage = self.tenants.as_ref().is_some_and(|tenants| {
-            tenants.is_tripped(call.tenant) || (has_breaker && tenants.may_be_route_outage())
-        });
-        let is_breaker_open = call.kind != ResultKind::OutputsFailed
-            && (self.was_tripped_in_report || self.is_breaker_tripped())
-            && !mutated(Mutant::NothingForgiven);
-        // Other tenants' successes don't show that the record is at fault.
-        let is_isolated =
-            call.tenant.is_none() && call.failure_kind(self.successes()) == FailureKind::Isolated;
-        let is_dead_host = is_isolated && !self.has_one_host && !mutated(Mutant::DeadHostSpared);
-        match attribution {
-            _ if is_unsent && has_breaker && !is_dead_host => Charge::Spared,
-            Attribution::Own if !self.is_tenant_tripped(call.tenant) => Charge::Attempt,
-            _ if is_tenants_outage || is_breaker_open => Charge::Spared,
+            _ if self.is_refused_by_route(call) => Charge::Spared,
+            (_, Attribution::Own) if !self.is_tenant_tripped(call.tenant) => Charge::Attempt,
+            _ if self.is_any_breaker_open(call) => Charge::Spared,
             // Without a limit there is nothing to spare, and the backoff should grow.
-            Attribution::Other if self.config.retry.attempts.is_some() => Charge::Victim,
-            _ if is_isolated => Charge::Attempt,
+            (_, Attribution::Other) if self.config.retry.attempts.is_some() => Charge::Victim,
+            _ if self.fails_while_others_succeed(call) => Charge::Attempt,
             _ => Charge::Refundable,
         }
+    }
+
+    fn attribution(&self, call: &Call, now: Timestamp) -> Attribution {
+        match &self.onsets {
+            Some(onsets) if call.kind == ResultKind::Failed || call.is_ambiguous() => {
+                onsets.attribution(call, self.config.retry.is_last(call.at.attempt), now)
+            }
+            _ => Attribution::Unknown,
+        }
+    }
+
+    fn is_rejected_alone(&self, call: &Call, attribution: Attribution, now: Timestamp) -> bool {
+        matches!(attribution, Attribution::Own | Attribution::Sole)
+            || (call.is_rejection() && self.suspects.history(call.lane).uses_attempt(now))
+    }
+
+    /// Returns true for a refused connection on a route with a breaker, unless only this record's host is down.
+    fn is_refused_by_route(&self, call: &Call) -> bool {
+        let is_dead_host = self.fails_while_others_succeed(call)
+            && !self.has_one_host
+            && !mutated(Mutant::DeadHostSpared);
+        call.symptom == Some(Symptom::NotSent) && self.config.circuit.is_some() && !is_dead_host
+    }
+
+    fn is_any_breaker_open(&self, call: &Call) -> bool {
+        let of_route = call.kind != ResultKind::OutputsFailed
+            && (self.was_tripped_in_report || self.is_breaker_tripped())
+            && !mutated(Mutant::NothingForgiven);
+        let has_breaker = self.config.circuit.is_some();
+        let of_tenants = self.tenants.as_ref().is_some_and(|tenants| {
+            tenants.is_tripped(call.tenant) || (has_breaker && tenants.may_be_route_outage())
+        });
+        of_route || of_tenants
+    }
+
+    /// Other tenants' successes don't show that the record is at fault.
+    fn fails_while_others_succeed(&self, call: &Call) -> bool {
+        call.tenant.is_none() && call.failure_kind(self.successes()) == FailureKind::Isolated
     }
 
     /// Returns true if the outage that has lengthened backoffs is over: a record that had failed has succeeded. A new record's
