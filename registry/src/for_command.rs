@@ -4,11 +4,19 @@ use keyway::decode::Part;
 use keyway::{Reason, Record};
 
 pub use crate::transport::{Connector, TlsError, TlsFiles, connector, format_error_chain};
-use crate::{Decoded, Registry, wire};
+use crate::{Decoded, Registry, SchemaId, wire};
 
 /// Returns true if a header has the schema id of the record's key.
 pub fn has_key_id_header(record: &Record) -> bool {
     wire::id_header(record, Part::Key).is_some()
+}
+
+/// Returns the schema id and the payload of a key in Confluent's wire format.
+pub fn split_schema_id(key: &[u8]) -> Option<(u32, &[u8])> {
+    match wire::split_id(key)? {
+        (SchemaId::Number(id), payload @ [_, ..]) => Some((id.cast_unsigned(), payload)),
+        _ => None,
+    }
 }
 
 /// Decodes the value of a record of `topic` that is now in a dead letter.

@@ -73,7 +73,7 @@ impl<'r> Frame<'r> {
     }
 }
 
-fn split_id(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
+pub(crate) fn split_id(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
     match bytes.split_first()? {
         (&MAGIC_ID, rest) => rest
             .split_first_chunk()

@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 
 use keyway::Record;
 use keyway::for_command::looks_framed;
-use keyway_registry::for_command::has_key_id_header;
+use keyway_registry::for_command::{has_key_id_header, split_schema_id};
 
 const RUNBOOK: &str = "key-schema-changed";
 
@@ -67,7 +67,8 @@ impl Seen {
         let state = self.topics.get_mut(topic)?;
         let ids = state.as_mut()?;
         let is_plausible = |id| PLAUSIBLE_IDS.contains(&id) && ids.len() <= MAX_IDS;
-        let Some((id, payload)) = split(key).filter(|(id, _)| is_decoded || is_plausible(*id))
+        let Some((id, payload)) =
+            split_schema_id(key).filter(|(id, _)| is_decoded || is_plausible(*id))
         else {
             *state = None;
             return None;
@@ -82,12 +83,6 @@ impl Seen {
         let may_be_number = key.len() == size_of::<u64>() || last_id % 256 == id % 256;
         state.take_if(|_| last_hash == hash && !may_be_number)
     }
-}
-
-/// Returns the schema id and the payload of a key in Confluent's wire format.
-fn split(key: &[u8]) -> Option<(u32, &[u8])> {
-    let (id, payload) = key.strip_prefix(&[0])?.split_first_chunk()?;
-    (!payload.is_empty()).then_some((u32::from_be_bytes(*id), payload))
 }
 
 #[cfg(test)]
