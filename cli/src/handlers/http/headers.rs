@@ -1,11 +1,10 @@
 //! The HTTP headers of a request, which carry everything in a record except its value.
 
-use std::fmt::Write;
-
 use hyper::HeaderMap;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, InvalidHeaderValue, USER_AGENT};
 use keyway::Record;
 use keyway::trace::TraceContext;
+use percent_encoding::{AsciiSet, CONTROLS};
 
 use crate::handlers::request::{DecodedParts, JSON, Requests};
 
@@ -112,15 +111,8 @@ fn text(text: &str) -> Result<HeaderValue, String> {
 
 /// Percent-encodes bytes for a header value: `%`, `,`, `=` and everything that is not visible ASCII.
 fn percent_encode(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for &byte in bytes {
-        match byte {
-            b'%' | b',' | b'=' => _ = write!(text, "%{byte:02X}"),
-            b'!'..=b'~' => text.push(char::from(byte)),
-            _ => _ = write!(text, "%{byte:02X}"),
-        }
-    }
-    text
+    const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b',').add(b'=');
+    percent_encoding::percent_encode(bytes, ENCODED).to_string()
 }
 
 #[cfg(test)]

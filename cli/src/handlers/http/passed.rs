@@ -3,16 +3,19 @@
 //! CloudEvents attributes are converted from the Kafka binding (`ce_id`, UTF-8) to the HTTP binding (`ce-id`, percent-encoded).
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue};
 use keyway::Record;
+use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 
 use super::reserved::{self, normalize};
 use super::template::HeaderTemplate;
 
 const CLOUD_EVENTS: &str = "ce-";
+
+/// What an attribute percent-encodes, beside bytes that are not ASCII (HTTP binding, 3.1.3.2).
+const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
 /// These can only become the request's content type. The HTTP binding forbids the second as a header.
 const CONTENT_TYPES: [&str; 2] = ["content-type", "ce-datacontenttype"];
@@ -125,7 +128,7 @@ impl PassedHeaders {
             let (name, value) = match normalized.starts_with(CLOUD_EVENTS) {
                 true => (
                     normalized.as_bytes(),
-                    HeaderValue::try_from(encode_attribute(value)),
+                    HeaderValue::try_from(percent_encode(value, ENCODED).to_string()),
                 ),
                 false => (header.name_bytes(), HeaderValue::from_bytes(value)),
             };
@@ -149,16 +152,4 @@ impl PassedHeaders {
             CONTENT_TYPES.contains(&normalized) || self.fixed.iter().any(|name| name == normalized);
         (!is_taken).then_some(pattern)
     }
-}
-
-/// Percent-encodes `"`, `%` and everything that is not visible ASCII (HTTP binding, 3.1.3.2).
-fn encode_attribute(value: &[u8]) -> String {
-    let mut text = String::with_capacity(value.len());
-    for &byte in value {
-        match byte.is_ascii_graphic() && !b"\"%".contains(&byte) {
-            true => text.push(char::from(byte)),
-            false => _ = write!(text, "%{byte:02X}"),
-        }
-    }
-    text
 }
