@@ -126,13 +126,6 @@ fn read_certificates(
     }
 }
 
-fn system_certificates() -> Vec<CertificateDer<'static>> {
-    let mut all = rustls_native_certs::load_native_certs().certs;
-    let repaired = for_tls::repaired_ssl_cert_file().unwrap_or_default();
-    all.extend(CertificateDer::pem_slice_iter(repaired.as_bytes()).flatten());
-    all
-}
-
 /// Verifies as usual, and also accepts a server whose own certificate is trusted, as OpenSSL does. `openssl req -x509` marks
 /// a self-signed certificate as a CA, and webpki rejects that for a server.
 #[derive(Debug)]
@@ -147,7 +140,7 @@ impl Verifier {
     fn load(ca: Option<&Path>) -> Result<Self, TlsError> {
         let trusted = match ca {
             Some(path) => read_certificates(path, TRUSTSTORE_TO_PEM).map_err(TlsError::Ca)?,
-            None => system_certificates(),
+            None => for_tls::system_certificates(),
         };
         Ok(Self {
             ca: ca.map(Path::to_owned),

@@ -11,8 +11,6 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{self, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::runtime::{Builder, Runtime};
 
@@ -107,9 +105,7 @@ impl Drop for Client {
 
 fn system_roots() -> Result<RootCertStore, HttpError> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    let repaired = keyway::for_tls::repaired_ssl_cert_file().unwrap_or_default();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(repaired.as_bytes()).flatten());
+    roots.add_parsable_certificates(keyway::for_tls::system_certificates());
     if roots.is_empty() {
         return Err(
             "no CA certificates were found: set SSL_CERT_FILE to a PEM file with the receiver's CA"

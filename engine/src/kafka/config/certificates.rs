@@ -46,9 +46,15 @@ pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Returns the normalized text of `SSL_CERT_FILE`, if a PEM parser may miss certificates in it.
-pub fn repaired_ssl_cert_file() -> Option<String> {
-    repaired_file(std::env::var_os("SSL_CERT_FILE")?.as_ref())
+/// Returns the system's CA certificates for rustls, with those that a PEM parser would miss in `SSL_CERT_FILE`.
+#[cfg(feature = "__rustls")]
+pub fn system_certificates() -> Vec<rustls_pki_types::CertificateDer<'static>> {
+    use rustls_pki_types::{CertificateDer, pem::PemObject};
+
+    let mut all = rustls_native_certs::load_native_certs().certs;
+    let repaired = std::env::var_os("SSL_CERT_FILE").and_then(|path| repaired_file(path.as_ref()));
+    all.extend(CertificateDer::pem_slice_iter(repaired.unwrap_or_default().as_bytes()).flatten());
+    all
 }
 
 /// Reads a file that another library opens too. Skips a pipe, which can be read only once, and leaves errors to that library.
