@@ -1,8 +1,5 @@
 //! Express and Flask services get their JSON with the manual's command line.
 
-use std::io::{BufRead, BufReader};
-use std::process::Stdio;
-
 use keyway_tests::cluster::Cluster;
 use keyway_tests::command::run_json;
 use keyway_tests::peers;
@@ -43,49 +40,37 @@ fn assert_service_gets_json(script: &str) {
     let token = tempfile::NamedTempFile::new().expect("a temporary file");
     std::fs::write(&token, "s3cret\n").expect("the file is writable");
 
-    let mut service = peers::script(script)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("the interpreter is installed");
-    let mut lines = BufReader::new(service.stdout.take().expect("a pipe"))
-        .lines()
-        .map_while(Result::ok);
-    let url = format!(
-        "http://127.0.0.1:{}/orders",
-        lines.next().expect("the port")
-    );
     let options = documented_options(token.path().to_str().expect("UTF-8"));
-    for more in [&[][..], &["--batch", "4"]] {
-        let group = cluster.unique("group");
-        let mut arguments = vec![
-            "run",
-            "-b",
-            cluster.bootstrap(),
-            "-G",
-            &group,
-            "-t",
-            &topic,
-            "--handler",
-            &url,
-        ];
-        arguments.extend(
-            options
-                .iter()
-                .map(String::as_str)
-                .chain(more.iter().copied()),
-        );
-        arguments.extend(["--until-idle", "1s", "--retry", "1"]);
-        let run = run_json(&arguments);
-        assert_eq!((run.code, &run.json["records"]), (0, &json!(6)), "{run:?}");
-    }
-    service
-        .wait()
-        .expect("the service exits when its stdin closes");
+    let printed = peers::with_service(script, &[], |url| {
+        let url = format!("{url}orders");
+        for more in [&[][..], &["--batch", "4"]] {
+            let group = cluster.unique("group");
+            let mut arguments = vec![
+                "run",
+                "-b",
+                cluster.bootstrap(),
+                "-G",
+                &group,
+                "-t",
+                &topic,
+                "--handler",
+                &url,
+            ];
+            arguments.extend(
+                options
+                    .iter()
+                    .map(String::as_str)
+                    .chain(more.iter().copied()),
+            );
+            arguments.extend(["--until-idle", "1s", "--retry", "1"]);
+            let run = run_json(&arguments);
+            assert_eq!((run.code, &run.json["records"]), (0, &json!(6)), "{run:?}");
+        }
+    });
 
     let (mut single, mut batched) = (Vec::new(), Vec::new());
-    for line in lines {
-        match serde_json::from_str(&line).expect("JSON") {
+    for body in printed {
+        match body {
             Value::Array(batch) => {
                 batched.extend(batch.iter().map(|record| record["value"].clone()));
             }

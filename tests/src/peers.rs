@@ -1,7 +1,8 @@
 //! The Python and Node.js programs of `tests/peers`.
 
+use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
 use crate::java;
@@ -34,6 +35,32 @@ pub fn json_of<T: serde::de::DeserializeOwned>(name: &str, arguments: &[&str]) -
     let stderr = String::from_utf8_lossy(&output.stderr);
     serde_json::from_slice(&output.stdout)
         .unwrap_or_else(|error| panic!("{name}: {error}\n{stderr}"))
+}
+
+/// Calls `client` with the URL of a web service that prints its port, and exits when its stdin closes. Returns the further lines
+/// that it has printed, which are JSON.
+pub fn with_service(
+    name: &str,
+    arguments: &[&str],
+    client: impl FnOnce(&str),
+) -> Vec<serde_json::Value> {
+    let mut service = script(name)
+        .args(arguments)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("the interpreter is installed");
+    let mut lines = BufReader::new(service.stdout.take().expect("a pipe"))
+        .lines()
+        .map_while(Result::ok);
+    client(&format!(
+        "http://127.0.0.1:{}/",
+        lines.next().expect("the port")
+    ));
+    drop(service.stdin.take());
+    let printed = Vec::from_iter(lines.map(|line| serde_json::from_str(&line).expect("JSON")));
+    service.wait().expect("the service exits");
+    printed
 }
 
 /// Returns the command that runs a script, in Python or Node.js according to its name.

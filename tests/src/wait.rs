@@ -4,12 +4,15 @@
 //! generous, since it costs nothing when the test passes. A condition compares its counts with [`count`](crate::count),
 //! so that the timeout restarts while they make progress.
 
-use std::panic::resume_unwind;
+#[path = "../../engine/src/kafka/tests/returned.rs"]
+mod returned;
+
 use std::thread;
 use std::time::Duration;
 
 use keyway::{Engine, Report, StopReason};
 
+pub use self::returned::until_returned;
 use crate::count::Timeout;
 use crate::threads;
 
@@ -34,18 +37,6 @@ pub fn until_ended(engine: &Engine, timeout: Duration) -> Result<Report, StopRea
         let (status, waits, stacks) = (engine.status(), threads::waits(), threads::stacks());
         panic!("timed out after {timeout:?} waiting for the engine to stop\n{status:#?}\n{waits}\n{stacks}")
     })
-}
-
-/// Runs a call that must not block on another thread, and returns its result. Panics with `what` after `timeout`.
-#[track_caller]
-pub fn until_returned<T: Send + 'static>(
-    what: &str,
-    timeout: Duration,
-    call: impl FnOnce() -> T + Send + 'static,
-) -> T {
-    let caller = thread::spawn(call);
-    until(what, timeout, || caller.is_finished().then_some(()));
-    caller.join().unwrap_or_else(|panic| resume_unwind(panic))
 }
 
 /// Polls `condition` until it returns `Some`. Returns `None` after `timeout`.

@@ -16,7 +16,11 @@ fn end_before_close<T: Send + 'static>(member: Consumer, end: fn(Source) -> T) -
     let watch = source.close_watch();
     let mut result = None;
     let guard = || {
-        result = Some(until_returned("ending the source", move || end(source)));
+        result = Some(until_returned(
+            "ending the source",
+            WAIT_TIMEOUT,
+            move || end(source),
+        ));
         assert_eq!(watch.state(), CloseState::Closing);
         false
     };
@@ -79,7 +83,7 @@ fn last_record_drops_on_another_thread() {
         drop(records);
         bytes
     });
-    until_returned("the drop", move || drop(source));
+    until_returned("the drop", WAIT_TIMEOUT, move || drop(source));
     // A drop that had waited for the records would have given up, and leaked the client.
     assert_eq!(watch.state(), CloseState::Closing);
     go.send(())

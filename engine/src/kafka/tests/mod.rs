@@ -12,6 +12,7 @@ mod property_limits;
 mod queries;
 mod reading;
 mod rejoins;
+mod returned;
 mod synthetic;
 #[cfg(any(feature = "ssl", feature = "ssl-vendored"))]
 mod tokens;
@@ -21,6 +22,7 @@ use std::time::{Duration, Instant};
 
 use rdkafka::ClientConfig;
 
+use self::returned::until_returned;
 use super::headers::NamedValue;
 use super::source::Waker;
 use super::{
@@ -44,16 +46,6 @@ fn unreachable_broker() -> MockBroker {
     let broker = broker(1);
     broker.broker_down(1).expect("down");
     broker
-}
-
-/// Runs a call that must not block on another thread, and returns its result.
-#[track_caller]
-fn until_returned<T: Send + 'static>(what: &str, call: impl FnOnce() -> T + Send + 'static) -> T {
-    let (sender, result) = std::sync::mpsc::channel();
-    std::thread::spawn(move || _ = sender.send(call()));
-    result
-        .recv_timeout(WAIT_TIMEOUT)
-        .unwrap_or_else(|error| panic!("{what} did not return: {error}"))
 }
 
 fn tp(partition: i32) -> TopicPartition {

@@ -156,7 +156,7 @@ fn close_returns_without_broker() {
     producer
         .produce(&message(Some(b"2"), &[]), 2)
         .expect("accepted");
-    until_returned("the close", move || producer.close());
+    until_returned("the close", WAIT_TIMEOUT, move || producer.close());
 }
 
 #[test]
