@@ -43,7 +43,7 @@ impl Application {
         // Build all engines first, so that none starts if any is invalid.
         let mut built = Vec::new();
         for stage in self.enabled_stages() {
-            let wiring = Wiring::new(&self, stage, &Clock::System, Some(&group), |changelog| {
+            let wiring = Wiring::new(&self, stage, &Clock::System, |changelog| {
                 metadata[changelog]
             });
             let keyway = wiring.builder(&self, stage, client, cores)?.build();

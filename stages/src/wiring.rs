@@ -10,7 +10,6 @@ use keyway::for_stages::{
     Sequencing, UpstreamGroup, declare_fold, handle_wakes, honour_key_offsets, sequence,
     set_partitioner, without_lineage,
 };
-use keyway::group::Group;
 use keyway::hooks::{Completing, Preparation, Sender, Stored};
 use keyway::{
     Builder, ClientConfig, CommitMode, Keyway, Observer, Ordering, Outcome, Output, Reason, Record,
@@ -53,7 +52,6 @@ impl Wiring {
         application: &Application,
         stage: &Stage,
         clock: &Clock,
-        admin: Option<&Arc<Group>>,
         metadata: impl Fn(&str) -> ChangelogMetadata,
     ) -> Arc<Self> {
         let wire = |(source, logic): &(&str, Logic)| {
@@ -64,7 +62,6 @@ impl Wiring {
                     application,
                     changelog,
                     metadata(changelog),
-                    admin.map(Arc::downgrade),
                     logic,
                 )),
             };

@@ -46,6 +46,15 @@ pub fn check_changelog(
     preparation.check_changelog(changelog, id, end)
 }
 
+/// Returns the current id of a topic that has had one. Waits out an outage, as [`Preparation::read`] does.
+pub fn current_topic_id(
+    preparation: &Preparation,
+    partition: &TopicPartition,
+) -> Result<Option<[u8; 16]>, GroupError> {
+    let id = preparation.with_retries(|logs| logs.current_id(partition))?;
+    Ok(id.map(|id| id.bytes()))
+}
+
 /// Writes no lineages, because outputs depend on state or time.
 pub fn without_lineage(mut builder: Builder) -> Builder {
     if let Some(causal) = &mut builder.causal {

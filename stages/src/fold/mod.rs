@@ -10,9 +10,8 @@ mod query;
 mod restore;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, RwLock, Weak};
+use std::sync::{Arc, Mutex, RwLock};
 
-use keyway::group::Group;
 use keyway::hooks::{Completing, Sender, Stored};
 use keyway::{Output, Reason, Record, Status, TopicPartition};
 
@@ -35,8 +34,6 @@ pub(crate) struct Fold {
     changelog: Arc<str>,
     /// The changelog's metadata when the stage started.
     metadata: ChangelogMetadata,
-    /// The application's admin client, which its engines own; `None` in the harness.
-    admin: Option<Weak<Group>>,
     logic: Arc<dyn FoldLogic>,
     stores: Arc<dyn Stores>,
     /// The state of each source partition, kept separately so that records of different partitions share no lock.
@@ -61,7 +58,6 @@ impl Fold {
         application: &Application,
         changelog: &str,
         metadata: ChangelogMetadata,
-        admin: Option<Weak<Group>>,
         logic: Arc<dyn FoldLogic>,
     ) -> Self {
         let partition_cells = (0..metadata.partitions)
@@ -70,7 +66,6 @@ impl Fold {
         Self {
             changelog: application.topic(changelog),
             metadata,
-            admin,
             logic,
             stores: Arc::clone(&application.stores),
             partition_cells,

@@ -3,10 +3,9 @@
 use std::mem::take;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use keyway::for_stages::check_changelog;
+use keyway::for_stages::{check_changelog, current_topic_id};
 use keyway::hooks::Preparation;
 use keyway::{Record, TopicPartition};
 
@@ -25,9 +24,6 @@ use crate::topics::ChangelogMetadata;
 /// reported progress.
 const BATCH_ENTRIES: usize = 4_096;
 const BATCH_BYTES: usize = 4 << 20;
-
-/// The delay between two requests for the changelog's topic id.
-const TOPIC_ID_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The progress of one partition's restore; from [`Running::restores`](crate::Running::restores). Its numbers are zero
 /// while the restore is queued.
@@ -145,27 +141,10 @@ impl Restorer<'_> {
     fn current_metadata(&self) -> Result<ChangelogMetadata, Fault> {
         let mut metadata = self.fold.metadata;
         // Without an id at the start, the brokers have no topic ids.
-        let (Some(admin), Some(_)) = (&self.fold.admin, metadata.id) else {
-            return Ok(metadata);
-        };
-        loop {
-            let response = admin
-                .upgrade()
-                .map(|admin| admin.topic_id(&self.changelog.topic));
-            if let Some(Ok(Some(id))) = response {
-                metadata.id = Some(id.bytes());
-                return Ok(metadata);
-            }
-            // This ends the retries if the changelog is missing or not authorized, or the restore is cancelled.
-            self.log_range()?;
-            tracing::warn!(
-                changelog = %self.changelog,
-                error = response.and_then(Result::err).map(tracing::field::display),
-                runbook = "preparing",
-                "failed to fetch the changelog's topic id; retrying"
-            );
-            thread::sleep(TOPIC_ID_BACKOFF);
+        if metadata.id.is_some() {
+            metadata.id = current_topic_id(self.preparation, self.changelog)?.or(metadata.id);
         }
+        Ok(metadata)
     }
 
     /// Returns the changelog's offset range, or an error if it was truncated. Compaction leaves the log start offset at

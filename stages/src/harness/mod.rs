@@ -228,7 +228,7 @@ impl Harness {
                 tombstone_retention: DEFAULT_TOMBSTONE_RETENTION,
             }
         };
-        let wiring = Wiring::new(&self.application, stage, &clock, None, metadata);
+        let wiring = Wiring::new(&self.application, stage, &clock, metadata);
         // One call at a time, so that a test's order does not depend on the machine.
         let builder = wiring.builder(&self.application, stage, &ClientConfig::new(), 1);
         let started = self.cluster.start(or_panic(builder));

@@ -4,6 +4,8 @@ use std::ops::{ControlFlow, Range};
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use keyway_causal::TopicId;
+
 use super::Preparation;
 use crate::api::errors::group::GroupError;
 use crate::api::record::Record;
@@ -26,6 +28,11 @@ pub(crate) type Visit<'v> = &'v mut dyn FnMut(Visited<'_>) -> ControlFlow<()>;
 pub(crate) trait LogReader: Send {
     /// Returns the log start offset and the log end offset, open transactions included.
     fn range(&self, partition: &TopicPartition) -> Result<Range<i64>, GroupError>;
+
+    /// Returns the topic's current id; `None` for a log in memory.
+    fn current_id(&self, _: &TopicPartition) -> Result<Option<TopicId>, GroupError> {
+        Ok(None)
+    }
 
     /// Visits the committed records within these offsets.
     fn visit(
@@ -90,7 +97,7 @@ impl Preparation {
     }
 
     /// Retries a request until it succeeds, is rejected, or the preparation is cancelled.
-    fn with_retries<T>(
+    pub(crate) fn with_retries<T>(
         &self,
         mut request: impl FnMut(&dyn LogReader) -> Result<T, GroupError>,
     ) -> Result<T, GroupError> {

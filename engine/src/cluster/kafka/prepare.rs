@@ -73,6 +73,24 @@ impl LogReader for Group {
         self.log_range(partition)
     }
 
+    fn current_id(
+        &self,
+        partition: &TopicPartition,
+    ) -> Result<Option<keyway_causal::TopicId>, GroupError> {
+        let detail = match self.topic_id(&partition.topic) {
+            Ok(None) => "the brokers reported none".to_owned(),
+            Err(error) => error.to_string(),
+            found => return found,
+        };
+        // This ends the retries if the topic is missing or not authorized.
+        self.log_range(partition)?;
+        Err(GroupError::NoAnswer {
+            about: "the topic's id",
+            within: REQUEST_TIMEOUT,
+            detail,
+        })
+    }
+
     fn visit(
         &self,
         partition: &TopicPartition,
