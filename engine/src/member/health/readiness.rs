@@ -34,7 +34,7 @@ impl<C> SnapshotBuilder<'_, C> {
         let output_errors = view
             .writes
             .output_errors(now)
-            .map(|(_, error, since)| (error, since));
+            .map(|(_, it)| (&it.error, it.first_at));
         let write_errors = output_errors.chain(self.dead_letter_error(core));
         for (error, since) in write_errors.filter(|(error, _)| error.is_denied()) {
             not_ready.push(NotReady::Denied {

@@ -216,7 +216,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
                 .writes
                 .output_errors(now)
                 .last()
-                .map(|(_, error, _)| error.clone()),
+                .map(|(_, it)| it.error.clone()),
             dead_letters: counters.dead_letters,
             dead_letters_being_written: letters_out,
             dead_letters_waiting: letters_waiting,

@@ -157,12 +157,15 @@ impl TroubleFinder {
 
 /// Returns the problems with writing outputs, dead letters and offset metadata.
 fn write_troubles(writes: &Writes, status: &Status, now: Timestamp) -> Vec<Trouble> {
-    let outputs = writes
-        .output_errors(now)
-        .map(|(topic, error, since)| Trouble {
-            topic: Some(topic.into()),
-            ..Trouble::new(TroubleKind::OutputsRefused, now.since(since)).with_error(error)
-        });
+    let failing = status
+        .partitions
+        .iter()
+        .filter_map(|part| Some((part.slot, Offset::new(part.first_failing?)?)));
+    let outputs = writes.output_errors(now).map(|(topic, it)| Trouble {
+        topic: Some(topic.into()),
+        is_output_of_failing_key: failing.clone().any(|(slot, offset)| it.fails(slot, offset)),
+        ..Trouble::new(TroubleKind::OutputsRefused, now.since(it.first_at)).with_error(&it.error)
+    });
     let pending = status.dead_letters_waiting + status.dead_letters_being_written;
     let dead_letters = writes.dead_letter_write_error().filter(|_| pending > 0);
     let dead_letters = dead_letters.map(|(error, since)| Trouble {

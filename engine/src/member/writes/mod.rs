@@ -153,7 +153,7 @@ impl Writes {
     pub(crate) fn output_errors(
         &self,
         now: Timestamp,
-    ) -> impl Iterator<Item = (&str, &ClientError, Timestamp)> {
+    ) -> impl Iterator<Item = (&str, &outputs::TopicError)> {
         self.output_errors.recent(now)
     }
 

@@ -32,30 +32,35 @@ const ERROR_TTL: Duration = Duration::from_secs(300);
 pub(super) struct OutputErrors(BTreeMap<String, TopicError>);
 
 #[derive(Debug)]
-struct TopicError {
-    error: ClientError,
-    first_at: Timestamp,
+pub(crate) struct TopicError {
+    pub(crate) error: ClientError,
+    /// True if the writer retries after this error, which then affects all keys.
+    is_retried: bool,
+    pub(crate) first_at: Timestamp,
     last_at: Timestamp,
     /// The incomplete records whose outputs have failed, by assignment.
     records: HashMap<(PartitionSlot, Epoch), BTreeSet<Offset>>,
 }
 
 impl TopicError {
+    /// Returns true if this error fails the attempts of the record at `offset`.
+    pub(crate) fn fails(&self, slot: PartitionSlot, offset: Offset) -> bool {
+        let mut records = self.records.iter();
+        !self.is_retried && records.any(|(at, offsets)| at.0 == slot && offsets.contains(&offset))
+    }
+
     fn is_recent(&self, now: Timestamp) -> bool {
         now.since(self.last_at) < ERROR_TTL
     }
 }
 
 impl OutputErrors {
-    pub(super) fn recent(
-        &self,
-        now: Timestamp,
-    ) -> impl Iterator<Item = (&str, &ClientError, Timestamp)> {
+    pub(super) fn recent(&self, now: Timestamp) -> impl Iterator<Item = (&str, &TopicError)> {
         let recent = self
             .0
             .iter()
             .filter(move |(_, entry)| entry.is_recent(now) && !entry.records.is_empty());
-        recent.map(|(topic, entry)| (topic.as_str(), &entry.error, entry.first_at))
+        recent.map(|(topic, entry)| (topic.as_str(), entry))
     }
 
     /// Removes the errors of topics that accept outputs again.
@@ -99,7 +104,7 @@ impl OutputErrors {
             runbook = runbook::OUTPUTS_REFUSED,
             "outputs can't be sent: this fails the record's attempt"
         );
-        self.insert(at, failure, now);
+        self.insert(at, failure, false, now);
     }
 
     /// Logs and keeps an error after which the writer retries by itself.
@@ -126,10 +131,10 @@ impl OutputErrors {
             runbook = runbook::OUTPUTS_REFUSED,
             "outputs can't be sent at the moment: retrying"
         );
-        self.insert(at, failure, now);
+        self.insert(at, failure, true, now);
     }
 
-    fn insert(&mut self, at: &TaskRef, failure: NotWritten, now: Timestamp) {
+    fn insert(&mut self, at: &TaskRef, failure: NotWritten, is_retried: bool, now: Timestamp) {
         let NotWritten { error, topic, .. } = failure;
         self.0.retain(|_, entry| entry.is_recent(now));
         let (first_at, mut records) = match self.0.remove(&topic) {
@@ -145,6 +150,7 @@ impl OutputErrors {
                 topic,
                 TopicError {
                     error,
+                    is_retried,
                     first_at,
                     last_at: now,
                     records,

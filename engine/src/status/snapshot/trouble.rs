@@ -50,6 +50,8 @@ pub struct Trouble {
     /// For a key that is failing or on hold, the number of keys with the same kind and error, including this one and
     /// those that are not listed.
     pub similar: Option<usize>,
+    /// True for rejected outputs with which a partition's first failing key fails.
+    pub(crate) is_output_of_failing_key: bool,
 }
 
 /// The kind of a [`Trouble`]. Within a level, kinds are ordered, the worst first.
@@ -319,6 +321,7 @@ impl Trouble {
             then_in: None,
             growth: None,
             similar: None,
+            is_output_of_failing_key: false,
         }
     }
 

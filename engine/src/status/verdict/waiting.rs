@@ -25,7 +25,7 @@ pub(super) fn explain(mut verdict: Verdict, status: &Status) -> Verdict {
         && !is_stalled
         && status.waiting.partition_blocked_for < BAD_STALL
         && status.health.not_ready.is_empty()
-        && bad.all(|trouble| is_failing_key(trouble) || is_output_of_failing_key(trouble, status));
+        && bad.all(|trouble| is_failing_key(trouble) || trouble.is_output_of_failing_key);
     if verdict.cause == TroubleKind::CircuitOpen.name()
         && status.routes.iter().any(|route| route.is_fully_rejected)
     {
@@ -56,16 +56,6 @@ pub(super) fn explain(mut verdict: Verdict, status: &Status) -> Verdict {
 
 fn is_failing_key(trouble: &Trouble) -> bool {
     matches!(trouble.kind, TroubleKind::KeyFails | TroubleKind::OnHold)
-}
-
-/// Returns true for an output error that a key fails with. Others, such as those that the producer retries, affect all keys.
-fn is_output_of_failing_key(trouble: &Trouble, status: &Status) -> bool {
-    let (TroubleKind::OutputsRefused, Some(rejection)) = (trouble.kind, &trouble.error) else {
-        return false;
-    };
-    let keys = status.troubles.iter().filter(|key| is_failing_key(key));
-    keys.filter_map(|key| key.error.as_deref())
-        .any(|error| error.contains(rejection.as_str()))
 }
 
 /// Returns true if one key fails or hangs, and no due record of another key waits.
