@@ -16,22 +16,19 @@
 //! Under the consumer protocol a partition can also have an owner that does not know of it: see `delivery`.
 
 mod delivery;
+mod gap;
+mod requests;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::Timestamp;
 
 use self::delivery::Delivery;
-use super::Partitions;
-use crate::base::runbook;
-use crate::cluster::Cluster;
-use crate::cluster::kafka::topic_query::{AuditResult, GroupOwners, TopicQuery};
+use self::gap::{Gap, Repair};
+use crate::cluster::kafka::topic_query::{AuditResult, GroupOwners};
 use crate::kafka::TopicPartition;
-use crate::member::context::{Context, warn_on_error};
-use crate::member::gate::EngineCore;
-use crate::status::snapshot::{Ownership, Trouble, TroubleKind};
+use crate::status::snapshot::Ownership;
 
 /// The delay from a rebalance to its audit, so that a series of rebalances has one. Also the delay of a retry.
 const SETTLE_DELAY: Duration = Duration::from_secs(2);
@@ -57,9 +54,6 @@ const RESULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The interval between reads of the member epoch, each of which waits for librdkafka's main thread.
 const EPOCH_POLL_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Repairs end once a gap has survived this many rebalances, whoever started them, since each disturbs the whole group.
-const MAX_REBALANCES: u32 = 3;
 
 #[derive(Debug)]
 pub(super) struct Audit {
@@ -111,60 +105,6 @@ struct MemberView<'a> {
     has_assignment: bool,
     is_rebalancing: bool,
     is_eager: bool,
-}
-
-/// Partitions that were without an owner in each audit since `since`.
-#[derive(Debug)]
-struct Gap {
-    partitions: BTreeSet<TopicPartition>,
-    since: Timestamp,
-    /// When an audit that still finds the gap confirms it; `None` until one has found it since the last rebalance.
-    confirms_at: Option<Timestamp>,
-    is_confirmed: bool,
-    /// The group's generation at the latest audit.
-    generation: i32,
-    /// The rebalances that the gap has survived; `None` until one could have been a repair. Otherwise members that start
-    /// one after the other would use up the repairs.
-    rebalances: Option<u32>,
-    /// This member's repairs. A resubscription may start no rebalance.
-    repairs: u32,
-}
-
-impl Gap {
-    fn update(&mut self, owners: GroupOwners) {
-        let generations = owners.generation.abs_diff(self.generation);
-        // A sole member's rejoin takes two generations, and the group is empty in the first.
-        let max = if owners.members > 1 {
-            MAX_REBALANCES
-        } else {
-            1
-        };
-        self.rebalances = self
-            .rebalances
-            .map(|count| count.saturating_add(generations.min(max)));
-        (self.partitions, self.generation) = (owners.unowned, owners.generation);
-    }
-
-    fn next_repair(&self, members: u32) -> Option<Repair> {
-        // A rejoin takes two rebalances if the other members finish one before this member is back.
-        let rejoin_cost = members.min(2);
-        match (self.rebalances.unwrap_or(0), self.repairs) {
-            (0, 0) => Some(Repair::Resubscribe),
-            (count @ ..MAX_REBALANCES, ..=MAX_REBALANCES) => {
-                Some(match count + rejoin_cost <= MAX_REBALANCES {
-                    true => Repair::Rejoin,
-                    false => Repair::Resubscribe,
-                })
-            }
-            _ => None,
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Repair {
-    Resubscribe,
-    Rejoin,
 }
 
 impl Audit {
@@ -378,129 +318,6 @@ impl Audit {
             ahead.fold(now.after(interval), Timestamp::min)
         });
         repair
-    }
-}
-
-impl Partitions {
-    /// Requests an audit of the group's assignment, if one is due.
-    pub(crate) fn audit_if_due(
-        &mut self,
-        core: &EngineCore,
-        cluster: &mut impl Cluster,
-        now: Timestamp,
-    ) {
-        let activity = if self.expects_assignment() {
-            Activity::Unassigned
-        } else if core.lease_expired_at().is_some() {
-            Activity::LeaseExpired
-        } else if core.is_idle() {
-            Activity::Idle
-        } else {
-            Activity::Busy
-        };
-        self.audit
-            .poll_epoch(|| cluster.member().map(|member| member.generation), now);
-        if self.audit.take_due(activity, now) {
-            cluster.topic_query(TopicQuery::Audit {
-                subscribed: self.topics.subscribed().cloned().collect(),
-                round: self.audit.round,
-            });
-        }
-    }
-
-    /// Takes an audit that lists this member without partitions as its assignment, and returns true if so. Under the
-    /// consumer protocol librdkafka reports no empty assignment after a join.
-    pub(crate) fn accept_empty_assignment(
-        &mut self,
-        round: u64,
-        result: &AuditResult,
-        now: Timestamp,
-    ) -> bool {
-        let is_accepted = round == self.audit.round
-            && self.topics.has_consumer_protocol()
-            && !self.has_assignment()
-            && !self.is_rebalancing()
-            && matches!(result, AuditResult::Stable(owners) if owners.is_spare);
-        if is_accepted {
-            tracing::info!("the group has no partition left for this member");
-            self.rebalances.complete_assignment(now);
-        }
-        is_accepted
-    }
-
-    /// Handles the result of the audit that was requested in `round`, and starts a repair if one is due.
-    pub(crate) fn on_audit(
-        &mut self,
-        cluster: &mut impl Cluster,
-        cx: &Context,
-        (round, result): (u64, AuditResult),
-        now: Timestamp,
-    ) {
-        if round != self.audit.round {
-            return;
-        }
-        let member = MemberView {
-            owns: &|partition| cx.slots.is_assigned(partition),
-            has_assignment: self.has_assignment(),
-            is_rebalancing: self.is_rebalancing(),
-            is_eager: cluster.is_eager(),
-        };
-        let is_unexplained = self.ownership().error().is_none() && !self.has_assignment();
-        let repair = self.audit.on_response(result, &member, now);
-        if let Some(error) = self.ownership().error().filter(|_| is_unexplained) {
-            tracing::warn!(
-                error,
-                runbook = runbook::UNASSIGNED,
-                "the member gets no assignment"
-            );
-        }
-        let Some((repair, partitions)) = repair else {
-            return;
-        };
-        tracing::warn!(
-            partitions = ?Vec::from_iter(partitions.iter().take(Trouble::MAX_LISTED_PARTITIONS)),
-            ?repair,
-            runbook = runbook::UNOWNED,
-            "partitions have no owner: starting a rebalance"
-        );
-        match repair {
-            Repair::Resubscribe => {
-                self.topics.force_resubscription();
-                self.refresh_topics(cluster, now);
-            }
-            Repair::Rejoin => {
-                self.await_assignment();
-                warn_on_error(cluster.rejoin());
-            }
-        }
-    }
-
-    pub(crate) fn ownership(&self) -> &Ownership {
-        &self.audit.ownership
-    }
-
-    /// Returns one problem for each topic with partitions that have no owner.
-    pub(crate) fn unowned_troubles(&self, now: Timestamp) -> Vec<Trouble> {
-        let Some(gap) = self.audit.gap.as_ref().filter(|gap| gap.is_confirmed) else {
-            return Vec::new();
-        };
-        let partitions = Vec::from_iter(&gap.partitions);
-        let of_topic = |partitions: &[&TopicPartition]| {
-            let trouble = Trouble {
-                topic: Some(Arc::clone(&partitions[0].topic)),
-                partitions: partitions.iter().map(|it| it.partition).collect(),
-                ..Trouble::new(TroubleKind::Unowned, now.since(gap.since))
-            };
-            let error = format!(
-                "the group has assigned {} to no member",
-                trouble.listed_partitions()
-            );
-            trouble.with_error(error)
-        };
-        partitions
-            .chunk_by(|one, other| one.topic == other.topic)
-            .map(of_topic)
-            .collect()
     }
 }
 
