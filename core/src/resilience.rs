@@ -6,8 +6,8 @@
 //!    |
 //!    +- postponed, unavailable, or cancelled by the lease    none      that delay        .
 //!    +- rejected: a 429, or a bare 503 soon after a success
-//!    |   +- only this key, again and again      `suspects`   one       backoff           .
-//!    |   +- some keys, or one tenant            `suspects`   none      0.1 to 5 s        a retry budget for them
+//!    |   +- only this key, again and again      `degraded`   one       backoff           .
+//!    |   +- some keys, or one tenant            `degraded`   none      0.1 to 5 s        a retry budget for them
 //!    |   '- any key                             `limit`      none      0.1 to 5 s        fewer calls, unless 503s are rare
 //!    +- given up by the handler                              all       .                 stops at a dead-letter limit
 //!    '- failed
@@ -22,7 +22,7 @@
 //!
 //!   (*) but never the last two         (**) refunded if a breaker opens, unless others have succeeded meanwhile
 //!   While nothing succeeds, a route with a breaker lets only a few last attempts count (`ration`).
-//!   After a failure that took a second or more, the key's calls share a bulkhead (`suspects`). If most calls fail
+//!   After a failure that took a second or more, the key's calls share a bulkhead (`degraded`). If most calls fail
 //!   that slowly, the route makes fewer (`limit`).
 //! ```
 //!
@@ -33,6 +33,7 @@ mod attempts;
 mod batches;
 mod call;
 mod circuit;
+mod degraded;
 mod limit;
 mod onsets;
 mod outage;
@@ -40,7 +41,6 @@ mod probes;
 mod ration;
 mod report;
 mod starts;
-mod suspects;
 mod tenants;
 mod wait_lists;
 
@@ -55,14 +55,14 @@ use self::circuit::Circuit;
 use self::circuit::dead_letter_limits::{DeadLetterLimiter, DeadLetterStreak};
 pub(crate) use self::circuit::detector::SuccessCounters;
 pub(crate) use self::circuit::sampler::ProbeCandidates;
+use self::degraded::DegradedLanes;
+pub(crate) use self::degraded::WaitList;
+pub(crate) use self::degraded::history::SLOW_FAILURE;
 use self::limit::ConcurrencyLimit;
 use self::onsets::Onsets;
 use self::outage::Outage;
 pub(crate) use self::probes::ProbeQuery;
 pub(crate) use self::report::{BreakerChange, Effects};
-use self::suspects::Suspects;
-pub(crate) use self::suspects::WaitList;
-pub(crate) use self::suspects::history::SLOW_FAILURE;
 pub use self::tenants::MAX_TENANTS_IN_TROUBLE;
 pub(crate) use self::tenants::TenantId;
 use self::tenants::Tenants;
@@ -79,7 +79,7 @@ pub(crate) struct Resilience {
     outage: Outage,
     circuit: Option<Circuit>,
     limit: ConcurrencyLimit,
-    suspects: Suspects,
+    degraded: DegradedLanes,
     splits: Splits,
     onsets: Option<Box<Onsets>>,
     tenants: Option<Box<Tenants>>,
@@ -124,7 +124,7 @@ pub(crate) struct PolicyStatus {
     pub(crate) circuit: Option<CircuitState>,
     pub(crate) is_fully_rejected: bool,
     pub(crate) is_rationing: bool,
-    pub(crate) suspects: usize,
+    pub(crate) degraded: usize,
     pub(crate) tenants_in_trouble: Option<usize>,
 }
 
@@ -135,7 +135,7 @@ impl Resilience {
             config,
             outage: Outage::default(),
             limit: ConcurrencyLimit::default(),
-            suspects: Suspects::default(),
+            degraded: DegradedLanes::default(),
             splits: Splits::default(),
             onsets: None,
             tenants: None,
@@ -225,7 +225,7 @@ impl Resilience {
                         .tenants
                         .as_ref()
                         .is_some_and(|its| its.is_any_rationed())),
-            suspects: self.suspects.waiting_suspects(),
+            degraded: self.degraded.waiting_degraded(),
             tenants_in_trouble: self.tenants.as_ref().map(|its| its.states().len()),
         }
     }
@@ -254,7 +254,7 @@ impl Resilience {
         is_lane_in_flight: impl Fn(LaneId) -> bool,
     ) {
         assert!(
-            self.suspects.in_flight().all(is_lane_in_flight),
+            self.degraded.in_flight().all(is_lane_in_flight),
             "the bulkhead counts a call that has ended"
         );
         if let Some(onsets) = &self.onsets {

@@ -238,8 +238,8 @@ mutants! {
         QueuedRecordUnchecked,
         /// A record is superseded by one whose key only has the same hash.
         SupersededByOtherKey,
-        /// The suspects of a revoked partition stay in their wait lists.
-        RevokedSuspectsStay,
+        /// The degraded lanes of a revoked partition stay in their wait lists.
+        RevokedDegradedStay,
         /// A tenant whose circuit breaker is open gets no probe.
         TenantNeverProbed,
     }
@@ -283,15 +283,15 @@ mutants! {
         RunningUnlisted,
         /// Crashes are forgotten once the log is fetched, not once it is committed.
         ForgetsWhenFetched,
-        /// A suspect runs while other records are in flight.
-        SuspectNotAlone,
+        /// A quarantined record runs while other records are in flight.
+        QuarantinedNotAlone,
         /// A record stays marked as running alone after its call has returned.
         LoneMarkStays,
-        /// The records of a crashed wave are not suspected.
-        WaveNotSuspected,
+        /// The records of a crashed wave are not quarantined.
+        WaveNotQuarantined,
         /// A revoke leaves the ledger open, so that the next owner counts a crash.
         RevokeLeavesOpen,
-        /// A suspect stays one when a truncation has put another record at its offset.
+        /// A record stays quarantined when a truncation has put another record at its offset.
         LedgerSurvivesTruncation,
         /// Restored attempts are not applied to their record.
         AttemptsNotRestored,

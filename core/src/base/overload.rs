@@ -1,7 +1,7 @@
 //! Overload control: how many calls a route's dependency can take, and which records wait or are shed.
 //!
 //! ```text
-//!   reports --> `suspects`: whose rejection? -----> `rejections` --.
+//!   reports --> `degraded`: whose rejection? -----> `rejections` --.
 //!          '--> `latency` (on request) ----------------------------+--> `limit`: may another call start?
 //!
 //!   a lane's first record --> `shedding`: delayed, filtered, expired or superseded?

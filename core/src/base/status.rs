@@ -156,7 +156,7 @@ pub struct RouteStatus {
     /// True if records repeat their last attempt, because nothing has succeeded since they first failed.
     #[doc(hidden)]
     pub is_rationing: bool,
-    /// The number of suspect lanes that wait for the bulkhead.
+    /// The number of degraded lanes that wait for the bulkhead.
     #[doc(hidden)]
     pub suspects: usize,
     /// The number of tenants for which state is kept, if the route has tenants.

@@ -109,7 +109,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             .forget_partition(slot);
         if let Some(guard) = &mut self.crash_guard {
             guard.needs_review = true;
-            if partition.ledger.open_suspects().next().is_some() {
+            if partition.ledger.open_quarantined().next().is_some() {
                 guard.has_culprit = None;
             }
         }
@@ -257,8 +257,8 @@ impl<P, G: Gate<P>> Core<P, G> {
         let affected = partitions
             .filter(|(_, its)| its.phase == Phase::Assigned && its.ledger.is_in_crash_loop());
         let loops = affected.map(|(slot, partition)| {
-            let suspects = partition.ledger.open_suspects();
-            let worst = suspects.max_by_key(|(_, suspect)| suspect.crashes);
+            let quarantined = partition.ledger.open_quarantined();
+            let worst = quarantined.max_by_key(|(_, record)| record.crashes);
             CrashLoop {
                 slot,
                 crashes: partition.ledger.marks.crashes,

@@ -69,7 +69,7 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
             "{slot:?} is queued {entries} times"
         );
     }
-    check_suspects(core);
+    check_degraded(core);
     check_split_lanes(core);
     check_tenant_turns(core);
     for route in &core.routes {
@@ -117,12 +117,12 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
 }
 
 /// Checks that the wait lists hold exactly the lanes that wait there.
-fn check_suspects<P, G>(core: &Core<P, G>) {
+fn check_degraded<P, G>(core: &Core<P, G>) {
     let mut listed = 0;
     for Route { resilience, .. } in &core.routes {
         listed += resilience.waiting_lanes();
         for list in WaitList::ALL {
-            let state = LaneState::Blocked(Blocker::Suspect(list));
+            let state = LaneState::Blocked(Blocker::Degraded(list));
             let mut lanes = resilience.waiting(list).iter();
             assert!(
                 lanes.all(|index| core.lanes.get(*index).state == state),
@@ -130,7 +130,8 @@ fn check_suspects<P, G>(core: &Core<P, G>) {
             );
         }
     }
-    let is_listed = |lane: &&Lane<P>| matches!(lane.state, LaneState::Blocked(Blocker::Suspect(_)));
+    let is_listed =
+        |lane: &&Lane<P>| matches!(lane.state, LaneState::Blocked(Blocker::Degraded(_)));
     let waiting = core.lanes.iter().filter(is_listed).count();
     assert_eq!(listed, waiting, "lanes in wait lists");
 }

@@ -183,7 +183,7 @@ impl Resilience {
 
     fn is_rejected_alone(&self, call: &Call, attribution: Attribution, now: Timestamp) -> bool {
         matches!(attribution, Attribution::Own | Attribution::Sole)
-            || (call.is_rejection() && self.suspects.history(call.lane).uses_attempt(now))
+            || (call.is_rejection() && self.degraded.history(call.lane).uses_attempt(now))
     }
 
     /// Returns true for a refused connection on a route with a breaker, unless only this record's host is down.
@@ -225,7 +225,7 @@ impl Resilience {
     fn after_pushback(&self, call: &Call, pushback: Pushback, after: Option<Duration>) -> NextCall {
         let history = call
             .is_rejection()
-            .then(|| self.suspects.history(call.lane));
+            .then(|| self.degraded.history(call.lane));
         NextCall {
             charge: Charge::Pushback(pushback),
             extra_delay: Duration::ZERO,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::circuit::detector::{Attempt, FailureKind};
 use super::circuit::{Circuit, FailureEffect};
+use super::degraded::{CallResult, LaneResult, RejectionScope};
 use super::limit::timeouts::Timing;
-use super::suspects::{CallResult, LaneResult, RejectionScope};
 use super::tenants::TenantId;
 use super::tenants::state::TenantResult;
 use super::{Call, Calls, Resilience, SLOW_FAILURE};
@@ -56,8 +56,8 @@ impl Resilience {
         let opened_tenants = self.report_to_tenants(calls, with_records);
         let successes = calls.of_kind(ResultKind::Succeeded).count();
         let others = calls.each.len() - successes - calls.of_kind(ResultKind::NotStarted).count();
-        if others > 0 || self.suspects.is_active() {
-            self.report_to_suspects(calls, (successes + others) as u32);
+        if others > 0 || self.degraded.is_active() {
+            self.report_to_degraded(calls, (successes + others) as u32);
         }
         self.report_to_onsets(calls, !opened_tenants.is_empty());
         // A report has only the total time of its calls, and those that fail or skip are often much quicker.
@@ -90,7 +90,7 @@ impl Resilience {
     ) -> bool {
         let is_quiet = self.tenants.is_none()
             && calls.now >= self.victims_due_at
-            && !self.suspects.is_active()
+            && !self.degraded.is_active()
             && !self.onsets.as_ref().is_some_and(|its| its.is_active())
             && self
                 .circuit
@@ -132,7 +132,7 @@ impl Resilience {
             calls.concurrency,
             calls.now,
         );
-        self.suspects.record_any_success(latency);
+        self.degraded.record_any_success(latency);
         self.outage.record_success(began, calls.now);
     }
 
@@ -150,7 +150,7 @@ impl Resilience {
         }
         if is_lane_idle {
             let result = LaneResult::single(call.lane, CallResult::NoCall);
-            self.suspects.record_result(result, &self.outage, now);
+            self.degraded.record_result(result, &self.outage, now);
         }
     }
 
@@ -234,7 +234,7 @@ impl Resilience {
         let is_noisy = |call: &Call| {
             call.is_ambiguous()
                 && self.limit.has_noise_budget()
-                && !self.suspects.history(call.lane).is_split()
+                && !self.degraded.history(call.lane).is_split()
         };
         let may_be_noise = may_be_noise || calls.each.iter().all(is_noisy);
         let mut opened = Vec::new();
@@ -261,7 +261,7 @@ impl Resilience {
 
     /// Records each lane's result, and passes those to the limit that are the route's. A batch is one call of `started`
     /// records.
-    fn report_to_suspects(&mut self, calls: &Calls<'_>, started: u32) {
+    fn report_to_degraded(&mut self, calls: &Calls<'_>, started: u32) {
         let (is_batch, now) = (self.config.batch.is_some(), calls.now);
         let batch_size = self.is_whole_batch(calls).then_some(started);
         let is_successful_batch = is_batch && calls.of_kind(ResultKind::Succeeded).next().is_some();
@@ -284,7 +284,7 @@ impl Resilience {
             let result = LaneResult {
                 batch_size,
                 may_be_noise: self.may_be_noise(calls),
-                is_worth_singles: self.suspects.is_worth_singles(started, calls.busy),
+                is_worth_singles: self.degraded.is_worth_singles(started, calls.busy),
                 has_retry_after: matches!(call.kind, ResultKind::Pushback(_, Some(_))),
                 is_ambiguous: call.is_ambiguous(),
                 is_calls,
@@ -296,13 +296,13 @@ impl Resilience {
                 },
                 ..LaneResult::single(call.lane, result)
             };
-            let is_routes = self.suspects.record_result(result, &self.outage, now);
+            let is_routes = self.degraded.record_result(result, &self.outage, now);
             match call.kind {
                 ResultKind::Pushback(Pushback::Overloaded, after) if is_calls => {
                     let is_noise =
                         is_routes && call.is_ambiguous() && self.limit.absorbs_as_noise();
                     if is_noise {
-                        self.suspects.refund_rejection();
+                        self.degraded.refund_rejection();
                     }
                     self.outage.record_rejection(now);
                     let counts = is_routes && !is_noise;
@@ -313,7 +313,7 @@ impl Resilience {
                 _ => {}
             }
         }
-        if self.suspects.take_new_evidence() {
+        if self.degraded.take_new_evidence() {
             self.limit.undo_decreases(now);
         }
     }

@@ -91,15 +91,15 @@ impl Resilience {
             circuit.record_start(records);
         }
         self.limit.record_start();
-        if let Some((lane, list)) = self.suspects.is_active().then(|| lane(self)).flatten() {
-            self.suspects.record_start(lane, list, now);
+        if let Some((lane, list)) = self.degraded.is_active().then(|| lane(self)).flatten() {
+            self.degraded.record_start(lane, list, now);
         }
     }
 
     /// Returns true if dispatches need [`Self::before_dispatch`] and [`Self::after_dispatch`].
     #[inline]
     pub(crate) fn has_timers(&self) -> bool {
-        !self.limit.is_unused() || self.suspects.is_active()
+        !self.limit.is_unused() || self.degraded.is_active()
     }
 
     /// Ends the waits that are over. Returns true if a concurrency limit has come into force, and the state to report if
@@ -120,9 +120,9 @@ impl Resilience {
                 outage.filter(|_| !self.is_breaker_tripped()),
             );
         }
-        if self.suspects.is_active() {
+        if self.degraded.is_active() {
             let (workers, _) = self.limit.in_force(concurrency);
-            self.suspects.advance(workers.ceil() as u32, now);
+            self.degraded.advance(workers.ceil() as u32, now);
         }
         changes
     }
@@ -138,6 +138,6 @@ impl Resilience {
         circuit
             .map_or(Timestamp::NEVER, Circuit::next)
             .min(self.limit.deadline())
-            .min(self.suspects.deadline())
+            .min(self.degraded.deadline())
     }
 }

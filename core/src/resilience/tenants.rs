@@ -21,8 +21,8 @@ use self::spread::{FailureSpread, RejectionSpread};
 use self::state::{TenantResult, TenantState};
 use super::circuit::Circuit;
 use super::circuit::detector::Attempt;
+use super::degraded::RejectionScope;
 use super::outage::Outage;
-use super::suspects::RejectionScope;
 use crate::base::{LaneId, Timestamp};
 
 /// The max number of a route's tenants that have state: about 10 MB. Further ones count for the route.

@@ -18,8 +18,8 @@ pub(crate) enum BatchPartner {
 impl Resilience {
     /// Returns true if lanes with a bad history wait apart. Probes are chosen among all lanes.
     #[inline]
-    pub(crate) fn separates_suspects(&self) -> bool {
-        self.suspects.is_active() && !self.is_breaker_tripped()
+    pub(crate) fn separates_degraded(&self) -> bool {
+        self.degraded.is_active() && !self.is_breaker_tripped()
     }
 
     /// Returns where a lane waits; `None` for the ready queue. A sequence's order allows no pairs of calls, so there only slow
@@ -30,7 +30,7 @@ impl Resilience {
         tenant: Option<TenantId>,
         is_sequential: bool,
     ) -> Option<WaitList> {
-        let list = self.suspects.history(lane).wait_list().or_else(|| {
+        let list = self.degraded.history(lane).wait_list().or_else(|| {
             let tenant = self.tenants.as_ref()?.state(tenant)?;
             tenant.is_hanging().then_some(WaitList::Slow)
         });
@@ -39,21 +39,21 @@ impl Resilience {
 
     /// Lets a lane start like any other.
     pub(crate) fn clear_history(&mut self, lane: LaneId) {
-        self.suspects.clear_history(lane);
+        self.degraded.clear_history(lane);
     }
 
     pub(crate) fn waiting(&self, list: WaitList) -> &VecDeque<LaneIndex> {
-        self.suspects.list(list)
+        self.degraded.list(list)
     }
 
     pub(crate) fn waiting_mut(&mut self, list: WaitList) -> &mut VecDeque<LaneIndex> {
-        self.suspects.list_mut(list)
+        self.degraded.list_mut(list)
     }
 
     /// Returns the number of lanes in all wait lists.
     #[inline]
     pub(crate) fn waiting_lanes(&self) -> usize {
-        self.suspects.waiting_lanes()
+        self.degraded.waiting_lanes()
     }
 
     /// Returns the wait list whose first lane starts next; `None` if it is the ready queue's turn.
@@ -63,20 +63,20 @@ impl Resilience {
         others_are_ready: bool,
         now: Timestamp,
     ) -> Option<WaitList> {
-        self.suspects.next_list(id_of, others_are_ready, now)
+        self.degraded.next_list(id_of, others_are_ready, now)
     }
 
     /// Returns true if a batch of ready lanes should start now, even beyond the limit by rejections.
     pub(crate) fn wants_batch_test(&self, now: Timestamp) -> bool {
-        self.separates_suspects() && self.suspects.wants_batch_test(now)
+        self.separates_degraded() && self.degraded.wants_batch_test(now)
     }
 
     /// Returns which lanes may join a batch that begins with `first`: those like it. `None` if no lane may.
     pub(crate) fn batch_partner(&self, first: LaneId, now: Timestamp) -> Option<BatchPartner> {
-        let history = self.suspects.history(first);
+        let history = self.degraded.history(first);
         match history.wait_list() {
             _ if history.runs_alone(now) => None,
-            None if self.suspects.wants_single_control(now) => None,
+            None if self.degraded.wants_single_control(now) => None,
             None => Some(BatchPartner::Ready),
             Some(list) => Some(BatchPartner::Waiting(list)),
         }
@@ -84,17 +84,17 @@ impl Resilience {
 
     /// Returns true if the lane's history lets it share a batch with no other.
     pub(crate) fn runs_alone(&self, lane: LaneId, now: Timestamp) -> bool {
-        self.suspects.history(lane).runs_alone(now)
+        self.degraded.history(lane).runs_alone(now)
     }
 
     #[inline]
     pub(crate) fn has_hanging_batches(&self) -> bool {
-        self.suspects.has_hung && self.config.batch.is_some()
+        self.degraded.has_hung && self.config.batch.is_some()
     }
 
     /// Returns true if the lane's history keeps it out of the ready queue, or out of shared batches.
     pub(crate) fn is_kept_apart(&self, lane: LaneId, now: Timestamp) -> bool {
-        self.separates_suspects() && self.batch_partner(lane, now) != Some(BatchPartner::Ready)
+        self.separates_degraded() && self.batch_partner(lane, now) != Some(BatchPartner::Ready)
     }
 
     /// Returns true if lanes of these tenants may share a batch.

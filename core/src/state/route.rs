@@ -317,7 +317,7 @@ impl<P> Route<P> {
             circuit: policy.circuit,
             is_fully_rejected: policy.is_fully_rejected,
             is_rationing: policy.is_rationing,
-            suspects: policy.suspects,
+            suspects: policy.degraded,
             tenants_in_trouble: policy.tenants_in_trouble,
             leaving: self.workers.iter().filter(is_leaving).count(),
         }

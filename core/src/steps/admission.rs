@@ -68,7 +68,7 @@ pub(crate) fn blocker<P>(
     if !partition.ledger.admits(at.offset) {
         return Some(Blocker::Wave);
     }
-    if route.resilience.separates_suspects() || is_split {
+    if route.resilience.separates_degraded() || is_split {
         let Candidate::Front(lane, _) = &candidate else {
             return Some(Blocker::Metered);
         };
@@ -78,11 +78,11 @@ pub(crate) fn blocker<P>(
         if !has_turn && !route.resilience.is_breaker_tripped() {
             let list = route
                 .resilience
-                .separates_suspects()
+                .separates_degraded()
                 .then(|| route.wait_list(lane));
             if let Some(blocker) = list
                 .flatten()
-                .map(Blocker::Suspect)
+                .map(Blocker::Degraded)
                 .or(is_split.then_some(Blocker::Split))
             {
                 return Some(blocker);

@@ -41,9 +41,9 @@ impl<P> CrashHandler<'_, P> {
         self.ledgers().any(|ledger| ledger.is_barrier())
     }
 
-    fn has_suspects(&mut self) -> bool {
+    fn has_quarantined(&mut self) -> bool {
         self.ledgers()
-            .any(|ledger| ledger.open_suspects().next().is_some())
+            .any(|ledger| ledger.open_quarantined().next().is_some())
     }
 
     /// Returns true if a ledger has a record as running alone.
@@ -86,10 +86,10 @@ impl<P> CrashHandler<'_, P> {
         let wave = self.guard.wave;
         let mut is_active = self.guard.awaits_success || wave != Wave::Off;
         for ledger in self.ledgers() {
-            let has_suspects = !ledger.marks.suspects.is_empty();
-            is_active |= has_suspects || ledger.marks.crashes > 0;
+            let has_quarantined = !ledger.marks.suspects.is_empty();
+            is_active |= has_quarantined || ledger.marks.crashes > 0;
             ledger.admits = match wave {
-                Wave::Off if has_suspects => Admits::AllButSuspects,
+                Wave::Off if has_quarantined => Admits::AllButQuarantined,
                 Wave::Off => Admits::All,
                 Wave::Storing => Admits::None,
                 Wave::Running { .. } => Admits::Wave,
@@ -120,7 +120,7 @@ impl<P> CrashHandler<'_, P> {
             self.guard.has_culprit.get_or_insert(false);
             self.guard.calls = None;
             self.guard.slices.end_lone_call(now);
-        } else if self.guard.slices.delays_suspects() {
+        } else if self.guard.slices.delays_quarantined() {
             // This is no sign of recovery, since the culprit may be waiting. Another listed record starts now, so the drain's
             // timeout restarts.
             if let Wave::Running { busy_until } = &mut self.guard.wave {
@@ -139,9 +139,9 @@ impl<P> CrashHandler<'_, P> {
         let may_blame = !self.guard.awaits_success;
         let slots = PartitionSlot::range(self.partitions.len());
         let (slot, offset) = slots.zip(&*self.partitions).find_map(|(slot, partition)| {
-            let mut suspects = partition.ledger.marks.suspects.iter();
-            let (offset, _) = suspects.find(|(offset, suspect)| {
-                (suspect.is_blamed || (may_blame && suspect.crashes >= CRASHES_OF_CULPRIT))
+            let mut quarantined = partition.ledger.marks.suspects.iter();
+            let (offset, _) = quarantined.find(|(offset, record)| {
+                (record.is_blamed || (may_blame && record.crashes >= CRASHES_OF_CULPRIT))
                     && partition.queue.awaiting_wave.contains_key(offset)
                     && partition.hole_map_allows(**offset)
                     && !partition.paused_by_user
@@ -149,8 +149,8 @@ impl<P> CrashHandler<'_, P> {
             Some((slot, *offset))
         })?;
         let ledger = &mut self.partitions[slot.index()].ledger;
-        let suspect = ledger.marks.suspects.get_mut(&offset)?;
-        if !std::mem::replace(&mut suspect.is_blamed, true) {
+        let record = ledger.marks.suspects.get_mut(&offset)?;
+        if !std::mem::replace(&mut record.is_blamed, true) {
             ledger.record_awaited_change();
             self.guard.events.push(CrashEvent::Blamed(slot, offset));
             self.guard.has_culprit = Some(true);
@@ -173,7 +173,7 @@ impl<P> CrashHandler<'_, P> {
                 .drain_until(busy_until, now)
                 .filter(|until| !is_quiet && now < *until);
             self.guard.wave = Wave::Running { busy_until };
-            if busy_until.is_none() || mutated(Mutant::SuspectNotAlone) {
+            if busy_until.is_none() || mutated(Mutant::QuarantinedNotAlone) {
                 self.list_next(now);
             }
         }
@@ -187,10 +187,10 @@ impl<P> CrashHandler<'_, P> {
 
     /// Rolls the wave between two lone calls. Returns false once its time is up, or if it has no records.
     fn advance_slice(&mut self, now: Timestamp) -> bool {
-        if !self.guard.slices.delays_suspects() || self.guard.wave == Wave::Storing {
+        if !self.guard.slices.delays_quarantined() || self.guard.wave == Wave::Storing {
             return false;
         }
-        if self.next_suspect(false, |_| true).is_none() || self.keeps_crashing() {
+        if self.next_quarantined(false, |_| true).is_none() || self.keeps_crashing() {
             self.guard.slices.reset();
             return false;
         }
@@ -218,7 +218,7 @@ impl<P> CrashHandler<'_, P> {
     }
 
     /// Returns true if there were enough crashes to blame a record, and none was. The waves themselves may be the cause, as
-    /// through their memory. They get no more slices then, since each crash would add suspects and the search would never end.
+    /// through their memory. They get no more slices then, since each crash would add quarantined records and the search would never end.
     fn keeps_crashing(&mut self) -> bool {
         self.guard.has_culprit != Some(true)
             && self
@@ -228,11 +228,11 @@ impl<P> CrashHandler<'_, P> {
 
     /// Returns until when the calls in flight are waited for; `None` if the wave rolls on. It stops around each lone call.
     fn drain_until(&mut self, so_far: Option<Timestamp>, now: Timestamp) -> Option<Timestamp> {
-        let has_suspects = self.has_suspects();
+        let has_quarantined = self.has_quarantined();
         let must_drain = self.has_lone_call()
-            || (self.guard.has_culprit.is_some() && !has_suspects)
+            || (self.guard.has_culprit.is_some() && !has_quarantined)
             || self
-                .next_suspect(self.is_probe_due(now), |_| true)
+                .next_quarantined(self.is_probe_due(now), |_| true)
                 .is_some();
         let limit = self.routes.iter().filter_map(|route| route.max_call_time);
         must_drain.then(|| so_far.unwrap_or(now.after(limit.max().unwrap_or(Duration::ZERO))))
@@ -259,15 +259,15 @@ impl<P> CrashHandler<'_, P> {
         }
     }
 
-    /// Forgets the crashes once their suspects are settled, or calls have returned for long enough.
+    /// Forgets the crashes once their quarantined records are settled, or calls have returned for long enough.
     fn reset_if_over(&mut self, is_quiet: bool) {
-        let has_suspects = self.has_suspects();
+        let has_quarantined = self.has_quarantined();
         // Another record may crash the process at once, which must not undo what was found.
         let is_stored = is_quiet && !self.has_barrier();
         let has_culprit = self
             .guard
             .has_culprit
-            .take_if(|_| !has_suspects && is_stored);
+            .take_if(|_| !has_quarantined && is_stored);
         if has_culprit == Some(false) {
             self.guard.events.push(CrashEvent::NoCulprit);
         }
@@ -277,14 +277,15 @@ impl<P> CrashHandler<'_, P> {
         }
     }
 
-    /// Lists the next suspect for its lone call, or else refills the wave.
+    /// Lists the next quarantined record for its lone call, or else refills the wave.
     fn list_next(&mut self, now: Timestamp) {
         // A route that has ready lanes and no calls waits for a limit of its own, such as its circuit breaker.
         let can_start = |route: &Route<P>| route.queue.is_empty();
         let probe_at = self.guard.probe_at;
         // A lone record that waits for a rate limit must not lose its place.
         let has_lone = self.has_lone_call();
-        if let Some((slot, offset, crashes)) = self.next_suspect(self.is_probe_due(now), can_start)
+        if let Some((slot, offset, crashes)) =
+            self.next_quarantined(self.is_probe_due(now), can_start)
         {
             self.ledgers().for_each(PartitionLedger::clear_running);
             self.partitions[slot.index()].ledger.list_alone(offset);
@@ -297,7 +298,7 @@ impl<P> CrashHandler<'_, P> {
             alone.for_each(PartitionLedger::clear_running);
         } else {
             let has_probe =
-                self.guard.awaits_success && self.next_suspect(true, can_start).is_some();
+                self.guard.awaits_success && self.next_quarantined(true, can_start).is_some();
             self.guard.probe_at = has_probe.then(|| probe_at.unwrap_or(now.after(RECOVERY_TIME)));
             return;
         }
@@ -307,9 +308,9 @@ impl<P> CrashHandler<'_, P> {
         }
     }
 
-    /// Returns the waiting suspect with the most crashes, and their number. While a success is awaited, those that have
+    /// Returns the waiting quarantined record with the most crashes, and their number. While a success is awaited, those that have
     /// crashed alone run only as a probe, and each process chooses another.
-    fn next_suspect(
+    fn next_quarantined(
         &self,
         is_probe: bool,
         can_start: impl Fn(&Route<P>) -> bool,
@@ -318,10 +319,10 @@ impl<P> CrashHandler<'_, P> {
         let candidates = partitions
             .filter(|(_, its)| its.may_start() && can_start(&self.routes[its.route.index()]));
         let waiting = candidates.flat_map(|(slot, partition)| {
-            let suspects = partition.ledger.open_suspects();
-            suspects
+            let quarantined = partition.ledger.open_quarantined();
+            quarantined
                 .filter(|(offset, _)| partition.queue.awaiting_wave.contains_key(offset))
-                .map(move |(offset, suspect)| (slot, offset, suspect.crashes))
+                .map(move |(offset, record)| (slot, offset, record.crashes))
         });
         if is_probe && self.guard.awaits_success {
             let waiting: Vec<_> = waiting.collect();
@@ -354,7 +355,7 @@ impl<P> CrashHandler<'_, P> {
                         .filter(|offset| ledger.admits(**offset));
                     admitted.extend(running.filter_map(|offset| waiting.remove(offset)));
                 }
-                Admits::All | Admits::AllButSuspects => waiting.retain(|offset, index| {
+                Admits::All | Admits::AllButQuarantined => waiting.retain(|offset, index| {
                     admitted.extend(ledger.admits(*offset).then_some(*index));
                     !ledger.admits(*offset)
                 }),

@@ -103,7 +103,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let shape = self.route(route).config.shape;
         match shape {
             Shape::Pinned { .. } if self.route(route).is_sequential() => {
-                // A suspect has a low offset, and would always go first. So it rejoins only once the others have had a turn.
+                // A degraded lane has a low offset, and would always go first. So it rejoins only once the others have had a turn.
                 self.picker.release_to_sequence(route, now);
                 self.fill_sequentially(route, now);
                 while self.picker.release_to_sequence(route, now) {

@@ -8,19 +8,19 @@
 //! | retries | a failed lane ahead of a long queue, but for each, eight other lanes get a turn |
 //! | [`priority`] | with slow calls, the lanes of live partitions and then hot lanes, ahead of the queue |
 //! | continued lanes | a lane behind its own in-flight records, once per turn of the ready queue |
-//! | [`suspects`] | a lane that was rejected or has failed slowly, ahead of the queue but within a bulkhead |
+//! | [`degraded`] | a lane that was rejected or has failed slowly, ahead of the queue but within a bulkhead |
 //! | split batches | the lanes of one part, ahead of the queue, but in turn with batches of new records |
 //! | [`probes`] | a sample of the ready lanes, while the circuit breaker is half-open |
 //! | [`sequence`], [`merge`] | the lowest offset or timestamp, on a route with sequential dispatch |
 //!
 //! A chosen record starts unless [admission](super::admission) finds a blocker. Its lane then makes way for the next.
 
+pub(crate) mod degraded;
 mod filter;
 mod merge;
 pub(crate) mod priority;
 pub(crate) mod probes;
 pub(crate) mod sequence;
-pub(crate) mod suspects;
 
 use super::admission::{Candidate, TurnLimits, blocker};
 use super::queue::LaneQueue;
@@ -85,7 +85,7 @@ impl<P> Picker<'_, P> {
     pub(super) fn peek_lane(&mut self, route: RouteId, now: Timestamp) -> Option<LaneIndex> {
         self.peek(
             route,
-            self.routes[route.index()].resilience.separates_suspects(),
+            self.routes[route.index()].resilience.separates_degraded(),
             now,
         )
     }

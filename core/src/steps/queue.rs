@@ -11,7 +11,7 @@
 //! | one that ends at a time | the [`Retries`] timers | `Core::tick` |
 //! | `HoleMap` | its partition's wait list, by offset | a completion or commit that shortens the hole map |
 //! | `Wave` | its partition's wait list, by offset | the [crash guard](super::crash_guard) |
-//! | `Suspect` | one of its route's wait lists | the [picker](super::picker::suspects) |
+//! | `Degraded` | one of its route's wait lists | the [picker](super::picker::degraded) |
 //! | `Split` | its route's list of split lanes | the [batch](super::dispatch::batches) whose turn it is |
 //! | `TenantTurn` | its tenant's list | [`LaneQueue::front`] |
 //! | `Acks` | no list | a response to the lane's pipelined outputs |
@@ -122,7 +122,7 @@ impl<P> LaneQueue<'_, P> {
             LaneState::Blocked(Blocker::StartLimit) => {
                 queue.start_limited.retain(|waits| *waits != index);
             }
-            LaneState::Blocked(Blocker::Suspect(list)) => {
+            LaneState::Blocked(Blocker::Degraded(list)) => {
                 let list = self.routes[route.index()].resilience.waiting_mut(list);
                 list.retain(|waits| *waits != index);
             }
@@ -230,12 +230,12 @@ impl<P> LaneQueue<'_, P> {
                     .waiting
                     .front()
                     .is_some_and(|first| first.batch_limit != UNSPLIT);
-                // A suspect looks for the rest of its batch only in its wait list.
+                // A degraded lane looks for the rest of its batch only in its wait list.
                 let list = state
                     .wait_list(lane)
-                    .filter(|_| state.resilience.separates_suspects());
+                    .filter(|_| state.resilience.separates_degraded());
                 if is_split {
-                    lane.state = LaneState::Blocked(list.map_or(Blocker::Split, Blocker::Suspect));
+                    lane.state = LaneState::Blocked(list.map_or(Blocker::Split, Blocker::Degraded));
                     match list {
                         Some(list) => state.resilience.waiting_mut(list).push_back(*index),
                         None => state.batching.split_lanes.push_back(*index),
@@ -250,7 +250,7 @@ impl<P> LaneQueue<'_, P> {
     pub(super) fn set_aside(&mut self, route: RouteId, index: LaneIndex) {
         let (lane, state) = (self.lanes.get(index), &mut self.routes[route.index()]);
         let first = match lane.state {
-            LaneState::Blocked(Blocker::Suspect(list)) => {
+            LaneState::Blocked(Blocker::Degraded(list)) => {
                 state.resilience.waiting_mut(list).pop_front()
             }
             LaneState::Blocked(_) => state.batching.split_lanes.pop_front(),
@@ -263,7 +263,7 @@ impl<P> LaneQueue<'_, P> {
     pub(super) fn put_back(&mut self, route: RouteId, index: LaneIndex) {
         let (lane, state) = (self.lanes.get(index), &mut self.routes[route.index()]);
         match lane.state {
-            LaneState::Blocked(Blocker::Suspect(list)) => {
+            LaneState::Blocked(Blocker::Degraded(list)) => {
                 state.resilience.waiting_mut(list).push_front(index);
             }
             LaneState::Blocked(_) => state.batching.split_lanes.push_front(index),
@@ -295,7 +295,7 @@ impl<P> LaneQueue<'_, P> {
             (Blocker::HoleMap, _) => queue.blocked_by_map.extend(lane.front().zip(Some(index))),
             (Blocker::Wave, _) => queue.awaiting_wave.extend(lane.front().zip(Some(index))),
             (Blocker::StartLimit, _) => queue.start_limited.push(index),
-            (Blocker::Suspect(list), _) => {
+            (Blocker::Degraded(list), _) => {
                 let resilience = &mut self.routes[route.index()].resilience;
                 resilience.waiting_mut(list).push_back(index);
             }
@@ -383,7 +383,7 @@ impl<P> LaneQueue<'_, P> {
                 .resilience
                 .waiting_mut(list);
             list.retain(|index| {
-                self.lanes.get(*index).slot != slot || mutated(Mutant::RevokedSuspectsStay)
+                self.lanes.get(*index).slot != slot || mutated(Mutant::RevokedDegradedStay)
             });
         }
     }

@@ -35,7 +35,7 @@ impl LaneCounts {
             ) => self.retries += 1,
             LaneState::Blocked(Blocker::Postponed(_) | Blocker::Delay(_)) => self.delayed += 1,
             LaneState::Ready
-            | LaneState::Blocked(Blocker::Suspect(_) | Blocker::Split | Blocker::TenantTurn) => {
+            | LaneState::Blocked(Blocker::Degraded(_) | Blocker::Split | Blocker::TenantTurn) => {
                 self.retries_due += usize::from(lane.waiting.front().is_some_and(is_retry));
             }
             _ => {}

@@ -194,8 +194,8 @@ impl<P> WaitScanner<'_, P> {
             Blocker::DeadLetter | Blocker::Acks => WaitReason::Writes,
             Blocker::HoleMap => WaitReason::HoleMap,
             Blocker::Wave | Blocker::CrashSuspect(_) => WaitReason::CrashIsolation,
-            Blocker::Suspect(WaitList::Retry | WaitList::Rejected) => WaitReason::Overload,
-            Blocker::Suspect(WaitList::Slow | WaitList::Hanging) => WaitReason::Bulkhead,
+            Blocker::Degraded(WaitList::Retry | WaitList::Rejected) => WaitReason::Overload,
+            Blocker::Degraded(WaitList::Slow | WaitList::Hanging) => WaitReason::Bulkhead,
             Blocker::Split => self
                 .reason_of_last_call(lane, partition)
                 .unwrap_or(WaitReason::Retry),

@@ -5,8 +5,8 @@
 //! |---|---|
 //! | the first | runs normally |
 //! | the second in a row | starts records in *waves*: it stores the offsets of the next records before they run |
-//! | in a wave | runs each record of that wave, a *suspect*, alone. Waves of other records get [equal time](super::time_slices) |
-//! | during a lone call | runs that suspect alone again. After the third such crash it is *blamed*: given up without a call |
+//! | in a wave | runs each record of that wave, a *quarantined record*, alone. Waves of other records get [equal time](super::time_slices) |
+//! | during a lone call | runs that quarantined record alone again. After the third such crash it is *blamed*: given up without a call |
 //!
 //! This module has the state that all partitions share.
 
@@ -37,15 +37,15 @@ pub(crate) struct CrashGuard<P> {
     pub(crate) mark_blamed: fn(P, i64) -> P,
     pub(crate) wave: Wave,
     pub(crate) slices: TimeSlices,
-    /// True while some partition has crashes or suspects.
+    /// True while some partition has crashes or quarantined records.
     pub(crate) is_active: bool,
     /// True if the next tick should check whether a wave can begin or end.
     pub(crate) needs_review: bool,
     /// True if a record was blamed, and no call has succeeded since. Every call may crash then, whatever its record.
     pub(crate) awaits_success: bool,
-    /// When a suspect runs although no call has succeeded, since nothing else can.
+    /// When a quarantined record runs although no call has succeeded, since nothing else can.
     pub(crate) probe_at: Option<Timestamp>,
-    /// Set once a suspect has run alone or was blamed, to whether any was blamed.
+    /// Set once a quarantined record has run alone or was blamed, to whether any was blamed.
     pub(crate) has_culprit: Option<bool>,
     /// When the first and the last call returned since the last crash or lone call.
     pub(crate) calls: Option<(Timestamp, Timestamp)>,

@@ -21,7 +21,7 @@ pub(crate) const CRASHES_OF_SEARCH: u32 = CRASHES_OF_LOOP + 1 + CRASHES_OF_CULPR
 /// The max number of records in a wave.
 const MAX_WAVE: usize = 128;
 
-/// The max number of suspects. At three bytes each, they fit into the rider that is guaranteed by default. A crash makes each
+/// The max number of quarantined records. At three bytes each, they fit into the rider that is guaranteed by default. A crash makes each
 /// running record one, so they count too.
 const MAX_SUSPECTS: usize = 224;
 
@@ -30,7 +30,7 @@ const MAX_SUSPECTS: usize = 224;
 pub(crate) enum Admits {
     #[default]
     All,
-    AllButSuspects,
+    AllButQuarantined,
     /// Those that the stored marks have as running.
     Wave,
     None,
@@ -79,18 +79,18 @@ impl PartitionLedger {
         let (running, was_alone) = (std::mem::take(&mut marks.running), marks.is_alone);
         marks.is_alone = false;
         marks.crashes = marks.crashes.saturating_add(has_crashed.into());
-        let is_suspected = has_crashed && !mutated(Mutant::WaveNotSuspected);
+        let is_quarantined = has_crashed && !mutated(Mutant::WaveNotQuarantined);
         // Until a call has succeeded, a crash may have nothing to do with its record.
         let max_crashes = if marks.awaits_success {
             1
         } else {
             CRASHES_OF_CULPRIT
         };
-        for offset in running.into_iter().filter(|_| is_suspected) {
+        for offset in running.into_iter().filter(|_| is_quarantined) {
             if was_alone || marks.suspects.len() < MAX_SUSPECTS {
-                let suspect = marks.suspects.entry(offset).or_default();
-                let crashes = max_crashes.min(suspect.crashes + u8::from(was_alone));
-                suspect.crashes = suspect.crashes.max(crashes);
+                let record = marks.suspects.entry(offset).or_default();
+                let crashes = max_crashes.min(record.crashes + u8::from(was_alone));
+                record.crashes = record.crashes.max(crashes);
             }
         }
         (self.marks, self.takeover_end) = (marks, None);
@@ -113,7 +113,7 @@ impl PartitionLedger {
     pub(crate) fn admits(&self, offset: Offset) -> bool {
         match self.admits {
             Admits::All => true,
-            Admits::AllButSuspects => !self.marks.suspects.contains_key(&offset),
+            Admits::AllButQuarantined => !self.marks.suspects.contains_key(&offset),
             Admits::Wave => self
                 .running
                 .get(&offset)
@@ -122,14 +122,14 @@ impl PartitionLedger {
         }
     }
 
-    /// Returns the suspects that are not blamed.
-    pub(crate) fn open_suspects(&self) -> impl Iterator<Item = (Offset, Suspect)> {
-        let suspects = self.marks.suspects.iter();
-        suspects.filter_map(|(offset, its)| (!its.is_blamed).then_some((*offset, *its)))
+    /// Returns the quarantined records that are not blamed.
+    pub(crate) fn open_quarantined(&self) -> impl Iterator<Item = (Offset, Suspect)> {
+        let quarantined = self.marks.suspects.iter();
+        quarantined.filter_map(|(offset, its)| (!its.is_blamed).then_some((*offset, *its)))
     }
 
     pub(crate) fn is_in_crash_loop(&self) -> bool {
-        self.marks.crashes >= CRASHES_OF_LOOP || self.open_suspects().next().is_some()
+        self.marks.crashes >= CRASHES_OF_LOOP || self.open_quarantined().next().is_some()
     }
 
     /// Returns true if the record is marked as running.
@@ -144,7 +144,7 @@ impl PartitionLedger {
             .filter_map(|(offset, its)| Some((*offset, its.lane?)))
     }
 
-    /// Returns true if the record is neither in the wave nor a suspect.
+    /// Returns true if the record is neither in the wave nor quarantined.
     pub(crate) fn may_list(&self, offset: Offset) -> bool {
         !self.lists(offset) && !self.marks.suspects.contains_key(&offset)
     }
@@ -156,7 +156,7 @@ impl PartitionLedger {
             .clamp(1, MAX_WAVE)
     }
 
-    /// Returns true if a crash in a wave could add no suspect.
+    /// Returns true if a crash in a wave could add no quarantined record.
     pub(crate) fn is_full(&self) -> bool {
         self.marks.suspects.len() >= MAX_SUSPECTS
     }
@@ -179,13 +179,13 @@ impl PartitionLedger {
         true
     }
 
-    /// Takes a record out of the wave. That needs no commit: a crash only makes a record too many a suspect.
+    /// Takes a record out of the wave. That needs no commit: a crash only quarantines one record too many.
     pub(crate) fn unlist(&mut self, offset: Offset) {
         self.running.remove(&offset);
         self.marks.running.remove(&offset);
     }
 
-    /// Marks a suspect as the only running record.
+    /// Marks a quarantined record as the only running record.
     pub(crate) fn list_alone(&mut self, offset: Offset) {
         self.clear_running();
         self.mark_running(offset, None);
@@ -236,22 +236,22 @@ impl PartitionLedger {
         }
     }
 
-    /// Forgets the crashes, and the suspects that are not blamed.
+    /// Forgets the crashes, and the quarantined records that are not blamed.
     pub(crate) fn reset(&mut self) {
         if self.marks.crashes > 0 || self.is_in_crash_loop() {
             self.marks.crashes = 0;
-            self.marks.suspects.retain(|_, suspect| suspect.is_blamed);
+            self.marks.suspects.retain(|_, record| record.is_blamed);
             self.record_awaited_change();
         }
     }
 
     /// Gives a blamed record one more lone call. Returns false if it is not blamed.
     pub(crate) fn pardon(&mut self, offset: Offset) -> bool {
-        let suspect = self.marks.suspects.get_mut(&offset);
-        let Some(suspect) = suspect.filter(|suspect| suspect.is_blamed) else {
+        let record = self.marks.suspects.get_mut(&offset);
+        let Some(record) = record.filter(|record| record.is_blamed) else {
             return false;
         };
-        (suspect.crashes, suspect.is_blamed) = (CRASHES_OF_CULPRIT - 1, false);
+        (record.crashes, record.is_blamed) = (CRASHES_OF_CULPRIT - 1, false);
         self.record_change();
         true
     }

@@ -1,4 +1,4 @@
-//! Divides the time equally between the suspects' lone calls and waves of other records.
+//! Divides the time equally between the quarantined records' lone calls and waves of other records.
 //!
 //! ```text
 //!     Idle -> Lone -> Waves -> Draining -> Lone or Idle
@@ -17,11 +17,11 @@ enum Slice {
     Lone {
         since: Timestamp,
     },
-    /// Waves roll although suspects wait.
+    /// Waves roll although quarantined records wait.
     Waves {
         until: Timestamp,
     },
-    /// The next suspect waits for the records that are listed.
+    /// The next quarantined record waits for the records that are listed.
     Draining {
         since: Timestamp,
     },
@@ -75,7 +75,7 @@ impl TimeSlices {
     }
 
     /// Returns true during the waves' slice, and while they drain.
-    pub(crate) fn delays_suspects(&self) -> bool {
+    pub(crate) fn delays_quarantined(&self) -> bool {
         matches!(self.current, Slice::Waves { .. } | Slice::Draining { .. })
     }
 

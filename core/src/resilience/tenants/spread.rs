@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::TenantId;
 use crate::base::Timestamp;
-use crate::resilience::suspects::history::MEMORY;
+use crate::resilience::degraded::history::MEMORY;
 
 /// Trouble is route-wide if it begins for this many tenants at once. Any number may be in trouble from before.
 const MIN_ONSETS: usize = 4;

@@ -11,8 +11,8 @@ use super::TenantId;
 use crate::base::{CircuitState, LaneId, Mutant, TaskRef, TenantHealth, Timestamp, mutated};
 use crate::resilience::circuit::Circuit;
 use crate::resilience::circuit::detector::Attempt;
+use crate::resilience::degraded::history::{MEMORY, SLOW_FAILURE};
 use crate::resilience::outage::Outage;
-use crate::resilience::suspects::history::{MEMORY, SLOW_FAILURE};
 
 /// The number of lanes that show that trouble is the tenant's, and not a key's.
 const MIN_LANES: usize = 5;

@@ -37,7 +37,7 @@ pub(crate) enum Blocker {
     /// The crash guard does not admit it, or not before the next wave.
     Wave,
     /// Its lane was rejected or has failed slowly, and waits for its turn in this list.
-    Suspect(WaitList),
+    Degraded(WaitList),
     /// Its batch was split, and it waits for the turn of its part.
     Split,
     /// Only its tenant's turn is missing.

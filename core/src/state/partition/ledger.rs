@@ -40,8 +40,8 @@ impl<P> Partition<P> {
 
     fn retain_failures(&mut self, is_kept: impl Fn(Offset) -> bool) {
         self.attempts.retain(&is_kept);
-        let suspects = &mut self.ledger.marks.suspects;
-        suspects.retain(|offset, _| is_kept(*offset));
+        let quarantined = &mut self.ledger.marks.suspects;
+        quarantined.retain(|offset, _| is_kept(*offset));
     }
 
     /// Records that attempts have changed, if they are stored.

@@ -21,8 +21,8 @@ const LOOKAHEAD_TIME: Duration = Duration::from_millis(100);
 /// Returns the size of a route's wave at which it is refilled, and the size to which it is.
 fn watermarks<P>(route: &Route<P>, slices: &TimeSlices) -> (usize, usize) {
     let running = route.max_running_records();
-    // A new process underestimates its call time, and lone calls correct that slowly. It would fill the ledger with suspects.
-    let calls = match route.service.is_measured() && !slices.delays_suspects() {
+    // A new process underestimates its call time, and lone calls correct that slowly. It would fill the ledger with quarantined records.
+    let calls = match route.service.is_measured() && !slices.delays_quarantined() {
         true => route
             .service
             .attempts_within(LOOKAHEAD_TIME * route.concurrency()),
@@ -44,7 +44,7 @@ fn is_moving<P>(lane: &Lane<P>, partition: &Partition<P>) -> bool {
             .is_some_and(|first| partition.ledger.lists(first)),
         LaneState::Ready
         | LaneState::Blocked(
-            Blocker::TenantTurn | Blocker::Suspect(_) | Blocker::Split | Blocker::Acks,
+            Blocker::TenantTurn | Blocker::Degraded(_) | Blocker::Split | Blocker::Acks,
         ) => true,
         LaneState::Unqueued | LaneState::Blocked(_) => false,
     }
@@ -89,7 +89,7 @@ impl<P> CrashHandler<'_, P> {
     fn slots_of(&self, route: RouteId) -> Vec<PartitionSlot> {
         let partitions = PartitionSlot::range(self.partitions.len()).zip(&*self.partitions);
         let own = partitions.filter(|(_, its)| {
-            its.route == route && its.may_start() && !self.yields_to_suspects(its)
+            its.route == route && its.may_start() && !self.yields_to_quarantined(its)
         });
         let mut slots = Vec::from_iter(own.map(|(slot, _)| slot));
         let first = self.guard.waves % slots.len().max(1);
@@ -98,16 +98,17 @@ impl<P> CrashHandler<'_, P> {
     }
 
     /// Returns true if a partition lists no more records before the next lone call.
-    fn yields_to_suspects(&self, partition: &Partition<P>) -> bool {
+    fn yields_to_quarantined(&self, partition: &Partition<P>) -> bool {
         let (slices, ledger) = (&self.guard.slices, &partition.ledger);
         if slices.waves_until().is_some() {
-            // No record of a sequence may overtake a suspect.
+            // No record of a sequence may overtake a quarantined record.
             let is_sequential = self.routes[partition.route.index()].is_sequential();
-            return ledger.is_full() || (is_sequential && ledger.open_suspects().next().is_some());
+            return ledger.is_full()
+                || (is_sequential && ledger.open_quarantined().next().is_some());
         }
         // A route under a rate limit is quiet between its calls, and would never drain if it were refilled then.
         let is_own = |its: &Route<P>| std::ptr::eq(its, &self.routes[partition.route.index()]);
-        slices.delays_suspects() && self.next_suspect(false, is_own).is_some()
+        slices.delays_quarantined() && self.next_quarantined(false, is_own).is_some()
     }
 
     fn listed_lanes(&self, slots: &[PartitionSlot]) -> BTreeSet<(PartitionSlot, LaneId)> {
@@ -168,7 +169,7 @@ impl<P> CrashHandler<'_, P> {
                 .iter()
                 .flat_map(|index| &self.lanes.get(*index).waiting);
             let offsets = waiting.map(|waiting| waiting.task.at.offset);
-            let before_suspects =
+            let before_quarantined =
                 offsets.take_while(|offset| !ledger.marks.suspects.contains_key(offset));
             // A lane's share leaves places for lanes that have yet to come.
             let of_partition = lanes
@@ -178,7 +179,7 @@ impl<P> CrashHandler<'_, P> {
                 .div_ceil(lanes.len())
                 .min(ledger.places() * 3 / 4 / of_partition);
             let ranked = (0..share)
-                .zip(before_suspects)
+                .zip(before_quarantined)
                 .filter(|(_, offset)| ledger.may_list(*offset));
             records.extend(ranked.map(|(rank, offset)| (rank, slot, offset, id)));
         }

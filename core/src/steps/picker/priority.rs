@@ -230,7 +230,7 @@ impl<P> Picker<'_, P> {
         }
     }
 
-    /// Returns true if a lane can start now, and is no retry or suspect: the queue limits the turns of those.
+    /// Returns true if a lane can start now, and is no retry or crash suspect: the queue limits the turns of those.
     fn may_pass(&mut self, index: LaneIndex, fits: Fits<'_, P>, now: Timestamp) -> bool {
         let lane = self.lanes.get(index);
         let partition = &self.partitions[lane.slot.index()];

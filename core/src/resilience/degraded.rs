@@ -1,9 +1,9 @@
-//! Suspect lanes: keeps the keys that are rejected or hang from slowing down the others.
+//! Degraded lanes: keeps the keys that are rejected or hang from slowing down the others.
 //!
 //! ```text
 //!                .--> `history`: what happened to this lane lately? --> its `WaitList`
 //!   a result ----+--> `attribution`: does a rejection count against the route's limit?
-//!                '--> `bulkhead`: may another suspect start?
+//!                '--> `bulkhead`: may another degraded lane start?
 //! ```
 //!
 //! Nothing is tracked until a call is rejected or fails slowly, and all is forgotten a minute after the last one.
@@ -104,7 +104,7 @@ impl LaneResult {
 /// Where a lane with a bad history waits instead of the ready queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitList {
-    /// It was rejected once, or only in batches. It is no suspect, and goes ahead of the ready queue.
+    /// It was rejected once, or only in batches. It is not degraded, and goes ahead of the ready queue.
     Retry,
     /// It was rejected twice in a row.
     Rejected,
@@ -121,7 +121,7 @@ impl WaitList {
 
 /// The lanes of one route that are in trouble.
 #[derive(Debug, Default)]
-pub(crate) struct Suspects {
+pub(crate) struct DegradedLanes {
     histories: Histories,
     attribution: Attribution,
     bulkhead: Bulkhead,
@@ -134,7 +134,7 @@ pub(crate) struct Suspects {
     success_time: Duration,
 }
 
-impl Suspects {
+impl DegradedLanes {
     /// Returns true if lanes are tracked. Most routes never get there.
     #[inline]
     pub(crate) fn is_active(&self) -> bool {
@@ -170,11 +170,11 @@ impl Suspects {
     }
 
     /// Returns the number of lanes that wait for the bulkhead.
-    pub(crate) fn waiting_suspects(&self) -> usize {
+    pub(crate) fn waiting_degraded(&self) -> usize {
         self.waiting_lanes() - self.list(WaitList::Retry).len()
     }
 
-    /// Returns the suspects whose calls count against the bulkhead.
+    /// Returns the degraded lanes whose calls count against the bulkhead.
     pub(crate) fn in_flight(&self) -> impl Iterator<Item = LaneId> {
         self.bulkhead.in_flight()
     }
@@ -188,7 +188,7 @@ impl Suspects {
         }
     }
 
-    /// Returns when a rejected suspect may start without another event.
+    /// Returns when a rejected lane may start without another event.
     pub(crate) fn deadline(&self) -> Timestamp {
         match self.list(WaitList::Rejected).is_empty() {
             true => Timestamp::NEVER,

@@ -9,7 +9,7 @@ use crate::base::{Exhausted, LaneId, RetryPolicy, TaskRef, Timestamp};
 /// How long a rejection, a slow failure or a success between rejections is remembered.
 pub(crate) const MEMORY: Duration = Duration::from_secs(60);
 
-/// A failure that takes this long makes its lane a suspect.
+/// A failure that takes this long makes its lane degraded.
 pub(crate) const SLOW_FAILURE: Duration = Duration::from_secs(1);
 
 /// The max number of lanes in each of the table's two generations: about 6 MB together.
@@ -63,7 +63,7 @@ pub(crate) struct History {
     slow_failures: u8,
     batching: Batching,
     /// True if the lane has been rejected twice in a row before its latest success.
-    was_suspect: bool,
+    was_degraded: bool,
     /// The route's totals after the latest rejection.
     pub(super) totals: RouteTotals,
     /// The latest rejection that was not of a whole batch.
@@ -109,9 +109,9 @@ impl History {
             }
     }
 
-    /// Returns true if the lane has been a suspect recently, and has succeeded since.
+    /// Returns true if the lane has been degraded recently, and has succeeded since.
     fn is_over_quota(self, now: Timestamp) -> bool {
-        self.was_suspect && is_recent(self.rejected_at, now)
+        self.was_degraded && is_recent(self.rejected_at, now)
     }
 
     /// Returns true if the latest result was that of a whole batch, and may well be another key's fault.
@@ -173,7 +173,7 @@ impl History {
             CallResult::Success => Self {
                 rejected_at: self.rejected_at,
                 succeeded_at: Some(now),
-                was_suspect: self.was_suspect || (self.rejections > 1 && !self.may_be_outage),
+                was_degraded: self.was_degraded || (self.rejections > 1 && !self.may_be_outage),
                 ..Self::default()
             },
             // The retry policy takes over, and splits a batch.

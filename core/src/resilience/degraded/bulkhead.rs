@@ -1,12 +1,12 @@
-//! The bulkhead: how much of a route's capacity its suspects may use.
+//! The bulkhead: how much of a route's capacity its degraded lanes may use.
 //!
-//! | suspects that | get |
+//! | degraded lanes that | get |
 //! |---|---|
 //! | are rejected | a retry budget, which successes refill |
 //! | fail slowly | half of the workers. While no other lane is ready, more if they succeed or if nothing else does |
 //! | keep failing slowly | a sixteenth of the workers' time while other lanes have a backlog |
 //!
-//! Suspects and other ready lanes take turns, so neither starves.
+//! Degraded lanes and other ready lanes take turns, so neither starves.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use std::time::Duration;
 use super::{CallResult, WaitList};
 use crate::base::{LaneId, Timestamp};
 
-/// The rejections of suspects that each success pays for, and those that each second pays for. One per worker can be
+/// The rejections of degraded lanes that each success pays for, and those that each second pays for. One per worker can be
 /// saved up.
 const RETRY_BUDGET: (f64, f64) = (0.08, 0.5);
 
 /// Other lanes have a backlog if some were ready at each dispatch for this long.
 const BACKLOG_TIME: Duration = Duration::from_secs(1);
 
-/// Beside a backlog, hanging suspects get one in this many workers.
+/// Beside a backlog, hanging lanes get one in this many workers.
 const WORKERS_PER_HANGING_CALL: u32 = 16;
 
 /// Spaces out the starts of one wait list while its calls hang.
@@ -41,13 +41,13 @@ pub(super) struct Bulkhead {
     slow_calls: u32,
     /// How many may, if that is more than half of the workers and no other lane is ready.
     raised_cap: u32,
-    /// True if the latest slow suspect has succeeded.
+    /// True if the latest slow lane has succeeded.
     are_recovering: bool,
     /// By wait list. They apply only beside a backlog.
     start_rates: [StartRate; WaitList::ALL.len()],
     /// Since when other lanes have been ready.
     demand_since: Option<Timestamp>,
-    /// True if the latest start was a suspect's.
+    /// True if the latest start was a degraded lane's.
     has_had_turn: bool,
     /// The used part of the retry budget at `refilled_at`.
     spent: f64,
@@ -94,7 +94,7 @@ impl Bulkhead {
         self.demand_since.is_some()
     }
 
-    /// Returns true if a suspect from this list may start. One that has only failed in a batch is probably healthy.
+    /// Returns true if a degraded lane from this list may start. One that has only failed in a batch is probably healthy.
     pub(super) fn admits(&self, list: WaitList, is_from_batch: bool, now: Timestamp) -> bool {
         let others_are_ready = self.others_are_ready();
         let has_backlog = self
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn suspects_take_turns_with_ready_lanes() {
+    fn degraded_lanes_take_turns_with_ready_lanes() {
         let now = Timestamp::ZERO;
         for list in [WaitList::Rejected, WaitList::Slow, WaitList::Hanging] {
             for others_are_ready in [true, false] {

@@ -1,4 +1,4 @@
-//! Chooses between the ready queue and the wait lists of [suspects](crate::resilience) and of
+//! Chooses between the ready queue and the wait lists of [degraded lanes](crate::resilience) and of
 //! [split batches](crate::state::route::batching), and keeps them apart in batches.
 
 use super::Picker;
@@ -39,7 +39,7 @@ impl<P> Picker<'_, P> {
         list.is_some_and(|list| self.queue().release(route, list).is_some())
     }
 
-    /// Lets a suspect rejoin its sequence, if it is its turn and the one before has started. Returns true if one did.
+    /// Lets a degraded lane rejoin its sequence, if it is its turn and the one before has started. Returns true if one did.
     pub(crate) fn release_to_sequence(&mut self, route: RouteId, now: Timestamp) -> bool {
         let state = &self.routes[route.index()];
         let is_pending = |index| {
@@ -48,7 +48,7 @@ impl<P> Picker<'_, P> {
                 && self.partitions[lane.slot.index()].may_start()
                 && state.wait_list(lane).is_some()
         };
-        if !state.resilience.separates_suspects() || state.queue.released().is_some_and(is_pending)
+        if !state.resilience.separates_degraded() || state.queue.released().is_some_and(is_pending)
         {
             return false;
         }
@@ -85,7 +85,7 @@ impl<P> Picker<'_, P> {
         let (id, tenant) = (self.lanes.get(first).id, self.lanes.get(first).tenant);
         let partner = state
             .resilience
-            .separates_suspects()
+            .separates_degraded()
             .then(|| state.resilience.batch_partner(id, now));
         let max = state.config.batch.map_or(0, |batch| {
             batch.max_records.saturating_mul(PASSED_LANES_PER_RECORD)
@@ -136,7 +136,7 @@ impl<P> Picker<'_, P> {
         let state = &self.routes[route.index()];
         let policy = &state.resilience;
         let runs_alone = |policy: &Resilience, lane: &Lane<P>| {
-            policy.separates_suspects() && policy.runs_alone(lane.id, now)
+            policy.separates_degraded() && policy.runs_alone(lane.id, now)
         };
         let is_alike = |index: &LaneIndex| {
             let next = self.lanes.get(*index);
@@ -145,7 +145,7 @@ impl<P> Picker<'_, P> {
                 .is_some_and(|its| its.batch_limit == limit)
                 && !runs_alone(policy, next)
         };
-        let partner = match policy.separates_suspects() {
+        let partner = match policy.separates_degraded() {
             true => policy.batch_partner(self.lanes.get(first).id, now)?,
             false => BatchPartner::Ready,
         };
