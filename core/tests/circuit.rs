@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::support::{Fixture, at, batches, pinned, pool};
 use keyway_core::{
     BatchConfig, CircuitPolicy, CircuitState, CoreConfig, Exhausted, PartitionSlot, RetryPolicy,
-    Shape, Verdict,
+    RouteSetup, Setup, Shape, Verdict,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -30,7 +30,18 @@ fn with_circuit(mut config: CoreConfig) -> Fixture {
         exhausted: Exhausted::Skip,
         ..RetryPolicy::fixed(SECOND)
     };
-    Fixture::new(config)
+    // As in the engine, an open time that the user has chosen is not cut short.
+    let route = RouteSetup {
+        has_early_probes: false,
+        ..RouteSetup::default()
+    };
+    Fixture::with_setup(
+        config,
+        Setup {
+            routes: vec![route],
+            ..Setup::default()
+        },
+    )
 }
 
 fn keys(offsets: std::ops::Range<i64>) -> Vec<(i64, String)> {

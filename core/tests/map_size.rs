@@ -19,6 +19,7 @@ fn limits_with_threshold(threshold: usize) -> Limits {
 /// Returns a fixture in which every second of the first `count` records is done, so that the map has many holes.
 fn fixture_with_holes(config: keyway_core::CoreConfig, count: i64) -> Fixture {
     let mut fixture = Fixture::new(config);
+    fixture.core.set_map_format(MapFormat::Java);
     fixture.commit_first_record();
     fixture.arrive(&records(&keys(count as usize), 1));
     for offset in (2..=count).step_by(2) {
@@ -82,6 +83,7 @@ fn oversized_map_is_stripped_and_counted() {
     config.limits = Limits::new(8, ThresholdRatio::default());
     let holes: Vec<i64> = (0..40).step_by(2).collect();
     let mut fixture = Fixture::with_gate(config, keyway_core::OpenGate, 1);
+    fixture.core.set_map_format(MapFormat::Java);
     fixture.assign(0, Some(0), Some(map(0, 39, &holes)));
     fixture.arrive(&records(&keys(1), 0));
     fixture.done(&[0]);
@@ -97,6 +99,7 @@ fn compacted_holes_block_nothing() {
     config.limits = limits_with_threshold(8);
     let holes: Vec<i64> = (0..40).step_by(2).collect();
     let mut fixture = Fixture::with_gate(config, keyway_core::OpenGate, 1);
+    fixture.core.set_map_format(MapFormat::Java);
     fixture.assign(0, Some(0), Some(map(0, 39, &holes)));
     assert!(fixture.is_blocked_by_map());
     // Compaction removed the records in the holes. The first remaining record is above the hole map, and no running
@@ -196,6 +199,7 @@ fn log_gaps_do_not_unblock_higher_offsets() {
     let mut config = pool(64);
     config.limits = limits_with_threshold(8);
     let mut fixture = Fixture::new(config);
+    fixture.core.set_map_format(MapFormat::Java);
     fixture.commit_first_record();
     let every_other: Vec<(i64, String)> =
         (0..80).map(|n| (2 * n + 2, format!("key-{n}"))).collect();

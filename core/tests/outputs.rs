@@ -212,6 +212,8 @@ fn revoke_and_stop_wait_for_outputs() {
     assert_eq!(fixture.core.load(), (0, 0));
 
     fixture.assign(0, Some(2), None);
+    // A backoff outlasts its assignment.
+    fixture.advance_clock(crate::support::RETRY_DELAY);
     fixture.arrive(&[(2, "b")]);
     fixture.with(|core, _| core.begin_stop());
     fixture.send(&[2], 100);
@@ -277,6 +279,8 @@ fn revokes_with_outputs_leak_nothing() {
         assert_eq!(fixture.core.load(), (0, 0), "round {round}");
         assert!(fixture.core.is_all_quiet());
         fixture.assign(0, Some(0), None);
+        // A backoff outlasts its assignment.
+        fixture.advance_clock(crate::support::RETRY_DELAY);
     }
     assert_eq!(fixture.core.status().lanes, 0);
     fixture.arrive(&[(0, "a")]);

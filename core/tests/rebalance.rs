@@ -114,7 +114,7 @@ fn stale_records_are_dropped() {
 
 #[test]
 fn stale_retry_does_not_delay_new_assignment() {
-    let mut fixture = Fixture::new(pinned(1));
+    let mut fixture = Fixture::without_setup(pinned(1));
     fixture.arrive(&[(0, "a")]);
     fixture.fail(&[0]);
     fixture.with(|core, _| core.revoked(SLOT));
@@ -147,6 +147,8 @@ fn repeated_revokes_leak_nothing() {
     let mut fixture = Fixture::with_partitions(pinned(3), 2);
     fixture.attempt_duration = SLOW_ATTEMPT * 2;
     for round in 0..1_000_i64 {
+        // A backoff outlasts its assignment.
+        fixture.advance_clock(RETRY_DELAY);
         fixture.arrive_at(0, &[(0, "a"), (1, "b"), (2, "a"), (3, "c")]);
         let running = fixture.running();
         match round % 4 {

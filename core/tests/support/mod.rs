@@ -89,7 +89,7 @@ pub(crate) struct Fixture<G: Gate<u64> = OpenGate> {
 }
 
 impl Fixture {
-    /// Returns a fixture with one partition, and a core that is set up as the engine's.
+    /// Returns a fixture with one partition, and other settings than the engine's defaults.
     pub(crate) fn with_setup(config: CoreConfig, setup: Setup<u64>) -> Self {
         let mut fixture = Self::unassigned(config, setup, 1);
         fixture.assign(0, Some(0), None);
@@ -100,6 +100,15 @@ impl Fixture {
         let leases = Arc::new(Leases::default());
         let core = Core::with_setup(config, setup, Arc::clone(&leases), OpenGate);
         Self::with_core(core, leases, partitions)
+    }
+
+    /// Like [`Fixture::new`], with the released constructor, which writes Java's maps, forgets attempts at a revoke, and lacks
+    /// the rules for outages.
+    pub(crate) fn without_setup(config: CoreConfig) -> Self {
+        let leases = Arc::new(Leases::default());
+        let mut fixture = Self::with_core(Core::new(config, Arc::clone(&leases)), leases, 1);
+        fixture.assign(0, Some(0), None);
+        fixture
     }
 
     /// Returns a member with one partition, assigned at offset 0.
@@ -119,7 +128,7 @@ impl Fixture {
 impl<G: Gate<u64>> Fixture<G> {
     pub(crate) fn with_gate(config: CoreConfig, gate: G, partitions: u32) -> Self {
         let leases = Arc::new(Leases::default());
-        let core = Core::with_gate(config, Arc::clone(&leases), gate);
+        let core = Core::with_setup(config, Setup::default(), Arc::clone(&leases), gate);
         Self::with_core(core, leases, partitions)
     }
 
