@@ -8,7 +8,8 @@ use keyway::{CommitMode, Ordering, Outcome, Record, StartAt};
 
 use super::cluster::TestRecord;
 use super::world::{
-    Gate, SECOND, attempted_offsets, base_builder, committed_offset, engine, with_handler,
+    EitherHandler, Gate, SECOND, attempted_offsets, base_builder, committed_offset, engine,
+    with_handler,
 };
 
 // ---- commits ----
@@ -40,7 +41,7 @@ fn synchronous_commit_is_immediate() {
     let mut engine = engine(
         base_builder()
             .commit_mode(CommitMode::Synchronous)
-            .handler(|_: &Record| ()),
+            .either_handler(|_: &Record| ()),
     );
     engine.feed("t", 0, "k", "v").run();
     assert_eq!(
@@ -58,7 +59,7 @@ fn oversized_hole_map_blocks_later_records() {
         .ordering(Ordering::Unordered)
         .metadata_limit(24)
         .concurrency(1);
-    let mut engine = engine(builder.handler(move |record: &Record| {
+    let mut engine = engine(builder.either_handler(move |record: &Record| {
         match record.offset() % 2 == 0 && recovered_flag.load(Atomic::Relaxed) == 0 {
             true => Err("records at even offsets are stuck"),
             false => Ok(()),
@@ -91,7 +92,7 @@ fn oversized_hole_map_blocks_later_records() {
 #[cfg(not(on_broker))] // In-memory only: the test revokes or loses partitions on demand.
 #[test]
 fn revoke_commits_and_reassignment_resumes() {
-    let mut engine = engine(base_builder().commit_interval(60 * SECOND).handler(
+    let mut engine = engine(base_builder().commit_interval(60 * SECOND).either_handler(
         |record: &Record| match (record.offset(), record.attempt()) {
             (1, 1) => Err("once"),
             _ => Ok(()),
@@ -219,7 +220,7 @@ fn lost_partition_is_not_committed() {
     let mut engine = engine(
         base_builder()
             .commit_interval(60 * SECOND)
-            .handler(|_: &Record| ()),
+            .either_handler(|_: &Record| ()),
     );
     engine.feed("t", 0, "k", "v").run();
     let before = engine.committed("t", 0);
@@ -237,7 +238,11 @@ fn start_at_applies_without_commit() {
         (StartAt::Latest, vec![2]),
         (StartAt::Timestamp(20), vec![1, 2]),
     ] {
-        let mut engine = engine(base_builder().start_at(start).handler(|_: &Record| ()));
+        let mut engine = engine(
+            base_builder()
+                .start_at(start)
+                .either_handler(|_: &Record| ()),
+        );
         engine.assign("t", 0);
         engine.lose("t", 0);
         for time in [10, 20] {

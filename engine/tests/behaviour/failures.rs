@@ -11,7 +11,7 @@ use keyway::{
 
 use super::cluster::TestEngine;
 use super::world::{
-    SECOND, attempted_offsets, base_builder, committed_offset, engine, with_handler,
+    EitherHandler, SECOND, attempted_offsets, base_builder, committed_offset, engine, with_handler,
 };
 
 /// The maximum delay, ten years. Longer delays are clamped to it.
@@ -22,7 +22,7 @@ const MAX_DELAY: Duration = Duration::from_secs(10 * 366 * 24 * 3_600);
 #[cfg(not(on_broker))] // Test clock only: the test asserts exact times.
 #[test]
 fn retry_runs_when_due_and_blocks_its_key() {
-    let mut engine = engine(base_builder().retry_delay(5 * SECOND).handler(
+    let mut engine = engine(base_builder().retry_delay(5 * SECOND).either_handler(
         |record: &Record| match (record.offset(), record.attempt()) {
             (0, 1 | 2) => Err("not yet"),
             _ => Ok(()),
@@ -86,9 +86,12 @@ fn huge_retry_delay_is_clamped() {
         _ => Outcome::Done,
     };
     for (name, builder) in [
-        ("a failure", base_builder().handler(max_delay)),
-        ("an outcome", base_builder().handler(outcome)),
-        ("an outcome without a reason", base_builder().handler(bare)),
+        ("a failure", base_builder().either_handler(max_delay)),
+        ("an outcome", base_builder().either_handler(outcome)),
+        (
+            "an outcome without a reason",
+            base_builder().either_handler(bare),
+        ),
         (
             "a batch failure",
             base_builder()
@@ -224,7 +227,7 @@ fn with_retry(exhausted: Exhausted) -> TestEngine {
     engine(
         base_builder()
             .retry(Retry::every(SECOND).attempts(3, exhausted))
-            .handler(|record: &Record| match record.key() {
+            .either_handler(|record: &Record| match record.key() {
                 Some(b"bad") => Outcome::Failed("bad".into()),
                 _ => Outcome::Done,
             }),
@@ -290,14 +293,17 @@ fn invalid_retry_policies_are_rejected() {
         Retry::exponential(SECOND).jitter(1.5),
         Retry::exponential(SECOND).up_to(Duration::from_millis(1)),
     ] {
-        let rejected = base_builder().retry(retry).handler(|_: &Record| ()).build();
+        let rejected = base_builder()
+            .retry(retry)
+            .either_handler(|_: &Record| ())
+            .build();
         assert!(
             matches!(rejected, Err(BuildError::OutOfRange { .. })),
             "{retry:?}"
         );
     }
     let longer = Retry::exponential(Duration::from_secs(3_600));
-    assert!(TestEngine::new(base_builder().retry(longer).handler(|_: &Record| ())).is_ok());
+    assert!(TestEngine::new(base_builder().retry(longer).either_handler(|_: &Record| ())).is_ok());
 }
 
 /// Regression test: without an enforced timeout, the slow record's first attempt would keep running.

@@ -5,6 +5,7 @@
 //! `#[cfg(not(on_broker))]`, with the reason.
 
 mod assignments;
+mod async_handlers;
 mod batches;
 mod causal;
 mod causal_lineage;
@@ -63,3 +64,6 @@ mod verdicts;
 mod versions;
 mod wakes;
 mod world;
+
+/// See [`world::EitherHandler`].
+const IS_ASYNC: bool = false;

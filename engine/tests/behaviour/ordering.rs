@@ -1,16 +1,31 @@
 //! The ordering modes: which records run one after another, and which concurrently.
 //!
-//! Every handler call takes one second, so a record's start time in seconds equals its index in its lane.
+//! Every record takes one second, so its start time in seconds equals its index in its lane. A blocking call takes no time on
+//! the test clock, so there the first call postpones the record by that second.
+
+use std::collections::HashSet;
+use std::sync::Mutex;
 
 use keyway::testing::{TestEngine, TestRecord};
-use keyway::{Builder, KeySelector, Ordering, Record};
+use keyway::{Builder, KeySelector, Ordering, Outcome, Record};
 
 use super::status_helpers::{MINUTE, json_of, metric, problem_kinds};
-use super::world::{SECOND, base_builder, engine};
+use super::world::{EitherHandler, SECOND, base_builder, engine};
 
 fn one_second_calls() -> Builder {
     let builder = base_builder().concurrency(100);
-    builder.async_handler(|_: Record| tokio::time::sleep(SECOND))
+    match super::IS_ASYNC {
+        true => builder.async_handler(|_: Record| tokio::time::sleep(SECOND)),
+        false => {
+            let seen = Mutex::new(HashSet::new());
+            builder.handler(move |record: &Record| {
+                match seen.lock().expect("no panic").insert(record.id()) {
+                    true => Outcome::Postpone(SECOND),
+                    false => Outcome::Done,
+                }
+            })
+        }
+    }
 }
 
 /// Feeds `records` records, spread over ten keys, to each partition.
@@ -21,13 +36,15 @@ fn feed(engine: &mut TestEngine, partitions: i32, records: usize) {
     }
 }
 
-/// Asserts that each record completes in one attempt, which begins `start(offset)` seconds into the test.
+/// Asserts that each record completes, and begins `start(offset)` seconds into the test.
 #[track_caller]
 fn assert_schedule(engine: &mut TestEngine, records: usize, start: fn(i64) -> i64) {
     let status = engine.advance(200 * SECOND).status();
     assert_eq!((status.completed, status.failed), (records as u64, 0));
-    assert_eq!(engine.attempts().len(), records);
-    for attempt in engine.attempts() {
+    let calls = if super::IS_ASYNC { 1 } else { 2 };
+    assert_eq!(engine.attempts().len(), calls * records);
+    let mut seen = HashSet::new();
+    for attempt in engine.attempts().iter().filter(|it| seen.insert(&it.id)) {
         let expected = start(attempt.id.offset) as u32 * SECOND;
         assert_eq!(attempt.began, expected, "{}", attempt.id);
     }
@@ -84,7 +101,7 @@ fn lane_by_overrides_keys() {
 /// Feeds two records of each key, `keys` offsets apart, to an engine that orders by the header `tenant`.
 fn with_tenants(keys: usize, tenant: impl Fn(usize, usize) -> Option<&'static str>) -> TestEngine {
     let builder = base_builder().order_by(KeySelector::Header("tenant".into()));
-    let mut engine = engine(builder.handler(|_: &Record| ()));
+    let mut engine = engine(builder.either_handler(|_: &Record| ()));
     for offset in 0..2 * keys {
         let record = TestRecord::new("t", 0).key((offset % keys).to_string());
         engine.feed_record(match tenant(offset % keys, offset / keys) {

@@ -3,7 +3,7 @@
 use keyway::testing::{TestCluster, TestEngine, TestRecord};
 use keyway::{Builder, CommitMode, DeadLetters, Exhausted, Outcome, Output, Record, Retry};
 
-use super::world::{SECOND, base_builder, engine};
+use super::world::{EitherHandler, SECOND, base_builder, engine};
 
 fn handle(record: &Record) -> Outcome {
     match record.value() {
@@ -23,7 +23,7 @@ fn in_each_mode(configure: fn(Builder) -> Builder, test: impl Fn(&mut TestEngine
                         Vec::from_iter(records.iter().map(handle))
                     })
                     .batch_same_lane(true),
-                false => builder.handler(handle),
+                false => builder.either_handler(handle),
             };
             let builder = match mode {
                 "pipelined" => builder.pipeline_outputs(),

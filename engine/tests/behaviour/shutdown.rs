@@ -7,16 +7,19 @@ use std::time::Duration;
 use keyway::{Observer, Outcome, Record, StopReason, TopicPartition};
 
 use super::world::{
-    Gate, SECOND, attempted_offsets, base_builder, committed_offset, engine, with_handler,
+    EitherHandler, Gate, SECOND, attempted_offsets, base_builder, committed_offset, engine,
+    with_handler,
 };
 
 #[test]
 fn crash_repeats_only_uncommitted_records() {
     let builder = base_builder().commit_interval(10 * SECOND);
-    let mut engine = engine(builder.handler(|record: &Record| match record.key() {
-        Some(b"stuck") => Outcome::retry_after(3_600 * SECOND, "stuck"),
-        _ => Outcome::Done,
-    }));
+    let mut engine = engine(
+        builder.either_handler(|record: &Record| match record.key() {
+            Some(b"stuck") => Outcome::retry_after(3_600 * SECOND, "stuck"),
+            _ => Outcome::Done,
+        }),
+    );
     engine.feed_all("t", 0, [("stuck", ""), ("a", ""), ("b", "")]);
     engine.advance(11 * SECOND);
     engine.feed_all("t", 0, [("c", ""), ("d", "")]).run();
@@ -61,10 +64,12 @@ fn stop_finishes_in_flight_and_commits() {
 #[test]
 fn restart_repeats_only_incomplete_records() {
     let builder = base_builder().commit_interval(60 * SECOND);
-    let mut engine = engine(builder.handler(|record: &Record| match record.offset() {
-        1 => Outcome::retry_after(600 * SECOND, "later"),
-        _ => Outcome::Done,
-    }));
+    let mut engine = engine(
+        builder.either_handler(|record: &Record| match record.offset() {
+            1 => Outcome::retry_after(600 * SECOND, "later"),
+            _ => Outcome::Done,
+        }),
+    );
     engine
         .feed_all("t", 0, [("a", ""), ("b", ""), ("c", "")])
         .run();
@@ -92,19 +97,17 @@ fn stop_respects_its_timeout() {
 #[test]
 fn drain_finishes_buffer_but_not_late_retry() {
     let mut engine =
-        engine(
-            base_builder()
-                .concurrency(1)
-                .handler(|record: &Record| match record.offset() {
-                    0 => Outcome::Retry {
-                        after: Some(Duration::from_secs(600)),
-                    },
-                    3 if record.attempt() == 1 => Outcome::Retry {
-                        after: Some(SECOND),
-                    },
-                    _ => Outcome::Done,
-                }),
-        );
+        engine(base_builder().concurrency(1).either_handler(
+            |record: &Record| match record.offset() {
+                0 => Outcome::Retry {
+                    after: Some(Duration::from_secs(600)),
+                },
+                3 if record.attempt() == 1 => Outcome::Retry {
+                    after: Some(SECOND),
+                },
+                _ => Outcome::Done,
+            },
+        ));
     engine
         .feed_all("t", 0, [("a", ""), ("b", ""), ("c", ""), ("d", "")])
         .run();
@@ -166,13 +169,11 @@ fn handler_stop_leaves_record_uncommitted() {
 
 #[test]
 fn lane_function_panic_stops_engine() {
-    let mut engine = engine(
-        base_builder()
-            .handler(|_: &Record| ())
-            .lane_by(|record: &Record| {
-                assert!(record.offset() != 1, "no lane");
-            }),
-    );
+    let mut engine = engine(base_builder().either_handler(|_: &Record| ()).lane_by(
+        |record: &Record| {
+            assert!(record.offset() != 1, "no lane");
+        },
+    ));
     engine.feed_all("t", 0, [("k", ""), ("k", "")]).run();
     let reason = engine
         .ended()
@@ -186,7 +187,11 @@ fn lane_function_panic_stops_engine() {
 
 #[test]
 fn record_limit_stops_engine() {
-    let mut engine = engine(base_builder().record_limit(3).handler(|_: &Record| ()));
+    let mut engine = engine(
+        base_builder()
+            .record_limit(3)
+            .either_handler(|_: &Record| ()),
+    );
     engine
         .feed_all("t", 0, (0..10).map(|n| (n.to_string(), "")))
         .run();
@@ -228,7 +233,7 @@ fn observer_receives_events() {
     let mut engine = engine(
         base_builder()
             .observer(log.clone())
-            .handler(|_: &Record| ()),
+            .either_handler(|_: &Record| ()),
     );
     engine.feed("t", 0, "k", "v").run();
     engine.revoke("t", 0);

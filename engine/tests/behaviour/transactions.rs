@@ -6,7 +6,7 @@ use keyway::{
 };
 
 use super::cluster::topic;
-use super::world::{SECOND, committed_offset, echo, engine, output_values};
+use super::world::{EitherHandler, SECOND, committed_offset, echo, engine, output_values};
 
 fn base_builder() -> Builder {
     super::world::base_builder()
@@ -19,7 +19,7 @@ fn base_builder() -> Builder {
 #[cfg(not(on_broker))] // Test clock only: the test asserts exact times.
 #[test]
 fn outputs_appear_with_their_commit() {
-    let mut engine = engine(base_builder().handler(echo));
+    let mut engine = engine(base_builder().either_handler(echo));
     engine.run();
     engine.feed("t", 0, "k", "0").feed("t", 0, "k", "1");
     engine.run();
@@ -40,7 +40,7 @@ fn staged_outputs_are_rewritten_after_crash() {
     let mut engine = engine(
         base_builder()
             .commit_mode(CommitMode::Transactional(10 * SECOND))
-            .handler(echo),
+            .either_handler(echo),
     );
     engine.run();
     engine.feed("t", 0, "k", "0").run();
@@ -55,7 +55,7 @@ fn staged_outputs_are_rewritten_after_crash() {
 #[cfg(not(on_broker))] // In-memory only: the test makes the cluster reject writes.
 #[test]
 fn rejected_output_reruns_later_records_of_key() {
-    let mut engine = engine(base_builder().handler(echo));
+    let mut engine = engine(base_builder().either_handler(echo));
     engine.run();
     engine.feed("t", 0, "k", "a").feed("t", 0, "k", "b");
     engine.refuse_outputs(true);
@@ -76,7 +76,7 @@ fn dead_letter_commits_with_its_offset() {
         base_builder()
             .dead_letters(DeadLetters::headers(topic("dead")))
             .retry(Retry::every(SECOND).attempts(1, Exhausted::DeadLetter))
-            .handler(|record: &Record| match record.value() {
+            .either_handler(|record: &Record| match record.value() {
                 Some(b"bad") => Outcome::Failed("bad".into()),
                 _ => Outcome::Send(vec![echo(record)]),
             }),
@@ -105,7 +105,7 @@ fn outputs_dead_letters_and_offsets_are_atomic() {
     let mut engine = engine(
         base_builder()
             .dead_letters(DeadLetters::headers(topic("dead")))
-            .handler(|record: &Record| match record.value() {
+            .either_handler(|record: &Record| match record.value() {
                 Some(b"bad") => Outcome::DeadLetter("bad".into()),
                 _ => Outcome::Send(vec![echo(record).header("n", "1"), echo(record)]),
             }),
@@ -142,11 +142,9 @@ impl RiderState for CountState {
 fn rider_state_ignores_aborted_updates() {
     let restore =
         |assigned: &Assigned| CountState(assigned.rider.bytes().map_or(0, |bytes| bytes[0]));
-    let mut engine = engine(
-        base_builder()
-            .rider_state(restore)
-            .handler(|record: &Record| Outcome::SendWith(vec![echo(record)], Update::new(1_u8))),
-    );
+    let mut engine = engine(base_builder().rider_state(restore).either_handler(
+        |record: &Record| Outcome::SendWith(vec![echo(record)], Update::new(1_u8)),
+    ));
     engine.run();
     engine.feed("t", 0, "k", "0").feed("t", 0, "l", "1");
     engine.refuse_outputs(true);
@@ -162,7 +160,7 @@ fn rider_state_ignores_aborted_updates() {
 #[cfg(not(on_broker))] // In-memory only: the test revokes or loses partitions on demand.
 #[test]
 fn lost_partition_is_not_written() {
-    let mut engine = engine(base_builder().handler(echo));
+    let mut engine = engine(base_builder().either_handler(echo));
     engine.run();
     engine.feed("t", 0, "k", "0").run();
     // The new partition's start offset is committed immediately, together with the staged outputs.

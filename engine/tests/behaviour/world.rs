@@ -17,10 +17,32 @@ pub(crate) fn engine(builder: Builder) -> TestEngine {
     TestEngine::new(builder).expect("a valid configuration")
 }
 
+pub(crate) trait EitherHandler {
+    /// Sets a blocking handler, or within `async_handlers` an async one.
+    fn either_handler<O: Into<Outcome>>(
+        self,
+        handler: impl Fn(&Record) -> O + Send + Sync + 'static,
+    ) -> Self;
+}
+
+impl EitherHandler for Builder {
+    fn either_handler<O: Into<Outcome>>(
+        self,
+        handler: impl Fn(&Record) -> O + Send + Sync + 'static,
+    ) -> Self {
+        match super::IS_ASYNC {
+            true => self.async_handler_with(Arc::new(handler), |handler, record| async move {
+                Into::<Outcome>::into(handler(&record))
+            }),
+            false => self.handler(handler),
+        }
+    }
+}
+
 pub(crate) fn with_handler<O: Into<Outcome>>(
     handler: impl Fn(&Record) -> O + Send + Sync + 'static,
 ) -> TestEngine {
-    engine(base_builder().handler(handler))
+    engine(base_builder().either_handler(handler))
 }
 
 /// Returns a copy of the record as an output for the topic `out`, with the same key.

@@ -36,3 +36,6 @@ mod shutdown;
 mod transactions;
 #[path = "../../../engine/tests/behaviour/world.rs"]
 mod world;
+
+/// See [`world::EitherHandler`].
+const IS_ASYNC: bool = false;
