@@ -88,7 +88,8 @@ pub enum TroubleKind {
     OnHold,
     /// Records were deleted within the last hour, before they were processed.
     RecordsDeleted,
-    /// Within the last hour, a [rider state](crate::Builder::rider_state) restarted from a dropped or unreadable rider.
+    /// Within the last hour, a [rider state](crate::Builder::rider_state) restarted from a dropped or unreadable rider,
+    /// or from one whose hole map was discarded or whose log was truncated.
     RiderStateLost,
     /// The database of `keyway-receipts` has failed over or was restored, so it may have lost writes.
     DatabaseRestored,

@@ -203,8 +203,8 @@ const TROUBLES = {
   }),
   rider_state_lost: () => ({
     title: "A rider state was lost",
-    next: "The state has restarted without its earlier records. This is listed for an hour.",
-    advice: "Correct what depends on it, and find out why the previous owner dropped its rider.",
+    next: "The state does not match its offsets. This is listed for an hour.",
+    advice: "Correct what depends on it, or reset the group to count again.",
   }),
   database_restored: () => ({
     title: "The database may have lost writes",
