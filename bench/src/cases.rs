@@ -224,6 +224,7 @@ fn waiting_case(millis: u64, at_once: u32, partitions: i32, records: u64) -> Cas
     let mut contenders = vec![
         Contender::Stream,
         Contender::Spawn,
+        Contender::KeyQueues,
         Contender::Sharded,
         Contender::Key,
         Contender::SingleTask,
@@ -265,7 +266,12 @@ fn skewed_case(name: &str, hottest: &str, skew: u8, records: u64) -> Case {
         work: Work::Wait(Duration::from_millis(20)),
         at_once: Some(64),
         round_trip: Duration::ZERO,
-        contenders: vec![Contender::Sharded, Contender::Key, Contender::Stream],
+        contenders: vec![
+            Contender::KeyQueues,
+            Contender::Sharded,
+            Contender::Key,
+            Contender::Stream,
+        ],
     }
 }
 
@@ -478,6 +484,7 @@ fn http_case(records: u64) -> Case {
         contenders: vec![
             Contender::Stream,
             Contender::Spawn,
+            Contender::KeyQueues,
             Contender::Sharded,
             Contender::Key,
             Contender::SingleTask,

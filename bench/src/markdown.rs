@@ -53,8 +53,8 @@ impl Section {
     fn description(self) -> &'static str {
         match self {
             Section::Skewed => {
-                "A backlog whose 10,000 keys have a Zipf distribution, timed until its last record. Tasks sharded by key are \
-                 the usual way to keep order by hand. `buffer_unordered` keeps no order, so the hottest key does not limit it."
+                "A backlog whose 10,000 keys have a Zipf distribution, timed until its last record. A queue for each key and sharded tasks are \
+                 the usual ways to keep order by hand. `buffer_unordered` keeps no order, so the hottest key does not limit it."
             }
             Section::NoOp => {
                 "The handlers are no-ops, so this measures each consumer's overhead per record. The CPU time of `keyway run` \
@@ -65,7 +65,7 @@ impl Section {
                  all cores."
             }
             Section::Waiting => {
-                "Each handler call waits for a timer. Of the peers, only the sharded tasks keep a key's order. \
+                "Each handler call waits for a timer. Of the peers, only the queues and the sharded tasks keep a key's order. \
                  Tokio's timers have millisecond resolution and fire up to 1 ms late. The case with 10,000 at once \
                  has a million keys, the others 10,000."
             }

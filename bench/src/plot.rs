@@ -108,7 +108,7 @@ fn colour(contender: Contender) -> &'static str {
         | Contender::OutputLoop
         | Contender::GatherLoop
         | Contender::TransactionLoop => "#999999",
-        Contender::Spawn | Contender::Sharded => "#0072b2",
+        Contender::Spawn | Contender::Sharded | Contender::KeyQueues => "#0072b2",
         Contender::Stream => "#56b4e9",
         Contender::Java | Contender::JavaTransactional => "#e69f00",
         Contender::Partition => "#f0e442",

@@ -1,9 +1,11 @@
 //! The consumer loops that services write by hand, and that Keyway replaces. All join a group and rely on the client's
-//! auto-commit, as often as Keyway commits. Only the poll loop and the sharded tasks keep a key's order, and the concurrent
+//! auto-commit, as often as Keyway commits. Only the poll loop, the queues and the sharded tasks keep a key's order, and the concurrent
 //! ones may commit records that they have not finished.
 
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -22,6 +24,9 @@ const CONCURRENCY: u32 = 16;
 
 /// The capacity of a shard's channel, in records.
 const SHARD_DEPTH: usize = 64;
+
+/// The records in all keys' queues: about as many as Keyway buffers by default.
+const MAX_QUEUED: usize = 50_000;
 
 /// Sets the fetch properties that a tuned consumer has. By default, librdkafka fetches nothing for a second after its
 /// queue was full, which would throttle every peer.
@@ -96,6 +101,7 @@ pub(super) fn run_async(task: &Task) -> Measurement {
     thread::spawn(move || match contender {
         Contender::Spawn => runtime.block_on(spawn_each(consumer, work, at_once)),
         Contender::Sharded => runtime.block_on(shard_by_key(consumer, work, at_once)),
+        Contender::KeyQueues => runtime.block_on(queue_by_key(consumer, work, at_once)),
         _ => runtime.block_on(buffer_unordered(consumer, work, at_once)),
     });
     meter::measure(task)
@@ -143,5 +149,43 @@ async fn shard_by_key(consumer: &'static StreamConsumer, work: Work, at_once: us
         let key = message.as_ref().ok().and_then(BorrowedMessage::key);
         let shard = &shards[hasher.hash_one(key) as usize % at_once];
         assert!(shard.send(message).await.is_ok(), "a shard has panicked");
+    }
+}
+
+/// A key's task keeps its permit until its queue is empty, so that a hot key never waits for a turn.
+async fn queue_by_key(consumer: &'static StreamConsumer, work: Work, at_once: usize) {
+    let queues = Mutex::new(HashMap::<u64, VecDeque<_>>::new());
+    let (queues, calls, capacity) = &*Box::leak(Box::new((
+        queues,
+        Semaphore::new(at_once),
+        Semaphore::new(MAX_QUEUED),
+    )));
+    let next_of = move |key| {
+        let mut queues = queues.lock().expect("no panic");
+        let next = queues.get_mut(&key)?.pop_front();
+        if next.is_none() {
+            queues.remove(&key);
+        }
+        next
+    };
+    let (hasher, mut messages) = (RandomState::new(), consumer.stream());
+    while let Some(message) = messages.next().await {
+        capacity.acquire().await.expect("never closed").forget();
+        let key = hasher.hash_one(message.as_ref().ok().and_then(BorrowedMessage::key));
+        match queues.lock().expect("no panic").entry(key) {
+            Entry::Occupied(mut queue) => {
+                queue.get_mut().push_back(message);
+                continue;
+            }
+            Entry::Vacant(queue) => queue.insert(VecDeque::new()),
+        };
+        tokio::spawn(async move {
+            let (_permit, mut next) = (calls.acquire().await, Some(message));
+            while let Some(message) = next {
+                handle(work, message).await;
+                capacity.add_permits(1);
+                next = next_of(key);
+            }
+        });
     }
 }

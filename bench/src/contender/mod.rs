@@ -53,6 +53,8 @@ pub enum Contender {
     Spawn,
     /// `StreamConsumer` with a channel to one task per shard of the keys.
     Sharded,
+    /// `StreamConsumer` with a queue and a task for each key that has records.
+    KeyQueues,
     /// A poll loop that writes an output for each record, in transactions.
     TransactionLoop,
     /// The same without transactions: it commits every second, once the outputs are acknowledged.
@@ -124,6 +126,7 @@ impl Contender {
             Contender::Stream => "`buffer_unordered`",
             Contender::Spawn => "`tokio::spawn` with a semaphore",
             Contender::Sharded => "tasks sharded by key",
+            Contender::KeyQueues => "a queue for each key",
             Contender::TransactionLoop => "a hand-written transaction loop",
             Contender::OutputLoop => "a hand-written produce loop",
             Contender::GatherLoop => "a hand-written gathering loop",
@@ -170,6 +173,7 @@ impl Contender {
                     | Self::Stream
                     | Self::Spawn
                     | Self::Sharded
+                    | Self::KeyQueues
                     | Self::TransactionLoop
                     | Self::OutputLoop
                     | Self::GatherLoop
@@ -317,7 +321,9 @@ pub fn contend(task: &Task) {
         | Contender::PollSmallFetches
         | Contender::PollLargePrefetch
         | Contender::PollDefaults => loops::poll(task),
-        Contender::Stream | Contender::Spawn | Contender::Sharded => loops::run_async(task),
+        Contender::Stream | Contender::Spawn | Contender::Sharded | Contender::KeyQueues => {
+            loops::run_async(task)
+        }
         Contender::TransactionLoop | Contender::OutputLoop => output_loop::run(task),
         Contender::Command => command::run(task),
         Contender::GatherLoop => sink::gather_loop(task),
