@@ -26,7 +26,7 @@ pub(crate) async fn book(app: Payments, record: Record) -> Result<Outcome, Failu
         return Ok(outcome);
     }
     add_to_balance(&mut tx.0, &record).await?;
-    let event = Output::copy_of(&record, app.events)?;
+    let event = booked_event(&app, &record);
     let outcome = app.receipts.store(&mut tx, &record, vec![event]).await?;
     tx.0.commit().await.map_err(classify)?;
     Ok(outcome)
@@ -40,7 +40,7 @@ pub(crate) async fn book_batch(app: Payments, batch: Vec<Record>) -> Result<Vec<
         outcomes.push(match claim {
             Claim::Repeat(outcome) => outcome,
             Claim::New => {
-                let event = Output::copy_of(record, Arc::clone(&app.events))?;
+                let event = booked_event(&app, record);
                 new.push((record, [event.clone()]));
                 event.into()
             }
@@ -59,4 +59,9 @@ pub(crate) async fn book_batch(app: Payments, batch: Vec<Record>) -> Result<Vec<
 async fn add_to_balance(tx: &mut PgConnection, record: &Record) -> Result<(), Failure> {
     let add = sqlx::query(ADD).bind(record.key()).bind(record.value());
     add.execute(tx).await.map(drop).map_err(classify)
+}
+
+fn booked_event(app: &Payments, record: &Record) -> Output {
+    let cents = record.value().unwrap_or_default();
+    Output::to(app.events.clone()).key_of(record).value(cents)
 }

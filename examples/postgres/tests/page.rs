@@ -16,10 +16,15 @@ fn page_quotes_the_example() {
     let blocks = Vec::from_iter(blocks);
     assert_eq!(blocks.len(), sources.len());
     let squeeze = |code: &str| String::from_iter(code.split_whitespace());
+    // The example chooses its handler by an argument.
+    let unbind = |item: &'static str| {
+        item.trim_start_matches("let builder = ")
+            .trim_end_matches(';')
+    };
     for item in blocks.iter().flat_map(|block| block.split("\n\n")) {
         let is_quoted = sources
             .iter()
-            .any(|source| squeeze(source).contains(&squeeze(item)));
+            .any(|source| squeeze(source).contains(&squeeze(unbind(item))));
         assert!(
             is_quoted || item.starts_with("use "),
             "not in the example:\n{item}"
