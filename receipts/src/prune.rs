@@ -28,8 +28,9 @@ impl Receipts {
     /// [`DatabaseRestored`](keyway::TroubleKind::DatabaseRestored), with the steps.
     pub async fn prune_forever(&self, mut pool: impl Executor, engine: &Engine) -> Infallible {
         let (mut next_warning, mut logged_replays) = (Instant::now(), 0);
+        let mut left_history = None;
         loop {
-            let result = self.prune_all(&mut pool, engine).await;
+            let result = self.prune_all(&mut pool, engine, &mut left_history).await;
             if let (Err(failure), true) = (result, Instant::now() >= next_warning) {
                 tracing::warn!("can't prune receipts, will retry: {}", failure.reason());
                 next_warning = Instant::now() + WARNING_INTERVAL;
@@ -45,38 +46,42 @@ impl Receipts {
         }
     }
 
-    async fn prune_all(&self, pool: &mut impl Executor, engine: &Engine) -> Result<(), Failure> {
+    /// `left_history` is the confirmed history, while the database has another.
+    async fn prune_all(
+        &self,
+        pool: &mut impl Executor,
+        engine: &Engine,
+        left_history: &mut Option<String>,
+    ) -> Result<(), Failure> {
         let status = engine.status();
         timeout(
             QUERY_TIMEOUT,
             self.refresh_owner(pool, group_of_member(&status)),
         )
         .await??;
-        let (mut result, mut is_restored) = (Ok(()), false);
+        let mut result = Ok(());
         for partition in &status.partitions {
-            match self.prune(pool, partition).await {
-                Ok(restored) => is_restored |= restored,
-                Err(failure) => result = Err(failure),
-            }
+            result = self.prune(pool, partition, left_history).await.and(result);
         }
-        if is_restored || result.is_ok() {
-            report_restore(
-                engine,
-                Arc::as_ptr(&self.0).addr(),
-                is_restored.then(|| self.remedy()),
-            );
-        }
+        // A member without partitions does not learn of a confirmation.
+        let is_restored = left_history.is_some() && !status.partitions.is_empty();
+        report_restore(
+            engine,
+            Arc::as_ptr(&self.0).addr(),
+            is_restored.then(|| self.remedy()),
+        );
         result
     }
 
-    /// Returns true if the database was restored. An outdated status is safe: what was ever committed is done.
+    /// An outdated status is safe: what was ever committed is done.
     async fn prune(
         &self,
         pool: &mut impl Executor,
         status: &PartitionStatus,
-    ) -> Result<bool, Failure> {
+        left_history: &mut Option<String>,
+    ) -> Result<(), Failure> {
         let Some(topic_id) = status.topic_id else {
-            return Ok(false);
+            return Ok(());
         };
         let (partition, committed) = (&status.partition, committed_range(status));
         let arguments = vec![
@@ -86,13 +91,12 @@ impl Receipts {
             committed.start.to_string(),
             committed.end.to_string(),
             log_start(status).unwrap_or(0).to_string(),
+            left_history.clone().unwrap_or_default(),
         ];
         let result = timeout(QUERY_TIMEOUT, call(pool, "prune", arguments)).await??;
-        match result.first().map(String::as_str) {
-            Some("pruned") => Ok(false),
-            Some("restored") => Ok(true),
-            _ => Err(unexpected_result()),
-        }
+        let [state, confirmed]: [String; 2] = result.try_into().map_err(|_| unexpected_result())?;
+        *left_history = (state == "restored").then_some(confirmed);
+        Ok(())
     }
 
     fn remedy(&self) -> String {

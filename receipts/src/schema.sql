@@ -7,8 +7,12 @@ DECLARE
     granted record;
 BEGIN
 PERFORM pg_advisory_xact_lock(hashtext('keyway_receipts'));
-IF EXISTS (SELECT FROM pg_proc WHERE proname = 'receipts_version' AND pronamespace = to_regnamespace(quote_ident(current_schema))) THEN
+IF EXISTS (SELECT FROM pg_proc WHERE proname = 'receipts_version' AND pg_function_is_visible(oid)) THEN
     IF receipts_version() >= 2 THEN RETURN; END IF;
+END IF;
+-- New tables would hide the receipts.
+IF EXISTS (SELECT FROM pg_proc WHERE oid = to_regprocedure('lock_floors(text[])') AND pronamespace <> to_regnamespace(quote_ident(current_schema))) THEN
+    RAISE 'the receipts are in a later schema of the search_path: put that first for this upgrade';
 END IF;
 
 -- A log is one partition as one group reads it: 'NAME/TOPIC_ID/PARTITION'.
@@ -110,6 +114,11 @@ EXCEPTION WHEN insufficient_privilege OR feature_not_supported OR undefined_func
     RETURN history;
 END $$ LANGUAGE plpgsql;
 
+-- The role that has confirmed may see more of the history than this one.
+CREATE OR REPLACE FUNCTION is_receipts_history(confirmed text) RETURNS boolean AS $$
+    SELECT starts_with(confirmed || '/', receipts_history() || '/');
+$$ LANGUAGE sql;
+
 -- Gives a name to a group if it has none. Members of version 1 pass no group.
 CREATE OR REPLACE FUNCTION register_receipts(of_name text, of_group text) RETURNS receipt_names AS $$
 DECLARE
@@ -169,7 +178,7 @@ END $$ LANGUAGE plpgsql;
 CREATE OR REPLACE FUNCTION commit_receipts(of_name text, of_log text, of_partition text, low bigint, high bigint, log_start bigint)
 RETURNS text AS $$
 BEGIN
-    IF (register_receipts(of_name, NULL)).history <> receipts_history() THEN
+    IF NOT is_receipts_history((register_receipts(of_name, NULL)).history) THEN
         INSERT INTO receipt_commits AS known SELECT of_name, of_partition, of_log, coalesce(max(floor), 0) FROM floors WHERE log = of_log
         ON CONFLICT (name, topic_partition) DO UPDATE SET log = of_log, committed = excluded.committed WHERE known.log <> of_log;
         RETURN 'restored';
@@ -187,7 +196,7 @@ CREATE OR REPLACE FUNCTION prune(of_log text, committed bigint) RETURNS void AS 
 DECLARE
     of_name text := regexp_replace(of_log, '/[^/]*/[^/]*$', '');
 BEGIN
-    IF (register_receipts(of_name, NULL)).history <> receipts_history() THEN
+    IF NOT is_receipts_history((register_receipts(of_name, NULL)).history) THEN
         RAISE 'the database has failed over or was restored: reset the group to its floors, then run SELECT confirm_receipts(%)',
             quote_literal(of_name);
     END IF;
@@ -226,7 +235,14 @@ BEGIN
     WHEN 'register' THEN
         RETURN (register_receipts(request[2], request[3])).groups;
     WHEN 'prune' THEN
-        RETURN ARRAY[commit_receipts(request[2], request[3], request[4], request[5]::bigint, request[6]::bigint, request[7]::bigint)];
+        -- The member has written to another history than the confirmed one, and is back on that: those writes are missing.
+        IF request[8] <> '' AND is_receipts_history(request[8]) THEN
+            UPDATE receipt_names SET history = 'failback' WHERE name = request[2] AND history = request[8];
+        END IF;
+        RETURN ARRAY[
+            commit_receipts(request[2], request[3], request[4], request[5]::bigint, request[6]::bigint, request[7]::bigint),
+            (register_receipts(request[2], NULL)).history
+        ];
     END CASE;
 END $$ LANGUAGE plpgsql;
 

@@ -9,7 +9,7 @@ use keyway_tests::{command, wait};
 use crate::TIMEOUT;
 use crate::fixture::{ACCOUNTS, Ledger, for_each_handler};
 use crate::member::Member;
-use crate::schema::Session;
+use crate::schema::{Schema, Session};
 use crate::service::Variant;
 
 const TROUBLE: &str = "trouble database_restored: ";
@@ -88,6 +88,40 @@ fn replica_that_lags() {
         ledger.schema.reconnect();
         repair(ledger, member);
     });
+}
+
+/// The former primary has the confirmed history, and lacks what was written meanwhile.
+#[test]
+#[ignore = "receipts"]
+fn failback() {
+    verify(|primary, ledger, member| {
+        let mut replica = stopped_replica(primary, ledger);
+        primary.crash();
+        replica.take_over(primary);
+        ledger.pay();
+        ledger.until_committed();
+        member.until_logged(TROUBLE);
+        replica.crash();
+        primary.start();
+        ledger.schema.reconnect();
+        ledger
+            .schema
+            .until("history = 'failback' FROM receipt_names");
+        repair(ledger, member);
+    });
+}
+
+#[test]
+fn role_with_more_privileges_can_confirm() {
+    let server = Postgres::dedicated();
+    let schema = Schema::create(&server);
+    let name = &schema.name;
+    let result = schema.query(&format!(
+        "CREATE ROLE service; GRANT USAGE ON SCHEMA {name} TO service; GRANT ALL ON ALL TABLES IN SCHEMA {name} TO service;
+         REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC; SELECT register_receipts('n', 'g'), confirm_receipts('n');
+         SET ROLE service; SELECT commit_receipts('n', 'a', 't:0', 0, 5, 0)"
+    ));
+    assert_eq!(result[1], "pruned");
 }
 
 #[test]

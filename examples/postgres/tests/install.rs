@@ -46,6 +46,17 @@ fn newer_schema_stays() {
 }
 
 #[test]
+fn earlier_schema_on_the_path_hides_no_receipts() {
+    for (tables, is_current) in [(SCHEMA, true), (v0_1_5::SCHEMA, false)] {
+        let schema = Schema::with_tables(Postgres::shared(), tables);
+        let (name, session) = (&schema.name, schema.session());
+        session.query(&format!("SELECT claim('a', 1); CREATE SCHEMA {name}_app; SET search_path = {name}_app, {name}")).unwrap();
+        assert_eq!(session.query(SCHEMA).is_ok(), is_current);
+        assert_eq!(session.query("SELECT claim('a', 1)").unwrap(), ["f"]);
+    }
+}
+
+#[test]
 fn applications_table_is_not_adopted() {
     let schema = Schema::with_tables(Postgres::shared(), "CREATE TABLE receipts (total int)");
     let error = schema.session().query(SCHEMA).unwrap_err();
