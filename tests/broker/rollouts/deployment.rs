@@ -186,7 +186,9 @@ impl Pod {
                     let previous = called_at.insert(event.partition, event.ns);
                     pauses.extend(previous.map(|since| Pause {
                         length: Duration::from_nanos(event.ns.saturating_sub(since)),
-                        has_revoke: revoked_at > since,
+                        // Fetched records still start after a revoke has begun, and it lasts for a slow call at most.
+                        has_revoke: Duration::from_nanos(since.saturating_sub(revoked_at)) + min
+                            <= super::SLOW_CALL,
                     }));
                 }
                 _ => {}
