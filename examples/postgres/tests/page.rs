@@ -14,14 +14,19 @@ fn page_quotes_the_example() {
         .split("```")
         .filter_map(|block| Some(block.strip_prefix("rust")?.split_once('\n')?.1));
     let blocks = Vec::from_iter(blocks);
-    assert_eq!(blocks.len(), sources.len());
+    assert_eq!(blocks.len(), 3);
     let squeeze = |code: &str| String::from_iter(code.split_whitespace());
     // The example chooses its handler by an argument.
     let unbind = |item: &'static str| {
-        item.trim_start_matches("let builder = ")
+        item.trim()
+            .trim_start_matches("let builder = ")
             .trim_end_matches(';')
     };
-    for item in blocks.iter().flat_map(|block| block.split("\n\n")) {
+    // The page has the adapter as an inline module.
+    let files = blocks
+        .iter()
+        .flat_map(|block| block.trim_end_matches("\n}\n").split("mod adapter {"));
+    for item in files.flat_map(|file| file.split("\n\n")) {
         let is_quoted = sources
             .iter()
             .any(|source| squeeze(source).contains(&squeeze(unbind(item))));
