@@ -1,6 +1,7 @@
 //! Builds the engine configuration from the options. `keyway config check` uses it too, so both reject the same input.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use keyway::{Builder, Causal, CommitMode, DeadLetters, Exhausted, Route};
 
@@ -152,6 +153,8 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
     }
     if let Some(rider) = args.rider_hex.clone() {
         builder = builder.rider(move |_| Some(rider.as_slice().to_vec()));
+        // This supplier can't hang, so only a starved process would time out. The builder caps the wait.
+        builder = builder.supplier_timeout(Duration::from_secs(60));
     }
     if args.causal {
         builder = builder.causal(causal(args)?);
