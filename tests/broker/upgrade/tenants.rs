@@ -15,8 +15,9 @@ use keyway_tests::{count, http_service, released, wait};
 
 use super::{KEYS, assert_each_finished_once, run_arguments, run_until, started_offsets};
 
-/// Enough for the failing tenant to fill half of the smallest buffer, with values of 42 kB.
-const RECORDS_PER_TAKEOVER: usize = 2_000;
+/// A lane is deferred only while the buffer is full, and the others may have left it by then. So for the first member, each lane
+/// of the failing tenant fills the smallest buffer by itself, with values of 42 kB.
+const RECORDS_PER_TAKEOVER: [usize; 3] = [12_000, 2_000, 2_000];
 
 /// The value of `--tenant-lanes`: too few for the tenant's circuit breaker, so its records use attempts.
 const LANES: u16 = 4;
@@ -123,8 +124,11 @@ fn assert_takeovers_keep_state(previous: &Path) {
     });
     let (mut logs, mut before) = (Vec::new(), BTreeMap::new());
 
-    for program in [current, previous, current] {
-        let new = world.produce((0..RECORDS_PER_TAKEOVER).map(record));
+    for (program, records) in [current, previous, current]
+        .into_iter()
+        .zip(RECORDS_PER_TAKEOVER)
+    {
+        let new = world.produce((0..records).map(record));
         let log = run(&world, program, &url, || until_deferred(&world, &before));
         let used = assert_handover(&world.committed()[0]);
 
