@@ -49,6 +49,7 @@ use std::pin::Pin;
 
 pub use self::encode::Encode;
 use crate::api::bounds::HandlerResult;
+use crate::api::last_formatted;
 use crate::api::outcome::{Outcome, Reason};
 use crate::api::record::Record;
 use crate::base::panics;
@@ -243,16 +244,9 @@ thread_local! {
     static LAST_FORMATTED_ERROR: Cell<Option<Reason>> = const { Cell::new(None) };
 }
 
-/// Replaces the value of [`LAST_FORMATTED_ERROR`]. Does nothing while the thread exits, when a destructor may
-/// still log an error.
-fn replace_formatted(reason: Option<Reason>) -> Option<Reason> {
-    let previous = LAST_FORMATTED_ERROR.try_with(|formatted| formatted.replace(reason));
-    previous.ok().flatten()
-}
-
 impl fmt::Display for CodecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        replace_formatted(Some(self.0.clone()));
+        last_formatted::replace(&LAST_FORMATTED_ERROR, Some(self.0.clone()));
         self.0.fmt(f)
     }
 }
@@ -264,9 +258,7 @@ impl Undecodable {
     /// But formatting an error also formats the errors that it wraps. The root cause is an `Undecodable` if a
     /// [`CodecError`] is formatted during this call, which look-alike text can't fake, and its message ends the text.
     pub(crate) fn detect(error: impl fmt::Display) -> (Reason, bool) {
-        replace_formatted(None);
-        let text = Reason::of(&error);
-        let cause = replace_formatted(None);
+        let (text, cause) = last_formatted::during(&LAST_FORMATTED_ERROR, || Reason::of(&error));
         let is_root = cause.is_some_and(|cause| text.as_str().ends_with(cause.as_str()));
         (text, is_root)
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use keyway_core::Symptom;
 
 use crate::api::decode::Undecodable;
+use crate::api::last_formatted;
 use crate::api::outcome::{BatchOutcome, Outcome, Reason};
 
 /// The 4xx statuses that the record does not cause. An ingress responds 404 during a deployment, a gateway 401 while a token is
@@ -221,16 +222,16 @@ impl Failure {
 
     /// Converts a handler's error that only implements `Display`.
     pub(crate) fn of_display(error: impl Display) -> Self {
-        let mut is_undecodable = false;
-        let (reason, boxed) = format_and_unbox(|| {
-            let reason;
-            (reason, is_undecodable) = Undecodable::detect(error);
-            reason
-        });
-        match boxed {
+        let ((reason, is_undecodable), boxed) =
+            last_formatted::during(&LAST_FORMATTED, || Undecodable::detect(error));
+        match boxed.filter(|inner| inner.is_root_of(&reason)) {
             Some(inner) => inner.with_text(reason),
             None => Self::classified(reason, is_undecodable),
         }
+    }
+
+    fn is_root_of(&self, text: &Reason) -> bool {
+        text.as_str().ends_with(self.reason.as_str())
     }
 
     /// Returns this failure with the text of an error that has wrapped it.
@@ -283,25 +284,15 @@ thread_local! {
     static LAST_FORMATTED: Cell<Option<Failure>> = const { Cell::new(None) };
 }
 
-/// Does nothing while the thread exits, when a destructor may still log an error.
-fn replace_formatted(failure: Option<Failure>) -> Option<Failure> {
-    LAST_FORMATTED
-        .try_with(|last| last.replace(failure))
-        .ok()
-        .flatten()
-}
-
-/// Returns an error's text, and the boxed failure with which that text ends.
-fn format_and_unbox(format: impl FnOnce() -> Reason) -> (Reason, Option<Failure>) {
-    replace_formatted(None);
-    let text = format();
-    let boxed = replace_formatted(None).filter(|it| text.as_str().ends_with(it.reason.as_str()));
-    (text, boxed)
+/// Returns the boxed failure with which an error's text ends.
+fn unbox(error: impl Display) -> Option<Failure> {
+    let (text, boxed) = last_formatted::during(&LAST_FORMATTED, || Reason::of(error));
+    boxed.filter(|inner| inner.is_root_of(&text))
 }
 
 impl Display for BoxedFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        replace_formatted(Some(self.0.clone()));
+        last_formatted::replace(&LAST_FORMATTED, Some(self.0.clone()));
         f.write_str(self.0.reason.as_str())
     }
 }
@@ -312,8 +303,7 @@ impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for Failure {
     fn from(error: E) -> Self {
         let error: Box<dyn Error + Send + Sync> = error.into();
         let reason = Reason::from_formatting(|| format_with_sources(&*error));
-        let root = source_chain(&*error).last();
-        if let Some(inner) = root.and_then(|root| format_and_unbox(|| Reason::of(root)).1) {
+        if let Some(inner) = source_chain(&*error).last().and_then(unbox) {
             return inner.with_text(reason);
         }
         Self::classified(

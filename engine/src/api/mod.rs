@@ -9,6 +9,7 @@ pub(crate) mod errors;
 pub(crate) mod failure;
 pub(crate) mod handler;
 pub mod hooks;
+mod last_formatted;
 pub(crate) mod lineage;
 pub(crate) mod observer;
 pub(crate) mod origin;
