@@ -378,10 +378,7 @@ impl HealthMonitor {
         of_topics.extend(view.partitions.causal_trouble(now));
         of_topics.extend(self.unhandled_shares.troubles(&cx.slots, view.writes, now));
         of_topics.extend(self.outages.troubles(&status, &lanes, now));
-        of_topics.extend(
-            self.retention
-                .check(&mut status, &lanes, view.cluster, cx, now),
-        );
+        of_topics.extend(self.retention.check(&mut status, &lanes, cx, now));
         of_topics.extend(self.circuits.flapping(&status, now));
         of_topics.extend(self.crashes.troubles(view.core, &cx.slots, now));
         of_topics.extend(status.tenants.iter().filter_map(tenants::trouble));

@@ -122,7 +122,6 @@ impl RetentionWatch {
         &mut self,
         status: &mut Status,
         lanes: &Survey,
-        cluster: &impl Cluster,
         cx: &mut Context,
         now: Timestamp,
     ) -> Vec<Trouble> {
@@ -150,7 +149,7 @@ impl RetentionWatch {
                     .entry(Arc::clone(&part.partition.topic))
                     .or_default();
                 topic.needed_at = now;
-                let log = cluster.log_start(&part.partition).zip(part.log_end);
+                let log = part.log_start.zip(part.log_end);
                 let log = log.map_or(0..0, |(start, end)| start..end);
                 if let Some(retention) = topic.retention.filter(|_| is_watched) {
                     watch.measure(part, lanes, retention, &log, cx, now);
