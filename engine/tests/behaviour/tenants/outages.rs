@@ -135,17 +135,18 @@ fn real_overload_lowers_the_routes_limit() {
 #[test]
 #[ignore = "simulations"]
 fn poison_records_reach_their_last_attempt() {
-    for (fault, keys) in [
-        (Fault::Fails, 1),
-        (Fault::Fails, 1_000),
-        (Fault::Throttles, 1),
+    for (fault, keys, seconds) in [
+        // Nothing of the tenant succeeds, so the second and third are rationed.
+        (Fault::Fails, 1, 30 + 60 + 120),
+        (Fault::Fails, 1_000, 200),
+        (Fault::Throttles, 1, 200),
     ] {
         let service = Service::default();
         let mut engine = engine(service.builder(None));
         service.break_keys("small/0", fault);
         service.break_keys("small/99", fault);
         service.feed(&mut engine, "small", 3 * keys, keys as u64);
-        service.play(&mut engine, &["big"], 200);
+        service.play(&mut engine, &["big"], seconds);
         let dead_letters = engine.dead_letters().len();
         assert!(dead_letters >= 3, "{fault:?}, {keys} keys");
         assert_eq!(
