@@ -18,8 +18,7 @@ fn limits_with_threshold(threshold: usize) -> Limits {
 
 /// Returns a fixture in which every second of the first `count` records is done, so that the map has many holes.
 fn fixture_with_holes(config: keyway_core::CoreConfig, count: i64) -> Fixture {
-    let mut fixture = Fixture::new(config);
-    fixture.core.set_map_format(MapFormat::Java);
+    let mut fixture = fixture_with_format(MapFormat::Java, config);
     fixture.commit_first_record();
     fixture.arrive(&records(&keys(count as usize), 1));
     for offset in (2..=count).step_by(2) {
@@ -198,8 +197,7 @@ fn log_gaps_do_not_unblock_higher_offsets() {
     // A transaction marker follows each record, so the highest gap is above all running records.
     let mut config = pool(64);
     config.limits = limits_with_threshold(8);
-    let mut fixture = Fixture::new(config);
-    fixture.core.set_map_format(MapFormat::Java);
+    let mut fixture = fixture_with_format(MapFormat::Java, config);
     fixture.commit_first_record();
     let every_other: Vec<(i64, String)> =
         (0..80).map(|n| (2 * n + 2, format!("key-{n}"))).collect();

@@ -7,8 +7,6 @@ const IS_ASYNC: bool = true;
 
 #[path = "assignments.rs"]
 mod assignments;
-#[path = "circuits.rs"]
-mod circuits;
 #[path = "failures.rs"]
 mod failures;
 #[path = "ordering.rs"]

@@ -18,15 +18,19 @@ fn verify(scenario: fn(&Postgres, &mut Ledger<'_>, Member)) {
     for_each_handler(&[Variant::Ledger, Variant::Sqlx], |handler| {
         let primary = Postgres::primary();
         let mut ledger = Ledger::new(&primary, handler);
-        let schema = &ledger.schema.name;
-        ledger.schema.query(&format!(
-            "CREATE ROLE service; GRANT USAGE ON SCHEMA {schema} TO service; GRANT ALL ON ALL TABLES IN SCHEMA {schema} TO service"
-        ));
+        create_service_role(&ledger.schema);
         ledger.pay();
         let member = member(&ledger);
         ledger.until_pruned();
         scenario(&primary, &mut ledger, member);
     });
+}
+
+fn create_service_role(schema: &Schema<'_>) {
+    let name = &schema.name;
+    schema.query(&format!(
+        "CREATE ROLE service; GRANT USAGE ON SCHEMA {name} TO service; GRANT ALL ON ALL TABLES IN SCHEMA {name} TO service"
+    ));
 }
 
 fn member(ledger: &Ledger<'_>) -> Member {
@@ -115,12 +119,11 @@ fn failback() {
 fn role_with_more_privileges_can_confirm() {
     let server = Postgres::dedicated();
     let schema = Schema::create(&server);
-    let name = &schema.name;
-    let result = schema.query(&format!(
-        "CREATE ROLE service; GRANT USAGE ON SCHEMA {name} TO service; GRANT ALL ON ALL TABLES IN SCHEMA {name} TO service;
-         REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC; SELECT register_receipts('n', 'g'), confirm_receipts('n');
-         SET ROLE service; SELECT commit_receipts('n', 'a', 't:0', 0, 5, 0)"
-    ));
+    create_service_role(&schema);
+    let result = schema.query(
+        "REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC; SELECT register_receipts('n', 'g'), confirm_receipts('n');
+         SET ROLE service; SELECT commit_receipts('n', 'a', 't:0', 0, 5, 0)",
+    );
     assert_eq!(result[1], "pruned");
 }
 
