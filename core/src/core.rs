@@ -301,6 +301,7 @@ impl<P, G> Core<P, G> {
             retries: &mut self.retries,
             leases: &self.leases,
             buffers: &mut self.buffers,
+            flow_reviews: &self.flow_reviews,
             stats: &mut self.stats,
             commits: &self.commits,
             rate_limiter: &self.rate_limiter,

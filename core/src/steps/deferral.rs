@@ -34,6 +34,7 @@ use std::collections::BTreeSet;
 use keyway_offsets::KeySelector;
 
 use self::policy::ReviewSchedule;
+use super::back_pressure::review::Reviews;
 use super::queue::LaneQueue;
 use crate::base::{Counters, PartitionSlot, RouteId, Timestamp};
 use crate::parts::commits::schedule::Commits;
@@ -131,6 +132,7 @@ pub(crate) struct DeferralHandler<'a, P> {
     pub(crate) retries: &'a mut Retries,
     pub(crate) leases: &'a Leases,
     pub(crate) buffers: &'a mut Buffers,
+    pub(crate) flow_reviews: &'a Reviews,
     pub(crate) stats: &'a mut Stats<P>,
     pub(crate) commits: &'a Commits,
     pub(crate) rate_limiter: &'a RateLimiter<P>,

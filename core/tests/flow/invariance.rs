@@ -97,7 +97,7 @@ fn hot_keys_keep_their_priority() {
     }
 }
 
-fn twelve_partitions() -> Scenario {
+pub(super) fn twelve_partitions() -> Scenario {
     Scenario {
         backlogged: 12,
         live: 0,

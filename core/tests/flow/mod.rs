@@ -121,6 +121,34 @@ fn only_known_losses() {
     );
 }
 
+/// Workers are idle and partitions await refills, as beside overloaded keys. But deferring a key would gain nothing.
+#[test]
+fn backlog_of_few_keys_is_not_read_again() {
+    for (keys, backlogged, call_millis, record_bytes) in [
+        (100, 48, 20, 1_000),
+        (100, 48, 200, 1_000),
+        (100, 12, 200, 4_000),
+        (30, 12, 50, 1_000),
+        (50, 6, 700, 10_000),
+    ] {
+        let scenario = Scenario {
+            keys: Keys::Few(keys),
+            backlogged,
+            backlog: 5.0,
+            record_bytes,
+            compression: 1,
+            workers: 128,
+            is_pinned: false,
+            call_millis,
+            ..invariance::twelve_partitions()
+        };
+        let logs = scenario.logs();
+        let downloaded = Member::new(&scenario, &logs).run().downloaded;
+        let ratio = downloaded as f64 / logs.iter().map(Vec::len).sum::<usize>() as f64;
+        assert!(ratio <= 1.5, "{ratio:.2} times: {scenario:?}");
+    }
+}
+
 #[test]
 #[ignore = "soak"]
 fn loss_rate() {

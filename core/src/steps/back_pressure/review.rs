@@ -30,7 +30,7 @@ pub(crate) struct Reviews {
     /// True if back-pressure may have paused a partition.
     pub(super) any_paused: bool,
     /// A partition's fair share of the buffers.
-    pub(super) share: Level,
+    pub(crate) share: Level,
     /// By route, true if its partitions don't wait for a refill.
     short_of_work: Vec<bool>,
 }

@@ -32,9 +32,10 @@ use crate::base::{Counters, LaneId, LaneIndex, Mutant, PartitionSlot, Timestamp,
 use crate::parts::deferred_keys::DeferralRule;
 use crate::parts::deferred_keys::key::DeferredKey;
 use crate::parts::flow_control::buffers::Capacity;
+use crate::parts::flow_control::watermarks::Level;
 use crate::resilience::TenantId;
 use crate::state::lanes::{Blocker, Lane, LaneState, MAX_SCANNED_LANES};
-use crate::state::partition::Phase;
+use crate::state::partition::{Partition, Phase};
 
 /// The time between two reviews.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
@@ -299,6 +300,15 @@ impl<P> DeferralHandler<'_, P> {
         MAX_BASE_DISTANCE.min(self.commits.limits().max_window / 2)
     }
 
+    /// Returns true if the partition awaits a refill, and overtaken records take half of its share of the buffers.
+    ///
+    /// A backlog of few keys also awaits refills while workers are idle. But its keys stay close to each other, so deferring one
+    /// would start nothing, and read the log again.
+    fn holes_delay_refill(&self, partition: &Partition<P>) -> bool {
+        let holes = partition.map.holes as Level * partition.fetch.record_level.unwrap_or(0.0);
+        partition.awaits_refill() && 2.0 * holes >= self.flow_reviews.share
+    }
+
     /// Returns the pressure on a partition, or `None` if none of its keys should be deferred now.
     fn pressure(&self, slot: PartitionSlot) -> Option<Pressure> {
         let partition = &self.partitions[slot.index()];
@@ -308,9 +318,8 @@ impl<P> DeferralHandler<'_, P> {
         let (route, max_keys) = (&self.routes[partition.route.index()], self.max_keys());
         let has_idle_workers =
             route.queue.is_empty() && route.accepts_more() && !self.outputs.are_full();
-        // Awaiting a refill is normal while workers are busy. If they are idle, a few keys delay it.
-        let is_paused =
-            partition.is_paused_as_full() || (partition.awaits_refill() && has_idle_workers);
+        let is_paused = partition.is_paused_as_full()
+            || (has_idle_workers && self.holes_delay_refill(partition));
         let is_blocked = is_paused || partition.is_map_blocking() || self.buffers.are_full();
         let is_cautious = partition.deferred.rule == DeferralRule::IfBlocked;
         // Only fetches report the log end, so that of a paused partition is stale.
