@@ -138,7 +138,7 @@ END $$ LANGUAGE plpgsql;
 -- Adds a range, merges it with those that it meets, and deletes receipts inside the result.
 CREATE OR REPLACE FUNCTION prune_receipts(of_log text, low bigint, high bigint) RETURNS void AS $$
 DECLARE
-    -- The max offsets that one call counts or deletes, to stay within the statement timeout.
+    -- The max offsets that one call deletes, to stay within the statement timeout. Counting is cheaper.
     max_offsets CONSTANT bigint := 100000;
     old_floor bigint;
     previous_end bigint;
