@@ -424,10 +424,13 @@ impl Onsets {
             .last_failure
             .map_or(now, |last| last.first_failed_at)
             .max(self.recovered_at);
+        // A record that counts as bad may have failed by chance. If many others fail with it, this failure says nothing about it.
+        let may_be_healthy =
+            streak.failing.contains(&record) || streak.failing.len() >= MIN_RECORDS;
         // A streak that is still short may be none of the dependency.
         let is_victim = streak.may_be_restart(now)
             && (now.since(failing_since) < MAX_RESTART || mutated(Mutant::SparedInEachStreak))
-            && (streak.is_long(now) || (is_last && streak.failing.contains(&record)));
+            && (streak.is_long(now) || (is_last && may_be_healthy));
         match is_victim {
             true => Attribution::Other,
             false => Attribution::Unknown,

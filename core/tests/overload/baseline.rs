@@ -301,22 +301,34 @@ fn loss_rate_of_batches() {
     assert_documented_rates(Scenario::draw_with_batches, DOCUMENTED_WITH_BATCHES);
 }
 
+fn assert_gives_up_no_more_than_plain(scenario: &Scenario, runs: u64) {
+    let [own, plain] = [false, true].map(|is_plain| {
+        let mut results = Results::default();
+        (0..runs).for_each(|run| results.add(&scenario.run(run, is_plain), scenario.seconds));
+        results.healthy_given_up
+    });
+    assert!(own <= plain, "{own} against {plain} in {scenario}");
+}
+
 /// Three keys share a batch, and three restarts fall in step with their backoffs.
 #[test]
 fn split_batch_outlasts_three_restarts() {
     let mut scenario = Scenario::draw_with_batches(681);
     for attempts in [3, 4, 5, 6] {
         scenario.settings.retry = with_attempts(attempts);
-        let [own, plain] = [false, true].map(|is_plain| {
-            let mut results = Results::default();
-            (0..RUNS_IF_GIVEN_UP)
-                .for_each(|run| results.add(&scenario.run(run, is_plain), scenario.seconds));
-            results.healthy_given_up
-        });
-        assert!(
-            own <= plain,
-            "{own} against {plain} with {attempts} attempts"
-        );
+        assert_gives_up_no_more_than_plain(&scenario, RUNS_IF_GIVEN_UP);
+    }
+}
+
+/// Quick failures empty every queue, so the retries that have waited in one all run in a restart's first moments.
+#[test]
+fn random_failure_outlasts_the_next_restart() {
+    for (seed, runs) in [(556_536_331, RUNS_IF_GIVEN_UP), (556_537_788, 1)] {
+        let mut scenario = Scenario::draw(seed);
+        for attempts in [4, 5, 6] {
+            scenario.settings.retry = with_attempts(attempts);
+            assert_gives_up_no_more_than_plain(&scenario, runs);
+        }
     }
 }
 
