@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use keyway_core::WaitReason;
+use keyway_core::{LimitReason, WaitReason};
 
 use super::world::World;
 use crate::driver::{Check, ensure};
@@ -42,8 +42,11 @@ impl World {
             // No call runs while no step is enabled.
             WaitReason::Workers | WaitReason::KeyOrder => !is_stalled,
             WaitReason::Batch => route.batch.is_some(),
-            WaitReason::Delay | WaitReason::Overload | WaitReason::Dependency => {
+            WaitReason::Delay | WaitReason::Dependency => scenario.overload.is_some(),
+            // Slow failures lower the concurrency limit without any pushback.
+            WaitReason::Overload => {
                 scenario.overload.is_some()
+                    || self.member.core.status().routes[0].limit_reason == LimitReason::Timeouts
             }
             WaitReason::RateLimit => scenario.rate_limits.is_set(),
             WaitReason::CircuitBreaker => route.circuit.is_some(),
