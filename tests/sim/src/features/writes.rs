@@ -100,6 +100,10 @@ impl World {
                 self.scenario.pipelines_outputs && self.member.sends[index..].iter().any(is_alike);
             self.coverage
                 .hit_many(Event::PipelineRewound, has_successor.into());
+            // Like the engine's writer, which does not send the outputs that are queued behind failed ones.
+            for later in &mut self.member.sends[index..] {
+                later.sending.held_back |= !self.scenario.pipelines_outputs && is_alike(later);
+            }
             self.member.core.outputs_failed(sending, self.now);
         } else {
             for earlier in self.member.sends[..index]
