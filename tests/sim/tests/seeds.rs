@@ -15,7 +15,7 @@ fn invariants_hold_with_all_features() {
     check_seeds::<FeatureSim>(Budget::Seeds(600), &[]);
 }
 
-// The default seeds don't reach the next three cases. A change to the random draws needs new seeds for them.
+// The default seeds don't reach the next four cases. A change to the random draws needs new seeds for them.
 
 #[test]
 fn crash_suspect_uses_an_attempt_as_the_breaker_opens() {
@@ -33,6 +33,12 @@ fn merge_passes_a_rolled_back_lane() {
 #[test]
 fn timeouts_are_reported_as_overload() {
     let result = FeatureSim::simulate(556_535_871, FeatureSim::DEFAULT_STEPS, false);
+    assert_eq!(result.err(), None);
+}
+
+#[test]
+fn failed_output_withholds_its_successors() {
+    let result = FeatureSim::simulate(556_536_260, FeatureSim::DEFAULT_STEPS, false);
     assert_eq!(result.err(), None);
 }
 

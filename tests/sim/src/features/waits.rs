@@ -12,6 +12,7 @@ impl World {
     pub(super) fn check_waits(&self, is_stalled: bool) -> Check {
         let core = &self.member.core;
         let (status, survey) = (core.status(), core.survey(&BTreeSet::new(), 0, self.now));
+        let limit_reason = status.routes[0].limit_reason;
         for part in status.partitions.iter().filter(|part| !part.revoking) {
             let waits = survey.partitions[part.slot.index()].waits;
             let counted: u64 = waits.iter().map(|(_, records)| records).sum();
@@ -28,7 +29,7 @@ impl World {
             })?;
             let wrong = waits
                 .iter()
-                .find(|(reason, _)| !self.may_wait_for(*reason, is_stalled));
+                .find(|(reason, _)| !self.may_wait_for(*reason, limit_reason, is_stalled));
             ensure(wrong.is_none(), "wait reasons", || {
                 format!("nothing causes {wrong:?} in {status:?}")
             })?;
@@ -36,7 +37,12 @@ impl World {
         Ok(())
     }
 
-    fn may_wait_for(&self, reason: WaitReason, is_stalled: bool) -> bool {
+    fn may_wait_for(
+        &self,
+        reason: WaitReason,
+        limit_reason: LimitReason,
+        is_stalled: bool,
+    ) -> bool {
         let (scenario, route) = (&self.scenario, &self.scenario.core.routes[0]);
         match reason {
             // No call runs while no step is enabled.
@@ -45,8 +51,7 @@ impl World {
             WaitReason::Delay | WaitReason::Dependency => scenario.overload.is_some(),
             // Slow failures lower the concurrency limit without any pushback.
             WaitReason::Overload => {
-                scenario.overload.is_some()
-                    || self.member.core.status().routes[0].limit_reason == LimitReason::Timeouts
+                scenario.overload.is_some() || limit_reason == LimitReason::Timeouts
             }
             WaitReason::RateLimit => scenario.rate_limits.is_set(),
             WaitReason::CircuitBreaker => route.circuit.is_some(),
