@@ -121,6 +121,9 @@ pub(crate) fn set_group_timeouts(
     let admin: AdminClient<DefaultClientContext> = client
         .clone()
         .remove("group.protocol")
+        // KRaft names a random broker as the controller, even one that has just been killed. The request waits for that
+        // broker until a refresh names another.
+        .set("topic.metadata.refresh.interval.ms", "1000")
         .create()
         .expect("an admin client needs no network to be created");
     let millis = timeout.min(MAX_SESSION_TIMEOUT).as_millis().to_string();
