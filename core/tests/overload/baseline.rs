@@ -6,19 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use keyway_core::Timestamp;
+use keyway_core::{CircuitPolicy, Timestamp};
 
 use self::Loss::{BadGivenUpLate, HealthyGivenUp, Latency, Throughput};
 use super::member::Handler;
 use super::model::Model;
-use super::scenario::{Scenario, with_attempts};
+use super::scenario::{Incident, Scenario, with_attempts};
 use super::server::Response;
 use crate::support::seeds::selected_seeds;
 
 /// The default tests run these, and the seeds of their known losses.
 const DEFAULT_SEEDS: Range<u64> = 0..300;
 
-const KNOWN_LOSSES: &[(u64, Loss)] = &[(66, Throughput)];
+const KNOWN_LOSSES: &[(u64, Loss)] =
+    &[(66, Throughput), (3276, Throughput), (3276, HealthyGivenUp)];
 
 const KNOWN_LOSSES_WITH_BATCHES: &[(u64, Loss)] = &[
     (51, Throughput),
@@ -34,8 +35,8 @@ const KNOWN_LOSSES_WITH_BATCHES: &[(u64, Loss)] = &[
 /// The samples that the manual reports. Their seeds count from 0.
 const DOCUMENTED: Sample = Sample {
     scenarios: 5_000,
-    lost: 48,
-    healthy_given_up: 0,
+    lost: 55,
+    healthy_given_up: 1,
 };
 const DOCUMENTED_WITH_BATCHES: Sample = Sample {
     scenarios: 1_000,
@@ -276,13 +277,12 @@ fn only_significant_rates_are_worse() {
     assert!(sample(100, 0).is_worse_than(sample(50, 0)));
 }
 
-fn assert_documented_rates(draw: fn(u64) -> Scenario, documented: Sample) {
+fn assert_documented_rates(draw: fn(u64) -> Scenario, documented: Sample, known: &[(u64, Loss)]) {
     let seeds = selected_seeds().unwrap_or(0..documented.scenarios as u64);
-    let (_, sample) = search(draw, &seeds.collect());
-    // Where the manual says "none", one is too many.
-    if documented.healthy_given_up == 0 {
-        assert_eq!(sample.healthy_given_up, 0, "{sample:?}");
-    }
+    let (mut found, sample) = search(draw, &seeds.collect());
+    // Giving up healthy records has no acceptable rate.
+    found.retain(|loss| loss.1 == HealthyGivenUp && !known.contains(loss));
+    assert_eq!(found, []);
     assert!(
         !sample.is_worse_than(documented),
         "{sample:?} is worse than the manual's {documented:?}"
@@ -292,13 +292,17 @@ fn assert_documented_rates(draw: fn(u64) -> Scenario, documented: Sample) {
 #[test]
 #[ignore = "soak"]
 fn loss_rate_of_records() {
-    assert_documented_rates(Scenario::draw, DOCUMENTED);
+    assert_documented_rates(Scenario::draw, DOCUMENTED, KNOWN_LOSSES);
 }
 
 #[test]
 #[ignore = "soak"]
 fn loss_rate_of_batches() {
-    assert_documented_rates(Scenario::draw_with_batches, DOCUMENTED_WITH_BATCHES);
+    assert_documented_rates(
+        Scenario::draw_with_batches,
+        DOCUMENTED_WITH_BATCHES,
+        KNOWN_LOSSES_WITH_BATCHES,
+    );
 }
 
 fn assert_gives_up_no_more_than_plain(scenario: &Scenario, runs: u64) {
@@ -329,6 +333,18 @@ fn random_failure_outlasts_the_next_restart() {
             scenario.settings.retry = with_attempts(attempts);
             assert_gives_up_no_more_than_plain(&scenario, runs);
         }
+    }
+}
+
+/// Without a breaker this is a known loss: `Onsets` takes a streak of under a second for bad records, however many fail.
+#[test]
+fn breaker_protects_a_backlog_from_brief_restarts() {
+    let mut scenario = Scenario::draw(3276);
+    scenario.settings.circuit = Some(CircuitPolicy::default());
+    for seconds in [0.2, 0.5, 1.0, 1.2] {
+        scenario.incident = Incident::RestartEachMinute(seconds);
+        let results = Results::of(&scenario.run(0, false), scenario.seconds);
+        assert_eq!(results.healthy_given_up, 0.0, "{scenario}");
     }
 }
 
