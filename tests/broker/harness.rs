@@ -11,11 +11,9 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-use std::{env, iter, thread};
+use std::{env, iter};
 
-use keyway_tests::cluster::{
-    Backend, Cluster, Committed, Config, Produced, RESTARTABLE, Record, use_default_group_timeouts,
-};
+use keyway_tests::cluster::{Backend, Cluster, Committed, Config, Produced, RESTARTABLE, Record};
 use keyway_tests::wait;
 use rdkafka::types::RDKafkaErrorCode;
 
@@ -99,12 +97,6 @@ fn long_three_nodes_survive_kill_and_pause() {
 
     let dead = cluster.leader(&topic, 0).expect("a new topic has leaders");
     cluster.kill_node(dead);
-    // Until the dead node is fenced, one new admin client in three takes it for the controller.
-    thread::scope(|scope| {
-        for _ in 0..16 {
-            scope.spawn(|| use_default_group_timeouts(&cluster.client(), &cluster.unique("group")));
-        }
-    });
     cluster.produce(&topic, one("with two"));
     let new_leader = cluster
         .leader(&topic, 0)

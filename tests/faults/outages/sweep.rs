@@ -43,13 +43,13 @@ struct Scenario {
 }
 
 impl Scenario {
-    fn configure(self, member: MemberBuilder) -> MemberBuilder {
-        let member = member
-            .property(
-                "session.timeout.ms",
-                &SESSION_TIMEOUT.as_millis().to_string(),
-            )
-            .with(|builder| builder.lease(LEASE));
+    fn configure(self, member: MemberBuilder, is_first: bool) -> MemberBuilder {
+        let mut member = member.with(|builder| builder.lease(LEASE));
+        // Under the consumer protocol the group keeps this setting. Repeating it needs a controller, which may be killed.
+        if is_first || self.protocol != Protocol::Consumer {
+            let millis = SESSION_TIMEOUT.as_millis().to_string();
+            member = member.property("session.timeout.ms", &millis);
+        }
         match self.sets_message_timeout {
             true => member.property(
                 "message.timeout.ms",
@@ -69,8 +69,8 @@ impl Scenario {
             Change::Leave => first.stop(REVOKE_WAIT),
             Change::CutOff => case.proxy.set_outage(Some(Outage::Network)),
         }
-        let second =
-            (self.change != Change::None).then(|| self.configure(case.member("second")).start());
+        let second = (self.change != Change::None)
+            .then(|| self.configure(case.member("second"), false).start());
         for _ in 0..2 {
             sleep_millis(self.millis / 2);
             case.produce(1);
@@ -131,7 +131,7 @@ fn run_round(
 ) -> Vec<String> {
     let started = map_concurrently(scenarios, |scenario| {
         let mut case = Case::new(cluster, scenario.protocol, scenario.is_pipelined);
-        let first = case.start_first(|member| scenario.configure(member));
+        let first = case.start_first(|member| scenario.configure(member, true));
         (scenario, case, first)
     });
     killed_node.inspect(|node| cluster.kill_node(*node));
