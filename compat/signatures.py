@@ -191,7 +191,8 @@ class Writer:
                 parameters, clause = self.generics(one["generics"])
                 inputs = ", ".join(f"{'self' if name == 'self' else '_'}: {self.type(type)}" for name, type in one["sig"]["inputs"])
                 returned = f" -> {self.type(one['sig']['output'])}" if one["sig"]["output"] else ""
-                members.append(f"fn {member['name']}{parameters}({inputs}){returned}{clause} {{ loop {{}} }}")
+                diverges = "async { loop {} }" if returned.startswith(" -> impl Future") else "loop {}"
+                members.append(f"fn {member['name']}{parameters}({inputs}){returned}{clause} {{ {diverges} }}")
         parameters, clause = self.generics(it["generics"])
         names = ", ".join(one["name"] for one in it["generics"]["params"])
         body = "".join(f"\n    {member}" for member in members)

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Output;
+use std::thread;
 use std::time::Duration;
 
 use keyway::ClientConfig;
@@ -82,6 +83,7 @@ fn old_command_lines_parse() {
         "0.1.3/command-lines.txt",
         "0.1.4/command-lines.txt",
         "0.1.5/command-lines.txt",
+        "0.1.6/command-lines.txt",
     ]
     .map(|name| fs::read_to_string(fixture_path(name)).unwrap())
     .concat();
@@ -135,6 +137,7 @@ fn codec_responses_are_unchanged() {
         "0.1.3/commits.jsonl",
         "0.1.4/commits.jsonl",
         "0.1.4/lineages.jsonl",
+        "0.1.6/commits.jsonl",
     ] {
         for line in read_jsonl_fixture(file) {
             let command = line["command"].as_str().unwrap().to_owned();
@@ -264,10 +267,8 @@ fn query_broker(broker: &MockBroker, arguments: &str) -> Value {
     run_json(&mut keyway(&line)).1
 }
 
-#[test]
-fn group_inspect_output_is_unchanged() {
-    let fixture = &read_jsonl_fixture("inspected.json")[0];
-    let commits = fixture["commits"].as_array().unwrap();
+/// Inspects a group with these commits, each an offset and its metadata, in the partitions of one topic.
+fn inspect(commits: &[Value]) -> Value {
     let broker = MockBroker::start(1).unwrap();
     broker.create_topic("orders", commits.len() as i32).unwrap();
     let consumer: BaseConsumer = client(&broker, "billing").create().unwrap();
@@ -283,8 +284,28 @@ fn group_inspect_output_is_unchanged() {
         entry.set_metadata(commit[1].as_str().unwrap());
     }
     consumer.commit(&list, CommitMode::Sync).unwrap();
-    let found = query_broker(&broker, "group inspect --group billing");
+    query_broker(&broker, "group inspect --group billing")
+}
+
+#[test]
+fn group_inspect_output_is_unchanged() {
+    let fixture = &read_jsonl_fixture("inspected.json")[0];
+    let found = inspect(fixture["commits"].as_array().unwrap());
     assert_contains(&found, &fixture["answer"], "group");
+}
+
+#[test]
+fn group_inspect_shows_state_descriptors() {
+    let lines = read_jsonl_fixture("0.1.6/commits.jsonl");
+    let commit = |it: &Value| json!([it["line"]["committed"], it["line"]["text"]]);
+    let found = inspect(&Vec::from_iter(lines.iter().map(commit)));
+    for (partition, line) in lines.iter().enumerate() {
+        assert_contains(
+            &found["partitions"][partition]["rider"]["sections"],
+            &line["answer"]["rider"]["sections"],
+            &line["name"].to_string(),
+        );
+    }
 }
 
 fn broker_with_released_dead_letters() -> MockBroker {
@@ -355,7 +376,7 @@ fn dead_letters_output_is_unchanged() {
 
 // ---- origins ----
 
-/// Returns a broker with one record of `0.1.5/origins.jsonl`, and the record's topic.
+/// Returns a broker with one record of `0.1.5/origins.jsonl` or `0.1.6/replays.jsonl`, and the record's topic.
 fn broker_with(record: &Value) -> (MockBroker, &str) {
     let bytes = |text: &Value| hex::decode(text.as_str().unwrap()).unwrap();
     let (broker, topic) = (
@@ -420,4 +441,27 @@ fn handlers_get_the_same_identity() {
             );
         }
     }
+}
+
+#[test]
+fn replays_have_the_same_header() {
+    let check = |line: Value| {
+        let (broker, topic) = broker_with(&line["letter"]);
+        broker.create_topic("payments", 4).unwrap();
+        let replay = format!("dead-letters replay --topic {topic} --again --yes");
+        assert_eq!(query_broker(&broker, &replay)["other_groups"], json!([]));
+        let [replayed] = &broker.records("payments").unwrap()[..] else {
+            panic!("not one replay: {}", line["name"]);
+        };
+        let mut headers = replayed.headers().unwrap();
+        let header = headers.find(|it| it.name() == Some("keyway.replay"));
+        let expected = line["header"].as_str().map(str::as_bytes);
+        assert_eq!(header.unwrap().value(), expected, "{}", line["name"]);
+    };
+    // Concurrently, since each replay takes seconds on the mock broker.
+    thread::scope(|scope| {
+        for line in read_jsonl_fixture("0.1.6/replays.jsonl") {
+            scope.spawn(move || check(line));
+        }
+    });
 }

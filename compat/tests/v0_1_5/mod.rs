@@ -3,8 +3,8 @@
 //! Each ignored test `write_*` wrote one of those files: see README.md.
 
 mod command;
-mod names;
-mod origins;
+pub mod names;
+pub mod origins;
 
 use std::time::Duration;
 

@@ -12,7 +12,7 @@ use crate::v0_1_1::stored_by;
 use crate::v0_1_3::names::published_by;
 
 /// Returns the names of 0.1.4's members, and of one with a dead letter and a lost connection.
-fn names() -> BTreeSet<String> {
+pub fn names() -> BTreeSet<String> {
     let service = billing::service(BROKERS, DeadLetters::headers("dead"));
     let mut engine = TestEngine::new(service).expect("valid");
     let orders = [("a", "fine"), ("b", "invalid"), ("c", "reset")];

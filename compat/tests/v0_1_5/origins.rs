@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::{BROKERS, SECOND, command, store, stored};
 use crate::v0_1_1::{hex, unhex};
 
-fn to_json(topic: &str, value: Option<&[u8]>, headers: &[(Vec<u8>, Option<Vec<u8>>)]) -> Value {
+pub fn to_json(topic: &str, value: Option<&[u8]>, headers: &[(Vec<u8>, Option<Vec<u8>>)]) -> Value {
     let headers = headers
         .iter()
         .map(|(name, value)| json!([String::from_utf8_lossy(name), value.as_deref().map(hex)]));
@@ -35,7 +35,7 @@ pub fn headers(record: &Value) -> Vec<(&str, Vec<u8>)> {
 }
 
 /// Returns an engine that has read this record from this partition.
-fn having_read(builder: Builder, record: &Value, partition: i32) -> TestEngine {
+pub fn having_read(builder: Builder, record: &Value, partition: i32) -> TestEngine {
     let mut fed = TestRecord::new(topic(record), partition)
         .value(unhex(&record["value"]).expect("a value"))
         .timestamp(1_700_000_000_000);
@@ -47,7 +47,7 @@ fn having_read(builder: Builder, record: &Value, partition: i32) -> TestEngine {
     engine
 }
 
-fn dead_letter(service: Builder, order: &Value, partition: i32) -> Value {
+pub fn dead_letter(service: Builder, order: &Value, partition: i32) -> Value {
     let engine = having_read(service, order, partition);
     let letter = &engine.dead_letters()[0];
     to_json(&letter.topic, letter.value.as_deref(), &letter.headers)

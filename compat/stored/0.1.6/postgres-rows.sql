@@ -1,0 +1,13 @@
+INSERT INTO receipt_names VALUES ('ledger', '{ledger,bookkeeping}', '5/16385/00000001/7726131296995334194');
+INSERT INTO receipt_commits VALUES ('ledger', 'payments:0', 'ledger/2ae0cd2c5ebf484aba59255fe1b42756/0', 3);
+INSERT INTO floors VALUES ('ledger/2ae0cd2c5ebf484aba59255fe1b42756/0', 1);
+INSERT INTO receipt_ranges VALUES ('ledger/2ae0cd2c5ebf484aba59255fe1b42756/0', 2, 3);
+INSERT INTO receipts VALUES ('ledger/2ae0cd2c5ebf484aba59255fe1b42756/0', 4);
+INSERT INTO receipts VALUES ('ledger/2ae0cd2c5ebf484aba59255fe1b42756/0', 5);
+INSERT INTO receipts VALUES ('ledger/8f9e86929a918b8cffffffffffffffff/3.replayed', 0);
+INSERT INTO receipt_outputs VALUES ('ledger/2ae0cd2c5ebf484aba59255fe1b42756/0', 4, '[{"topic":"booked","partition":2,"timestamp":1700000000000,"key":"cmVjZWlwdA==","value":"AP8=","headers":[["YQ==",""],["Yg==",null]]},{"topic":"ticks","partition":null,"timestamp":null,"key":null,"value":null,"headers":[]}]');
+INSERT INTO receipt_outputs VALUES ('ledger/2ae0cd2c5ebf484aba59255fe1b42756/0', 5, '[{"topic":"booked","partition":2,"timestamp":1700000000000,"key":"cmVwbGF5","value":"AP8=","headers":[["YQ==",""],["Yg==",null]]},{"topic":"ticks","partition":null,"timestamp":null,"key":null,"value":null,"headers":[]}]');
+INSERT INTO accounts VALUES ('floor', 1);
+INSERT INTO accounts VALUES ('range', 4);
+INSERT INTO accounts VALUES ('receipt', 16);
+INSERT INTO accounts VALUES ('replay', 32);
