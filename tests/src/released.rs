@@ -35,8 +35,11 @@ pub static V0_1_4: Release = Release::new("0.1.4", "ed63c0446457");
 /// The first release with topic ids in dead letters, and origins in replays.
 pub static V0_1_5: Release = Release::new("0.1.5", "00cda36a3b0f");
 
+/// The first release with state descriptors and `keyway.replay`.
+pub static V0_1_6: Release = Release::new("0.1.6", "82171aede6d8");
+
 /// The last release.
-pub static LAST: &Release = &V0_1_5;
+pub static LAST: &Release = &V0_1_6;
 
 impl Release {
     const fn new(version: &'static str, commit: &'static str) -> Self {

@@ -309,6 +309,16 @@ fn member_without_causal_delivery_is_a_trouble() {
 #[test]
 #[ignore = "upgrade"]
 fn rollout_from_0_1_5_and_back_is_quiet() {
+    assert_rollout_is_quiet(&released::V0_1_5);
+}
+
+#[test]
+#[ignore = "upgrade"]
+fn rollout_from_0_1_6_and_back_is_quiet() {
+    assert_rollout_is_quiet(&released::V0_1_6);
+}
+
+fn assert_rollout_is_quiet(release: &released::Release) {
     in_each_mode(|group| {
         let (world, log) = (
             &group.forum.world,
@@ -334,7 +344,7 @@ fn rollout_from_0_1_5_and_back_is_quiet() {
             .extend(matches!(group.mode, CommitMode::Transactional(_)).then_some("--exactly-once"));
         let start_old = || {
             command::Running::program_logged(
-                released::V0_1_5.keyway(),
+                release.keyway(),
                 &arguments,
                 log.as_file().try_clone().expect("a file"),
             )
@@ -371,9 +381,14 @@ fn rollout_from_0_1_5_and_back_is_quiet() {
         }
         let log = std::fs::read_to_string(log.path()).expect("the log");
         assert!(
-            !["rider-dropped", "causal-delivery", "metadata-discarded"]
-                .iter()
-                .any(|it| log.contains(it)),
+            ![
+                "rider-dropped",
+                "causal-delivery",
+                "metadata-discarded",
+                "members-differ"
+            ]
+            .iter()
+            .any(|it| log.contains(it)),
             "{log}"
         );
     });

@@ -1,5 +1,8 @@
 //! Deploys and resets that would leave a fold's state behind its offsets.
 
+use std::path::PathBuf;
+
+use keyway::group::{Group, OpenTransactions};
 use keyway::offsets::{HoleMap, Limits, Offset};
 use keyway::rider::{CommitMap, Offer, RiderBytes, Sections};
 use keyway::{MapFormat, StartAt, StopReason};
@@ -236,10 +239,20 @@ fn damaged_descriptor_counts_as_missing() {
     assert_eq!(fixture.text_after(concatenating_stage(), "y"), "xy");
 }
 
-/// Members of both releases run the fault suite's fold, alone and beside each other.
 #[test]
 #[ignore = "upgrade"]
 fn rollout_from_0_1_5_and_back_keeps_totals() {
+    assert_rollout_keeps_totals(&released::V0_1_5, false);
+}
+
+#[test]
+#[ignore = "upgrade"]
+fn rollout_from_0_1_6_and_back_keeps_totals() {
+    assert_rollout_keeps_totals(&released::V0_1_6, true);
+}
+
+/// Members of both releases run the fault suite's fold, alone and beside each other.
+fn assert_rollout_keeps_totals(release: &released::Release, writes_descriptors: bool) {
     let (fixture, marks) = (Fixture::empty(), tempfile::tempdir().expect("a directory"));
     for topic in ["numbers", "sums", "dead"] {
         fixture.create(topic, 2, &[]);
@@ -252,10 +265,10 @@ fn rollout_from_0_1_5_and_back_keeps_totals() {
         "protocol=cooperative".to_owned(),
     ];
     let (old, new) = (
-        released::V0_1_5.fault_member(),
+        release.fault_member(),
         env!("CARGO_BIN_EXE_fault-member").into(),
     );
-    let start = |program: &std::path::PathBuf| {
+    let start = |program: &PathBuf| {
         command::Running::program(program, &arguments.each_ref().map(String::as_str))
     };
     let stop = |member: command::Running| {
@@ -263,8 +276,21 @@ fn rollout_from_0_1_5_and_back_keeps_totals() {
         assert!(member.join(WAIT_TIMEOUT).success());
     };
     let (mut rounds, mut sum) = (0, 0_u64);
-    // Adds to each key until this many partitions have a descriptor, which shows who owns them.
-    let mut work = |described: usize| {
+    let mut client = fixture.cluster.client();
+    client.set("group.id", fixture.topic("sum"));
+    let group = Group::open(&client, WAIT_TIMEOUT, OpenTransactions::LookPast).expect("a client");
+    // Waits until these members share the partitions. Then adds to each key until the commits are theirs.
+    let mut work = |members: &[&PathBuf]| {
+        let share = 2 / members.len();
+        wait::until("the members have their partitions", WAIT_TIMEOUT, || {
+            let assignments = group.state().ok()?.assignments;
+            let shares = Vec::from_iter(assignments.iter().map(|it| it.partitions.len()));
+            (shares == vec![share; members.len()]).then_some(())
+        });
+        let writers = members
+            .iter()
+            .filter(|it| writes_descriptors || **it == &new);
+        let described = share * writers.count();
         wait::until("the owners commit", WAIT_TIMEOUT, || {
             (rounds, sum) = (rounds + 1, sum.wrapping_mul(1_000_003).wrapping_add(2));
             fixture.cluster.produce(
@@ -287,12 +313,12 @@ fn rollout_from_0_1_5_and_back_keeps_totals() {
         });
     };
     let mut member = start(&old);
-    work(0);
-    for (program, described) in [(&new, 2), (&old, 0), (&new, 2)] {
+    work(&[&old]);
+    for program in [&new, &old, &new] {
         let next = start(program);
-        work(1);
+        work(&[&old, &new]);
         stop(std::mem::replace(&mut member, next));
-        work(described);
+        work(&[program]);
     }
     stop(member);
 }

@@ -41,6 +41,7 @@ fn assert_backward_compatible(describe: impl Fn(&Path) -> BTreeSet<String>) {
         &released::V0_1_3,
         &released::V0_1_4,
         &released::V0_1_5,
+        &released::V0_1_6,
     ];
     let earlier = releases.map(|release| (release, describe(release.keyway())));
     let after = describe(command::keyway());

@@ -159,6 +159,12 @@ fn release_0_1_5_shares_lineages() {
     assert_takeovers_share_lineages(released::V0_1_5.keyway());
 }
 
+#[test]
+#[ignore = "upgrade"]
+fn release_0_1_6_shares_lineages() {
+    assert_takeovers_share_lineages(released::V0_1_6.keyway());
+}
+
 fn assert_takeovers_share_lineages(previous: &Path) {
     let current = command::keyway();
     let mut saga = Saga::new();

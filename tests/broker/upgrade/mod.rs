@@ -47,11 +47,13 @@ fn earlier_releases_build() {
         &released::V0_1_3,
         &released::V0_1_4,
         &released::V0_1_5,
+        &released::V0_1_6,
     ] {
         let decoded = run_json_with(release.keyway(), &decode);
         assert_eq!(decoded.json["highest_seen"], 109, "{decoded:?}");
     }
     assert!(released::V0_1_5.fault_member().exists());
+    assert!(released::V0_1_6.fault_member().exists());
 }
 
 /// Returns the arguments of `keyway run` for the world's group, with default options and a rider.
@@ -146,6 +148,13 @@ fn rollback_and_upgrade_replay_nothing() {
 #[ignore = "upgrade"]
 fn release_0_1_5_replays_nothing() {
     assert_takeovers_replay_nothing(released::V0_1_5.keyway(), MapFormat::Compact);
+}
+
+// check: consumer-protocol
+#[test]
+#[ignore = "upgrade"]
+fn release_0_1_6_replays_nothing() {
+    assert_takeovers_replay_nothing(released::V0_1_6.keyway(), MapFormat::Compact);
 }
 
 /// Lets a release take over and hand back, with a stuck key and a rider. `format` is its default.

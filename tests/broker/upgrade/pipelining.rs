@@ -25,6 +25,12 @@ fn release_0_1_5_repeats_no_output() {
     assert_takeovers_repeat_no_output(released::V0_1_5.keyway());
 }
 
+#[test]
+#[ignore = "upgrade"]
+fn release_0_1_6_repeats_no_output() {
+    assert_takeovers_repeat_no_output(released::V0_1_6.keyway());
+}
+
 fn assert_takeovers_repeat_no_output(previous: &Path) {
     let current = command::keyway();
     let world = World::new(1);

@@ -115,6 +115,12 @@ fn release_0_1_5_shares_rider_ledger_and_tenants() {
     assert_takeovers_keep_state(released::V0_1_5.keyway());
 }
 
+#[test]
+#[ignore = "upgrade"]
+fn release_0_1_6_shares_rider_ledger_and_tenants() {
+    assert_takeovers_keep_state(released::V0_1_6.keyway());
+}
+
 fn assert_takeovers_keep_state(previous: &Path) {
     let current = command::keyway();
     let world = World::new(1);
