@@ -290,7 +290,7 @@ fn plain_consumer_takes_over_without_loss() {
 }
 
 #[test]
-#[ignore = "upgrade"]
+#[ignore = "legacy"]
 fn release_without_key_offsets_takes_over_without_loss() {
     let world = stopped_with_deferred_key();
     let folder = tempfile::tempdir().expect("a temporary directory");

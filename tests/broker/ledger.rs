@@ -132,7 +132,7 @@ fn assert_previous_release_takes_over(rider: Option<&'static [u8]>) {
 }
 
 #[test]
-#[ignore = "upgrade"]
+#[ignore = "legacy"]
 fn previous_release_takes_over_from_a_ledger() {
     assert_previous_release_takes_over(None);
     assert_previous_release_takes_over(Some(b"mine"));

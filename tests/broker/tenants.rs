@@ -129,7 +129,7 @@ fn complete_follows_the_order_of_a_lane() {
 }
 
 #[test]
-#[ignore = "upgrade"]
+#[ignore = "legacy"]
 fn previous_release_takes_over_without_loss() {
     let world = stopped_with_deferred_tenant();
     let folder = tempfile::tempdir().expect("a temporary directory");

@@ -41,6 +41,12 @@ pub static V0_1_6: Release = Release::new("0.1.6", "82171aede6d8");
 /// The last release.
 pub static LAST: &Release = &V0_1_6;
 
+/// The last two releases, which are the only ones that tests of the part `upgrade` may use.
+pub static RECENT: [&Release; 2] = [&V0_1_5, &V0_1_6];
+
+/// The releases before those, oldest first. Their tests are in the part `legacy`.
+pub static LEGACY: [&Release; 4] = [&V0_1_1, &V0_1_2, &V0_1_3, &V0_1_4];
+
 impl Release {
     const fn new(version: &'static str, commit: &'static str) -> Self {
         Self {

@@ -7,8 +7,9 @@ use std::path::Path;
 use keyway_tests::cluster::{Cluster, Config};
 use keyway_tests::command::{self, run_json_with};
 use keyway_tests::http_process::HttpProcess;
+use keyway_tests::released::{self, Release};
+use keyway_tests::wait;
 use keyway_tests::world::{WAIT_TIMEOUT, World};
-use keyway_tests::{released, wait};
 use serde_json::Value;
 
 use super::{KEYS, STUCK_KEY_HANDLER, run_arguments, run_stuck};
@@ -35,15 +36,8 @@ fn field_paths(path: &str, value: &Value) -> BTreeSet<String> {
 }
 
 #[track_caller]
-fn assert_backward_compatible(describe: impl Fn(&Path) -> BTreeSet<String>) {
-    let releases = [
-        &released::V0_1_2,
-        &released::V0_1_3,
-        &released::V0_1_4,
-        &released::V0_1_5,
-        &released::V0_1_6,
-    ];
-    let earlier = releases.map(|release| (release, describe(release.keyway())));
+fn assert_backward_compatible(releases: &[&Release], describe: impl Fn(&Path) -> BTreeSet<String>) {
+    let earlier = Vec::from_iter(releases.iter().map(|it| (it, describe(it.keyway()))));
     let after = describe(command::keyway());
     for (release, before) in earlier {
         assert!(before.len() > 5, "{release:?}: {before:?}");
@@ -51,14 +45,29 @@ fn assert_backward_compatible(describe: impl Fn(&Path) -> BTreeSet<String>) {
     }
 }
 
-/// This test uses its own cluster, since `group list` shows every group.
+/// Returns the legacy releases from 0.1.2 on.
+fn legacy_releases() -> &'static [&'static Release] {
+    &released::LEGACY[1..]
+}
+
 #[test]
 #[ignore = "upgrade"]
 fn tools_keep_their_json_and_metrics() {
+    assert_tools_are_compatible(&released::RECENT);
+}
+
+#[test]
+#[ignore = "legacy"]
+fn tools_keep_their_legacy_json_and_metrics() {
+    assert_tools_are_compatible(legacy_releases());
+}
+
+/// Uses its own cluster, since `group list` shows every group. The first release writes the commits and dead letters.
+fn assert_tools_are_compatible(releases: &[&Release]) {
     let cluster = Cluster::with(Config::default());
     let world = World::on(&cluster, 1, &[]);
     world.fill(10 * KEYS, KEYS);
-    run_stuck(&world, released::V0_1_2.keyway());
+    run_stuck(&world, releases[0].keyway());
 
     let (brokers, group, topic) = (cluster.bootstrap(), &world.group, &world.topic);
     for name in ["parked", "dead"] {
@@ -66,10 +75,7 @@ fn tools_keep_their_json_and_metrics() {
     }
     let failing = "--handler fail:1 --retry 1 --dead-letter dead --records 3";
     let failing = format!("run --brokers {brokers} --group other --topic {topic} {failing}");
-    run_json_with(
-        released::V0_1_2.keyway(),
-        &Vec::from_iter(failing.split(' ')),
-    );
+    run_json_with(releases[0].keyway(), &Vec::from_iter(failing.split(' ')));
 
     // Without `--yes` these change nothing.
     for line in [
@@ -84,14 +90,14 @@ fn tools_keep_their_json_and_metrics() {
         format!("top --once --group {group}"),
     ] {
         let line = format!("{line} --json --brokers {brokers}");
-        assert_backward_compatible(|program| {
+        assert_backward_compatible(releases, |program| {
             let result = run_json_with(program, &Vec::from_iter(line.split(' ')));
             assert_eq!(result.code, 0, "{program:?} {line}: {result:?}");
             field_paths(&line, &result.json)
         });
     }
 
-    assert_backward_compatible(|program| {
+    assert_backward_compatible(releases, |program| {
         let serve = ["group", "serve", "--brokers", brokers, "--group", group];
         let served = HttpProcess::program(program, &serve);
         wait::until("the server is ready", WAIT_TIMEOUT, || {
@@ -117,10 +123,20 @@ const TOKEN: &str = "a-token-only-for-this-test";
 #[test]
 #[ignore = "upgrade"]
 fn member_keeps_its_routes() {
+    assert_routes_are_compatible(&released::RECENT);
+}
+
+#[test]
+#[ignore = "legacy"]
+fn member_keeps_its_legacy_routes() {
+    assert_routes_are_compatible(legacy_releases());
+}
+
+fn assert_routes_are_compatible(releases: &[&Release]) {
     let token = tempfile::NamedTempFile::new().expect("a temporary file");
     std::fs::write(&token, TOKEN).expect("a writable file");
     let token = token.path().to_str().expect("a UTF-8 path");
-    assert_backward_compatible(|program| {
+    assert_backward_compatible(releases, |program| {
         let world = World::new(1);
         world.fill(KEYS, KEYS);
         let options = [

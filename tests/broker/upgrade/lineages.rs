@@ -148,7 +148,7 @@ fn events_of(world: &World<'_>, log: &EventLog) -> EventLog {
 }
 
 #[test]
-#[ignore = "upgrade"]
+#[ignore = "legacy"]
 fn release_0_1_4_shares_lineages() {
     assert_takeovers_share_lineages(released::V0_1_4.keyway());
 }

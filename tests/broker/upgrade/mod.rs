@@ -39,21 +39,26 @@ const STUCK_KEY_HANDLER: &str = r#"exec:while read -r line; do case $line in
 // check: builds
 #[test]
 #[ignore = "upgrade"]
-fn earlier_releases_build() {
+fn recent_releases_build() {
+    assert_commands_run(&released::RECENT);
+    for release in released::RECENT {
+        assert!(release.fault_member().exists());
+    }
+}
+
+// check: builds
+#[test]
+#[ignore = "legacy"]
+fn legacy_releases_build() {
+    assert_commands_run(&released::LEGACY);
+}
+
+fn assert_commands_run(releases: &[&released::Release]) {
     let decode = ["metadata", "decode", "--committed", "100", "bAAK5gMA"];
-    for release in [
-        &released::V0_1_1,
-        &released::V0_1_2,
-        &released::V0_1_3,
-        &released::V0_1_4,
-        &released::V0_1_5,
-        &released::V0_1_6,
-    ] {
+    for release in releases {
         let decoded = run_json_with(release.keyway(), &decode);
         assert_eq!(decoded.json["highest_seen"], 109, "{decoded:?}");
     }
-    assert!(released::V0_1_5.fault_member().exists());
-    assert!(released::V0_1_6.fault_member().exists());
 }
 
 /// Returns the arguments of `keyway run` for the world's group, with default options and a rider.
@@ -137,7 +142,7 @@ fn started_offsets(log: &EventLog) -> BTreeSet<i64> {
 
 // check: consumer-protocol
 #[test]
-#[ignore = "upgrade"]
+#[ignore = "legacy"]
 fn rollback_and_upgrade_replay_nothing() {
     // The two releases write different formats by default, so each must read the other's.
     assert_takeovers_replay_nothing(released::V0_1_1.keyway(), MapFormat::Java);
@@ -242,7 +247,7 @@ fn assert_each_finished_once(world: &World<'_>, logs: Vec<EventLog>, rules: &Rul
 
 // check: consumer-protocol
 #[test]
-#[ignore = "upgrade"]
+#[ignore = "legacy"]
 fn release_0_1_2_shares_deferred_keys() {
     let (current, previous) = (command::keyway(), released::V0_1_2.keyway());
     let world = World::new(1);

@@ -14,7 +14,7 @@ use super::{
 };
 
 #[test]
-#[ignore = "upgrade"]
+#[ignore = "legacy"]
 fn release_0_1_4_repeats_no_output() {
     assert_takeovers_repeat_no_output(released::V0_1_4.keyway());
 }

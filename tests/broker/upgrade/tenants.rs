@@ -98,13 +98,13 @@ fn run(world: &World<'_>, program: &Path, handler: &str, wait: impl FnOnce()) ->
 }
 
 #[test]
-#[ignore = "upgrade"]
+#[ignore = "legacy"]
 fn release_0_1_3_shares_rider_ledger_and_tenants() {
     assert_takeovers_keep_state(released::V0_1_3.keyway());
 }
 
 #[test]
-#[ignore = "upgrade"]
+#[ignore = "legacy"]
 fn release_0_1_4_shares_rider_ledger_and_tenants() {
     assert_takeovers_keep_state(released::V0_1_4.keyway());
 }
