@@ -52,7 +52,7 @@ impl CausalGate {
         }
     }
 
-    /// Like [`read_group`](Self::read_group), for a caller that finds the partitions to [`join`](Self::join) itself.
+    /// Like [`read_group`](Self::read_group), for a caller that decides itself where new partitions start.
     #[doc(hidden)]
     pub fn read_commits(&mut self, partitions: &[GroupPartition]) {
         if !self.losses.is_read() {
@@ -135,8 +135,7 @@ impl CausalGate {
 
     /// Stops for newly subscribed partitions, or skips their records. `delivered` has, for each, the highest offset whose effects
     /// the group has processed.
-    #[doc(hidden)]
-    pub fn join(&mut self, delivered: &Causes) {
+    fn join(&mut self, delivered: &Causes) {
         for (channel, position) in delivered.iter() {
             let has_joined =
                 self.owns(channel) || self.commits.get(channel) >= Some(position.next());

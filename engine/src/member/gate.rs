@@ -8,10 +8,7 @@ use keyway_causal::{
 use keyway_core::{Admission, Core, Gate, IsComplete, PartitionSlot, Restored};
 use keyway_offsets::Offset;
 
-use crate::api::errors::stop::StopReason;
 use crate::api::record::Message;
-use crate::base::runbook;
-use crate::kafka::TopicPartition;
 
 /// The core as the engine instantiates it.
 pub(crate) type EngineCore = Core<Message, EngineGate>;
@@ -84,50 +81,6 @@ impl EngineGate {
             Self::Open => None,
             Self::Causal(gate, _) => Some(gate),
         }
-    }
-
-    /// Returns the start state of a partition. When a causal group begins to consume a new partition, it starts after
-    /// the records whose effects it has already processed.
-    ///
-    /// # Errors
-    /// With causal delivery, if retention has deleted unread records. They may be the causes of records that are still to come.
-    pub(crate) fn adjust_start(
-        &self,
-        slot: PartitionSlot,
-        partition: &TopicPartition,
-        restored: &Restored,
-    ) -> Result<Restored, StopReason> {
-        let mut restored = restored.clone();
-        let Some(gate) = self.as_causal() else {
-            return Ok(restored);
-        };
-        let resume_at = gate.joins_behind(slot);
-        let has_unread =
-            |committed: &Offset| resume_at.max(Some(*committed)) < Some(restored.start);
-        if let Some(committed) = restored.committed.filter(has_unread) {
-            return Err(StopReason::PositionsDiscardedUnread {
-                partition: partition.clone(),
-                committed: committed.get(),
-                log_start: restored.start.get(),
-            });
-        }
-        // A start below the commit follows a truncation, whose new records have no effects yet.
-        let is_skipped = |resume_at: &Offset| {
-            *resume_at > restored.start && Some(*resume_at) > restored.committed
-        };
-        if let Some(resume_at) = resume_at.filter(is_skipped) {
-            tracing::warn!(
-                topic = &*partition.topic,
-                %partition,
-                from = %restored.start,
-                to = %resume_at,
-                runbook = runbook::CAUSAL_DELIVERY,
-                "skipping records that the group has not processed: their effects were processed before the group \
-                 subscribed to this topic"
-            );
-            restored.start = resume_at;
-        }
-        Ok(restored)
     }
 
     /// Takes the pending hold and release events.

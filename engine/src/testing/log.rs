@@ -120,6 +120,12 @@ pub(crate) struct Log {
     commits: BTreeMap<TopicPartition, CommitEntry>,
     /// The group's generation, which grows with each assignment.
     pub(crate) generation: i32,
+    /// How many members have been replaced while they ran, which gives the next one another id.
+    pub(crate) replaced_members: u32,
+    /// True while the group still lists the last of them.
+    pub(crate) has_replaced_member: bool,
+    /// Replaces the number of offsets that a joining topic's scan reads around each commit.
+    pub(crate) scan_window: Option<i64>,
     /// Outputs of all topics, in the order in which they were sent.
     pub(crate) outputs: Vec<TestOutput>,
     /// Selects the outputs to reject.
@@ -138,6 +144,17 @@ impl Log {
             is_shared: true,
             ..Self::default()
         }
+    }
+
+    /// Returns the ids of the group's members, the engine's own first.
+    pub(crate) fn member_ids(&self) -> impl Iterator<Item = String> {
+        let numbers = (0..=self.replaced_members).rev();
+        numbers
+            .take(1 + usize::from(self.has_replaced_member))
+            .map(|number| match number {
+                0 => "test".to_owned(),
+                _ => format!("test-{number}"),
+            })
     }
 
     /// Returns true if the partition exists.

@@ -313,7 +313,7 @@ impl Cluster for MemoryCluster {
 
     fn member(&self) -> Option<Membership> {
         Some(Membership {
-            id: "test".to_owned(),
+            id: self.log.member_ids().next()?,
             generation: self.log.generation,
         })
     }

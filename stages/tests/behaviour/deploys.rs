@@ -12,6 +12,7 @@
 
 mod oracle;
 mod program;
+mod shape;
 mod world;
 
 use std::collections::BTreeMap;
@@ -20,7 +21,8 @@ use fastrand::Rng;
 
 use self::oracle::{Oracle, Violation, ensure};
 use self::program::{Bug, Program};
-use self::world::{End, Incident, World};
+use self::shape::Shape;
+use self::world::{End, Incident, QUESTIONS, World};
 
 const DEPLOYS: usize = 7;
 
@@ -60,6 +62,13 @@ impl Search<'_> {
                     _ => {}
                 }
             }
+            // Few topics leave with holes and return, so these mostly do.
+            if self.program.shape.has_open_questions && self.world.has_holes(QUESTIONS) {
+                self.count("questions with holes");
+                if self.rng.u8(..4) > 0 {
+                    self.program.toggle(QUESTIONS);
+                }
+            }
             if round > 0 && self.rng.u8(..4) == 0 {
                 let incident = Incident::random(&mut self.rng);
                 self.steps.push(format!("{incident:?}"));
@@ -68,7 +77,7 @@ impl Search<'_> {
                 previous = None;
             }
             self.world.produce(&mut self.rng);
-            let end = End::random(&mut self.rng);
+            let end = End::random(&mut self.rng, self.program.shape);
             self.deploy(previous, end)?;
             self.program.bug = Bug::None;
         }
@@ -156,24 +165,24 @@ impl Search<'_> {
 fn state_survives_random_deploys() {
     let seeds = std::env::var("KEYWAY_DEPLOY_SEEDS").unwrap_or("0..40".into());
     let (from, to) = seeds.split_once("..").expect("FROM..TO");
-    search(&Vec::from_iter(
-        from.parse::<u64>().unwrap()..to.parse().unwrap(),
-    ));
+    let seeds = Vec::from_iter(from.parse::<u64>().unwrap()..to.parse().unwrap());
+    search(&seeds, Shape::random);
 }
 
 /// In these, a topic joins just after another was recreated with the shard that named it.
 #[test]
 fn lost_shard_does_not_hide_a_join() {
-    search(&[11_174, 11_293, 11_544, 11_814]);
+    search(&[11_174, 11_293, 11_544, 11_814], |_| Shape::default());
 }
 
-fn search(seeds: &[u64]) {
+fn search(seeds: &[u64], shape: fn(&mut Rng) -> Shape) {
     let (mut coverage, mut failures) = (Coverage::new(), Vec::new());
     for &seed in seeds {
         let (mut rng, mut steps) = (Rng::with_seed(seed), Vec::new());
+        let shape = shape(&mut Rng::with_seed(!seed));
         let mut search = Search {
-            program: Program::random(&mut rng),
-            world: World::new(),
+            program: Program::random(&mut rng, shape),
+            world: World::new(shape),
             oracle: Oracle::default(),
             steps: &mut steps,
             coverage: &mut coverage,

@@ -10,6 +10,7 @@
 //! causal frontier, and without all parts the causal header of an output could omit causes.
 
 mod peers;
+mod start;
 mod status;
 
 use std::collections::{BTreeSet, HashMap};
@@ -24,6 +25,7 @@ use keyway_rider::descriptor::{GatedTopics, fingerprint};
 use self::peers::Peers;
 use crate::base::runbook;
 use crate::cluster::Cluster;
+use crate::cluster::kafka::causal::delivered::DeliveredPast;
 use crate::cluster::kafka::causal::reader::{
     CausalQuery, CausalResponse, GroupQuery, GroupSnapshot, Scope,
 };
@@ -91,6 +93,8 @@ pub(super) struct CausalRequests {
     gated: Option<GatedTopics>,
     /// The subscribed topics whose deletion is confirmed.
     deleted_topics: Vec<TopicId>,
+    /// Of the partitions that were joining when the group's commits were last read.
+    delivered: DeliveredPast,
     peers: Peers,
 }
 
@@ -230,6 +234,7 @@ impl CausalRequests {
                         .assigned()
                         .for_each(|(slot, _)| core.rewrite_rider(slot));
                 }
+                self.delivered = metadata.changes.delivered;
                 self.last_error = None;
                 self.scanned_records = None;
                 self.last_served_request_id = id;
@@ -443,7 +448,6 @@ fn apply_group_metadata(gate: &mut CausalGate, slots: &Slots, metadata: &GroupSn
         gate.add_topic(name, *id, *partitions);
     }
     gate.read_commits(&metadata.partitions);
-    gate.join(&metadata.changes.delivered);
     if let Some(witness) = metadata.changes.lost_shards {
         gate.shards_deleted(witness);
     }

@@ -48,7 +48,10 @@ impl Partitions {
         found: &ResolvedStart,
     ) -> Result<Continued, StopReason> {
         let partition = cx.slots.partition(slot);
-        let restored = core.gate().adjust_start(slot, partition, &found.restored)?;
+        let restored = match core.gate().as_causal() {
+            Some(gate) => self.causal.adjust_start(gate, partition, found)?,
+            None => found.restored.clone(),
+        };
         let sections = sections_of(&restored.rider);
         let stored = sections.descriptor.as_deref().map(StateDescriptor::decode);
         if stored == Some(None) {

@@ -9,7 +9,7 @@ use keyway_offsets::Offset;
 use super::MemoryCluster;
 use crate::api::errors::group::GroupError;
 use crate::api::hooks::LogReader;
-use crate::cluster::kafka::causal::changes::{GroupQueries, topic_changes};
+use crate::cluster::kafka::causal::changes::{GroupQueries, SCAN_WINDOW, topic_changes};
 use crate::cluster::kafka::causal::reader::{
     CausalQuery, CausalResponse, GroupSnapshot, foreign_map,
 };
@@ -164,7 +164,7 @@ impl MemoryCluster {
 
 impl GroupQueries for MemoryCluster {
     fn member_ids(&self) -> Result<Vec<String>, ClientError> {
-        Ok(Vec::from_iter(self.member().map(|member| member.id)))
+        Ok(self.log.member_ids().collect())
     }
 
     fn topic_ids(&self) -> Result<Vec<TopicId>, ClientError> {
@@ -178,6 +178,10 @@ impl GroupQueries for MemoryCluster {
 
     fn open_logs(&self) -> Result<Box<dyn LogReader>, GroupError> {
         self.preparers().open()
+    }
+
+    fn scan_window(&self) -> i64 {
+        self.log.scan_window.unwrap_or(SCAN_WINDOW)
     }
 
     fn report_progress(&self, _: u64) -> bool {

@@ -67,13 +67,25 @@ impl Facts<'_> {
         complete.filter_map(|(_, sent)| sent.question).max()
     }
 
+    /// Returns the last question of this partition number that a join may take for answered.
+    fn joins_behind(&self, number: i32) -> Option<i64> {
+        let questions = self.life.before.get(&(QUESTIONS, number));
+        let highest = questions.map(|it| it.map().highest_complete());
+        // A partial scan that finds no answer assumes those that the group may have received since the questions left.
+        let answers = self.records[&(ANSWERS, number)].iter();
+        let received = answers.filter_map(|sent| sent.question).max();
+        let is_assumed = self.program.shape.has_long_logs && received > highest;
+        self.last_answered(number)
+            .or(received.filter(|_| is_assumed))
+    }
+
     /// Returns true if the record is done, or the user's settings skip it.
     fn need_not_run(&self, record @ (partition, offset): RecordId) -> bool {
         self.was_complete(record)
             || (self.program.starts_at_latest && !self.life.before.contains_key(&partition))
             || (self.program.skips_joined
                 && partition.0 == QUESTIONS
-                && Some(offset) <= self.last_answered(partition.1))
+                && Some(offset) <= self.joins_behind(partition.1))
     }
 }
 
@@ -143,7 +155,7 @@ impl Oracle {
                 .before
                 .get(&(QUESTIONS, number))
                 .map_or(0, |it| it.committed().get());
-            facts.last_answered(number) >= Some(committed)
+            facts.joins_behind(number) >= Some(committed)
         };
         let reasons = [
             ("rider state", program.bug != Bug::None),
@@ -219,7 +231,9 @@ impl Oracle {
         let Facts { program, life, .. } = facts;
         for assigned in &life.journal.assigned {
             let name = (&*assigned.partition.topic, assigned.partition.partition);
-            let partition = *facts.records.keys().find(|it| **it == name).unwrap();
+            let Some(&partition) = facts.records.keys().find(|it| **it == name) else {
+                continue;
+            };
             let restored = number_in(&assigned.rider);
             match self.riders.get(&partition) {
                 None => {}

@@ -9,12 +9,14 @@ use keyway::{
 };
 use keyway_stages::{Application, Json, Message, Stage, State, Step, Topic, Utf8, json};
 
+use super::shape::Shape;
 use super::world::{
     ANSWERS, CHANGELOGS, GROUP, HOT_KEY, NOTES, OUTPUTS, QUESTIONS, RecordId, STEP,
 };
 
 #[derive(Clone, Debug)]
 pub(super) struct Program {
+    pub(super) shape: Shape,
     /// A stage, or a plain engine. No deploy changes this.
     pub(super) is_stage: bool,
     pub(super) topics: Vec<&'static str>,
@@ -110,9 +112,10 @@ pub(super) fn number_in(rider: &Rider) -> Option<i64> {
 }
 
 impl Program {
-    pub(super) fn random(rng: &mut Rng) -> Self {
+    pub(super) fn random(rng: &mut Rng, shape: Shape) -> Self {
         let is_stage = rng.u8(..5) < 2;
         Self {
+            shape,
             is_stage,
             topics: [ANSWERS, NOTES, QUESTIONS][..rng.usize(1..=3)].to_vec(),
             scope: rng.bool().then_some(Scope::Stamps),
@@ -159,7 +162,7 @@ impl Program {
         }
     }
 
-    fn toggle(&mut self, topic: &'static str) {
+    pub(super) fn toggle(&mut self, topic: &'static str) {
         match self.topics.contains(&topic) {
             true => self.topics.retain(|other| *other != topic),
             false => self.topics.push(topic),
@@ -216,7 +219,7 @@ impl Program {
         let mut builder = self
             .configure(Keyway::builder(ClientConfig::new()), journal)
             .group(GROUP)
-            .topics(self.topics.clone())
+            .topics(self.topics.iter().copied().chain(self.shape.idle_topics()))
             .concurrency(4)
             .ordering(self.ordering);
         if self.has_transactions {
@@ -267,6 +270,9 @@ impl Program {
                 ),
                 None => stage.on(source, move |message| handle(message, None)),
             };
+        }
+        for topic in self.shape.idle_topics() {
+            stage = stage.on(Topic::new(topic, Utf8, Utf8), drop);
         }
         if self.merges && self.topics.len() > 1 {
             stage = stage.in_timestamp_order(STEP);

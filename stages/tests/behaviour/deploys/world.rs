@@ -15,6 +15,7 @@ use keyway::{Output, TopicPartition};
 use keyway_stages::{Application, Harness, Stage, Topic, Utf8};
 
 use super::program::{Journal, Program, SharedJournal};
+use super::shape::Shape;
 
 pub(super) const GROUP: &str = "forum.view";
 pub(super) const QUESTIONS: &str = "questions";
@@ -25,6 +26,9 @@ pub(super) const CHANGELOGS: [&str; 2] = ["totals", "sums"];
 pub(super) const HOT_KEY: &str = "hot";
 pub(super) const STEP: Duration = Duration::from_millis(100);
 const PARTITIONS: i32 = 2;
+
+/// A few records on either side of a commit.
+const SHORT_SCAN_WINDOW: i64 = 3;
 
 /// The buffers hold about 60 records of this size.
 const LARGE_VALUE_BYTES: usize = 50_000;
@@ -83,11 +87,12 @@ pub(super) enum End {
 }
 
 impl End {
-    pub(super) fn random(rng: &mut Rng) -> Self {
+    pub(super) fn random(rng: &mut Rng, shape: Shape) -> Self {
+        let stuck_in_four = if shape.has_open_questions { 3 } else { 1 };
         Self::After {
             steps: rng.choice([2, 3, 5, 15, 40, 150]).unwrap(),
             crashes: rng.u8(..4) == 0,
-            is_hot_key_stuck: rng.u8(..4) == 0,
+            is_hot_key_stuck: rng.u8(..4) < stuck_in_four,
         }
     }
 }
@@ -120,12 +125,13 @@ impl fmt::Display for Life {
 
 pub(super) struct World {
     test: Harness,
+    shape: Shape,
     pub(super) records: Records,
     upstream_partitions: u32,
 }
 
 impl World {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(shape: Shape) -> Self {
         // A harness needs an application, even if only plain engines run on its cluster.
         let idle = Stage::named("idle").on(Topic::new("idle", Utf8, Utf8), drop);
         let mut test = Application::named("idle")
@@ -137,8 +143,12 @@ impl World {
             test.cluster().create_topic(topic, PARTITIONS as u32);
             records.extend((0..PARTITIONS).map(|number| ((topic, number), Vec::new())));
         }
+        for topic in shape.idle_topics() {
+            test.cluster().create_topic(topic, PARTITIONS as u32);
+        }
         Self {
             test,
+            shape,
             records,
             upstream_partitions: 0,
         }
@@ -149,6 +159,7 @@ impl World {
             .choice([(0, 0), (4, 1), (25, 1), (100, LARGE_VALUE_BYTES)])
             .unwrap();
         let hot_percent = rng.choice([10, 85]).unwrap();
+        let has_answers = !self.shape.has_open_questions || rng.u8(..4) == 0;
         for index in 0..count {
             let number = i32::from(rng.u8(..4) == 0);
             let key = if rng.u8(..100) < hot_percent {
@@ -166,6 +177,9 @@ impl World {
                 },
                 1,
             );
+            if !has_answers {
+                continue;
+            }
             let upstream = (index == 0).then(|| self.new_upstream());
             self.send(
                 (ANSWERS, number),
@@ -257,20 +271,17 @@ impl World {
 
     pub(super) fn run(&mut self, program: &Program, end: End) -> Life {
         let (journal, before) = (SharedJournal::default(), self.commits());
-        match program.is_stage {
-            true => _ = self.test.redeploy(program.application(&journal)),
-            false => _ = self.test.cluster().start(program.engine(&journal)).unwrap(),
+        let engine = self.test.cluster().get(GROUP);
+        let first_output = engine.map_or(0, |engine| engine.outputs().len());
+        if let End::After {
+            is_hot_key_stuck, ..
+        } = end
+        {
+            journal.lock().unwrap().is_hot_key_stuck = is_hot_key_stuck;
         }
-        let first_output = self.test.cluster().engine(GROUP).outputs().len();
+        self.start(program, &journal);
         match end {
-            End::After {
-                steps,
-                is_hot_key_stuck,
-                ..
-            } => {
-                journal.lock().unwrap().is_hot_key_stuck = is_hot_key_stuck;
-                self.test.cluster().advance(STEP * steps);
-            }
+            End::After { steps, .. } => _ = self.test.cluster().advance(STEP * steps),
             End::Drain => {
                 _ = (0..DRAIN_SECONDS).any(|_| {
                     self.test.cluster().advance(Duration::from_secs(1));
@@ -307,10 +318,40 @@ impl World {
         }
     }
 
+    /// In a deploy that overlaps, the previous member keeps one idle partition until the new one has its others.
+    fn start(&mut self, program: &Program, journal: &SharedJournal) {
+        let cluster = self.test.cluster();
+        let overlaps = self.shape.deploys_overlap && cluster.get(GROUP).is_some();
+        let kept = self.shape.idle_topics().next().filter(|_| overlaps);
+        if let Some(topic) = kept {
+            cluster
+                .overlap_members(GROUP, true)
+                .engine(GROUP)
+                .lose(topic, 0);
+        }
+        match program.is_stage {
+            true => _ = self.test.redeploy(program.application(journal)),
+            false => _ = self.test.cluster().start(program.engine(journal)).unwrap(),
+        }
+        let cluster = self.test.cluster();
+        if self.shape.has_long_logs {
+            cluster.set_scan_window(GROUP, SHORT_SCAN_WINDOW);
+        }
+        if let Some(topic) = kept {
+            cluster.run_uncommitted().overlap_members(GROUP, false);
+            cluster.engine(GROUP).assign(topic, 0);
+        }
+    }
+
     pub(super) fn has_deferred_keys(&mut self) -> bool {
         self.commits()
             .values()
             .any(|commit| !commit.key_offsets().is_empty())
+    }
+
+    pub(super) fn has_holes(&mut self, topic: &str) -> bool {
+        let mut commits = self.commits().into_iter();
+        commits.any(|(partition, commit)| partition.0 == topic && !commit.map().is_caught_up())
     }
 
     pub(super) fn is_drained(&mut self, program: &Program) -> bool {

@@ -8,21 +8,25 @@
 //!   questions' commit  a, q    ------> still 1: it has missed an epoch, so it joins
 //! ```
 //!
-//! While running members differ, the epoch stays, and has the topics of them all. Nothing joins then: the old members go on
-//! running effects, so there is no delivered past to start behind.
+//! While running members differ, the epoch stays, and has the topics of them all. A topic joins when its first member starts. The
+//! old members go on running effects, which nothing makes up for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyway_causal::{Causes, Channel, GroupPartition, Position, TopicId};
+use keyway_causal::{Channel, GroupPartition, Position, TopicId};
 use keyway_offsets::HoleMap;
 use keyway_rider::descriptor::{GatedTopics, StateDescriptor, fingerprint};
 
-use super::delivered::{Joining, delivered_past};
+use super::delivered::{DeliveredPast, Joining, delivered_past};
 use super::reader::{GroupQuery, GroupSnapshot};
 use crate::api::errors::group::GroupError;
 use crate::api::hooks::LogReader;
 use crate::base::runbook;
 use crate::kafka::ClientError;
+
+/// How many offsets are read on either side of a commit. Stamps grow with time, so older records seldom name later causes, and
+/// a whole log could take hours.
+pub(crate) const SCAN_WINDOW: i64 = 10_000;
 
 /// The further requests that a change of topics needs.
 pub(crate) trait GroupQueries {
@@ -32,6 +36,10 @@ pub(crate) trait GroupQueries {
     fn topic_ids(&self) -> Result<Vec<TopicId>, ClientError>;
 
     fn open_logs(&self) -> Result<Box<dyn LogReader>, GroupError>;
+
+    fn scan_window(&self) -> i64 {
+        SCAN_WINDOW
+    }
 
     /// Reports how many records have been read. Returns false to cancel.
     fn report_progress(&self, records: u64) -> bool;
@@ -46,8 +54,7 @@ pub(crate) struct TopicChanges {
     pub(crate) is_mixed: bool,
     /// A partition whose descriptor names a topic that was deleted with its shards.
     pub(crate) lost_shards: Option<Channel>,
-    /// For each joining partition, the highest offset whose effects have run.
-    pub(crate) delivered: Causes,
+    pub(crate) delivered: DeliveredPast,
 }
 
 /// A commit with the topics that its writer gated.
@@ -106,16 +113,21 @@ pub(crate) fn topic_changes(
         return Ok(changes);
     }
     changes.lost_shards = lost_shards(query, group, &described, cluster)?;
-    if !is_mixed {
-        let has_missed_effects = |topic: TopicId, commit: Option<&GroupPartition>| match commit
-            .and_then(|it| StateDescriptor::of(&it.rider).gated)
-        {
-            Some(stored) => epoch - stored.epoch > 1,
-            None => !latest.is_empty() && !latest.contains(&fingerprint_of(&topic)),
-        };
-        let joining = joining_partitions(group, changes.lost_shards.is_some(), has_missed_effects);
-        changes.delivered = delivered_past(&joining, group, query.scope, map_of, cluster)?;
-    }
+    // Commits may lag by the epoch that is beginning. While members differ, none is.
+    let min_epoch = if is_mixed {
+        epoch
+    } else {
+        epoch.saturating_sub(1)
+    };
+    let has_missed_effects = |topic: TopicId, commit: Option<&GroupPartition>| match commit
+        .map(|it| StateDescriptor::of(&it.rider).gated)
+    {
+        Some(Some(stored)) => stored.epoch < min_epoch,
+        Some(None) => !latest.is_empty() && !latest.contains(&fingerprint_of(&topic)),
+        None => !latest.is_empty(),
+    };
+    let joining = joining_partitions(group, changes.lost_shards.is_some(), has_missed_effects);
+    changes.delivered = delivered_past(&joining, group, query.scope, map_of, cluster)?;
     Ok(changes)
 }
 
@@ -124,7 +136,7 @@ fn joining_partitions(
     group: &GroupSnapshot,
     has_lost_shards: bool,
     has_missed_effects: impl Fn(TopicId, Option<&GroupPartition>) -> bool,
-) -> Joining {
+) -> Joining<'_> {
     let mut joining = Joining {
         is_frontier_lost: has_lost_shards,
         ..Joining::default()
@@ -146,7 +158,7 @@ fn joining_partitions(
             if is_new
                 || ((is_ahead || joining.is_frontier_lost) && has_missed_effects(*topic, commit))
             {
-                joining.partitions.push(channel);
+                joining.partitions.insert(channel, commit);
             }
         }
     }

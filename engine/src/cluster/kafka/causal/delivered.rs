@@ -4,12 +4,15 @@
 //! around each commit:
 //!
 //! ```text
-//!   baseline ......... [ WINDOW | committed offset, hole map | WINDOW ] ......... log end
+//!   baseline ......... [ window | committed offset, hole map | window ] ......... log end
 //! ```
 
+use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
-use keyway_causal::{CarriesCauses, Causes, CausesView, Channel, GroupPartition, Lineage};
+use keyway_causal::{
+    CarriesCauses, Causes, CausesView, Channel, GroupPartition, Lineage, Position,
+};
 use keyway_offsets::{HoleMap, Offset};
 
 use super::changes::GroupQueries;
@@ -17,16 +20,32 @@ use super::reader::{GroupSnapshot, Scope};
 use crate::api::errors::group::GroupError;
 use crate::api::hooks::{LogReader, Visited};
 use crate::api::record::Record;
-use crate::base::runbook;
 use crate::kafka::{ClientError, TopicPartition};
 
-/// How many offsets are read on either side of a commit. Stamps grow with time, so older records seldom name later causes, and
-/// a whole log could take hours.
-const WINDOW: i64 = 10_000;
+/// The delivered past of each joining partition that has one.
+pub(crate) type DeliveredPast = BTreeMap<Channel, Delivered>;
+
+/// The highest offset of a joining partition whose effects have run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Delivered {
+    Exactly(Position),
+    /// The scan was partial and showed nothing, so this is the highest cause that the group has received.
+    AtMost(Position),
+    /// The scan was partial, and the group has received higher causes. An older record may name one.
+    AtLeast(Position),
+}
+
+impl Delivered {
+    pub(crate) fn position(self) -> Position {
+        let (Self::Exactly(position) | Self::AtMost(position) | Self::AtLeast(position)) = self;
+        position
+    }
+}
 
 #[derive(Default)]
-pub(super) struct Joining {
-    pub(super) partitions: Vec<Channel>,
+pub(super) struct Joining<'a> {
+    /// Each has a commit if its topic returns to the group.
+    pub(super) partitions: BTreeMap<Channel, Option<&'a GroupPartition>>,
     /// The causes in the group's shards.
     pub(super) received: Causes,
     /// True if the group may have received more than that.
@@ -36,6 +55,9 @@ pub(super) struct Joining {
 #[derive(Default)]
 struct Scan {
     scope: Scope,
+    window: i64,
+    /// The hole maps of the returning partitions.
+    maps: BTreeMap<Channel, HoleMap>,
     of_complete: Causes,
     of_incomplete: Causes,
     /// True if some complete records were not read.
@@ -45,14 +67,14 @@ struct Scan {
 
 /// Returns the causes of complete records in the joining partitions.
 pub(super) fn delivered_past(
-    joining: &Joining,
+    joining: &Joining<'_>,
     group: &GroupSnapshot,
     scope: Scope,
     map_of: impl Fn(&GroupPartition) -> Option<HoleMap>,
     cluster: &impl GroupQueries,
-) -> Result<Causes, ClientError> {
+) -> Result<DeliveredPast, ClientError> {
     if joining.partitions.is_empty() {
-        return Ok(Causes::new());
+        return Ok(DeliveredPast::new());
     }
     tracing::info!(
         "a topic joins the causal group: reading the stamps around the committed offsets"
@@ -60,8 +82,12 @@ pub(super) fn delivered_past(
     let logs = cluster
         .open_logs()
         .map_err(|error| ClientError::unsupported(&error.to_string()))?;
+    let maps = joining.partitions.iter();
+    let maps = maps.filter_map(|(channel, commit)| Some((*channel, map_of((*commit)?)?)));
     let mut scan = Scan {
         scope,
+        maps: maps.collect(),
+        window: cluster.scan_window(),
         ..Scan::default()
     };
     for commit in &group.partitions {
@@ -81,11 +107,13 @@ pub(super) fn delivered_past(
         }
         let is_found =
             |channel: &Channel| scan.of_complete.get(*channel) >= joining.received.get(*channel);
-        if !joining.is_frontier_lost && joining.partitions.iter().all(is_found) {
+        if !joining.is_frontier_lost && joining.partitions.keys().all(is_found) {
             break;
         }
     }
-    Ok(scan.delivered(joining))
+    let channels = joining.partitions.keys();
+    let past = channels.filter_map(|&channel| Some((channel, scan.delivered(joining, channel)?)));
+    Ok(past.collect())
 }
 
 impl Scan {
@@ -98,10 +126,10 @@ impl Scan {
     ) -> Result<(), GroupError> {
         let log = logs.range(name)?;
         let offsets = Range {
-            start: (map.base().get() - WINDOW)
+            start: (map.base().get() - self.window)
                 .max(baseline.get())
                 .max(log.start),
-            end: map.highest().saturating_add(WINDOW).min(log.end),
+            end: map.highest().saturating_add(self.window).min(log.end),
         };
         self.is_partial |= offsets.start > baseline.get();
         logs.visit(name, offsets, &mut |visited| {
@@ -124,7 +152,12 @@ impl Scan {
         let headers = message.raw_headers().filter(|_| scope.follows_lineage);
         let causes = match headers.and_then(|headers| Lineage::find(headers, &stamp).ok()?) {
             Some(lineage) => {
-                Vec::from_iter(lineage.ancestors().map(|it| (it.channel, it.position)))
+                // An ancestor that its own map shows complete does not run again, and says nothing of the holes below it.
+                let open = lineage.ancestors().filter(|it| {
+                    let map = self.maps.get(&it.channel);
+                    it.is_prefix || !map.is_some_and(|map| map.is_complete(it.position.offset()))
+                });
+                Vec::from_iter(open.map(|it| (it.channel, it.position)))
             }
             None => Vec::from_iter(stamp.iter()),
         };
@@ -141,29 +174,20 @@ impl Scan {
         Some(())
     }
 
-    fn delivered(&self, joining: &Joining) -> Causes {
-        let (mut delivered, mut unknown) = (Causes::new(), Vec::new());
-        for &channel in &joining.partitions {
-            let found = self.of_complete.get(channel);
-            // Recent records that have run name the partition, and those that wait account for the rest.
-            let is_explained = found.is_some() && self.of_incomplete.get(channel) > found;
-            let assumed = joining
-                .received
-                .get(channel)
-                .filter(|highest| self.is_partial && !is_explained && Some(*highest) > found);
-            unknown.extend(assumed.map(|highest| format!("{channel}@{highest}")));
-            if let Some(position) = assumed.or(found) {
-                delivered.merge(channel, position);
-            }
+    fn delivered(&self, joining: &Joining<'_>, channel: Channel) -> Option<Delivered> {
+        let found = self.of_complete.get(channel);
+        // When a topic leaves, its highest complete offset is copied to other shards for their stamps. That is no record's cause.
+        let shard = joining.partitions[&channel].and_then(GroupPartition::shard);
+        let copied = shard.and_then(|shard| shard.highest_complete);
+        let received = joining.received.get(channel);
+        if !self.is_partial || received <= found.max(copied) {
+            return found.map(Delivered::Exactly);
         }
-        if !unknown.is_empty() {
-            tracing::warn!(
-                partitions = ?unknown,
-                runbook = runbook::CAUSAL_DELIVERY,
-                "the recent records don't show which effects of these joining partitions have run: assuming all that were received, so \
-                 more may be skipped than necessary"
-            );
+        // Recent records that have run name the partition, and those that wait account for the rest.
+        if found.is_some() && self.of_incomplete.get(channel) > found {
+            found.map(Delivered::AtLeast)
+        } else {
+            received.map(Delivered::AtMost)
         }
-        delivered
     }
 }

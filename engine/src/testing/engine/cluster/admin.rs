@@ -1,4 +1,4 @@
-//! What can happen to topics and offsets while a group is stopped. For Keyway's own tests, and not under semver.
+//! What can happen to topics, offsets and members in a deploy. For Keyway's own tests, and not under semver.
 
 use keyway_offsets::Offset;
 use keyway_rider::descriptor::metadata_after_reset;
@@ -28,6 +28,23 @@ impl TestCluster {
     #[doc(hidden)]
     pub fn expire_offsets(&mut self, group: &str) -> &mut Self {
         self.engine(group).log.delete_commits(|_| true);
+        self
+    }
+
+    /// With `true`, the group's next member starts while the previous one is still listed, as in a rolling deploy. That one
+    /// processes nothing more, and leaves with `false`.
+    #[doc(hidden)]
+    pub fn overlap_members(&mut self, group: &str, overlap: bool) -> &mut Self {
+        let log = &mut self.engine(group).log;
+        log.replaced_members += u32::from(overlap);
+        log.has_replaced_member = overlap;
+        self
+    }
+
+    /// Sets how many offsets a joining topic's scan reads around each commit, so that short logs can exceed that.
+    #[doc(hidden)]
+    pub fn set_scan_window(&mut self, group: &str, offsets: i64) -> &mut Self {
+        self.engine(group).log.scan_window = Some(offsets);
         self
     }
 

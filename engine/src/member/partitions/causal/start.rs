@@ -1,0 +1,90 @@
+//! Where a causal member starts a partition: no record may run after its effects, or be lost while effects can still come.
+//!
+//! The partition's owner decides, since only it knows the start offset. Meanwhile other members' records wait for its commit.
+
+use keyway_causal::{CausalGate, CausalStop, Channel};
+use keyway_core::Restored;
+
+use super::CausalRequests;
+use crate::api::errors::stop::StopReason;
+use crate::base::runbook;
+use crate::cluster::kafka::causal::delivered::Delivered;
+use crate::cluster::kafka::restore::ResolvedStart;
+use crate::kafka::TopicPartition;
+
+impl CausalRequests {
+    /// Returns the start state of a partition. One that joins the group starts after the records whose effects have run.
+    ///
+    /// # Errors
+    /// If that would skip records without `skip_joined`. Or if retention has deleted unread records, which may be the causes of
+    /// records that are still to come.
+    pub(in crate::member::partitions) fn adjust_start(
+        &self,
+        gate: &CausalGate,
+        partition: &TopicPartition,
+        found: &ResolvedStart,
+    ) -> Result<Restored, StopReason> {
+        let mut restored = found.restored.clone();
+        // No old record runs in a topic that is added at its end, even if a member without it has just run a newer one's effect.
+        let is_at_end = restored.committed.is_none() && Some(restored.start) == found.log_end;
+        let joining = gate
+            .topic_id(&partition.topic)
+            .and_then(|topic| Channel::from_kafka(topic, partition.partition))
+            .and_then(|channel| Some((channel, *self.delivered.get(&channel)?)));
+        let mut resume_at = restored.committed.unwrap_or(restored.start);
+        if let (Some((channel, delivered)), false) = (joining, is_at_end) {
+            warn_if_inexact(partition, channel, delivered);
+            let position = delivered.position();
+            if position.next() > resume_at && !gate.config().skip_joined {
+                return Err(StopReason::Causal(CausalStop::ChannelJoined {
+                    channel,
+                    position,
+                }));
+            }
+            resume_at = resume_at.max(position.next());
+        }
+        if let Some(committed) = restored.committed.filter(|_| resume_at < restored.start) {
+            return Err(StopReason::PositionsDiscardedUnread {
+                partition: partition.clone(),
+                committed: committed.get(),
+                log_start: restored.start.get(),
+            });
+        }
+        // A start below the commit follows a truncation, whose new records have no effects yet.
+        if resume_at > restored.start && Some(resume_at) > restored.committed {
+            tracing::warn!(
+                topic = &*partition.topic,
+                %partition,
+                from = %restored.start,
+                to = %resume_at,
+                runbook = runbook::CAUSAL_DELIVERY,
+                "skipping records that the group has not processed: their effects were processed before the group \
+                 subscribed to this topic"
+            );
+            restored.start = resume_at;
+        }
+        Ok(restored)
+    }
+}
+
+fn warn_if_inexact(partition: &TopicPartition, channel: Channel, delivered: Delivered) {
+    let doubt = match delivered {
+        Delivered::Exactly(_) => return,
+        Delivered::AtMost(_) => {
+            "the recent records don't show which effects of this joining partition have run: assuming all that were received, so \
+             more may be skipped than necessary"
+        }
+        Delivered::AtLeast(_) => {
+            "only recent records were searched for effects of this joining partition, and the group has received later causes than \
+             they show. If an older record named one, that cause now runs after its effect. To rule that out, start a new group"
+        }
+    };
+    tracing::warn!(
+        topic = &*partition.topic,
+        %partition,
+        %channel,
+        offset = %delivered.position(),
+        runbook = runbook::CAUSAL_DELIVERY,
+        "{doubt}"
+    );
+}
