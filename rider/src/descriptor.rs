@@ -13,8 +13,11 @@ const HAS_CHANGELOG_ID: u8 = 0x04;
 const IS_RESET: u8 = 0x08;
 const IS_REMOVED: u8 = 0x10;
 
+/// Excludes `HAS_TOPICS`. Its fields follow the fold, where 0.1.6 skips them.
+const HAS_DIGEST: u8 = 0x20;
+
 /// The flags of later releases, whose fields follow ours.
-const RESERVED: u8 = 0xe0;
+const RESERVED: u8 = 0xc0;
 
 /// What the writer of a commit kept beside it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,8 +35,72 @@ pub struct GatedTopics {
     pub epoch: u32,
     /// The [`fingerprint`] of the writer's member id.
     pub writer: u32,
-    /// The fingerprints of the topics' ids.
-    pub topics: BTreeSet<u32>,
+    /// Which topics those are.
+    pub topics: TopicList,
+}
+
+/// The [`fingerprint`]s of a group's topic ids.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TopicList {
+    /// All of them.
+    Full(BTreeSet<u32>),
+    /// The short form: only the fingerprint of that list, which tells whether two members have the same topics.
+    Digest(u32),
+}
+
+impl Default for TopicList {
+    fn default() -> Self {
+        Self::Full(BTreeSet::new())
+    }
+}
+
+impl TopicList {
+    /// Returns the list, unless this is its short form.
+    pub fn full(&self) -> Option<&BTreeSet<u32>> {
+        match self {
+            Self::Full(topics) => Some(topics),
+            Self::Digest(_) => None,
+        }
+    }
+
+    /// Returns the same number for both forms of a list.
+    pub fn digest(&self) -> u32 {
+        match self {
+            Self::Full(topics) => fingerprint(&Vec::from_iter(list_bytes(topics))),
+            Self::Digest(digest) => *digest,
+        }
+    }
+}
+
+fn list_bytes(topics: &BTreeSet<u32>) -> impl Iterator<Item = u8> {
+    topics.iter().flat_map(|topic| topic.to_be_bytes())
+}
+
+impl GatedTopics {
+    /// Returns the short form, whose size does not depend on the number of topics.
+    #[must_use]
+    pub fn to_short(&self) -> Self {
+        Self {
+            topics: TopicList::Digest(self.topics.digest()),
+            ..*self
+        }
+    }
+
+    fn write(&self, bytes: &mut Vec<u8>) {
+        varint::write(self.epoch.into(), bytes);
+        bytes.extend(self.writer.to_be_bytes());
+        match &self.topics {
+            TopicList::Full(topics) => {
+                bytes[0] |= HAS_TOPICS;
+                varint::write(topics.len() as u64, bytes);
+                bytes.extend(list_bytes(topics));
+            }
+            TopicList::Digest(digest) => {
+                bytes[0] |= HAS_DIGEST;
+                bytes.extend(digest.to_be_bytes());
+            }
+        }
+    }
 }
 
 /// Where a fold keeps the state of one partition.
@@ -79,16 +146,35 @@ impl StateDescriptor {
             .unwrap_or_default()
     }
 
+    /// Returns true if the descriptor lists its writer's topics in full.
+    pub fn has_topic_list(&self) -> bool {
+        self.gated
+            .as_ref()
+            .is_some_and(|it| it.topics.full().is_some())
+    }
+
+    /// Returns the same descriptor with the short form of its topics.
+    #[must_use]
+    pub fn to_short(&self) -> Self {
+        Self {
+            gated: self.gated.as_ref().map(GatedTopics::to_short),
+            fold: self.fold,
+        }
+    }
+
     /// Decodes the section. Returns `None` if it is damaged.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
         let [flags] = reader.array()?;
         let mut descriptor = Self::default();
         if flags & HAS_TOPICS != 0 {
-            descriptor.gated = Some(reader.gated()?);
+            descriptor.gated = Some(reader.gated(Reader::full_list)?);
         }
         if flags & HAS_FOLD != 0 {
             descriptor.fold = Some(reader.fold(flags)?);
+        }
+        if flags & (HAS_DIGEST | HAS_TOPICS) == HAS_DIGEST {
+            descriptor.gated = Some(reader.gated(|it| it.u32().map(TopicList::Digest))?);
         }
         (reader.0.is_empty() || flags & RESERVED != 0).then_some(descriptor)
     }
@@ -96,12 +182,9 @@ impl StateDescriptor {
     /// Encodes the section. Returns `None` if there is nothing to describe.
     pub fn encode(&self) -> Option<Vec<u8>> {
         let mut bytes = vec![0];
-        if let Some(gated) = &self.gated {
-            bytes[0] |= HAS_TOPICS;
-            varint::write(gated.epoch.into(), &mut bytes);
-            bytes.extend(gated.writer.to_be_bytes());
-            varint::write(gated.topics.len() as u64, &mut bytes);
-            bytes.extend(gated.topics.iter().flat_map(|topic| topic.to_be_bytes()));
+        let has_list = self.has_topic_list();
+        if let (Some(gated), true) = (&self.gated, has_list) {
+            gated.write(&mut bytes);
         }
         if let Some(fold) = &self.fold {
             bytes[0] |= HAS_FOLD;
@@ -121,6 +204,9 @@ impl StateDescriptor {
                     bytes.extend(nonce.to_be_bytes());
                 }
             }
+        }
+        if let (Some(gated), false) = (&self.gated, has_list) {
+            gated.write(&mut bytes);
         }
         (bytes[0] != 0).then_some(bytes)
     }
@@ -160,14 +246,18 @@ pub fn metadata_after_reset(committed: Offset, rider: &Rider, nonce: u32) -> Opt
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
-    fn gated(&mut self) -> Option<GatedTopics> {
-        let (epoch, writer, count): (_, _, u32) = (self.varint()?, self.u32()?, self.varint()?);
-        let topics = (0..count).map(|_| self.u32()).collect::<Option<_>>()?;
+    fn gated(&mut self, topics: fn(&mut Self) -> Option<TopicList>) -> Option<GatedTopics> {
         Some(GatedTopics {
-            epoch,
-            writer,
-            topics,
+            epoch: self.varint()?,
+            writer: self.u32()?,
+            topics: topics(self)?,
         })
+    }
+
+    fn full_list(&mut self) -> Option<TopicList> {
+        let count: u32 = self.varint()?;
+        let topics = (0..count).map(|_| self.u32()).collect::<Option<_>>()?;
+        Some(TopicList::Full(topics))
     }
 
     fn fold(&mut self, flags: u8) -> Option<FoldState> {

@@ -2,7 +2,7 @@
 
 use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway_rider::descriptor::{
-    FoldMark, FoldState, GatedTopics, StateDescriptor, fingerprint, metadata_after_reset,
+    FoldMark, FoldState, GatedTopics, StateDescriptor, TopicList, fingerprint, metadata_after_reset,
 };
 use keyway_rider::{Rider, Sections, read};
 
@@ -16,7 +16,7 @@ fn gated() -> Option<GatedTopics> {
     Some(GatedTopics {
         epoch: 2,
         writer: 7,
-        topics: [0xaabb_ccdd, 1].into(),
+        topics: TopicList::Full([0xaabb_ccdd, 1].into()),
     })
 }
 
@@ -39,7 +39,10 @@ fn reset(nonce: u32) -> Option<FoldMark> {
 
 #[test]
 fn vectors_keep_their_bytes() {
-    let vectors: [(_, _, &[u8]); 4] = [
+    let short = || gated().map(|it| it.to_short());
+    let vectors: [(_, _, &[u8]); 6] = [
+        (short(), None, b"\x20\x02\0\0\0\x07\x0b\x90\x7c\x7f"),
+        (short(), fold(None, None), b"\x22\0\0\0\x09\xac\x02\0\x02\0\0\0\x07\x0b\x90\x7c\x7f"),
         (gated(), None, b"\x01\x02\0\0\0\x07\x02\0\0\0\x01\xaa\xbb\xcc\xdd"),
         (None, fold(None, reset(5)), b"\x0a\0\0\0\x09\xac\x02\0\x64\0\0\0\x05"),
         (None, fold(None, Some(FoldMark::Removed)), b"\x12\0\0\0\x09\xac\x02\0"),
@@ -61,7 +64,7 @@ fn only_reserved_flags_allow_further_fields() {
     };
     let mut bytes = [&descriptor.encode().unwrap()[..], b"later"].concat();
     assert_eq!(StateDescriptor::decode(&bytes), None);
-    bytes[0] |= 0x20;
+    bytes[0] |= 0x80;
     assert_eq!(StateDescriptor::decode(&bytes), Some(descriptor));
 }
 
@@ -92,7 +95,7 @@ fn reset_keeps_only_the_fold_and_its_first_offset() {
 }
 
 fn random_descriptor(random: &mut Random) -> StateDescriptor {
-    let [parts, count, id, mark] = [3, 6, 2, 3].map(|end| random.below(end));
+    let [parts, count, id, mark] = [3, 7, 2, 3].map(|end| random.below(end));
     let mut number = || {
         let bits = random.below(63);
         random.below(1 << bits) as i64
@@ -101,7 +104,10 @@ fn random_descriptor(random: &mut Random) -> StateDescriptor {
         gated: (parts != 0).then(|| GatedTopics {
             epoch: number() as u32,
             writer: number() as u32,
-            topics: (0..count).map(|_| number() as u32).collect(),
+            topics: match count {
+                6 => TopicList::Digest(number() as u32),
+                _ => TopicList::Full((0..count).map(|_| number() as u32).collect()),
+            },
         }),
         fold: (parts != 1).then(|| FoldState {
             name: number() as u32,

@@ -17,7 +17,7 @@ pub(super) struct DescriptorJson {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct GatedJson {
     epoch: u32,
-    /// The fingerprints of the topics' ids.
+    /// The fingerprints of the topics' ids; none in the short form.
     topics: Vec<String>,
 }
 
@@ -44,7 +44,9 @@ impl DescriptorJson {
                 epoch: gated.epoch,
                 topics: gated
                     .topics
-                    .iter()
+                    .full()
+                    .into_iter()
+                    .flatten()
                     .map(|topic| format!("{topic:08x}"))
                     .collect(),
             }),
@@ -53,10 +55,10 @@ impl DescriptorJson {
     }
 
     pub(super) fn to_text(&self) -> String {
-        let gated = self
-            .gated
-            .iter()
-            .map(|it| format!("{} gated topic(s) in epoch {}", it.topics.len(), it.epoch));
+        let gated = self.gated.iter().map(|it| match it.topics.len() {
+            0 => format!("unlisted gated topics in epoch {}", it.epoch),
+            count => format!("{count} gated topic(s) in epoch {}", it.epoch),
+        });
         let parts = Vec::from_iter(gated.chain(self.fold.as_ref().map(FoldJson::to_text)));
         match parts.is_empty() {
             true => format!("the state descriptor is {}", self.state),

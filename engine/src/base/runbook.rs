@@ -80,6 +80,10 @@ anchors! {
     PARTITIONER_MISMATCH = "partitioner-mismatch";
     /// A rider state has restarted from a dropped or unreadable rider.
     RIDER_STATE_LOST = "rider-state-lost";
+    /// Another tool may have moved a fold's offset without its state.
+    FOLD_OFFSET_RESET = "fold-offset-reset";
+    /// A causal commit was stored without its hole maps and riders, to fit into one request.
+    COMMIT_TOO_LARGE = "commit-too-large";
     /// The database with the receipts has failed over, or was restored.
     DATABASE_RESTORED = "database-restored";
     /// The running members of a causal group differ.

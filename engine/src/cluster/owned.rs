@@ -11,12 +11,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use keyway_causal::sections_of;
 use keyway_core::{Epoch, PartitionPlan, PartitionSlot, TaskRef, Timestamp};
 use keyway_rider::Rider;
+use keyway_rider::descriptor::StateDescriptor;
 
 use self::overdue::OverdueWarningLogged;
 use self::sent::SentCommits;
 use self::supplied::SuppliedRider;
 use crate::api::errors::stop::StopReason;
-use crate::kafka::{ClientError, CommitOffset};
+use crate::cluster::metadata::encoder::Omission;
+use crate::kafka::{ClientError, CommitOffset, TopicPartition};
 
 /// One assignment of one partition.
 pub(crate) type AssignmentId = (PartitionSlot, Epoch);
@@ -42,6 +44,8 @@ pub(crate) struct OwnedPartitions {
     write_cancellations: AtomicU64,
     /// Why a rider state could not be encoded, until the member takes it with that commit's response.
     encode_error: Mutex<Option<StopReason>>,
+    /// What the stored commits have omitted, each with its offset, until the member takes that with their response.
+    omissions: Mutex<Vec<(Omission, TopicPartition, i64)>>,
 }
 
 #[derive(Debug)]
@@ -71,6 +75,23 @@ impl OwnedPartitions {
         self.encode_error
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn record_omission(&self, omission: Omission, commit: &CommitOffset<'_>) {
+        let mut omissions = self
+            .omissions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        omissions.push((omission, commit.tp.clone(), commit.offset));
+    }
+
+    pub(crate) fn take_omissions(&self) -> Vec<(Omission, TopicPartition, i64)> {
+        std::mem::take(
+            &mut self
+                .omissions
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner),
+        )
     }
 
     pub(crate) fn add(
@@ -165,6 +186,20 @@ impl OwnedPartitions {
     /// Returns the partition's last committed rider.
     pub(crate) fn rider(&self, slot: PartitionSlot, epoch: Epoch) -> Option<Rider> {
         self.with_assignment((slot, epoch), |it| it.rider.clone())
+    }
+
+    /// Returns true if the partition's last committed descriptor lists the group's topics.
+    pub(crate) fn has_topic_list(&self, slot: PartitionSlot) -> bool {
+        let assignments = self.lock();
+        let assignment = assignments.get(&slot);
+        assignment.is_some_and(|it| StateDescriptor::of(&it.rider).has_topic_list())
+    }
+
+    /// Returns the length of the partition's last committed offset metadata.
+    pub(crate) fn metadata_chars(&self, slot: PartitionSlot) -> usize {
+        let assignments = self.lock();
+        let stored = assignments.get(&slot).and_then(|it| it.stored.as_ref());
+        stored.map_or(0, |it| it.metadata.chars().count())
     }
 
     /// Records a commit that is about to be sent.

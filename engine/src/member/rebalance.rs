@@ -272,6 +272,7 @@ impl<C: Cluster> Member<C> {
                     );
                     self.stop_on_error(result, now);
                 }
+                self.partitions.place_topic_lists(&mut self.core, &self.cx);
             }
             Err(reason) => self.stop_with(reason, now),
         }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use keyway_causal::sections_of;
 use keyway_core::{CommitPlan, CommitReason, Missing, PartitionPlan, PartitionSlot, PlannedRider};
 use keyway_offsets::{Limits, Progress};
-use keyway_rider::descriptor::StateDescriptor;
+use keyway_rider::descriptor::{GatedTopics, StateDescriptor};
 use keyway_rider::ledger::Ledger;
 use keyway_rider::{
     CommitMap, CommitText, MapFormat, Offer, Rider, RiderBytes, Rung, Sections, StateSnapshot,
@@ -32,7 +32,7 @@ use crate::cluster::owned::{AssignmentId, OwnedPartitions};
 use crate::kafka::TopicPartition;
 
 /// What encoding a plan's metadata needs beside the plan.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct MapEncoding {
     pub(crate) format: MapFormat,
     /// For the partitions with deferred keys, what is stored in place of the plan's map.
@@ -45,8 +45,27 @@ pub(crate) struct MapEncoding {
     pub(crate) descriptors: BTreeMap<PartitionSlot, StateDescriptor>,
     /// The timestamps at the committed offsets that are known, for a rider supplier.
     pub(crate) timestamps: BTreeMap<PartitionSlot, i64>,
-    /// True if the request has no space for the application's riders.
-    pub(crate) drops_application_riders: bool,
+    pub(crate) trim: Trim,
+}
+
+/// What a request that is too large leaves out. Each includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Trim {
+    Nothing,
+    /// The descriptors have the short form.
+    TopicLists,
+    /// The descriptors say nothing of causal delivery.
+    GatedTopics,
+    MapsAndRiders,
+}
+
+/// A loss that only the writer of a commit can report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Omission {
+    /// The request had no space for the hole map or the application's rider.
+    MapAndRider,
+    /// The rider state was dropped, and so was the marker.
+    UnmarkedState,
 }
 
 impl From<MapFormat> for MapEncoding {
@@ -58,7 +77,7 @@ impl From<MapFormat> for MapEncoding {
             ledgers: BTreeMap::new(),
             descriptors: BTreeMap::new(),
             timestamps: BTreeMap::new(),
-            drops_application_riders: false,
+            trim: Trim::Nothing,
         }
     }
 }
@@ -71,6 +90,7 @@ pub(crate) struct EncodedMetadata {
     pub(crate) rider: Rider,
     /// Why the metadata carries no rider although it should.
     drop_reason: Option<&'static str>,
+    pub(crate) omission: Option<Omission>,
     /// The hole map's encoded bytes per offset in its range; `None` without a map.
     density: Option<f64>,
     /// True if only the rider could have changed, and it is unchanged or unavailable.
@@ -223,14 +243,20 @@ impl MetadataEncoder {
             .get(&part.slot)
             .cloned()
             .unwrap_or_default();
-        descriptor.gated = descriptor
+        let gated = descriptor
             .gated
             .or_else(|| StateDescriptor::decode(kept.descriptor.as_ref()?)?.gated);
+        descriptor.gated = match encoding.trim {
+            Trim::Nothing => gated,
+            Trim::TopicLists => gated.as_ref().map(GatedTopics::to_short),
+            Trim::GatedTopics | Trim::MapsAndRiders => None,
+        };
+        let drops_riders = encoding.trim == Trim::MapsAndRiders;
         let ledger = encoding.ledgers.get(&part.slot);
-        let capacity = RiderCapacity::new(map, shard, ledger, descriptor.encode(), &plan.limits);
+        let capacity = RiderCapacity::new(map, shard, ledger, &descriptor, &plan.limits);
         let result = match planned {
             None => Ok(Rider::None),
-            Some(_) if encoding.drops_application_riders => Err(NO_ROOM),
+            Some(_) if drops_riders => Err(NO_ROOM),
             Some(planned) => {
                 let timestamp = encoding.timestamps.get(&part.slot).copied();
                 let request = RiderRequest {
@@ -244,12 +270,19 @@ impl MetadataEncoder {
                 self.application_rider(planned, &request, owned)?
             }
         };
-        let has_map = !capacity.map().is_stripped() && !encoding.drops_application_riders;
+        let has_map = !capacity.map().is_stripped() && !drops_riders;
         let mut encoded = combine(capacity, result, stored.as_ref(), has_map);
         encoded.is_unchanged &= part.rider_only;
+        let has_lost_state =
+            encoded.drop_reason.is_some() && matches!(planned, Some(PlannedRider::State(_)));
+        if has_lost_state && sections_of(&encoded.rider).application == Rider::None {
+            encoded.omission = Some(Omission::UnmarkedState);
+        } else if drops_riders && planned.is_some() {
+            encoded.omission = Some(Omission::MapAndRider);
+        }
         if !self.has_logged_omission && StateDescriptor::of(&encoded.rider) != descriptor {
             self.has_logged_omission = true;
-            tracing::info!(partition = %name, "a commit has no space for its state descriptor, so its next owner can't detect lost state. Further cases are not logged");
+            tracing::info!(partition = %name, "a commit has no space for its whole state descriptor, so lost state may go unnoticed. Further cases are not logged");
         }
         Some(encoded)
     }
@@ -471,6 +504,7 @@ fn combine(
         text,
         rider,
         drop_reason,
+        omission: None,
         density,
     }
 }

@@ -3,6 +3,7 @@
 
 use keyway_causal::sections_of;
 use keyway_offsets::Limits;
+use keyway_rider::descriptor::StateDescriptor;
 use keyway_rider::ledger::Ledger;
 use keyway_rider::{CommitMap, Offer, Rider, RiderBytes, Sections, guaranteed_bytes};
 
@@ -12,7 +13,7 @@ pub(super) struct RiderCapacity<'a> {
     shard: Option<&'a [u8]>,
     /// The ledger and the length of its marks, if those fit.
     ledger: Option<(&'a Ledger, usize)>,
-    descriptor: Option<Vec<u8>>,
+    descriptor: &'a StateDescriptor,
     limits: &'a Limits,
 }
 
@@ -22,7 +23,7 @@ impl<'a> RiderCapacity<'a> {
         map: CommitMap,
         shard: Option<&'a [u8]>,
         ledger: Option<&'a Ledger>,
-        descriptor: Option<Vec<u8>>,
+        descriptor: &'a StateDescriptor,
         limits: &'a Limits,
     ) -> Self {
         let map = match shard {
@@ -59,7 +60,7 @@ impl<'a> RiderCapacity<'a> {
     }
 
     pub(super) fn has_descriptor(&self) -> bool {
-        self.descriptor.is_some()
+        *self.descriptor != StateDescriptor::default()
     }
 
     pub(super) fn max_bytes(&self) -> usize {
@@ -84,11 +85,14 @@ impl<'a> RiderCapacity<'a> {
     /// Returns the whole rider to store with the application's, or why that does not fit. It has sections only where a
     /// reader needs them.
     pub(super) fn offer(&self, application: Rider) -> Result<Offer, &'static str> {
-        if self.has_descriptor() {
-            let described = self.sections(application.clone(), self.descriptor.clone());
-            if let Ok(offer) = self.offer_bytes(described.encode()) {
-                return Ok(offer);
-            }
+        let described = |descriptor: &StateDescriptor| {
+            let sections = self.sections(application.clone(), Some(descriptor.encode()?));
+            self.offer_bytes(sections.encode()).ok()
+        };
+        if let Some(offer) =
+            described(self.descriptor).or_else(|| described(&self.descriptor.to_short()))
+        {
+            return Ok(offer);
         }
         let bytes = match application {
             Rider::None if self.ledger.is_none() => return Ok(self.shard_alone()),

@@ -7,6 +7,7 @@
 //! | the permission to commit, and the rider that the broker has stored | [`OwnedPartitions`](crate::cluster::owned::OwnedPartitions) |
 //! | the pending `prepare` hook | `preparations.rs` |
 //! | what its commits say of its fold | `descriptors.rs` |
+//! | whether its commits list the group's topics | `topic_lists.rs` |
 //! | the topic id | `topic_ids.rs`, and `Shared` for its records |
 //!
 //! Only [`Partitions::begin_assignment`] and [`Partitions::end_assignments`] create and remove this state. The
@@ -151,6 +152,7 @@ impl Partitions {
         for (slot, partition) in partitions {
             ended.extend(cx.slots.epoch(*slot).map(|_| partition));
             self.folds.remove(slot);
+            self.topic_lists.remove_holder(*slot);
             self.preparations.remove(*slot);
             self.topic_ids.on_unassigned(partition, core.base(*slot));
             // Check this before `core.revoked`, which drops the partition's commit state.
@@ -162,6 +164,7 @@ impl Partitions {
             core.revoked(*slot);
         }
         self.causal.on_assignments_ended(cx.now());
+        self.place_topic_lists(core, cx);
         for partition in ended {
             cx.notify(|observer| observer.left(partition));
         }

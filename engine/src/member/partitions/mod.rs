@@ -19,6 +19,7 @@ mod eager_pause;
 mod keep_alive;
 mod lease;
 mod merges;
+mod omissions;
 mod pauses;
 mod preparations;
 mod rebalance;
@@ -28,6 +29,7 @@ mod restores;
 mod retention;
 mod stale;
 mod topic_ids;
+mod topic_lists;
 mod topics;
 
 use std::collections::{BTreeMap, HashSet};
@@ -54,6 +56,7 @@ use self::restores::{InitialMetadata, Restores};
 use self::retention::OutOfRangeMaps;
 pub(super) use self::retention::report_deleted_unread;
 use self::topic_ids::TopicIds;
+use self::topic_lists::TopicLists;
 pub(crate) use self::topics::RefreshSchedule;
 use self::topics::Topics;
 use super::context::Context;
@@ -70,6 +73,7 @@ use crate::cluster::barrier::Barrier;
 use crate::cluster::kafka::causal::reader::CausalResponse;
 use crate::cluster::kafka::restore::ResolvedStart;
 use crate::cluster::kafka::topic_query::{FoundTopics, TopicIdsFetched, TopicQuery, TopicsListed};
+use crate::cluster::metadata::encoder::Omission;
 use crate::cluster::owned::OwnedPartitions;
 use crate::config::resolved::Settings;
 use crate::config::sequencing::Sequencing;
@@ -102,6 +106,8 @@ pub(crate) struct Partitions {
     fold_settings: FoldSettings,
     /// What the commits of assigned partitions say of their folds.
     folds: BTreeMap<PartitionSlot, FoldState>,
+    topic_lists: TopicLists,
+    omissions_warned_at: BTreeMap<Omission, Timestamp>,
     sequencing: Sequencing,
     /// The barriers of merged topics, except those in flight.
     barriers: Vec<Barrier>,
@@ -146,6 +152,8 @@ impl Partitions {
             riders: settings.riders.clone(),
             fold_settings: settings.hooks.folds.clone(),
             folds: BTreeMap::new(),
+            omissions_warned_at: BTreeMap::new(),
+            topic_lists: TopicLists::default(),
             barriers: merges::barriers(settings.sequencing.as_ref()),
             sequencing: settings.sequencing.clone().unwrap_or_default(),
             has_fences: settings.client.client.get("group.instance.id").is_none(),
@@ -412,8 +420,15 @@ impl Partitions {
         response: CausalResponse,
         now: Timestamp,
     ) -> CausalUpdate {
-        self.causal
-            .on_response(core, &cx.slots, self.topics.names(), response, now)
+        let topics = self.topics.names();
+        let update = self
+            .causal
+            .on_response(core, &cx.slots, topics, response, now);
+        if let CausalUpdate::GroupRead { .. } = update {
+            self.topic_lists.on_group_read();
+            self.place_topic_lists(core, cx);
+        }
+        update
     }
 
     /// Returns the partitions to restart because another partition's assignment ended without its final commit, and

@@ -89,8 +89,10 @@ pub enum TroubleKind {
     /// Records were deleted within the last hour, before they were processed.
     RecordsDeleted,
     /// Within the last hour, a [rider state](crate::Builder::rider_state) restarted from a dropped or unreadable rider,
-    /// or from one whose hole map was discarded or whose log was truncated.
+    /// or from one whose hole map was discarded or whose log was truncated. Or a commit had no space even to mark it as dropped.
     RiderStateLost,
+    /// Within the last hour, a fold continued from an offset that another tool may have moved without its state.
+    FoldOffsetReset,
     /// The database of `keyway-receipts` has failed over or was restored, so it may have lost writes.
     DatabaseRestored,
     /// A record that is stuck or falls behind has used half of its topic's retention, or exists only in memory.
@@ -99,6 +101,8 @@ pub enum TroubleKind {
     MetadataNotStored,
     /// Records wait because the hole map is too long.
     MapFull,
+    /// Within the last hour, a causal commit was too large for one request, and lost its hole maps and riders.
+    CommitTooLarge,
     /// The records of deferred keys can't be read.
     CatchUpFails,
     /// Two outages of a dependency began while this record was in flight, so it runs apart from other such records. Up to ten are listed.
@@ -134,7 +138,7 @@ pub enum TroubleKind {
 
 impl TroubleKind {
     /// The kinds that a member reports.
-    pub(crate) const OF_MEMBERS: [Self; 31] = [
+    pub(crate) const OF_MEMBERS: [Self; 33] = [
         Self::Denied,
         Self::CrashLoop,
         Self::CircuitOpen,
@@ -149,10 +153,12 @@ impl TroubleKind {
         Self::OnHold,
         Self::RecordsDeleted,
         Self::RiderStateLost,
+        Self::FoldOffsetReset,
         Self::DatabaseRestored,
         Self::RetentionAtRisk,
         Self::MetadataNotStored,
         Self::MapFull,
+        Self::CommitTooLarge,
         Self::CatchUpFails,
         Self::CrashSuspect,
         Self::TenantOutage,
@@ -224,6 +230,16 @@ impl TroubleKind {
                 "rider_state_lost",
                 RIDER_STATE_LOST,
                 "a rider state was lost",
+            ],
+            Self::FoldOffsetReset => [
+                "fold_offset_reset",
+                FOLD_OFFSET_RESET,
+                "a fold's offset may have been reset",
+            ],
+            Self::CommitTooLarge => [
+                "commit_too_large",
+                COMMIT_TOO_LARGE,
+                "a commit lost its hole maps and riders",
             ],
             Self::DatabaseRestored => [
                 "database_restored",

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keyway_causal::{Channel, GroupPartition, Position, TopicId};
 use keyway_offsets::HoleMap;
-use keyway_rider::descriptor::{GatedTopics, StateDescriptor, fingerprint};
+use keyway_rider::descriptor::{GatedTopics, StateDescriptor, TopicList, fingerprint};
 
 use super::delivered::{DeliveredPast, Joining, delivered_past};
 use super::reader::{GroupQuery, GroupSnapshot};
@@ -80,6 +80,8 @@ pub(crate) fn topic_changes(
         ids.filter(|id| !query.deleted_ids.contains(id))
             .map(fingerprint_of),
     );
+    let list = TopicList::Full(topics.clone());
+    let digest = list.digest();
     let described = group
         .partitions
         .iter()
@@ -88,7 +90,7 @@ pub(crate) fn topic_changes(
 
     let others = described
         .iter()
-        .filter(|(_, it)| it.topics != topics && it.writer != query.writer);
+        .filter(|(_, it)| it.topics.digest() != digest && it.writer != query.writer);
     let others = BTreeSet::from_iter(others.map(|(_, it)| it.writer));
     let is_mixed = !others.is_empty()
         && cluster
@@ -98,13 +100,16 @@ pub(crate) fn topic_changes(
 
     let latest_epoch = described.iter().map(|(_, it)| it.epoch).max().unwrap_or(0);
     described.retain(|(_, it)| it.epoch == latest_epoch);
-    let latest = BTreeSet::from_iter(described.iter().flat_map(|(_, it)| &it.topics).copied());
+    let mut latest = topics_of(&described);
+    if described.iter().any(|(_, it)| it.topics.digest() == digest) {
+        latest.extend(&topics);
+    }
     let epoch = latest_epoch.saturating_add(u32::from(!is_mixed && latest != topics));
     let mut changes = TopicChanges {
         gated: GatedTopics {
             epoch,
             writer: query.writer,
-            topics,
+            topics: list,
         },
         is_mixed,
         ..TopicChanges::default()
@@ -129,6 +134,15 @@ pub(crate) fn topic_changes(
     let joining = joining_partitions(group, changes.lost_shards.is_some(), has_missed_effects);
     changes.delivered = delivered_past(&joining, group, query.scope, map_of, cluster)?;
     Ok(changes)
+}
+
+/// Returns the topics that these commits list, or belong to. All lists may be in the short form.
+fn topics_of(commits: &[Described<'_>]) -> BTreeSet<u32> {
+    let listed = commits.iter().filter_map(|(_, it)| it.topics.full());
+    let own = commits
+        .iter()
+        .filter_map(|(part, _)| Some(fingerprint_of(&part.shard()?.topic)));
+    listed.flatten().copied().chain(own).collect()
 }
 
 /// Returns the joining partitions whose effects may have run before their records.
@@ -187,7 +201,7 @@ fn lost_shards(
     let witness = |existing: &BTreeSet<u32>| {
         let mut naming = latest
             .iter()
-            .filter(|(_, it)| !it.topics.is_subset(existing));
+            .filter(|(_, it)| it.topics.full().is_some_and(|it| !it.is_subset(existing)));
         naming.find_map(|(part, _)| Channel::new(group.topic(&part.topic)?, part.partition))
     };
     if witness(&existing).is_some() {

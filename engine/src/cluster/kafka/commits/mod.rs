@@ -11,6 +11,7 @@
 //!
 //! Both threads also send keep-alive commits (`keep_alive`), and verify that the broker stores metadata (`read_back`).
 
+mod causal;
 mod keep_alive;
 mod plain;
 mod read_back;
@@ -78,6 +79,9 @@ impl CommitBuilder {
         offset: &CommitOffset<'_>,
     ) {
         self.owned.record_stored(part, &encoded.rider, offset);
+        if let Some(omission) = encoded.omission {
+            self.owned.record_omission(omission, offset);
+        }
         encoded.record_stored(&offset.tp, &plan.limits);
         if let Some(observer) = &self.observer {
             guarded(|| observer.committed(&offset.tp, offset.offset, offset.metadata));

@@ -3,17 +3,16 @@
 //! ```text
 //!   plan --> metadata --> request, response --> request, response --> .. --> one result per partition
 //!              ^            | rejected as too large: smaller requests
-//!              |            '--> with causal delivery, which can't split a plan: retry without hole maps
+//!              |            '--> with causal delivery, which can't split a plan: see `causal.rs`
 //!              '-- one snapshot, however many requests follow
 //! ```
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
 use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, PlannedRider};
-use keyway_offsets::HoleMap;
-use keyway_rider::MapFormat;
 
 use super::{
     CommitBuilder, CommitWork, KeepAliveJob, ReadBack, Resend, classify, classify_code,
@@ -46,23 +45,29 @@ pub(crate) struct Committer {
 }
 
 /// A partition's commit result, and the error to report if it was not stored.
-type PartitionOutcome = (CommitAnswer, Option<ClientError>);
+pub(super) type PartitionOutcome = (CommitAnswer, Option<ClientError>);
 
-/// The partitions of a commit plan that need a commit, each with its offset.
+/// Outcomes, each with the index of its partition in the plan.
+pub(super) type IndexedOutcomes = Vec<(usize, PartitionOutcome)>;
+
+/// Partitions of a commit plan, each with its offset.
 #[derive(Default)]
-struct RequestOffsets<'p> {
-    assignments: Vec<AssignmentId>,
-    offsets: Vec<CommitOffset<'p>>,
+pub(super) struct RequestOffsets<'p> {
+    pub(super) assignments: Vec<AssignmentId>,
+    pub(super) offsets: Vec<CommitOffset<'p>>,
 }
 
 impl<'p> RequestOffsets<'p> {
-    fn of(job: &'p CommitJob, encoded: &'p [EncodedMetadata]) -> Self {
+    pub(super) fn of(
+        job: &'p CommitJob,
+        encoded: &'p [EncodedMetadata],
+        indexes: &[usize],
+    ) -> Self {
         let mut parts = Self::default();
-        for ((plan, name), encoded) in job.plan.partitions.iter().zip(&job.names).zip(encoded) {
-            if !encoded.is_unchanged {
-                parts.assignments.push((plan.slot, plan.epoch));
-                parts.offsets.push(encoded.offset(plan, name));
-            }
+        for &at in indexes {
+            let plan = &job.plan.partitions[at];
+            parts.assignments.push((plan.slot, plan.epoch));
+            parts.offsets.push(encoded[at].offset(plan, &job.names[at]));
         }
         parts
     }
@@ -142,16 +147,19 @@ impl Committer {
         else {
             return CommitFinished::aborted(&job.plan).partitions;
         };
+        let changed = Vec::from_iter((0..encoded.len()).filter(|at| !encoded[*at].is_unchanged));
         let outcomes = match is_causal(&job.plan) {
-            true => self.send_causal(job, &mut encoded),
-            false => self.send(&RequestOffsets::of(job, &encoded), count_errors),
+            true => self.send_causal(job, &mut encoded, &changed),
+            false => self.send_parts(job, &encoded, &changed),
         };
-        let mut outcomes = outcomes.into_iter();
+        let mut outcomes = BTreeMap::from_iter(outcomes);
         let parts = job.plan.partitions.iter().zip(&job.names).zip(&encoded);
-        let results = parts.map(|((part, name), encoded)| {
+        let results = parts.enumerate().map(|(at, ((part, name), encoded))| {
             let (result, error) = match encoded.is_unchanged {
                 true => (CommitAnswer::Unchanged, None),
-                false => outcomes.next().unwrap_or((CommitAnswer::Unknown, None)),
+                false => outcomes
+                    .remove(&at)
+                    .unwrap_or((CommitAnswer::Unknown, None)),
             };
             let offset = encoded.offset(part, name);
             if result == CommitAnswer::Stored {
@@ -165,6 +173,17 @@ impl Committer {
             PartitionAnswer::new(part, &encoded.text, result)
         });
         results.collect()
+    }
+
+    /// Sends the partitions at these indexes of the plan.
+    pub(super) fn send_parts(
+        &self,
+        job: &CommitJob,
+        encoded: &[EncodedMetadata],
+        indexes: &[usize],
+    ) -> IndexedOutcomes {
+        let outcomes = self.send(&RequestOffsets::of(job, encoded, indexes), count_errors);
+        indexes.iter().copied().zip(outcomes).collect()
     }
 
     /// Sends the offsets sequentially, in as many requests as their size requires.
@@ -199,76 +218,7 @@ impl Committer {
         outcomes
     }
 
-    /// Sends all offsets of a causal plan in one request, whatever its size. A partial commit could store an effect
-    /// without its cause.
-    ///
-    /// If the request is too large, it is retried once without the hole maps and the application's riders, which causal
-    /// delivery does not need.
-    fn send_causal(
-        &mut self,
-        job: &CommitJob,
-        encoded: &mut Vec<EncodedMetadata>,
-    ) -> Vec<PartitionOutcome> {
-        let parts = RequestOffsets::of(job, encoded);
-        if parts.offsets.is_empty() {
-            return Vec::new();
-        }
-        let response = self.request(&parts.assignments, &parts.offsets);
-        let code = response.common_error();
-        if !code.is_some_and(|code| self.group.may_be_too_large(&parts.offsets, code)) {
-            count_errors(&response);
-            return classify_response(&response, parts.offsets.len()).0;
-        }
-        if let Some(smaller) = self.encode_without_maps(job) {
-            *encoded = smaller;
-        }
-        let parts = RequestOffsets::of(job, encoded);
-        let response = self.request(&parts.assignments, &parts.offsets);
-        count_errors(&response);
-        let (mut outcomes, _) = classify_response(&response, parts.offsets.len());
-        let size_error = response
-            .common_error()
-            .filter(|code| self.group.may_be_too_large(&parts.offsets, code));
-        if let Some(code) = size_error {
-            let error = ClientError::Transient {
-                code: code.clone(),
-                text: format!(
-                    "causal delivery commits {} partitions in one request, and the coordinator rejects its {} \
-                     bytes: raise `max.message.bytes` of the topic __consumer_offsets, or start more members",
-                    parts.offsets.len(),
-                    self.group.request_bytes(&parts.offsets),
-                ),
-            };
-            for (_, why) in &mut outcomes {
-                *why = Some(error.clone());
-            }
-        }
-        outcomes
-    }
-
-    fn encode_without_maps(&mut self, job: &CommitJob) -> Option<Vec<EncodedMetadata>> {
-        let mut plan = job.plan.clone();
-        for part in &mut plan.partitions {
-            part.map = HoleMap::caught_up(part.map.base());
-        }
-        // The compact format only helps to bind a hole map to its offset. Without hole maps, Java's Base64 format takes
-        // fewer bytes.
-        let encoding = MapEncoding {
-            beside_shards: job.encoding.beside_shards.clone(),
-            drops_application_riders: true,
-            ..MapFormat::Java.into()
-        };
-        let mut encoded = self
-            .commit_builder
-            .build_metadata(&plan, &job.names, &encoding)?;
-        for (encoded, part) in encoded.iter_mut().zip(&job.plan.partitions) {
-            encoded.text.stripped =
-                !part.map.is_caught_up() || job.encoding.with_key_offsets.contains_key(&part.slot);
-        }
-        Some(encoded)
-    }
-
-    fn request(
+    pub(super) fn request(
         &self,
         assignments: &[AssignmentId],
         offsets: &[CommitOffset<'_>],
@@ -284,7 +234,7 @@ impl Committer {
 }
 
 /// Counts the errors of a response in the metrics.
-fn count_errors(response: &kafka::CommitResponse) {
+pub(super) fn count_errors(response: &kafka::CommitResponse) {
     match response {
         kafka::CommitResponse::Responded(results) => {
             let errors = results.iter().filter_map(|result| classify(&result.code));
@@ -304,7 +254,7 @@ fn is_causal(plan: &CommitPlan) -> bool {
 
 /// Returns the result for each of a request's `partitions`, and the result for all remaining ones if they must not be
 /// sent.
-fn classify_response(
+pub(super) fn classify_response(
     response: &kafka::CommitResponse,
     partitions: usize,
 ) -> (Vec<PartitionOutcome>, Option<PartitionOutcome>) {

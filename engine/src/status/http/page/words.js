@@ -206,6 +206,16 @@ const TROUBLES = {
     next: "The state does not match its offsets. This is listed for an hour.",
     advice: "Correct what depends on it, or reset the group to count again.",
   }),
+  fold_offset_reset: () => ({
+    title: "A fold's offset may have been reset",
+    next: "The state lacks any records that were skipped. This is listed for an hour.",
+    advice: "If an offset was moved forwards, fold again with a new stage name and a new changelog.",
+  }),
+  commit_too_large: () => ({
+    title: "A commit lost its hole maps and riders",
+    next: "If those partitions move before their next commit, records run again. This is listed for an hour.",
+    advice: "Raise max.message.bytes of __consumer_offsets, or start more members.",
+  }),
   database_restored: () => ({
     title: "The database may have lost writes",
     next: "New records are applied. No receipt is pruned until you confirm.",
