@@ -16,8 +16,11 @@ const IS_REMOVED: u8 = 0x10;
 /// Excludes `HAS_TOPICS`. Its fields follow the fold, where 0.1.6 skips them.
 const HAS_DIGEST: u8 = 0x20;
 
-/// The flags of later releases, whose fields follow ours.
-const RESERVED: u8 = 0xc0;
+/// Only with `IS_RESET`.
+const HAS_LOST_MAP: u8 = 0x40;
+
+/// The flag of later releases, whose fields follow ours.
+const RESERVED: u8 = 0x80;
 
 /// What the writer of a commit kept beside it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -127,6 +130,8 @@ pub enum FoldMark {
         from: Offset,
         /// Tells this reset from others, and is the same in all its partitions.
         nonce: u32,
+        /// True if it has erased a hole map, so that no offset alone belongs to the state.
+        has_lost_map: bool,
     },
     /// The fold was removed, and that loss was accepted.
     Removed,
@@ -198,8 +203,12 @@ impl StateDescriptor {
             match fold.mark {
                 None => {}
                 Some(FoldMark::Removed) => bytes[0] |= IS_REMOVED,
-                Some(FoldMark::Reset { from, nonce }) => {
-                    bytes[0] |= IS_RESET;
+                Some(FoldMark::Reset {
+                    from,
+                    nonce,
+                    has_lost_map,
+                }) => {
+                    bytes[0] |= IS_RESET | if has_lost_map { HAS_LOST_MAP } else { 0 };
                     varint::write(from.get().unsigned_abs(), &mut bytes);
                     bytes.extend(nonce.to_be_bytes());
                 }
@@ -213,14 +222,26 @@ impl StateDescriptor {
 }
 
 /// Returns the offset metadata that a reset leaves in place of a commit with this offset and rider. Only a fold has any.
-pub fn metadata_after_reset(committed: Offset, rider: &Rider, nonce: u32) -> Option<String> {
+pub fn metadata_after_reset(
+    committed: Offset,
+    rider: &Rider,
+    has_map: bool,
+    nonce: u32,
+) -> Option<String> {
     let mut fold = StateDescriptor::of(rider).fold?;
     fold.mark = Some(match fold.mark {
         None => FoldMark::Reset {
             from: committed,
             nonce,
+            has_lost_map: has_map,
         },
-        Some(FoldMark::Reset { from, .. }) => FoldMark::Reset { from, nonce },
+        Some(FoldMark::Reset {
+            from, has_lost_map, ..
+        }) => FoldMark::Reset {
+            from,
+            nonce,
+            has_lost_map,
+        },
         Some(FoldMark::Removed) => FoldMark::Removed,
     });
     let sections = Sections {
@@ -274,6 +295,7 @@ impl Reader<'_> {
                 IS_RESET => Some(FoldMark::Reset {
                     from: Offset::new(self.varint()?)?,
                     nonce: self.u32()?,
+                    has_lost_map: flags & HAS_LOST_MAP != 0,
                 }),
                 IS_REMOVED => Some(FoldMark::Removed),
                 _ => return None,

@@ -30,21 +30,23 @@ fn fold(id: Option<[u8; 16]>, mark: Option<FoldMark>) -> Option<FoldState> {
     })
 }
 
-fn reset(nonce: u32) -> Option<FoldMark> {
+fn reset(nonce: u32, has_lost_map: bool) -> Option<FoldMark> {
     Some(FoldMark::Reset {
         from: at(100),
         nonce,
+        has_lost_map,
     })
 }
 
 #[test]
 fn vectors_keep_their_bytes() {
     let short = || gated().map(|it| it.to_short());
-    let vectors: [(_, _, &[u8]); 6] = [
+    let vectors: [(_, _, &[u8]); 7] = [
         (short(), None, b"\x20\x02\0\0\0\x07\x0b\x90\x7c\x7f"),
         (short(), fold(None, None), b"\x22\0\0\0\x09\xac\x02\0\x02\0\0\0\x07\x0b\x90\x7c\x7f"),
         (gated(), None, b"\x01\x02\0\0\0\x07\x02\0\0\0\x01\xaa\xbb\xcc\xdd"),
-        (None, fold(None, reset(5)), b"\x0a\0\0\0\x09\xac\x02\0\x64\0\0\0\x05"),
+        (None, fold(None, reset(5, true)), b"\x4a\0\0\0\x09\xac\x02\0\x64\0\0\0\x05"),
+        (None, fold(None, reset(5, false)), b"\x0a\0\0\0\x09\xac\x02\0\x64\0\0\0\x05"),
         (None, fold(None, Some(FoldMark::Removed)), b"\x12\0\0\0\x09\xac\x02\0"),
         (gated(), fold(Some(*b"0123456789abcdef"), None), b"\x07\x02\0\0\0\x07\x02\0\0\0\x01\xaa\xbb\xcc\xdd\0\0\0\x09\xac\x02\x000123456789abcdef"),
     ];
@@ -72,7 +74,7 @@ fn only_reserved_flags_allow_further_fields() {
 fn reset_keeps_only_the_fold_and_its_first_offset() {
     let mut sections = Sections::new(Rider::Present(vec![1]), Some(vec![2]));
     assert_eq!(
-        metadata_after_reset(at(100), &Rider::Present(sections.encode()), 1),
+        metadata_after_reset(at(100), &Rider::Present(sections.encode()), true, 1),
         None
     );
     sections.descriptor = StateDescriptor {
@@ -82,12 +84,12 @@ fn reset_keeps_only_the_fold_and_its_first_offset() {
     .encode();
     let mut rider = Rider::Present(sections.encode());
     for (from, to, nonce) in [(100, 150, 1), (150, 20, 2)] {
-        let text = metadata_after_reset(at(from), &rider, nonce).unwrap();
+        let text = metadata_after_reset(at(from), &rider, nonce == 1, nonce).unwrap();
         rider = read(at(to), text.as_bytes(), DEFAULT_MAX_WINDOW).rider;
         let mut expected = Sections::default();
         expected.descriptor = StateDescriptor {
             gated: None,
-            fold: fold(None, reset(nonce)),
+            fold: fold(None, reset(nonce, true)),
         }
         .encode();
         assert_eq!(rider, Rider::Present(expected.encode()));
@@ -120,6 +122,7 @@ fn random_descriptor(random: &mut Random) -> StateDescriptor {
                 Some(FoldMark::Reset {
                     from: at(number()),
                     nonce: number() as u32,
+                    has_lost_map: number() % 2 == 1,
                 }),
             ][mark as usize],
         }),

@@ -120,7 +120,8 @@ pub enum Fault {
     #[error(
         "the changelog {changelog} includes the source record at offset {offset}, which the group has not \
          committed, so it would count twice: restore the group's offsets, or fold again with a new stage name and a \
-         new changelog"
+         new changelog. If a reset has erased their hole map, you can also reset past the last record that has run, and \
+         accept the loss that the next start names"
     )]
     #[doc(alias = "state ahead of offsets")]
     Parted {

@@ -142,7 +142,7 @@ impl<C: Cluster> Member<C> {
                 Inbound::Prepared(prepared) => {
                     let result =
                         self.partitions
-                            .on_prepared(&mut self.core, &self.cx, prepared, now);
+                            .on_prepared(&mut self.core, &mut self.cx, prepared, now);
                     self.stop_on_error(result, now);
                 }
                 Inbound::Send(request) => self.writes.queue_standalone(request),

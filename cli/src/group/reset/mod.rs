@@ -83,6 +83,8 @@ struct Partition {
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<NamedError>,
     #[serde(skip)]
+    erases_fold_map: bool,
+    #[serde(skip)]
     change: Option<Rewrite>,
 }
 
@@ -111,6 +113,7 @@ pub(super) fn reset(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
         changed: 0,
         partitions: plans.collect::<Result<_, _>>()?,
     };
+    report.warn_of_erased_fold_maps();
     if args.yes {
         report.write(&group)?;
     }
@@ -134,8 +137,9 @@ impl Partition {
         let committed = entry.committed().map(|commit| commit.offset);
         // A hole map that this command can't decode may still be valid for a member, so assume that it skips records.
         let skips_records = entry.skips_records().unwrap_or(true);
-        let fold_mark = committed
-            .and_then(|from| metadata_after_reset(Offset::new(from)?, entry.rider(), nonce));
+        let fold_mark = committed.and_then(|from| {
+            metadata_after_reset(Offset::new(from)?, entry.rider(), skips_records, nonce)
+        });
         // A fold's rebuild needs the mark also where nothing was consumed.
         let rebuilds_fold = fold_mark.is_some() && to == Some(0);
         let moved =
@@ -160,6 +164,7 @@ impl Partition {
             rider: effect(entry.has_application_rider()),
             causal_shard: effect(entry.has_causal_shard()),
             error: None,
+            erases_fold_map: fold_mark.is_some() && skips_records && moved.is_some(),
             change: moved.map(|offset| Rewrite {
                 partition: entry.tp.clone(),
                 seen: entry.expected_commit(),
@@ -198,6 +203,17 @@ impl Partition {
 }
 
 impl Report {
+    fn warn_of_erased_fold_maps(&self) {
+        for entry in self.partitions.iter().filter(|entry| entry.erases_fold_map) {
+            tracing::warn!(
+                "this reset erases the hole map of {}-{}, which says which records are in its fold's state. Resetting back can't \
+                 undo that. To skip only a stuck record, use keyway group complete instead",
+                entry.topic,
+                entry.partition
+            );
+        }
+    }
+
     fn write(&mut self, group: &Group) -> Result<(), GroupError> {
         let moved = self
             .partitions

@@ -28,15 +28,24 @@ pub(crate) struct FoldSettings {
 pub(crate) struct FoldCheck {
     pub(crate) partition: TopicPartition,
     pub(crate) committed: Option<Offset>,
+    pub(crate) has_leader_epoch: bool,
     pub(crate) stored: Option<FoldState>,
     pub(crate) accepted_losses: BTreeSet<String>,
+}
+
+/// A fold whose partition may start.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CheckedFold {
+    pub(crate) state: FoldState,
+    /// The committed offset, if it looks like that of a reset by another tool.
+    pub(crate) reset_to: Option<Offset>,
 }
 
 /// The changelog partition of this member's fold.
 pub(crate) struct Changelog<'a> {
     name: &'a TopicPartition,
     state: FoldState,
-    /// Read only if there is no commit, or it has a mark.
+    /// Read only if there is no commit, or it may be that of a reset.
     has_entries: bool,
 }
 
@@ -74,7 +83,7 @@ impl FoldCheck {
         } else if own.is_some() && self.committed.is_some() && self.stored.is_none() {
             tracing::info!(
                 %partition,
-                "the commit describes no fold, as after an upgrade, for a new fold, or after a reset by Kafka's tool: continuing with the changelog as it is"
+                "the commit describes no fold, as after an upgrade or for a new fold: continuing with the changelog as it is"
             );
         }
         // The mark stays, so that the fold can't return to its outdated changelog unnoticed.
@@ -144,6 +153,17 @@ impl FoldCheck {
                 );
                 loss("truncated", Some(stored.end), detail)
             }
+            Some(FoldMark::Reset {
+                from,
+                has_lost_map: true,
+                ..
+            }) if self.committed != Some(from) => {
+                let detail = format!(
+                    "its offset was reset from {from}, which erased its hole map. The changelog {name} includes some later records, \
+                     so resetting back would count those twice. {REBUILD}"
+                );
+                loss("reset", None, detail)
+            }
             Some(FoldMark::Reset { from, .. }) if self.committed != Some(from) => {
                 let detail = format!(
                     "its offset was reset, but the changelog {name} has the state at offset {from}. Reset it to {from} again"
@@ -192,16 +212,18 @@ impl Preparation {
         let Some(check) = &self.fold else {
             return Ok(Ok(()));
         };
-        let mut has_entries = false;
+        // A member commits a descriptor, or in version 0.1.5 at least the leader epoch of a record. Kafka's reset commits neither.
+        let is_bare = check.stored.is_none() && !check.has_leader_epoch;
+        let (mut has_entries, mut has_epochs) = (false, false);
         // An aborted transaction moves the end offset too.
-        if end > 0
-            && (check.committed.is_none() || check.stored.is_some_and(|it| it.mark.is_some()))
-        {
-            self.read(name, 0, |_| {
+        if end > 0 && (is_bare || check.stored.is_some_and(|it| it.mark.is_some())) {
+            self.read(name, 0, |entry| {
                 has_entries = true;
+                has_epochs = entry.message.native().leader_epoch().is_some();
                 ControlFlow::Break(())
             })?;
         }
+        let reset_to = check.committed.filter(|_| is_bare && has_epochs);
         let state = FoldState {
             name: fingerprint(name.topic.as_bytes()),
             id,
@@ -214,6 +236,7 @@ impl Preparation {
             state,
             has_entries,
         }));
-        Ok(decided.map(|fold| _ = self.checked_fold.set(fold)))
+        let checked = |state| CheckedFold { state, reset_to };
+        Ok(decided.map(|fold| _ = self.checked_fold.set(fold.map(checked))))
     }
 }

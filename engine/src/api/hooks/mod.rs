@@ -27,7 +27,7 @@ use keyway_core::Epoch;
 
 pub(crate) use self::completeness::Completeness;
 pub use self::completing::{Completing, DoneRecord};
-pub(crate) use self::fold_check::{FoldCheck, FoldSettings};
+pub(crate) use self::fold_check::{CheckedFold, FoldCheck, FoldSettings};
 pub(crate) use self::log_reader::{LogReader, Visit, Visited, fatal_read_error};
 pub use self::preparation::{Preparation, Preparing};
 pub(crate) use self::preparation::{Prepared, Preparers, Progress, Work, not_prepared};

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use keyway_core::{Epoch, PartitionSlot};
 use keyway_offsets::HoleMap;
-use keyway_rider::descriptor::FoldState;
 
-use super::{Completeness, FoldCheck, LogReader};
+use super::{CheckedFold, Completeness, FoldCheck, LogReader};
 use crate::api::errors::group::GroupError;
 use crate::api::errors::stop::StopReason;
 use crate::api::outcome::Reason;
@@ -30,7 +29,7 @@ pub struct Preparation {
     pub(crate) records: Completeness,
     /// Set if the partition is the source of a fold.
     pub(crate) fold: Option<FoldCheck>,
-    pub(crate) checked_fold: OnceLock<Option<FoldState>>,
+    pub(crate) checked_fold: OnceLock<Option<CheckedFold>>,
     pub(crate) progress: Arc<Progress>,
     pub(crate) preparers: Arc<dyn Preparers>,
     /// The client of the previous read, cached for reuse.
@@ -52,7 +51,7 @@ pub(crate) struct Progress {
 pub(crate) struct Prepared {
     pub(crate) assignment: (PartitionSlot, Epoch),
     /// On success, the state of the partition's fold, if it has one.
-    pub(crate) result: Result<Option<FoldState>, StopReason>,
+    pub(crate) result: Result<Option<CheckedFold>, StopReason>,
 }
 
 /// Returns the reason to stop after a preparation has failed.

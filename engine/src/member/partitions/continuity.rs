@@ -13,6 +13,7 @@ use crate::api::hooks::FoldCheck;
 use crate::api::rider::Assigned;
 use crate::base::runbook;
 use crate::cluster::kafka::restore::ResolvedStart;
+use crate::kafka::TopicPartition;
 use crate::member::context::Context;
 use crate::member::gate::EngineCore;
 use crate::status::snapshot::{Trouble, TroubleKind};
@@ -61,6 +62,7 @@ impl Partitions {
         let check = FoldCheck {
             partition: partition.clone(),
             committed: restored.committed,
+            has_leader_epoch: restored.leader_epoch.is_some(),
             stored: stored.fold,
             accepted_losses: self.fold_settings.accepted_losses.clone(),
         };
@@ -121,10 +123,18 @@ fn report_lost_state(cx: &mut Context, assigned: &Assigned, error: String) {
     cx.record_incident(trouble.at(partition, *offset).with_error(error));
 }
 
+/// The member continues, since version 0.1.5 can write the same commit, and so does a reset that restores an expired offset.
+pub(super) fn report_fold_reset(cx: &mut Context, partition: &TopicPartition, offset: i64) {
+    let error = "the fold has state, but its commit looks like that of a reset by another tool. If that has moved the offset \
+        forwards, the state lacks the skipped records: fold again with a new stage name and a new changelog";
+    tracing::warn!(topic = &*partition.topic, %partition, offset, runbook = runbook::FOLD_OFFSET_RESET, "{error}");
+    let trouble = Trouble::new(TroubleKind::FoldOffsetReset, Duration::ZERO);
+    cx.record_incident(trouble.at(partition, offset).with_error(error));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::TopicPartition;
 
     #[test]
     fn rider_without_its_map_or_log_is_reported() {

@@ -355,7 +355,7 @@ impl Partitions {
     pub(crate) fn on_prepared(
         &mut self,
         core: &mut EngineCore,
-        cx: &Context,
+        cx: &mut Context,
         prepared: Prepared,
         now: Timestamp,
     ) -> Result<(), StopReason> {
@@ -363,14 +363,17 @@ impl Partitions {
         if cx.slots.epoch(slot) != Some(epoch) {
             return Ok(());
         }
-        let partition = cx.slots.partition(slot);
+        let partition = &cx.slots.partition(slot).clone();
         if prepared.result.is_err() && self.fold_settings.changelogs.contains_key(&partition.topic)
         {
             // Other partitions must not commit to a fold that is about to be rolled back.
             core.end_commits();
         }
         if let Some(fold) = prepared.result? {
-            self.describe_fold(core, slot, fold);
+            if let Some(offset) = fold.reset_to {
+                continuity::report_fold_reset(cx, partition, offset.get());
+            }
+            self.describe_fold(core, slot, fold.state);
             core.release_commits(slot, now);
         }
         if let Some(since) = self.preparations.remove(slot) {

@@ -1,6 +1,6 @@
 //! What can happen to topics, offsets and members in a deploy. For Keyway's own tests, and not under semver.
 
-use keyway_offsets::Offset;
+use keyway_offsets::{DEFAULT_MAX_WINDOW, Offset};
 use keyway_rider::descriptor::metadata_after_reset;
 
 use super::TestCluster;
@@ -48,6 +48,20 @@ impl TestCluster {
         self
     }
 
+    /// Moves an offset as Kafka's own tool does.
+    #[doc(hidden)]
+    pub fn reset_offset_without_metadata(
+        &mut self,
+        group: &str,
+        partition: &TopicPartition,
+        to: Offset,
+    ) -> &mut Self {
+        self.engine(group)
+            .log
+            .commit(partition, to, None, String::new());
+        self
+    }
+
     /// Moves an offset as `keyway group reset` does.
     #[doc(hidden)]
     pub fn reset_offset(
@@ -58,8 +72,15 @@ impl TestCluster {
     ) -> &mut Self {
         let log = &mut self.engine(group).log;
         let commit = log.commits().find(|(name, ..)| *name == partition);
-        let metadata = commit
-            .and_then(|(_, from, rider)| metadata_after_reset(from, &rider, log.generation as u32));
+        let has_map = log
+            .committed(partition, DEFAULT_MAX_WINDOW)
+            .is_some_and(|it| !it.map.is_caught_up())
+            || log
+                .with_key_offsets(partition, DEFAULT_MAX_WINDOW)
+                .is_some();
+        let metadata = commit.and_then(|(_, from, rider)| {
+            metadata_after_reset(from, &rider, has_map, log.generation as u32)
+        });
         log.commit(partition, to, None, metadata.unwrap_or_default());
         self
     }
