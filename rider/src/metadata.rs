@@ -83,6 +83,25 @@ pub struct Metadata {
     pub format: TextFormat,
 }
 
+impl Metadata {
+    /// Returns the rider for a reader that expects one. Text that can't be decoded may have had one.
+    #[doc(hidden)]
+    pub fn expected_rider(&self) -> Rider {
+        use DecodeError::{BadCheck, KafkaStreams, TooLarge, TooManyHoles};
+        match (&self.rider, &self.map) {
+            // These are intact, and have no envelope.
+            (
+                Rider::None,
+                Err(MetadataError::Map(
+                    KafkaStreams { .. } | BadCheck { .. } | TooLarge { .. } | TooManyHoles { .. },
+                )),
+            ) => Rider::None,
+            (Rider::None, Err(_)) => Rider::Unreadable,
+            (rider, _) => rider.clone(),
+        }
+    }
+}
+
 /// Decodes the offset metadata that was committed with the offset `committed`.
 ///
 /// `text` is bytes, since other programs may write metadata that is not UTF-8. The map may span at most `max_window`
@@ -181,16 +200,17 @@ pub fn bound_of(text: &[u8]) -> Option<Bound> {
 ///
 /// # Errors
 /// Under [`BadMetadata::Fail`], if any part of the text can't be decoded. Under [`BadMetadata::Ignore`] there is no
-/// error: an envelope around a corrupt map still yields its rider, and one that can't be parsed gives
-/// [`Rider::Unreadable`].
+/// error: an envelope around a corrupt map still yields its rider, and other text that can't be decoded gives
+/// [`Rider::Unreadable`]. Kafka Streams' metadata has no rider.
 pub fn decode_rider(
     committed: Offset,
     text: &[u8],
     policy: BadMetadata,
 ) -> Result<Rider, MetadataError> {
     let metadata = read(committed, text, DEFAULT_MAX_WINDOW);
+    let rider = metadata.expected_rider();
     match (metadata.map, policy) {
         (Err(error), BadMetadata::Fail) => Err(error),
-        _ => Ok(metadata.rider),
+        _ => Ok(rider),
     }
 }

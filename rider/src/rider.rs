@@ -54,7 +54,7 @@ pub enum Rider {
     Dropped,
     /// The rider, which is never empty.
     Present(Vec<u8>),
-    /// The envelope can't be parsed.
+    /// The offset metadata can't be decoded, or belongs to another log.
     Unreadable,
 }
 

@@ -105,12 +105,15 @@ fn rider_survives_corrupt_map() {
 }
 
 #[test]
-fn text_without_envelope_has_no_rider() {
-    for text in [&b"not base64!"[..], b"AQ==", b"\xff\xfe", b"bgABAAE="] {
-        assert_eq!(
-            decode_rider(offset(0), text, BadMetadata::Ignore),
-            Ok(Rider::None)
-        );
+fn only_undecodable_text_may_have_had_a_rider() {
+    let rider_of = |text: &[u8]| decode_rider(offset(0), text, BadMetadata::Ignore).unwrap();
+    for text in [&b""[..], b"AQ==", b"bAAK5gMA"] {
+        assert_eq!(rider_of(text), Rider::None, "{text:?}");
+    }
+    for text in [&b"not base64!"[..], b"\xff\xfe", b"WQAA", b"bAAK"] {
+        assert_eq!(rider_of(text), Rider::Unreadable, "{text:?}");
+        // The command shows what is there.
+        assert_eq!(read(offset(0), text, DEFAULT_MAX_WINDOW).rider, Rider::None);
     }
     assert!(decode_rider(offset(0), b"not base64!", BadMetadata::Fail).is_err());
     let nested = text_of(b"X\x00\x00X");

@@ -191,11 +191,11 @@ impl RiderSettings {
             return Ok(None);
         };
         caught(|| Some(make(assigned))).map_err(|panic| {
-            state_error(
-                partition,
-                "panicked",
-                format!("the `rider_state` function panicked: {panic}"),
-            )
+            let mut reason = format!("the `rider_state` function panicked: {panic}");
+            if assigned.rider == Rider::Unreadable {
+                reason += ". The committed rider is unreadable. To start without it, stop the group and run `keyway group scrub --all`";
+            }
+            state_error(partition, "panicked", reason)
         })
     }
 }

@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
-use keyway_core::{PartitionSlot, Restored};
+use keyway_core::{PartitionSlot, Restored, RiderSource};
 use keyway_offsets::{Offset, Progress};
 use keyway_rider::BadMetadata;
 
@@ -52,6 +52,8 @@ pub(crate) struct RestorePolicy {
     pub(crate) bad_metadata: BadMetadata,
     pub(crate) maps_without_epoch: MapsWithoutEpoch,
     pub(crate) max_window: u64,
+    /// True for a member with a supplier or a rider state. Any other would answer an unreadable rider with the marker.
+    pub(crate) expects_rider: bool,
 }
 
 impl RestorePolicy {
@@ -61,6 +63,7 @@ impl RestorePolicy {
             bad_metadata: settings.bad_metadata,
             maps_without_epoch: settings.maps_without_epoch,
             max_window: settings.limits.max_window,
+            expects_rider: settings.riders.source() != RiderSource::None,
         }
     }
 }

@@ -87,16 +87,18 @@ impl PartitionOffsets {
         };
         let text = &self.committed.metadata;
         let read = keyway_rider::read_for(&partition, committed, text, policy.max_window);
+        let rider = if policy.expects_rider {
+            read.expected_rider()
+        } else {
+            read.rider
+        };
         let progress = read.map.and_then(|decoded| match decoded.encoding {
             Encoding::KeyOffsets => {
                 keyway_rider::read_progress(Some(&partition), committed, text, policy.max_window)
             }
             _ => Ok(decoded.map.into()),
         });
-        Metadata {
-            progress,
-            rider: read.rider,
-        }
+        Metadata { progress, rider }
     }
 
     /// Returns true if there was a leader election since the commit. An election that loses records raises the epoch. A
@@ -323,6 +325,7 @@ mod tests {
         bad_metadata: BadMetadata::Ignore,
         maps_without_epoch: MapsWithoutEpoch::Accept,
         max_window: 1 << 28,
+        expects_rider: false,
     };
 
     fn offsets(offset: Option<i64>, metadata: &[u8], range: (i64, i64)) -> PartitionOffsets {
