@@ -4,6 +4,7 @@
 use keyway_core::{Mutant, PartitionSlot, mutated};
 use keyway_offsets::Offset;
 use keyway_rider::Rider;
+use keyway_rider::descriptor::StateDescriptor;
 
 use super::{CausalGate, CausalStop, Reading};
 use crate::{Causes, Channel, Shard, TopicId};
@@ -31,6 +32,19 @@ impl GroupPartition {
     #[doc(alias = "is_lossless")]
     pub fn is_whole(&self) -> bool {
         self.shard().is_some_and(|shard| !shard.is_lossy)
+    }
+
+    /// Returns the epoch of the group's topics in which the commit was written.
+    #[doc(hidden)]
+    pub fn epoch(&self) -> Option<u32> {
+        Some(StateDescriptor::of(&self.rider).gated?.epoch)
+    }
+
+    /// Returns true if the commit is older than this epoch. Whoever began that one has read the commit, and has either
+    /// flagged its own shards as incomplete too, or accepted the loss. Nobody rewrites the shard of a removed topic.
+    #[doc(hidden)]
+    pub fn is_before(&self, epoch: Option<u32>) -> bool {
+        self.epoch().is_some_and(|own| Some(own) < epoch)
     }
 }
 
@@ -62,8 +76,9 @@ impl CausalGate {
         if mutated(Mutant::OtherShardsIgnored) {
             return;
         }
+        let latest_epoch = partitions.iter().filter_map(GroupPartition::epoch).max();
         for read in partitions {
-            self.read_partition(read);
+            self.read_partition(read, latest_epoch);
         }
         for shard in partitions.iter().filter_map(GroupPartition::shard) {
             self.store_out_of_scope(shard.learned.iter());
@@ -86,11 +101,11 @@ impl CausalGate {
     }
 
     /// Loads one partition's commit: first the causal state in its rider, then the committed offset.
-    fn read_partition(&mut self, read: &GroupPartition) {
+    fn read_partition(&mut self, read: &GroupPartition, latest_epoch: Option<u32>) {
         let id = self.names.get(&read.topic).copied();
         let channel = id.and_then(|id| Channel::new(id, read.partition));
         match read.shard() {
-            Some(shard) => {
+            Some(mut shard) => {
                 if let Some(now) = id.filter(|id| *id != shard.topic) {
                     self.request_stop(CausalStop::TopicReplaced {
                         name: read.topic.clone(),
@@ -99,6 +114,7 @@ impl CausalGate {
                     });
                     return;
                 }
+                shard.is_lossy &= !read.is_before(latest_epoch);
                 self.read_shard(&shard, read.partition);
             }
             // If `channel` is `None`, the commit is from another program, for a topic that the group does not consume.

@@ -39,8 +39,10 @@ pub(crate) fn rebuild(
     end_of: impl Fn(&TopicPartition, &GroupPartition) -> i64,
     mut report_progress: impl FnMut(u64) -> bool,
 ) -> Result<Option<Causes>, ClientError> {
+    let commits = || group_snapshot.partitions.iter();
+    let latest_epoch = commits().filter_map(GroupPartition::epoch).max();
     if group_snapshot.changes.lost_shards.is_none()
-        && group_snapshot.partitions.iter().all(|part| part.is_whole())
+        && commits().all(|part| part.is_whole() || part.is_before(latest_epoch))
     {
         return Ok(None);
     }
