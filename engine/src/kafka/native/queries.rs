@@ -333,17 +333,26 @@ impl Client {
 }
 
 impl NativeProducer {
-    /// Connects to a broker as soon as the first metadata names one, with a request whose response is dropped.
+    /// Connects to a broker as soon as the first metadata names one, for a request that is never sent: it names no resource.
     ///
     /// librdkafka (2.16.0) closes its bootstrap connection then, and looks for the transaction coordinator only 500 ms
     /// later. Each rejected output would delay all others by that much.
+    ///
+    /// `DescribeCluster` won't do: librdkafka crashes on a null cluster id, which the protocol allows.
     pub(super) fn connect(&self, timeout: Duration) {
-        let operation = rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECLUSTER;
-        // SAFETY: a live client, and its options and queue. A response to a destroyed queue is dropped.
+        let operation = rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECONFIGS;
+        // SAFETY: a live client, its options and queue, and an empty array. A result sent to a destroyed queue is dropped.
         unsafe {
             let queue = Queue::of(self.handle());
             if let Ok(options) = Options::of(self.handle(), operation, timeout) {
-                sys::rd_kafka_DescribeCluster(self.handle(), options.0.as_ptr(), queue.0.as_ptr());
+                let (options, queue) = (options.0.as_ptr(), queue.0.as_ptr());
+                sys::rd_kafka_DescribeConfigs(
+                    self.handle(),
+                    std::ptr::null_mut(),
+                    0,
+                    options,
+                    queue,
+                );
             }
         }
     }
