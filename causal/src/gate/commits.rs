@@ -102,6 +102,7 @@ impl CausalGate {
     ) -> bool {
         if self.owns(channel) {
             // This member's own commits are newer than any response.
+            self.commits.suspects.remove(&channel);
             return false;
         }
         match self.commits.check(channel, committed, reading) {

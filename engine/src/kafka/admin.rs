@@ -2,6 +2,7 @@
 //! group.
 
 mod coordinator;
+mod offset_reader;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,6 +13,7 @@ use rdkafka::ClientConfig;
 use rdkafka::config::RDKafkaLogLevel;
 
 pub(crate) use self::coordinator::Coordinator;
+pub(crate) use self::offset_reader::OffsetReader;
 use super::TopicPartition;
 use super::close::{self, LeaveMode};
 use super::config::{Prefetch, check_brokers, prepare};

@@ -191,6 +191,14 @@ impl ClientError {
         })
     }
 
+    /// Returns the error for commits that are older than those which the member's own client has read.
+    pub(crate) fn stale_coordinator() -> Self {
+        Self::Transient {
+            code: ErrorCode::of(Rd::RD_KAFKA_RESP_ERR_NOT_COORDINATOR as i32),
+            text: "a former coordinator returns old commits, and may be cut off from the other brokers".to_owned(),
+        }
+    }
+
     /// Returns the error for a partition that another client commits to.
     pub(crate) fn foreign_commit() -> Self {
         Self::Transient {

@@ -203,7 +203,10 @@ impl<C: Cluster> Member<C> {
 
     /// Handles start offsets from the restorer. A response may cover only some of the requested partitions.
     pub(super) fn on_start_offsets(&mut self, response: RestoreResponse, now: Timestamp) {
-        let Some(response) = self.partitions.admit_start_offsets(&self.core, response) else {
+        let Some(response) = self
+            .partitions
+            .admit_start_offsets(&self.core, &self.cx, response, now)
+        else {
             return;
         };
         let mut resolved = Vec::with_capacity(response.restored.len());

@@ -63,7 +63,7 @@ use crate::cluster::{Cluster, Response};
 use crate::config::resolved::Settings;
 use crate::kafka::token_refresh::TokenRefresher;
 use crate::kafka::{
-    AdminClient, ClientError, FetchStats, GroupClient, LeaveOutcome, Membership, NativeRecord,
+    ClientError, FetchStats, GroupClient, LeaveOutcome, Membership, NativeRecord, OffsetReader,
     Source, SourceEvent, Start, StaticMember, TopicPartition, max_commit_lifetime,
     transaction_timeout,
 };
@@ -265,15 +265,13 @@ impl KafkaThreads<'_> {
             return Ok(None);
         };
         // A second client would need its own tokens, so with a token provider the member's client is used.
-        let admin = match tokens {
+        let offsets = match tokens {
             Some(_) => None,
-            None => Some(causal.open_admin_client()?),
+            None => Some(OffsetReader::new(causal.open_admin_client()?)),
         };
         let reader = CausalReader {
-            group: admin
-                .as_ref()
-                .map_or_else(|| self.group.clone(), AdminClient::group),
-            admin,
+            member: self.group.clone(),
+            offsets,
             settings: causal.clone(),
             request_token: tokens.map(TokenSource::into_requester),
             max_window: self.settings.limits.max_window,

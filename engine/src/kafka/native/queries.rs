@@ -254,14 +254,32 @@ impl Client {
 
     /// Returns the ids of the cluster's live brokers.
     pub(crate) fn broker_ids(&self, timeout: Duration) -> Result<Vec<i32>, Failure> {
+        Ok(self
+            .brokers(timeout)?
+            .into_iter()
+            .map(|(id, _)| id)
+            .collect())
+    }
+
+    /// Returns each live broker's id and its address, as `bootstrap.servers` takes it.
+    pub(crate) fn brokers(&self, timeout: Duration) -> Result<Vec<(i32, String)>, Failure> {
         let timeout = timeout + self.any_broker.fetch_wait;
-        // SAFETY: a live client, and an array with the length in its count field.
+        // SAFETY: a live client, and an array with the length in its count field. Its strings live as long.
         unsafe {
             self.any_broker
                 .read_brokers(self.handle(), timeout, |metadata| {
                     let count = usize::try_from((*metadata).broker_cnt).unwrap_or(0);
-                    let id = |broker| (*(*metadata).brokers.add(broker)).id;
-                    (0..count).map(id).collect()
+                    let read = |index| {
+                        let broker = &*(*metadata).brokers.add(index);
+                        let (host, port) =
+                            (raw::owned(broker.host).unwrap_or_default(), broker.port);
+                        if host.contains(':') && !host.starts_with('[') {
+                            (broker.id, format!("[{host}]:{port}"))
+                        } else {
+                            (broker.id, format!("{host}:{port}"))
+                        }
+                    };
+                    (0..count).map(read).collect()
                 })
         }
     }

@@ -9,6 +9,7 @@
 //! No record of an assignment starts until the group's commits are read. Each commit stores a part (shard) of the
 //! causal frontier, and without all parts the causal header of an output could omit causes.
 
+mod blocked;
 mod peers;
 mod start;
 mod status;
@@ -22,6 +23,7 @@ use keyway_core::{PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
 use keyway_rider::descriptor::{GatedTopics, fingerprint};
 
+use self::blocked::{BlockedRestores, RestoredCommits};
 use self::peers::Peers;
 use crate::base::runbook;
 use crate::cluster::Cluster;
@@ -61,20 +63,19 @@ const RECHECK_DELAY: Duration = Duration::from_secs(60);
 /// The state of causal delivery's requests to the cluster.
 #[derive(Default)]
 pub(super) struct CausalRequests {
-    /// The id of the latest start offset request for which the group's commits have been read.
-    last_served_request_id: u64,
     /// The id of the latest start offset request that needs the group's commits.
     group_needed_for: u64,
     /// When to request the group's commits again, after an unusable response or a change of topics.
     retry_group_at: Option<Timestamp>,
-    /// Resolved start offsets that can't be used until the group's commits have been read.
-    blocked_restores: Vec<RestoreResponse>,
+    blocked_restores: BlockedRestores,
     /// True while a request for other members' commits is in flight.
     is_polling: bool,
     next_poll_at: Timestamp,
     poll_interval: Duration,
     /// True if other members' commits have advanced since the last poll.
     has_advanced: bool,
+    /// Since when the polls of a wait have shown no progress.
+    stalled_since: Option<Timestamp>,
     /// Since when some committed offset appears to have moved backwards.
     regressed_since: Option<Timestamp>,
     /// How many times the assigned partitions were restarted because another partition missed its final commit.
@@ -173,6 +174,7 @@ impl CausalRequests {
                 .or(self.gated().map(|it| it.writer))
                 .unwrap_or_default(),
             scope: self.scope,
+            restored: id.map_or_else(Vec::new, |_| self.blocked_restores.partitions()),
         }));
     }
 
@@ -180,11 +182,16 @@ impl CausalRequests {
     pub(super) fn block_until_group_read(
         &mut self,
         response: RestoreResponse,
+        commits: RestoredCommits,
+        now: Timestamp,
     ) -> Option<RestoreResponse> {
-        if response.id <= self.last_served_request_id {
-            return Some(response);
+        if self.blocked_restores.is_served(&response) {
+            if self.blocked_restores.covers(&commits) {
+                return Some(response);
+            }
+            self.retry_group_at.get_or_insert(now);
         }
-        self.blocked_restores.push(response);
+        self.blocked_restores.push(response, commits);
         None
     }
 
@@ -227,6 +234,7 @@ impl CausalRequests {
                     }
                     apply_group_metadata(gate, slots, &metadata);
                 }
+                let unblocked = self.blocked_restores.on_group_read(id, &metadata);
                 self.compare_peers(slots, &metadata, now);
                 self.peers.schedule_check(now);
                 if self.gated.replace(metadata.changes.gated) != self.gated {
@@ -237,8 +245,6 @@ impl CausalRequests {
                 self.delivered = metadata.changes.delivered;
                 self.last_error = None;
                 self.scanned_records = None;
-                self.last_served_request_id = id;
-                let unblocked = std::mem::take(&mut self.blocked_restores);
                 return CausalUpdate::GroupRead { unblocked };
             }
             CausalResponse::Group {
@@ -345,10 +351,14 @@ impl CausalRequests {
             self.regressed_since = None;
             return self.request_commits(gate, cluster, regressed, Reading::Again, now);
         }
+        // An offset that appears to have decreased is polled until it has recovered, or the client has been replaced.
+        let awaited = BTreeSet::from_iter(awaited.into_iter().chain(regressed));
+        let stalled_since = self.stalled_since.take().filter(|_| !has_advanced);
         if awaited.is_empty() {
             self.poll_interval = MIN_POLL_INTERVAL;
             return;
         }
+        self.stalled_since = stalled_since.or(Some(now));
         self.poll_interval = match has_advanced {
             true => MIN_POLL_INTERVAL,
             false => (self.poll_interval * 2).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL),
@@ -360,7 +370,7 @@ impl CausalRequests {
         &mut self,
         gate: &CausalGate,
         cluster: &mut impl Cluster,
-        channels: Vec<Channel>,
+        channels: impl IntoIterator<Item = Channel>,
         reading: Reading,
         now: Timestamp,
     ) {
@@ -375,7 +385,14 @@ impl CausalRequests {
         }
         self.is_polling = true;
         self.next_poll_at = now.after(self.poll_interval.max(MIN_POLL_INTERVAL));
-        cluster.causal_query(CausalQuery::Committed { channels, reading });
+        let stalled_for = self
+            .stalled_since
+            .map_or(Duration::ZERO, |since| now.since(since));
+        cluster.causal_query(CausalQuery::Committed {
+            channels,
+            reading,
+            stalled_for,
+        });
     }
 
     /// Logs and counts a restart of the assigned partitions after another partition missed its final commit.

@@ -20,6 +20,7 @@ use super::Partitions;
 use crate::api::subscription::Subscription;
 use crate::base::runbook;
 use crate::cluster::Cluster;
+use crate::cluster::kafka::causal::reader::CommitOrder;
 use crate::cluster::kafka::restore::{self, ResolvedStart, RestoreJob, RestoreResponse};
 use crate::kafka::{ClientError, Start, TopicPartition};
 use crate::member::context::{Context, warn_on_error};
@@ -268,17 +269,25 @@ impl Partitions {
     pub(crate) fn admit_start_offsets(
         &mut self,
         core: &EngineCore,
+        cx: &Context,
         response: RestoreResponse,
+        now: Timestamp,
     ) -> Option<RestoreResponse> {
         self.restores
             .set_last_error(response.id, response.failure.clone());
         if response.restored.is_empty() {
             return None;
         }
-        match core.gate().as_causal() {
-            Some(_) => self.causal.block_until_group_read(response),
-            None => Some(response),
+        if core.gate().as_causal().is_none() {
+            return Some(response);
         }
+        let commits = response.restored.iter().filter_map(|(slot, found)| {
+            let restored = &found.as_ref().ok()?.restored;
+            let order = CommitOrder::of(restored.committed?, &restored.rider);
+            Some((cx.slots.partition(*slot).clone(), order))
+        });
+        let commits = commits.collect();
+        self.causal.block_until_group_read(response, commits, now)
     }
 
     /// Takes the partitions of the unacknowledged assign event, if `job` is the id of their start offset request.

@@ -11,7 +11,7 @@ use crate::api::errors::group::GroupError;
 use crate::api::hooks::LogReader;
 use crate::cluster::kafka::causal::changes::{GroupQueries, SCAN_WINDOW, topic_changes};
 use crate::cluster::kafka::causal::reader::{
-    CausalQuery, CausalResponse, GroupSnapshot, foreign_map,
+    CausalQuery, CausalResponse, GroupSnapshot, foreign_map, name_of,
 };
 use crate::cluster::kafka::topic_query::{
     AuditResult, EndOffsets, FoundTopics, GroupOwners, TopicIdsFetched, TopicQuery, TopicsListed,
@@ -124,11 +124,11 @@ impl MemoryCluster {
                 let group_snapshot = GroupSnapshot {
                     topics: topics.collect(),
                     partitions: committed.collect(),
+                    confirmed: query.restored.clone(),
                     ..GroupSnapshot::default()
                 };
                 let map_of = |part: &GroupPartition| {
-                    let name = TopicPartition::new(part.topic.as_str(), part.partition as i32);
-                    Some(self.log.committed(&name, self.max_window)?.map)
+                    Some(self.log.committed(&name_of(part), self.max_window)?.map)
                 };
                 let changes = topic_changes(&query, &group_snapshot, map_of, self);
                 CausalResponse::Group {
@@ -139,7 +139,9 @@ impl MemoryCluster {
                     }),
                 }
             }
-            CausalQuery::Committed { channels, reading } => {
+            CausalQuery::Committed {
+                channels, reading, ..
+            } => {
                 let (mut offsets, mut maps) = (Vec::new(), Vec::new());
                 for (channel, name) in channels {
                     let commit = self.log.committed(&name, self.max_window);

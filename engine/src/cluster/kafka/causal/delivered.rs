@@ -16,7 +16,7 @@ use keyway_causal::{
 use keyway_offsets::{HoleMap, Offset};
 
 use super::changes::GroupQueries;
-use super::reader::{GroupSnapshot, Scope};
+use super::reader::{GroupSnapshot, Scope, name_of};
 use crate::api::errors::group::GroupError;
 use crate::api::hooks::{LogReader, Visited};
 use crate::api::record::Record;
@@ -94,7 +94,7 @@ pub(super) fn delivered_past(
         let Some(shard) = commit.shard() else {
             continue;
         };
-        let name = TopicPartition::new(commit.topic.as_str(), commit.partition as i32);
+        let name = name_of(commit);
         let map = map_of(commit).unwrap_or(HoleMap::caught_up(commit.committed));
         match scan.read(&*logs, &name, shard.baseline, &map) {
             // An open transaction can't hide a complete record.

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::Receiver;
-use keyway_causal::{Causes, Channel, GroupPartition, Reading, Shard, TopicId};
+use keyway_causal::{Causes, Channel, GroupPartition, Position, Reading, Shard, TopicId};
 use keyway_offsets::{HoleMap, Offset, Partition};
+use keyway_rider::Rider;
 
 use super::changes::{GroupQueries, TopicChanges, topic_changes};
 use super::rebuild::{completed_end, rebuild};
@@ -16,7 +17,7 @@ use crate::api::hooks::{LogReader, Preparers};
 use crate::base::replies::Replies;
 use crate::config::causal::CausalSettings;
 use crate::kafka::{
-    AdminClient, ClientError, DeniedWhat, GroupClient, TokenRequester, TopicPartition,
+    ClientError, DeniedWhat, GroupClient, OffsetReader, TokenRequester, TopicPartition,
 };
 
 /// The timeout of one request, after which it is retried.
@@ -31,6 +32,8 @@ pub(crate) enum CausalQuery {
     Committed {
         channels: Vec<(Channel, TopicPartition)>,
         reading: Reading,
+        /// For how long earlier polls of this wait have shown no progress.
+        stalled_for: Duration,
     },
 }
 
@@ -46,6 +49,21 @@ pub(crate) struct GroupQuery {
     /// The fingerprint of the member's id.
     pub(crate) writer: u32,
     pub(crate) scope: Scope,
+    /// Restored partitions, whose commits the snapshot must show as the member's own client does.
+    pub(crate) restored: Vec<TopicPartition>,
+}
+
+/// Orders the commits of one partition. A record's causes are stored no later than the commit that shows it complete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CommitOrder(Offset, Option<Position>);
+
+impl CommitOrder {
+    pub(crate) fn of(committed: Offset, rider: &Rider) -> Self {
+        Self(
+            committed,
+            Shard::of(rider).and_then(|it| it.highest_complete),
+        )
+    }
 }
 
 /// Which of its causes a record waits for.
@@ -84,6 +102,8 @@ pub(crate) struct GroupSnapshot {
     /// The group's lost causal frontier, if it could be rebuilt.
     pub(crate) rebuilt: Option<Causes>,
     pub(crate) changes: TopicChanges,
+    /// The query's restored partitions.
+    pub(crate) confirmed: Vec<TopicPartition>,
 }
 
 impl GroupSnapshot {
@@ -97,6 +117,12 @@ impl GroupSnapshot {
         })
     }
 
+    pub(crate) fn commit_orders(&self) -> HashMap<TopicPartition, CommitOrder> {
+        let order =
+            |part: &GroupPartition| (name_of(part), CommitOrder::of(part.committed, &part.rider));
+        self.partitions.iter().map(order).collect()
+    }
+
     /// Returns the id of a topic that the group consumes.
     pub(crate) fn topic(&self, name: &str) -> Option<TopicId> {
         let mut topics = self.topics.iter();
@@ -104,13 +130,16 @@ impl GroupSnapshot {
     }
 }
 
+pub(crate) fn name_of(part: &GroupPartition) -> TopicPartition {
+    TopicPartition::new(part.topic.as_str(), part.partition as i32)
+}
+
 /// The thread that runs the queries of causal delivery.
 pub(crate) struct CausalReader {
-    /// The client for the queries: the admin client, if there is one. The member's own client would wait for open
-    /// transactions, although a lower bound on the committed offsets is enough here.
-    pub(crate) group: GroupClient,
-    /// Keeps the admin client alive.
-    pub(crate) admin: Option<AdminClient>,
+    /// The member's own client. It knows the current coordinator, but waits for open transactions.
+    pub(crate) member: GroupClient,
+    /// The client for the queries, for which a lower bound on the committed offsets is enough. `None` with a token provider.
+    pub(crate) offsets: Option<OffsetReader>,
     pub(crate) settings: CausalSettings,
     /// Supplies tokens to the client that rebuilds a lost frontier.
     pub(crate) request_token: Option<TokenRequester>,
@@ -122,26 +151,93 @@ pub(crate) struct CausalReader {
 
 impl CausalReader {
     /// Runs the thread until the job sender is dropped.
-    pub(crate) fn run(self, queries: &Receiver<CausalQuery>) {
+    pub(crate) fn run(mut self, queries: &Receiver<CausalQuery>) {
         for query in queries {
-            let response = match query {
-                CausalQuery::Group(query) => CausalResponse::Group {
-                    id: query.id,
-                    group_snapshot: self.fetch_snapshot(&query),
-                },
-                CausalQuery::Committed { channels, reading } => self.committed(&channels, reading),
+            let (response, stalled_for) = match query {
+                CausalQuery::Group(query) => {
+                    let group_snapshot = self.fetch_snapshot(&query);
+                    (
+                        CausalResponse::Group {
+                            id: query.id,
+                            group_snapshot,
+                        },
+                        Duration::ZERO,
+                    )
+                }
+                CausalQuery::Committed {
+                    channels,
+                    reading,
+                    stalled_for,
+                } => (self.committed(&channels, reading), stalled_for),
             };
+            let has_failed = matches!(
+                response,
+                CausalResponse::Group {
+                    group_snapshot: Err(_),
+                    ..
+                } | CausalResponse::Committed {
+                    failure: Some(_),
+                    ..
+                }
+            );
             if !self.replies.send(response) {
                 break;
             }
+            match &mut self.offsets {
+                Some(offsets) if has_failed => offsets.on_error(),
+                Some(offsets) => offsets.on_stall(stalled_for),
+                None => {}
+            }
         }
-        drop(self.admin);
     }
 
-    fn fetch_snapshot(&self, query: &GroupQuery) -> Result<GroupSnapshot, ClientError> {
+    fn group(&self) -> GroupClient {
+        let offsets = self.offsets.as_ref();
+        offsets.map_or_else(|| self.member.clone(), |it| it.client().group())
+    }
+
+    /// Returns the commits of these partitions as the member's own client reads them.
+    fn current_orders(
+        &self,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<(TopicPartition, CommitOrder)>, ClientError> {
+        let commits = self.member.committed(partitions, REQUEST_TIMEOUT)?;
+        let orders = commits.into_iter().filter_map(|(name, commit)| {
+            let commit = commit.ok()?;
+            let offset = Offset::new(commit.offset?)?;
+            let read = keyway_rider::read(offset, &commit.metadata, self.max_window);
+            Some((name, CommitOrder::of(offset, &read.rider)))
+        });
+        Ok(orders.collect())
+    }
+
+    /// Fails if the snapshot is older than commits that were read before it.
+    fn check_age(
+        &mut self,
+        snapshot: &GroupSnapshot,
+        earlier: &[(TopicPartition, CommitOrder)],
+    ) -> Result<(), ClientError> {
+        let orders = snapshot.commit_orders();
+        let is_stale = earlier
+            .iter()
+            .any(|(name, order)| orders.get(name) < Some(order));
+        match &mut self.offsets {
+            Some(offsets) if is_stale => {
+                offsets.on_stale();
+                Err(ClientError::stale_coordinator())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn fetch_snapshot(&mut self, query: &GroupQuery) -> Result<GroupSnapshot, ClientError> {
+        if let Some(offsets) = &mut self.offsets {
+            offsets.avoid_full_listings(&query.topics);
+        }
+        let restored = self.current_orders(&query.restored)?;
         let topics = &query.topics;
-        let all = self.group.partitions(REQUEST_TIMEOUT)?;
-        let ids = self.group.topic_ids(topics, REQUEST_TIMEOUT)?;
+        let all = self.group().partitions(REQUEST_TIMEOUT)?;
+        let ids = self.group().topic_ids(topics, REQUEST_TIMEOUT)?;
         let mut known = Vec::with_capacity(topics.len());
         for (name, id) in ids {
             let topic = topics.iter().find(|topic| ***topic == *name);
@@ -156,7 +252,7 @@ impl CausalReader {
             ));
         }
         let (mut partitions, mut metadata) = (Vec::new(), HashMap::new());
-        for (partition, committed) in self.group.committed(&all, REQUEST_TIMEOUT)? {
+        for (partition, committed) in self.group().committed(&all, REQUEST_TIMEOUT)? {
             let committed = match committed {
                 Ok(committed) => committed,
                 Err(error) if topics.contains(&partition.topic) => return Err(error),
@@ -178,10 +274,12 @@ impl CausalReader {
         let mut group_snapshot = GroupSnapshot {
             topics: known,
             partitions,
+            confirmed: query.restored.clone(),
             ..GroupSnapshot::default()
         };
+        self.check_age(&group_snapshot, &restored)?;
         let map_of = |part: &GroupPartition| {
-            let name = TopicPartition::new(part.topic.as_str(), part.partition as i32);
+            let name = name_of(part);
             let channel = Channel::new(part.shard()?.topic, part.partition)?;
             foreign_map(
                 channel,
@@ -195,7 +293,7 @@ impl CausalReader {
             group_snapshot.rebuilt = rebuild(
                 &self.settings,
                 self.request_token.clone(),
-                &self.group,
+                &self.group(),
                 &group_snapshot,
                 |name, part| completed_end(part, &metadata[name], self.max_window),
                 |records| self.report_progress(records),
@@ -210,7 +308,12 @@ impl CausalReader {
         reading: Reading,
     ) -> CausalResponse {
         let names: Vec<_> = channels.iter().map(|(_, name)| name.clone()).collect();
-        let (committed, failure) = match self.group.committed(&names, REQUEST_TIMEOUT) {
+        // A lower offset that is confirmed stops the member, so it must not come from a former coordinator.
+        let client = match reading {
+            Reading::First => self.group(),
+            Reading::Again => self.member.clone(),
+        };
+        let (committed, failure) = match client.committed(&names, REQUEST_TIMEOUT) {
             Ok(committed) => (committed, None),
             Err(error) => (Vec::new(), Some(error)),
         };
@@ -239,7 +342,7 @@ impl CausalReader {
 impl GroupQueries for CausalReader {
     /// Returns no members if the brokers can't describe groups.
     fn member_ids(&self) -> Result<Vec<String>, ClientError> {
-        if self.group.is_mock_cluster() {
+        if self.group().is_mock_cluster() {
             return Ok(Vec::new());
         }
         let client = self
@@ -259,12 +362,12 @@ impl GroupQueries for CausalReader {
 
     fn topic_ids(&self) -> Result<Vec<TopicId>, ClientError> {
         let names = Vec::from_iter(
-            self.group
+            self.group()
                 .topics(REQUEST_TIMEOUT)?
                 .into_iter()
                 .map(Arc::from),
         );
-        let ids = self.group.topic_ids(&names, REQUEST_TIMEOUT)?;
+        let ids = self.group().topic_ids(&names, REQUEST_TIMEOUT)?;
         Ok(ids.into_iter().filter_map(|(_, id)| id.ok()?).collect())
     }
 
