@@ -85,3 +85,20 @@ fn switch_to_mirror_repeats_nothing() {
         }
     });
 }
+
+/// The protocol allows that, and librdkafka's `DescribeCluster` crashes on it.
+#[test]
+fn null_cluster_id_stops_nothing() {
+    crate::in_parallel(crate::COMMIT_MODES, |mode| {
+        let world = World::new(1);
+        let address = SimulatedCluster::start(world.cluster, 1);
+        address.omit_cluster_id();
+        world.fill(RECORDS, 1);
+        let member = world
+            .member("member")
+            .property("bootstrap.servers", &address.address());
+        let member = member.with(move |it| it.commit_mode(mode)).start();
+        world.until_committed(RECORDS);
+        member.end();
+    });
+}

@@ -253,6 +253,72 @@ fn removed_and_dropped_states_are_reported() {
 }
 
 #[test]
+fn undecodable_metadata_is_an_unreadable_rider() {
+    // With transactions, such metadata stops the member in any case.
+    let counter = Counter {
+        world: World::new(1),
+        mode: COMMIT_MODES[0],
+    };
+    let world = &counter.world;
+    let overwrite = |metadata: &[u8]| {
+        let offset = world.produced().len() as i64;
+        world
+            .cluster
+            .commit_as_other_program(&world.group, &world.topic, 0, offset, metadata)
+            .expect("the group is empty");
+    };
+    let is_reported = |metadata: &[u8]| {
+        overwrite(metadata);
+        let member = counter.run_one(counter.member(Fault::None));
+        member.until_completed(1);
+        let status = member.status();
+        member.end();
+        status
+            .troubles
+            .iter()
+            .any(|it| it.kind == TroubleKind::RiderStateLost)
+    };
+    assert!(is_reported(b"not base64!") && is_reported(b"WQAA"));
+    // Kafka Streams' metadata, and none.
+    assert!(!is_reported(b"AQ==") && !is_reported(b""));
+
+    overwrite(b"not base64!");
+    counter.run_one(counter.stateless()).end();
+    assert_eq!(world.committed()[0].metadata, b"", "no marker");
+
+    overwrite(b"not base64!");
+    let error = counter
+        .member(Fault::PanicsIn("restore"))
+        .start()
+        .join_failed();
+    assert!(error.to_string().contains("scrub --all"), "{error}");
+    assert_eq!(group(world, "scrub", &["--all", "--yes"]).code, 0);
+    assert_eq!(world.committed()[0].metadata, b"");
+}
+
+#[test]
+fn state_without_space_for_its_marker_is_reported() {
+    in_each_mode(|counter| {
+        // The shard alone fills this limit.
+        let tight = |it: Builder| {
+            causal(it)
+                .metadata_limit(36)
+                .map_format(keyway::MapFormat::Java)
+        };
+        let member = counter.run_one(counter.member(Fault::None).with(tight));
+        member.until("a trouble", |status| {
+            status
+                .troubles
+                .iter()
+                .any(|it| it.kind == TroubleKind::RiderStateLost)
+        });
+        member.end();
+        assert_eq!(counter.stored(), (2, Rider::None));
+        assert!(counter.has_logged("nor for the marker"));
+    });
+}
+
+#[test]
 fn causal_member_keeps_an_idle_rider() {
     in_each_mode(|counter| {
         let before = counter.world.committed();

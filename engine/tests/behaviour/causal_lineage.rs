@@ -1,10 +1,12 @@
 //! Lineages through the whole engine: which outputs get one, and what a member that follows them waits for.
 
 use keyway::causality::{Channel, HEADER, LINEAGE_HEADER, Lineage, Position, find_causes};
-use keyway::{Builder, Causal, CommitMode, DeadLetters, Outcome, Output, Record, TroubleKind};
+use keyway::{
+    Builder, Causal, CommitMode, DeadLetters, Keyway, Outcome, Output, Record, TroubleKind,
+};
 
 use super::causal::{base_builder, encode_causes, handle, started_records};
-use super::cluster::{TestEngine, TestRecord, out, topic_id};
+use super::cluster::{TestEngine, TestRecord, client, out, topic_id};
 use super::world::{SECOND, engine};
 
 const MODES: [CommitMode; 2] = [
@@ -254,4 +256,23 @@ fn standalone_send_has_no_lineage() {
             .map(|output| ancestors(&output.headers)),
     );
     assert_eq!(lineages, [Some(vec!["questions@0".to_owned()]), None]);
+}
+
+/// The first question is stuck, so the topic leaves with a hole below the second.
+#[test]
+fn returning_topic_joins_only_behind_open_ancestors() {
+    for (ancestor, stops) in [(1, false), (0, true)] {
+        let mut engine = engine(follower());
+        engine.feed_all("questions", 0, [("a", "stuck"), ("b", "fine")]);
+        engine.advance(SECOND).revoke("questions", 0);
+        let without = Keyway::builder(client()).group("g").topics(["answers"]);
+        let without = without.causal(Causal::default().follow_lineage());
+        engine.restart_as(without.handler(handle)).expect("valid");
+        engine.feed_record(answer(0, ancestor, 1)).advance(SECOND);
+        assert_eq!(started_answers(&engine), [0]);
+
+        engine.restart_as(follower()).expect("valid");
+        let ended = engine.assign("questions", 0).advance(SECOND).ended();
+        assert_eq!(ended.is_some(), stops, "{ended:?}");
+    }
 }

@@ -13,6 +13,7 @@ mod causal_partitioners;
 mod causal_scope;
 mod causal_shards;
 mod causal_status;
+mod causal_topic_lists;
 mod circuits;
 mod cluster;
 mod combinations;

@@ -5,6 +5,8 @@
 //! question is in partition 1, and the records that depend on it are in partition 0.
 
 mod frontier;
+// check: consumer-protocol
+mod many_topics;
 mod order;
 // check: consumer-protocol
 mod topic_changes;

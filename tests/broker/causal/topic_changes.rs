@@ -1,9 +1,10 @@
 //! Topics that join or leave a causal group, and members that differ. In each partition, answer N is caused by question N.
 
 use std::ops::Range;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use keyway::TroubleKind;
 use keyway::causality::CausalStop;
+use keyway::{StartAt, TroubleKind};
 use keyway_tests::world::Member;
 use keyway_tests::{released, telemetry};
 
@@ -12,6 +13,11 @@ use crate::{COMMIT_MODES, in_parallel};
 
 /// Members compare their commits every 10 s, and need up to three rounds.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(90);
+
+const BEYOND_THE_SCAN: i64 = 10_050;
+
+const SKIPS_MORE: &str = "more may be skipped";
+const MAY_INVERT: &str = "start a new group";
 
 struct Deploys {
     forum: ForumFixture<'static>,
@@ -42,12 +48,19 @@ impl Deploys {
     }
 
     fn post(&self, offsets: Range<i64>) {
+        self.post_at(offsets, None);
+    }
+
+    fn post_at(&self, offsets: Range<i64>, timestamp: Option<i64>) {
         let places = || {
             offsets
                 .clone()
                 .flat_map(|offset| [(0, offset), (1, offset)])
         };
-        let record = |partition| Written::from((Some(partition), Some("k"), ""));
+        let record = |partition| Written {
+            timestamp,
+            ..Written::from((Some(partition), Some("k"), ""))
+        };
         let answer = |(partition, offset)| {
             let clock = clock_after(&[cause_at(self.forum.question_topic_id, partition, offset)]);
             record(partition).header(HEADER, Some(&clock.stamp()))
@@ -74,15 +87,7 @@ impl Deploys {
     }
 
     fn until_committed(&self, topic: &str, offset: i64) {
-        let world = &self.forum.world;
-        wait::until(&format!("{topic} at {offset}"), 2 * STEP_TIMEOUT, || {
-            let offsets = world
-                .cluster
-                .committed(&world.group, topic)
-                .into_iter()
-                .map(|it| it.offset);
-            count::each_exactly(offsets, &[offset; 2]).then_some(())
-        });
+        self.until_committed_at(topic, [offset; 2]);
     }
 
     /// Runs a member that receives all answers, and completes those below `end`.
@@ -114,12 +119,22 @@ impl Deploys {
         );
     }
 
-    fn has_warned_of_skipping_more(&self) -> bool {
-        !telemetry::logged(&[
-            "more may be skipped",
-            &self.forum.question_topic_id.to_string(),
-        ])
-        .is_empty()
+    fn has_warned(&self, words: &str) -> bool {
+        !telemetry::logged(&[words, &self.forum.question_topic_id.to_string()]).is_empty()
+    }
+
+    /// Gives partition 0 of a topic more records without a stamp than a join reads.
+    fn post_beyond_the_scan(&self, topic: &str) {
+        let records = (0..BEYOND_THE_SCAN).map(|key| (Some(0), Some(key.to_string()), ""));
+        self.forum.world.cluster.produce(topic, records);
+    }
+
+    fn until_committed_at(&self, topic: &str, offsets: [i64; 2]) {
+        let world = &self.forum.world;
+        wait::until(&format!("{topic} at {offsets:?}"), 2 * STEP_TIMEOUT, || {
+            let commits = world.cluster.committed(&world.group, topic);
+            count::each_exactly(commits.iter().map(|it| it.offset), &offsets).then_some(())
+        });
     }
 }
 
@@ -130,6 +145,16 @@ fn differs(member: &Member) -> bool {
         .troubles
         .iter()
         .any(|it| it.kind == TroubleKind::MembersDiffer)
+}
+
+fn until_owns(member: &Member, topic: &str) {
+    member.until("both partitions", |status| {
+        let partitions = status.partitions.iter();
+        partitions
+            .filter(|it| &*it.partition.topic == topic)
+            .count()
+            == 2
+    });
 }
 
 fn until_differs(member: &Member, expected: bool) {
@@ -152,7 +177,9 @@ fn lagging_group_skips_only_delivered_causes() {
         group.assert_join_stops_at(22);
         group.run_answers_below(group.both("new", skipping()), 200);
         group.assert_questions_ran(200, |offset| offset >= 23);
-        assert!(!group.has_warned_of_skipping_more());
+        assert!(!group.has_warned(SKIPS_MORE));
+        // A deleted answer could have named a later question.
+        assert!(group.has_warned(MAY_INVERT));
     });
 }
 
@@ -169,7 +196,7 @@ fn unknown_delivered_past_is_a_warning() {
         group.post(20..30);
         group.run_answers_below(group.both("new", skipping()), 30);
         group.assert_questions_ran(30, |offset| offset >= 20);
-        assert!(group.has_warned_of_skipping_more());
+        assert!(group.has_warned(SKIPS_MORE));
     });
 }
 
@@ -189,6 +216,164 @@ fn returning_topic_joins_like_a_new_one() {
         group.post(100..101);
         group.run_answers_below(group.both("last", Causal::default()), 101);
         group.assert_questions_ran(101, |offset| !(10..40).contains(&offset));
+    });
+}
+
+#[test]
+fn rolling_deploy_checks_a_joining_topic() {
+    in_each_mode(|group| {
+        group.post(0..10);
+        // First as a new topic, then as one that returns.
+        for end in [10, 30] {
+            let old = group.answers_only(&format!("old-{end}")).start();
+            group.until_committed(group.answers(), end);
+            group.assert_join_stops_at(end - 1);
+            let new = group.both(&format!("new-{end}"), skipping()).start();
+            group.until_committed(group.questions(), end);
+            old.end();
+            new.until_assigned(4);
+            group.post(end..end + 10);
+            group.until_committed(group.answers(), end + 10);
+            new.end();
+            group.post(end + 10..end + 20);
+        }
+        group.assert_questions_ran(40, |offset| offset / 10 % 2 == 1);
+        assert!(!group.has_warned(SKIPS_MORE) && !group.has_warned(MAY_INVERT));
+    });
+}
+
+#[test]
+fn topic_added_at_its_end_stops_nobody() {
+    in_each_mode(|group| {
+        // A topic with only young records counts as new, and is read from its beginning.
+        let hour_ago = SystemTime::now() - Duration::from_secs(3_600);
+        let hour_ago = hour_ago
+            .duration_since(UNIX_EPOCH)
+            .expect("after 1970")
+            .as_millis() as i64;
+        group.post_at(0..10, Some(hour_ago));
+        let old = group.answers_only("old").start();
+        group.until_committed(group.answers(), 10);
+        let new = group.both("new", Causal::default());
+        let new = new.with(|it| it.start_at(StartAt::Latest)).start();
+        group.until_committed(group.questions(), 10);
+        old.end();
+        new.until_assigned(4);
+        group.post(10..20);
+        group.until_committed(group.answers(), 20);
+        new.end();
+        group.assert_questions_ran(20, |offset| offset >= 10);
+    });
+}
+
+#[test]
+fn returning_topic_resumes_from_its_holes() {
+    in_each_mode(|group| {
+        let world = &group.forum.world;
+        group.post_beyond_the_scan(group.answers());
+        world.cluster.produce(
+            group.questions(),
+            ["a", "b", "c"].map(|key| (Some(1), Some(key), "")),
+        );
+        world.fail(|partition, offset| (partition, offset) == (1, 1));
+        let first = group.both("first", Causal::default()).start();
+        group.until_committed_at(group.answers(), [BEYOND_THE_SCAN, 0]);
+        group.forum.until_done(group.questions(), (1, 2));
+        first.end();
+        assert_eq!(world.committed_holes(), [(0, 0), (1, 1)]);
+        world.heal();
+
+        world
+            .cluster
+            .produce(group.answers(), [(Some(1), Some("k"), "")]);
+        let without = group.answers_only("without").start();
+        group.until_committed_at(group.answers(), [BEYOND_THE_SCAN, 1]);
+        without.end();
+
+        let again = group.both("again", Causal::default()).start();
+        group.until_committed_at(group.questions(), [0, 3]);
+        again.end();
+        for offset in 0..3 {
+            assert_eq!(
+                group
+                    .forum
+                    .event_indices(Kind::Done, group.questions(), (1, offset))
+                    .len(),
+                1
+            );
+        }
+        assert!(!group.has_warned(SKIPS_MORE) && !group.has_warned(MAY_INVERT));
+    });
+}
+
+#[test]
+fn effect_beyond_the_scan_is_a_warning() {
+    in_each_mode(|group| {
+        let forum = &group.forum;
+        let questions = [(); 3].map(|()| forum.produce_question(QUESTION_PARTITION));
+        forum.produce_answer("early", &clock_after(&questions[1..2]));
+        group.post_beyond_the_scan(group.answers());
+        forum.produce_answer("done", &clock_after(&questions[..1]));
+        forum.produce_answer("stuck", &clock_after(&questions[2..]));
+        let stuck = BEYOND_THE_SCAN + 2;
+        forum.world.fail(move |_, offset| offset == stuck);
+        let old = group.answers_only("old").start();
+        group.until_committed_at(group.answers(), [stuck, 0]);
+        old.end();
+        let new = group.both("new", skipping()).start();
+        group.until_committed_at(group.questions(), [0, 3]);
+        new.end();
+        assert!(group.has_warned(MAY_INVERT));
+    });
+}
+
+#[test]
+fn accepted_loss_outlasts_a_removed_topic() {
+    in_each_mode(|group| {
+        let forum = &group.forum;
+        let start = |topics: &[&str], causal| {
+            let member = forum.copying_member_with(&forum.world.cluster.unique("member"), causal);
+            group.with_mode(member).topics(topics).start()
+        };
+        let assert_lost = |topics: &[&str]| {
+            let error = start(topics, Causal::default()).join_failed();
+            assert!(
+                matches!(
+                    error,
+                    StopReason::SendingRefused(StampError::FrontierLost { .. })
+                ),
+                "{error}"
+            );
+        };
+        let both = [group.answers(), group.questions()];
+        // The group has no shards, and then flagged ones.
+        group.post(0..1);
+        let plain = group
+            .with_mode(forum.world.member("plain").topics(&both))
+            .start();
+        both.iter()
+            .for_each(|topic| group.until_committed(topic, 1));
+        plain.end();
+        group.post(1..2);
+        let silent = group.both("silent", Causal::default()).start();
+        both.iter()
+            .for_each(|topic| group.until_committed(topic, 2));
+        silent.end();
+        // A later epoch alone hides no loss.
+        group.post(2..3);
+        group.run_answers_below(group.answers_only("silent-again"), 3);
+        group.post(3..4);
+        assert_lost(&both[..1]);
+
+        for (causal, end) in [
+            (Causal::default().accept_lost_frontier(), 4),
+            (Causal::default(), 5),
+        ] {
+            let member = start(&both[..1], causal);
+            group.until_committed(group.answers(), end);
+            member.end();
+            group.post(end..end + 1);
+        }
     });
 }
 
@@ -259,22 +444,26 @@ fn rolling_change_of_topics_is_a_trouble() {
 
 fn roll_topics(causal: &Causal) {
     in_each_mode(|group| {
-        group.post(0..10);
         let old = group.answers_only("old").start();
-        group.until_committed(group.answers(), 10);
+        group.until_committed(group.answers(), 0);
         let new = group.both("new", causal.clone()).start();
-        group.until_committed(group.questions(), 10);
+        group.until_committed(group.questions(), 0);
         until_differs(&new, true);
         old.end();
         until_differs(&new, false);
-        for partition in 0..2 {
-            group.forum.until_done(group.questions(), (partition, 0));
-        }
+        group.post(0..10);
+        group.until_committed(group.answers(), 10);
+        group.assert_questions_ran(10, |_| true);
 
         // A rolling removal counts once the last member with the topic has left.
         let without = group.answers_only("without").start();
         until_differs(&without, true);
+        // A member of the old version that restarts meanwhile takes nothing for a join.
+        let restarted = group.both("restarted", causal.clone()).start();
+        until_differs(&restarted, true);
         new.end();
+        until_owns(&restarted, group.questions());
+        restarted.end();
         until_differs(&without, false);
         without.until_assigned(2);
         group.post(10..20);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use keyway::group::{Group, OpenTransactions};
 use keyway::offsets::{HoleMap, Limits, Offset};
 use keyway::rider::{CommitMap, Offer, RiderBytes, Sections};
-use keyway::{MapFormat, StartAt, StopReason};
+use keyway::{MapFormat, StartAt, StopReason, TroubleKind};
 use keyway_stages::Fault;
 use keyway_tests::cluster::RESTARTABLE;
 use keyway_tests::command::{self, JsonOutput};
@@ -153,6 +153,96 @@ fn each_reset_stops_until_undone_or_accepted() {
     assert_eq!(fixture.shown_descriptor()["fold"]["reset_from"], 3);
     fixture.command("reset", &["--to-offset", "3", "--yes"]);
     assert_eq!(fixture.text_after(concatenating_stage(), "z"), "xy-");
+}
+
+#[test]
+fn foreign_reset_is_a_trouble() {
+    let fixture = Fixture::with_state();
+    let troubles_after = |word, texts| {
+        fixture.produce_words(&[("a", word)]);
+        let running = fixture.start(concatenating_stage()).expect("it starts");
+        fixture.wait_for_texts(&running, texts);
+        let engine = running.engine("joining").expect("the stage");
+        let status = wait::until("the status has the record", WAIT_TIMEOUT, || {
+            Some(engine.status()).filter(|it| it.completed == 1)
+        });
+        stop(running);
+        Vec::from_iter(status.troubles.iter().map(|it| it.kind))
+    };
+    assert_eq!(troubles_after("y", 2), []);
+
+    fixture.produce_words(&[("a", "-")]);
+    let reset = fixture.cluster.commit_as_other_program(
+        &fixture.group(),
+        &fixture.topic("words"),
+        0,
+        3,
+        b"",
+    );
+    reset.expect("committed");
+    assert_eq!(troubles_after("z", 3), [TroubleKind::FoldOffsetReset]);
+
+    // A scrub keeps the leader epoch, until a reset follows.
+    fixture.command("scrub", &["--yes"]);
+    assert_eq!(troubles_after("z", 4), []);
+    fixture.produce_words(&[("a", "-")]);
+    fixture.command("scrub", &["--yes"]);
+    fixture.command("reset", &["--to-latest", "--yes"]);
+    assert_eq!(troubles_after("z", 5), [TroubleKind::FoldOffsetReset]);
+}
+
+#[test]
+fn reset_that_erases_a_map_has_a_way_on() {
+    const ERASES: &str = "use keyway group complete";
+    let fixture = Fixture::with_state();
+    fixture.produce_words(&[("b", "bad"), ("a", "y")]);
+    assert!(
+        !fixture
+            .command("reset", &["--to-latest"])
+            .stderr
+            .contains(ERASES)
+    );
+    let picky = Stage::named("joining").sink(TEXTS).fold(
+        WORDS,
+        State::new("state", Utf8),
+        |text, word: Message<String, String>| {
+            if word.value == "bad" {
+                Err("stuck")
+            } else {
+                Ok(join(text, word))
+            }
+        },
+    );
+    let running = fixture.start(picky).expect("it starts");
+    fixture.wait_for_texts(&running, 2);
+    stop(running);
+    assert!(
+        fixture
+            .command("reset", &["--to-latest"])
+            .stderr
+            .contains(ERASES)
+    );
+
+    fixture.command("reset", &["--to-latest", "--yes"]);
+    let start = || {
+        fixture
+            .startup_error(fixture.application().stage(concatenating_stage()))
+            .to_string()
+    };
+    let error = start();
+    assert!(
+        error.contains("erased its hole map") && !error.contains("Reset it to"),
+        "{error}"
+    );
+    // Whoever goes back all the same is told how to go on.
+    fixture.command("reset", &["--to-offset", "1", "--yes"]);
+    assert!(start().contains("reset past the last record"));
+    fixture.command("reset", &["--to-latest", "--yes"]);
+    let loss = fixture.loss_of(concatenating_stage(), "reset");
+    assert_eq!(
+        fixture.text_after(accepting(concatenating_stage(), &loss), "z"),
+        "xyz"
+    );
 }
 
 #[test]

@@ -29,13 +29,33 @@ impl Cluster {
     /// Returns the group's commits in a topic, without the partitions that have none. Waits for open transactions, as a
     /// restore does.
     pub fn committed(&self, group: &str, topic: &str) -> Vec<Committed> {
+        let commits = self.committed_in(group, &[topic], self.partitions(topic));
+        commits.into_iter().map(|(_, commit)| commit).collect()
+    }
+
+    /// Like [`committed`](Self::committed), for topics that each have this many partitions.
+    pub fn committed_in(
+        &self,
+        group: &str,
+        topics: &[impl AsRef<str>],
+        partitions: i32,
+    ) -> Vec<(String, Committed)> {
         let consumer = self.non_member_consumer(group);
         let mut list = TopicPartitionList::new();
-        list.add_partition_range(topic, 0, self.partitions(topic) - 1);
+        for topic in topics {
+            list.add_partition_range(topic.as_ref(), 0, partitions - 1);
+        }
         let found = wait::until("the group's committed offsets", WAIT_TIMEOUT, || {
             consumer.committed_offsets(list.clone(), WAIT_TIMEOUT).ok()
         });
-        foreign_commit::entries(&found)
+        let elements = found.elements();
+        let committed = elements
+            .iter()
+            .filter(|it| matches!(it.offset(), Offset::Offset(_)));
+        committed
+            .map(|it| it.topic().to_owned())
+            .zip(foreign_commit::entries(&found))
+            .collect()
     }
 
     /// Commits as another program might, with any bytes as metadata, of any length.

@@ -57,6 +57,7 @@ struct State {
     target: Option<u16>,
     clients: HashMap<usize, TcpStream>,
     usage: Usage,
+    omits_cluster_id: bool,
     /// For each topic, the number of Metadata responses that have named it.
     listings: HashMap<Vec<u8>, usize>,
 }
@@ -101,6 +102,11 @@ impl SimulatedCluster {
         let port = port.and_then(|port| port.parse().ok());
         self.0
             .set_target(Some(port.expect("one broker on loopback")));
+    }
+
+    /// From now on, the cluster id in Metadata responses is null.
+    pub fn omit_cluster_id(&self) {
+        self.0.state().omits_cluster_id = true;
     }
 
     /// Returns the traffic so far.
@@ -233,9 +239,13 @@ impl Shared {
             out.copy.extend(address(*port));
             out.copy.extend([0, 0]);
         }
-        let cluster_id = format!("cluster-{target}");
-        out.copy.push(cluster_id.len() as u8 + 1);
-        out.copy.extend(cluster_id.bytes());
+        if state.omits_cluster_id {
+            out.copy.push(0);
+        } else {
+            let cluster_id = format!("cluster-{target}");
+            out.copy.push(cluster_id.len() as u8 + 1);
+            out.copy.extend(cluster_id.bytes());
+        }
         // From the last broker down, so that the first controllers lead no partition.
         out.copy.extend(broker_id(
             state.usage.requests_of(METADATA) * (self.ports.len() - 1),

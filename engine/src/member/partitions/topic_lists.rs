@@ -73,7 +73,7 @@ impl TopicLists {
             .map_or(0, |it| it.len() * size_of::<u32>());
         let was_large = self.is_large;
         self.is_large = list_bytes * slots.assigned().count() >= MAX_TOTAL_BYTES;
-        if was_large && !self.is_large {
+        if self.is_large != was_large {
             self.holders.clear();
             slots
                 .assigned()
