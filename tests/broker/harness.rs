@@ -14,8 +14,11 @@ use std::time::Duration;
 use std::{env, iter};
 
 use keyway_tests::cluster::{Backend, Cluster, Committed, Config, Produced, RESTARTABLE, Record};
+use keyway_tests::proxy::Proxy;
 use keyway_tests::wait;
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
 use rdkafka::types::RDKafkaErrorCode;
+use rdkafka::{Offset, TopicPartitionList};
 
 /// The timeout for anything that takes seconds on an idle machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
@@ -121,6 +124,52 @@ fn long_three_nodes_survive_kill_and_pause() {
         values,
         [&b"with three"[..], b"with two", b"while one sleeps"]
     );
+}
+
+/// Isolates the coordinator twice. The second isolation shows that the first has ended on all links.
+#[test]
+#[ignore = "long"]
+fn long_isolated_coordinator_serves_old_commits() {
+    let cluster = Cluster::partitionable();
+    let (group, topic) = (cluster.unique("group"), cluster.unique("topic"));
+    cluster.create_topic(&topic, 1, &[]);
+    let offset_on = |node| Some(cluster.commits_on(node, &group)?.first()?.1.offset);
+    cluster
+        .commit_as_other_program(&group, &topic, 0, 0, b"")
+        .expect("the group has no members");
+    for old in 0..2 {
+        let isolated = cluster.until_settled();
+        cluster.isolate_node(isolated);
+        cluster.until_fenced();
+        let successor = cluster.until_coordinator_replaced();
+        assert_ne!(successor, isolated);
+
+        // A new client may choose the isolated node, so this one gets no response from it.
+        let proxy = Proxy::start(&cluster);
+        proxy.disconnect_only([isolated - 1]);
+        let mut client = cluster.client();
+        client
+            .set("bootstrap.servers", proxy.address())
+            .set("group.id", &group);
+        let consumer: BaseConsumer = client.create().expect("a consumer");
+        let mut list = TopicPartitionList::new();
+        list.add_partition_offset(&topic, 0, Offset::Offset(old + 1))
+            .expect("a valid offset");
+        consumer
+            .commit(&list, CommitMode::Sync)
+            .expect("the successor accepts commits");
+        assert_eq!(
+            [isolated, successor].map(offset_on),
+            [Some(old), Some(old + 1)]
+        );
+
+        cluster.reconnect_node();
+        wait::until(
+            "the node has caught up, and is the coordinator again",
+            WAIT_TIMEOUT,
+            || (offset_on(isolated) == Some(old + 1)).then_some(()),
+        );
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! A proxy between one client and each node of a cluster. It can simulate distance, a network partition, slow
 //! requests, or a broker that drops offset metadata.
 
+pub(crate) mod links;
 pub mod simulated;
 
 use std::collections::HashMap;
@@ -23,6 +24,8 @@ pub const FETCH: i16 = 1;
 pub const OFFSET_COMMIT: i16 = 8;
 /// The API key of OffsetFetch.
 pub const OFFSET_FETCH: i16 = 9;
+/// The API key of FindCoordinator.
+pub const FIND_COORDINATOR: i16 = 10;
 /// The API key of Metadata.
 pub const METADATA: i16 = 3;
 /// The API key of JoinGroup.
@@ -84,9 +87,11 @@ struct ProxyState {
 
 #[derive(Default)]
 struct Traffic {
-    /// The indices of the nodes that can't be reached.
+    /// The indices of the nodes that can't be reached, or of the links between nodes.
     disconnected: Vec<usize>,
     outage: Option<Outage>,
+    /// The id of the node that Metadata responses name as the controller.
+    controller: Option<i32>,
     /// The direction, API key and topic of each frame at which to reset a connection.
     resets: Vec<(Direction, i16, Option<String>)>,
     /// A topic, and how many more of its successful writes get an error response.
@@ -122,18 +127,31 @@ impl Proxy {
 
     /// Starts a proxy that delays each request by this much. It does not limit the bandwidth.
     pub fn with_round_trip(cluster: &Cluster, round_trip: Duration) -> Self {
+        let ports = cluster.bootstrap().split(',').map(|broker| {
+            let (_, port) = broker.rsplit_once(':').expect("host:port");
+            port.parse().expect("a port")
+        });
+        // The client reconnects after a failure.
+        Self::listen(ports, round_trip, |state, node, client| {
+            let _ = state.connect(node, client);
+        })
+    }
+
+    /// Opens a listener for each of the brokers' ports, and passes each connection to `connect` with that port's index.
+    fn listen(
+        broker_ports: impl IntoIterator<Item = u16>,
+        round_trip: Duration,
+        connect: impl Fn(&Arc<ProxyState>, usize, TcpStream) + Copy + Send + 'static,
+    ) -> Self {
         let mut state = ProxyState {
             round_trip,
             ..ProxyState::default()
         };
         let mut listeners = Vec::new();
-        for broker in cluster.bootstrap().split(',') {
-            let (_, broker_port) = broker.rsplit_once(':').expect("host:port");
+        for broker_port in broker_ports {
             let listener = TcpListener::bind((HOST, 0)).expect("a free port");
             let port = listener.local_addr().expect("a bound listener").port();
-            state
-                .ports
-                .push((port, broker_port.parse().expect("a port")));
+            state.ports.push((port, broker_port));
             listeners.push(listener);
         }
         let state = Arc::new(state);
@@ -144,8 +162,7 @@ impl Proxy {
                     if state.is_closed.load(Ordering::Relaxed) {
                         return;
                     }
-                    // The client reconnects after a failure.
-                    let _ = state.connect(node, client);
+                    connect(&state, node, client);
                 }
             });
         }
@@ -176,6 +193,12 @@ impl Proxy {
     /// Begins an outage, or ends it.
     pub fn set_outage(&self, outage: Option<Outage>) {
         self.0.traffic().outage = outage;
+    }
+
+    /// Names the node with this id as the controller in each Metadata response that lists it, so that admin requests go there.
+    /// With KRaft, each response names a random broker.
+    pub fn prefer_as_controller(&self, id: i32) {
+        self.0.traffic().controller = Some(id);
     }
 
     /// Closes the connection instead of forwarding the next frame that has this API key, and names this topic.
@@ -427,6 +450,10 @@ impl ProxyState {
                     link.drop_assignment_if_due(response);
                 }
                 if api_key == METADATA {
+                    if let Some(id) = link.traffic().controller {
+                        assert!(version >= 9, "Metadata v{version}");
+                        set_controller_if_listed(response, id);
+                    }
                     link.traffic().metadata.extend(&*response);
                 }
                 if api_key == OFFSET_FETCH && link.drops_metadata.load(Ordering::Relaxed) {
@@ -503,7 +530,7 @@ fn replace_all(bytes: &mut [u8], old: &[u8], new: &[u8]) {
     }
 }
 
-fn read_frame(from: &mut TcpStream) -> io::Result<Vec<u8>> {
+pub(crate) fn read_frame(from: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
     from.read_exact(&mut length)?;
     let mut frame = vec![0; u32::from_be_bytes(length) as usize];
@@ -558,6 +585,31 @@ fn without_assignment(response: &[u8]) -> Option<Vec<u8>> {
     rewriter.copy.extend(NULL_AND_EMPTY_TAGS);
     // An assignment begins with 1, and the number of its topics plus one.
     matches!(rewriter.rest, [1, 2..=u8::MAX, ..]).then_some(rewriter.copy)
+}
+
+fn set_controller_if_listed(metadata_response: &mut [u8], id: i32) {
+    let (id, mut is_listed) = (id.to_be_bytes(), false);
+    let mut rewriter = ResponseRewriter {
+        rest: metadata_response,
+        copy: Vec::new(),
+    };
+    // Copy the correlation id and the throttle time.
+    rewriter.copy_bytes(4 + EMPTY_TAGS_BYTES + 4);
+    for _broker in 0..rewriter.copy_length() {
+        is_listed |= rewriter.rest.starts_with(&id);
+        // Copy the id, host, port and rack.
+        rewriter.copy_bytes(4);
+        rewriter.copy_string();
+        rewriter.copy_bytes(4);
+        rewriter.copy_string();
+        rewriter.copy_bytes(EMPTY_TAGS_BYTES);
+    }
+    // Copy the cluster id.
+    rewriter.copy_string();
+    let at = rewriter.copy.len();
+    if is_listed {
+        metadata_response[at..at + id.len()].copy_from_slice(&id);
+    }
 }
 
 fn without_metadata(response: &[u8]) -> Vec<u8> {

@@ -41,6 +41,12 @@ impl Backend {
             Backend::Process => java::available(),
         }
     }
+
+    pub(super) fn assert_available(self) {
+        if let Err(missing) = self.check_available() {
+            panic!("the cluster backend {self} is not available: {missing}");
+        }
+    }
 }
 
 impl fmt::Display for Backend {

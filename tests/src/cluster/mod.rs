@@ -34,6 +34,8 @@ pub(crate) mod docker;
 mod foreign_commit;
 mod group_type;
 mod groups;
+mod isolation;
+mod node_queries;
 pub(crate) mod ports;
 mod process;
 mod produce;
@@ -60,7 +62,7 @@ pub(crate) use groups::set_group_timeouts;
 pub use groups::{Committed, set_session_timeout, use_default_group_timeouts};
 pub use produce::{Produced, Record, send_blocking};
 pub use read::{Received, read_topic};
-pub use settings::RESTARTABLE;
+pub use settings::{RESTARTABLE, TRANSACTION_LOG_PARTITIONS};
 pub use tls::{Authority, TlsCluster, USER};
 
 use crate::protocol::Protocol;
@@ -120,6 +122,8 @@ pub struct Cluster {
     backend: Backend,
     size: usize,
     nodes: Option<Box<dyn Nodes>>,
+    /// Only in a [partitionable](Self::partitionable) cluster.
+    network: Option<isolation::Network>,
     admin: AdminClient<DefaultClientContext>,
     producer: OnceLock<produce::Producer>,
     watermark_client: OnceLock<BaseConsumer>,
@@ -167,9 +171,7 @@ impl Cluster {
     /// # Panics
     /// If the backend is not available on this machine. The message names what is missing.
     pub fn by(backend: Backend, config: Config<'_>) -> Cluster {
-        if let Err(missing) = backend.check_available() {
-            panic!("the cluster backend {backend} is not available: {missing}");
-        }
+        backend.assert_available();
         assert!(
             matches!(config.nodes, 1 | 3),
             "a cluster has 1 or 3 nodes, not {}",
@@ -213,6 +215,7 @@ impl Cluster {
             backend,
             size: config.nodes,
             nodes,
+            network: None,
             admin,
             producer: OnceLock::new(),
             watermark_client: OnceLock::new(),
@@ -222,6 +225,12 @@ impl Cluster {
     /// Returns the value of `bootstrap.servers` for this cluster.
     pub fn bootstrap(&self) -> &str {
         &self.bootstrap
+    }
+
+    /// Returns the address at which clients reach a node.
+    fn address(&self, node: usize) -> &str {
+        let address = self.bootstrap.split(',').nth(node - 1);
+        address.expect("each node has an address")
     }
 
     /// Returns the backend that runs this cluster.
@@ -260,12 +269,7 @@ impl Cluster {
     /// Restarts a killed node at the same address, and waits until it responds. A single node must be [`RESTARTABLE`].
     pub fn start_node(&self, node: usize) {
         self.fault_injector(node).start(node);
-        let address = self
-            .bootstrap
-            .split(',')
-            .nth(node - 1)
-            .expect("each node has an address");
-        self.wait_for_node(address, 1);
+        self.wait_for_node(self.address(node), 1);
     }
 
     /// Kills a node and starts it again, which raises the leader epochs of its partitions.

@@ -18,6 +18,7 @@ use std::thread;
 use super::settings::{self, CLIENT_LISTENER, CONTROLLER_LISTENER, INTER_BROKER_LISTENER};
 use super::{Config, LOG_FILES, Nodes, backend, ports, tail, unique};
 use crate::java;
+use crate::proxy::links::Links;
 
 /// The cluster's id, which formatting the storage requires. Nothing else uses it.
 const CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
@@ -55,6 +56,29 @@ pub(super) struct Processes {
 
 impl Processes {
     pub(super) fn start(config: &Config<'_>) -> (String, Box<dyn Nodes>) {
+        let (broker_ports, controller_ports) =
+            (ports::free(config.nodes), ports::free(config.nodes));
+        Self::start_on(config, &broker_ports, &controller_ports, |port| port)
+    }
+
+    /// Starts nodes that reach each other only through the returned proxy.
+    pub(super) fn start_with_links(config: &Config<'_>) -> (String, Box<dyn Nodes>, Links) {
+        let (broker_ports, controller_ports) =
+            (ports::free(config.nodes), ports::free(config.nodes));
+        let links = Links::start(&broker_ports, &controller_ports);
+        let advertised = |port| links.advertised_port(port);
+        let (bootstrap, nodes) =
+            Self::start_on(config, &broker_ports, &controller_ports, advertised);
+        (bootstrap, nodes, links)
+    }
+
+    /// `advertised` returns the port at which the other nodes reach a broker port or a controller port.
+    fn start_on(
+        config: &Config<'_>,
+        broker_ports: &[u16],
+        controller_ports: &[u16],
+        advertised: impl Fn(u16) -> u16 + Sync,
+    ) -> (String, Box<dyn Nodes>) {
         let version = backend::other_version();
         let jars = version
             .as_deref()
@@ -63,20 +87,23 @@ impl Processes {
         let needs_zookeeper = version.is_some_and(|version| version.starts_with("2."));
         let (zookeeper_port, zookeeper) = needs_zookeeper.then(|| Node::zookeeper(&jars)).unzip();
         let client_ports = ports::free(config.nodes);
-        let broker_ports = ports::free(config.nodes);
-        let controller_ports = ports::free(config.nodes);
         let voters = settings::voters(
             controller_ports
                 .iter()
-                .map(|port| format!("127.0.0.1:{port}")),
+                .map(|port| format!("127.0.0.1:{}", advertised(*port))),
         );
         let properties = |node: usize| {
             let mut properties = settings::common(config);
             let [client, broker, controller] =
-                [&client_ports, &broker_ports, &controller_ports].map(|ports| ports[node - 1]);
-            let addresses = format!(
-                "{CLIENT_LISTENER}://127.0.0.1:{client},{INTER_BROKER_LISTENER}://127.0.0.1:{broker}"
-            );
+                [&client_ports, broker_ports, controller_ports].map(|ports| ports[node - 1]);
+            let addresses = |broker: u16| {
+                format!(
+                    "{CLIENT_LISTENER}://127.0.0.1:{client},{INTER_BROKER_LISTENER}://127.0.0.1:{broker}"
+                )
+            };
+            let with_controller = |addresses: String, port: u16| {
+                format!("{addresses},{CONTROLLER_LISTENER}://127.0.0.1:{port}")
+            };
             let own = match zookeeper_port {
                 Some(port) => {
                     properties.remove("process.roles");
@@ -84,19 +111,22 @@ impl Processes {
                     [
                         ("broker.id", node.to_string()),
                         (ZOOKEEPER_PROPERTY, format!("127.0.0.1:{port}")),
-                        ("listeners", addresses.clone()),
+                        ("listeners", addresses(broker)),
                     ]
                 }
                 None => [
                     ("node.id", node.to_string()),
                     ("controller.quorum.voters", voters.clone()),
-                    (
-                        "listeners",
-                        format!("{addresses},{CONTROLLER_LISTENER}://127.0.0.1:{controller}"),
-                    ),
+                    ("listeners", with_controller(addresses(broker), controller)),
                 ],
             };
-            properties.insert("advertised.listeners".to_owned(), addresses);
+            let mut advertised_addresses = addresses(advertised(broker));
+            // Kafka before 3.9 rejects a controller's address here.
+            if advertised(controller) != controller {
+                advertised_addresses =
+                    with_controller(advertised_addresses, advertised(controller));
+            }
+            properties.insert("advertised.listeners".to_owned(), advertised_addresses);
             properties.extend(own.map(|(name, value)| (name.to_owned(), value)));
             properties
         };

@@ -10,6 +10,9 @@ pub(super) const CLIENT_LISTENER: &str = "PLAINTEXT";
 pub(super) const INTER_BROKER_LISTENER: &str = "BROKER";
 pub(super) const CONTROLLER_LISTENER: &str = "CONTROLLER";
 
+/// The number of partitions of `__transaction_state`.
+pub const TRANSACTION_LOG_PARTITIONS: usize = 4;
+
 /// A single node that a test kills and starts again. It can register only after its previous broker session has expired.
 pub const RESTARTABLE: Config<'static> = Config {
     nodes: 1,
@@ -40,7 +43,10 @@ pub(super) fn common(config: &Config<'_>) -> BTreeMap<String, String> {
         ("offsets.topic.num.partitions", "4"),
         ("transaction.state.log.replication.factor", &replicas),
         ("transaction.state.log.min.isr", "1"),
-        ("transaction.state.log.num.partitions", "4"),
+        (
+            "transaction.state.log.num.partitions",
+            &TRANSACTION_LOG_PARTITIONS.to_string(),
+        ),
         (
             "share.coordinator.state.topic.replication.factor",
             &replicas,

@@ -43,6 +43,22 @@ impl Cluster {
         ));
     }
 
+    /// Like [`create_topic`](Self::create_topic), with one partition for each of these leaders.
+    pub fn create_topic_led_by(&self, name: &str, leaders: &[usize]) {
+        let replicas = |&leader: &usize| {
+            let nodes = [leader].into_iter().chain(self.other_nodes(leader));
+            Vec::from_iter(nodes.map(|node| node as i32))
+        };
+        let replicas = Vec::from_iter(leaders.iter().map(replicas));
+        let replicas = Vec::from_iter(replicas.iter().map(Vec::as_slice));
+        let topic = NewTopic::new(
+            name,
+            leaders.len() as i32,
+            TopicReplication::Variable(&replicas),
+        );
+        self.create(&topic);
+    }
+
     fn create(&self, topic: &NewTopic<'_>) {
         let (name, partitions) = (topic.name, topic.num_partitions);
         let created = blocking::wait_for(self.admin.create_topics([topic], &admin_options()));

@@ -6,10 +6,9 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 
-use super::{HOST, METADATA, ResponseRewriter, read_frame, replace_all};
+use super::{FIND_COORDINATOR, HOST, METADATA, ResponseRewriter, read_frame, replace_all};
 use crate::cluster::Cluster;
 
-const FIND_COORDINATOR: i16 = 10;
 /// The API key of ConsumerGroupDescribe, with which librdkafka begins to describe a group of either protocol.
 pub const CONSUMER_GROUP_DESCRIBE: i16 = 69;
 
