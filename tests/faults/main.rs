@@ -19,10 +19,11 @@
 //! | `latest_wins` | `keyway run --latest-wins` against an HTTP service: five SIGKILLs for each round |
 //! | `poison` | records that kill members with a failure ledger, beside other features (two cases, and more that are ignored by default), and SIGKILLs of a healthy one |
 //! | `nodes` | two members, while one of three brokers is killed or paused (long, and ignored by default) |
+//! | `isolation` | one of three brokers is isolated from the others: the coordinator of a causal group or of a merge's upstream stage, and any broker at random (long) |
 //!
 //! | variable | effect |
 //! |---|---|
-//! | `KEYWAY_FAULT_ROUNDS` | the number of rounds, and of kills in `kills`: 3 by default, 1 in `causal`, `deferred_keys`, `latest_wins` and `exactly_once` |
+//! | `KEYWAY_FAULT_ROUNDS` | the number of rounds, and of kills in `kills`: 3 by default, 1 in `causal`, `deferred_keys`, `latest_wins`, `exactly_once` and `isolation` |
 //! | `KEYWAY_FAULT_RECORDS` | the records per round of `exactly_once`: 2,000 by default, 200,000 in the long test. The backlog of `recipes` and `causal`: 20,000 |
 //! | `KEYWAY_FAULT_SEED` | another seed than the test's fixed one. Each run prints its seed |
 //! | `KEYWAY_GROUP_PROTOCOL` | limits the protocols that a seed draws from, so repeat a run with the same value |
@@ -37,6 +38,7 @@ mod deferred_keys;
 mod exactly_once;
 mod fleet;
 mod folds;
+mod isolation;
 // check: consumer-protocol
 // check: soak
 mod kills;

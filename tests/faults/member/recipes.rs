@@ -1,11 +1,15 @@
-//! The applications of `recipes.rs`: re-keying and copying, the manual's join, and a fold with wakes.
+//! The applications of `recipes.rs`: re-keying and copying, the manual's join, and a fold with wakes. Also the merge of
+//! `isolation/merge.rs`.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use keyway_stages::{Application, Json, Message, Stage, State, Step, Topic, Utf8, json};
+use keyway_tests::wait;
 
+use crate::MAX_LIFETIME;
 use crate::join::join_stages;
 use crate::kill_switch::KillSwitch;
 
@@ -13,8 +17,13 @@ const SOURCE: Topic<Utf8, Utf8> = Topic::new("source", Utf8, Utf8);
 const REKEYED: Topic<Utf8, Utf8> = Topic::new("rekeyed", Utf8, Utf8);
 const FOLDED: Topic<Utf8, Utf8> = Topic::new("folded", Utf8, Utf8);
 const COPY: Topic<Utf8, Utf8> = Topic::new("copy", Utf8, Utf8);
+const DIRECT: Topic<Utf8, Utf8> = Topic::new("direct", Utf8, Utf8);
+const MERGED: Topic<Utf8, Utf8> = Topic::new("merged", Utf8, Utf8);
 const VISITS: Topic<Utf8, Json<u64>> = Topic::new("visits", Utf8, json());
 const COUNTS: State<Json<u64>> = State::new("counts", json());
+
+/// How long the merge waits for a quiet source.
+const MERGE_IDLE_WAIT: Duration = Duration::from_millis(100);
 
 /// Returns a new key, and the message's position. The value `poison` fails.
 fn rekey(message: &Message<String, String>) -> Result<(String, String), &'static str> {
@@ -58,6 +67,21 @@ fn stages(recipe: &str) -> Vec<Stage> {
             ]
         }
         "join" => join_stages().into(),
+        "merge" => {
+            let upstream = Stage::named("upstream").on(SOURCE, |message| {
+                wait::until(
+                    "the file that the value names is deleted",
+                    MAX_LIFETIME,
+                    || (!Path::new(&message.value).exists()).then_some(()),
+                );
+                COPY.forward(message)
+            });
+            let merging = Stage::named("merging")
+                .on(COPY, |message| MERGED.forward(message))
+                .on(DIRECT, |message| MERGED.forward(message))
+                .in_timestamp_order(MERGE_IDLE_WAIT);
+            vec![upstream.sink(COPY), merging.sink(MERGED)]
+        }
         "wakes" => {
             let visits = Stage::named("visits").fold_with_wakes(
                 SOURCE,
