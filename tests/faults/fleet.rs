@@ -257,6 +257,11 @@ impl<'c> Fleet<'c> {
         self.until_ended(slot);
     }
 
+    /// Like [`end`](Self::end), at a time when the last commit may fail.
+    pub(crate) fn end_during_outage(&mut self, slot: usize) {
+        stop_during_outage(self.slots[slot].running.take().expect("a running member"));
+    }
+
     /// Returns how many members were killed so far.
     pub(crate) fn kills(&self) -> usize {
         let kills = (0..self.slots.len()).map(|slot| self.log(slot).count(Kind::Killed));
@@ -418,6 +423,14 @@ fn feed(cluster: &Cluster, topic: &str, records: usize) -> Vec<Produced> {
         (Some(partition), Some(format!("key-{key}")), n.to_string())
     };
     cluster.produce(topic, (0..records).map(record))
+}
+
+/// Stops a member with SIGTERM. It may exit with 1, which reports work that it could not commit.
+pub(crate) fn stop_during_outage(mut running: Running) {
+    assert_eq!(running.ended(), None, "the member exited on its own");
+    running.signal("TERM");
+    let end = running.join(WAIT_TIMEOUT);
+    assert!(matches!(end.code(), Some(0 | 1)), "{end}");
 }
 
 /// Returns the wall-clock time in nanoseconds since 1970, as in the event logs.

@@ -44,6 +44,8 @@ pub(crate) struct Pipeline<'c> {
     input: String,
     output: String,
     feed: InputProducer<'c>,
+    /// Further arguments of all members.
+    pub(crate) arguments: Vec<String>,
     slots: Vec<MemberSlot>,
     is_key_unstuck: bool,
     /// The log directory, which is preserved if a test fails.
@@ -131,6 +133,7 @@ impl<'c> Pipeline<'c> {
             input,
             output,
             feed,
+            arguments: Vec::new(),
             slots: Vec::new(),
             is_key_unstuck: false,
             directory: Some(tempfile::tempdir().expect("a temporary directory")),
@@ -151,6 +154,12 @@ impl<'c> Pipeline<'c> {
             let _fault_guard: mpsc::Sender<()> = fault_guard;
             act(self)
         })
+    }
+
+    /// Returns a function with which another thread produces this many records.
+    pub(crate) fn producer(&self) -> impl Fn(usize) + Send + use<'c> {
+        let feed = self.feed.clone();
+        move |records| feed.produce_records(records)
     }
 
     /// Adds a member slot, in which one process runs at a time and can be replaced. Returns its index.
@@ -175,6 +184,7 @@ impl<'c> Pipeline<'c> {
             "property.reconnect.backoff.max.ms=1000".to_owned(),
         ];
         arguments.extend(TRANSACTIONAL.map(str::to_owned));
+        arguments.extend(self.arguments.iter().cloned());
         if self.setup.static_members {
             arguments.push(format!("property.group.instance.id=slot-{slot}"));
         }
@@ -211,6 +221,12 @@ impl<'c> Pipeline<'c> {
         let member = self.slots[slot].member.take();
         let report = member.expect("a running member").stop();
         assert_eq!(report["all_committed"], true, "{report}");
+    }
+
+    /// Like [`leave`](Self::leave), at a time when the last commit may fail.
+    pub(crate) fn leave_during_outage(&mut self, slot: usize) {
+        let member = self.slots[slot].member.take();
+        member.expect("a running member").stop();
     }
 
     /// Lets the stuck key's attempts succeed.

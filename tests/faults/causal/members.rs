@@ -14,7 +14,7 @@ use keyway_tests::{count, wait};
 
 use super::chains::{CONSUMED_TOPICS, Forum, PARTITIONS};
 use super::{Mode, RIDER};
-use crate::fleet::{WAIT_TIMEOUT, new_group, sleep_millis};
+use crate::fleet::{WAIT_TIMEOUT, new_group, sleep_millis, stop_during_outage};
 
 /// The number of partitions in all consumed topics.
 const ALL_PARTITIONS: usize = PARTITIONS as usize * CONSUMED_TOPICS;
@@ -27,7 +27,9 @@ pub(crate) struct Members<'f> {
     forum: &'f Forum<'f>,
     pub(crate) group: String,
     protocol: Protocol,
-    mode: Mode,
+    pub(super) mode: Mode,
+    /// Further arguments of all members.
+    pub(crate) arguments: Vec<String>,
     handler_millis: u64,
     directory: Option<tempfile::TempDir>,
     slots: Vec<MemberSlot>,
@@ -58,6 +60,7 @@ impl<'f> Members<'f> {
             group: new_group(forum.cluster, protocol),
             protocol,
             mode,
+            arguments: Vec::new(),
             handler_millis: random.below(2..20),
             directory: Some(tempfile::tempdir().expect("a temporary directory")),
             slots: Vec::new(),
@@ -93,6 +96,7 @@ impl<'f> Members<'f> {
         for topic in self.forum.topics.consumed() {
             arguments.extend(["--topic".to_owned(), topic.clone()]);
         }
+        arguments.extend(self.arguments.iter().cloned());
         let options = [
             (
                 self.mode.is_copartitioned,
@@ -156,6 +160,11 @@ impl<'f> Members<'f> {
             end.success() || lost > 0,
             "the shutdown failed although no partition was lost: {end}"
         );
+    }
+
+    /// Like [`leave`](Self::leave), at a time when the last commit may fail.
+    pub(crate) fn leave_during_outage(&mut self, slot: usize) {
+        stop_during_outage(self.slots[slot].running.take().expect("a running member"));
     }
 
     /// Stops all running members.

@@ -5,11 +5,11 @@
 //! answers to answers, and answers to the members' own outputs.
 
 mod backlog;
-mod chains;
+pub(crate) mod chains;
 // check: consumer-protocol
 mod lineage;
-mod members;
-mod oracle;
+pub(crate) mod members;
+pub(crate) mod oracle;
 mod producer;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -87,14 +87,16 @@ impl Fault {
     }
 }
 
-/// The options of the members.
+/// The options of the members, and the conditions of their round.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Mode {
-    is_copartitioned: bool,
-    is_transactional: bool,
+    pub(crate) is_copartitioned: bool,
+    pub(crate) is_transactional: bool,
     /// True if each commit also has [`RIDER`].
-    has_rider: bool,
-    has_lineages: bool,
+    pub(crate) has_rider: bool,
+    pub(crate) has_lineages: bool,
+    /// True if writes can time out. Without transactions, an output is then sent again although its record ran once.
+    pub(crate) has_write_timeouts: bool,
 }
 
 const RIDER: &[u8] = b"rider";
@@ -141,7 +143,7 @@ fn transactions_keep_order_and_rider() {
         is_copartitioned: false,
         is_transactional: true,
         has_rider: true,
-        has_lineages: false,
+        ..Mode::default()
     });
 }
 
@@ -152,7 +154,7 @@ fn copartitioned_keeps_order_and_rider() {
         is_copartitioned: true,
         is_transactional: false,
         has_rider: true,
-        has_lineages: false,
+        ..Mode::default()
     });
 }
 
@@ -164,7 +166,7 @@ fn copartitioned_transactions_keep_order() {
         is_copartitioned: true,
         is_transactional: true,
         has_rider: false,
-        has_lineages: false,
+        ..Mode::default()
     });
 }
 
@@ -200,22 +202,50 @@ fn run_round(seed: u64, mode: Mode, totals: &mut Totals) {
         members.start(slot);
     }
     members.until_balanced();
-    let group = members.group.clone();
+    let read_commits = commit_reader(&forum, &members.group);
+    let counts = observe_round(&forum, &mut members, &mut random, read_commits, |members| {
+        for &fault in &faults {
+            inject_fault(members, fault);
+            members.until_balanced();
+        }
+    });
+    let counts = counts.unwrap_or_else(|faults| panic!("seed {seed}:\n{faults}"));
+    let longest = forum.truth().longest_chain();
+    println!(
+        "  {:.1?}: {counts:?}, longest chain {longest}",
+        began.elapsed()
+    );
+    totals.add(&counts);
+    totals.longest_chain = totals.longest_chain.max(longest);
+    let kills = faults.iter().filter(|fault| fault.is_kill()).count();
+    totals.kills += kills;
+    totals.leaves += faults.len() - kills;
+}
+
+/// Writes causal chains while `inject_faults` runs, stops the members once all records are done, and checks the round.
+///
+/// # Errors
+/// Returns the oracle's violations.
+pub(crate) fn observe_round<'f>(
+    forum: &Forum<'_>,
+    members: &mut Members<'f>,
+    random: &mut Random,
+    read_commits: impl Fn() -> Option<Vec<StoredCommit>> + Send,
+    inject_faults: impl FnOnce(&mut Members<'f>),
+) -> Result<RoundStats, String> {
+    let began = Instant::now();
     let (stop_flag, done_flag) = (AtomicBool::new(false), AtomicBool::new(false));
     let snapshots = thread::scope(|scope| {
         // The guards stop the other threads if this one panics.
         let (_stop_writers, _stop_pollers) = (SetOnDrop(&stop_flag), SetOnDrop(&done_flag));
-        let watch = scope.spawn(|| poll_commits(&forum, &group, &done_flag));
+        let watch = scope.spawn(|| poll_commits(read_commits, &done_flag));
         scope.spawn(|| forum.read_outputs(&done_flag));
         let writers = [(); 2].map(|()| {
             let random = Random::of(random.below(0..u64::MAX));
-            let (forum, stop_flag) = (&forum, &stop_flag);
+            let stop_flag = &stop_flag;
             scope.spawn(move || forum.write(random, MIN_RECORDS, stop_flag))
         });
-        for &fault in &faults {
-            inject_fault(&mut members, fault);
-            members.until_balanced();
-        }
+        inject_faults(members);
         stop_flag.store(true, Ordering::Relaxed);
         for writer in writers {
             writer.join().expect("the writer does not panic");
@@ -233,25 +263,14 @@ fn run_round(seed: u64, mode: Mode, totals: &mut Totals) {
         .processes()
         .map(|process| (process.started_at_ns, EventLog::read(&process.events)))
         .collect();
-    let counts = check(&Observations {
-        mode,
+    check(&Observations {
+        mode: members.mode,
         topics: &forum.topics,
         truth: &forum.truth(),
         processes: &processes,
         snapshots: &snapshots,
         outputs: &outputs,
-    });
-    let counts = counts.unwrap_or_else(|faults| panic!("seed {seed}:\n{faults}"));
-    let longest = forum.truth().longest_chain();
-    println!(
-        "  {:.1?}: {counts:?}, longest chain {longest}",
-        began.elapsed()
-    );
-    totals.add(&counts);
-    totals.longest_chain = totals.longest_chain.max(longest);
-    let kills = faults.iter().filter(|fault| fault.is_kill()).count();
-    totals.kills += kills;
-    totals.leaves += faults.len() - kills;
+    })
 }
 
 /// Sets a flag on drop.
@@ -301,8 +320,11 @@ fn inject_fault(members: &mut Members<'_>, fault: Fault) {
     }
 }
 
-/// Polls the group's commits, all partitions in one request, until `done_flag` is set and then once more.
-fn poll_commits(forum: &Forum<'_>, group: &str, done_flag: &AtomicBool) -> Vec<Snapshot> {
+/// Returns a function that reads the group's commits, all partitions in one request.
+fn commit_reader<'f>(
+    forum: &'f Forum<'_>,
+    group: &str,
+) -> impl Fn() -> Option<Vec<StoredCommit>> + use<'f> {
     let consumer: BaseConsumer = forum
         .cluster
         .client()
@@ -315,11 +337,23 @@ fn poll_commits(forum: &Forum<'_>, group: &str, done_flag: &AtomicBool) -> Vec<S
     for name in forum.topics.consumed() {
         list.add_partition_range(name, 0, PARTITIONS - 1);
     }
+    let topics = &forum.topics;
+    move || {
+        let found = consumer.committed_offsets(list.clone(), Duration::from_secs(10));
+        Some(stored_commits(topics, &found.ok()?))
+    }
+}
+
+/// Polls the group's commits until `done_flag` is set, and then once more.
+fn poll_commits(
+    read_commits: impl Fn() -> Option<Vec<StoredCommit>>,
+    done_flag: &AtomicBool,
+) -> Vec<Snapshot> {
     let mut snapshots: Vec<Snapshot> = Vec::new();
     loop {
         let is_last = done_flag.load(Ordering::Relaxed);
-        if let Ok(found) = consumer.committed_offsets(list.clone(), Duration::from_secs(10)) {
-            let (ns, commits) = (now_nanos(), stored_commits(&forum.topics, &found));
+        if let Some(commits) = read_commits() {
+            let ns = now_nanos();
             if snapshots.last().is_none_or(|last| last.commits != commits) {
                 snapshots.push(Snapshot { ns, commits });
             }

@@ -39,6 +39,10 @@ impl SyncProducer {
         let producer = cluster
             .client()
             .set("acks", "all")
+            // A duplicate from a retry would be a record that the oracle does not know.
+            .set("enable.idempotence", "true")
+            // An isolated leader doesn't respond, so time out early and try another.
+            .set("request.timeout.ms", "3000")
             .set("linger.ms", "0")
             .create_with_context(OffsetRecorder);
         SyncProducer(producer.expect("a producer"))

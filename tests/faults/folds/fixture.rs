@@ -75,8 +75,8 @@ impl Process {
 }
 
 /// An application with one fold. Record number `n` has the value `n` and the key `n % keys`.
-pub(crate) struct Fixture {
-    cluster: &'static Cluster,
+pub(crate) struct Fixture<'c> {
+    cluster: &'c Cluster,
     name: String,
     group: Group,
     stores: TempDir,
@@ -86,11 +86,16 @@ pub(crate) struct Fixture {
     pub(crate) records_produced: u64,
     /// True if some keys are slow, and the members defer them.
     pub(crate) defers_keys: bool,
+    /// Further arguments of all members.
+    pub(crate) arguments: Vec<String>,
 }
 
-impl Fixture {
+impl<'c> Fixture<'c> {
     pub(crate) fn new(keys: u64, batch: u64) -> Self {
-        let cluster = Cluster::start();
+        Self::on(Cluster::start(), keys, batch)
+    }
+
+    pub(crate) fn on(cluster: &'c Cluster, keys: u64, batch: u64) -> Self {
         let name = cluster.unique("shop");
         for topic in ["numbers"].into_iter().chain(OUTPUT_TOPICS) {
             let config = if topic == "state" { COMPACTED } else { &[] };
@@ -108,6 +113,7 @@ impl Fixture {
             batch,
             records_produced: 0,
             defers_keys: false,
+            arguments: Vec::new(),
         }
     }
 
@@ -135,6 +141,7 @@ impl Fixture {
             format!("protocol={}", identity.protocol),
             format!("{id}={}_{}", self.name.replace('-', "_"), identity.name),
         ];
+        arguments.extend(self.arguments.iter().cloned());
         arguments.extend(crash_at.map(|crash_at| format!("crash={crash_at}")));
         arguments.extend(self.defers_keys.then(|| "defer=true".to_owned()));
         if identity.store == StoreKind::Fjall {
@@ -158,7 +165,13 @@ impl Fixture {
     }
 
     pub(crate) fn feed(&mut self) {
-        let records = (self.records_produced..self.records_produced + self.batch).map(|number| {
+        self.produce_batch(self.records_produced);
+        self.records_produced += self.batch;
+    }
+
+    /// Produces a batch from this record number on. The caller has to count it in `records_produced`.
+    pub(crate) fn produce_batch(&self, first: u64) {
+        let records = (first..first + self.batch).map(|number| {
             let key = number % self.keys;
             (
                 Some((key % PARTITIONS) as i32),
@@ -167,7 +180,6 @@ impl Fixture {
             )
         });
         self.cluster.produce(&self.topic("numbers"), records);
-        self.records_produced += self.batch;
     }
 
     /// Produces another batch whenever everything is committed, until the process has created the marker file `mark`.

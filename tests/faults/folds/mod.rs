@@ -14,7 +14,7 @@ use self::fixture::{Fixture, Identity, PARTITIONS, Process, StoreKind};
 use crate::fleet::WAIT_TIMEOUT;
 
 fn run_small(
-    faults: fn(&mut Fixture, Protocol, StoreKind) -> Process,
+    faults: fn(&mut Fixture<'_>, Protocol, StoreKind) -> Process,
     protocol: Protocol,
     store: StoreKind,
 ) {
@@ -86,7 +86,11 @@ fn a_million_records_over_ten_thousand_keys() {
 }
 
 /// Crashes one process at each point, and prints the time from each crash to the next record. Returns the last process.
-fn killed_at_each_point(fixture: &mut Fixture, protocol: Protocol, store: StoreKind) -> Process {
+fn killed_at_each_point(
+    fixture: &mut Fixture<'_>,
+    protocol: Protocol,
+    store: StoreKind,
+) -> Process {
     // The consumer protocol rejects a static member until its previous process's session has expired.
     let is_static = protocol != Protocol::Consumer;
     let identity = Identity {
@@ -134,14 +138,14 @@ fn killed_at_each_point(fixture: &mut Fixture, protocol: Protocol, store: StoreK
 
 /// Moves partitions between two members: during a restore, with records in flight, and back to a stale store. Returns
 /// the last process.
-fn rebalanced(fixture: &mut Fixture, protocol: Protocol, store: StoreKind) -> Process {
+fn rebalanced(fixture: &mut Fixture<'_>, protocol: Protocol, store: StoreKind) -> Process {
     let [one, other] = ["one", "other"].map(|name| Identity {
         name,
         protocol,
         store,
         is_static: false,
     });
-    let start_working = |fixture: &mut Fixture, identity| {
+    let start_working = |fixture: &mut Fixture<'_>, identity| {
         let mut process = fixture.start(identity, None);
         fixture.feed_until(&mut process, "working");
         fixture.feed();

@@ -7,6 +7,7 @@ mod case;
 mod causal;
 mod group;
 mod merge;
+mod random;
 
 use std::thread;
 

@@ -1,7 +1,7 @@
 //! A member process for the fault suite: an engine with an event log, which kills itself at a given crash point.
 //!
 //! `fault-member brokers=.. group=.. topic=.. events=FILE protocol=range|cooperative|consumer work=MILLIS
-//! [crash=POINT:N] [kill-after=RECORDS] [causal=true]`. `topic` may be a comma-separated list.
+//! [crash=POINT:N] [kill-after=RECORDS] [causal=true] [lease=MILLIS]`. `topic` may be a comma-separated list.
 //!
 //! `fault-member brokers=.. fold=APPLICATION marks=FOLDER protocol=.. [store=FOLDER] [crash=POINT:N]` runs a fold
 //! instead (`fold.rs`). Arguments with a dot in their name are client properties.
@@ -14,6 +14,8 @@
 //! With `poison=DEATH dead=TOPIC [with=FEATURES]`, some records kill the process (`poison.rs`).
 //!
 //! With `pipelined=TOPIC`, records have pipelined outputs (`pipelined.rs`).
+//!
+//! With `rider-state=true`, a rider state adds up each partition's records (`rider_state.rs`).
 //!
 //! With `stream-time=FILE`, the rider is each partition's stream time (`stream_time.rs`).
 //!
@@ -31,6 +33,7 @@ mod kill_switch;
 mod pipelined;
 mod poison;
 mod recipes;
+mod rider_state;
 mod stream_time;
 mod sum;
 
@@ -219,6 +222,12 @@ fn main() -> ExitCode {
     }
     if let Some(path) = arguments.get("stream-time") {
         builder = stream_time::configure(builder, path, work);
+    }
+    if arguments.contains_key("rider-state") {
+        builder = rider_state::configure(builder, work);
+    }
+    if let Some(millis) = arguments.get("lease") {
+        builder = builder.lease(Duration::from_millis(millis.parse().expect("a number")));
     }
     if arguments.contains_key("poison") {
         builder = poison::configure(builder, &arguments, work);

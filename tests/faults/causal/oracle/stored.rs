@@ -106,7 +106,7 @@ impl Checker<'_> {
         for record in observed.truth.consumed.values() {
             let is_expected = match self.starts[*record].len() {
                 _ if observed.mode.is_transactional => sent[*record] == 1,
-                1 => sent[*record] == 1,
+                1 if !observed.mode.has_write_timeouts => sent[*record] == 1,
                 _ => sent[*record] > 0,
             };
             if !is_expected {
