@@ -87,6 +87,13 @@ impl Group {
         }
     }
 
+    /// See [`GroupClient::cross_check_metadata`](crate::kafka::GroupClient::cross_check_metadata).
+    pub(crate) fn cross_check_metadata(&self, topic: &str) {
+        // This delivers a new client's request for a token.
+        self.admin.poll_events();
+        self.admin.group().cross_check_metadata(topic);
+    }
+
     /// Visits the records that these partitions hold at the time of the call, each partition in order from its given
     /// offset. Returns when all were visited or the visitor breaks.
     ///

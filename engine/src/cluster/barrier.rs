@@ -38,10 +38,8 @@ pub(crate) trait UpstreamQueries {
         partitions: &[TopicPartition],
     ) -> Result<Vec<Option<HoleMap>>, ClientError>;
 
-    /// Reports for how long the group's commits have stood still. They may come from a former coordinator.
-    fn on_stall(&mut self, _group: &str, _stalled_for: Duration) {}
-
-    fn on_error(&mut self, _group: &str) {}
+    /// Reports for how long the group's commits of these topics have stood still. They may come from a former coordinator.
+    fn on_stall(&mut self, _group: &str, _topics: &[Arc<str>], _stalled_for: Duration) {}
 }
 
 /// The barrier of one merged topic. It is used again and again, and remembers which groups have stalled.
@@ -113,15 +111,13 @@ impl Barrier {
         while self.step < self.groups.len() {
             let result = self.poll_group(queries, now);
             let upstream = &mut self.groups[self.step];
-            match result {
-                Ok(false) => queries.on_stall(&upstream.group.id, now.since(self.progress_at)),
+            let stalled_for = match result {
+                Ok(false) => now.since(self.progress_at),
                 // Partitions that are no longer awaited have stalled for longer than any wait.
-                Ok(true) if !upstream.stalled.is_empty() => {
-                    queries.on_stall(&upstream.group.id, Duration::MAX)
-                }
-                Ok(true) => {}
-                Err(_) => queries.on_error(&upstream.group.id),
-            }
+                Ok(true) if !upstream.stalled.is_empty() => Duration::MAX,
+                _ => Duration::ZERO,
+            };
+            queries.on_stall(&upstream.group.id, &upstream.group.sources, stalled_for);
             upstream.is_unreadable &= result.is_err();
             if !upstream.is_unreadable && !matches!(result, Ok(true)) {
                 if now.since(self.progress_at) < MAX_MERGE_WAIT {

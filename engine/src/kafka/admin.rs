@@ -2,7 +2,6 @@
 //! group.
 
 mod coordinator;
-mod offset_reader;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,7 +12,6 @@ use rdkafka::ClientConfig;
 use rdkafka::config::RDKafkaLogLevel;
 
 pub(crate) use self::coordinator::Coordinator;
-pub(crate) use self::offset_reader::OffsetReader;
 use super::TopicPartition;
 use super::close::{self, LeaveMode};
 use super::config::{Prefetch, check_brokers, prepare};

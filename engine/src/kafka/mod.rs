@@ -71,7 +71,7 @@ mod transactions;
 use std::fmt;
 use std::sync::Arc;
 
-pub(crate) use admin::{AdminClient, Coordinator, OffsetReader, TokenRequester};
+pub(crate) use admin::{AdminClient, Coordinator, TokenRequester};
 pub(crate) use close::{LeaveOutcome, StaticMember};
 #[cfg(feature = "serde")]
 pub(crate) use config::translate_jaas;

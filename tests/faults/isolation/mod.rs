@@ -8,6 +8,7 @@ mod causal;
 mod group;
 mod merge;
 mod random;
+mod restore;
 
 use std::thread;
 

@@ -13,7 +13,7 @@ use crate::admin::TokenSource;
 use crate::base::clock::Clock;
 use crate::base::replies::Replies;
 use crate::cluster::barrier::{Barrier, UpstreamQueries, committed_map};
-use crate::kafka::{AdminClient, ClientError, OffsetReader, TopicPartition};
+use crate::kafka::{AdminClient, ClientError, TopicPartition};
 
 /// The pause between polls: half of a stage's default commit interval. It also limits the rate of barriers.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -26,7 +26,7 @@ pub(super) struct BarrierPoller {
     pub(super) tokens: Option<TokenSource>,
     pub(super) clock: Clock,
     pub(super) replies: Replies<Box<Barrier>>,
-    pub(super) clients: HashMap<String, OffsetReader>,
+    pub(super) clients: HashMap<String, AdminClient>,
 }
 
 impl BarrierPoller {
@@ -35,9 +35,7 @@ impl BarrierPoller {
         let mut pending = Vec::new();
         loop {
             // Only a poll delivers a client's request for a new token.
-            self.clients
-                .values()
-                .for_each(|it| it.client().poll_events());
+            self.clients.values().for_each(AdminClient::poll_events);
             match jobs.try_recv() {
                 Ok(barrier) => pending.push(barrier),
                 Err(TryRecvError::Disconnected) => return,
@@ -56,10 +54,6 @@ impl BarrierPoller {
     }
 
     fn client(&mut self, group: &str) -> Result<&AdminClient, ClientError> {
-        Ok(self.reader(group)?.client())
-    }
-
-    fn reader(&mut self, group: &str) -> Result<&mut OffsetReader, ClientError> {
         let entry = match self.clients.entry(group.to_owned()) {
             Entry::Occupied(open) => return Ok(open.into_mut()),
             Entry::Vacant(entry) => entry,
@@ -69,7 +63,7 @@ impl BarrierPoller {
         let client = AdminClient::with_tokens(self.config.set("group.id", group), false, tokens)
             .map_err(|error| ClientError::unsupported(&error.to_string()))??;
         client.poll_events();
-        Ok(entry.insert(OffsetReader::new(client)))
+        Ok(entry.insert(client))
     }
 }
 
@@ -79,10 +73,7 @@ impl UpstreamQueries for BarrierPoller {
         group: &str,
         topics: &[Arc<str>],
     ) -> Result<Vec<TopicPartition>, ClientError> {
-        let reader = self.reader(group)?;
-        reader.avoid_full_listings(topics);
-        reader
-            .client()
+        self.client(group)?
             .group()
             .partitions_of(topics, REQUEST_TIMEOUT)
     }
@@ -110,15 +101,9 @@ impl UpstreamQueries for BarrierPoller {
         maps.collect()
     }
 
-    fn on_stall(&mut self, group: &str, stalled_for: Duration) {
-        if let Some(reader) = self.clients.get_mut(group) {
-            reader.on_stall(stalled_for);
-        }
-    }
-
-    fn on_error(&mut self, group: &str) {
-        if let Some(reader) = self.clients.get_mut(group) {
-            reader.on_error();
+    fn on_stall(&mut self, group: &str, topics: &[Arc<str>], stalled_for: Duration) {
+        if let (Some(client), Some(topic)) = (self.clients.get(group), topics.first()) {
+            client.group().cross_check_if_stalled(topic, stalled_for);
         }
     }
 }

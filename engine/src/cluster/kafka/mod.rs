@@ -63,9 +63,8 @@ use crate::cluster::{Cluster, Response};
 use crate::config::resolved::Settings;
 use crate::kafka::token_refresh::TokenRefresher;
 use crate::kafka::{
-    ClientError, FetchStats, GroupClient, LeaveOutcome, Membership, NativeRecord, OffsetReader,
-    Source, SourceEvent, Start, StaticMember, TopicPartition, max_commit_lifetime,
-    transaction_timeout,
+    ClientError, FetchStats, GroupClient, LeaveOutcome, Membership, NativeRecord, Source,
+    SourceEvent, Start, StaticMember, TopicPartition, max_commit_lifetime, transaction_timeout,
 };
 
 /// A Kafka cluster. Its threads run until this is dropped, so every job sent to them is received unless a thread
@@ -265,13 +264,13 @@ impl KafkaThreads<'_> {
             return Ok(None);
         };
         // A second client would need its own tokens, so with a token provider the member's client is used.
-        let offsets = match tokens {
+        let admin = match tokens {
             Some(_) => None,
-            None => Some(OffsetReader::new(causal.open_admin_client()?)),
+            None => Some(causal.open_admin_client()?),
         };
         let reader = CausalReader {
             member: self.group.clone(),
-            offsets,
+            admin,
             settings: causal.clone(),
             request_token: tokens.map(TokenSource::into_requester),
             max_window: self.settings.limits.max_window,

@@ -70,6 +70,8 @@ fn run(jobs: &Receiver<Job>) {
 
 impl LogReader for Group {
     fn range(&self, partition: &TopicPartition) -> Result<Range<i64>, GroupError> {
+        // A new client may have started from a former leader, whose log lacks the latest records.
+        self.cross_check_metadata(&partition.topic);
         self.log_range(partition)
     }
 

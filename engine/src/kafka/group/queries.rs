@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use super::GroupClient;
 use crate::kafka::errors::ClientError;
-use crate::kafka::native::{Element, Failure, NativeTopic, OffsetSpec, PartitionList};
+use crate::kafka::native::{
+    CROSS_CHECK_INTERVAL, Element, Failure, NativeTopic, OffsetSpec, PartitionList,
+};
 use crate::kafka::{TopicId, TopicIdentity, TopicPartition};
 
 /// The offset that a group has committed for a partition.
@@ -286,6 +288,30 @@ impl GroupClient {
     pub(crate) fn prefer_connected_broker(&self, topic: &str) {
         if let Ok((client, _call)) = self.enter() {
             client.prefer_connected_broker(topic);
+        }
+    }
+
+    /// Makes this client drop a broker that the others have fenced, and that may have served it old data. Does nothing if that was
+    /// checked within the last seconds. `topic` is one that this client reads.
+    pub(crate) fn cross_check_metadata(&self, topic: &str) {
+        self.cross_check(topic, true);
+    }
+
+    /// Like [`GroupClient::cross_check_metadata`], once the commits that this client polls have stood still for long enough. Does
+    /// not wait for the other broker.
+    pub(crate) fn cross_check_if_stalled(&self, topic: &str, stalled_for: Duration) {
+        if stalled_for >= CROSS_CHECK_INTERVAL {
+            self.cross_check(topic, false);
+        }
+    }
+
+    fn cross_check(&self, topic: &str, waits: bool) {
+        let Ok((client, _call)) = self.enter() else {
+            return;
+        };
+        if let Err(failure) = client.cross_check_metadata(topic, waits) {
+            let error = ClientError::of(failure);
+            tracing::debug!(%error, "could not request metadata from a second broker");
         }
     }
 

@@ -54,6 +54,7 @@ pub(crate) use producer::{
 };
 pub(crate) use properties::property_names;
 pub use queries::acls::Rights;
+pub(crate) use queries::cross_check::CROSS_CHECK_INTERVAL;
 pub(crate) use queries::describe::Description;
 pub use queries::describe::MemberAssignment;
 pub(crate) use queries::{NativeTopic, OffsetSpec};

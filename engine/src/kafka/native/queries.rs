@@ -8,6 +8,7 @@
 pub(super) mod acls;
 pub(super) mod any_broker;
 mod create;
+pub(super) mod cross_check;
 pub(super) mod describe;
 pub(super) mod list_offsets;
 
@@ -254,33 +255,11 @@ impl Client {
 
     /// Returns the ids of the cluster's live brokers.
     pub(crate) fn broker_ids(&self, timeout: Duration) -> Result<Vec<i32>, Failure> {
-        Ok(self
-            .brokers(timeout)?
-            .into_iter()
-            .map(|(id, _)| id)
-            .collect())
-    }
-
-    /// Returns each live broker's id and its address, as `bootstrap.servers` takes it.
-    pub(crate) fn brokers(&self, timeout: Duration) -> Result<Vec<(i32, String)>, Failure> {
         let timeout = timeout + self.any_broker.fetch_wait;
-        // SAFETY: a live client, and an array with the length in its count field. Its strings live as long.
+        // SAFETY: a live client, and its metadata while that lives.
         unsafe {
-            self.any_broker
-                .read_brokers(self.handle(), timeout, |metadata| {
-                    let count = usize::try_from((*metadata).broker_cnt).unwrap_or(0);
-                    let read = |index| {
-                        let broker = &*(*metadata).brokers.add(index);
-                        let (host, port) =
-                            (raw::owned(broker.host).unwrap_or_default(), broker.port);
-                        if host.contains(':') && !host.starts_with('[') {
-                            (broker.id, format!("[{host}]:{port}"))
-                        } else {
-                            (broker.id, format!("{host}:{port}"))
-                        }
-                    };
-                    (0..count).map(read).collect()
-                })
+            let read = |metadata| broker_ids(metadata);
+            self.any_broker.read_brokers(self.handle(), timeout, read)
         }
     }
 
@@ -441,21 +420,13 @@ unsafe fn describe_topics(
     timeout: Duration,
     mut read: impl FnMut(String, *const rd_kafka_TopicDescription_t),
 ) -> Result<(), Failure> {
-    let names = topics.iter().map(|topic| raw::c_string(topic));
-    let names = names.collect::<Result<Vec<_>, _>>()?;
-    let mut pointers: Vec<_> = names.iter().map(|name| name.as_ptr()).collect();
     let operation = rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS;
-    // SAFETY: live client, options and array of C strings; the strings are copied, and so is the collection, which is
-    // destroyed once.
+    // SAFETY: a live client and its queue, as the caller guarantees.
     let event = unsafe {
         let first = topics.first().copied().unwrap_or_default();
         broker.request(client, queue, operation, first, timeout, |options| {
             options.include_rights(rights)?;
-            let collection =
-                sys::rd_kafka_TopicCollection_of_topic_names(pointers.as_mut_ptr(), pointers.len());
-            sys::rd_kafka_DescribeTopics(client, collection, options.0.as_ptr(), queue.0.as_ptr());
-            sys::rd_kafka_TopicCollection_destroy(collection);
-            Ok(())
+            send_describe_topics(client, topics, options, queue)
         })
     }?;
     // SAFETY: the result and all that it points to belong to the event, which lives to the end.
@@ -473,6 +444,38 @@ unsafe fn describe_topics(
         }
     }
     Ok(())
+}
+
+/// # Safety
+/// `client` is alive, and `options` and `queue` are its own.
+unsafe fn send_describe_topics(
+    client: *mut rd_kafka_t,
+    topics: &[&str],
+    options: &Options,
+    queue: &Queue,
+) -> Result<(), Failure> {
+    let names = topics.iter().map(|topic| raw::c_string(topic));
+    let names = names.collect::<Result<Vec<_>, _>>()?;
+    let mut pointers: Vec<_> = names.iter().map(|name| name.as_ptr()).collect();
+    // SAFETY: an array of C strings, which are copied. So is the collection, which is destroyed once.
+    unsafe {
+        let collection =
+            sys::rd_kafka_TopicCollection_of_topic_names(pointers.as_mut_ptr(), pointers.len());
+        sys::rd_kafka_DescribeTopics(client, collection, options.0.as_ptr(), queue.0.as_ptr());
+        sys::rd_kafka_TopicCollection_destroy(collection);
+    }
+    Ok(())
+}
+
+/// # Safety
+/// `metadata` is alive.
+unsafe fn broker_ids(metadata: *const sys::rd_kafka_metadata) -> Vec<i32> {
+    // SAFETY: an array with the length in its count field.
+    unsafe {
+        let count = usize::try_from((*metadata).broker_cnt).unwrap_or(0);
+        let id = |broker| (*(*metadata).brokers.add(broker)).id;
+        (0..count).map(id).collect()
+    }
 }
 
 /// Returns a librdkafka array as a slice; an empty one for null.

@@ -351,7 +351,7 @@ impl CausalRequests {
             self.regressed_since = None;
             return self.request_commits(gate, cluster, regressed, Reading::Again, now);
         }
-        // An offset that appears to have decreased is polled until it has recovered, or the client has been replaced.
+        // An offset that appears to have decreased is polled until it has recovered: it may come from a former coordinator.
         let awaited = BTreeSet::from_iter(awaited.into_iter().chain(regressed));
         let stalled_since = self.stalled_since.take().filter(|_| !has_advanced);
         if awaited.is_empty() {

@@ -17,7 +17,7 @@ use crate::api::hooks::{LogReader, Preparers};
 use crate::base::replies::Replies;
 use crate::config::causal::CausalSettings;
 use crate::kafka::{
-    ClientError, DeniedWhat, GroupClient, OffsetReader, TokenRequester, TopicPartition,
+    AdminClient, ClientError, DeniedWhat, GroupClient, TokenRequester, TopicPartition,
 };
 
 /// The timeout of one request, after which it is retried.
@@ -136,10 +136,10 @@ pub(crate) fn name_of(part: &GroupPartition) -> TopicPartition {
 
 /// The thread that runs the queries of causal delivery.
 pub(crate) struct CausalReader {
-    /// The member's own client. It knows the current coordinator, but waits for open transactions.
+    /// The member's own client. Its commits lead it to the current coordinator, but it waits for open transactions.
     pub(crate) member: GroupClient,
     /// The client for the queries, for which a lower bound on the committed offsets is enough. `None` with a token provider.
-    pub(crate) offsets: Option<OffsetReader>,
+    pub(crate) admin: Option<AdminClient>,
     pub(crate) settings: CausalSettings,
     /// Supplies tokens to the client that rebuilds a lost frontier.
     pub(crate) request_token: Option<TokenRequester>,
@@ -151,49 +151,28 @@ pub(crate) struct CausalReader {
 
 impl CausalReader {
     /// Runs the thread until the job sender is dropped.
-    pub(crate) fn run(mut self, queries: &Receiver<CausalQuery>) {
+    pub(crate) fn run(self, queries: &Receiver<CausalQuery>) {
         for query in queries {
-            let (response, stalled_for) = match query {
-                CausalQuery::Group(query) => {
-                    let group_snapshot = self.fetch_snapshot(&query);
-                    (
-                        CausalResponse::Group {
-                            id: query.id,
-                            group_snapshot,
-                        },
-                        Duration::ZERO,
-                    )
-                }
+            let response = match query {
+                CausalQuery::Group(query) => CausalResponse::Group {
+                    id: query.id,
+                    group_snapshot: self.fetch_snapshot(&query),
+                },
                 CausalQuery::Committed {
                     channels,
                     reading,
                     stalled_for,
-                } => (self.committed(&channels, reading), stalled_for),
+                } => self.committed(&channels, reading, stalled_for),
             };
-            let has_failed = matches!(
-                response,
-                CausalResponse::Group {
-                    group_snapshot: Err(_),
-                    ..
-                } | CausalResponse::Committed {
-                    failure: Some(_),
-                    ..
-                }
-            );
             if !self.replies.send(response) {
                 break;
-            }
-            match &mut self.offsets {
-                Some(offsets) if has_failed => offsets.on_error(),
-                Some(offsets) => offsets.on_stall(stalled_for),
-                None => {}
             }
         }
     }
 
     fn group(&self) -> GroupClient {
-        let offsets = self.offsets.as_ref();
-        offsets.map_or_else(|| self.member.clone(), |it| it.client().group())
+        let admin = self.admin.as_ref();
+        admin.map_or_else(|| self.member.clone(), AdminClient::group)
     }
 
     /// Returns the commits of these partitions as the member's own client reads them.
@@ -213,27 +192,22 @@ impl CausalReader {
 
     /// Fails if the snapshot is older than commits that were read before it.
     fn check_age(
-        &mut self,
+        &self,
         snapshot: &GroupSnapshot,
         earlier: &[(TopicPartition, CommitOrder)],
     ) -> Result<(), ClientError> {
         let orders = snapshot.commit_orders();
-        let is_stale = earlier
-            .iter()
-            .any(|(name, order)| orders.get(name) < Some(order));
-        match &mut self.offsets {
-            Some(offsets) if is_stale => {
-                offsets.on_stale();
+        let mut earlier = earlier.iter();
+        match earlier.find(|(name, order)| orders.get(name) < Some(order)) {
+            Some((name, _)) => {
+                self.group().cross_check_metadata(&name.topic);
                 Err(ClientError::stale_coordinator())
             }
-            _ => Ok(()),
+            None => Ok(()),
         }
     }
 
-    fn fetch_snapshot(&mut self, query: &GroupQuery) -> Result<GroupSnapshot, ClientError> {
-        if let Some(offsets) = &mut self.offsets {
-            offsets.avoid_full_listings(&query.topics);
-        }
+    fn fetch_snapshot(&self, query: &GroupQuery) -> Result<GroupSnapshot, ClientError> {
         let restored = self.current_orders(&query.restored)?;
         let topics = &query.topics;
         let all = self.group().partitions(REQUEST_TIMEOUT)?;
@@ -306,13 +280,19 @@ impl CausalReader {
         &self,
         channels: &[(Channel, TopicPartition)],
         reading: Reading,
+        stalled_for: Duration,
     ) -> CausalResponse {
         let names: Vec<_> = channels.iter().map(|(_, name)| name.clone()).collect();
-        // A lower offset that is confirmed stops the member, so it must not come from a former coordinator.
         let client = match reading {
             Reading::First => self.group(),
             Reading::Again => self.member.clone(),
         };
+        match (names.first(), reading) {
+            (Some(name), Reading::First) => client.cross_check_if_stalled(&name.topic, stalled_for),
+            // A lower offset that is confirmed stops the member, so it must not come from a former coordinator.
+            (Some(name), Reading::Again) => client.cross_check_metadata(&name.topic),
+            (None, _) => {}
+        }
         let (committed, failure) = match client.committed(&names, REQUEST_TIMEOUT) {
             Ok(committed) => (committed, None),
             Err(error) => (Vec::new(), Some(error)),

@@ -76,7 +76,7 @@ impl Committer {
         job: &CommitJob,
         encoded: &[EncodedMetadata],
         indexes: &[usize],
-    ) -> Result<IndexedOutcomes, SizeRejection> {
+    ) -> Result<IndexedOutcomes, Box<SizeRejection>> {
         if indexes.is_empty() {
             return Ok(Vec::new());
         }
@@ -84,11 +84,11 @@ impl Committer {
         let response = self.request(&parts.assignments, &parts.offsets);
         let code = response.common_error();
         if let Some(code) = code.filter(|code| self.group.may_be_too_large(&parts.offsets, code)) {
-            return Err(SizeRejection {
+            return Err(Box::new(SizeRejection {
                 bytes: self.group.request_bytes(&parts.offsets),
                 code: code.clone(),
                 response,
-            });
+            }));
         }
         count_errors(&response);
         let (outcomes, _) = classify_response(&response, indexes.len());

@@ -129,7 +129,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 /// How long a committed offset or hole map must stay beyond the log end offset before it is treated as belonging to a
-/// different log. A new leader may not know its log end offset yet.
+/// different log. A new leader may not know its log end offset yet, and a former one may be cut off from the other brokers.
 const LOG_END_GRACE: Duration = Duration::from_secs(2);
 
 /// The thread that resolves start offsets.
@@ -258,6 +258,7 @@ impl Restorer {
         }
         let mut offsets = offsets.unwrap_or_default();
         job.missing_topic_partitions = 0;
+        let is_grace_over = job.is_cross_checked && job.started_at.elapsed() >= LOG_END_GRACE;
         for (slot, name) in unresolved {
             let entry = offsets.remove(&name);
             job.missing_topic_partitions +=
@@ -272,7 +273,11 @@ impl Restorer {
             });
             let result = match entry {
                 Some(Ok(offsets)) => {
-                    self.resolve(&name, &offsets, job.started_at.elapsed() >= LOG_END_GRACE)
+                    let result = self.resolve(&name, &offsets, is_grace_over);
+                    if result.is_none() && !std::mem::replace(&mut job.is_cross_checked, true) {
+                        self.group.cross_check_metadata(&name.topic);
+                    }
+                    result
                 }
                 Some(Err(error)) => {
                     tracing::debug!(partition = %name, %error, "could not resolve the partition's start offset: retrying");

@@ -31,6 +31,8 @@ pub(super) struct PendingJob {
     pub(super) resolved: Vec<Resolved>,
     /// Why some partitions were not resolved in the latest attempt, until that is reported to the member.
     pub(super) failure: Option<ClientError>,
+    /// True once a second broker has been asked for the leaders, because a log ended below its commit.
+    pub(super) is_cross_checked: bool,
     /// When each partition first lacked nothing but its topic id.
     topic_id_missing_since: HashMap<PartitionSlot, Instant>,
 }
@@ -48,6 +50,7 @@ impl PendingJob {
             missing_topic_partitions: 0,
             resolved: Vec::new(),
             failure: None,
+            is_cross_checked: false,
             topic_id_missing_since: HashMap::new(),
         }
     }

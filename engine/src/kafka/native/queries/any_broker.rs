@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use rdkafka_sys::{rd_kafka_admin_op_t, rd_kafka_controllerid, rd_kafka_metadata, rd_kafka_t};
 
+use super::cross_check::CrossChecks;
 use super::{Event, Failure, Options, Queue, event_result, read_metadata, wait_for_result};
 use crate::kafka::native::group::read_topic_metadata;
 use crate::kafka::native::raw;
@@ -32,6 +33,7 @@ pub(in crate::kafka::native) struct AnyBroker {
     pub(in crate::kafka::native) is_member: bool,
     /// A topic that this client reads anyway, and so may request in place of all topics.
     pub(in crate::kafka::native) own_topic: OnceLock<Arc<str>>,
+    pub(super) cross_checks: CrossChecks,
 }
 
 impl AnyBroker {
