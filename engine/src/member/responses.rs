@@ -109,7 +109,8 @@ impl<C: Cluster> Member<C> {
     fn notify_stored(&mut self, finished: &CommitFinished, ends: &OutputEnds, now: Timestamp) {
         self.partitions
             .check_topic_lists(&mut self.core, &self.cx, finished);
-        self.partitions.report_omissions(&mut self.cx, now);
+        self.partitions
+            .report_omissions(&mut self.core, &mut self.cx, now);
         let hook_error = self.writes.notify_stored(&self.cx, finished, ends).err();
         if let Some(reason) = hook_error.or_else(|| self.partitions.take_encode_error()) {
             self.stop_without_commit(reason, now);

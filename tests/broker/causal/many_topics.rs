@@ -290,6 +290,8 @@ fn only_progress_needs_one_request() {
         has_lost_riders(&engine).then_some(())
     });
     assert!(!telemetry::logged(&["WARN", &wide.group, "max.message.bytes"]).is_empty());
+    // Idle partitions get their riders back.
+    wide.until_stored(wide.total(), |it| it.count == Some(0));
     for (done, topic) in wide.topics.chunks(1).enumerate() {
         wide.post(topic);
         wide.until_stored((done + 1) * 10, is_counted);

@@ -7,6 +7,7 @@ use keyway_core::Timestamp;
 use super::Partitions;
 use crate::cluster::metadata::encoder::Omission;
 use crate::member::context::Context;
+use crate::member::gate::EngineCore;
 use crate::status::snapshot::{Trouble, TroubleKind};
 
 const REQUEST_TOO_LARGE: &str = "a causal commit was too large for one request, and was stored without its hole maps and \
@@ -20,8 +21,19 @@ const WARN_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Partitions {
     /// Logs the omissions of the commit that has just been stored, and lists them in the status.
-    pub(crate) fn report_omissions(&mut self, cx: &mut Context, now: Timestamp) {
+    pub(crate) fn report_omissions(
+        &mut self,
+        core: &mut EngineCore,
+        cx: &mut Context,
+        now: Timestamp,
+    ) {
         for (omission, partition, offset) in self.owned.take_omissions() {
+            // Without new progress, the next commit can be split into several requests.
+            if let (Omission::MapAndRider, Some((slot, _))) =
+                (omission, cx.slots.assignment(&partition))
+            {
+                core.rewrite_rider(slot);
+            }
             let trouble = match omission {
                 Omission::MapAndRider => Trouble::new(TroubleKind::CommitTooLarge, Duration::ZERO)
                     .with_error(REQUEST_TOO_LARGE),
