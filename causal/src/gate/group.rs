@@ -151,7 +151,8 @@ impl CausalGate {
 
     /// Stops for newly subscribed partitions, or skips their records. `delivered` has, for each, the highest offset whose effects
     /// the group has processed.
-    fn join(&mut self, delivered: &Causes) {
+    #[doc(hidden)]
+    pub fn join(&mut self, delivered: &Causes) {
         for (channel, position) in delivered.iter() {
             let has_joined =
                 self.owns(channel) || self.commits.get(channel) >= Some(position.next());

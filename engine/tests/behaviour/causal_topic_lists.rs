@@ -33,7 +33,7 @@ fn cluster_with(builder: Builder) -> TestCluster {
     for number in 0..MANY {
         cluster.create_topic(&topic(number), 2);
     }
-    cluster.start(builder).unwrap();
+    cluster.start(builder).expect("a valid builder");
     cluster.advance(SECOND);
     cluster
 }
@@ -44,8 +44,8 @@ fn holders(cluster: &mut TestCluster) -> Vec<(String, i32)> {
     let partitions = (0..MANY).flat_map(|number| [(topic(number), 0), (topic(number), 1)]);
     let assigned = partitions.filter(|(topic, number)| engine.is_assigned(topic, *number));
     let listing = assigned.filter(|(topic, number)| {
-        let commit = engine.committed(topic, *number).unwrap();
-        let offset = Offset::new(commit.offset).unwrap();
+        let commit = engine.committed(topic, *number).expect("a commit");
+        let offset = Offset::new(commit.offset).expect("an offset");
         let read = keyway_rider::read(offset, commit.metadata.as_bytes(), DEFAULT_MAX_WINDOW);
         let descriptor = StateDescriptor::of(&read.rider);
         assert!(descriptor.gated.is_some(), "{topic}-{number}");
@@ -56,7 +56,7 @@ fn holders(cluster: &mut TestCluster) -> Vec<(String, i32)> {
 
 #[track_caller]
 fn two_holders(cluster: &mut TestCluster) -> [(String, i32); 2] {
-    let holders: [_; 2] = holders(cluster).try_into().unwrap();
+    let holders: [_; 2] = holders(cluster).try_into().expect("two holders");
     assert_ne!(holders[0].0, holders[1].0);
     holders
 }
@@ -96,8 +96,8 @@ fn list_moves_away_from_a_large_rider() {
     let commit = cluster
         .engine(GROUP)
         .committed(&crowded.0, crowded.1)
-        .unwrap();
-    assert!(commit.rider.bytes().unwrap().len() > 2_000);
+        .expect("a commit");
+    assert!(commit.rider.bytes().expect("a rider").len() > 2_000);
 }
 
 #[test]
@@ -116,21 +116,37 @@ fn list_without_space_is_given_up() {
 }
 
 #[test]
-fn deleted_holder_loses_the_frontier() {
-    for deleted in 0..2 {
-        let mut cluster = cluster_with(builder(MANY));
-        let (holder, _) = &two_holders(&mut cluster)[deleted];
-        cluster.engine(GROUP).stop(SECOND).unwrap();
+fn changed_topics_keep_the_frontier_without_a_list() {
+    let without_list = |topics| builder(topics).metadata_limit(100);
+    let mut cluster = cluster_with(without_list(MANY - 2));
+    for topics in [MANY, MANY - 1, MANY - 1, MANY] {
+        cluster.engine(GROUP).stop(SECOND).expect("a clean stop");
+        let sent = cluster.records("out").len();
+        cluster.send(Output::to(topic(0)));
         cluster
-            .recreate_topic(holder)
-            .send(Output::to(topic(MANY - 1)));
-        cluster.start(builder(MANY)).unwrap();
+            .start(without_list(topics))
+            .expect("a valid builder");
+        assert_eq!(cluster.advance(SECOND).records("out").len(), sent + 1);
+    }
+}
+
+#[test]
+fn deleted_holder_loses_the_frontier() {
+    for deleted in [0..1, 1..2, 0..2] {
+        let mut cluster = cluster_with(builder(MANY));
+        let holders = two_holders(&mut cluster);
+        cluster.engine(GROUP).stop(SECOND).expect("a clean stop");
+        for (holder, _) in &holders[deleted] {
+            cluster.recreate_topic(holder);
+        }
+        cluster.send(Output::to(topic(MANY - 1)));
+        cluster.start(builder(MANY)).expect("a valid builder");
         let error = cluster
             .advance(SECOND)
             .engine(GROUP)
             .ended()
-            .unwrap()
-            .unwrap_err();
+            .expect("it has stopped")
+            .expect_err("a lost frontier");
         assert!(error.to_string().contains("causal shard"), "{error}");
     }
 }

@@ -175,6 +175,12 @@ fn lost_shard_does_not_hide_a_join() {
     search(&[11_174, 11_293, 11_544, 11_814], |_| Shape::default());
 }
 
+/// In the first, a rolling deploy adds a topic. In the others, a topic returns with holes.
+#[test]
+fn joins_neither_invert_nor_stop_falsely() {
+    search(&[13, 55, 93], Shape::random);
+}
+
 fn search(seeds: &[u64], shape: fn(&mut Rng) -> Shape) {
     let (mut coverage, mut failures) = (Coverage::new(), Vec::new());
     for &seed in seeds {

@@ -242,6 +242,48 @@ fn rolling_deploy_checks_a_joining_topic() {
     });
 }
 
+/// Otherwise a part of the topic would have commits, and it could no longer be added at its end.
+#[test]
+fn rejected_join_starts_no_partition() {
+    in_each_mode(|group| {
+        let world = &group.forum.world;
+        group.post(0..10);
+        // Only one partition of the questions has effects that ran.
+        world.fail(|partition, _| partition == 0);
+        let old = group.answers_only("old").start();
+        group.until_committed_at(group.answers(), [0, 10]);
+        old.end();
+        world.heal();
+        let members = ["a", "b", "c"].map(|name| group.both(name, Causal::default()).start());
+        for error in members.map(Member::join_failed) {
+            assert!(matches!(
+                error,
+                StopReason::Causal(CausalStop::ChannelJoined { .. })
+            ));
+        }
+        let first = group
+            .forum
+            .event_indices(Kind::Done, group.questions(), (0, 0));
+        assert!(first.is_empty());
+        assert_eq!(world.cluster.committed(&world.group, group.questions()), []);
+    });
+}
+
+#[test]
+fn deleted_causes_stop_nobody() {
+    in_each_mode(|group| {
+        group.post(0..10);
+        group.run_answers_below(group.answers_only("old"), 10);
+        group.post(10..20);
+        for partition in 0..2 {
+            let cluster = group.forum.world.cluster;
+            cluster.delete_records(group.questions(), partition, 10);
+        }
+        group.run_answers_below(group.both("new", Causal::default()), 20);
+        group.assert_questions_ran(20, |offset| offset >= 10);
+    });
+}
+
 #[test]
 fn topic_added_at_its_end_stops_nobody() {
     in_each_mode(|group| {

@@ -33,7 +33,7 @@ use crate::cluster::kafka::causal::reader::{
 };
 use crate::cluster::kafka::restore::RestoreResponse;
 use crate::cluster::kafka::topic_query::TopicIdsFetched;
-use crate::config::resolved::Settings;
+use crate::config::resolved::{Settings, StartAt};
 use crate::kafka::{ClientError, DeniedWhat, TopicPartition};
 use crate::member::gate::EngineCore;
 use crate::member::slots::Slots;
@@ -96,6 +96,8 @@ pub(super) struct CausalRequests {
     deleted_topics: Vec<TopicId>,
     /// Of the partitions that were joining when the group's commits were last read.
     delivered: DeliveredPast,
+    /// True if a partition without a commit is read from its log start.
+    starts_at_earliest: bool,
     peers: Peers,
 }
 
@@ -117,6 +119,7 @@ impl CausalRequests {
         });
         Self {
             scope: scope.unwrap_or_default(),
+            starts_at_earliest: settings.start == StartAt::Earliest,
             ..Self::default()
         }
     }
@@ -233,6 +236,7 @@ impl CausalRequests {
                         return CausalUpdate::TopicMissing;
                     }
                     apply_group_metadata(gate, slots, &metadata);
+                    self.stop_if_join_is_rejected(gate, &metadata);
                 }
                 let unblocked = self.blocked_restores.on_group_read(id, &metadata);
                 self.compare_peers(slots, &metadata, now);

@@ -18,10 +18,10 @@ use keyway_offsets::HoleMap;
 use keyway_rider::descriptor::{GatedTopics, StateDescriptor, TopicList, fingerprint};
 
 use super::delivered::{DeliveredPast, Joining, delivered_past};
+use super::lost_shards::{lost_shards, topics_with_shards};
 use super::reader::{GroupQuery, GroupSnapshot};
 use crate::api::errors::group::GroupError;
 use crate::api::hooks::LogReader;
-use crate::base::runbook;
 use crate::kafka::ClientError;
 
 /// How many offsets are read on either side of a commit. Stamps grow with time, so older records seldom name later causes, and
@@ -58,9 +58,9 @@ pub(crate) struct TopicChanges {
 }
 
 /// A commit with the topics that its writer gated.
-type Described<'a> = (&'a GroupPartition, GatedTopics);
+pub(super) type Described<'a> = (&'a GroupPartition, GatedTopics);
 
-fn fingerprint_of(id: &TopicId) -> u32 {
+pub(super) fn fingerprint_of(id: &TopicId) -> u32 {
     fingerprint(&id.bytes())
 }
 
@@ -92,11 +92,12 @@ pub(crate) fn topic_changes(
         .iter()
         .filter(|(_, it)| it.topics.digest() != digest && it.writer != query.writer);
     let others = BTreeSet::from_iter(others.map(|(_, it)| it.writer));
-    let is_mixed = !others.is_empty()
-        && cluster
-            .member_ids()?
-            .iter()
-            .any(|id| others.contains(&fingerprint(id.as_bytes())));
+    let members = match others.is_empty() {
+        true => Vec::new(),
+        false => cluster.member_ids()?,
+    };
+    let members = BTreeSet::from_iter(members.iter().map(|id| fingerprint(id.as_bytes())));
+    let is_mixed = !others.is_disjoint(&members);
 
     let latest_epoch = described.iter().map(|(_, it)| it.epoch).max().unwrap_or(0);
     described.retain(|(_, it)| it.epoch == latest_epoch);
@@ -117,17 +118,25 @@ pub(crate) fn topic_changes(
     if query.id.is_none() {
         return Ok(changes);
     }
-    changes.lost_shards = lost_shards(query, group, &described, cluster)?;
+    changes.lost_shards = lost_shards(query, group, &described, is_mixed, cluster)?;
     // Commits may lag by the epoch that is beginning. While members differ, none is.
     let min_epoch = if is_mixed {
         epoch
     } else {
         epoch.saturating_sub(1)
     };
+    // A canary has added the topic and left, and the other members have not noticed: they have begun no new epoch.
+    let is_abandoned = |topic: TopicId, stored: &GatedTopics| {
+        let of_others = described.iter().filter(|(_, it)| it.writer != query.writer);
+        let mut lists = of_others.filter_map(|(_, it)| it.topics.full());
+        !is_mixed
+            && !members.contains(&stored.writer)
+            && lists.any(|list| !list.contains(&fingerprint_of(&topic)))
+    };
     let has_missed_effects = |topic: TopicId, commit: Option<&GroupPartition>| match commit
         .map(|it| StateDescriptor::of(&it.rider).gated)
     {
-        Some(Some(stored)) => stored.epoch < min_epoch,
+        Some(Some(stored)) => stored.epoch < min_epoch || is_abandoned(topic, &stored),
         Some(None) => !latest.is_empty() && !latest.contains(&fingerprint_of(&topic)),
         None => !latest.is_empty(),
     };
@@ -139,9 +148,7 @@ pub(crate) fn topic_changes(
 /// Returns the topics that these commits list, or belong to. All lists may be in the short form.
 fn topics_of(commits: &[Described<'_>]) -> BTreeSet<u32> {
     let listed = commits.iter().filter_map(|(_, it)| it.topics.full());
-    let own = commits
-        .iter()
-        .filter_map(|(part, _)| Some(fingerprint_of(&part.shard()?.topic)));
+    let own = topics_with_shards(commits.iter().map(|(part, _)| *part));
     listed.flatten().copied().chain(own).collect()
 }
 
@@ -179,39 +186,117 @@ fn joining_partitions(
     joining
 }
 
-/// Looks for a topic of the latest epoch that no longer exists. A member that has seen the topic has read its shards, and so has the
-/// one that began a later epoch.
-fn lost_shards(
-    query: &GroupQuery,
-    group: &GroupSnapshot,
-    latest: &[Described<'_>],
-    cluster: &impl GroupQueries,
-) -> Result<Option<Channel>, ClientError> {
-    let with_shards = group
-        .partitions
-        .iter()
-        .filter_map(|part| Some(part.shard()?.topic));
-    let own = group
-        .topics
-        .iter()
-        .map(|(_, id, _)| id)
-        .chain(&query.known_ids)
-        .copied();
-    let mut existing = BTreeSet::from_iter(own.chain(with_shards).map(|id| fingerprint_of(&id)));
-    let witness = |existing: &BTreeSet<u32>| {
-        let mut naming = latest
-            .iter()
-            .filter(|(_, it)| it.topics.full().is_some_and(|it| !it.is_subset(existing)));
-        naming.find_map(|(part, _)| Channel::new(group.topic(&part.topic)?, part.partition))
-    };
-    if witness(&existing).is_some() {
-        // The topic may just have no commit yet.
-        existing.extend(cluster.topic_ids()?.iter().map(fingerprint_of));
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::ops::Range;
+    use std::sync::Arc;
+
+    use keyway_offsets::Offset;
+    use keyway_rider::{Rider, Sections};
+
+    use super::*;
+    use crate::api::hooks::Visit;
+    use crate::kafka::TopicPartition;
+
+    struct Cluster {
+        members: &'static [&'static str],
+        log_end: i64,
+        has_scanned: Cell<bool>,
     }
-    Ok(witness(&existing).inspect(|_| {
-        tracing::warn!(
-            runbook = runbook::CAUSAL_DELIVERY,
-            "a topic that the group consumed was deleted or recreated, and its commits had a part of the causal frontier: the frontier is lost"
-        );
-    }))
+
+    struct Logs(i64);
+
+    impl LogReader for Logs {
+        fn range(&self, _: &TopicPartition) -> Result<Range<i64>, GroupError> {
+            Ok(0..self.0)
+        }
+
+        fn visit(&self, _: &TopicPartition, _: Range<i64>, _: Visit<'_>) -> Result<(), GroupError> {
+            Ok(())
+        }
+    }
+
+    impl GroupQueries for Cluster {
+        fn member_ids(&self) -> Result<Vec<String>, ClientError> {
+            Ok(self.members.iter().map(|id| (*id).to_owned()).collect())
+        }
+
+        fn topic_ids(&self) -> Result<Vec<TopicId>, ClientError> {
+            Ok(Vec::new())
+        }
+
+        fn open_logs(&self) -> Result<Box<dyn LogReader>, GroupError> {
+            Ok(Box::new(Logs(self.log_end)))
+        }
+
+        fn scan_window(&self) -> i64 {
+            self.has_scanned.set(true);
+            SCAN_WINDOW
+        }
+
+        fn report_progress(&self, _: u64) -> bool {
+            true
+        }
+    }
+
+    fn id(topic: &str) -> TopicId {
+        TopicId::new([topic.as_bytes()[0]; 16]).expect("not zero")
+    }
+
+    /// Returns a commit of epoch 1. It has no shard, so any topic that may have missed effects needs a scan.
+    fn commit(topic: &str, writer: &str, topics: &[&str]) -> GroupPartition {
+        let descriptor = StateDescriptor {
+            gated: Some(GatedTopics {
+                epoch: 1,
+                writer: fingerprint(writer.as_bytes()),
+                topics: TopicList::Full(topics.iter().map(|it| fingerprint_of(&id(it))).collect()),
+            }),
+            fold: None,
+        };
+        let mut sections = Sections::new(Rider::None, None);
+        sections.descriptor = descriptor.encode();
+        GroupPartition {
+            topic: topic.to_owned(),
+            partition: 0,
+            committed: Offset::ZERO,
+            rider: Rider::Present(sections.encode()),
+        }
+    }
+
+    /// Returns true if a new member with the topics `a` and `q` searches for effects.
+    fn scans(partitions: Vec<GroupPartition>, members: &'static [&str], log_end: i64) -> bool {
+        let group = GroupSnapshot {
+            topics: ["a", "q"].map(|it| (Arc::from(it), id(it), 1)).into(),
+            partitions,
+            ..GroupSnapshot::default()
+        };
+        let query = GroupQuery {
+            id: Some(1),
+            ..GroupQuery::default()
+        };
+        let cluster = Cluster {
+            members,
+            log_end,
+            has_scanned: Cell::new(false),
+        };
+        topic_changes(&query, &group, |_| None, &cluster).expect("no request fails");
+        cluster.has_scanned.get()
+    }
+
+    #[test]
+    fn topic_of_a_rolled_back_canary_joins_again() {
+        let commits = |old| vec![commit("a", "old", old), commit("q", "canary", &["a", "q"])];
+        assert!(scans(commits(&["a"]), &[], 10));
+        assert!(!scans(commits(&["a"]), &["canary"], 10));
+        assert!(!scans(commits(&["a"]), &["old"], 10));
+        assert!(!scans(commits(&["a", "q"]), &[], 10));
+    }
+
+    #[test]
+    fn empty_topic_joins_without_a_scan() {
+        let commits = || vec![commit("a", "old", &["a"])];
+        assert!(scans(commits(), &["old"], 1));
+        assert!(!scans(commits(), &["old"], 0));
+    }
 }

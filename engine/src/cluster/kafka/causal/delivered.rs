@@ -76,12 +76,20 @@ pub(super) fn delivered_past(
     if joining.partitions.is_empty() {
         return Ok(DeliveredPast::new());
     }
-    tracing::info!(
-        "a topic joins the causal group: reading the stamps around the committed offsets"
-    );
     let logs = cluster
         .open_logs()
         .map_err(|error| ClientError::unsupported(&error.to_string()))?;
+    let log_of = |channel: Channel| logs.range(&group.name_of(channel)?).ok();
+    let is_read = |(channel, commit): (&Channel, &Option<&GroupPartition>)| {
+        let committed = commit.map(|it| it.committed.get());
+        log_of(*channel).is_some_and(|log| committed.unwrap_or(log.start) >= log.end)
+    };
+    if joining.partitions.iter().all(is_read) {
+        return Ok(DeliveredPast::new());
+    }
+    tracing::info!(
+        "a topic joins the causal group: reading the stamps around the committed offsets"
+    );
     let maps = joining.partitions.iter();
     let maps = maps.filter_map(|(channel, commit)| Some((*channel, map_of((*commit)?)?)));
     let mut scan = Scan {
@@ -113,7 +121,12 @@ pub(super) fn delivered_past(
     }
     let channels = joining.partitions.keys();
     let past = channels.filter_map(|&channel| Some((channel, scan.delivered(joining, channel)?)));
-    Ok(past.collect())
+    // Causes that retention has deleted can't run late.
+    let is_deleted = |(channel, past): &(Channel, Delivered)| {
+        joining.partitions[channel].is_none()
+            && log_of(*channel).is_some_and(|log| past.position().get() < log.start)
+    };
+    Ok(past.filter(|it| !is_deleted(it)).collect())
 }
 
 impl Scan {

@@ -2,5 +2,6 @@
 
 pub(crate) mod changes;
 pub(crate) mod delivered;
+mod lost_shards;
 pub(crate) mod reader;
 mod rebuild;

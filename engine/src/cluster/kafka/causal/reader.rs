@@ -123,6 +123,13 @@ impl GroupSnapshot {
         self.partitions.iter().map(order).collect()
     }
 
+    /// Returns the name of a partition that the group consumes.
+    pub(crate) fn name_of(&self, channel: Channel) -> Option<TopicPartition> {
+        let (name, ..) = self.topics.iter().find(|it| it.1 == channel.topic())?;
+        let number = i32::try_from(channel.partition()).ok()?;
+        Some(TopicPartition::new(Arc::clone(name), number))
+    }
+
     /// Returns the id of a topic that the group consumes.
     pub(crate) fn topic(&self, name: &str) -> Option<TopicId> {
         let mut topics = self.topics.iter();

@@ -1,18 +1,42 @@
 //! Where a causal member starts a partition: no record may run after its effects, or be lost while effects can still come.
 //!
-//! The partition's owner decides, since only it knows the start offset. Meanwhile other members' records wait for its commit.
+//! If the start offset depends on the log, only the partition's owner knows it, and decides. Meanwhile other members' records wait
+//! for its commit.
 
-use keyway_causal::{CausalGate, CausalStop, Channel};
+use std::collections::BTreeMap;
+
+use keyway_causal::{CausalGate, CausalStop, Causes, Channel};
 use keyway_core::Restored;
 
 use super::CausalRequests;
 use crate::api::errors::stop::StopReason;
 use crate::base::runbook;
 use crate::cluster::kafka::causal::delivered::Delivered;
+use crate::cluster::kafka::causal::reader::GroupSnapshot;
 use crate::cluster::kafka::restore::ResolvedStart;
 use crate::kafka::TopicPartition;
 
 impl CausalRequests {
+    /// Stops this member if another one would stop for a joining partition. Otherwise the topic's other partitions would get commits,
+    /// and a rejected deploy would be half applied.
+    pub(super) fn stop_if_join_is_rejected(&self, gate: &mut CausalGate, group: &GroupSnapshot) {
+        if gate.config().skip_joined || group.changes.delivered.is_empty() {
+            return;
+        }
+        let commits = BTreeMap::from_iter(group.subscribed_commits());
+        let mut rejected = Causes::default();
+        for (&channel, &delivered) in &group.changes.delivered {
+            let runs_late = commits.get(&channel).map_or(self.starts_at_earliest, |it| {
+                it.committed < delivered.position().next()
+            });
+            if let Some(partition) = group.name_of(channel).filter(|_| runs_late) {
+                warn_if_inexact(&partition, channel, delivered);
+                rejected.merge(channel, delivered.position());
+            }
+        }
+        gate.join(&rejected);
+    }
+
     /// Returns the start state of a partition. One that joins the group starts after the records whose effects have run.
     ///
     /// # Errors
