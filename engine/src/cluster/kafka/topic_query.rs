@@ -41,6 +41,8 @@ pub(crate) enum TopicQuery {
     Audit {
         subscribed: Vec<Arc<str>>,
         round: u64,
+        /// True if the member has long waited for its coordinator, which may be cut off from the other brokers.
+        is_stalled: bool,
     },
     /// Fetches the retention settings of a topic.
     Retention(Arc<str>),
@@ -170,7 +172,14 @@ impl TopicFetcher {
                     partitions,
                     with_stable,
                 } => Response::LogEndsFetched(self.log_ends(&partitions, &with_stable)),
-                TopicQuery::Audit { subscribed, round } => {
+                TopicQuery::Audit {
+                    subscribed,
+                    round,
+                    is_stalled,
+                } => {
+                    if let Some(topic) = subscribed.first().filter(|_| is_stalled) {
+                        self.group.cross_check_metadata(topic);
+                    }
                     let result = self.audit(&subscribed).unwrap_or_else(|error| {
                         match error.is_transient() {
                             true => AuditResult::Unsettled(error.to_string()),

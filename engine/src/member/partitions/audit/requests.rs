@@ -37,6 +37,7 @@ impl Partitions {
             cluster.topic_query(TopicQuery::Audit {
                 subscribed: self.topics.subscribed().cloned().collect(),
                 round: self.audit.round,
+                is_stalled: matches!(activity, Activity::Unassigned | Activity::LeaseExpired),
             });
         }
     }
