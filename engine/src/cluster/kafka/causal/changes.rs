@@ -126,10 +126,15 @@ pub(crate) fn topic_changes(
         epoch.saturating_sub(1)
     };
     // A canary has added the topic and left, and the other members have not noticed: they have begun no new epoch.
+    // A canary that has removed the topic leaves the same commits, but a member that has read it all along has its own among them.
+    let has_own_commit = described
+        .iter()
+        .any(|(_, it)| it.writer == query.writer && it.topics.digest() == digest);
     let is_abandoned = |topic: TopicId, stored: &GatedTopics| {
         let of_others = described.iter().filter(|(_, it)| it.writer != query.writer);
         let mut lists = of_others.filter_map(|(_, it)| it.topics.full());
         !is_mixed
+            && !has_own_commit
             && !members.contains(&stored.writer)
             && lists.any(|list| !list.contains(&fingerprint_of(&topic)))
     };
@@ -264,7 +269,7 @@ mod tests {
         }
     }
 
-    /// Returns true if a new member with the topics `a` and `q` searches for effects.
+    /// Returns true if the member `this` with the topics `a` and `q` searches for effects.
     fn scans(partitions: Vec<GroupPartition>, members: &'static [&str], log_end: i64) -> bool {
         let group = GroupSnapshot {
             topics: ["a", "q"].map(|it| (Arc::from(it), id(it), 1)).into(),
@@ -273,6 +278,7 @@ mod tests {
         };
         let query = GroupQuery {
             id: Some(1),
+            writer: fingerprint(b"this"),
             ..GroupQuery::default()
         };
         let cluster = Cluster {
@@ -291,6 +297,20 @@ mod tests {
         assert!(!scans(commits(&["a"]), &["canary"], 10));
         assert!(!scans(commits(&["a"]), &["old"], 10));
         assert!(!scans(commits(&["a", "q"]), &[], 10));
+    }
+
+    #[test]
+    fn topic_that_a_canary_removed_does_not_join() {
+        let own = GroupPartition {
+            partition: 1,
+            ..commit("a", "this", &["a", "q"])
+        };
+        let commits = vec![
+            commit("a", "canary", &["a"]),
+            commit("q", "gone", &["a", "q"]),
+            own,
+        ];
+        assert!(!scans(commits, &["this"], 10));
     }
 
     #[test]
