@@ -344,7 +344,7 @@ fn returning_topic_resumes_from_its_holes() {
                 1
             );
         }
-        assert!(!group.has_warned(SKIPS_MORE) && !group.has_warned(MAY_INVERT));
+        assert!(!group.has_warned(SKIPS_MORE) && group.has_warned(MAY_INVERT));
     });
 }
 

@@ -20,6 +20,7 @@ use super::reader::{GroupSnapshot, Scope, name_of};
 use crate::api::errors::group::GroupError;
 use crate::api::hooks::{LogReader, Visited};
 use crate::api::record::Record;
+use crate::base::runbook;
 use crate::kafka::{ClientError, TopicPartition};
 
 /// The delivered past of each joining partition that has one.
@@ -119,6 +120,7 @@ pub(super) fn delivered_past(
             break;
         }
     }
+    scan.warn_of_unchecked_holes(joining, group);
     let channels = joining.partitions.keys();
     let past = channels.filter_map(|&channel| Some((channel, scan.delivered(joining, channel)?)));
     // Causes that retention has deleted can't run late.
@@ -185,6 +187,26 @@ impl Scan {
             }
         }
         Some(())
+    }
+
+    /// A returning partition resumes from its hole map, although a record outside the scan may have been the effect of a hole.
+    fn warn_of_unchecked_holes(&self, joining: &Joining<'_>, group: &GroupSnapshot) {
+        let is_unchecked = |(channel, map): &(&Channel, &HoleMap)| {
+            let delivered = self.delivered(joining, **channel);
+            self.is_partial
+                && map.highest() > map.base().get()
+                && delivered.is_none_or(|it| it.position().next() <= map.base())
+        };
+        let unchecked = self.maps.iter().filter(is_unchecked);
+        for partition in unchecked.filter_map(|(channel, _)| group.name_of(*channel)) {
+            tracing::warn!(
+                topic = &*partition.topic,
+                %partition,
+                runbook = runbook::CAUSAL_DELIVERY,
+                "this partition returns with unfinished records, and only recent records were searched for their effects. If an \
+                 older one was such an effect, its cause now runs after it. To rule that out, start a new group"
+            );
+        }
     }
 
     fn delivered(&self, joining: &Joining<'_>, channel: Channel) -> Option<Delivered> {
