@@ -283,6 +283,13 @@ fn undecodable_metadata_is_an_unreadable_rider() {
     assert!(!is_reported(b"AQ==") && !is_reported(b""));
 
     overwrite(b"not base64!");
+    let idle = counter.member(Fault::None).start();
+    idle.until("a state in place of that metadata", |_| {
+        counter.stored().1 == Rider::Present([0].into())
+    });
+    idle.end();
+
+    overwrite(b"not base64!");
     counter.run_one(counter.stateless()).end();
     assert_eq!(world.committed()[0].metadata, b"", "no marker");
 

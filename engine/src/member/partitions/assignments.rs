@@ -89,6 +89,10 @@ impl Partitions {
         core.set_had_rider(slot, assigned.rider != Rider::None);
         if let Some(state) = state {
             core.attach_state(slot, state);
+            // An idle partition would keep another program's metadata, and report a lost state at each start.
+            if assigned.rider == Rider::Unreadable && assigned.map_discarded {
+                core.rewrite_rider(slot);
+            }
         }
         let fold = self.begin_descriptor(core, slot, &stored, fold);
         self.join_merge(core, slot, partition);
