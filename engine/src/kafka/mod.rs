@@ -76,7 +76,7 @@ pub(crate) use close::{LeaveOutcome, StaticMember};
 #[cfg(feature = "serde")]
 pub(crate) use config::translate_jaas;
 pub use config::{ConfigError, certificates};
-pub(crate) use config::{FETCH_WAIT, VARIABLE, has_variable};
+pub(crate) use config::{FETCH_WAIT, VARIABLE, has_variable, shorten_fetch_wait};
 pub(crate) use config::{
     OffsetResetPolicy, Prefetch, Prepared, check_brokers, check_builder_property,
     checked_properties, configured_duration, fetch_bytes, max_poll_interval, may_create_topics,

@@ -128,13 +128,20 @@ impl KafkaThreads<'_> {
         };
         let topic_queries =
             self.start_thread("keyway-look", move |queries| fetcher.run(queries))?;
-        let preparers = Arc::new(PreparingThreads {
-            client: self.settings.user_client.clone(),
-            tokens: token_source.clone(),
-            responses: self.responses.clone(),
-            threads: Default::default(),
-        });
-        let causal_queries = self.start_causal(token_source.clone(), preparers.clone())?;
+        let log_readers = |client| {
+            Arc::new(PreparingThreads {
+                client,
+                tokens: token_source.clone(),
+                responses: self.responses.clone(),
+                threads: Default::default(),
+            })
+        };
+        let mut client = self.settings.user_client.clone();
+        let preparers = log_readers(client.clone());
+        // The scan for a joining topic reads a little of each partition, one after the other.
+        crate::kafka::shorten_fetch_wait(&mut client);
+        let scans = log_readers(client);
+        let causal_queries = self.start_causal(token_source.clone(), scans)?;
         let writes = self.start_writer()?;
         let sends = Sends::new(
             Producers::new(

@@ -185,12 +185,16 @@ pub(crate) fn reader_config(user: &ClientConfig, fetch_bytes: u64) -> ClientConf
         .set("fetch.message.max.bytes", fetch_bytes.to_string())
         .set("queued.min.messages", "1")
         .set("fetch.min.bytes", "1");
-    // A seek waits for the fetch in flight, so the default is short. But tiered storage before Kafka 3.8 abandons a read after
-    // this wait, so the application's value stays.
-    if FETCH_WAIT.iter().all(|name| user.get(name).is_none()) {
+    shorten_fetch_wait(&mut config);
+    config
+}
+
+/// A seek waits for the fetch in flight, so a reader's default is short. But tiered storage before Kafka 3.8 abandons a read after
+/// this wait, so the application's value stays.
+pub(crate) fn shorten_fetch_wait(config: &mut ClientConfig) {
+    if FETCH_WAIT.iter().all(|name| config.get(name).is_none()) {
         config.set(FETCH_WAIT[0], "10");
     }
-    config
 }
 
 /// Returns the max bytes of one fetch.
