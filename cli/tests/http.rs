@@ -74,6 +74,9 @@ pub(crate) const OK: &str = "200 OK";
 /// Makes a [`Server`] send only the text that follows, and close the connection.
 pub(crate) const CLOSE_AFTER: &str = "close after:";
 
+/// Makes a [`Server`] send only the text that follows, and keep the connection open.
+pub(crate) const RAW: &str = "raw:";
+
 /// A loopback HTTP server. Its callback returns the status code and reason, optionally followed by more header lines.
 pub(crate) struct Server {
     pub(crate) address: String,
@@ -118,6 +121,10 @@ impl Server {
                         requests.lock().unwrap().push(request);
                         if let Some(sent) = status_line.strip_prefix(CLOSE_AFTER) {
                             return stream.get_mut().write_all(sent.as_bytes()).ok();
+                        }
+                        if let Some(sent) = status_line.strip_prefix(RAW) {
+                            stream.get_mut().write_all(sent.as_bytes()).ok()?;
+                            continue;
                         }
                         // 204 has no body (RFC 9110, 15.3.5): one would be parsed as the start of the next response.
                         let body: &[u8] = if status_line.starts_with("204") {
@@ -437,6 +444,11 @@ pub(crate) fn escaped_certificate() -> tempfile::NamedTempFile {
 
 /// Starts a server with the self-signed test certificate.
 pub(crate) fn tls_server() -> Server {
+    tls_server_with(OK.to_owned())
+}
+
+/// Like [`tls_server`], with this response. It closes connections without `close_notify`.
+pub(crate) fn tls_server_with(response: String) -> Server {
     let certificate_chain =
         vec![CertificateDer::from_pem_file(certificate("localhost.pem")).unwrap()];
     let key = PrivatePkcs8KeyDer::from(std::fs::read(certificate("localhost.key")).unwrap());
@@ -449,7 +461,7 @@ pub(crate) fn tls_server() -> Server {
         .unwrap();
     let config = Arc::new(config);
     Server::with_transport(
-        |_| OK.to_owned(),
+        move |_| response.clone(),
         b"body",
         move |stream| {
             let session = ServerConnection::new(Arc::clone(&config)).ok()?;

@@ -29,6 +29,7 @@ mod http_library;
 mod http_outages;
 mod http_server;
 mod http_statuses;
+mod http_streams;
 mod idle;
 mod kafka_options;
 mod key_schemas;

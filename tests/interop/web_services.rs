@@ -1,4 +1,6 @@
-//! Express and Flask services get their JSON with the manual's command line.
+//! Express and Flask services get their JSON with the manual's command line, and Starlette finishes its streamed responses.
+
+use std::collections::BTreeSet;
 
 use keyway_tests::cluster::Cluster;
 use keyway_tests::command::run_json;
@@ -91,4 +93,26 @@ fn express_gets_json() {
 #[test]
 fn flask_gets_json() {
     assert_service_gets_json("flask_service.py");
+}
+
+#[test]
+fn starlette_finishes_streamed_work() {
+    let cluster = Cluster::start();
+    let (topic, group) = (cluster.unique("prompts"), cluster.unique("group"));
+    cluster.create_topic(&topic, 1, &[]);
+    let modes = ["short", "long", "crash", "hang"];
+    cluster.produce(
+        &topic,
+        modes.map(|mode| (None, Some(mode.to_owned()), mode)),
+    );
+    let printed = peers::with_service("starlette_service.py", &[], |url| {
+        let brokers = cluster.bootstrap();
+        let line = format!(
+            "run -b {brokers} -G {group} -t {topic} --handler {url} --handler-timeout 3s --records 4"
+        );
+        let run = run_json(&Vec::from_iter(line.split(' ')));
+        assert_eq!((run.code, &run.json["records"]), (0, &json!(4)), "{run:?}");
+    });
+    let finished = BTreeSet::from_iter(printed.iter().filter_map(Value::as_str));
+    assert_eq!(finished, modes.into());
 }

@@ -47,6 +47,7 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
         ("retry-status", "Statuses that are retried"),
         ("overloaded-status", "Statuses that lower the concurrency"),
         ("reject-status", "Statuses that are not retried"),
+        ("allow-incomplete-body", "Accept a 2xx whose body does not end"),
     ]),
     ("Ordering", &[
         ("ordering", "What runs sequentially"),

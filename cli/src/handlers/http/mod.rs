@@ -1,7 +1,7 @@
 //! `http:URL`: posts each record. The response status determines the record's outcome.
 //!
 //! ```text
-//!   record --> POST, value as body, all else as headers --> status --> done
+//!   record --> POST, value as body, all else as headers --> status --> done     once the body has ended
 //!                                                                      retry    after Retry-After or as --retry says
 //!                                                                      overloaded: fewer calls, and no attempt is used
 //!                                                                      reject   a retry would fail too
@@ -10,6 +10,7 @@
 //! It uses hyper directly: reqwest would add a layer, and ureq needs a thread per call. Certificates come from the system's store,
 //! which has private authorities and does not go stale like a bundled list.
 
+mod body;
 mod headers;
 mod passed;
 mod pool;
@@ -23,13 +24,12 @@ mod unanswered;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::header::LOCATION;
 use hyper::http::response::Parts;
 use hyper::{HeaderMap, Response, StatusCode, Uri};
 use keyway::{BatchOutcome, Failure, Outcome, Record};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 pub(super) use self::passed::HeaderPattern;
 use self::passed::PassedHeaders;
@@ -43,9 +43,6 @@ use super::batch::Batch;
 use super::request::Requests;
 use super::{Concurrency, External, OnSuccess, Settings, tombstones};
 pub(super) use crate::http::client::{MISSING_SCHEME, url};
-
-/// Max bytes of a response body that are drained so that the connection can be reused.
-const MAX_BODY_BYTES: usize = 64 * 1024;
 
 /// Max bytes quoted from an error response. Quoting is opt-in, since a server may echo the record that it rejects.
 const MAX_QUOTED_BYTES: usize = 200;
@@ -114,7 +111,7 @@ impl HttpHandler {
                 ) {
                     self.unanswered.add(records);
                 }
-                let result = self.classify(response, deadline).await;
+                let result = self.classify(records, response, deadline).await;
                 self.pool.release(connection).await;
                 if let Some(limit) = self.concurrency.lowered() {
                     let other_calls = self.concurrency.calls() - 1;
@@ -142,12 +139,19 @@ impl HttpHandler {
 
     async fn classify(
         &self,
+        records: &[Record],
         response: Response<Incoming>,
         deadline: Instant,
     ) -> Result<(), Outcome> {
         let (head, body) = response.into_parts();
-        // The status determines the outcome, so an error while reading the body is ignored.
-        let quoted = drain_body(body, deadline, self.max_quoted_bytes).await;
+        if self.statuses.needs_complete_body(head.status) {
+            let read = body::read_to_end(&head, body, deadline, self.timeout).await;
+            return read.map_err(|error| {
+                self.unanswered.add(records);
+                Outcome::Failed(error.context("http"))
+            });
+        }
+        let quoted = body::drain(body, deadline, self.max_quoted_bytes).await;
         let status = self.statuses.equivalent(head.status);
         if status.is_success() {
             return Ok(());
@@ -223,24 +227,6 @@ fn advice(head: &Parts) -> String {
             format!(" to {url:?} (redirects are not followed: see --handler)")
         }
         _ => String::new(),
-    }
-}
-
-/// Drains a body so that the connection can be reused. Returns its first `max` bytes.
-async fn drain_body(mut body: Incoming, deadline: Instant, max: usize) -> String {
-    let (mut shown, mut read) = (Vec::new(), 0);
-    while read < MAX_BODY_BYTES {
-        let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await else {
-            break;
-        };
-        let data = frame.into_data().unwrap_or_default();
-        read += data.len();
-        let capacity = max - shown.len();
-        shown.extend_from_slice(&data[..data.len().min(capacity)]);
-    }
-    match shown.trim_ascii() {
-        b"" => String::new(),
-        shown => format!(": {:?}", String::from_utf8_lossy(shown)),
     }
 }
 

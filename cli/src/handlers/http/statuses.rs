@@ -33,6 +33,12 @@ pub(crate) struct Statuses {
     /// With http:URL: statuses that reject the record without a retry, besides the remaining 4xx
     #[arg(long, value_name = "STATUS,..", value_delimiter = ',', value_parser = StatusPattern::parse)]
     reject_status: Vec<StatusPattern>,
+
+    /// With http:URL: a 2xx completes the record even if its body is truncated or never ends
+    ///
+    /// The body is read up to 64 KiB or --handler-timeout. A server that does its work while it streams can lose records.
+    #[arg(long)]
+    allow_incomplete_body: bool,
 }
 
 impl Statuses {
@@ -62,6 +68,11 @@ impl Statuses {
             }
         }
         Ok(())
+    }
+
+    /// Returns true if this status completes the record only once the body has ended.
+    pub(super) fn needs_complete_body(&self, status: StatusCode) -> bool {
+        status.is_success() && self.equivalent(status).is_success() && !self.allow_incomplete_body
     }
 
     /// Returns a status that means by default what the options make this one mean.

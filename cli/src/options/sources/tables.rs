@@ -33,6 +33,7 @@ const OPTIONS: &[(&str, &str, &str)] = &[
     ("handler.retry-status", "retry-status", ""),
     ("handler.overloaded-status", "overloaded-status", ""),
     ("handler.reject-status", "reject-status", ""),
+    ("handler.allow-incomplete-body", "allow-incomplete-body", ""),
     ("dead-letters.topic", "dead-letter", ""),
     ("dead-letters.at-most", "max-dead-letters", ""),
     ("dead-letters.in-a-row", "max-dead-letters-in-a-row", ""),
