@@ -1,16 +1,21 @@
-//! The connections of `--handler http:URL`: stale ones, resends, and TLS.
+//! The connections of `--handler http:URL`: stale ones, resends, bad replicas, and TLS.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Barrier};
+use std::time::Instant;
 
 use crate::common::server::ServerProcess;
-use crate::common::{Run, failure_reasons, keyway, poll_until, run_stderr, unresponsive_port};
-use crate::http::{CLOSE_AFTER, OK, Request, Server, certificate, tls_server};
+use crate::common::{
+    Run, count_events, failure_reasons, keyway, poll_until, run_stderr, unresponsive_port,
+};
+use crate::http::{CLOSE_AFTER, OK, RAW, Request, Server, certificate, tls_server};
 
 thread_local! {
     /// The requests on this connection. The server has a thread for each.
     static REQUESTS: Cell<usize> = const { Cell::new(0) };
+    /// The replica that a load balancer has picked for this connection.
+    static REPLICA: OnceCell<usize> = const { OnceCell::new() };
 }
 
 fn is_reused() -> bool {
@@ -95,11 +100,69 @@ fn no_resend_after_a_timeout() {
 }
 
 #[test]
-fn retry_after_a_bad_gateway_uses_a_new_connection() {
-    for (status, connections) in [("502 Bad Gateway", 4), ("500 Internal Server Error", 1)] {
+fn retry_uses_a_new_connection() {
+    for status in ["502 Bad Gateway", "500 Internal Server Error"] {
         let server = failing_second_record(move || status.to_owned());
         assert_eq!(attempts(&server, ""), [1, 2, 3, 4]);
-        assert_eq!(server.connections.load(Ordering::Relaxed), connections);
+        assert_eq!(server.connections.load(Ordering::Relaxed), 4);
+    }
+}
+
+#[test]
+fn overload_and_rejection_keep_the_connection() {
+    let calls = AtomicUsize::new(0);
+    let server = Server::start(move |_| match calls.fetch_add(1, Ordering::Relaxed) {
+        0 => "429 Too Many Requests".to_owned(),
+        _ => "422 Unprocessable Entity".to_owned(),
+    });
+    server
+        .run("--generate 3,1,1 --records 3 --dead-letter dead")
+        .success();
+    assert_eq!(server.connections.load(Ordering::Relaxed), 1);
+}
+
+#[test]
+fn bad_replica_costs_no_record() {
+    let runs = [
+        "--generate 40,1,1",
+        "--generate 40,40,1 --concurrency 1",
+        "--generate 40,40,1 --concurrency 8",
+        "--generate 40,40,1 --concurrency 2 --batch 4",
+    ];
+    let runs = runs.map(|traffic| {
+        let connections = AtomicUsize::new(0);
+        let server = Server::start(move |_| {
+            let round_robin = || connections.fetch_add(1, Ordering::Relaxed) % 4;
+            match REPLICA.with(|replica| *replica.get_or_init(round_robin)) {
+                0 => "500 Internal Server Error".to_owned(),
+                _ => OK.to_owned(),
+            }
+        });
+        server.run(&format!(
+            "{traffic} --records 40 --retry 1ms,1,1ms,5 --dead-letter dead"
+        ))
+    });
+    for run in runs {
+        let (_, events) = run.success();
+        assert_eq!(count_events(&events, "done"), 40);
+        assert!(count_events(&events, "start") > 40);
+    }
+}
+
+#[test]
+fn outage_opens_few_connections() {
+    for status in ["500 Internal Server Error", "502 Bad Gateway"] {
+        let server =
+            Server::start(move |_| format!("{RAW}HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n"));
+        let started = Instant::now();
+        server.run("--concurrency 4 --generate 50,50,1 --records 50 --retry 1ms,1,1ms,10 --dead-letter dead").success();
+        assert_eq!(server.requests().len(), 500);
+        let periods = 1.0 + started.elapsed().as_secs_f64() / 30.0;
+        let connections = server.connections.load(Ordering::Relaxed);
+        assert!(
+            connections as f64 <= (30.0 + 4.0) * periods,
+            "{status}: {connections}"
+        );
     }
 }
 

@@ -9,6 +9,7 @@ mod http;
 mod json;
 mod key_schemas;
 mod request;
+mod token_bucket;
 mod tombstones;
 
 use std::fmt;
@@ -445,6 +446,15 @@ impl Bernoulli {
         // Takes the 53 bits that a float can represent exactly, as a number from 0 to below 1.
         ((mixed >> 11) as f64) / ((1_u64 << 53) as f64) < self.probability
     }
+}
+
+/// Returns true for a failure that a broken child or replica could have caused. Overload, a postponement and a rejection are
+/// deliberate responses.
+fn is_retryable_failure(outcome: &Outcome) -> bool {
+    matches!(
+        outcome,
+        Outcome::Failed(_) | Outcome::Retry { .. } | Outcome::RetryAfter(..)
+    )
 }
 
 /// Returns the error of a call that has outlasted `--handler-timeout`.

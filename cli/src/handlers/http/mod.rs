@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 pub(super) use self::passed::HeaderPattern;
 use self::passed::PassedHeaders;
-use self::pool::{Pool, PostError};
+use self::pool::{Pool, PostError, Resend};
 pub(crate) use self::statuses::Statuses;
 use self::template::ExtraHeaders;
 pub(super) use self::template::HeaderTemplate;
@@ -41,7 +41,7 @@ pub(crate) use self::tls::TlsOptions;
 use self::unanswered::Unanswered;
 use super::batch::Batch;
 use super::request::Requests;
-use super::{Concurrency, External, OnSuccess, Settings, tombstones};
+use super::{Concurrency, External, OnSuccess, Settings, is_retryable_failure, tombstones};
 pub(super) use crate::http::client::{MISSING_SCHEME, url};
 
 /// Max bytes quoted from an error response. Quoting is opt-in, since a server may echo the record that it rejects.
@@ -67,7 +67,12 @@ impl HttpHandler {
         settings.statuses.check()?;
         let connector = settings.tls.connector(&url)?;
         Ok(Self {
-            pool: Pool::new(url, connector, settings.handler_timeout)?,
+            pool: Pool::new(
+                url,
+                connector,
+                settings.handler_timeout,
+                Arc::clone(settings.concurrency),
+            )?,
             concurrency: Arc::clone(settings.concurrency),
             unanswered: Unanswered::default(),
             timeout: settings.handler_timeout,
@@ -98,10 +103,12 @@ impl HttpHandler {
         let deadline = Instant::now() + self.timeout;
         let _call = self.concurrency.enter();
         let was_unanswered = self.unanswered.take(records);
-        let posted = match was_unanswered {
-            true => self.pool.post_once(headers, body.into(), deadline).await,
-            false => self.pool.post(headers, body.into(), deadline).await,
+        let resend = if was_unanswered {
+            Resend::Never
+        } else {
+            Resend::Once
         };
+        let posted = self.pool.post(headers, body.into(), deadline, resend).await;
         let (unavailable, error) = match posted {
             Ok((response, connection)) => {
                 // These come from a proxy whose upstream did not respond.
@@ -112,7 +119,8 @@ impl HttpHandler {
                     self.unanswered.add(records);
                 }
                 let result = self.classify(records, response, deadline).await;
-                self.pool.release(connection).await;
+                let has_failed = result.as_ref().is_err_and(is_retryable_failure);
+                self.pool.release(connection, has_failed).await;
                 if let Some(limit) = self.concurrency.lowered() {
                     let other_calls = self.concurrency.calls() - 1;
                     self.pool.shrink_to(limit.saturating_sub(other_calls));

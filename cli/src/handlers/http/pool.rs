@@ -1,6 +1,10 @@
 //! The connection pool of `http:URL`. Unlike hyper-util's, it limits a connection's age, and knows whether a failed
 //! request was on a reused connection.
+//!
+//! Behind a TCP load balancer, a connection stays with its replica. One to a replica that fails fast is always idle, and would get
+//! most calls. So a failure closes its connection, at a limited rate.
 
+use std::collections::VecDeque;
 use std::error::Error;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,12 +23,19 @@ use tokio_util::io::InspectReader;
 use tower::ServiceExt;
 
 use crate::handlers::exhaustion::{Exhaustion, errno};
-use crate::handlers::timeout_error;
+use crate::handlers::token_bucket::TokenBucket;
+use crate::handlers::{Concurrency, timeout_error};
 use crate::http::client::{Connector, format_error_chain, is_https};
 
 /// A connection takes requests for a random time in this range. A TCP load balancer picks a replica for each connection,
 /// so new replicas get nothing until connections are replaced.
 const MAX_AGE_MILLIS: Range<u64> = 30_000..60_000;
+
+/// In this period, failures may close one connection for each concurrent call. That is about as many as their age closes.
+const CLOSE_PERIOD: Duration = Duration::from_millis(MAX_AGE_MILLIS.start);
+
+/// With a low concurrency it is one a second, so that each retry of a record can reach another replica.
+const MIN_CLOSES_PER_PERIOD: u32 = 30;
 
 /// How long a connection may take to become idle after its response. It doesn't if the server has not read the request.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -37,8 +48,17 @@ pub(super) struct Pool {
     target: Uri,
     host: HeaderValue,
     request_timeout: Duration,
-    /// The most recently used one is last.
-    idle: Mutex<Vec<Connection>>,
+    concurrency: Arc<Concurrency>,
+    closes: Mutex<TokenBucket>,
+    /// Calls take the last one, which is the most recently used. Those whose call has failed are at the front.
+    idle: Mutex<VecDeque<Connection>>,
+}
+
+/// Whether a request is sent again after a reused connection has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Resend {
+    Once,
+    Never,
 }
 
 #[derive(Debug)]
@@ -91,6 +111,7 @@ impl Pool {
         url: Uri,
         connector: Connector,
         request_timeout: Duration,
+        concurrency: Arc<Concurrency>,
     ) -> Result<Self, String> {
         let host = url.host().unwrap_or_default();
         let default_port = if is_https(&url) { 443 } else { 80 };
@@ -106,20 +127,27 @@ impl Pool {
             host: host.parse().map_err(|_| "the URL's host is not valid")?,
             url,
             request_timeout,
+            concurrency,
+            closes: Mutex::default(),
             idle: Mutex::default(),
         })
     }
 
     /// Posts on an idle connection if there is one. If that fails before any byte of a response, the server has closed it
-    /// or was replaced, and the other idle ones are no better. They are dropped, and the request is resent on a new one.
+    /// or was replaced, and the other idle ones are no better. They are dropped, and the request may be resent on a new one.
     pub(super) async fn post(
         &self,
         headers: HeaderMap,
         body: Bytes,
         deadline: Instant,
+        resend: Resend,
     ) -> Result<(Response<Incoming>, Connection), PostError> {
         let mut was_sent = false;
-        if let Some(mut connection) = self.take_idle() {
+        // Without a resend, a stale connection would fail the attempt, so a new one takes its place.
+        let reused = self
+            .take_idle()
+            .filter(|_| resend == Resend::Once || !self.may_close(Instant::now()));
+        if let Some(mut connection) = reused {
             // The first request may have crashed the server.
             was_sent = true;
             let request = self.request(headers.clone(), body.clone());
@@ -127,31 +155,14 @@ impl Pool {
             match sent.map_err(|_| PostError::Failed(self.timeout_error()))? {
                 Ok(response) => return Ok((response, connection)),
                 Err(error) if connection.has_response.load(Ordering::Relaxed) => return Err(error),
-                Err(_) => self.idle().clear(),
+                Err(error) => {
+                    self.idle().clear();
+                    if resend == Resend::Never {
+                        return Err(error);
+                    }
+                }
             }
         }
-        self.post_on_new(headers, body, deadline, was_sent).await
-    }
-
-    /// Posts on a new connection, and never resends.
-    pub(super) async fn post_once(
-        &self,
-        headers: HeaderMap,
-        body: Bytes,
-        deadline: Instant,
-    ) -> Result<(Response<Incoming>, Connection), PostError> {
-        self.post_on_new(headers, body, deadline, false).await
-    }
-
-    async fn post_on_new(
-        &self,
-        headers: HeaderMap,
-        body: Bytes,
-        deadline: Instant,
-        was_sent: bool,
-    ) -> Result<(Response<Incoming>, Connection), PostError> {
-        // The new one replaces an idle one, so that there are never more connections than concurrent calls.
-        drop(self.take_idle());
         let connected = timeout_at(deadline, self.connect()).await;
         let mut connection = connected
             .unwrap_or_else(|_| Err(PostError::NotConnected(self.timeout_error())))
@@ -166,10 +177,25 @@ impl Pool {
     }
 
     /// Returns a connection to the pool, after its response has been read.
-    pub(super) async fn release(&self, mut connection: Connection) {
+    pub(super) async fn release(&self, mut connection: Connection, has_failed: bool) {
         if let Ok(Ok(())) = timeout(RELEASE_TIMEOUT, connection.sender.ready()).await {
-            self.idle().push(connection);
+            self.put_idle(connection, has_failed, Instant::now());
         }
+    }
+
+    fn put_idle(&self, connection: Connection, has_failed: bool, now: Instant) {
+        if !has_failed {
+            self.idle().push_back(connection);
+        } else if !self.may_close(now) {
+            self.idle().push_front(connection);
+        }
+    }
+
+    /// Returns true if a usable connection may be closed because of a failure, and counts that.
+    fn may_close(&self, now: Instant) -> bool {
+        let max = self.concurrency.configured().max(MIN_CLOSES_PER_PERIOD);
+        let mut closes = self.closes.lock().unwrap_or_else(PoisonError::into_inner);
+        closes.take(max, CLOSE_PERIOD, now.into_std())
     }
 
     /// Closes the least recently used idle connections beyond `max`.
@@ -179,13 +205,13 @@ impl Pool {
         idle.drain(..extra);
     }
 
-    fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
+    fn idle(&self) -> MutexGuard<'_, VecDeque<Connection>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn take_idle(&self) -> Option<Connection> {
         let (mut idle, now) = (self.idle(), Instant::now());
-        std::iter::from_fn(|| idle.pop())
+        std::iter::from_fn(|| idle.pop_back())
             .find(|connection| now < connection.expires_at && !connection.sender.is_closed())
     }
 
@@ -257,7 +283,13 @@ mod tests {
             [""; 3],
         )
         .unwrap();
-        Pool::new(url, connector, Duration::from_secs(30)).unwrap()
+        Pool::new(
+            url,
+            connector,
+            Duration::from_secs(30),
+            Arc::new(Concurrency::new(1)),
+        )
+        .unwrap()
     }
 
     #[test]
@@ -280,6 +312,38 @@ mod tests {
         }
     }
 
+    #[test]
+    fn outage_closes_few_connections() {
+        for (concurrency, expected) in [(1, 330), (16, 330), (1_000, 11_000)] {
+            let (mut pool, start) = (pool("http://h"), Instant::now());
+            pool.concurrency = Arc::new(Concurrency::new(concurrency));
+            // A failure each millisecond for five minutes. The healthy day between two outages saves nothing up.
+            for start in [start, start + Duration::from_secs(86_400)] {
+                let failures = (0..=300_000).map(|millis| start + Duration::from_millis(millis));
+                assert_eq!(
+                    failures.filter(|now| pool.may_close(*now)).count(),
+                    expected
+                );
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn failed_connection_that_stays_open_is_used_last() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let pool = pool(&format!("http://{}", listener.local_addr().unwrap()));
+        let now = Instant::now();
+        assert!((0..MIN_CLOSES_PER_PERIOD).all(|_| pool.may_close(now)));
+        let (good, bad) = (pool.connect().await.unwrap(), pool.connect().await.unwrap());
+        let expected = [good.expires_at, bad.expires_at];
+        pool.put_idle(good, false, now);
+        pool.put_idle(bad, true, now);
+        assert_eq!(
+            [(); 2].map(|()| pool.take_idle().unwrap().expires_at),
+            expected
+        );
+    }
+
     #[tokio::test]
     async fn connections_expire_at_different_times() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -290,10 +354,10 @@ mod tests {
             assert!(connection.expires_at >= start + Duration::from_secs(30));
             assert!(connection.expires_at <= Instant::now() + Duration::from_secs(60));
             seconds.insert((connection.expires_at - start).as_secs());
-            pool.idle().push(connection);
+            pool.idle().push_back(connection);
             connection = pool.take_idle().unwrap();
             connection.expires_at = start;
-            pool.idle().push(connection);
+            pool.idle().push_back(connection);
             assert!(pool.take_idle().is_none());
         }
         assert!(seconds.len() > 5, "{seconds:?}");
