@@ -8,6 +8,7 @@ mod exhaustion;
 mod http;
 mod json;
 mod key_schemas;
+mod record_map;
 mod request;
 mod token_bucket;
 mod tombstones;
