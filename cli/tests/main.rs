@@ -8,6 +8,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod batches;
+mod broken_child;
 mod causes;
 mod common;
 mod config;

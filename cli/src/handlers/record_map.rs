@@ -34,6 +34,10 @@ impl<V> RecordMap<V> {
         self.current.insert(id, value);
     }
 
+    pub(super) fn get(&self, id: RecordId) -> Option<&V> {
+        self.current.get(&id).or_else(|| self.previous.get(&id))
+    }
+
     pub(super) fn remove(&mut self, id: RecordId) -> Option<V> {
         let older = self.previous.remove(&id);
         self.current.remove(&id).or(older)

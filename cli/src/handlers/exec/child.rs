@@ -16,6 +16,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufR
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use super::audit::Audits;
+use super::balancer::Streak;
 use crate::handlers::exhaustion::Exhaustion;
 use crate::output::stderr::PIPE_BYTES;
 
@@ -32,6 +33,7 @@ pub(super) struct ChildProcess {
     /// True once one of the child's responses has included an offset.
     pub(super) sends_offsets: bool,
     pub(super) audit: Audits,
+    pub(super) streak: Option<Streak>,
     /// The number of bytes that the child has written outside of its responses.
     extra_bytes: u64,
     /// The trailing extra bytes that don't form a complete line yet.
@@ -122,6 +124,7 @@ impl ChildProcess {
             group: Arc::new(ProcessGroup { child }),
             sends_offsets: false,
             audit: Audits::default(),
+            streak: None,
             extra_bytes: 0,
             partial_line: Vec::new(),
         })

@@ -1,6 +1,6 @@
 //! `exec:CMD`: child processes handle the records. Each reads a record as one line and responds with one line.
 //!
-//! There is one *slot* per concurrent call. A call takes a slot, and with it the slot's child:
+//! There is one *slot* per concurrent call. A call takes the slot that `balancer` chooses, and with it the slot's child:
 //!
 //! ```text
 //!   call --> slot { child, failures } --line--> sh -c CMD --line--> response --> slot is free again
@@ -14,6 +14,7 @@
 //! If a call is cancelled, its slot is dropped and the child is killed.
 
 mod audit;
+mod balancer;
 mod child;
 mod line;
 
@@ -30,11 +31,13 @@ use tokio::sync::watch;
 
 use super::batch::Batch;
 use super::exhaustion::Exhaustion;
+use super::record_map::RecordId;
 use super::request::Requests;
 use super::{Concurrency, External, OnSuccess, Settings, json, tombstones};
 use crate::output::error::FatalError;
 use crate::output::stderr::Relay;
 use audit::OutcomeClass;
+use balancer::{Balancer, Choice, Load};
 use child::{ChildError, ChildProcess, NoResponse, ProcessGroup};
 use line::RequestId;
 
@@ -64,6 +67,8 @@ pub(crate) struct ChildPool {
     /// Worker slots that no call is using. Those with a running child are at the back, with the most recently used
     /// last.
     free_slots: Mutex<VecDeque<WorkerSlot>>,
+    /// Locked after `free_slots`.
+    balancer: Mutex<Balancer>,
     /// Children beyond a lowered concurrency, whose stdin is closed, with the time at which they are killed.
     exiting: Mutex<Vec<(ChildProcess, Instant)>>,
     live: Mutex<LiveChildren>,
@@ -120,6 +125,7 @@ impl ChildPool {
             requests: Requests::new(settings),
             is_batch: settings.batch.is_some(),
             free_slots: Mutex::default(),
+            balancer: Mutex::default(),
             exiting: Mutex::default(),
             live: Mutex::default(),
             concurrency: Arc::clone(settings.concurrency),
@@ -184,11 +190,11 @@ impl ChildPool {
         }
     }
 
-    /// Audits the remaining output of a child that has written an unexpected line. Its real response to the last record
-    /// may still arrive, and gets the usual timeout.
-    async fn retire_child(&self, mut child: ChildProcess) {
+    /// Closes a child's stdin, and audits its remaining output until it exits or is killed after `timeout`. After an unexpected
+    /// line, its real response to the last record may still arrive.
+    async fn retire_child(&self, mut child: ChildProcess, timeout: Duration) {
         child.close_stdin();
-        let deadline = Instant::now() + self.timeout;
+        let deadline = Instant::now() + timeout;
         while child.audit.has_accepted() {
             let is_over =
                 child.group.has_exited() || child.is_flooding() || Instant::now() >= deadline;
@@ -231,8 +237,20 @@ impl ChildPool {
     ) -> Result<Vec<Outcome>, CallFailure> {
         request.push(b'\n');
         let _call = self.concurrency.enter();
-        let mut slot = lock(&self.free_slots).pop_back().unwrap_or_default();
+        let ids = Vec::from_iter(records.iter().copied().map(RecordId::of));
+        let (mut slot, choice) = self.take_slot(&ids);
+        if let Choice::Replace(_) = choice {
+            self.replace_child(&mut slot, "no working child is free")
+                .await;
+        }
         let result = slot.send_request(self, records, &request).await;
+        if self.record_result(&mut slot, &ids, &result) {
+            self.replace_child(
+                &mut slot,
+                "a record that it failed has succeeded on another",
+            )
+            .await;
+        }
         let mut free_slots = lock(&self.free_slots);
         match slot.child {
             Some(_) => free_slots.push_back(slot),
@@ -241,6 +259,62 @@ impl ChildPool {
             None => free_slots.push_front(slot),
         }
         result.map_err(|failure| self.check_contradiction().err().unwrap_or(failure))
+    }
+
+    fn take_slot(&self, records: &[RecordId]) -> (WorkerSlot, Choice) {
+        let mut free_slots = lock(&self.free_slots);
+        let slots = free_slots.iter_mut().enumerate();
+        let idle =
+            slots.filter_map(|(index, slot)| Some((index, slot.child.as_mut()?.streak.as_mut())));
+        let choice = lock(&self.balancer).choose(idle, records, self.load(), Instant::now());
+        let index = match choice {
+            Choice::Use(index) | Choice::Replace(index) => Some(index),
+            Choice::Start => free_slots.iter().rposition(|slot| slot.child.is_none()),
+        };
+        let slot = index.and_then(|index| free_slots.remove(index));
+        (slot.unwrap_or_default(), choice)
+    }
+
+    /// Reports a call to the balancer. Returns true if the slot's child is to be replaced.
+    fn record_result(
+        &self,
+        slot: &mut WorkerSlot,
+        records: &[RecordId],
+        result: &Result<Vec<Outcome>, CallFailure>,
+    ) -> bool {
+        let mut balancer = lock(&self.balancer);
+        let (Some(child), Ok(outcomes)) = (&mut slot.child, result) else {
+            balancer.record_without_streak(records);
+            return false;
+        };
+        balancer.record(
+            &mut child.streak,
+            records,
+            outcomes,
+            self.load(),
+            Instant::now(),
+        )
+    }
+
+    fn load(&self) -> Load {
+        Load {
+            calls: self.concurrency.calls(),
+            concurrency: self.concurrency.applied(),
+        }
+    }
+
+    /// Ends a child that keeps failing. Its successor starts only afterwards, since it may need the same lock, port or memory.
+    async fn replace_child(&self, slot: &mut WorkerSlot, reason: &str) {
+        let Some(child) = slot.child.take_if(|_| !*self.shutting_down.borrow()) else {
+            return;
+        };
+        tracing::warn!(
+            runbook = crate::output::log::SETTINGS,
+            "exec: replacing a child that keeps failing: {reason}"
+        );
+        self.retire_child(child, SHUTDOWN_TIMEOUT).await;
+        // As after a backoff, the call then checks whether its records were cancelled meanwhile.
+        slot.not_before = Some(Instant::now());
     }
 
     /// Reads a child's response, which takes effect only if all of it is valid.
@@ -467,7 +541,7 @@ impl WorkerSlot {
                 Ok(Ok(response)) => {
                     let outcome = children.outcomes(&response, records, child);
                     if let Some(child) = self.child.take_if(|_| outcome.is_err()) {
-                        children.retire_child(child).await;
+                        children.retire_child(child, children.timeout).await;
                     }
                     outcome.map_err(Reason::from)
                 }
@@ -520,7 +594,7 @@ impl WorkerSlot {
                 "exec: a child wrote more than one line for a record and is replaced: its next line would be \
                  mistaken for the response to the next record"
             );
-            children.retire_child(child).await;
+            children.retire_child(child, children.timeout).await;
             self.fail();
         }
     }

@@ -1,0 +1,288 @@
+//! Chooses the child for each call, and finds children that are broken but keep responding. It has no I/O and no clock.
+//!
+//! A broken child, a bad record and an outage give the same errors, and a restart may cost a child expensive state. So a child that has
+//! failed is only used last, until there is evidence against it:
+//!
+//! ```text
+//!   healthy --fails--> failing --a record that it failed succeeds on another--> on trial --fails 3 more calls--> replaced
+//!      ^------------------'-------------------- succeeds ---------------------------'
+//! ```
+//!
+//! There is no evidence without a working child, as with a concurrency of 1. Then a *speculative start* tests whether a new child helps.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use keyway::Outcome;
+
+use crate::handlers::is_retryable_failure;
+use crate::handlers::record_map::{RecordId, RecordMap};
+use crate::handlers::token_bucket::TokenBucket;
+
+/// After an outage, too, records succeed on another child than the one that failed them. So a child has to fail this many further calls.
+const TRIAL_CALLS: u32 = 3;
+
+/// In this period, evidence may replace one child for each concurrent call. A flaky dependency gives false evidence now and then.
+const REPLACEMENT_PERIOD: Duration = Duration::from_secs(300);
+const MIN_REPLACEMENTS_PER_PERIOD: u32 = 4;
+
+/// A circuit breaker's probes may all be different records. So a streak this long allows a speculative start without a repeated failure.
+const LONG_STREAK_CALLS: u32 = 10;
+const LONG_STREAK_TIME: Duration = Duration::from_secs(3);
+
+/// The backoff after a speculative start that has not helped. It grows, since each bad record on a quiet topic looks like a broken child.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(60);
+const BACKOFF_FACTOR: u32 = 4;
+const MAX_BACKOFF: Duration = Duration::from_secs(3_600);
+
+/// A child's failed calls since its last success.
+#[derive(Debug)]
+pub(super) struct Streak {
+    evidence: Evidence,
+    first_at: Instant,
+    last_at: Instant,
+    calls: u32,
+    /// The calls in which a record failed for the first time.
+    calls_with_new_records: u32,
+    /// The calls since there is evidence.
+    trial_calls: u32,
+    /// True once a record has failed twice.
+    has_repeat: bool,
+    /// True once another child was started to take the retries.
+    has_spare: bool,
+}
+
+impl Streak {
+    fn new(now: Instant) -> Self {
+        Self {
+            evidence: Evidence::default(),
+            first_at: now,
+            last_at: now,
+            calls: 0,
+            calls_with_new_records: 0,
+            trial_calls: 0,
+            has_repeat: false,
+            has_spare: false,
+        }
+    }
+
+    /// Returns true if the child should get a new record. A child that is rarely needed may see nothing but the retries of bad records,
+    /// so it also gets one then, which can end its streak.
+    fn needs_trial(&self) -> bool {
+        match self.evidence.is_set() {
+            true => self.trial_calls < TRIAL_CALLS,
+            false => self.calls > 1 && !self.has_several_new_records(),
+        }
+    }
+
+    fn has_several_new_records(&self) -> bool {
+        self.calls_with_new_records > 1
+    }
+
+    fn is_long(&self) -> bool {
+        self.calls >= LONG_STREAK_CALLS && self.last_at - self.first_at >= LONG_STREAK_TIME
+    }
+}
+
+/// A flag that a streak shares with its records. It is set when one of them succeeds. Relaxed: the balancer's lock orders all accesses.
+#[derive(Clone, Debug, Default)]
+struct Evidence(Arc<AtomicBool>);
+
+impl Evidence {
+    fn set(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn belongs_to(&self, streak: &Streak) -> bool {
+        Arc::ptr_eq(&self.0, &streak.evidence.0)
+    }
+}
+
+/// The child that gets a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Choice {
+    /// The idle child at this index.
+    Use(usize),
+    /// A new child, in place of the one at this index.
+    Replace(usize),
+    /// An additional child.
+    Start,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Load {
+    /// The calls in flight, including the current one.
+    pub(super) calls: usize,
+    pub(super) concurrency: u32,
+}
+
+#[derive(Debug)]
+struct SpeculativeStart {
+    at: Instant,
+    backoff: Duration,
+    /// That of the streak which caused the start.
+    evidence: Evidence,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Balancer {
+    /// The streak in which each record last failed. An attempt number can't identify a retry, since not all failures count.
+    failed: RecordMap<Evidence>,
+    replacements: TokenBucket,
+    last_start: Option<SpeculativeStart>,
+    retry_succeeded_at: Option<Instant>,
+}
+
+impl Balancer {
+    /// Chooses the child for these records. `idle` has the index and streak of each idle child, the least recently used first.
+    pub(super) fn choose<'s>(
+        &mut self,
+        idle: impl Iterator<Item = (usize, Option<&'s mut Streak>)>,
+        records: &[RecordId],
+        load: Load,
+        now: Instant,
+    ) -> Choice {
+        let failures = Vec::from_iter(records.iter().filter_map(|id| self.failed.get(*id)));
+        let (mut healthy, mut failing) = (None, Vec::new());
+        for (index, streak) in idle {
+            match streak {
+                None => healthy = Some(index),
+                // A trial may cost an attempt, so it takes records that have used none.
+                Some(streak) if streak.needs_trial() && failures.is_empty() => {
+                    return Choice::Use(index);
+                }
+                Some(streak) => {
+                    let failed_here = failures.iter().any(|failure| failure.belongs_to(streak));
+                    failing.push((index, streak, failed_here));
+                }
+            }
+        }
+        if let Some(index) = healthy {
+            return Choice::Use(index);
+        }
+        let is_alone = failing.len() == 1;
+        let has_capacity = failing.len() + load.calls <= load.concurrency as usize;
+        let Some((index, streak, failed_here)) = failing
+            .into_iter()
+            .min_by_key(|(.., failed_here)| *failed_here)
+        else {
+            return Choice::Start;
+        };
+        // Light traffic has needed only one child, so its retries get a second. With more, an outage would start all of them.
+        if is_alone && has_capacity && !streak.has_spare && (failed_here || streak.calls > 1) {
+            streak.has_spare = true;
+            return Choice::Start;
+        }
+        let looks_broken = (failed_here && streak.has_repeat) || streak.is_long();
+        // After an outage every child has a long streak, until its next call.
+        let may_have_recovered =
+            streak.trial_calls == 0 && self.retry_succeeded_at > Some(streak.last_at);
+        match looks_broken && !may_have_recovered && self.may_speculate(streak, load, now) {
+            // If several children fail, an outage is likelier, so they keep their state.
+            true if has_capacity && !is_alone => Choice::Start,
+            true => Choice::Replace(index),
+            false => Choice::Use(index),
+        }
+    }
+
+    /// Records the outcomes of a call in its child's streak. Returns true if the child is to be replaced.
+    pub(super) fn record(
+        &mut self,
+        streak: &mut Option<Streak>,
+        records: &[RecordId],
+        outcomes: &[Outcome],
+        load: Load,
+        now: Instant,
+    ) -> bool {
+        let (mut has_succeeded, mut failed) = (false, Vec::new());
+        for (id, outcome) in records.iter().zip(outcomes) {
+            if matches!(outcome, Outcome::Done | Outcome::Send(_)) {
+                has_succeeded = true;
+                if let Some(evidence) = self.failed.remove(*id) {
+                    evidence.set();
+                    self.retry_succeeded_at = Some(now);
+                }
+            } else if is_retryable_failure(outcome) {
+                failed.push(*id);
+            }
+        }
+        if has_succeeded {
+            *streak = None;
+        }
+        if has_succeeded || failed.is_empty() {
+            self.record_without_streak(&failed);
+            return false;
+        }
+        let streak = streak.get_or_insert_with(|| Streak::new(now));
+        self.extend(streak, &failed, now);
+        streak.trial_calls >= TRIAL_CALLS && self.may_replace(load, now)
+    }
+
+    /// Records failures that count against no child, because it has ended or has handled the rest of the batch.
+    pub(super) fn record_without_streak(&mut self, failed: &[RecordId]) {
+        for id in failed {
+            self.failed.insert(*id, Evidence::default());
+        }
+    }
+
+    fn extend(&mut self, streak: &mut Streak, failed: &[RecordId], now: Instant) {
+        let mut has_new_record = false;
+        for id in failed {
+            match self.failed.get(*id) {
+                Some(failure) => streak.has_repeat |= failure.belongs_to(streak),
+                None => has_new_record = true,
+            }
+            self.failed.insert(*id, streak.evidence.clone());
+        }
+        streak.last_at = now;
+        streak.calls = streak.calls.saturating_add(1);
+        streak.calls_with_new_records = streak
+            .calls_with_new_records
+            .saturating_add(has_new_record.into());
+        streak.trial_calls = streak
+            .trial_calls
+            .saturating_add(streak.evidence.is_set().into());
+    }
+
+    fn may_replace(&mut self, load: Load, now: Instant) -> bool {
+        let max = load.concurrency.max(MIN_REPLACEMENTS_PER_PERIOD);
+        self.replacements.take(max, REPLACEMENT_PERIOD, now)
+    }
+
+    /// Returns true if a speculative start is due, and counts it.
+    fn may_speculate(&mut self, streak: &Streak, load: Load, now: Instant) -> bool {
+        // If the last one has helped, it counts as a replacement on evidence instead.
+        let has_helped = self
+            .last_start
+            .as_ref()
+            .is_some_and(|last| last.evidence.is_set());
+        if has_helped && self.may_replace(load, now) {
+            self.last_start = None;
+        }
+        let backoff = match &self.last_start {
+            None => INITIAL_BACKOFF,
+            Some(last) if now >= last.at + last.backoff => {
+                MAX_BACKOFF.min(last.backoff * BACKOFF_FACTOR)
+            }
+            // One bad record can't explain this streak.
+            Some(last) if streak.has_several_new_records() && now >= last.at + INITIAL_BACKOFF => {
+                last.backoff
+            }
+            Some(_) => return false,
+        };
+        self.last_start = Some(SpeculativeStart {
+            at: now,
+            backoff,
+            evidence: streak.evidence.clone(),
+        });
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,305 @@
+//! The balancer with simulated children and time, under plain retries: five attempts, and no circuit breaker.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::*;
+
+/// Times are in milliseconds.
+const MINUTE: u64 = 60_000;
+
+#[derive(Clone, Copy, Debug)]
+struct Traffic {
+    concurrency: u32,
+    batch: usize,
+    records: u64,
+    /// The time between two records; 0 for a backlog.
+    gap: u64,
+}
+
+/// A backlog, and then traffic that gives up its last record within five minutes.
+fn all_traffic() -> impl Iterator<Item = Traffic> {
+    let pools = [(1, 1), (1, 8), (2, 1), (16, 1), (16, 8), (200, 1)];
+    pools.into_iter().flat_map(|(concurrency, batch)| {
+        [(2_000, 0), (1_400, 200), (14, 20_000)].map(|(records, gap)| Traffic {
+            concurrency,
+            batch,
+            records,
+            gap,
+        })
+    })
+}
+
+fn steady(concurrency: u32, records: u64, gap: u64) -> Traffic {
+    Traffic {
+        concurrency,
+        batch: 1,
+        records,
+        gap,
+    }
+}
+
+#[derive(Debug, Default)]
+struct Totals {
+    starts: u32,
+    replaced: Vec<u32>,
+    given_up: u64,
+}
+
+/// `fails` gets the child's number, which counts from 1, the record and the time. A failed call takes 2 ms, and any other 100.
+fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> Totals {
+    let (mut balancer, mut totals, epoch) =
+        (Balancer::default(), Totals::default(), Instant::now());
+    let mut due =
+        BTreeSet::from_iter((0..traffic.records).map(|record| (record * traffic.gap, record)));
+    let mut idle: Vec<(u32, Option<Streak>)> = Vec::new();
+    let (mut busy, mut attempts, mut time) = (BTreeMap::new(), BTreeMap::new(), 0);
+    let concurrency = traffic.concurrency;
+    loop {
+        let load = Load {
+            calls: busy.len() + 1,
+            concurrency,
+        };
+        let next_end = busy.keys().next().map_or(u64::MAX, |&(end, _)| end);
+        let next_start = due.first().map(|(at, _)| time.max(*at));
+        if let Some(start) =
+            next_start.filter(|at| *at < next_end && load.calls <= concurrency as usize)
+        {
+            time = start;
+            let count = due.range(..(time + 1, 0)).take(traffic.batch).count();
+            let ids = Vec::from_iter((0..count).filter_map(|_| Some(RecordId(due.pop_first()?.1))));
+            let streaks = idle.iter_mut().map(|child| child.1.as_mut()).enumerate();
+            let (child, streak) =
+                match balancer.choose(streaks, &ids, load, epoch + Duration::from_millis(time)) {
+                    Choice::Use(index) => idle.remove(index),
+                    choice => {
+                        if let Choice::Replace(index) = choice {
+                            totals.replaced.push(idle.remove(index).0);
+                        }
+                        totals.starts += 1;
+                        (totals.starts, None)
+                    }
+                };
+            assert!(idle.len() + load.calls <= concurrency as usize);
+            let outcomes = Vec::from_iter(ids.iter().map(|id| match fails(child, id.0, time) {
+                true => Outcome::Retry { after: None },
+                false => Outcome::Done,
+            }));
+            let duration = if outcomes.iter().all(is_retryable_failure) {
+                2
+            } else {
+                100
+            };
+            busy.insert((time + duration, child), (streak, ids, outcomes));
+            continue;
+        }
+        let Some(((end, child), (mut streak, ids, outcomes))) = busy.pop_first() else {
+            return totals;
+        };
+        time = end;
+        match balancer.record(
+            &mut streak,
+            &ids,
+            &outcomes,
+            load,
+            epoch + Duration::from_millis(time),
+        ) {
+            true => totals.replaced.push(child),
+            false => idle.push((child, streak)),
+        }
+        for (id, _) in ids
+            .iter()
+            .zip(outcomes)
+            .filter(|(_, outcome)| is_retryable_failure(outcome))
+        {
+            let used = attempts.entry(id.0).or_insert(0_u32);
+            *used += 1;
+            if *used == 5 {
+                totals.given_up += 1;
+            } else {
+                due.insert((time + (500_u64 << *used), id.0));
+            }
+        }
+    }
+}
+
+#[test]
+fn broken_child_costs_no_record() {
+    for traffic in all_traffic() {
+        let mut broken = None;
+        let totals = simulate(traffic, |child, record, _| {
+            broken = broken.or((record == 5).then_some(child));
+            broken == Some(child)
+        });
+        assert_eq!(totals.given_up, 0, "{traffic:?}");
+        assert!(
+            totals.replaced.iter().all(|child| broken == Some(*child)),
+            "{traffic:?}: {totals:?}"
+        );
+        // A backlog may be over before the trial.
+        assert!(
+            traffic.gap == 0 || totals.replaced.len() == 1,
+            "{traffic:?}: {totals:?}"
+        );
+    }
+}
+
+#[test]
+fn five_minute_outage_starts_few_children() {
+    for traffic in all_traffic() {
+        let totals = simulate(traffic, |_, _, time| time < 5 * MINUTE);
+        assert_eq!(totals.given_up, traffic.records);
+        let needed = if traffic.gap == 0 {
+            traffic.concurrency
+        } else {
+            traffic.concurrency.min(3)
+        };
+        assert!(totals.starts <= needed + 5, "{traffic:?}: {totals:?}");
+    }
+}
+
+#[test]
+fn bad_records_start_few_children() {
+    for traffic in all_traffic() {
+        for (bad, period) in [(1, 10), (1, 2), (400, 800)] {
+            let totals = simulate(traffic, |_, record, _| record % period < bad);
+            assert!(
+                totals.starts <= traffic.concurrency + 5,
+                "{traffic:?}: {totals:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn brief_outages_replace_no_child() {
+    for traffic in all_traffic() {
+        let totals = simulate(traffic, |_, _, time| time % 7_000 < 500);
+        assert!(totals.replaced.is_empty(), "{traffic:?}: {totals:?}");
+    }
+}
+
+#[test]
+fn recovery_replaces_no_child() {
+    let (mut balancer, start) = (Balancer::default(), Instant::now());
+    let load = Load {
+        calls: 2,
+        concurrency: 2,
+    };
+    let at = |second| start + Duration::from_secs(second);
+    let (mut first, mut second) = (None, None);
+    let failure = [Outcome::Retry { after: None }];
+    for time in 0..20 {
+        balancer.record(&mut first, &[RecordId(1)], &failure, load, at(time));
+        balancer.record(&mut second, &[RecordId(2)], &failure, load, at(time));
+    }
+    balancer.record(&mut first, &[RecordId(1)], &[Outcome::Done], load, at(20));
+    for (time, expected) in [(21, Choice::Use(0)), (22, Choice::Replace(0))] {
+        let idle = [(0, second.as_mut())].into_iter();
+        assert_eq!(
+            balancer.choose(idle, &[RecordId(2)], load, at(time)),
+            expected
+        );
+        balancer.record(&mut second, &[RecordId(2)], &failure, load, at(time));
+    }
+}
+
+#[test]
+fn broken_child_is_replaced_while_its_spare_starts() {
+    let (mut balancer, mut streak, now) = (Balancer::default(), None, Instant::now());
+    let (ids, failure) = ([RecordId(1)], [Outcome::Retry { after: None }]);
+    for (calls, expected) in [(1, Choice::Start), (2, Choice::Replace(0))] {
+        let load = Load {
+            calls,
+            concurrency: 16,
+        };
+        balancer.record(&mut streak, &ids, &failure, load, now);
+        let idle = [(0, streak.as_mut())].into_iter();
+        assert_eq!(balancer.choose(idle, &ids, load, now), expected);
+    }
+}
+
+#[test]
+fn lone_bad_records_rarely_restart_the_only_child() {
+    let totals = simulate(steady(1, 180, MINUTE), |_, record, _| record % 3 == 0);
+    assert_eq!((totals.given_up, totals.replaced.len()), (60, 6));
+}
+
+#[test]
+fn bad_records_between_successes_replace_no_child() {
+    for concurrency in [1, 2, 16] {
+        let totals = simulate(steady(concurrency, 1_000, 200), |_, record, _| {
+            record % 100 == 0
+        });
+        assert_eq!((totals.given_up, totals.replaced.len()), (10, 0));
+    }
+}
+
+#[test]
+fn start_that_helped_has_no_backoff() {
+    let totals = simulate(steady(1, 4, 20_000), |child, record, _| {
+        u64::from(child) <= record
+    });
+    assert_eq!((totals.given_up, totals.replaced), (0, vec![1, 2, 3]));
+}
+
+#[test]
+fn children_that_an_outage_broke_are_replaced() {
+    for concurrency in [1, 16] {
+        let (mut broken, mut recovered_at) = (BTreeSet::new(), None);
+        simulate(steady(concurrency, 600, 1_000), |child, _, time| {
+            if time < 7 * MINUTE {
+                broken.insert(child);
+            } else if !broken.contains(&child) {
+                recovered_at.get_or_insert(time);
+            }
+            broken.contains(&child)
+        });
+        assert!(
+            recovered_at.is_some_and(|time| time <= 8 * MINUTE),
+            "{recovered_at:?}"
+        );
+    }
+}
+
+#[test]
+fn false_evidence_replaces_few_children() {
+    // Each record fails its first attempts, on any child.
+    for (concurrency, failures, max) in [(1, 2, 8 + 5), (2, 1, 8), (4, 1, 8)] {
+        let mut calls = [0; 70];
+        let totals = simulate(steady(concurrency, 70, 4_000), |_, record, _| {
+            calls[record as usize] += 1;
+            calls[record as usize] <= failures
+        });
+        assert!(
+            (1..=max).contains(&totals.replaced.len()),
+            "{concurrency}: {totals:?}"
+        );
+    }
+}
+
+#[test]
+fn deliberate_responses_neither_start_nor_end_a_streak() {
+    let (load, now) = (
+        Load {
+            calls: 1,
+            concurrency: 1,
+        },
+        Instant::now(),
+    );
+    let outcomes = [
+        Outcome::Overloaded(None, "busy".into()),
+        Outcome::Postpone(Duration::ZERO),
+        Outcome::DeadLetter("invalid".into()),
+        Outcome::Skip,
+    ];
+    for (mut streak, calls) in [(None, None), (Some(Streak::new(now)), Some(0))] {
+        Balancer::default().record(
+            &mut streak,
+            &[0, 1, 2, 3].map(RecordId),
+            &outcomes,
+            load,
+            now,
+        );
+        assert_eq!(streak.map(|streak| streak.calls), calls);
+    }
+}
