@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use crate::common::server::ServerProcess;
+use crate::common::topic::finish;
 use crate::common::{count_events, keyway, temp_file};
 use crate::http::{OK, Server};
 
@@ -106,4 +107,25 @@ fn lone_503_is_a_failure() {
         .run("--retry 1 --dead-letter dead --generate 1,1,1 --records 1")
         .success();
     assert_eq!(count_events(&events, "dead"), 1);
+}
+
+#[test]
+fn multi_status_for_a_batch_warns_once() {
+    let server = Server::start(|_| "207 Multi-Status".to_owned());
+    for (options, warnings) in [
+        ("--batch 2", 1),
+        ("--batch 2 --done-status 207", 0),
+        ("--batch 2 --reject-status 207", 0),
+        ("", 0),
+    ] {
+        let mut command = keyway(&format!(
+            "run -b mock --generate 6,6,1 --records 6 {OPTIONS} {options} --handler"
+        ));
+        let (_, log) = finish(command.arg(&server.address).env_remove("RUST_LOG"), 0);
+        assert_eq!(
+            log.matches("set --reject-status 207").count(),
+            warnings,
+            "{log}"
+        );
+    }
 }

@@ -21,7 +21,7 @@ mod template;
 mod tls;
 mod unanswered;
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::{Duration, SystemTime};
 
 use hyper::body::Incoming;
@@ -60,6 +60,8 @@ pub(super) struct HttpHandler {
     passed_headers: PassedHeaders,
     statuses: Statuses,
     max_quoted_bytes: usize,
+    /// `None` without `--batch`.
+    multi_status_warning: Option<Once>,
 }
 
 impl HttpHandler {
@@ -84,6 +86,7 @@ impl HttpHandler {
                 &settings.requests.header,
             )?,
             statuses: settings.statuses.clone(),
+            multi_status_warning: settings.batch.map(|_| Once::new()),
             max_quoted_bytes: if settings.quote_responses {
                 MAX_QUOTED_BYTES
             } else {
@@ -152,6 +155,8 @@ impl HttpHandler {
         deadline: Instant,
     ) -> Result<(), Outcome> {
         let (head, body) = response.into_parts();
+        let status = self.statuses.equivalent(head.status);
+        self.warn_of_multi_status(status);
         if self.statuses.needs_complete_body(head.status) {
             let read = body::read_to_end(&head, body, deadline, self.timeout).await;
             return read.map_err(|error| {
@@ -160,13 +165,25 @@ impl HttpHandler {
             });
         }
         let quoted = body::drain(body, deadline, self.max_quoted_bytes).await;
-        let status = self.statuses.equivalent(head.status);
         if status.is_success() {
             return Ok(());
         }
         let delay = retry_after::delay(&head.headers, SystemTime::now());
         let error = format!("http: {}{}{quoted}", head.status, advice(&head));
         Err(Failure::http_status(status.as_u16(), delay, error).into())
+    }
+
+    fn warn_of_multi_status(&self, status: StatusCode) {
+        if let (StatusCode::MULTI_STATUS, Some(warning)) = (status, &self.multi_status_warning) {
+            warning.call_once(|| {
+                tracing::warn!(
+                    runbook = crate::output::log::SETTINGS,
+                    "http: 207 Multi-Status completes the whole batch, including records that its body rejects. If the \
+                     server sends 207 only when a record fails, set --reject-status 207 to split such batches. \
+                     --done-status 207 turns this warning off"
+                );
+            });
+        }
     }
 
     async fn request_of(&self, record: &Record) -> Result<(HeaderMap, Vec<u8>), Outcome> {
