@@ -6,7 +6,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::common::{Run, assert_keys_in_order, count_events, failure_reasons, run_stderr};
+use crate::common::{Run, assert_keys_in_order, count_events, failure_reasons, keyway, run_stderr};
 use crate::count;
 
 /// Returns a handler whose child reads one record per line. It runs the shell code `first` on each record's first
@@ -434,4 +434,35 @@ fn children_exit_when_engine_is_killed() {
     let pids = read_pids(&started);
     assert!(!pids.is_empty());
     assert_all_exited(&pids);
+}
+
+#[test]
+fn locale_defaults_to_utf8() {
+    let handler = r#"exec:read -r line; echo "{\"error\":\"LANG=$LANG\"}""#;
+    let runs = [
+        (None, "LANG=C.UTF-8"),
+        (Some(("LANG", "")), "LANG=C.UTF-8"),
+        (Some(("LANG", "C")), "LANG=C"),
+        (Some(("LC_ALL", "C")), "LANG="),
+        (Some(("LC_CTYPE", "C")), "LANG="),
+    ];
+    let runs = runs.map(|(variable, expected)| {
+        let mut command = keyway("");
+        command
+            .env_remove("LANG")
+            .env_remove("LC_ALL")
+            .env_remove("LC_CTYPE");
+        command.env("RUST_LOG", "error").envs(variable);
+        let options = "--generate 1,1,1 --records 1 --retry 1 --dead-letter dead";
+        (
+            Run::from_command(&mut command, &["--handler", handler], options),
+            expected,
+        )
+    });
+    for (run, expected) in runs {
+        assert_eq!(
+            failure_reasons(&run.success().1),
+            [expected.to_owned()].into()
+        );
+    }
 }

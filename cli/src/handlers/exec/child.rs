@@ -109,6 +109,7 @@ impl ChildProcess {
         // drained.
         let mut child = Command::new("sh")
             .args(["-c", command])
+            .envs(default_locale())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(stderr)
@@ -207,6 +208,16 @@ impl ChildProcess {
             }),
         }
     }
+}
+
+/// Returns the variable for a UTF-8 locale, unless the user has chosen a locale. Without one, Java 17 decodes its input as ASCII.
+fn default_locale() -> Option<(&'static str, &'static str)> {
+    // POSIX treats an empty variable as unset.
+    let is_unset = |name| std::env::var_os(name).is_none_or(|value| value.is_empty());
+    ["LANG", "LC_ALL", "LC_CTYPE"]
+        .into_iter()
+        .all(is_unset)
+        .then_some(("LANG", "C.UTF-8"))
 }
 
 /// Reads a line and returns it without the newline.
