@@ -5,6 +5,7 @@
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::fmt::rfc2822;
+use jiff::fmt::temporal::{Pieces, TimeZoneAnnotationKind};
 use jiff::tz::TimeZone;
 use keyway::StartAt;
 
@@ -12,6 +13,14 @@ use crate::parse;
 
 const EXPECTED: &str = "earliest, latest, or a time: 2026-12-01T00:00:00Z, 2026-12-01 (UTC), -2h, 2h ago, \
     or seconds or milliseconds since 1970 (10 or 13 digits)";
+
+const NEEDS_OFFSET: &str =
+    "time zone names are not supported: write the UTC offset, as in 2026-12-01T17:30:00+05:30";
+
+const UTC_NAMES: [&str; 6] = ["UTC", "UT", "GMT", "Z", "Etc/UTC", "Etc/GMT"];
+
+/// The other names to which RFC 2822 gives an offset. Its parser reads all the rest as UTC.
+const RFC_2822_ZONES: [&str; 8] = ["EST", "EDT", "CST", "CDT", "MST", "MDT", "PST", "PDT"];
 
 /// The value of `--start`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,11 +50,9 @@ impl Start {
             "now" => return Ok(Self::At(now)),
             _ => {}
         }
-        let time = match unix_timestamp(text) {
+        let time = match unix_timestamp(text).or_else(|| calendar_time(text)) {
             Some(time) => time?,
-            None => calendar_time(text)
-                .or_else(|| relative_time(text, now))
-                .ok_or(EXPECTED)?,
+            None => relative_time(text, now).ok_or(EXPECTED)?,
         };
         match time {
             time if time < Timestamp::UNIX_EPOCH => {
@@ -115,13 +122,23 @@ fn unix_timestamp(text: &str) -> Option<Result<Timestamp, String>> {
     Some(Timestamp::from_nanosecond(nanos).map_err(|error| error.to_string()))
 }
 
-/// Parses a date, with an optional time and zone.
-fn calendar_time(text: &str) -> Option<Timestamp> {
+/// Parses a date, with an optional time and zone. A zone without a known offset is an error.
+fn calendar_time(text: &str) -> Option<Result<Timestamp, String>> {
     if let Ok(time) = text.parse::<Timestamp>() {
-        return Some(time);
+        return Some(Ok(time));
     }
+    let is_in =
+        |names: &[&str], zone: &str| names.iter().any(|name| name.eq_ignore_ascii_case(zone));
     if let Ok(time) = rfc2822::DateTimeParser::new().parse_timestamp(text) {
-        return Some(time);
+        // A comment in parentheses may follow the zone.
+        let zone = text.split('(').next()?.split_whitespace().next_back()?;
+        let is_known =
+            zone.starts_with(['+', '-']) || is_in(&UTC_NAMES, zone) || is_in(&RFC_2822_ZONES, zone);
+        return Some(
+            is_known
+                .then_some(time)
+                .ok_or_else(|| NEEDS_OFFSET.to_owned()),
+        );
     }
     // `Z` and `UTC` may follow a blank, or a date without a time.
     let local = text
@@ -129,8 +146,23 @@ fn calendar_time(text: &str) -> Option<Timestamp> {
         .or_else(|| text.strip_suffix(['Z', 'z']))
         .unwrap_or(text)
         .trim_end();
+    let pieces = Pieces::parse(local).ok()?;
+    let is_utc = pieces
+        .time_zone_annotation()
+        .is_none_or(|zone| match zone.kind() {
+            TimeZoneAnnotationKind::Named(name) => is_in(&UTC_NAMES, name.as_str()),
+            TimeZoneAnnotationKind::Offset(offset) => offset.seconds() == 0,
+            _ => false,
+        });
+    if !is_utc
+        || pieces
+            .to_numeric_offset()
+            .is_some_and(|offset| offset.seconds() != 0)
+    {
+        return Some(Err(NEEDS_OFFSET.to_owned()));
+    }
     let local: DateTime = local.parse().ok()?;
-    Some(local.to_zoned(TimeZone::UTC).ok()?.timestamp())
+    Some(Ok(local.to_zoned(TimeZone::UTC).ok()?.timestamp()))
 }
 
 /// Parses `-2h`, `2h ago`, `1 day 2 hours ago` and `-PT2H`. Without a sign it means "ago" as well, as in `kubectl logs
@@ -179,6 +211,11 @@ mod tests {
                     " 2026-12-01 ",
                     "Tue, 1 Dec 2026 01:00:00 +0100",
                     "Tue, 01 Dec 2026 00:00:00 GMT",
+                    "Tue, 01 Dec 2026 00:00:00 utc",
+                    "Tue, 01 Dec 2026 01:00:00 +0100 (CET)",
+                    "Mon, 30 Nov 2026 19:00:00 EST",
+                    "2026-12-01T05:30:00+05:30[Asia/Kolkata]",
+                    "2026-12-01T00:00:00[UTC]",
                     "1796083200",
                     "@1796083200",
                     "1796083200.0",
@@ -218,6 +255,21 @@ mod tests {
         }
         for text in ["latest", "LATEST", "end", "newest"] {
             assert_eq!(read(text), Ok(Start::Latest), "{text}");
+        }
+    }
+
+    #[test]
+    fn zone_name_needs_an_offset() {
+        for text in [
+            "2026-12-01T17:30:00[Asia/Kolkata]",
+            "2026-12-01[Europe/Berlin]",
+            "2026-12-01T17:30:00[+05:30]",
+            "2026-12-01T17:30:00+05:30 UTC",
+            "Tue, 01 Dec 2026 17:30:00 IST",
+            "1 Dec 2026 13:00 cet (not GMT)",
+            "Tue, 01 Dec 2026 13:00:00 A",
+        ] {
+            assert_eq!(read(text), Err(NEEDS_OFFSET.to_owned()), "{text}");
         }
     }
 
