@@ -300,13 +300,32 @@ fn error_reports_how_child_exited() {
 /// The error hints that the child may buffer its output. Without the hint, users look for the bug in Keyway.
 #[test]
 fn timeout_error_hints_at_buffering() {
-    let run = run(
+    let mut run = run(
         "exec:cat > /dev/null",
-        "--handler-timeout 200ms --retry 1ms,1,1ms,1 --generate 1,1,10 --until-idle 2s",
+        "--handler-timeout 200ms --retry 1ms,1,1ms,0 --generate 1,1,10",
     );
-    let (_, _, events) = run.wait_for_exit();
-    let reasons = failure_reasons(&events);
-    assert!(reasons.iter().all(|reason| reason.contains("--unbuffered")) && !reasons.is_empty());
+    // On a busy machine, the first child may really be slow to start.
+    run.wait_until("the hint", |events| {
+        failure_reasons(events)
+            .iter()
+            .any(|reason| reason.contains("--unbuffered"))
+    });
+}
+
+#[test]
+fn timeout_error_names_a_slow_start() {
+    // The second record is larger than a pipe's buffer.
+    for bytes in [10, 300_000] {
+        let options = format!(
+            "--handler-timeout 200ms --retry 1 --dead-letter dead --generate 1,1,{bytes} --records 1"
+        );
+        let (_, events) = run("exec:sleep 90; cat", &options).success();
+        let reason = failure_reasons(&events).pop_first().unwrap();
+        assert!(
+            reason.contains("is slow to start") && !reason.contains("flush"),
+            "{reason}"
+        );
+    }
 }
 
 /// This test times out if `--handler-timeout` is ignored.

@@ -139,6 +139,13 @@ impl ChildProcess {
             || unread_bytes(self.stdout.get_ref()) > 0
     }
 
+    /// Returns true if part of a request is still in the pipe.
+    pub(super) fn has_unread_input(&self) -> bool {
+        self.stdin
+            .as_ref()
+            .is_some_and(|stdin| unread_bytes(stdin) > 0)
+    }
+
     /// Closes the child's stdin, to signal that no more records follow.
     pub(super) fn close_stdin(&mut self) {
         self.stdin = None;

@@ -399,13 +399,15 @@ impl ChildPool {
     }
 
     /// Returns the error for an attempt that timed out.
-    fn timeout_error(&self) -> Reason {
-        let hint = match self.has_responded_once() {
-            true => "",
-            // Most programs buffer several kilobytes when stdout is a pipe.
-            false => {
-                "; does the child flush each line at once, as with jq --unbuffered, python3 -u or sed -u?"
-            }
+    fn timeout_error(&self, child: &ChildProcess) -> Reason {
+        let hint = if !child.audit.has_accepted() && child.has_unread_input() {
+            "; the child is slow to start, and has not read its first record: raise the timeout, or lower --concurrency \
+             so that fewer children start at once"
+        } else if !self.has_responded_once() {
+            // Most programs buffer several kilobytes when stdout is a pipe. Some read their input before they are ready.
+            "; is the child slow to start? Does it flush each line at once, as with jq --unbuffered, python3 -u or sed -u?"
+        } else {
+            ""
         };
         super::timeout_error(self.timeout, hint)
     }
@@ -555,7 +557,7 @@ impl WorkerSlot {
                     let failure = children.classify(failure, &child.group).await;
                     return Err(self.discard_child(failure));
                 }
-                Err(_) => Err(children.timeout_error()),
+                Err(_) => Err(children.timeout_error(child)),
             };
             return match result {
                 Ok(outcome) => {
