@@ -19,7 +19,7 @@ FROM ${BASE_IMAGE} AS runtime
 # By number, so that the base need not have a name for it and Kubernetes can see that it is not root.
 USER 65532:65532
 # Defaults: a file, a variable such as KEYWAY_GRACE, and an option all win over them.
-ENV KEYWAY_DEFAULT_GRACE=8s KEYWAY_DEFAULT_HTTP=0.0.0.0:9464
+ENV KEYWAY_DEFAULT_GRACE=8s KEYWAY_DEFAULT_HTTP=*:9464
 EXPOSE 9464
 ENTRYPOINT ["/usr/local/bin/keyway"]
 

@@ -33,7 +33,7 @@ services:
 
   group:
     <<: *keyway
-    command: [group, serve, --brokers, "kafka:9092", --group, billing, --http, "0.0.0.0:9464"]
+    command: [group, serve, --brokers, "kafka:9092", --group, billing, --http, "*:9464"]
     ports: ["127.0.0.1:${GROUP_PORT:-9465}:9464"]
 
   kafka:

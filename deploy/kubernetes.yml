@@ -10,7 +10,7 @@ data:
     group = "billing"
     topics = ["orders"]
     log = "json"
-    http = "0.0.0.0:9464"
+    http = "*:9464"
     http-admin = "/run/secrets/keyway/token"
     defer-keys = true
     grace = "25s" # 5 s less than terminationGracePeriodSeconds
@@ -92,7 +92,7 @@ spec:
       containers:
         - name: keyway
           image: keyway:local
-          args: [group, serve, --file, /etc/keyway/keyway.toml, --group, billing, --http, "0.0.0.0:9464"]
+          args: [group, serve, --file, /etc/keyway/keyway.toml, --group, billing, --http, "*:9464"]
           ports:
             - { name: http, containerPort: 9464 }
           livenessProbe: { httpGet: { path: /live, port: http }, periodSeconds: 10, timeoutSeconds: 5 }

@@ -10,6 +10,8 @@ use hyper::HeaderMap;
 use hyper::header::{HOST, ORIGIN};
 use hyper::http::uri::Authority;
 
+use super::address::ListenAddress;
+
 /// The error for a request with an unknown `Host`.
 pub(super) const UNKNOWN_HOST: &str = "this server does not know the name in the header Host: use its IP address or \
     localhost, or add the name with --http-host";
@@ -17,11 +19,11 @@ pub(super) const UNKNOWN_HOST: &str = "this server does not know the name in the
 /// The allowed host names of this server.
 pub(super) struct Hosts {
     names: Vec<String>,
-    listens_on: IpAddr,
+    listens_on: ListenAddress,
 }
 
 impl Hosts {
-    pub(super) fn new(listens_on: IpAddr, names: &[String]) -> Self {
+    pub(super) fn new(listens_on: ListenAddress, names: &[String]) -> Self {
         let mut names = names.to_vec();
         names.push("localhost".to_owned());
         names.extend(local_host_name());

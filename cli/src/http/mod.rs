@@ -3,7 +3,7 @@
 //! A command only supplies a function from a [`Request`] to an [`Answer`]. The server runs on its own thread, so a
 //! client can't take a worker away from record processing.
 //!
-//! - `address` parses the listen address
+//! - `address` parses and binds the listen address
 //! - `client` is the HTTP client, for the commands that call a server
 //! - `connections` accepts connections, and limits their number, request size and lifetime
 //! - `hosts` rejects cross-site requests
@@ -15,7 +15,7 @@ mod connections;
 mod hosts;
 mod token;
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -23,7 +23,7 @@ use std::{io, thread};
 use hyper::HeaderMap;
 use keyway::Answer;
 
-pub(crate) use self::address::address;
+pub(crate) use self::address::{ListenAddress, address};
 pub(crate) use self::hosts::{host_name, local_host_name};
 pub(crate) use self::token::Token;
 use crate::output::error::CliError;
@@ -60,13 +60,13 @@ pub(crate) struct Listener {
 
 impl Listener {
     /// Binds the socket. `names` are the values of `--http-host`.
-    pub(crate) fn bind(address: SocketAddr, names: &[String]) -> Result<Self, CliError> {
-        let socket = TcpListener::bind(address).map_err(|error| {
+    pub(crate) fn bind(address: ListenAddress, names: &[String]) -> Result<Self, CliError> {
+        let socket = address.listen().map_err(|error| {
             CliError::Failed(format!(
                 "--http {address}: {error}. Name a free port on an address of this machine, or port 0 for any free one"
             ))
         })?;
-        let hosts = hosts::Hosts::new(address.ip(), names);
+        let hosts = hosts::Hosts::new(address, names);
         Ok(Self { socket, hosts })
     }
 

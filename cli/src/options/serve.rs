@@ -1,6 +1,5 @@
 //! `--http`: the status page, probes and metrics of a run.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::guard::{Switch, is_off};
@@ -12,9 +11,9 @@ use crate::output::error::CliError;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Serve {
     /// Serve the status page, /status, /metrics, /live and /ready. A bare port listens on loopback only; with
-    /// 0.0.0.0:9464 anyone who can reach the port can read
+    /// '*:9464' anyone who can reach the port can read
     #[arg(long, value_name = "[IP:]PORT|off", default_value = "off", value_parser = address)]
-    http: Switch<SocketAddr>,
+    http: Switch<http::ListenAddress>,
 
     /// Accept POST /give-up/TOPIC/PARTITION/OFFSET, /retry/.., /retry, /probe, /pause, /resume, /limits and /stop from clients that
     /// send the token in this file as "Authorization: Bearer TOKEN". Without it nothing can be changed over HTTP
@@ -27,7 +26,7 @@ pub(crate) struct Serve {
     http_host: Vec<String>,
 }
 
-fn address(text: &str) -> Result<Switch<SocketAddr>, String> {
+fn address(text: &str) -> Result<Switch<http::ListenAddress>, String> {
     match is_off(text) {
         true => Ok(Switch::Off),
         false => http::address(text).map(Switch::On),

@@ -72,7 +72,7 @@ impl Deployment {
             ("billing", &world.group),
             ("orders", &world.topic),
             ("orders.dead", &dead_letters),
-            ("0.0.0.0:9464", "127.0.0.1:0"),
+            ("*:9464", "127.0.0.1:0"),
             ("/run/secrets/keyway/token", path(&token)),
             (
                 "http://billing-api:8080/orders",

@@ -10,7 +10,6 @@ mod snapshots;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,9 +35,9 @@ pub(crate) struct Args {
     #[command(flatten)]
     cluster_args: ClusterArgs,
 
-    /// Address to listen on: a port for loopback only, or 0.0.0.0:PORT for all interfaces
+    /// Address to listen on: a port for loopback only, or '*:PORT' for all interfaces
     #[arg(long, value_name = "ADDR", value_parser = http::address)]
-    http: SocketAddr,
+    http: http::ListenAddress,
 
     /// An allowed value of the Host header, as for keyway run. May be repeated
     #[arg(long, value_name = "NAME", value_parser = http::host_name)]
