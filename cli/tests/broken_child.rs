@@ -32,9 +32,9 @@ fn broken_child_costs_no_record() {
     let runs = [
         "--generate 40,1,1",
         "--generate 40,40,1 --concurrency 4",
-        "--generate 40,40,1 --concurrency 1",
-        "--generate 40,40,1 --concurrency 1 --batch 4",
-        "--generate 40,40,1 --concurrency 1 --circuit 50%/20",
+        "--generate 40,40,1 --concurrency 2",
+        "--generate 40,40,1 --concurrency 2 --batch 4",
+        "--generate 40,40,1 --concurrency 2 --circuit 50%/20",
     ];
     for (run, _folder) in runs.map(|traffic| start("retry", "ok", traffic)) {
         let (_, events) = run.success();
@@ -44,10 +44,10 @@ fn broken_child_costs_no_record() {
 }
 
 #[test]
-fn only_child_exits_before_its_successor_starts() {
-    let (run, folder) = start("retry", "ok", "--generate 40,1,1 --concurrency 1");
-    assert_eq!(run.success().0["failed"], 2);
-    assert_eq!(log(&folder), "start\nend\nstart\nend\n");
+fn only_child_is_kept() {
+    let (run, folder) = start("retry", "ok", "--generate 40,40,1 --concurrency 1");
+    assert_eq!(count_events(&run.success().1, "dead"), 40);
+    assert_eq!(log(&folder), "start\nend\n");
 }
 
 #[test]

@@ -8,7 +8,8 @@
 //!      ^------------------'-------------------- succeeds ---------------------------'
 //! ```
 //!
-//! There is no evidence without a working child, as with a concurrency of 1. Then a *speculative start* tests whether a new child helps.
+//! There is no evidence without a working child. Then a *speculative start* tests whether a new child helps. With a concurrency of 1
+//! that would cost the only child its state at a bad record, so it is kept.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -178,7 +179,8 @@ impl Balancer {
             streak.has_spare = true;
             return Choice::Start;
         }
-        let looks_broken = (failed_here && streak.has_repeat) || streak.is_long();
+        let looks_broken =
+            load.concurrency > 1 && ((failed_here && streak.has_repeat) || streak.is_long());
         // After an outage every child has a long streak, until its next call.
         let may_have_recovered =
             streak.trial_calls == 0 && self.retry_succeeded_at > Some(streak.last_at);

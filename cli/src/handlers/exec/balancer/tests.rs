@@ -124,7 +124,7 @@ fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> T
 
 #[test]
 fn broken_child_costs_no_record() {
-    for traffic in all_traffic() {
+    for traffic in all_traffic().filter(|traffic| traffic.concurrency > 1) {
         let mut broken = None;
         let totals = simulate(traffic, |child, record, _| {
             broken = broken.or((record == 5).then_some(child));
@@ -219,9 +219,9 @@ fn broken_child_is_replaced_while_its_spare_starts() {
 }
 
 #[test]
-fn lone_bad_records_rarely_restart_the_only_child() {
+fn bad_records_never_restart_the_only_child() {
     let totals = simulate(steady(1, 180, MINUTE), |_, record, _| record % 3 == 0);
-    assert_eq!((totals.given_up, totals.replaced.len()), (60, 6));
+    assert_eq!((totals.given_up, totals.replaced.len()), (60, 0));
 }
 
 #[test]
@@ -236,15 +236,15 @@ fn bad_records_between_successes_replace_no_child() {
 
 #[test]
 fn start_that_helped_has_no_backoff() {
-    let totals = simulate(steady(1, 4, 20_000), |child, record, _| {
-        u64::from(child) <= record
+    let totals = simulate(steady(2, 4, 20_000), |child, record, _| {
+        u64::from(child) <= record + 2
     });
-    assert_eq!((totals.given_up, totals.replaced), (0, vec![1, 2, 3]));
+    assert_eq!((totals.given_up, totals.starts), (0, 6));
 }
 
 #[test]
 fn children_that_an_outage_broke_are_replaced() {
-    for concurrency in [1, 16] {
+    for concurrency in [2, 16] {
         let (mut broken, mut recovered_at) = (BTreeSet::new(), None);
         simulate(steady(concurrency, 600, 1_000), |child, _, time| {
             if time < 7 * MINUTE {
@@ -264,7 +264,7 @@ fn children_that_an_outage_broke_are_replaced() {
 #[test]
 fn false_evidence_replaces_few_children() {
     // Each record fails its first attempts, on any child.
-    for (concurrency, failures, max) in [(1, 2, 8 + 5), (2, 1, 8), (4, 1, 8)] {
+    for (concurrency, failures, max) in [(2, 1, 8), (4, 1, 8)] {
         let mut calls = [0; 70];
         let totals = simulate(steady(concurrency, 70, 4_000), |_, record, _| {
             calls[record as usize] += 1;
