@@ -348,6 +348,22 @@ fn breaker_protects_a_backlog_from_brief_restarts() {
     }
 }
 
+fn assert_no_healthy_given_up(draw: fn(u64) -> Scenario) {
+    let (mut found, _) = search(draw, &selected_seeds().unwrap_or(0..50).collect());
+    found.retain(|(_, loss)| *loss == HealthyGivenUp);
+    assert_eq!(found, []);
+}
+
+#[test]
+fn brief_outages_give_up_no_more_than_plain() {
+    assert_no_healthy_given_up(Scenario::draw_brief_outages);
+}
+
+#[test]
+fn bad_worker_gives_up_no_more_than_plain() {
+    assert_no_healthy_given_up(Scenario::draw_bad_worker);
+}
+
 #[test]
 fn constructors_match_the_command() {
     let (mut given_up, mut scenarios) = ([0.0; Handler::ALL.len()], 0);

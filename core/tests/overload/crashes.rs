@@ -7,12 +7,12 @@ use keyway_core::{CircuitPolicy, Timestamp};
 
 use super::baseline::Results;
 use super::faults::Proxy;
-use super::member::Settings;
+use super::member::{Handler, Settings};
 use super::model::{Model, SECOND, Spread};
 use super::scenario::{command_defaults, downtimes, with_attempts};
 use super::scenes::{Scenes, Target, at_least, below};
 use super::server::{Response, Trouble, UNLIMITED};
-use crate::support::seeds::uniform;
+use crate::support::seeds::{Dice, selected_seeds, uniform};
 
 const NO_VICTIM: Target = below("healthy given up", 0.01);
 
@@ -145,6 +145,74 @@ fn poison_is_found_without_symptoms() {
         }
     }
     scenes.assert_met();
+}
+
+/// Plays a record that crashes the server among those of a few keys. Soon after a crash the member may pause, as it does when
+/// its outputs can't be written.
+fn crash_among_few_keys(seed: u64, pauses: bool) -> (String, Model) {
+    let dice = &mut Dice(seed << 20 | 1 << 17);
+    let attempts = dice.pick(&[3, 5, 5]);
+    let mut settings = dice.pick(&[command(attempts), library(Some(CircuitPolicy::default()))]);
+    settings.circuit.take_if(|_| dice.fraction() < 0.3);
+    let (keys, rate) = (dice.pick(&[3, 3, 5, 20]), dice.pick(&[0.5, 2.0, 10.0]));
+    let (downtime, proxy) = (dice.pick(&[1.5, 1.5, 3.0]), dice.pick(&Proxy::ALL));
+    let (crash, delay, pause) = (
+        dice.pick(&[1, 1, 2]),
+        dice.pick(&[0.0, 1.0]) * dice.fraction(),
+        dice.pick(&[10, 40, 40, 150]),
+    );
+    let mut model = Model::seeded(UNLIMITED, dice.pick(&[5, 50, 300]), seed + 1);
+    (model.settings, model.faults.proxy) = (settings, proxy);
+    model.faults.report_skew = dice.pick(&[Duration::ZERO, SECOND / 5]);
+    model.trouble = Some(Trouble::Crashes(SECOND.mul_f64(downtime)));
+    let record = |index: u32| {
+        let second = (f64::from(index) + dice.fraction()) / rate;
+        (
+            Timestamp::ZERO.after(SECOND.mul_f64(second)),
+            index % keys,
+            index == 7,
+        )
+    };
+    model.script((0..(250.0 * rate) as u32).map(record).collect());
+    model.join(16, Off);
+    let has_crashed = (0..6_000).any(|_| model.run_for(SECOND / 100).crashes >= crash);
+    if pauses && has_crashed {
+        model
+            .run_for(SECOND.mul_f64(delay))
+            .pause_for(pause * SECOND);
+    }
+    model.run_until(450);
+    let scene = format!(
+        "seed {seed}: {:?}, breaker {}, {:?} attempts, {keys} keys, {rate}/s, down for {downtime} s, proxy {proxy:?}, pause of {pause} s \
+         {delay:.1} s after crash {crash}",
+        settings.handler,
+        settings.circuit.is_some(),
+        settings.retry.attempts,
+    );
+    (scene, model)
+}
+
+/// Without a breaker, or without errors that show the crashes, healthy records can run out of attempts as with plain retries.
+#[test]
+fn poison_is_found_across_a_pause() {
+    let mut missed = Vec::new();
+    for seed in selected_seeds().unwrap_or(0..300) {
+        for pauses in [false, true] {
+            let (scene, model) = crash_among_few_keys(seed, pauses);
+            let shows_crashes = model.settings.handler == Handler::Command
+                && model.faults.proxy != Proxy::RespondsWith503;
+            let (found, healthy, crashes) = (
+                given_up(&model, true),
+                given_up(&model, false),
+                model.crashes,
+            );
+            let has_victims = healthy > 0.0 && model.settings.circuit.is_some();
+            if found < 1.0 || (shows_crashes && (has_victims || crashes > 10)) {
+                missed.push(format!("{scene} ({pauses}): {found} found, {healthy} healthy given up, {crashes} crashes"));
+            }
+        }
+    }
+    assert!(missed.is_empty(), "{}", missed.join("\n"));
 }
 
 #[test]

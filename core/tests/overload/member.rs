@@ -40,6 +40,7 @@ pub(super) trait Consumer {
     fn arrive(&mut self, records: &[Record], now: Timestamp);
     fn finish(&mut self, call: EndedCall, now: Timestamp);
     fn tick(&mut self, now: Timestamp);
+    fn set_paused(&mut self, is_paused: bool, now: Timestamp);
     fn next_deadline(&self) -> Timestamp;
     fn next_action(&mut self, now: Timestamp) -> Option<Action>;
     fn status(&self) -> Option<RouteStatus>;
@@ -260,6 +261,16 @@ impl Consumer for Keyway {
 
     fn tick(&mut self, now: Timestamp) {
         self.core.tick(now);
+    }
+
+    fn set_paused(&mut self, is_paused: bool, now: Timestamp) {
+        for slot in (0..).map(PartitionSlot).take(self.partitions.len()) {
+            if is_paused {
+                self.core.pause_by_user(slot);
+            } else {
+                self.core.resume_by_user(slot, now);
+            }
+        }
     }
 
     fn next_deadline(&self) -> Timestamp {

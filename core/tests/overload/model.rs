@@ -222,7 +222,24 @@ impl Model {
 
     /// Runs until this second.
     pub(super) fn run_until(&mut self, second: u32) -> &mut Self {
-        let end = at_second(second);
+        self.run_to(at_second(second))
+    }
+
+    pub(super) fn run_for(&mut self, time: Duration) -> &mut Self {
+        self.run_to(self.now.after(time))
+    }
+
+    /// Runs for this time, in which the first member starts no call.
+    pub(super) fn pause_for(&mut self, time: Duration) -> &mut Self {
+        for (is_paused, time) in [(true, time), (false, Duration::ZERO)] {
+            self.members[0].consumer.set_paused(is_paused, self.now);
+            self.serve(0);
+            self.run_for(time);
+        }
+        self
+    }
+
+    fn run_to(&mut self, end: Timestamp) -> &mut Self {
         loop {
             let members = self.members.iter();
             let deadlines = members.map(|member| member.consumer.next_deadline());

@@ -30,6 +30,7 @@ pub(super) struct PlainRetries {
     /// Those that are due, by the id of their first record.
     retries: BTreeMap<u32, Vec<Task<Record>>>,
     given_up: Vec<Record>,
+    is_paused: bool,
     now: Timestamp,
 }
 
@@ -45,6 +46,7 @@ impl PlainRetries {
             backing_off: BTreeMap::new(),
             retries: BTreeMap::new(),
             given_up: Vec::new(),
+            is_paused: false,
             now: Timestamp::ZERO,
         }
     }
@@ -122,6 +124,10 @@ impl Consumer for PlainRetries {
         }
     }
 
+    fn set_paused(&mut self, is_paused: bool, _: Timestamp) {
+        self.is_paused = is_paused;
+    }
+
     fn next_deadline(&self) -> Timestamp {
         let retry = self.backing_off.keys().next().map(|(due, _)| *due);
         let linger = self.linger_ends_at.filter(|ends_at| *ends_at > self.now);
@@ -136,6 +142,9 @@ impl Consumer for PlainRetries {
         self.now = now;
         if let Some(record) = self.given_up.pop() {
             return Some(Action::GiveUp(record));
+        }
+        if self.is_paused {
+            return None;
         }
         let new = self.first_of_new_batch();
         let free_workers = self.free_workers.checked_sub(1)?;

@@ -2,6 +2,8 @@
 //!
 //! Explicit pushback is obeyed by design, so it is not drawn. `partial_failure` has its guarantees.
 
+mod focused;
+
 use std::fmt;
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -91,6 +93,22 @@ pub(super) enum Incident {
     /// The same, three times with 4 s between them.
     ThreeRestarts(f64),
     RestartEachMinute(f64),
+    /// The service is down eight times.
+    BriefOutages {
+        seconds: f64,
+        every: f64,
+    },
+    /// Calls go to a random one `of` the service's workers, and one of those stays broken.
+    BadWorker {
+        of: u32,
+    },
+    /// From the record `first` on, many are bad.
+    BadBacklog {
+        first: usize,
+        bad: usize,
+        response: Response,
+        took: Duration,
+    },
     /// The server queues calls before this many workers, which stall for 45 s.
     Stall(usize),
     /// This many records in a row are bad, and get this response.
@@ -114,7 +132,7 @@ pub(super) struct Scenario {
     ignored_share: f64,
     is_graceful: bool,
     pub(super) members: u32,
-    concurrency: u32,
+    pub(super) concurrency: u32,
     pub(super) settings: Settings,
     pub(super) seconds: u32,
 }
@@ -316,6 +334,7 @@ impl Scenario {
         model.ignored_share = self.ignored_share;
         model.trouble = Some(match self.incident {
             Incident::BadRun(_, response) => Trouble::Gets(response),
+            Incident::BadBacklog { response, took, .. } => Trouble::GetsAfter(response, took),
             Incident::HangingKeys(_) => Trouble::Hangs,
             _ => Trouble::Fails,
         });
@@ -341,6 +360,7 @@ impl Scenario {
                 Incident::None
                 | Incident::Stall(_)
                 | Incident::BadRun(..)
+                | Incident::BadBacklog { .. }
                 | Incident::HangingKeys(_) => Vec::new(),
                 Incident::RollingDeploys => downtimes((first, 60.0, 4), 10.0, 1.0 / 3.0),
                 Incident::Restart(seconds) => downtimes((first, 0.0, 1), seconds, 1.0),
@@ -348,6 +368,12 @@ impl Scenario {
                     downtimes((first, seconds + 4.0, 3), seconds, 1.0)
                 }
                 Incident::RestartEachMinute(seconds) => downtimes((first, 60.0, 4), seconds, 1.0),
+                Incident::BriefOutages { seconds, every } => {
+                    downtimes((first, every, 8), seconds, 1.0)
+                }
+                Incident::BadWorker { of } => {
+                    downtimes((first, 0.0, 1), self.seconds.into(), 1.0 / f64::from(of))
+                }
             },
             ..Faults::default()
         };
@@ -398,6 +424,7 @@ impl Scenario {
         for (index, (_, key, is_bad)) in records.iter_mut().enumerate() {
             *is_bad |= match self.incident {
                 Incident::BadRun(length, _) => (3..3 + length).contains(&index),
+                Incident::BadBacklog { first, bad, .. } => (first..first + bad).contains(&index),
                 Incident::HangingKeys(percent) => *key % 100 < percent,
                 _ => false,
             };

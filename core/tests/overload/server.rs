@@ -32,6 +32,7 @@ pub(super) enum Trouble {
     Hangs,
     Fails,
     Gets(Response),
+    GetsAfter(Response, Duration),
     /// The server goes down with all its calls, for this long.
     Crashes(Duration),
     /// All bad keys share this limit on their records.
@@ -128,6 +129,7 @@ impl Dependency {
             }
             Some(Trouble::Fails | Trouble::Crashes(_)) => return (Response::Error, Some(latency)),
             Some(Trouble::Gets(response)) => return (response, Some(latency)),
+            Some(Trouble::GetsAfter(response, took)) => return (response, Some(took)),
             Some(Trouble::Rejected) => false,
             Some(Trouble::Quota(quota)) => {
                 let quota = (quota, bad_records as f64);

@@ -3,12 +3,14 @@
 use keyway_core::Adaptive::Off;
 use keyway_core::LimitReason;
 
+use super::baseline::Results;
 use super::faults::Proxy;
 use super::member::Settings;
 use super::model::{Model, SECOND, Spread, Traffic, at_second};
-use super::scenario::{BACKOFF, command_defaults, downtimes, with_attempts};
+use super::scenario::{BACKOFF, Incident, Scenario, command_defaults, downtimes, with_attempts};
 use super::scenes::{Scenes, at_least, below};
 use super::server::{Server, Trouble, UNLIMITED};
+use crate::support::seeds::selected_seeds;
 
 fn all_settings() -> [(&'static str, Settings); 4] {
     let library = Settings {
@@ -127,4 +129,28 @@ fn hanging_keys_lower_no_limit() {
             assert_eq!((0..600).find(is_limited), None, "{name}, {share}");
         }
     }
+}
+
+/// The ideal is one call for each record, at full concurrency. A breaker's probes and the first canaries add a few calls' time.
+#[test]
+fn healthy_records_pass_a_bad_backlog() {
+    let mut late = Vec::new();
+    for mut scenario in selected_seeds()
+        .unwrap_or(0..100)
+        .map(Scenario::draw_bad_backlog)
+    {
+        (scenario.settings.has_tenants, scenario.settings.batch) = (false, None);
+        let Incident::BadBacklog { bad, took, .. } = scenario.incident else {
+            unreachable!("{scenario}");
+        };
+        let model = scenario.run(0, false);
+        let healthy = (model.arrived.len() - bad) as u32;
+        let ideal = (took * bad as u32 + model.latency * healthy) / scenario.concurrency;
+        let max = 2 * ideal + 4 * took.max(model.latency) + 10 * SECOND;
+        let results = Results::of(&model, scenario.seconds);
+        if results.completed < healthy.into() || results.p99_seconds > max.as_secs_f64() {
+            late.push(format!("{scenario}: {results:.0?}, ideally {ideal:.0?}"));
+        }
+    }
+    assert!(late.is_empty(), "{}", late.join("\n"));
 }
