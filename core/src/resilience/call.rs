@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use keyway_offsets::Offset;
 
-use super::Resilience;
 use super::circuit::detector::{Attempt, FailureKind, SuccessCounters};
 use super::tenants::TenantId;
+use super::{Resilience, SLOW_FAILURE};
 use crate::base::{
     Exhausted, FailureCause, LaneId, Mutant, PartitionSlot, Pushback, ResultKind, RouteConfig,
     Symptom, TaskRef, TaskResult, Timestamp, Verdict, mutated,
@@ -20,7 +20,7 @@ const SERVER_UP_FOR: Duration = Duration::from_secs(5);
 pub(crate) struct Call {
     pub(crate) at: TaskRef,
     pub(crate) kind: ResultKind,
-    pub(crate) symptom: Option<Symptom>,
+    pub(crate) cause: FailureCause,
     /// False if the record's assignment has ended.
     pub(crate) is_current: bool,
     pub(crate) lane: LaneId,
@@ -64,7 +64,7 @@ impl Resilience {
         &self,
         result: &TaskResult<P>,
         now: Timestamp,
-    ) -> (ResultKind, Option<Symptom>) {
+    ) -> (ResultKind, FailureCause) {
         let kind = match result.verdict {
             Verdict::Done
             | Verdict::DoneWith(_)
@@ -73,13 +73,16 @@ impl Resilience {
             Verdict::Skipped => ResultKind::Skipped,
             Verdict::Returned { .. } => ResultKind::NotStarted,
             Verdict::Failed { after, .. } => {
-                return self.classify_failure(result.cause, after, now);
+                return (
+                    self.classify_failure(result.cause, after, now),
+                    result.cause,
+                );
             }
             Verdict::GiveUp { .. } => ResultKind::GivenUp,
             Verdict::DeadLetter { .. } => ResultKind::DeadLetter,
             Verdict::Stop { .. } => ResultKind::Stop,
         };
-        (kind, None)
+        (kind, FailureCause::Unknown)
     }
 
     /// Makes the skip of a record that has failed a success: "already done" is the usual response after a timeout. But in a
@@ -98,16 +101,16 @@ impl Resilience {
         cause: FailureCause,
         after: Option<Duration>,
         now: Timestamp,
-    ) -> (ResultKind, Option<Symptom>) {
+    ) -> ResultKind {
         let is_up = self.outage.has_success_within(SERVER_UP_FOR, now);
         match cause {
-            FailureCause::Unknown => (ResultKind::Failed, None),
-            FailureCause::Pushback(pushback) => (ResultKind::Pushback(pushback, after), None),
-            FailureCause::Symptom(symptom @ Symptom::Bare503) if is_up => (
-                ResultKind::Pushback(Pushback::Overloaded, after),
-                Some(symptom),
-            ),
-            FailureCause::Symptom(symptom) => (ResultKind::Failed, Some(symptom)),
+            FailureCause::Pushback(pushback) => ResultKind::Pushback(pushback, after),
+            FailureCause::Symptom(Symptom::Bare503) if is_up => {
+                ResultKind::Pushback(Pushback::Overloaded, after)
+            }
+            FailureCause::Unknown | FailureCause::Responded | FailureCause::Symptom(_) => {
+                ResultKind::Failed
+            }
         }
     }
 }
@@ -117,9 +120,16 @@ impl Call {
         (self.at.slot, self.at.offset)
     }
 
+    pub(super) fn symptom(&self) -> Option<Symptom> {
+        match self.cause {
+            FailureCause::Symptom(symptom) => Some(symptom),
+            _ => None,
+        }
+    }
+
     /// Returns true for a rejection that may also mean that the dependency, or a replica, is down.
     pub(super) fn is_ambiguous(&self) -> bool {
-        self.is_rejection() && self.symptom.is_some()
+        self.is_rejection() && self.symptom().is_some()
     }
 
     pub(super) fn is_rejection(&self) -> bool {
@@ -174,6 +184,14 @@ impl Calls<'_> {
     /// Returns an upper bound on a call's duration. A report may have several, and a record may have waited at its worker.
     pub(super) fn duration(&self, call: &Call) -> Duration {
         self.busy.min(self.now.since(call.dispatched_at))
+    }
+
+    /// Returns true if a call may have failed by a timeout. That can be the handler's own or a proxy's, and then only its duration
+    /// shows it.
+    pub(super) fn may_be_timeout(&self, call: &Call) -> bool {
+        call.kind == ResultKind::Failed
+            && call.cause != FailureCause::Responded
+            && self.duration(call) >= SLOW_FAILURE
     }
 
     pub(super) fn of_kind(&self, kind: ResultKind) -> impl Iterator<Item = &Call> + Clone {

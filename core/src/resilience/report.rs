@@ -8,7 +8,7 @@ use super::degraded::{CallResult, LaneResult, RejectionScope};
 use super::limit::timeouts::Timing;
 use super::tenants::TenantId;
 use super::tenants::state::TenantResult;
-use super::{Call, Calls, Resilience, SLOW_FAILURE};
+use super::{Call, Calls, Resilience};
 use crate::base::{CircuitState, Pushback, ResultKind, Timestamp};
 
 /// What the caller has to do after a report.
@@ -327,7 +327,7 @@ impl Resilience {
         };
         for call in calls.of_kind(ResultKind::Failed).take(max_calls) {
             let (began, took) = (call.dispatched_at, calls.duration(call));
-            if took >= SLOW_FAILURE
+            if calls.may_be_timeout(call)
                 && self.tenants.as_ref().is_none_or(|its| {
                     its.is_failure_routes(call.tenant) || its.may_be_route_outage()
                 })

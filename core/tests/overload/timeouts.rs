@@ -9,7 +9,7 @@ use super::member::Settings;
 use super::model::{Model, SECOND, Spread, Traffic, at_second};
 use super::scenario::{BACKOFF, Incident, Scenario, command_defaults, downtimes, with_attempts};
 use super::scenes::{Scenes, at_least, below};
-use super::server::{Server, Trouble, UNLIMITED};
+use super::server::{Response, Server, Trouble, UNLIMITED};
 use crate::support::seeds::selected_seeds;
 
 fn all_settings() -> [(&'static str, Settings); 4] {
@@ -153,4 +153,24 @@ fn healthy_records_pass_a_bad_backlog() {
         }
     }
     assert!(late.is_empty(), "{}", late.join("\n"));
+}
+
+#[test]
+fn slow_error_responses_lower_no_limit() {
+    for (response, expected) in [
+        (Response::Error, LimitReason::Configured),
+        (Response::BadGateway, LimitReason::Timeouts),
+    ] {
+        let mut model = Model::seeded(UNLIMITED, 2_000, 1);
+        model.settings = Settings {
+            circuit: None,
+            ..command_defaults(64)
+        };
+        model.trouble = Some(Trouble::Gets(response));
+        model.script((0..400).map(|key| (at_second(0), key, true)).collect());
+        assert_eq!(
+            model.join(64, Off).run_until(10).status().limit_reason,
+            expected
+        );
+    }
 }

@@ -262,9 +262,7 @@ impl AttemptResult {
         shared: &Shared,
     ) -> TaskResult<Message> {
         let cause = match &self.outcome {
-            Outcome::Failed(reason) | Outcome::RetryAfter(_, reason) => reason
-                .symptom
-                .map_or(FailureCause::Unknown, FailureCause::Symptom),
+            Outcome::Failed(reason) | Outcome::RetryAfter(_, reason) => reason.cause(),
             Outcome::Overloaded(..) => FailureCause::Pushback(Pushback::Overloaded),
             Outcome::Postpone(_) => FailureCause::Pushback(Pushback::Postponed),
             Outcome::Unavailable(_) => FailureCause::Pushback(Pushback::Unavailable),

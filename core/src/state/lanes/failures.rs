@@ -7,7 +7,7 @@ use std::sync::Arc;
 use keyway_offsets::Offset;
 
 use super::Lane;
-use crate::base::{Pushback, ResultKind, TaskRef, Timestamp};
+use crate::base::{FailureCause, Pushback, ResultKind, TaskRef, Timestamp};
 use crate::resilience::{Call, LastFailure, SuccessCounters};
 
 /// The last failure of a record.
@@ -112,7 +112,7 @@ impl<P> Lane<P> {
         Call {
             at,
             kind,
-            symptom: None,
+            cause: FailureCause::Unknown,
             is_current,
             lane: self.id,
             tenant: self.tenant,
