@@ -1,5 +1,6 @@
 //! The concurrency limit in force on a route: the lowest of the configured one, and those by rejections, timeouts and latency.
 
+mod canary;
 pub(crate) mod latency;
 mod noise;
 pub(crate) mod rejections;

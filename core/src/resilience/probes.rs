@@ -1,17 +1,19 @@
-//! When the circuit breaker probes, and among which lanes. The picker chooses the record.
+//! When the circuit breaker probes or a canary is due, and among which lanes. The picker chooses the record.
 
 use keyway_offsets::Offset;
 
 use super::circuit::EARLY_PROBE_INTERVAL;
 use super::onsets::Onsets;
 use super::{ProbeCandidates, Resilience};
-use crate::base::{CircuitState, PartitionSlot, Timestamp};
+use crate::base::{CircuitState, LaneId, PartitionSlot, Timestamp};
 
-/// The request for a probe's record. Whoever gets it lets one of the candidates start next, or returns false if there is none.
+/// The request for a probe's record. Whoever gets it lets one of the candidates start next, or returns `None` if there is none.
 pub(crate) struct ProbeQuery<'a> {
     pub(crate) candidates: ProbeCandidates,
     /// How many probes were chosen from these candidates before.
     pub(crate) count: u32,
+    /// True to sample one partition after the other. The newest record of all may be in one that has only bad records.
+    pub(crate) is_by_partition: bool,
     onsets: Option<&'a Onsets>,
 }
 
@@ -31,7 +33,7 @@ impl Resilience {
     #[inline]
     pub(crate) fn begin_due_probes(
         &mut self,
-        mut promote: impl FnMut(&ProbeQuery<'_>) -> bool,
+        mut promote: impl FnMut(&ProbeQuery<'_>) -> Option<LaneId>,
         now: Timestamp,
     ) -> Option<CircuitState> {
         let circuit = self.circuit.as_mut().filter(|its| its.next() <= now)?;
@@ -54,7 +56,10 @@ impl Resilience {
 
     /// Has the record of the next probe chosen, if one may begin.
     #[inline]
-    pub(crate) fn choose_probe(&mut self, mut promote: impl FnMut(&ProbeQuery<'_>) -> bool) {
+    pub(crate) fn choose_probe(
+        &mut self,
+        mut promote: impl FnMut(&ProbeQuery<'_>) -> Option<LaneId>,
+    ) {
         let candidates = self.circuit.as_ref().and_then(|its| its.probe_candidates());
         if candidates.is_some_and(|candidates| !self.choose_among(candidates, &mut promote)) {
             self.choose_among(ProbeCandidates::All, &mut promote);
@@ -64,7 +69,7 @@ impl Resilience {
     fn choose_among(
         &mut self,
         candidates: ProbeCandidates,
-        promote: &mut dyn FnMut(&ProbeQuery<'_>) -> bool,
+        promote: &mut dyn FnMut(&ProbeQuery<'_>) -> Option<LaneId>,
     ) -> bool {
         let Some(circuit) = &mut self.circuit else {
             return false;
@@ -72,12 +77,38 @@ impl Resilience {
         let is_chosen = promote(&ProbeQuery {
             candidates,
             count: circuit.sampler.count(candidates),
+            is_by_partition: false,
             onsets: self.onsets.as_deref(),
-        });
+        })
+        .is_some();
         if is_chosen {
             circuit.record_chosen_probe(candidates);
         }
         is_chosen
+    }
+
+    /// Returns true if a record far from those that time out should start next. Tenants are compared with each other instead.
+    #[inline]
+    pub(crate) fn is_canary_due(&self, now: Timestamp) -> bool {
+        self.limit.by_timeouts.is_canary_due(now)
+            && self.separates_degraded()
+            && self.tenants.is_none()
+    }
+
+    pub(crate) fn choose_canary(
+        &mut self,
+        promote: impl FnOnce(&ProbeQuery<'_>) -> Option<LaneId>,
+        now: Timestamp,
+    ) {
+        let sample = |count| {
+            promote(&ProbeQuery {
+                candidates: ProbeCandidates::NeverFailed,
+                count,
+                is_by_partition: true,
+                onsets: self.onsets.as_deref(),
+            })
+        };
+        self.limit.by_timeouts.canary.choose(sample, now);
     }
 
     /// Allows an early probe for each key that was deferred, since each uncovers records that may be healthy.

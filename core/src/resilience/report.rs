@@ -68,6 +68,7 @@ impl Resilience {
         };
         self.count_successes(successes, &Calls { busy, ..*calls });
         self.report_timeouts(calls);
+        self.limit.by_timeouts.compare_with_canary(calls);
         let breaker = self.report_to_breaker(calls);
         if let Some(BreakerChange::Opened(_)) = breaker {
             self.limit.by_timeouts.cut_if_timing_out(calls.now);

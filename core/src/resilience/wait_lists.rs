@@ -75,16 +75,17 @@ impl Resilience {
     pub(crate) fn batch_partner(&self, first: LaneId, now: Timestamp) -> Option<BatchPartner> {
         let history = self.degraded.history(first);
         match history.wait_list() {
-            _ if history.runs_alone(now) => None,
+            _ if self.runs_alone(first, now) => None,
             None if self.degraded.wants_single_control(now) => None,
             None => Some(BatchPartner::Ready),
             Some(list) => Some(BatchPartner::Waiting(list)),
         }
     }
 
-    /// Returns true if the lane's history lets it share a batch with no other.
+    /// Returns true if the lane shares a batch with no other, because of its history or as the canary.
     pub(crate) fn runs_alone(&self, lane: LaneId, now: Timestamp) -> bool {
         self.degraded.history(lane).runs_alone(now)
+            || self.limit.by_timeouts.canary.lane() == Some(lane)
     }
 
     #[inline]

@@ -10,7 +10,7 @@
 //! | continued lanes | a lane behind its own in-flight records, once per turn of the ready queue |
 //! | [`degraded`] | a lane that was rejected or has failed slowly, ahead of the queue but within a bulkhead |
 //! | split batches | the lanes of one part, ahead of the queue, but in turn with batches of new records |
-//! | [`probes`] | a sample of the ready lanes, while the circuit breaker is half-open |
+//! | [`probes`] | a sample of the ready lanes, while the circuit breaker is half-open or most calls time out |
 //! | [`sequence`], [`merge`] | the lowest offset or timestamp, on a route with sequential dispatch |
 //!
 //! A chosen record starts unless [admission](super::admission) finds a blocker. Its lane then makes way for the next.

@@ -9,11 +9,14 @@
 //! | calls take less than half the timeout | rises to what the dependency completes in that time |
 //! | calls take longer, but no longer than with fewer calls | grows by a quarter, and then faster |
 //! | a success takes longer than the failures | is lifted: they were no timeouts |
+//! | [canaries](super::canary) succeed while the others fail | is lifted: the records are bad |
 //! | nothing succeeds for ten minutes | is lifted: the records may be bad, and must use up their attempts |
 
 use std::time::Duration;
 
-use crate::base::{CircuitPolicy, Timestamp};
+use super::canary::Canary;
+use crate::base::{CircuitPolicy, ResultKind, Timestamp};
+use crate::resilience::Calls;
 
 /// Fewer concurrent calls than this may be a few bad keys.
 const MIN_CALLS: u32 = 5;
@@ -91,11 +94,39 @@ pub(crate) struct TimeoutLimit {
     futile_since: Option<Timestamp>,
     /// The success that began last.
     newest_success: Option<Timing>,
+    pub(crate) canary: Canary,
 }
 
 impl TimeoutLimit {
     pub(super) fn limit(&self) -> Option<u32> {
         Some(self.lowered.as_ref()?.limit)
+    }
+
+    #[inline]
+    pub(crate) fn is_canary_due(&self, now: Timestamp) -> bool {
+        self.canary
+            .is_due(self.lowered.is_some(), self.timeout, now)
+    }
+
+    /// Compares the canary's result with those of the other calls.
+    pub(crate) fn compare_with_canary(&mut self, calls: &Calls<'_>) {
+        let canary = &mut self.canary;
+        for call in calls.each {
+            match (canary.end(call.lane), call.kind) {
+                (true, ResultKind::Succeeded) => {
+                    canary.record_success(call.dispatched_at, self.timeout, calls.now)
+                }
+                (true, ResultKind::Failed) => canary.record_failure(),
+                (false, ResultKind::Succeeded) => canary.record_other_success(),
+                (false, _) if calls.may_be_timeout(call) => {
+                    canary.record_other_timeout(call.dispatched_at)
+                }
+                _ => {}
+            }
+        }
+        if canary.blames_records(calls.now) {
+            (self.lowered, self.excess) = (None, 0);
+        }
     }
 
     /// Records a slow failure among `in_flight` calls.

@@ -10,7 +10,9 @@
 //! the probe instead.
 
 use super::Picker;
-use crate::base::{CircuitState, LaneIndex, Mutant, RouteId, Timestamp, mutated};
+use crate::base::{
+    CircuitState, LaneId, LaneIndex, Mutant, PartitionSlot, RouteId, Timestamp, mutated,
+};
 use crate::resilience::{ProbeCandidates, ProbeQuery, Resilience};
 use crate::state::lanes::{Lane, LaneTable};
 use crate::state::route::Route;
@@ -24,8 +26,20 @@ impl<P> Picker<'_, P> {
     /// Half-opens the route's breaker if a probe is due. Returns its new state if that is an early probe.
     pub(crate) fn probe_if_due(&mut self, route: RouteId, now: Timestamp) -> Option<CircuitState> {
         self.filter_before_probe(route, now);
+        self.choose_canary_if_due(route, now);
         let (policy, promote) = self.prober(route);
         policy.begin_due_probes(promote, now)
+    }
+
+    /// Samples the lanes for the limit by timeouts. In a sequence, no record may pass the head of the queue.
+    #[inline]
+    fn choose_canary_if_due(&mut self, route: RouteId, now: Timestamp) {
+        let state = &self.routes[route.index()];
+        if state.resilience.is_canary_due(now) && !state.is_sequential() {
+            self.queue().assign_lanes_of_route(route, usize::MAX);
+            let (policy, promote) = self.prober(route);
+            policy.choose_canary(promote, now);
+        }
     }
 
     /// Chooses the record of the route's next probe, if one may begin.
@@ -37,7 +51,13 @@ impl<P> Picker<'_, P> {
 
     /// Returns the route's policy, and a function that moves a candidate to the head of its queue, where dispatch takes it next.
     #[inline]
-    fn prober(&mut self, route: RouteId) -> (&mut Resilience, impl FnMut(&ProbeQuery<'_>) -> bool) {
+    fn prober(
+        &mut self,
+        route: RouteId,
+    ) -> (
+        &mut Resilience,
+        impl FnMut(&ProbeQuery<'_>) -> Option<LaneId>,
+    ) {
         let Route {
             resilience,
             queue,
@@ -47,16 +67,14 @@ impl<P> Picker<'_, P> {
         let (partitions, lanes) = (&mut *self.partitions, &*self.lanes);
         let promote = move |query: &ProbeQuery<'_>| {
             let ready = queue.ready_lanes(partitions, |partition| !partition.paused_by_user);
-            let Some((position, lane)) = sample(ready, lanes, query) else {
-                return false;
-            };
+            let (position, lane) = sample(ready, lanes, query)?;
             match sequencing {
                 Some(sequencing) if !mutated(Mutant::ProbeOvertakesSequence) => {
                     sequencing.probe = Some(lane);
                 }
                 _ => queue.promote(partitions, position),
             }
-            true
+            Some(lanes.get(lane).id)
         };
         (resilience, promote)
     }
@@ -72,6 +90,12 @@ fn sample<P>(
     let ready = ready.map(|(position, index)| ((position, index), lanes.get(index)));
     let ready = ready
         .filter(|(_, lane)| candidates != ProbeCandidates::NeverFailed || lane.failures.is_empty());
+    let slots = ready.clone().map(|(_, lane)| lane.slot);
+    let only = query
+        .is_by_partition
+        .then(|| nth_distinct(slots, count / 2))
+        .flatten();
+    let ready = ready.filter(|(_, lane)| only.is_none_or(|slot| lane.slot == slot));
     let strikes = |lane: &Lane<P>| lane.front().map(|at| query.strikes(lane.slot, at));
     let fewest = ready.clone().map(|(_, lane)| strikes(lane)).min()?;
     if candidates == ProbeCandidates::WithoutStrikes && fewest > Some(0) {
@@ -89,4 +113,12 @@ fn sample<P>(
         ready.nth(position as usize)
     };
     chosen.map(|(found, _)| found)
+}
+
+/// Cycles through the partitions, in an order that their turns don't change. Equal `slots` are adjacent.
+fn nth_distinct(slots: impl Iterator<Item = PartitionSlot>, n: u32) -> Option<PartitionSlot> {
+    let mut slots = Vec::from_iter(slots);
+    slots.dedup();
+    slots.sort_unstable();
+    slots.get((n as usize).checked_rem(slots.len())?).copied()
 }
