@@ -21,6 +21,7 @@
 //!        '- otherwise                                        one (**)  growing backoff   -'
 //!
 //!   (*) but never the last two         (**) refunded if a breaker opens, unless others have succeeded meanwhile
+//!   Once a retry succeeds, a series of failures has cost only its first calls an attempt (`count`).
 //!   While nothing succeeds, a route with a breaker lets only a few last attempts count (`ration`).
 //!   After a failure that took a second or more, the key's calls share a bulkhead (`degraded`). If most calls fail
 //!   that slowly, the route makes fewer (`limit`).
@@ -33,6 +34,7 @@ mod attempts;
 mod batches;
 mod call;
 mod circuit;
+mod count;
 mod degraded;
 mod limit;
 mod onsets;
@@ -55,6 +57,8 @@ use self::circuit::Circuit;
 use self::circuit::dead_letter_limits::{DeadLetterLimiter, DeadLetterStreak};
 pub(crate) use self::circuit::detector::SuccessCounters;
 pub(crate) use self::circuit::sampler::ProbeCandidates;
+pub(crate) use self::count::AttemptCount;
+use self::count::AttemptCounter;
 use self::degraded::DegradedLanes;
 pub(crate) use self::degraded::WaitList;
 pub(crate) use self::degraded::history::SLOW_FAILURE;
@@ -77,6 +81,7 @@ use crate::base::{
 pub(crate) struct Resilience {
     config: RouteConfig,
     outage: Outage,
+    counter: AttemptCounter,
     circuit: Option<Circuit>,
     limit: ConcurrencyLimit,
     degraded: DegradedLanes,
@@ -134,6 +139,7 @@ impl Resilience {
             circuit: config.circuit.map(Circuit::new),
             config,
             outage: Outage::default(),
+            counter: AttemptCounter::default(),
             limit: ConcurrencyLimit::default(),
             degraded: DegradedLanes::default(),
             splits: Splits::default(),

@@ -29,6 +29,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         let (split, policy) = (&mut self.lanes.get_mut(at.lane).split, route.config.retry);
         let NextCall {
             charge,
+            count,
             delay,
             extra_delay,
             batch_size,
@@ -38,9 +39,10 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         self.failure_handler()
             .count_failed(&at, &payload, charge, now);
+        let lane = self.lanes.get_mut(at.lane);
+        lane.update_failure(at.offset, |failure| failure.count = Some(count));
         if !charge.uses_attempt() {
             let usual = (!extra_delay.is_zero()).then(|| now.after(delay - extra_delay));
-            let lane = self.lanes.get_mut(at.lane);
             lane.update_failure(at.offset, |failure| failure.usual_retry_at = usual);
             self.retry_uncounted(at, payload, delay, batch_size, now);
         } else if policy.is_last(at.attempt) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::circuit::detector::{FailureKind, SuccessCounters};
 use super::onsets::{Attribution, MAX_VICTIM_BACKOFF};
 use super::ration::MIN_RATIONED_BACKOFF;
-use super::{Call, Calls, Resilience};
+use super::{AttemptCount, Call, Calls, Resilience};
 use crate::base::{
     EndedBatch, Exhausted, Mutant, Pushback, ResultKind, Split, Symptom, TaskRef, TaskResult,
     Timestamp, Verdict, WorkerReport, mutated,
@@ -37,6 +37,7 @@ impl Charge {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NextCall {
     pub(crate) charge: Charge,
+    pub(crate) count: AttemptCount,
     pub(crate) delay: Duration,
     /// The part of the delay that is dropped when the outage ends.
     pub(crate) extra_delay: Duration,
@@ -91,6 +92,16 @@ impl Resilience {
             // delay the others in it, so only the failures since the last success count.
             max_steps = split.map_or(max_steps, |split| split.failures);
         }
+        let (mut count, is_own) = (
+            self.counter.count_before(call),
+            self.is_own_failure(call, now),
+        );
+        if charge.uses_attempt() {
+            count = count.after_failure(is_own);
+            if count.used() < attempt {
+                charge = Charge::Spared;
+            }
+        }
         let is_rationed =
             charge.uses_attempt() && retry.is_last(attempt) && !self.admit_give_up(call, now);
         if is_rationed {
@@ -109,10 +120,20 @@ impl Resilience {
         }
         NextCall {
             charge,
+            count,
             delay: delay.max(usual),
             extra_delay: delay.saturating_sub(usual),
             batch_size: batch.and_then(EndedBatch::retry_size),
         }
+    }
+
+    /// Returns true if a failure still [counts](super::count) once other records have recovered. Without a limit all do, so that
+    /// the backoff grows.
+    fn is_own_failure(&mut self, call: &Call, now: Timestamp) -> bool {
+        call.kind != ResultKind::Failed
+            || self.config.retry.attempts.is_none()
+            || self.counter.take_allowance()
+            || self.attribution(call, now) == Attribution::Own
     }
 
     /// Returns true if the [rations](super::ration) of its route and its tenant let a last attempt count, and charges them.
@@ -153,7 +174,7 @@ impl Resilience {
         }
     }
 
-    /// Follows the [module's diagram](super), line by line. [`Resilience::on_failure`] adds batches and rations.
+    /// Follows the [module's diagram](super), line by line. [`Resilience::on_failure`] adds batches, the count and rations.
     fn charge(&self, call: &Call, now: Timestamp) -> Charge {
         let attribution = self.attribution(call, now);
         match (call.kind, attribution) {
@@ -213,9 +234,7 @@ impl Resilience {
     /// Returns true if the outage that has lengthened backoffs is over: a record that had failed has succeeded. A new record's
     /// success does not show that, since the others may be bad.
     pub(super) fn take_recovery(&mut self, calls: &Calls<'_>) -> bool {
-        let mut successes = calls.of_kind(ResultKind::Succeeded);
-        let has_recovered =
-            calls.now < self.victims_due_at && successes.any(|call| call.last_failure.is_some());
+        let has_recovered = calls.now < self.victims_due_at && calls.has_recovery();
         if has_recovered {
             self.victims_due_at = Timestamp::ZERO;
         }
@@ -228,6 +247,7 @@ impl Resilience {
             .then(|| self.degraded.history(call.lane));
         NextCall {
             charge: Charge::Pushback(pushback),
+            count: self.counter.count_before(call),
             extra_delay: Duration::ZERO,
             delay: history.map_or(after.unwrap_or_default(), |its| {
                 its.backoff(&call.at, after)

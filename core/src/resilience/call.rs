@@ -6,7 +6,7 @@ use keyway_offsets::Offset;
 
 use super::circuit::detector::{Attempt, FailureKind, SuccessCounters};
 use super::tenants::TenantId;
-use super::{Resilience, SLOW_FAILURE};
+use super::{AttemptCount, Resilience, SLOW_FAILURE};
 use crate::base::{
     Exhausted, FailureCause, LaneId, Mutant, PartitionSlot, Pushback, ResultKind, RouteConfig,
     Symptom, TaskRef, TaskResult, Timestamp, Verdict, mutated,
@@ -38,6 +38,8 @@ pub(crate) struct LastFailure {
     pub(crate) successes: SuccessCounters,
     /// How often it was [a victim](super::Charge::Victim) in this outage.
     pub(crate) spared: u32,
+    /// `None` if all its earlier attempts count.
+    pub(crate) count: Option<AttemptCount>,
 }
 
 /// The calls of one report.
@@ -192,6 +194,12 @@ impl Calls<'_> {
         call.kind == ResultKind::Failed
             && call.cause != FailureCause::Responded
             && self.duration(call) >= SLOW_FAILURE
+    }
+
+    /// Returns true if a record that had failed has succeeded.
+    pub(super) fn has_recovery(&self) -> bool {
+        self.of_kind(ResultKind::Succeeded)
+            .any(|call| call.last_failure.is_some())
     }
 
     pub(super) fn of_kind(&self, kind: ResultKind) -> impl Iterator<Item = &Call> + Clone {

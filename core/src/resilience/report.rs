@@ -67,6 +67,7 @@ impl Resilience {
             Duration::ZERO
         };
         self.count_successes(successes, &Calls { busy, ..*calls });
+        self.report_to_counter(calls);
         self.report_timeouts(calls);
         self.limit.by_timeouts.compare_with_canary(calls);
         let breaker = self.report_to_breaker(calls);
@@ -89,14 +90,13 @@ impl Resilience {
         calls: &Calls<'_>,
         has_retries: impl FnOnce() -> bool,
     ) -> bool {
+        let tracks_retries = self.circuit.is_some() || self.counter.awaits_recovery();
         let is_quiet = self.tenants.is_none()
             && calls.now >= self.victims_due_at
             && !self.degraded.is_active()
             && !self.onsets.as_ref().is_some_and(|its| its.is_active())
-            && self
-                .circuit
-                .as_ref()
-                .is_none_or(|its| its.is_closed() && !has_retries());
+            && !self.is_breaker_tripped()
+            && !(tracks_retries && has_retries());
         if is_quiet {
             self.count_successes(records, calls);
             if let Some(circuit) = &mut self.circuit {
@@ -135,6 +135,7 @@ impl Resilience {
         );
         self.degraded.record_any_success(latency);
         self.outage.record_success(began, calls.now);
+        self.counter.record_success();
     }
 
     /// Records that a record was taken back. If it was a probe, another may start. `is_lane_idle` is false while the lane's
@@ -316,6 +317,15 @@ impl Resilience {
         }
         if self.degraded.take_new_evidence() {
             self.limit.undo_decreases(now);
+        }
+    }
+
+    fn report_to_counter(&mut self, calls: &Calls<'_>) {
+        if calls.has_recovery() {
+            self.counter.record_recovery();
+        }
+        if calls.of_kind(ResultKind::Failed).next().is_some() {
+            self.counter.record_failures(calls.max_running);
         }
     }
 

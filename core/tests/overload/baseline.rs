@@ -18,8 +18,7 @@ use crate::support::seeds::selected_seeds;
 /// The default tests run these, and the seeds of their known losses.
 const DEFAULT_SEEDS: Range<u64> = 0..300;
 
-const KNOWN_LOSSES: &[(u64, Loss)] =
-    &[(66, Throughput), (3276, Throughput), (3276, HealthyGivenUp)];
+const KNOWN_LOSSES: &[(u64, Loss)] = &[(3276, BadGivenUpLate)];
 
 const KNOWN_LOSSES_WITH_BATCHES: &[(u64, Loss)] = &[
     (51, Throughput),
@@ -36,7 +35,7 @@ const KNOWN_LOSSES_WITH_BATCHES: &[(u64, Loss)] = &[
 const DOCUMENTED: Sample = Sample {
     scenarios: 5_000,
     lost: 55,
-    healthy_given_up: 1,
+    healthy_given_up: 0,
 };
 const DOCUMENTED_WITH_BATCHES: Sample = Sample {
     scenarios: 1_000,
@@ -277,11 +276,11 @@ fn only_significant_rates_are_worse() {
     assert!(sample(100, 0).is_worse_than(sample(50, 0)));
 }
 
-fn assert_documented_rates(draw: fn(u64) -> Scenario, documented: Sample, known: &[(u64, Loss)]) {
+fn assert_documented_rates(draw: fn(u64) -> Scenario, documented: Sample) {
     let seeds = selected_seeds().unwrap_or(0..documented.scenarios as u64);
     let (mut found, sample) = search(draw, &seeds.collect());
     // Giving up healthy records has no acceptable rate.
-    found.retain(|loss| loss.1 == HealthyGivenUp && !known.contains(loss));
+    found.retain(|loss| loss.1 == HealthyGivenUp);
     assert_eq!(found, []);
     assert!(
         !sample.is_worse_than(documented),
@@ -292,17 +291,13 @@ fn assert_documented_rates(draw: fn(u64) -> Scenario, documented: Sample, known:
 #[test]
 #[ignore = "soak"]
 fn loss_rate_of_records() {
-    assert_documented_rates(Scenario::draw, DOCUMENTED, KNOWN_LOSSES);
+    assert_documented_rates(Scenario::draw, DOCUMENTED);
 }
 
 #[test]
 #[ignore = "soak"]
 fn loss_rate_of_batches() {
-    assert_documented_rates(
-        Scenario::draw_with_batches,
-        DOCUMENTED_WITH_BATCHES,
-        KNOWN_LOSSES_WITH_BATCHES,
-    );
+    assert_documented_rates(Scenario::draw_with_batches, DOCUMENTED_WITH_BATCHES);
 }
 
 fn assert_gives_up_no_more_than_plain(scenario: &Scenario, runs: u64) {
@@ -336,15 +331,16 @@ fn random_failure_outlasts_the_next_restart() {
     }
 }
 
-/// Without a breaker this is a known loss: `Onsets` takes a streak of under a second for bad records, however many fail.
 #[test]
-fn breaker_protects_a_backlog_from_brief_restarts() {
+fn backlog_outlasts_brief_restarts() {
     let mut scenario = Scenario::draw(3276);
-    scenario.settings.circuit = Some(CircuitPolicy::default());
     for seconds in [0.2, 0.5, 1.0, 1.2] {
         scenario.incident = Incident::RestartEachMinute(seconds);
-        let results = Results::of(&scenario.run(0, false), scenario.seconds);
-        assert_eq!(results.healthy_given_up, 0.0, "{scenario}");
+        for breaker in [Some(CircuitPolicy::default()), None] {
+            scenario.settings.circuit = breaker;
+            let results = Results::of(&scenario.run(0, false), scenario.seconds);
+            assert_eq!(results.healthy_given_up, 0.0, "{scenario}");
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use keyway_offsets::Offset;
 
 use super::Lane;
 use crate::base::{FailureCause, Pushback, ResultKind, TaskRef, Timestamp};
-use crate::resilience::{Call, LastFailure, SuccessCounters};
+use crate::resilience::{AttemptCount, Call, LastFailure, SuccessCounters};
 
 /// The last failure of a record.
 #[derive(Clone, Debug)]
@@ -31,6 +31,8 @@ pub(crate) struct Failure {
     pub(crate) is_refundable: bool,
     /// See [`LastFailure::spared`].
     pub(crate) spared: u32,
+    /// See [`LastFailure::count`].
+    pub(crate) count: Option<AttemptCount>,
     /// If that has lengthened the current backoff, when it would have ended.
     pub(crate) usual_retry_at: Option<Timestamp>,
 }
@@ -121,6 +123,7 @@ impl<P> Lane<P> {
                 first_failed_at: self.failures[index].first_failed_at,
                 successes: self.failures[index].successes,
                 spared: self.failures[index].spared,
+                count: self.failures[index].count,
             }),
         }
     }

@@ -202,6 +202,7 @@ impl Used {
                 is_given_up: false,
                 successes: SuccessCounters::default(),
                 spared: 0,
+                count: None,
                 usual_retry_at: None,
                 is_refundable: false,
             },

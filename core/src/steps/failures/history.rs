@@ -64,6 +64,7 @@ impl<P> FailureHandler<'_, P> {
                 successes,
                 is_refundable: false,
                 spared: 0,
+                count: None,
                 usual_retry_at: None,
             };
             // Reserve exactly one entry: several records of a lane fail together only in a batch.
@@ -77,7 +78,7 @@ impl<P> FailureHandler<'_, P> {
             failure.attempt = at.attempt;
             failure.key = failure.key.take().or_else(|| key(payload));
             failure.successes = successes;
-            failure.usual_retry_at = None;
+            (failure.usual_retry_at, failure.count) = (None, None);
             failure.error = error.map(|error| error.text);
         });
         kind
