@@ -92,6 +92,8 @@ struct Streak {
     /// The number of first failures after the onset.
     victims: usize,
     has_symptoms: bool,
+    /// True if a symptom can't be put down to overload: it is no rejection, or a crash suspect's.
+    may_be_crash: bool,
     /// True once a request could not be sent. The dependency is then known to be down.
     is_unreachable: bool,
     /// True once the onset has its strikes.
@@ -116,6 +118,7 @@ impl Streak {
             onset: BTreeSet::new(),
             victims: 0,
             has_symptoms: false,
+            may_be_crash: false,
             is_unreachable: false,
             is_outage: false,
             max_length: Duration::ZERO,
@@ -286,7 +289,11 @@ impl Onsets {
 
     pub(super) fn record_success(&mut self, call: &Call, now: Timestamp) {
         let began = call.dispatched_at;
-        let is_over = |its: &mut Streak| began >= its.since || now.since(its.since) > REPORT_SKEW;
+        // A handler may finish long after its response, and so after a crash. If its success ended that streak, the record that
+        // caused the crash would count as merely bad, and only its victims would get strikes.
+        let is_over = |its: &mut Streak| {
+            began >= its.since || (!its.may_be_crash && now.since(its.since) > REPORT_SKEW)
+        };
         let ended = self.streak.take_if(is_over);
         let was_long = ended.as_ref().is_some_and(|its| its.is_long(began));
         self.streaks_without_recovery = match call.last_failure {
@@ -353,6 +360,8 @@ impl Onsets {
         let mut streak = self.streak.take().unwrap_or_else(|| Streak::new(call, now));
         let (record, is_sent) = (call.record(), call.symptom() != Some(Symptom::NotSent));
         streak.has_symptoms |= call.symptom().is_some();
+        streak.may_be_crash |=
+            call.symptom().is_some() && (!call.is_rejection() || self.is_suspect(record));
         streak.is_unreachable |= !is_sent;
         let is_in_onset = is_sent && call.dispatched_at <= streak.onset_until;
         if is_in_onset && streak.onset.len() < max_running {
