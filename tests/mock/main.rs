@@ -31,6 +31,7 @@ mod outputs;
 mod overdue_commits;
 mod patterns;
 mod pauses;
+mod pooled_values;
 mod prometheus;
 mod reader;
 mod record_lifetime;

@@ -26,6 +26,7 @@ use crate::api::context::{Fence, RecordId, Shared};
 use crate::api::origin::{ORIGIN_HEADER, RecordOrigin};
 use crate::api::output::Output;
 use crate::api::trace::{TraceContext, Traced};
+use crate::base::clock::Clock;
 use crate::base::log_limit::LineKind;
 
 /// One record of a topic, with the context of the call that handles it.
@@ -259,6 +260,17 @@ impl Record {
     /// Returns true if a record that has waited since it was admitted may still start. Reads the clock.
     pub(crate) fn may_start(&self) -> bool {
         !self.is_assignment_over() && self.shared.is_member_at(self.shared.clock().now())
+    }
+
+    /// Identifies the record within its member. Unlike [`Record::id`], this does not allocate.
+    #[inline]
+    pub(crate) fn position(&self) -> (PartitionSlot, i64) {
+        (self.slot, self.offset())
+    }
+
+    #[inline]
+    pub(crate) fn clock(&self) -> &Clock {
+        self.shared.clock()
     }
 
     /// The position of the record: topic, partition and offset. It is the same for every attempt, on every member. A

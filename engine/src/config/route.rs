@@ -4,6 +4,7 @@ mod factory;
 mod keyed;
 mod overload;
 mod plan;
+mod resource_pool;
 mod with;
 
 use std::fmt;

@@ -43,6 +43,7 @@ mod ordering;
 mod outputs;
 mod overload;
 mod pipelining;
+mod pooled_values;
 mod recovery;
 mod rejected_outputs;
 mod reruns;

@@ -1,13 +1,13 @@
 //! Handlers with an extra argument: shared application state, or a pooled resource.
 
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use super::Route;
+use super::resource_pool::ResourcePool;
 use crate::api::bounds::{BatchHandlerResult, HandlerResult};
 use crate::api::failure::Failure;
 use crate::api::handler::Handler;
-use crate::api::outcome::BatchOutcome;
 use crate::api::record::Record;
 
 impl Route {
@@ -59,6 +59,10 @@ impl Route {
     /// A value is dropped after a panic of the handler, and when the engine ends. It is kept after an error: a handler that
     /// finds its connection broken assigns a new one.
     ///
+    /// A retry gets another value than the one on which it failed, and a value that keeps failing gets few calls. For that,
+    /// the pool may grow by one spare value, but not beyond [`Route::concurrency`]. At that size, a call waits up to 30 s for
+    /// another's value.
+    ///
     /// ```
     /// use std::io::Write;
     /// use std::net::TcpStream;
@@ -73,10 +77,11 @@ impl Route {
         handler: impl Fn(&mut S, &Record) -> O + Send + Sync + 'static,
     ) -> Self {
         let (init, handler) = (Arc::new(init), Arc::new(handler));
-        Self::for_each_member(move || {
-            let (pool, handler) = (Pool::new(init.clone()), Arc::clone(&handler));
+        Self::for_each_member(move |concurrency| {
+            let pool = ResourcePool::new(init.clone(), concurrency);
+            let handler = Arc::clone(&handler);
             let each =
-                move |record: &Record| pool.with_resource(|resource| handler(resource, record));
+                move |record: &Record| pool.call(record, |value| handler(value, record).into());
             (Handler::threads(each), None)
         })
     }
@@ -88,40 +93,13 @@ impl Route {
         handler: impl Fn(&mut S, Vec<Record>) -> O + Send + Sync + 'static,
     ) -> Self {
         let (init, handler) = (Arc::new(init), Arc::new(handler));
-        Self::for_each_member(move || {
-            let (pool, handler) = (Pool::new(init.clone()), Arc::clone(&handler));
-            let batch =
-                move |records| match pool.with_resource(|resource| handler(resource, records)) {
-                    Ok(outcome) => outcome.into(),
-                    // No record caused the failure, so the batch is not split.
-                    Err(failure) => BatchOutcome::All(failure.into()),
-                };
+        Self::for_each_member(move |concurrency| {
+            let pool = ResourcePool::new(init.clone(), concurrency);
+            let handler = Arc::clone(&handler);
+            let batch = move |records| {
+                pool.call_batch(records, |value, records| handler(value, records).into())
+            };
             (Handler::threads_batch(batch), None)
         })
-    }
-}
-
-type Init<S> = Arc<dyn Fn() -> Result<S, Failure> + Send + Sync>;
-
-/// A pool of idle resources, which grows on demand.
-struct Pool<S> {
-    init: Init<S>,
-    free: Mutex<Vec<S>>,
-}
-
-impl<S> Pool<S> {
-    fn new(init: Init<S>) -> Self {
-        let free = Mutex::default();
-        Self { init, free }
-    }
-
-    fn with_resource<O>(&self, call: impl FnOnce(&mut S) -> O) -> Result<O, Failure> {
-        // No application code runs under this lock, so poisoning can be ignored.
-        let free = || self.free.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = free().pop();
-        let mut resource = found.map_or_else(&*self.init, Ok)?;
-        let outcome = call(&mut resource);
-        free().push(resource);
-        Ok(outcome)
     }
 }

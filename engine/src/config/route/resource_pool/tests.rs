@@ -1,0 +1,187 @@
+//! Calls that overlap. `tests/behaviour/pooled_values.rs` has those that don't.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+
+use keyway_core::{Epoch, LaneIndex, TaskRef};
+use keyway_offsets::Offset;
+
+use super::*;
+use crate::api::context::Shared;
+use crate::kafka::{NativeRecord, RecordParts};
+use crate::workers::testing::wait_until;
+
+/// A pool at its concurrency, on a manual clock. Values are numbered from 0.
+struct Fixture {
+    pool: ResourcePool<u64>,
+    shared: Arc<Shared>,
+    nanos: Arc<AtomicU64>,
+}
+
+impl Fixture {
+    /// The first `idle` values are idle. Also returns the others, as if they were in calls.
+    fn new(concurrency: u32, idle: usize) -> (Self, VecDeque<Box<Entry<u64>>>) {
+        let (created, nanos) = (AtomicU64::new(0), Arc::new(AtomicU64::new(1)));
+        let init = move || Ok(created.fetch_add(1, Ordering::Relaxed));
+        let shared = Arc::new(Shared::with_clock(
+            Arc::default(),
+            Clock::manual(Arc::clone(&nanos)),
+        ));
+        shared.leases().grant(PartitionSlot(0), Epoch(1));
+        let pool = ResourcePool::new(Arc::new(init), concurrency);
+        let take = |_| pool.take(&[], shared.clock()).expect("a value");
+        let mut in_use = VecDeque::from_iter((0..concurrency).map(take));
+        let fixture = Self {
+            pool,
+            shared,
+            nanos,
+        };
+        in_use
+            .drain(..idle)
+            .for_each(|entry| fixture.succeed(entry));
+        (fixture, in_use)
+    }
+
+    fn record(&self, offset: i64) -> Record {
+        let at = TaskRef {
+            offset: Offset::new(offset).expect("not negative"),
+            epoch: Epoch(1),
+            slot: PartitionSlot(0),
+            lane: LaneIndex(0),
+            bytes: 0,
+            attempt: 1,
+        };
+        let native = NativeRecord::synthetic(RecordParts::new(Arc::<str>::from("t"), 0, offset));
+        Record::new(native.into(), &at, 0, Arc::clone(&self.shared))
+    }
+
+    fn advance(&self, time: Duration) {
+        self.nanos
+            .fetch_add(time.as_nanos() as u64, Ordering::Relaxed);
+    }
+
+    fn succeed(&self, entry: Box<Entry<u64>>) {
+        self.pool
+            .put(entry, Evidence::Success, [], self.shared.clock());
+    }
+
+    /// Fails the record on an idle value. Returns false if it would have to wait for one.
+    fn try_fail(&self, offset: i64) -> bool {
+        let (records, clock) = ([self.record(offset)], self.shared.clock());
+        let choice = self.pool.lock().choose(
+            &records,
+            self.pool.concurrency,
+            Timestamp::NEVER,
+            clock.now(),
+        );
+        match choice {
+            Choice::Idle(entry) => {
+                self.pool
+                    .put(entry, Evidence::Failure, [records[0].position()], clock)
+            }
+            Choice::Wait => return false,
+            Choice::New | Choice::Spare => panic!("more values than the concurrency"),
+        }
+        true
+    }
+
+    /// Fails a record, and runs `event` while its retry waits. Returns the retry's value and outcome.
+    fn retry_during(&self, event: impl FnOnce()) -> (Option<u64>, Outcome) {
+        assert!(self.try_fail(0));
+        let mut used = None;
+        let outcome = thread::scope(|scope| {
+            let retry = scope.spawn(|| {
+                self.pool.call(&self.record(0), |value| {
+                    used = Some(*value);
+                    Outcome::Failed("again".into())
+                })
+            });
+            wait_until("the retry waits", || {
+                self.pool.lock().waiting_calls == 1 || retry.is_finished()
+            });
+            event();
+            retry.join().expect("no panic")
+        });
+        (used, outcome)
+    }
+}
+
+#[test]
+fn retry_gets_the_next_returned_value() {
+    let (fixture, mut in_use) = Fixture::new(2, 1);
+    let (used, _) = fixture.retry_during(|| {
+        fixture.succeed(in_use.pop_front().expect("a value"));
+        assert!(fixture.pool.lock().healthy.is_empty(), "it is reserved");
+    });
+    assert_eq!(used, Some(1));
+}
+
+#[test]
+fn wait_for_a_hanging_call_is_bounded() {
+    let (fixture, _in_use) = Fixture::new(2, 1);
+    assert_eq!(
+        fixture.retry_during(|| fixture.advance(MAX_EJECTION)).0,
+        Some(0)
+    );
+}
+
+#[test]
+fn cancelled_record_does_not_start() {
+    let (fixture, _in_use) = Fixture::new(2, 1);
+    let ended = fixture.retry_during(|| fixture.shared.leases().end(PartitionSlot(0)));
+    assert_eq!(ended, (None, Outcome::Postpone(Duration::ZERO)));
+}
+
+#[test]
+fn outlier_is_tried_with_backoff() {
+    let (fixture, _in_use) = Fixture::new(16, 1);
+    // Five minutes of backlog.
+    let offsets = (0..30_000).inspect(|_| fixture.advance(Duration::from_millis(10)));
+    assert_eq!(
+        offsets.filter(|offset| fixture.try_fail(*offset)).count(),
+        26
+    );
+    fixture.advance(MAX_EJECTION);
+    assert!(!fixture.try_fail(0), "a retry does not try it");
+    assert_eq!(
+        fixture
+            .pool
+            .call(&fixture.record(30_000), |_| Outcome::Done),
+        Outcome::Done
+    );
+    assert!(
+        fixture.try_fail(30_001) && fixture.try_fail(30_002),
+        "it has recovered"
+    );
+}
+
+#[test]
+fn bad_records_do_not_wait_for_a_slow_call() {
+    let (fixture, _in_use) = Fixture::new(16, 15);
+    assert!((0..25_000).all(|offset| fixture.try_fail(offset)));
+    assert!(fixture.pool.lock().failed_on.len() <= MAX_FAILED_RECORDS);
+}
+
+#[test]
+fn panic_frees_the_place_of_a_failing_value() {
+    let (fixture, _in_use) = Fixture::new(2, 1);
+    assert!((0..3).all(|offset| fixture.try_fail(offset)));
+    fixture.advance(MIN_EJECTION);
+    assert!(caught(|| fixture.pool.call(&fixture.record(3), |_| panic!("a bug"))).is_err());
+    let state = fixture.pool.lock();
+    assert_eq!((state.values, state.failing_values), (1, 0));
+}
+
+#[test]
+fn retry_prefers_an_ejected_value_to_its_own() {
+    let (fixture, mut in_use) = Fixture::new(2, 1);
+    assert!((0..3).all(|offset| fixture.try_fail(offset)));
+    fixture.succeed(in_use.pop_front().expect("a value"));
+    fixture.advance(MIN_EJECTION);
+    // Record 3 fails on value 1, which is then the least recently used.
+    assert!(fixture.try_fail(3) && fixture.try_fail(4));
+    let taken = fixture
+        .pool
+        .take(&[fixture.record(3)], fixture.shared.clock());
+    assert_eq!(taken.map(|entry| entry.value), Ok(0));
+}

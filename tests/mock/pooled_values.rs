@@ -1,0 +1,52 @@
+//! One broken value of `handler_with` while a backlog keeps all workers busy.
+//!
+//! Needs real threads, since blocking calls don't overlap on the test clock.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use keyway::{Circuit, Exhausted, Retry};
+use keyway_tests::count;
+
+use crate::world::World;
+
+const CALL_TIME: Duration = Duration::from_millis(10);
+
+/// The first value fails at once.
+fn call(value: u32) -> Result<(), &'static str> {
+    if value == 0 {
+        return Err("the connection is closed");
+    }
+    std::thread::sleep(CALL_TIME);
+    Ok(())
+}
+
+#[test]
+fn backlog_passes_a_broken_value() {
+    for (concurrency, is_batch) in [(16, false), (2, false), (4, true)] {
+        let (world, records) = (World::of(1), 40 * u64::from(concurrency));
+        world.produce(records, records);
+        let created = Arc::new(AtomicU32::new(0));
+        let counter = Arc::clone(&created);
+        let init = move || Ok(counter.fetch_add(1, Ordering::Relaxed));
+        let run = world.start(|builder| {
+            let retry = Retry::every(CALL_TIME).attempts(2, Exhausted::Skip);
+            let builder = builder.concurrency(concurrency).retry(retry);
+            match is_batch {
+                true => builder
+                    .batch_handler_with(init, |value, _| call(*value))
+                    .batch_max(3),
+                false => builder
+                    .handler_with(init, |value, _| call(*value))
+                    .circuit(Circuit::default()),
+            }
+        });
+        run.until_status("all are complete", |status| {
+            count::at_least(status.completed, records)
+        });
+        run.seen.assert_each_done_once(records as usize);
+        assert!(!run.seen.failures().is_empty());
+        assert!(created.load(Ordering::Relaxed) <= concurrency);
+    }
+}
