@@ -246,8 +246,8 @@ impl Record {
     ///
     /// A handler that sees `true` should return soon, with an error if the record is not done. The outcome still counts
     /// if it arrives within [`Builder::revoke_wait`](crate::Builder::revoke_wait) of a revoke, or within the shutdown
-    /// timeout. After the partition is lost, no outcome counts. An error after the lease has expired does not use up an
-    /// attempt.
+    /// timeout. After the partition is lost, no outcome counts. An error that would be retried uses no attempt. At a stop or
+    /// a revoke, a timeout, a panic and a permanent failure count as usual.
     pub fn cancelled(&self) -> bool {
         self.shared.cancelled(self.slot, self.epoch)
     }

@@ -29,6 +29,10 @@ pub(super) struct AttemptResult {
     outcome: Outcome,
 }
 
+/// The cause of a [plain failure](AttemptResult::is_plain_failure) in a call that a stop or a revoke has cancelled. Handlers are
+/// told to return an error then, so it uses no attempt. Its lane still fails, so no later record of its key passes it.
+pub(super) const CANCELLED: FailureCause = FailureCause::Pushback(Pushback::Postponed);
+
 impl From<Outcome> for AttemptResult {
     #[inline]
     fn from(outcome: Outcome) -> Self {
@@ -58,6 +62,11 @@ impl AttemptResult {
     #[inline]
     pub(super) fn is_plain_success(&self) -> bool {
         matches!(self.outcome, Outcome::Done)
+    }
+
+    /// Returns true for a failure that is retried, unless it is a timeout or a panic.
+    pub(super) fn is_plain_failure(&self) -> bool {
+        matches!(&self.outcome, Outcome::Failed(reason) | Outcome::RetryAfter(_, reason) if reason.kind == ErrorKind::Failed)
     }
 
     /// Returns the outputs that depend on no state.
@@ -262,6 +271,9 @@ impl AttemptResult {
         shared: &Shared,
     ) -> TaskResult<Message> {
         let cause = match &self.outcome {
+            _ if self.is_plain_failure() && shared.is_assignment_over(at.slot, at.epoch) => {
+                CANCELLED
+            }
             Outcome::Failed(reason) | Outcome::RetryAfter(_, reason) => reason.cause(),
             Outcome::Overloaded(..) => FailureCause::Pushback(Pushback::Overloaded),
             Outcome::Postpone(_) => FailureCause::Pushback(Pushback::Postponed),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use keyway_core::{Task, TaskRef, TaskResult, Verdict};
 
 use super::attempt::{RetainedRecord, notify_started};
-use super::attempt_result::{AttemptResult, rerunnable_verdict};
+use super::attempt_result::{AttemptResult, CANCELLED, rerunnable_verdict};
 use crate::api::context::Shared;
 use crate::api::handler::BatchFn;
 use crate::api::observer::Observer;
@@ -100,6 +100,10 @@ pub(super) fn batch_results(
             &inputs,
         );
     }
+    // A handler abandons its whole batch for one cancelled record, also the records of partitions that stay.
+    let is_over = |it: &RetainedRecord| shared.is_assignment_over(it.at.slot, it.at.epoch);
+    let is_cancelled =
+        results.iter().any(AttemptResult::is_plain_failure) && retained.iter().any(is_over);
     let mut shared = Arc::clone(shared);
     let mut finished = Vec::with_capacity(count);
     let mut closed_lanes = BTreeSet::new();
@@ -108,8 +112,12 @@ pub(super) fn batch_results(
         let kept = closed_lanes
             .contains(&retained.at.lane)
             .then(|| Message::Shared(Arc::clone(&retained.native)));
+        let is_uncounted = is_cancelled && attempt.is_plain_failure();
         let mut result;
         (result, shared) = retained.finish(attempt, observer, shared);
+        if is_uncounted {
+            (result.cause, failed) = (CANCELLED, false);
+        }
         result.verdict = match (result.verdict, kept) {
             (Verdict::Done, Some(payload)) => rerunnable_verdict(payload, None),
             (Verdict::DoneWith(update), Some(payload)) => rerunnable_verdict(payload, Some(update)),

@@ -1,0 +1,126 @@
+//! What a call costs its records if it ends because of a stop or a revoke. `lease.rs` covers an expired lease.
+
+use keyway::{Builder, DeadLetters, Exhausted, Outcome, Record, Retry};
+
+use super::cluster::TestEngine;
+use super::world::{SECOND, base_builder, committed_offset, engine};
+
+/// Each cancels the calls of partition 0, and then gets the partition back.
+const CANCELLATIONS: [fn(&mut TestEngine); 2] = [
+    |engine| {
+        engine.stop(10 * SECOND).expect("a graceful shutdown");
+        engine.restart();
+    },
+    |engine| {
+        engine.revoke("t", 0).assign("t", 0);
+    },
+];
+
+fn with_attempts(attempts: u32) -> Builder {
+    base_builder()
+        .retry(Retry::every(SECOND).attempts(attempts, Exhausted::DeadLetter))
+        .dead_letters(DeadLetters::headers("dead"))
+}
+
+/// Works for 8 s, unless one of the records is cancelled.
+async fn work(records: Vec<Record>, if_cancelled: fn() -> Outcome) -> Outcome {
+    for _ in 0..8 {
+        if records.iter().any(Record::cancelled) {
+            return if_cancelled();
+        }
+        tokio::time::sleep(SECOND).await;
+    }
+    Outcome::Done
+}
+
+fn failed() -> Outcome {
+    Outcome::Failed("cancelled".into())
+}
+
+fn retry() -> Outcome {
+    Outcome::retry_after(SECOND, "cancelled")
+}
+
+#[test]
+fn plain_failure_uses_no_attempt() {
+    for cancel in CANCELLATIONS {
+        let cases = [
+            (with_attempts(1), failed as fn() -> Outcome),
+            (with_attempts(1), retry),
+            (with_attempts(3).remember_failures(), failed),
+        ];
+        for (builder, outcome) in cases {
+            let mut engine =
+                engine(builder.async_handler(move |record| work(vec![record], outcome)));
+            engine.feed_all("t", 0, [("k", ""); 2]);
+            (0..3).for_each(|_| cancel(engine.advance(3 * SECOND)));
+            engine.advance(30 * SECOND);
+            let calls =
+                Vec::from_iter(engine.attempts().iter().map(|it| (it.id.offset, it.number)));
+            assert_eq!(calls, [(0, 1), (0, 1), (0, 1), (0, 1), (1, 1)]);
+            assert_eq!(
+                (engine.dead_letters().len(), committed_offset(&engine, 0)),
+                (0, Some(2))
+            );
+        }
+    }
+}
+
+#[test]
+fn timeouts_panics_and_give_ups_count() {
+    let ending_with = |outcome: fn() -> Outcome| {
+        with_attempts(1).async_handler(move |record| work(vec![record], outcome))
+    };
+    for cancel in CANCELLATIONS {
+        let builders = [
+            ending_with(|| panic!("a bug")),
+            ending_with(|| Outcome::GiveUp("malformed".into())),
+            with_attempts(1)
+                .async_handler(|_| std::future::pending::<()>())
+                .timeout(5 * SECOND),
+        ];
+        for builder in builders {
+            let mut engine = engine(builder);
+            cancel(engine.feed("t", 0, "k", "").advance(3 * SECOND));
+            assert_eq!(
+                (engine.run().attempts().len(), engine.dead_letters().len()),
+                (1, 1)
+            );
+        }
+    }
+}
+
+#[test]
+fn batch_spares_the_partitions_that_stay() {
+    for outcome in [failed, retry] {
+        let builder = with_attempts(1).concurrency(1).batch_wait(SECOND);
+        let mut engine = engine(builder.async_batch_handler(move |records| work(records, outcome)));
+        engine
+            .feed("t", 0, "a", "")
+            .feed("t", 1, "b", "")
+            .advance(3 * SECOND);
+        engine.revoke("t", 0).advance(30 * SECOND);
+        assert_eq!(
+            (engine.attempts().len(), engine.dead_letters().len()),
+            (3, 0)
+        );
+        assert_eq!(committed_offset(&engine, 1), Some(1));
+    }
+}
+
+#[test]
+fn later_success_of_the_key_runs_again() {
+    for cancel in CANCELLATIONS {
+        let builder = with_attempts(1).batch_same_lane(true).batch_wait(SECOND);
+        let mut engine = engine(builder.async_batch_handler(|records| async {
+            vec![work(records, failed).await, Outcome::Done]
+        }));
+        cancel(engine.feed_all("t", 0, [("k", ""); 2]).advance(3 * SECOND));
+        engine.advance(30 * SECOND);
+        let offsets = Vec::from_iter(engine.attempts().iter().map(|it| it.id.offset));
+        assert_eq!(
+            (offsets, engine.dead_letters().len()),
+            (vec![0, 1, 0, 1], 0)
+        );
+    }
+}
