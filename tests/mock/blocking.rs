@@ -1,4 +1,4 @@
-//! Calls the blocking methods `wait` and `commit` from every kind of thread and runtime.
+//! Calls the blocking methods `wait` and `commit` from every kind of thread and runtime. Also blocks within an async handler.
 //!
 //! Needs the wall clock: real threads block each other here.
 
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyway::{Builder, Engine, Record, Report, StopReason};
-use keyway_tests::count;
+use keyway_tests::{count, wait};
 use tokio::runtime::{Builder as Tokio, Runtime};
 use tokio::task::{LocalSet, spawn_blocking};
 
@@ -159,4 +159,29 @@ fn thread_handlers_and_commit_need_no_runtime() {
         engine.stop(WAIT_TIMEOUT);
         assert_done(engine.wait());
     });
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn blocking_handler_gets_its_own_advice() {
+    let mut builder = Tokio::new_multi_thread();
+    let runtime = builder
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .expect("a runtime");
+    let world = World::of(1);
+    world.produce(2_000, 2_000);
+    let handler = |_| async {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        std::thread::sleep(Duration::from_millis(200));
+    };
+    let run = {
+        let _inside = runtime.enter();
+        world.start(|builder| builder.async_handler(handler).concurrency(8))
+    };
+    let status = wait::until("the advice", WAIT_TIMEOUT, || {
+        Some(run.engine.answer("GET", "/status").body).filter(|it| it.contains("`spawn_blocking`"))
+    });
+    assert!(!status.contains("Raise the concurrency"), "{status}");
 }

@@ -14,6 +14,11 @@ pub fn show_settings_as_options(options: impl IntoIterator<Item = (String, Strin
     let _ = OPTIONS.set(options.into_iter().collect());
 }
 
+/// Returns true in the command, whose users can't follow advice about Rust code.
+pub(crate) fn is_command() -> bool {
+    OPTIONS.get().is_some()
+}
+
 /// Returns the option that stands for a setting; `None` in any program but the command.
 pub(crate) fn option_of(setting: &str) -> Option<&'static str> {
     OPTIONS.get()?.get(setting).map(String::as_str)

@@ -145,6 +145,8 @@ pub struct Status {
     pub(crate) trend: Option<Trend>,
     pub(crate) waiting: Waiting,
     pub(crate) oldest_call: Option<Stuck>,
+    /// True if an async handler blocks the threads of its runtime.
+    pub(crate) is_runtime_blocked: bool,
     pub(crate) fetch_max_bytes: u64,
     /// True if the member lags, and mostly waits for fetches that their size limit cuts off.
     pub(crate) is_fetch_limited: bool,

@@ -214,6 +214,14 @@ impl WorkerPool {
         self.queue_pool().is_some_and(Pool::has_lost_runtime)
     }
 
+    /// Samples the threads of an async handler. Returns true if it has blocked all of them in most recent samples.
+    pub(crate) fn sample_blocking(&mut self) -> bool {
+        match &mut self.kind {
+            PoolKind::Queue(pool) => pool.sample_blocking(),
+            PoolKind::Threads(_) | PoolKind::InlineThreads(_) => false,
+        }
+    }
+
     /// Runs the next unit of work of an inline pool. Returns false if there is none.
     pub(crate) fn step(&mut self) -> bool {
         match &mut self.kind {

@@ -9,6 +9,7 @@
 //! only in where they run the workers.
 
 mod async_worker;
+mod blocking;
 mod calls;
 mod inline;
 mod rayon;
@@ -22,6 +23,7 @@ use ::tokio::runtime::Handle;
 use ::tokio::sync::Notify;
 use keyway_core::{ReadyQueue, RunningCall, Task, TaskRef, Work};
 
+use self::blocking::PoolId;
 use self::calls::CallRegistry;
 use self::inline::InlineExecutor;
 use self::rayon::RayonExecutor;
@@ -48,6 +50,10 @@ struct PoolShared {
 }
 
 impl PoolShared {
+    fn id(&self) -> PoolId {
+        std::ptr::from_ref(self).addr()
+    }
+
     /// Tells the member that the queue has results.
     fn signal(&self) {
         self.context.reports.signal(self.context.route, &self.queue);
@@ -159,6 +165,15 @@ impl Pool {
 
     pub(super) fn has_lost_runtime(&self) -> bool {
         matches!(&self.executor, Executor::Tokio(executor) if executor.has_shut_down())
+    }
+
+    pub(super) fn sample_blocking(&mut self) -> bool {
+        let Executor::Tokio(executor) = &mut self.executor else {
+            return false;
+        };
+        // Each worker has one reference.
+        let workers = Arc::strong_count(&self.shared) - 1;
+        executor.blocking.sample(self.shared.id(), workers)
     }
 
     pub(super) fn can_grow(&self) -> bool {

@@ -26,13 +26,19 @@ impl ThreadMonitor {
 
     /// Returns true if the thread is running or runnable. Returns false if its state is unknown.
     pub(super) fn is_runnable(&self) -> bool {
-        let stat_path = self.stat_path.get().and_then(Option::as_ref);
-        let Some(text) = stat_path.and_then(|stat_path| std::fs::read(stat_path).ok()) else {
-            return false;
-        };
+        self.state() == Some(b'R')
+    }
+
+    /// Returns true if the thread sleeps in the kernel. Returns false if its state is unknown.
+    pub(super) fn is_blocked(&self) -> bool {
+        matches!(self.state(), Some(b'S' | b'D'))
+    }
+
+    fn state(&self) -> Option<u8> {
+        let text = std::fs::read(self.stat_path.get()?.as_ref()?).ok()?;
         // The format is `TID (name) STATE ..`, and the name may contain any character.
         let end_of_name = text.iter().rposition(|byte| *byte == b')');
-        end_of_name.and_then(|end| text.get(end + 2)) == Some(&b'R')
+        text.get(end_of_name? + 2).copied()
     }
 }
 

@@ -204,6 +204,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
             replaced: calls.replaced_count(),
             oldest_running: calls.oldest_age(now),
             oldest_call: calls.oldest_call(&cx.slots, now),
+            is_runtime_blocked: calls.is_runtime_blocked(),
             completed: counters.completed,
             failed: counters.failed,
             sent: counters.sent,

@@ -296,7 +296,7 @@ impl Records {
         now: Timestamp,
     ) -> Option<u32> {
         self.stuck_calls
-            .scan_route(scan, route, &self.pools[route.index()], now)
+            .scan_route(scan, route, &mut self.pools[route.index()], now)
     }
 
     /// Logs newly stuck calls, and keeps the scan for the status.

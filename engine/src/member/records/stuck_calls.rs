@@ -8,6 +8,7 @@ use keyway_offsets::Offset;
 
 use crate::base::log_limit::{LineKind, log};
 use crate::base::runbook;
+use crate::base::setting_names::is_command;
 use crate::config::resolved::Settings;
 use crate::member::context::Context;
 use crate::member::slots::Slots;
@@ -45,6 +46,7 @@ pub(crate) struct CallScan {
     by_route: Vec<usize>,
     /// The offsets of the records being handled.
     by_slot: HashMap<PartitionSlot, Vec<Offset>>,
+    is_runtime_blocked: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -72,6 +74,11 @@ impl CallScan {
             by_route: vec![0; routes],
             ..Self::default()
         }
+    }
+
+    /// Returns true if an async handler blocks the threads of its runtime.
+    pub(crate) fn is_runtime_blocked(&self) -> bool {
+        self.is_runtime_blocked
     }
 
     pub(crate) fn stuck_count(&self) -> usize {
@@ -138,10 +145,11 @@ impl StuckCallDetector {
         &mut self,
         scan: &mut CallScan,
         route: RouteId,
-        pool: &WorkerPool,
+        pool: &mut WorkerPool,
         now: Timestamp,
     ) -> Option<u32> {
         let state = &mut self.routes[route.index()];
+        scan.is_runtime_blocked |= !is_command() && pool.sample_blocking();
         let stuck_before = scan.stuck.len();
         pool.calls(|worker, call| {
             scan.by_route[route.index()] += 1;

@@ -20,23 +20,39 @@ const ESTIMATE_SAMPLES: usize = 30;
 /// The max number of failing records that a remedy names. The log has more.
 const MAX_NAMED_RECORDS: usize = 3;
 
+const BLOCKED_RUNTIME: &str = "An async handler blocks the threads of its tokio runtime, so more concurrency won't help. Use \
+                               `handler` for blocking code, or move that code into `spawn_blocking`.";
+
 /// Returns what an operator can do about records that wait for this reason.
 pub(in crate::status) fn remedy(status: &Status, reason: WaitReason) -> String {
     let awaits_calls = matches!(
         reason,
         WaitReason::Workers | WaitReason::KeyOrder | WaitReason::Buffers
     );
-    match &status.oldest_call {
+    // Calls that wait for a thread time out, which looks like a failing dependency.
+    let may_follow_timeouts = matches!(
+        reason,
+        WaitReason::Retry
+            | WaitReason::Overload
+            | WaitReason::Bulkhead
+            | WaitReason::CircuitBreaker
+    );
+    let remedy = match &status.oldest_call {
         Some(call) if awaits_calls && is_blocked(status, call.lasting) => format!(
             "The oldest call has run for {}, in {} at offset {}. Find out what it waits for, such as a lock.",
             time(call.lasting),
             call.partition,
             call.offset
         ),
+        _ if awaits_calls && status.is_runtime_blocked => return BLOCKED_RUNTIME.to_owned(),
         _ if reason == WaitReason::CircuitBreaker => {
             status.waiting.remedy(reason).to_owned() + &if_records_are_bad(status)
         }
         _ => status.waiting.remedy(reason).to_owned(),
+    };
+    match status.is_runtime_blocked && (awaits_calls || may_follow_timeouts) {
+        true => format!("{remedy} {BLOCKED_RUNTIME}"),
+        false => remedy,
     }
 }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use keyway_core::{Next, Task, TimedResult, Timestamp};
 use tokio::time::{Instant, Sleep};
 
+use super::blocking::PollGuard;
 use super::worker::Worker;
 use crate::api::handler::{AsyncHandler, BoxFuture};
 use crate::api::outcome::{BatchOutcome, Outcome, Reason};
@@ -207,6 +208,7 @@ impl Future for AsyncWorker {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
+        let _polling = PollGuard::enter(this.worker.pool_id());
         let mut slice_start = None;
         while !this.worker.has_exited() {
             let had_call = this.call.is_some();

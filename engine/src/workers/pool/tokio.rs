@@ -9,6 +9,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
 use super::async_worker::AsyncWorker;
+use super::blocking::BlockingDetector;
 use super::worker::Worker;
 use crate::api::handler::AsyncHandler;
 use crate::base::runtime::ShutdownWatch;
@@ -18,6 +19,7 @@ pub(in crate::workers) struct TokioExecutor {
     handler: AsyncHandler,
     handle: Handle,
     shutdown: ShutdownWatch,
+    pub(super) blocking: BlockingDetector,
     /// The pool's own runtime, if the application provided none.
     own_runtime: Option<Runtime>,
     /// The channel to the task that polls all workers, if they share one. The pool's concurrency bounds its length.
@@ -41,6 +43,10 @@ impl TokioExecutor {
                 (runtime.handle().clone(), Some(runtime))
             }
         };
+        let threads = match single_task {
+            true => 1,
+            false => handle.metrics().num_workers(),
+        };
         let single_task = single_task.then(|| {
             let (sender, workers) = mpsc::unbounded_channel();
             // Tokio's budget of 128 operations per poll is meant for one call, and would make thousands of them spin.
@@ -51,6 +57,7 @@ impl TokioExecutor {
         Ok(Self {
             handler,
             shutdown: ShutdownWatch::new(&handle),
+            blocking: BlockingDetector::new(threads),
             handle,
             own_runtime,
             single_task,

@@ -423,3 +423,63 @@ fn join_times_out_and_pool_drops_in_async_task() {
     user.block_on(async move { drop(pool) });
     assert_eq!(fixture.results(1), ["1 unavailable for 1s"]);
 }
+
+/// Starts three calls on a runtime with one thread. Each repeats `step` until `check` has returned.
+fn with_calls<F: Future<Output = ()> + Send + 'static>(
+    started: usize,
+    step: fn() -> F,
+    check: impl FnOnce(&mut WorkerPool),
+) {
+    let (runtime, fixture, running) = (runtime(), Fixture::new(), Arc::new(()));
+    let test = Arc::downgrade(&running);
+    let handler = Handler::asynchronous(move |_: Record| {
+        let test = test.clone();
+        async move {
+            while test.strong_count() > 0 {
+                step().await;
+            }
+        }
+    });
+    let mut pool = pool_on(&fixture, &runtime, handler);
+    pool.dispatch(None, fixture.records(&[(1, 0), (2, 1), (3, 2)]));
+    pool.flush(HIGH_CONCURRENCY);
+    wait_until("the calls start", || {
+        fixture.journal.log_lines().len() == started
+    });
+    check(&mut pool);
+    drop(running);
+    assert_eq!(fixture.results(3).len(), 3);
+    wait_until("the runtime is free", || !pool.sample_blocking());
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn blocking_call_is_detected() {
+    with_calls(
+        1,
+        || async { std::thread::sleep(SHORT_TIMEOUT) },
+        |pool| {
+            assert!(!pool.sample_blocking(), "one sample is not enough");
+            wait_until("the pool notices", || pool.sample_blocking());
+        },
+    );
+}
+
+#[test]
+fn other_slow_calls_are_not_blocking() {
+    // The samples are spaced, so that they don't all fall into one page fault.
+    let never = |pool: &mut WorkerPool| {
+        for _ in 0..40 {
+            assert!(!pool.sample_blocking());
+            std::thread::sleep(Duration::from_millis(2));
+        }
+    };
+    with_calls(3, || tokio::time::sleep(SHORT_TIMEOUT), never);
+    with_calls(
+        3,
+        || async { tokio::task::block_in_place(|| std::thread::sleep(SHORT_TIMEOUT)) },
+        never,
+    );
+    // As on a starved machine, the thread is runnable and no timer fires.
+    with_calls(1, || async { std::thread::yield_now() }, never);
+}

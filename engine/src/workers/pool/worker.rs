@@ -6,6 +6,7 @@ use std::time::Duration;
 use keyway_core::{Next, QueueWorker, Running, Task, TaskRef, TimedResult, Timestamp};
 
 use super::PoolShared;
+use super::blocking::PoolId;
 use crate::api::handler::SyncHandler;
 use crate::api::record::Message;
 use crate::workers::RouteContext;
@@ -44,6 +45,10 @@ impl Worker {
 
     pub(super) fn context(&self) -> &RouteContext {
         &self.pool.context
+    }
+
+    pub(super) fn pool_id(&self) -> PoolId {
+        self.pool.id()
     }
 
     pub(super) fn now(&self) -> Timestamp {
