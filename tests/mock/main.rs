@@ -9,6 +9,7 @@ mod alerts;
 mod back_pressure;
 mod batches;
 mod blocking;
+mod build_warnings;
 mod commits;
 mod configuration;
 mod convenience;

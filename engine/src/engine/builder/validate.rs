@@ -307,6 +307,7 @@ impl Builder {
         check_pipelining(&keyway.settings)?;
         warn_if_no_key_can_be_deferred(&keyway.settings);
         warn_if_nothing_is_superseded(&keyway.settings);
+        warn_if_reruns_can_expire(&keyway.settings);
         Ok(keyway)
     }
 
@@ -438,6 +439,26 @@ fn warn_if_no_key_can_be_deferred(settings: &Settings) {
             Advice(
                 "`defer_keys` has no effect: it needs the compact map format, and a route that orders by key or with \
              `order_by`, without `batch_same_lane` or causal delivery"
+            )
+        );
+    }
+}
+
+fn warn_if_reruns_can_expire(settings: &Settings) {
+    let can_expire = |route: &RoutePlan| {
+        let is_unordered = matches!(
+            route.lane_rule(),
+            LaneRule::Ordering(keyway_core::Ordering::Unordered)
+        );
+        route.overload.expiry.is_some() && !is_unordered
+    };
+    if settings.pipelines_outputs && settings.routes.iter().any(can_expire) {
+        tracing::warn!(
+            runbook = runbook::SETTINGS,
+            "{}",
+            Advice(
+                "`pipeline_outputs` with `expire_after` can end a key on an old output, if a record expires before its rerun: \
+                 remove one of the two, or use `CommitMode::Transactional`"
             )
         );
     }

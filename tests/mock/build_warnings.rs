@@ -1,0 +1,43 @@
+//! Configurations that build, but with a warning. No test here depends on time.
+
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
+
+use keyway::{Builder, CommitMode, Exhausted, Keyway, Ordering};
+use keyway_tests::telemetry;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn builder() -> Builder {
+    Keyway::connect("127.0.0.1:1")
+        .group("g")
+        .topics(["t"])
+        .handler(|_| ())
+}
+
+/// Builds the configuration, and counts its warnings that have these words.
+fn warnings(builder: Builder, words: &str) -> usize {
+    static BUILDS: AtomicU32 = AtomicU32::new(0);
+    telemetry::keep();
+    let id = BUILDS.fetch_add(1, Relaxed);
+    let built = tracing::info_span!("build", id).in_scope(|| builder.build());
+    drop(built.expect("a valid configuration"));
+    telemetry::logged(&[&format!("build{{id={id}}}"), "WARN", words]).len()
+}
+
+#[test]
+fn pipelining_with_expiry() {
+    let expiring = || builder().expire_after(SECOND, Exhausted::Skip);
+    let both = || expiring().pipeline_outputs();
+    let builders = [
+        both(),
+        both().commit_mode(CommitMode::Transactional(SECOND)),
+        both().ordering(Ordering::Unordered),
+        expiring(),
+        builder().pipeline_outputs(),
+    ];
+    assert_eq!(
+        builders.map(|it| warnings(it, "old output")),
+        [1, 0, 0, 0, 0]
+    );
+}
