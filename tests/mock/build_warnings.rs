@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
-use keyway::{Builder, CommitMode, Exhausted, Keyway, Ordering};
+use keyway::{Builder, CommitMode, DeadLetters, Exhausted, Keyway, Ordering, Retry};
 use keyway_tests::telemetry;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -39,5 +39,22 @@ fn pipelining_with_expiry() {
     assert_eq!(
         builders.map(|it| warnings(it, "old output")),
         [1, 0, 0, 0, 0]
+    );
+}
+
+#[test]
+fn unused_dead_letter_topic() {
+    let with_topic = || builder().dead_letters(DeadLetters::headers("dead"));
+    let builders = [
+        with_topic(),
+        with_topic().retry(Retry::default().attempts(3, Exhausted::Hold)),
+        with_topic().retry(Retry::default().then(Exhausted::DeadLetter)),
+        with_topic().retry(Retry::default().then(Exhausted::Skip)),
+        with_topic().expire_after(SECOND, Exhausted::DeadLetter),
+        builder(),
+    ];
+    assert_eq!(
+        builders.map(|it| warnings(it, "dead-letter topic")),
+        [1, 1, 0, 0, 0, 0]
     );
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use keyway::{DeadLetters, Failure, Keyway, Record, StartAt};
+use keyway::{DeadLetters, Exhausted, Failure, Keyway, Record, Retry, StartAt};
 
 use crate::shop::{Bank, GRACE, Order};
 
 async fn charge(bank: Arc<Bank>, record: Record) -> Result<(), Failure> {
-    let order: Order = record.json().map_err(Failure::dead_letter)?;
+    let order: Order = record.json()?;
     match bank.post(&order).await? {
         200 => Ok(()),
         401 => Err(Failure::stop("the bank rejects our credentials")),
@@ -25,6 +25,7 @@ pub async fn run(brokers: &str, bank: Arc<Bank>, stop: impl Future) -> Result<()
         .group("payments")
         .topics(["orders"])
         .start_at(StartAt::Earliest)
+        .retry(Retry::default().then(Exhausted::DeadLetter))
         .dead_letters(DeadLetters::headers("orders.dead"))
         .async_handler_with(bank, charge);
     service.build()?.start()?.run_until(stop, GRACE).await?;

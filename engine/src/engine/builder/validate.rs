@@ -1,5 +1,6 @@
 //! Validates a configuration: the range of each setting, conflicting settings, and librdkafka's properties.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::api::rider::{RiderSettings, Riders};
 use crate::api::subscription::{Subscription, is_topic_name};
 use crate::api::trace::Tracer;
 use crate::base::runbook;
-use crate::base::setting_names::Advice;
+use crate::base::setting_names::{Advice, is_command};
 use crate::config::budget::{MIN_MEMORY_BUDGET, MemoryBudget};
 use crate::config::causal::{Causal, CausalSettings};
 use crate::config::fetch_size::FetchSizing;
@@ -308,6 +309,7 @@ impl Builder {
         warn_if_no_key_can_be_deferred(&keyway.settings);
         warn_if_nothing_is_superseded(&keyway.settings);
         warn_if_reruns_can_expire(&keyway.settings);
+        warn_if_dead_letters_are_unused(&keyway.settings);
         Ok(keyway)
     }
 
@@ -460,6 +462,23 @@ fn warn_if_reruns_can_expire(settings: &Settings) {
                 "`pipeline_outputs` with `expire_after` can end a key on an old output, if a record expires before its rerun: \
                  remove one of the two, or use `CommitMode::Transactional`"
             )
+        );
+    }
+}
+
+/// `Skip` and `Stop` are a choice, whereas `Hold` is what remains if the policy was forgotten. The command sets the policy itself.
+fn warn_if_dead_letters_are_unused(settings: &Settings) {
+    let holding = settings.routes.iter().filter(|route| {
+        let expires_there = matches!(route.overload.expiry, Some((_, Exhausted::DeadLetter)));
+        route.retry.policy().exhausted == Exhausted::Hold && !expires_there && !is_command()
+    });
+    let topics = holding.filter_map(|route| Some(route.dead_letters.as_ref()?.topic()));
+    for topic in BTreeSet::from_iter(topics) {
+        tracing::warn!(
+            topic,
+            runbook = runbook::SETTINGS,
+            "the retry policy does not use this dead-letter topic, so a record that keeps failing or can't be decoded blocks its \
+             key: set `Retry::attempts(n, Exhausted::DeadLetter)`, or `Retry::then(Exhausted::DeadLetter)` for permanent failures only"
         );
     }
 }
