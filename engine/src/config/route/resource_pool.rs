@@ -77,6 +77,8 @@ struct State<S> {
     peak_calls: usize,
     last_id: u64,
     next_spare_at: Timestamp,
+    /// The id of the value that a call took after it had waited in vain. The other calls hang, so none waits until one returns.
+    fallback: Option<u64>,
 }
 
 struct Entry<S> {
@@ -147,6 +149,7 @@ impl<S> ResourcePool<S> {
             peak_calls: 0,
             last_id: 0,
             next_spare_at: Timestamp::ZERO,
+            fallback: None,
         };
         Self {
             init,
@@ -274,6 +277,7 @@ impl<S> ResourcePool<S> {
             Evidence::Failure => state.record_failure(&mut entry, records, clock.now()),
             Evidence::Success | Evidence::Nothing => {}
         }
+        state.fallback.take_if(|id| *id != entry.id);
         let is_awaited = state.waiting_calls > state.reserved.len();
         match entry.streak {
             0 if is_awaited => state.reserved.push(entry),
@@ -320,10 +324,13 @@ impl<S> State<S> {
             Some(index) if !self.failed[index].is_failing() => index,
             _ if may_add_spare => return Choice::Spare,
             Some(index) => index,
-            None if in_use > 0 && now < deadline => return Choice::Wait,
+            None if in_use > 0 && now < deadline && self.fallback.is_none() => return Choice::Wait,
             // Bad records may have ejected a healthy value.
             None => (0..self.failed.len()).find(is_other).unwrap_or(0),
         };
+        if now >= deadline {
+            self.fallback = self.failed.get(index).map(|entry| entry.id);
+        }
         self.failed.remove(index).map_or(Choice::New, Choice::Idle)
     }
 

@@ -77,7 +77,7 @@ impl Fixture {
         match choice {
             Choice::Idle(entry) => {
                 self.pool
-                    .put(entry, Evidence::Failure, [records[0].position()], clock)
+                    .put(entry, Evidence::Failure, [records[0].position()], clock);
             }
             Choice::Wait => return false,
             Choice::New | Choice::Spare => panic!("more values than the concurrency"),
@@ -118,11 +118,15 @@ fn retry_gets_the_next_returned_value() {
 
 #[test]
 fn wait_for_a_hanging_call_is_bounded() {
-    let (fixture, _in_use) = Fixture::new(2, 1);
+    let (fixture, mut in_use) = Fixture::new(2, 1);
     assert_eq!(
         fixture.retry_during(|| fixture.advance(MAX_EJECTION)).0,
         Some(0)
     );
+    assert!((0..10).all(|_| fixture.try_fail(0)), "only one call waits");
+    fixture.succeed(in_use.pop_front().expect("a value"));
+    let _in_use = fixture.pool.take(&[], fixture.shared.clock());
+    assert!(!fixture.try_fail(0), "the hang is over");
 }
 
 #[test]
