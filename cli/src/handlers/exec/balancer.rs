@@ -12,7 +12,7 @@
 //! that would cost the only child its state at a bad record, so it is kept.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use keyway::Outcome;
@@ -86,7 +86,7 @@ impl Streak {
     }
 }
 
-/// A flag that a streak shares with its records. It is set when one of them succeeds. Relaxed: the balancer's lock orders all accesses.
+/// A flag that a streak shares with its records. It is set when those of one call have succeeded. Relaxed: the balancer's lock orders all accesses.
 #[derive(Clone, Debug, Default)]
 struct Evidence(Arc<AtomicBool>);
 
@@ -98,9 +98,24 @@ impl Evidence {
     fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
+}
+
+/// A failed call, which its records share. One bad record can fail a whole batch, so only the success of all is evidence.
+#[derive(Debug, Default)]
+struct FailedCall {
+    evidence: Evidence,
+    remaining: AtomicUsize,
+}
+
+impl FailedCall {
+    fn record_success(&self) {
+        if self.remaining.fetch_sub(1, Ordering::Relaxed) == 1 {
+            self.evidence.set();
+        }
+    }
 
     fn belongs_to(&self, streak: &Streak) -> bool {
-        Arc::ptr_eq(&self.0, &streak.evidence.0)
+        Arc::ptr_eq(&self.evidence.0, &streak.evidence.0)
     }
 }
 
@@ -132,8 +147,8 @@ struct SpeculativeStart {
 
 #[derive(Debug, Default)]
 pub(super) struct Balancer {
-    /// The streak in which each record last failed. An attempt number can't identify a retry, since not all failures count.
-    failed: RecordMap<Evidence>,
+    /// The call in which each record last failed. An attempt number can't identify a retry, since not all failures count.
+    failed: RecordMap<Arc<FailedCall>>,
     replacements: TokenBucket,
     last_start: Option<SpeculativeStart>,
     retry_succeeded_at: Option<Instant>,
@@ -205,8 +220,8 @@ impl Balancer {
         for (id, outcome) in records.iter().zip(outcomes) {
             if matches!(outcome, Outcome::Done | Outcome::Send(_)) {
                 has_succeeded = true;
-                if let Some(evidence) = self.failed.remove(*id) {
-                    evidence.set();
+                if let Some(call) = self.failed.remove(*id) {
+                    call.record_success();
                     self.retry_succeeded_at = Some(now);
                 }
             } else if is_retryable_failure(outcome) {
@@ -228,18 +243,22 @@ impl Balancer {
     /// Records failures that count against no child, because it has ended or has handled the rest of the batch.
     pub(super) fn record_without_streak(&mut self, failed: &[RecordId]) {
         for id in failed {
-            self.failed.insert(*id, Evidence::default());
+            self.failed.insert(*id, Arc::default());
         }
     }
 
     fn extend(&mut self, streak: &mut Streak, failed: &[RecordId], now: Instant) {
+        let call = Arc::new(FailedCall {
+            evidence: streak.evidence.clone(),
+            remaining: failed.len().into(),
+        });
         let mut has_new_record = false;
         for id in failed {
             match self.failed.get(*id) {
                 Some(failure) => streak.has_repeat |= failure.belongs_to(streak),
                 None => has_new_record = true,
             }
-            self.failed.insert(*id, streak.evidence.clone());
+            self.failed.insert(*id, Arc::clone(&call));
         }
         streak.last_at = now;
         streak.calls = streak.calls.saturating_add(1);

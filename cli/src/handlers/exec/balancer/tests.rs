@@ -303,3 +303,19 @@ fn deliberate_responses_neither_start_nor_end_a_streak() {
         assert_eq!(streak.map(|streak| streak.calls), calls);
     }
 }
+
+#[test]
+fn healthy_part_of_a_failed_batch_is_no_evidence() {
+    let (mut balancer, mut streak, now) = (Balancer::default(), None, Instant::now());
+    let load = Load {
+        calls: 1,
+        concurrency: 4,
+    };
+    let failures = [(); 2].map(|()| Outcome::Retry { after: None });
+    balancer.record(&mut streak, &[0, 1].map(RecordId), &failures, load, now);
+    let evidence = streak.expect("a streak").evidence;
+    for (record, expected) in [(0, false), (1, true)] {
+        balancer.record(&mut None, &[RecordId(record)], &[Outcome::Done], load, now);
+        assert_eq!(evidence.is_set(), expected);
+    }
+}
