@@ -236,10 +236,14 @@ fn bad_records_between_successes_replace_no_child() {
 
 #[test]
 fn start_that_helped_has_no_backoff() {
-    let totals = simulate(steady(2, 4, 20_000), |child, record, _| {
-        u64::from(child) <= record + 2
+    // All children break every 20 s, which is sooner than a backoff would end.
+    let mut started_in = BTreeMap::new();
+    let totals = simulate(steady(2, 350, 200), |child, _, time| {
+        let period = time / 20_000;
+        *started_in.entry(child).or_insert(period) < period
     });
-    assert_eq!((totals.given_up, totals.starts), (0, 6));
+    assert_eq!(totals.given_up, 0);
+    assert!(totals.replaced.len() >= 3, "{totals:?}");
 }
 
 #[test]
