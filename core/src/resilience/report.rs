@@ -90,13 +90,13 @@ impl Resilience {
         calls: &Calls<'_>,
         has_retries: impl FnOnce() -> bool,
     ) -> bool {
-        let tracks_retries = self.circuit.is_some() || self.counter.awaits_recovery();
+        let ignores_retries = self.circuit.is_none() && !self.counter.awaits_recovery();
         let is_quiet = self.tenants.is_none()
             && calls.now >= self.victims_due_at
             && !self.degraded.is_active()
             && !self.onsets.as_ref().is_some_and(|its| its.is_active())
             && !self.is_breaker_tripped()
-            && !(tracks_retries && has_retries());
+            && (ignores_retries || !has_retries());
         if is_quiet {
             self.count_successes(records, calls);
             if let Some(circuit) = &mut self.circuit {

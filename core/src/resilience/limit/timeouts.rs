@@ -114,12 +114,12 @@ impl TimeoutLimit {
         for call in calls.each {
             match (canary.end(call.lane), call.kind) {
                 (true, ResultKind::Succeeded) => {
-                    canary.record_success(call.dispatched_at, self.timeout, calls.now)
+                    canary.record_success(call.dispatched_at, self.timeout, calls.now);
                 }
                 (true, ResultKind::Failed) => canary.record_failure(),
                 (false, ResultKind::Succeeded) => canary.record_other_success(),
                 (false, _) if calls.may_be_timeout(call) => {
-                    canary.record_other_timeout(call.dispatched_at)
+                    canary.record_other_timeout(call.dispatched_at);
                 }
                 _ => {}
             }
