@@ -178,7 +178,7 @@ fn lost_shard_does_not_hide_a_join() {
 /// In the first, a rolling deploy adds a topic. In the others, a topic returns with holes.
 #[test]
 fn joins_neither_invert_nor_stop_falsely() {
-    search(&[13, 55, 93], Shape::random);
+    search(&[4, 55, 93], Shape::random);
 }
 
 fn search(seeds: &[u64], shape: fn(&mut Rng) -> Shape) {
