@@ -11,8 +11,6 @@ pub enum FailureCause {
     /// Nothing.
     #[default]
     Unknown,
-    /// The dependency itself has responded, so this is no timeout, however long it took.
-    Responded,
     /// The dependency may be down.
     Symptom(Symptom),
     /// Nothing is wrong with the record.

@@ -2,8 +2,8 @@
 
 use super::Core;
 use crate::base::{
-    CircuitState, Command, FailureCause, Gate, ResultKind, RouteId, TaskRef, TaskResult, Timestamp,
-    Verdict, WorkerReport,
+    CircuitState, Command, Gate, ResultKind, RouteId, TaskRef, TaskResult, Timestamp, Verdict,
+    WorkerReport,
 };
 use crate::resilience::{BreakerChange, Call, Calls, Effects};
 use crate::state::lanes::Lane;
@@ -56,18 +56,16 @@ impl<P, G: Gate<P>> Core<P, G> {
         {
             return;
         }
-        let done = done
-            .iter()
-            .map(|at| (*at, (ResultKind::Succeeded, FailureCause::Unknown)));
+        let done = done.iter().map(|at| (*at, (ResultKind::Succeeded, None)));
         let finished = finished.map(|its| match is_pipelined_skip(its) {
-            true => (its.at, (ResultKind::Skipped, FailureCause::Unknown)),
+            true => (its.at, (ResultKind::Skipped, None)),
             false => (its.at, route.resilience.classify(its, now)),
         });
-        let call = |(at, (kind, cause)): (TaskRef, _)| {
+        let call = |(at, (kind, symptom)): (TaskRef, _)| {
             let is_current = self.partitions[at.slot.index()].is_current(at.epoch);
             let mut call = self.lanes.get(at.lane).call(at, kind, is_current);
             route.resilience.classify_skip(&mut call);
-            Call { cause, ..call }
+            Call { symptom, ..call }
         };
         calls.extend(done.chain(finished).map(call));
         summary.each = calls;

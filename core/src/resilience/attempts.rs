@@ -212,7 +212,7 @@ impl Resilience {
         let is_dead_host = self.fails_while_others_succeed(call)
             && !self.has_one_host
             && !mutated(Mutant::DeadHostSpared);
-        call.symptom() == Some(Symptom::NotSent) && self.config.circuit.is_some() && !is_dead_host
+        call.symptom == Some(Symptom::NotSent) && self.config.circuit.is_some() && !is_dead_host
     }
 
     fn is_any_breaker_open(&self, call: &Call) -> bool {

@@ -20,7 +20,7 @@ const SERVER_UP_FOR: Duration = Duration::from_secs(5);
 pub(crate) struct Call {
     pub(crate) at: TaskRef,
     pub(crate) kind: ResultKind,
-    pub(crate) cause: FailureCause,
+    pub(crate) symptom: Option<Symptom>,
     /// False if the record's assignment has ended.
     pub(crate) is_current: bool,
     pub(crate) lane: LaneId,
@@ -66,7 +66,7 @@ impl Resilience {
         &self,
         result: &TaskResult<P>,
         now: Timestamp,
-    ) -> (ResultKind, FailureCause) {
+    ) -> (ResultKind, Option<Symptom>) {
         let kind = match result.verdict {
             Verdict::Done
             | Verdict::DoneWith(_)
@@ -75,16 +75,13 @@ impl Resilience {
             Verdict::Skipped => ResultKind::Skipped,
             Verdict::Returned { .. } => ResultKind::NotStarted,
             Verdict::Failed { after, .. } => {
-                return (
-                    self.classify_failure(result.cause, after, now),
-                    result.cause,
-                );
+                return self.classify_failure(result.cause, after, now);
             }
             Verdict::GiveUp { .. } => ResultKind::GivenUp,
             Verdict::DeadLetter { .. } => ResultKind::DeadLetter,
             Verdict::Stop { .. } => ResultKind::Stop,
         };
-        (kind, FailureCause::Unknown)
+        (kind, None)
     }
 
     /// Makes the skip of a record that has failed a success: "already done" is the usual response after a timeout. But in a
@@ -103,16 +100,16 @@ impl Resilience {
         cause: FailureCause,
         after: Option<Duration>,
         now: Timestamp,
-    ) -> ResultKind {
+    ) -> (ResultKind, Option<Symptom>) {
         let is_up = self.outage.has_success_within(SERVER_UP_FOR, now);
         match cause {
-            FailureCause::Pushback(pushback) => ResultKind::Pushback(pushback, after),
-            FailureCause::Symptom(Symptom::Bare503) if is_up => {
-                ResultKind::Pushback(Pushback::Overloaded, after)
-            }
-            FailureCause::Unknown | FailureCause::Responded | FailureCause::Symptom(_) => {
-                ResultKind::Failed
-            }
+            FailureCause::Unknown => (ResultKind::Failed, None),
+            FailureCause::Pushback(pushback) => (ResultKind::Pushback(pushback, after), None),
+            FailureCause::Symptom(symptom @ Symptom::Bare503) if is_up => (
+                ResultKind::Pushback(Pushback::Overloaded, after),
+                Some(symptom),
+            ),
+            FailureCause::Symptom(symptom) => (ResultKind::Failed, Some(symptom)),
         }
     }
 }
@@ -122,16 +119,9 @@ impl Call {
         (self.at.slot, self.at.offset)
     }
 
-    pub(super) fn symptom(&self) -> Option<Symptom> {
-        match self.cause {
-            FailureCause::Symptom(symptom) => Some(symptom),
-            _ => None,
-        }
-    }
-
     /// Returns true for a rejection that may also mean that the dependency, or a replica, is down.
     pub(super) fn is_ambiguous(&self) -> bool {
-        self.is_rejection() && self.symptom().is_some()
+        self.is_rejection() && self.symptom.is_some()
     }
 
     pub(super) fn is_rejection(&self) -> bool {
@@ -188,12 +178,10 @@ impl Calls<'_> {
         self.busy.min(self.now.since(call.dispatched_at))
     }
 
-    /// Returns true if a call may have failed by a timeout. That can be the handler's own or a proxy's, and then only its duration
-    /// shows it.
+    /// Returns true if a call may have failed by a timeout. That can be the handler's own, a proxy's or the server's, which
+    /// may report it as a plain 500. So only its duration shows it.
     pub(super) fn may_be_timeout(&self, call: &Call) -> bool {
-        call.kind == ResultKind::Failed
-            && call.cause != FailureCause::Responded
-            && self.duration(call) >= SLOW_FAILURE
+        call.kind == ResultKind::Failed && self.duration(call) >= SLOW_FAILURE
     }
 
     /// Returns true if a record that had failed has succeeded.

@@ -351,17 +351,17 @@ impl Onsets {
         // A call that is cut off after others could not be sent has found the dependency up again.
         let has_restarted = |its: &mut Streak| {
             its.is_unreachable
-                && call.symptom() == Some(Symptom::CutOff)
+                && call.symptom == Some(Symptom::CutOff)
                 && its.is_long(call.dispatched_at)
         };
         if let Some(streak) = self.streak.take_if(has_restarted) {
             self.end_outage(streak, now);
         }
         let mut streak = self.streak.take().unwrap_or_else(|| Streak::new(call, now));
-        let (record, is_sent) = (call.record(), call.symptom() != Some(Symptom::NotSent));
-        streak.has_symptoms |= call.symptom().is_some();
+        let (record, is_sent) = (call.record(), call.symptom != Some(Symptom::NotSent));
+        streak.has_symptoms |= call.symptom.is_some();
         streak.may_be_crash |=
-            call.symptom().is_some() && (!call.is_rejection() || self.is_suspect(record));
+            call.symptom.is_some() && (!call.is_rejection() || self.is_suspect(record));
         streak.is_unreachable |= !is_sent;
         let is_in_onset = is_sent && call.dispatched_at <= streak.onset_until;
         if is_in_onset && streak.onset.len() < max_running {
@@ -390,7 +390,7 @@ impl Onsets {
     fn max_restart(&self, call: &Call, now: Timestamp) -> Option<Duration> {
         let last = self.last_outage.as_ref();
         let last = last.filter(|its| its.is_confirmed() && now.since(its.at) < MAX_RESTART);
-        match (call.symptom(), last) {
+        match (call.symptom, last) {
             // A route without a circuit breaker is meant to use its attempts in a single outage.
             (Some(_), _) if self.has_breaker || last.is_some() => Some(MAX_RESTART),
             _ if self.streaks_without_recovery > MAX_STREAKS_WITHOUT_RECOVERY => None,

@@ -197,9 +197,8 @@ impl Keyway {
     fn cause(&self, response: Response) -> FailureCause {
         FailureCause::Symptom(match response {
             Response::Rejected => return FailureCause::Pushback(Pushback::Overloaded),
-            Response::Done | Response::TimedOut => return FailureCause::Unknown,
+            Response::Done | Response::TimedOut | Response::Error => return FailureCause::Unknown,
             _ if self.settings.handler == Handler::Library => return FailureCause::Unknown,
-            Response::Error => return FailureCause::Responded,
             Response::Refused => Symptom::NotSent,
             Response::Reset => Symptom::CutOff,
             Response::BadGateway => Symptom::Gateway,

@@ -155,22 +155,15 @@ fn healthy_records_pass_a_bad_backlog() {
     assert!(late.is_empty(), "{}", late.join("\n"));
 }
 
+/// A server often reports its backend's timeout as a 500.
 #[test]
-fn slow_error_responses_lower_no_limit() {
-    for (response, expected) in [
-        (Response::Error, LimitReason::Configured),
-        (Response::BadGateway, LimitReason::Timeouts),
-    ] {
-        let mut model = Model::seeded(UNLIMITED, 2_000, 1);
-        model.settings = Settings {
-            circuit: None,
-            ..command_defaults(64)
-        };
-        model.trouble = Some(Trouble::Gets(response));
-        model.script((0..400).map(|key| (at_second(0), key, true)).collect());
-        assert_eq!(
-            model.join(64, Off).run_until(10).status().limit_reason,
-            expected
-        );
-    }
+fn slow_error_responses_lower_the_limit() {
+    let mut model = Model::seeded(UNLIMITED, 2_000, 1);
+    (model.settings, model.trouble) = (command_defaults(64), Some(Trouble::Gets(Response::Error)));
+    model.settings.circuit = None;
+    model.script((0..400).map(|key| (at_second(0), key, true)).collect());
+    assert_eq!(
+        model.join(64, Off).run_until(10).status().limit_reason,
+        LimitReason::Timeouts
+    );
 }

@@ -99,8 +99,6 @@ impl Failure {
     /// | 401, 403, 404, 405, 408, 409, 425, and any other 2xx, 3xx or 5xx | a retry |
     /// | any other, such as 400 or 422 | as [`Failure::give_up`] |
     ///
-    /// Only 408 and 502 to 504 can count as timeouts, which lower the concurrency.
-    ///
     /// ```
     /// use keyway::Failure;
     ///
@@ -114,8 +112,7 @@ impl Failure {
     ) -> Self {
         // An overloaded server can't want an immediate retry.
         let delay = retry_after.filter(|delay| !delay.is_zero());
-        let (delay, mut failure) = (delay.map(|delay| delay.min(MAX_RETRY_AFTER)), error.into());
-        failure.reason.is_response = !matches!(status, 408 | 502..=504);
+        let (delay, failure) = (delay.map(|delay| delay.min(MAX_RETRY_AFTER)), error.into());
         match (status, delay) {
             (429, _) | (503, Some(_)) => failure.with_action(Action::Overloaded(delay)),
             (503, None) => failure.with_symptom(Symptom::Bare503),
@@ -553,23 +550,6 @@ mod tests {
                 );
             }
         }
-    }
-
-    #[test]
-    fn most_statuses_are_no_timeouts() {
-        for retry_after in [None, Some(Duration::from_secs(7))] {
-            let may_be_timeout = |status: &u16| {
-                Failure::http_status(*status, retry_after, "e")
-                    .reason
-                    .cause()
-                    != keyway_core::FailureCause::Responded
-            };
-            assert_eq!(
-                Vec::from_iter((300..600).filter(may_be_timeout)),
-                [408, 502, 503, 504]
-            );
-        }
-        assert_eq!(Failure::http_status(500, None, "e"), Failure::from("e"));
     }
 
     #[test]

@@ -3,10 +3,9 @@
 use std::any::Any;
 use std::cell::Cell;
 use std::fmt;
-use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use keyway_core::{ErrorKind, FailureCause, Symptom};
+use keyway_core::{ErrorKind, Symptom};
 use keyway_rider::Update;
 
 use crate::api::decode::Undecodable;
@@ -16,29 +15,13 @@ use crate::base::panics::panic_text;
 
 /// An error message for the log, the [`Observer`](crate::Observer) and the dead letter. Converts from a `&str` or a
 /// `String`.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Reason {
     text: Box<str>,
     is_unavailable: bool,
     /// How the call has ended.
     pub(crate) kind: ErrorKind,
     pub(crate) symptom: Option<Symptom>,
-    /// True if the dependency itself has responded, so that this is no timeout.
-    pub(crate) is_response: bool,
-}
-
-impl PartialEq for Reason {
-    fn eq(&self, other: &Self) -> bool {
-        self.identity() == other.identity()
-    }
-}
-
-impl Eq for Reason {}
-
-impl Hash for Reason {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.identity().hash(state);
-    }
 }
 
 thread_local! {
@@ -99,19 +82,6 @@ impl Reason {
         self.is_unavailable
     }
 
-    /// Leaves out `is_response`, since the tests of released programs compare the failure for a status with a plain one.
-    fn identity(&self) -> (&str, bool, ErrorKind, Option<Symptom>) {
-        (&self.text, self.is_unavailable, self.kind, self.symptom)
-    }
-
-    pub(crate) fn cause(&self) -> FailureCause {
-        match self.symptom {
-            Some(symptom) => FailureCause::Symptom(symptom),
-            None if self.is_response => FailureCause::Responded,
-            None => FailureCause::Unknown,
-        }
-    }
-
     pub(crate) fn append(&mut self, more: impl fmt::Display) {
         self.text = format!("{}{more}", self.text).into();
     }
@@ -139,7 +109,6 @@ impl From<String> for Reason {
             is_unavailable: false,
             kind: ErrorKind::Failed,
             symptom: None,
-            is_response: false,
         }
     }
 }

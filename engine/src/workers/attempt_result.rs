@@ -274,7 +274,9 @@ impl AttemptResult {
             _ if self.is_plain_failure() && shared.is_assignment_over(at.slot, at.epoch) => {
                 CANCELLED
             }
-            Outcome::Failed(reason) | Outcome::RetryAfter(_, reason) => reason.cause(),
+            Outcome::Failed(reason) | Outcome::RetryAfter(_, reason) => reason
+                .symptom
+                .map_or(FailureCause::Unknown, FailureCause::Symptom),
             Outcome::Overloaded(..) => FailureCause::Pushback(Pushback::Overloaded),
             Outcome::Postpone(_) => FailureCause::Pushback(Pushback::Postponed),
             Outcome::Unavailable(_) => FailureCause::Pushback(Pushback::Unavailable),

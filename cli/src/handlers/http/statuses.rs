@@ -89,8 +89,6 @@ impl Statuses {
             Some(StatusClass::Done) => StatusCode::OK,
             // These remain a sign that the server is down.
             Some(StatusClass::Retry) if matches!(code, 502..=504) => StatusCode::BAD_GATEWAY,
-            // This remains a timeout.
-            Some(StatusClass::Retry) if status == StatusCode::REQUEST_TIMEOUT => status,
             Some(StatusClass::Retry) => StatusCode::INTERNAL_SERVER_ERROR,
             Some(StatusClass::Overloaded) => StatusCode::TOO_MANY_REQUESTS,
             Some(StatusClass::Reject) => StatusCode::BAD_REQUEST,
@@ -171,12 +169,6 @@ mod tests {
         assert_class(&statuses, StatusClass::Done, [200, 409]);
         assert_class(&statuses, StatusClass::Retry, [400, 404]);
         assert_class(&statuses, StatusClass::Reject, [422, 503]);
-    }
-
-    #[test]
-    fn retried_408_remains_a_timeout() {
-        let status = StatusCode::REQUEST_TIMEOUT;
-        assert_eq!(statuses("", "4xx", "").equivalent(status), status);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use keyway_offsets::Offset;
 
 use super::Lane;
-use crate::base::{FailureCause, Pushback, ResultKind, TaskRef, Timestamp};
+use crate::base::{Pushback, ResultKind, TaskRef, Timestamp};
 use crate::resilience::{AttemptCount, Call, LastFailure, SuccessCounters};
 
 /// The last failure of a record.
@@ -114,7 +114,7 @@ impl<P> Lane<P> {
         Call {
             at,
             kind,
-            cause: FailureCause::Unknown,
+            symptom: None,
             is_current,
             lane: self.id,
             tenant: self.tenant,
