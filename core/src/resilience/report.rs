@@ -127,12 +127,19 @@ impl Resilience {
             calls.now,
         );
         let took = latency.unwrap_or(calls.now.since(began));
-        self.limit.by_timeouts.record_successes(
-            count,
-            Timing { began, took },
-            calls.concurrency,
-            calls.now,
-        );
+        let by_timeouts = &mut self.limit.by_timeouts;
+        if !calls
+            .each
+            .iter()
+            .any(|call| by_timeouts.bypasses_queue(call, calls))
+        {
+            by_timeouts.record_successes(
+                count,
+                Timing { began, took },
+                calls.concurrency,
+                calls.now,
+            );
+        }
         self.degraded.record_any_success(latency);
         self.outage.record_success(began, calls.now);
         self.counter.record_success();

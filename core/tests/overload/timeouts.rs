@@ -167,3 +167,22 @@ fn slow_error_responses_lower_the_limit() {
         LimitReason::Timeouts
     );
 }
+
+#[test]
+fn canaries_that_bypass_the_queue_lift_no_limit() {
+    let [command, .., no_breaker] = all_settings();
+    for (name, settings) in [command, no_breaker] {
+        for took in [SECOND / 10, 7 * SECOND, 12 * SECOND] {
+            let mut model = small_server(settings, 1);
+            // The model's bad keys are those that don't reach its queue.
+            model.trouble = Some(Trouble::GetsAfter(Response::Done, took));
+            model.script(
+                (0..6_000)
+                    .map(|key| (at_second(0), key, key >= 3_000))
+                    .collect(),
+            );
+            let (rate, _) = model.join(64, Off).run_until(900).rates(0..900);
+            assert!(rate > 0.7 * CAPACITY, "{name}, {took:?}: {rate}");
+        }
+    }
+}

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use super::canary::Canary;
 use crate::base::{CircuitPolicy, ResultKind, Timestamp};
-use crate::resilience::Calls;
+use crate::resilience::{Call, Calls};
 
 /// Fewer concurrent calls than this may be a few bad keys.
 const MIN_CALLS: u32 = 5;
@@ -36,6 +36,9 @@ const LONGER_RATIO: f64 = 1.05;
 
 /// A success is quick if it takes less than the timeout divided by this.
 const QUICK_DIVISOR: u32 = 4;
+
+/// A success that takes this fraction of the timeout may have waited in a nearly full queue.
+const FULL_QUEUE_RATIO: f64 = 0.75;
 
 /// The min number of successes in a round.
 const MIN_ROUND: u32 = 8;
@@ -94,6 +97,10 @@ pub(crate) struct TimeoutLimit {
     futile_since: Option<Timestamp>,
     /// The success that began last.
     newest_success: Option<Timing>,
+    /// The duration of the success that ended last.
+    last_latency: Duration,
+    /// Until when a cut is remembered that followed a success near the timeout.
+    queue_seen_until: Timestamp,
     pub(crate) canary: Canary,
 }
 
@@ -108,12 +115,20 @@ impl TimeoutLimit {
             .is_due(self.lowered.is_some(), self.timeout, now)
     }
 
+    /// Returns true for a canary that is much quicker than the last success before a cut, which nearly timed out. Its record
+    /// may not need the overloaded part of the dependency, so its success shows nothing.
+    pub(crate) fn bypasses_queue(&self, call: &Call, calls: &Calls<'_>) -> bool {
+        self.canary.lane() == Some(call.lane)
+            && calls.now < self.queue_seen_until
+            && calls.duration(call) < self.timeout / 2
+    }
+
     /// Compares the canary's result with those of the other calls.
     pub(crate) fn compare_with_canary(&mut self, calls: &Calls<'_>) {
-        let canary = &mut self.canary;
         for call in calls.each {
+            let (bypasses_queue, canary) = (self.bypasses_queue(call, calls), &mut self.canary);
             match (canary.end(call.lane), call.kind) {
-                (true, ResultKind::Succeeded) => {
+                (true, ResultKind::Succeeded) if !bypasses_queue => {
                     canary.record_success(call.dispatched_at, self.timeout, calls.now);
                 }
                 (true, ResultKind::Failed) => canary.record_failure(),
@@ -124,7 +139,7 @@ impl TimeoutLimit {
                 _ => {}
             }
         }
-        if canary.blames_records(calls.now) {
+        if self.canary.blames_records(calls.now) {
             (self.lowered, self.excess) = (None, 0);
         }
     }
@@ -180,6 +195,9 @@ impl TimeoutLimit {
                 min_latency: f64::INFINITY,
                 step: 0,
             });
+            if self.last_latency.div_duration_f64(self.timeout) >= FULL_QUEUE_RATIO {
+                self.queue_seen_until = now.after(MAX_FUTILE_TIME);
+            }
             (self.excess, self.cut_at) = (0, now);
             self.futile_since.get_or_insert(now);
         }
@@ -195,6 +213,7 @@ impl TimeoutLimit {
         now: Timestamp,
     ) {
         (self.excess, self.futile_since) = (self.excess.saturating_sub(calls), None);
+        self.last_latency = mean.took;
         if self.newest_success.is_none_or(|its| its.began < mean.began) {
             self.newest_success = Some(mean);
         }
