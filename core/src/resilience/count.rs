@@ -13,11 +13,17 @@
 
 use super::Call;
 
+/// Of this many consecutive failures of a record, at least one is its own. Hundreds of bad records beside a little flaky
+/// traffic look like one outage after another, and would otherwise hardly end.
+const FAILURES_PER_ATTEMPT: u8 = 3;
+
 /// The failures that count against one record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AttemptCount {
     own: u32,
     in_a_row: u32,
+    /// Its failures since the last own one.
+    uncounted: u8,
     /// The route's successful retries when this was counted.
     recoveries: u32,
 }
@@ -29,8 +35,9 @@ impl AttemptCount {
 
     pub(super) fn after_failure(mut self, is_own: bool) -> Self {
         self.in_a_row = self.in_a_row.saturating_add(1);
-        if is_own {
-            self.own = self.own.saturating_add(1);
+        self.uncounted += 1;
+        if is_own || self.uncounted == FAILURES_PER_ATTEMPT {
+            (self.own, self.uncounted) = (self.own.saturating_add(1), 0);
         }
         self
     }
@@ -78,7 +85,8 @@ impl AttemptCounter {
     /// Returns a record's count before this call. A restored attempt is its own, and a refunded one is gone.
     pub(super) fn count_before(&self, call: &Call) -> AttemptCount {
         let max = call.at.attempt.saturating_sub(1);
-        let (own, in_a_row) = match call.last_failure.and_then(|last| last.count) {
+        let last = call.last_failure.and_then(|last| last.count);
+        let (own, in_a_row) = match last {
             None => (max, max),
             Some(last) if last.recoveries == self.recoveries => (last.own, last.in_a_row),
             Some(last) => (last.own, 0),
@@ -86,6 +94,7 @@ impl AttemptCounter {
         AttemptCount {
             own: own.min(max),
             in_a_row: in_a_row.min(max),
+            uncounted: last.map_or(0, |last| last.uncounted),
             recoveries: self.recoveries,
         }
     }

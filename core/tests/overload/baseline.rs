@@ -10,9 +10,9 @@ use keyway_core::{CircuitPolicy, Timestamp};
 
 use self::Loss::{BadGivenUpLate, HealthyGivenUp, Latency, Throughput};
 use super::member::Handler;
-use super::model::Model;
+use super::model::{Model, SECOND, at_second};
 use super::scenario::{Incident, Scenario, with_attempts};
-use super::server::Response;
+use super::server::{Response, Trouble, UNLIMITED};
 use crate::support::seeds::selected_seeds;
 
 /// The default tests run these, and the seeds of their known losses.
@@ -364,6 +364,19 @@ fn assert_no_healthy_given_up(draw: fn(u64) -> Scenario) {
 #[test]
 fn brief_outages_give_up_no_more_than_plain() {
     assert_no_healthy_given_up(Scenario::draw_brief_outages);
+}
+
+#[test]
+fn bad_records_end_beside_flaky_traffic() {
+    let mut model = Model::seeded(UNLIMITED, 1, 1);
+    (model.settings.retry, model.settings.circuit) = (with_attempts(3), None);
+    (model.trouble, model.faults.noise) = (Some(Trouble::Fails), Some((0.3, Response::Error)));
+    let bad = (0..2_000).map(|key| (at_second(0), key, true));
+    let live = (0..600).map(|n| (at_second(0).after(n * SECOND / 5), 2_000 + n, false));
+    model.script(bad.chain(live).collect());
+    model.join(4, keyway_core::Adaptive::Off).run_until(40);
+    let given_up = model.given_up.iter().filter(|(record, _)| record.is_bad);
+    assert_eq!(given_up.count(), 2_000);
 }
 
 #[test]
