@@ -36,8 +36,11 @@ const VALUES_PER_OUTLIER: usize = 4;
 /// The first ejection is short, so that a few bad records in a row cost nearly nothing.
 const MIN_EJECTION: Duration = Duration::from_millis(1);
 
-/// The max length of an ejection, and of a call's wait for another value.
+/// The max length of an ejection, and of a call's wait if the idle values are known to be broken.
 const MAX_EJECTION: Duration = Duration::from_secs(30);
+
+/// The max wait for another value otherwise. The records may be bad, and the wait takes a worker from healthy ones.
+const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// How often a waiting call checks for its cancellation, and for the end of an ejection.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -87,6 +90,8 @@ struct Entry<S> {
     /// Failures since its last success.
     streak: u32,
     ejection: Option<Ejection>,
+    /// True if it is failing, and one of its records has succeeded on another value.
+    is_broken: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -204,10 +209,10 @@ impl<S> ResourcePool<S> {
 
     #[cold]
     fn take_slow(&self, records: &[Record], clock: &Clock) -> Result<Box<Entry<S>>, Outcome> {
-        let deadline = clock.now().after(MAX_EJECTION);
+        let since = clock.now();
         let mut state = self.lock();
         loop {
-            match state.choose(records, self.concurrency, deadline, clock.now()) {
+            match state.choose(records, self.concurrency, since, clock.now()) {
                 Choice::Idle(entry) => return Ok(entry),
                 Choice::New => return self.create(state).map_err(Outcome::from),
                 Choice::Spare => {
@@ -245,6 +250,7 @@ impl<S> ResourcePool<S> {
             id,
             streak: 0,
             ejection: None,
+            is_broken: false,
         }))
     }
 
@@ -270,9 +276,8 @@ impl<S> ResourcePool<S> {
     ) {
         let mut state = self.lock();
         match evidence {
-            Evidence::Success if entry.streak > 0 => {
-                state.failing_values -= usize::from(entry.is_failing());
-                (entry.streak, entry.ejection) = (0, None);
+            Evidence::Success if entry.streak > 0 || state.failing_values > 0 => {
+                state.record_success(&mut entry, records);
             }
             Evidence::Failure => state.record_failure(&mut entry, records, clock.now()),
             Evidence::Success | Evidence::Nothing => {}
@@ -298,12 +303,12 @@ impl<S> Entry<S> {
 }
 
 impl<S> State<S> {
-    /// Follows the module's list. From `deadline` on, any value is better than a wait.
+    /// Follows the module's list, for a call that has waited `since` then.
     fn choose(
         &mut self,
         records: &[Record],
         concurrency: usize,
-        deadline: Timestamp,
+        since: Timestamp,
         now: Timestamp,
     ) -> Choice<S> {
         if let Some(entry) = self.healthy.pop() {
@@ -320,6 +325,8 @@ impl<S> State<S> {
         let failed_on = |record: &Record| self.failed_on.get(&record.position()).copied();
         let avoided = Vec::from_iter(records.iter().filter_map(failed_on));
         let is_other = |index: &usize| !avoided.contains(&self.failed[*index].id);
+        let are_broken = self.failed.iter().all(|entry| entry.is_broken);
+        let deadline = since.after(if are_broken { MAX_EJECTION } else { MAX_WAIT });
         let index = match self.first_usable(&avoided, now) {
             Some(index) if !self.failed[index].is_failing() => index,
             _ if may_add_spare => return Choice::Spare,
@@ -347,6 +354,24 @@ impl<S> State<S> {
 
     fn has_few_failing(&self) -> bool {
         self.values > 1 && self.failing_values <= self.values.div_ceil(VALUES_PER_OUTLIER)
+    }
+
+    #[cold]
+    fn record_success(
+        &mut self,
+        entry: &mut Entry<S>,
+        records: impl IntoIterator<Item = Position>,
+    ) {
+        self.failing_values -= usize::from(entry.is_failing());
+        (entry.streak, entry.ejection, entry.is_broken) = (0, None, false);
+        for id in records
+            .into_iter()
+            .filter_map(|record| self.failed_on.remove(&record))
+        {
+            if let Some(other) = self.failed.iter_mut().find(|other| other.id == id) {
+                other.is_broken = other.is_failing();
+            }
+        }
     }
 
     #[cold]

@@ -60,8 +60,8 @@ impl Route {
     /// finds its connection broken assigns a new one.
     ///
     /// A retry gets another value than the one on which it failed, and a value that keeps failing gets few calls. For that,
-    /// the pool may grow by one spare value, but not beyond [`Route::concurrency`]. At that size, a call waits up to 30 s for
-    /// another's value.
+    /// the pool may grow by one spare value, but not beyond [`Route::concurrency`]. At that size, a call waits up to 1 s for
+    /// another's value, or 30 s once records that the idle one failed have succeeded on others.
     ///
     /// ```
     /// use std::io::Write;

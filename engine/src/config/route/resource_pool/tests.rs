@@ -68,12 +68,10 @@ impl Fixture {
     /// Fails the record on an idle value. Returns false if it would have to wait for one.
     fn try_fail(&self, offset: i64) -> bool {
         let (records, clock) = ([self.record(offset)], self.shared.clock());
-        let choice = self.pool.lock().choose(
-            &records,
-            self.pool.concurrency,
-            Timestamp::NEVER,
-            clock.now(),
-        );
+        let choice =
+            self.pool
+                .lock()
+                .choose(&records, self.pool.concurrency, clock.now(), clock.now());
         match choice {
             Choice::Idle(entry) => {
                 self.pool
@@ -120,13 +118,45 @@ fn retry_gets_the_next_returned_value() {
 fn wait_for_a_hanging_call_is_bounded() {
     let (fixture, mut in_use) = Fixture::new(2, 1);
     assert_eq!(
-        fixture.retry_during(|| fixture.advance(MAX_EJECTION)).0,
+        fixture.retry_during(|| fixture.advance(MAX_WAIT)).0,
         Some(0)
     );
     assert!((0..10).all(|_| fixture.try_fail(0)), "only one call waits");
     fixture.succeed(in_use.pop_front().expect("a value"));
     let _in_use = fixture.pool.take(&[], fixture.shared.clock());
     assert!(!fixture.try_fail(0), "the hang is over");
+}
+
+#[test]
+fn only_a_broken_value_is_worth_a_long_wait() {
+    for (recovered, waited, waits) in [
+        (9, MAX_WAIT, false),
+        (1, MAX_WAIT, true),
+        (1, MAX_EJECTION, false),
+    ] {
+        let (fixture, mut in_use) = Fixture::new(2, 1);
+        let (pool, clock) = (&fixture.pool, fixture.shared.clock());
+        assert!((0..3).all(|offset| fixture.try_fail(offset)));
+        let other = in_use.pop_front().expect("a value");
+        pool.put(
+            other,
+            Evidence::Success,
+            [fixture.record(recovered).position()],
+            clock,
+        );
+        let _in_use = pool.take(&[], clock);
+        let choice = pool.lock().choose(
+            &[fixture.record(0)],
+            2,
+            clock.now(),
+            clock.now().after(waited),
+        );
+        assert_eq!(
+            matches!(choice, Choice::Wait),
+            waits,
+            "{recovered}, {waited:?}"
+        );
+    }
 }
 
 #[test]
