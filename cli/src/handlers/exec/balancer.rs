@@ -152,6 +152,7 @@ pub(super) struct Balancer {
     replacements: TokenBucket,
     last_start: Option<SpeculativeStart>,
     retry_succeeded_at: Option<Instant>,
+    start_failed_at: Option<Instant>,
 }
 
 impl Balancer {
@@ -190,7 +191,11 @@ impl Balancer {
             return Choice::Start;
         };
         // Light traffic has needed only one child, so its retries get a second. With more, an outage would start all of them.
-        if is_alone && has_capacity && !streak.has_spare && (failed_here || streak.calls > 1) {
+        // A single failure is most often transient, and not worth the wait for a start.
+        let can_start = self
+            .start_failed_at
+            .is_none_or(|at| now >= at + MAX_BACKOFF);
+        if is_alone && has_capacity && can_start && !streak.has_spare && streak.calls > 1 {
             streak.has_spare = true;
             return Choice::Start;
         }
@@ -245,6 +250,11 @@ impl Balancer {
         for id in failed {
             self.failed.insert(*id, Arc::default());
         }
+    }
+
+    /// Records that a child did not respond which was started beside an idle one. It may need a lock or a port that the other holds.
+    pub(super) fn record_failed_start(&mut self, now: Instant) {
+        self.start_failed_at = Some(now);
     }
 
     fn extend(&mut self, streak: &mut Streak, failed: &[RecordId], now: Instant) {

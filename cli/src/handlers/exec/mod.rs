@@ -252,6 +252,12 @@ impl ChildPool {
             .await;
         }
         let mut free_slots = lock(&self.free_slots);
+        if choice == Choice::Start
+            && result.is_err()
+            && free_slots.iter().any(|slot| slot.child.is_some())
+        {
+            lock(&self.balancer).record_failed_start(Instant::now());
+        }
         match slot.child {
             Some(_) => free_slots.push_back(slot),
             // Worker slots without a child go to the front, so that no call waits for a restart backoff while

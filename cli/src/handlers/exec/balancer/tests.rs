@@ -207,7 +207,11 @@ fn recovery_replaces_no_child() {
 fn broken_child_is_replaced_while_its_spare_starts() {
     let (mut balancer, mut streak, now) = (Balancer::default(), None, Instant::now());
     let (ids, failure) = ([RecordId(1)], [Outcome::Retry { after: None }]);
-    for (calls, expected) in [(1, Choice::Start), (2, Choice::Replace(0))] {
+    for (calls, expected) in [
+        (1, Choice::Use(0)),
+        (1, Choice::Start),
+        (2, Choice::Replace(0)),
+    ] {
         let load = Load {
             calls,
             concurrency: 16,
@@ -267,12 +271,11 @@ fn children_that_an_outage_broke_are_replaced() {
 
 #[test]
 fn false_evidence_replaces_few_children() {
-    // Each record fails its first attempts, on any child.
-    for (concurrency, failures, max) in [(2, 1, 8), (4, 1, 8)] {
-        let mut calls = [0; 70];
-        let totals = simulate(steady(concurrency, 70, 4_000), |_, record, _| {
-            calls[record as usize] += 1;
-            calls[record as usize] <= failures
+    // Each record fails on the child that gets it first.
+    for (concurrency, max) in [(2, 8), (4, 8)] {
+        let mut first = [None; 70];
+        let totals = simulate(steady(concurrency, 70, 4_000), |child, record, _| {
+            *first[record as usize].get_or_insert(child) == child
         });
         assert!(
             (1..=max).contains(&totals.replaced.len()),
@@ -321,5 +324,31 @@ fn healthy_part_of_a_failed_batch_is_no_evidence() {
     for (record, expected) in [(0, false), (1, true)] {
         balancer.record(&mut None, &[RecordId(record)], &[Outcome::Done], load, now);
         assert_eq!(evidence.is_set(), expected);
+    }
+}
+
+#[test]
+fn spare_that_did_not_respond_is_not_started_again() {
+    let (mut balancer, mut streak, start) = (Balancer::default(), None, Instant::now());
+    let load = Load {
+        calls: 1,
+        concurrency: 4,
+    };
+    balancer.record_failed_start(start);
+    for id in [1, 2] {
+        balancer.record(
+            &mut streak,
+            &[RecordId(id)],
+            &[Outcome::Retry { after: None }],
+            load,
+            start,
+        );
+    }
+    for (now, expected) in [
+        (start, Choice::Use(0)),
+        (start + MAX_BACKOFF, Choice::Start),
+    ] {
+        let idle = [(0, streak.as_mut())].into_iter();
+        assert_eq!(balancer.choose(idle, &[RecordId(1)], load, now), expected);
     }
 }
