@@ -186,3 +186,20 @@ fn canaries_that_bypass_the_queue_lift_no_limit() {
         }
     }
 }
+
+/// With a short timeout, a probe that bypasses the queue succeeds before the first cut.
+#[test]
+fn probe_does_not_hide_a_full_queue() {
+    for millis in [500, 900, 1_200] {
+        let mut model = Model::seeded(Server::Queues(1), 50, 1);
+        (model.settings, model.timeout) = (command_defaults(64), 3 * SECOND / 2);
+        model.trouble = Some(Trouble::GetsAfter(Response::Done, millis * SECOND / 1_000));
+        model.script(
+            (0..6_000)
+                .map(|key| (at_second(0), key, key >= 3_000))
+                .collect(),
+        );
+        let (rate, _) = model.join(64, Off).run_until(120).rates(0..120);
+        assert!(rate > 0.7 * 20.0, "{millis} ms: {rate}");
+    }
+}

@@ -37,6 +37,10 @@ impl Canary {
         now < self.blames_records_until
     }
 
+    pub(super) fn is_succeeding(&self, now: Timestamp) -> bool {
+        self.succeeding_since.is_some() || self.blames_records(now)
+    }
+
     /// Returns true if another canary should be chosen. Under a lowered limit they follow each other, since their successes
     /// raise it. Afterwards they only confirm their result.
     #[inline]

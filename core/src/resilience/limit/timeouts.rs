@@ -97,10 +97,10 @@ pub(crate) struct TimeoutLimit {
     futile_since: Option<Timestamp>,
     /// The success that began last.
     newest_success: Option<Timing>,
-    /// The duration of the success that ended last.
+    /// The duration of the success that ended last, until a timeout follows.
     last_latency: Duration,
-    /// Until when a cut is remembered that followed a success near the timeout.
-    queue_seen_until: Timestamp,
+    /// When a timeout last followed a success that nearly timed out, and the duration of that success.
+    full_queue: Option<(Timestamp, Duration)>,
     pub(crate) canary: Canary,
 }
 
@@ -115,12 +115,22 @@ impl TimeoutLimit {
             .is_due(self.lowered.is_some(), self.timeout, now)
     }
 
-    /// Returns true for a canary that is much quicker than the last success before a cut, which nearly timed out. Its record
-    /// may not need the overloaded part of the dependency, so its success shows nothing.
+    /// Returns true for a canary that is quicker than a success which nearly timed out. Its record may not need the overloaded
+    /// part of the dependency, so it shows nothing. One that is as slow shows that this latency is normal.
     pub(crate) fn bypasses_queue(&self, call: &Call, calls: &Calls<'_>) -> bool {
         self.canary.lane() == Some(call.lane)
-            && calls.now < self.queue_seen_until
-            && calls.duration(call) < self.timeout / 2
+            && self
+                .queue_latency(calls.now)
+                .div_duration_f64(calls.duration(call))
+                > FLAT_RATIO
+    }
+
+    /// Returns zero unless the queue was full recently.
+    fn queue_latency(&self, now: Timestamp) -> Duration {
+        let recent = self
+            .full_queue
+            .filter(|(at, _)| now.since(*at) < MAX_FUTILE_TIME);
+        recent.map_or(Duration::ZERO, |(_, latency)| latency)
     }
 
     /// Compares the canary's result with those of the other calls.
@@ -129,6 +139,7 @@ impl TimeoutLimit {
             let (bypasses_queue, canary) = (self.bypasses_queue(call, calls), &mut self.canary);
             match (canary.end(call.lane), call.kind) {
                 (true, ResultKind::Succeeded) if !bypasses_queue => {
+                    self.full_queue = None;
                     canary.record_success(call.dispatched_at, self.timeout, calls.now);
                 }
                 (true, ResultKind::Failed) => canary.record_failure(),
@@ -152,6 +163,13 @@ impl TimeoutLimit {
         breaker: Option<CircuitPolicy>,
         now: Timestamp,
     ) {
+        let latency = std::mem::take(&mut self.last_latency);
+        if (FULL_QUEUE_RATIO..=LONGER_RATIO).contains(&latency.div_duration_f64(call.took))
+            && !self.canary.is_succeeding(now)
+        {
+            // A probe that bypasses the queue must not lower it.
+            self.full_queue = Some((now, latency.max(self.queue_latency(now))));
+        }
         let overtaker = self.newest_success.filter(|its| its.began > call.began);
         let has_no_queue = overtaker.is_some_and(|its| its.took < call.took / QUICK_DIVISOR);
         let is_futile = self
@@ -195,9 +213,6 @@ impl TimeoutLimit {
                 min_latency: f64::INFINITY,
                 step: 0,
             });
-            if self.last_latency.div_duration_f64(self.timeout) >= FULL_QUEUE_RATIO {
-                self.queue_seen_until = now.after(MAX_FUTILE_TIME);
-            }
             (self.excess, self.cut_at) = (0, now);
             self.futile_since.get_or_insert(now);
         }
