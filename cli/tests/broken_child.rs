@@ -58,3 +58,15 @@ fn outage_starts_few_children() {
     let starts = log(&folder).matches("start").count() as u64;
     assert!(starts <= 3 + started.elapsed().as_secs() / 60, "{starts}");
 }
+
+#[test]
+fn spare_that_cannot_start_costs_no_attempt() {
+    let folder = tempfile::tempdir().unwrap();
+    let handler = format!(
+        "exec:mkdir {}/lock || exit 1; for word in retry retry ok; do read -r line; echo $word; done; cat",
+        folder.path().display()
+    );
+    let options = "--generate 1,1,1 --records 1 --retry 20ms,1,1s,3 --dead-letter dead";
+    let (_, events) = Run::with_args(&["--handler", &handler], options).success();
+    assert_eq!(count_events(&events, "done"), 1);
+}

@@ -128,6 +128,8 @@ pub(super) enum Choice {
     Replace(usize),
     /// An additional child.
     Start,
+    /// The same, although a failing child is idle.
+    Spare,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -197,7 +199,7 @@ impl Balancer {
             .is_none_or(|at| now >= at + MAX_BACKOFF);
         if is_alone && has_capacity && can_start && !streak.has_spare && streak.calls > 1 {
             streak.has_spare = true;
-            return Choice::Start;
+            return Choice::Spare;
         }
         let looks_broken =
             load.concurrency > 1 && ((failed_here && streak.has_repeat) || streak.is_long());
@@ -206,7 +208,7 @@ impl Balancer {
             streak.trial_calls == 0 && self.retry_succeeded_at > Some(streak.last_at);
         match looks_broken && !may_have_recovered && self.may_speculate(streak, load, now) {
             // If several children fail, an outage is likelier, so they keep their state.
-            true if has_capacity && !is_alone => Choice::Start,
+            true if has_capacity && can_start && !is_alone => Choice::Spare,
             true => Choice::Replace(index),
             false => Choice::Use(index),
         }
@@ -252,7 +254,7 @@ impl Balancer {
         }
     }
 
-    /// Records that a child did not respond which was started beside an idle one. It may need a lock or a port that the other holds.
+    /// Records that a spare did not respond. It may need a lock or a port that another child holds.
     pub(super) fn record_failed_start(&mut self, now: Instant) {
         self.start_failed_at = Some(now);
     }

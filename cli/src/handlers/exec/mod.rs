@@ -243,7 +243,16 @@ impl ChildPool {
             self.replace_child(&mut slot, "no working child is free")
                 .await;
         }
-        let result = slot.send_request(self, records, &request).await;
+        let mut result = slot.send_request(self, records, &request).await;
+        if choice == Choice::Spare && matches!(result, Err(CallFailure::Failed(_))) {
+            tracing::warn!(
+                runbook = crate::output::log::SETTINGS,
+                "exec: a spare child did not respond. If only one child can run, set --concurrency 1"
+            );
+            lock(&self.balancer).record_failed_start(Instant::now());
+            // The idle child might have handled the records, so they use no attempt.
+            result = Ok(vec![Outcome::Postpone(Duration::ZERO); records.len()]);
+        }
         if self.record_result(&mut slot, &ids, &result) {
             self.replace_child(
                 &mut slot,
@@ -252,12 +261,6 @@ impl ChildPool {
             .await;
         }
         let mut free_slots = lock(&self.free_slots);
-        if choice == Choice::Start
-            && result.is_err()
-            && free_slots.iter().any(|slot| slot.child.is_some())
-        {
-            lock(&self.balancer).record_failed_start(Instant::now());
-        }
         match slot.child {
             Some(_) => free_slots.push_back(slot),
             // Worker slots without a child go to the front, so that no call waits for a restart backoff while
@@ -275,7 +278,9 @@ impl ChildPool {
         let choice = lock(&self.balancer).choose(idle, records, self.load(), Instant::now());
         let index = match choice {
             Choice::Use(index) | Choice::Replace(index) => Some(index),
-            Choice::Start => free_slots.iter().rposition(|slot| slot.child.is_none()),
+            Choice::Start | Choice::Spare => {
+                free_slots.iter().rposition(|slot| slot.child.is_none())
+            }
         };
         let slot = index.and_then(|index| free_slots.remove(index));
         (slot.unwrap_or_default(), choice)

@@ -209,7 +209,7 @@ fn broken_child_is_replaced_while_its_spare_starts() {
     let (ids, failure) = ([RecordId(1)], [Outcome::Retry { after: None }]);
     for (calls, expected) in [
         (1, Choice::Use(0)),
-        (1, Choice::Start),
+        (1, Choice::Spare),
         (2, Choice::Replace(0)),
     ] {
         let load = Load {
@@ -346,7 +346,7 @@ fn spare_that_did_not_respond_is_not_started_again() {
     }
     for (now, expected) in [
         (start, Choice::Use(0)),
-        (start + MAX_BACKOFF, Choice::Start),
+        (start + MAX_BACKOFF, Choice::Spare),
     ] {
         let idle = [(0, streak.as_mut())].into_iter();
         assert_eq!(balancer.choose(idle, &[RecordId(1)], load, now), expected);
