@@ -8,8 +8,8 @@
 
 #![allow(clippy::unwrap_used)]
 
-#[path = "sqlx/adapter.rs"]
-mod adapter;
+#[path = "tests/copied_adapter.rs"]
+mod copied_adapter;
 #[path = "sqlx/payments.rs"]
 mod payments;
 #[path = "tests/plain.rs"]

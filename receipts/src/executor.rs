@@ -11,6 +11,12 @@ const POOLER_HINT: &str = "a pooler in transaction mode must support prepared st
                            max_prepared_statements above 0, or session mode";
 
 /// Runs a statement with your driver: in the handler's transaction for claims, and on a pool for pruning.
+///
+/// The features `with-sqlx-0_9` and `with-deadpool-postgres-0_15` implement it for those drivers' transactions.
+#[diagnostic::on_unimplemented(
+    note = "pass the transaction that applies the record: on a pool, the receipt would commit without its writes",
+    note = "turn on the feature of `keyway-receipts` for your driver, and prune with its module's `prune_forever`"
+)]
 pub trait Executor: Send {
     /// Runs `sql`, which has one parameter of type `text[]`, and returns one row with one `text[]`. Prepare it once for each
     /// connection, and convert the server's errors with [`classify`].

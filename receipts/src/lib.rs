@@ -1,10 +1,16 @@
 #![doc = include_str!("../README.md")]
 
 mod claim;
+#[cfg(feature = "with-deadpool-postgres-0_15")]
+pub mod deadpool_postgres_0_15;
+#[cfg(any(feature = "with-deadpool-postgres-0_15", feature = "with-sqlx-0_9"))]
+mod driver;
 mod executor;
 mod outputs;
 mod owner;
 mod prune;
+#[cfg(feature = "with-sqlx-0_9")]
+pub mod sqlx_0_9;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};

@@ -2,7 +2,6 @@
 //!
 //! `DATABASE_URL=postgres://.. BROKERS=HOST:PORT cargo run -p keyway-postgres --example sqlx_payments [-- --batches]`
 
-mod adapter;
 mod payments;
 
 use std::env;
@@ -10,9 +9,8 @@ use std::error::Error;
 use std::time::Duration;
 
 use keyway::{Circuit, CommitMode, Keyway, StartAt};
-use keyway_receipts::Receipts;
+use keyway_receipts::{Receipts, sqlx_0_9};
 
-use crate::adapter::Sqlx;
 use crate::payments::{Payments, book, book_batch};
 
 const CONCURRENCY: u32 = 32;
@@ -26,7 +24,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let variable = |name| env::var(name).map_err(|_| format!("set {name}"));
     let (url, brokers) = (variable("DATABASE_URL")?, variable("BROKERS")?);
 
-    let pool = adapter::pool(&url, CONCURRENCY)?;
+    let pool = sqlx_0_9::pool(&url, CONCURRENCY)?;
     sqlx::raw_sql(keyway_receipts::SCHEMA)
         .execute(&pool)
         .await?;
@@ -56,7 +54,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let engine = builder.build()?.start()?;
     tokio::select! {
         report = engine.run_until_signal(Duration::from_secs(30)) => report?,
-        never = receipts.prune_forever(Sqlx(&pool), &engine) => match never {},
+        never = sqlx_0_9::prune_forever(&receipts, &pool, &engine) => match never {},
     };
 
     Ok(())

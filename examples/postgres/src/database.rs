@@ -1,14 +1,11 @@
-//! The connection pool, the engine's settings that must match it, and what PostgreSQL's errors mean for a record.
+//! The connection pool, and the engine's settings that must match it.
 
-use std::error::Error as _;
-use std::io;
 use std::time::Duration;
 
-use deadpool_postgres::{
-    BuildError, Client, ConfigConnectImpl, Connect, Manager, ManagerConfig, Pool, Runtime,
-};
+use deadpool_postgres::{BuildError, ConfigConnectImpl, Connect, Manager, ManagerConfig, Pool};
 use futures_util::future::BoxFuture;
-use keyway::{Builder, Circuit, Failure};
+use keyway::{Builder, Circuit};
+pub use keyway_receipts::deadpool_postgres_0_15::{classify, connect};
 use tokio::task::JoinHandle;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::{Config, Error, NoTls};
@@ -28,15 +25,9 @@ const CONCURRENCY: u32 = 32;
 pub fn pool(mut config: Config) -> Result<Pool, BuildError> {
     config.keepalives_idle(NETWORK_TIMEOUT);
     config.tcp_user_timeout(NETWORK_TIMEOUT);
-    Pool::builder(Manager::from_connect(
-        config,
-        WithTimeouts(ConfigConnectImpl { tls: NoTls }),
-        ManagerConfig::default(),
-    ))
-    .max_size(CONCURRENCY as usize + 1)
-    .create_timeout(Some(NETWORK_TIMEOUT))
-    .runtime(Runtime::Tokio1)
-    .build()
+    let connector = WithTimeouts(ConfigConnectImpl { tls: NoTls });
+    let manager = Manager::from_connect(config, connector, ManagerConfig::default());
+    keyway_receipts::deadpool_postgres_0_15::pool(manager, CONCURRENCY)
 }
 
 /// Connects with [`SERVER_TIMEOUTS`], or without them if a pooler rejects options. A claim then sets them for its transaction.
@@ -70,23 +61,8 @@ pub fn configure(builder: Builder) -> Builder {
         .circuit(Circuit::default())
 }
 
-/// Takes a connection from the pool. If that fails, the record was not sent and can't be the cause.
-pub async fn connect(pool: &Pool) -> Result<Client, Failure> {
-    pool.get().await.map_err(Failure::connect_failed)
-}
-
 /// Returns the server's error if it is about the data: an invalid value (class 22) or a constraint violation (class 23).
 pub fn rejection(error: &Error) -> Option<&DbError> {
     let error = error.as_db_error()?;
     matches!(error.code().code().get(..2), Some("22" | "23")).then_some(error)
-}
-
-/// Tells a bad record from a lost connection and from errors that a retry may fix.
-pub fn classify(error: Error) -> Failure {
-    let is_lost = error.is_closed() || error.source().is_some_and(|cause| cause.is::<io::Error>());
-    match error.code().cloned() {
-        Some(sqlstate) => keyway_receipts::classify(sqlstate.code(), error),
-        None if is_lost => Failure::connection_lost(error),
-        None => error.into(),
-    }
 }

@@ -3,7 +3,6 @@
 //!
 //! `docs/database.md` explains them.
 
-pub mod adapter;
 pub mod database;
 pub mod ledger;
 pub mod outbox;

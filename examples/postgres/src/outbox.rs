@@ -6,7 +6,6 @@ use deadpool_postgres::Pool;
 use keyway::{Failure, Outcome, Output, Record};
 use keyway_receipts::{Claim, Receipts};
 
-use crate::adapter::Adapter;
 use crate::database::{classify, connect};
 use crate::ledger::add_and_commit;
 
@@ -16,8 +15,8 @@ pub async fn book(
     batch: Vec<Record>,
 ) -> Result<Vec<Outcome>, Failure> {
     let mut client = connect(&pool).await?;
-    let tx = client.transaction().await.map_err(classify)?;
-    let claims = receipts.claim_batch(&mut Adapter(&tx), &batch).await?;
+    let mut tx = client.transaction().await.map_err(classify)?;
+    let claims = receipts.claim_batch(&mut tx, &batch).await?;
     let (mut new, mut outcomes) = (Vec::new(), Vec::new());
     for (record, claim) in batch.iter().zip(claims) {
         outcomes.push(match claim {
@@ -29,7 +28,7 @@ pub async fn book(
             }
         });
     }
-    receipts.store_batch(&mut Adapter(&tx), &new).await?;
+    receipts.store_batch(&mut tx, &new).await?;
     let payments = new.iter().map(|(it, _)| (it.key(), it.value())).collect();
     add_and_commit(tx, payments).await.map_err(classify)?;
     Ok(outcomes)

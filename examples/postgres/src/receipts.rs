@@ -9,9 +9,9 @@ use deadpool_postgres::{Pool, Transaction};
 use keyway::{Engine, Failure, Record};
 use keyway_receipts::Claim;
 pub use keyway_receipts::SCHEMA;
+use keyway_receipts::deadpool_postgres_0_15::prune_forever;
 use tokio::sync::OnceCell;
 
-use crate::adapter::Adapter;
 use crate::database::{classify, connect};
 
 const INSTALL_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -47,10 +47,10 @@ impl Receipts {
     /// Inserts the records' receipts. Returns the records that this transaction must apply, in their order.
     pub async fn claim<'r>(
         &self,
-        tx: &Transaction<'_>,
+        mut tx: &Transaction<'_>,
         records: &'r [Record],
     ) -> Result<Vec<&'r Record>, Failure> {
-        let claims = self.receipts.claim_batch(&mut Adapter(tx), records).await?;
+        let claims = self.receipts.claim_batch(&mut tx, records).await?;
         let new = zip(records, claims).filter(|(_, claim)| *claim == Claim::New);
         Ok(new.map(|(record, _)| record).collect())
     }
@@ -64,6 +64,6 @@ impl Receipts {
             );
             tokio::time::sleep(INSTALL_RETRY_DELAY).await;
         }
-        self.receipts.prune_forever(Adapter(pool), engine).await
+        prune_forever(&self.receipts, pool, engine).await
     }
 }

@@ -56,7 +56,10 @@ impl<'s> Ledger<'s> {
         let name = cluster.unique("ledger");
         cluster.create_topic(&name, PARTITIONS, &[]);
         let events = format!("{name}.booked");
-        if matches!(handler.variant, Variant::Outbox | Variant::Sqlx) {
+        if matches!(
+            handler.variant,
+            Variant::Outbox | Variant::Sqlx | Variant::Copied
+        ) {
             cluster.create_topic(&events, 1, &[]);
         }
         Self {

@@ -2,11 +2,10 @@
 
 #![allow(clippy::unwrap_used)]
 
-#[path = "../sqlx/adapter.rs"]
-mod adapter;
 #[path = "../sqlx/payments.rs"]
 mod payments;
 
+mod copied_adapter;
 mod failover;
 mod faults;
 mod fixture;

@@ -3,7 +3,6 @@
 #[test]
 fn page_quotes_the_example() {
     let sources = [
-        include_str!("../sqlx/adapter.rs"),
         include_str!("../sqlx/main.rs"),
         include_str!("../sqlx/payments.rs"),
         include_str!("test_kit.rs"),
@@ -15,18 +14,14 @@ fn page_quotes_the_example() {
         .filter_map(|block| Some(block.strip_prefix("rust")?.split_once('\n')?.1));
     let blocks = Vec::from_iter(blocks);
     assert_eq!(blocks.len(), 3);
-    let squeeze = |code: &str| String::from_iter(code.split_whitespace());
+    let squeeze = |code: &str| String::from_iter(code.replace("pub(crate)", "").split_whitespace());
     // The example chooses its handler by an argument.
     let unbind = |item: &'static str| {
         item.trim()
             .trim_start_matches("let builder = ")
             .trim_end_matches(';')
     };
-    // The page has the adapter as an inline module.
-    let files = blocks
-        .iter()
-        .flat_map(|block| block.trim_end_matches("\n}\n").split("mod adapter {"));
-    for item in files.flat_map(|file| file.split("\n\n")) {
+    for item in blocks.iter().flat_map(|block| block.split("\n\n")) {
         let is_quoted = sources
             .iter()
             .any(|source| squeeze(source).contains(&squeeze(unbind(item))));
@@ -35,9 +30,4 @@ fn page_quotes_the_example() {
             "not in the example:\n{item}"
         );
     }
-}
-
-#[test]
-fn sqlx_adapter_is_short() {
-    assert!(include_str!("../sqlx/adapter.rs").lines().count() <= 60);
 }

@@ -9,10 +9,10 @@ use keyway::rdkafka::message::{Header, OwnedHeaders};
 use keyway::rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use keyway::{ClientConfig, Failure, Outcome, Output, Record};
 use keyway_examples::Cluster;
-use keyway_postgres::adapter::Adapter;
 use keyway_postgres::database::configure;
 use keyway_postgres::receipts::Receipts;
 use keyway_postgres::{ledger, outbox};
+use keyway_receipts::deadpool_postgres_0_15::prune_forever;
 use keyway_tests::postgres::Postgres;
 use serde_json::Value;
 
@@ -178,8 +178,7 @@ fn receipts_of_0_1_6_return_their_outputs() {
             ]
         );
 
-        let pruner =
-            RUNTIME.spawn(async move { receipts.prune_forever(Adapter(&pool), &engine).await });
+        let pruner = RUNTIME.spawn(async move { prune_forever(&receipts, &pool, &engine).await });
         schema.until_count(
             "floor FROM floors WHERE log NOT LIKE '%.replayed'",
             PAYMENTS_0_1_6.len(),

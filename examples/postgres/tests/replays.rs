@@ -3,13 +3,13 @@
 use keyway::dead_letters::DeadLetter;
 use keyway::testing::{TestEngine, TestRecord};
 use keyway::{Builder, DeadLetters, Failure, Keyway, Record};
-use keyway_receipts::Receipts;
+use keyway_receipts::{Receipts, sqlx_0_9};
 use keyway_tests::postgres::Postgres;
 
+use crate::TIMEOUT;
 use crate::handlers::BALANCES;
 use crate::payments::{Payments, book_batch};
 use crate::schema::{RUNTIME, Schema};
-use crate::{TIMEOUT, adapter};
 
 fn builder(group: &str, topic: &str) -> Builder {
     Keyway::connect("unused:9092").group(group).topics([topic])
@@ -18,7 +18,7 @@ fn builder(group: &str, topic: &str) -> Builder {
 fn ledger(schema: &Schema<'_>, group: &str, receipts: &Receipts, batch_max: usize) -> TestEngine {
     let url = schema.url(schema.server.port());
     let app = Payments {
-        pool: RUNTIME.block_on(async { adapter::pool(&url, 4) }).unwrap(),
+        pool: RUNTIME.block_on(async { sqlx_0_9::pool(&url, 4) }).unwrap(),
         receipts: receipts.clone(),
         events: "booked".into(),
     };

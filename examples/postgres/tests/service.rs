@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use deadpool_postgres::Pool;
 use keyway::{Builder, Engine, Failure, Outcome, Record};
-use keyway_postgres::adapter::Adapter;
 use keyway_postgres::{database, ledger, outbox, receipts};
+use keyway_receipts::{deadpool_postgres_0_15, sqlx_0_9};
 use serde::{Deserialize, Serialize};
 
 use crate::payments::{self, Payments};
-use crate::{adapter, plain, v0_1_5};
+use crate::{copied_adapter, plain, v0_1_5};
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Variant {
@@ -23,6 +23,8 @@ pub(crate) enum Variant {
     Outbox,
     /// The same with sqlx.
     Sqlx,
+    /// The same with the adapter that users of 0.1.6 have copied, for single records.
+    Copied,
 }
 
 pub(crate) struct Service {
@@ -42,7 +44,10 @@ impl Service {
             ledger: receipts::Receipts::new(name),
             released: v0_1_5::Receipts::new(name),
             payments: Payments {
-                pool: adapter::pool(url, 32).unwrap(),
+                pool: match variant {
+                    Variant::Copied => copied_adapter::pool(url, 32).unwrap(),
+                    _ => sqlx_0_9::pool(url, 32).unwrap(),
+                },
                 receipts: keyway_receipts::Receipts::new(name),
                 events: events.into(),
             },
@@ -91,6 +96,7 @@ impl Service {
                 .await
                 .map(done),
             Variant::Outbox => outbox::book((pool, app.receipts, app.events), batch).await,
+            Variant::Copied => Ok(vec![copied_adapter::book(app, batch.remove(0)).await?]),
             Variant::Sqlx if is_batched => payments::book_batch(app, batch).await,
             Variant::Sqlx => Ok(vec![payments::book(app, batch.remove(0)).await?]),
         }
@@ -102,10 +108,13 @@ impl Service {
             // Without receipts, only this pruner's floors follow the commits.
             Variant::Plain | Variant::Released => self.released.prune_forever(pool, engine).await,
             Variant::Ledger => self.ledger.prune_forever(pool, engine).await,
-            Variant::Outbox => app.receipts.prune_forever(Adapter(pool), engine).await,
-            Variant::Sqlx => {
+            Variant::Outbox => {
+                deadpool_postgres_0_15::prune_forever(&app.receipts, pool, engine).await
+            }
+            Variant::Sqlx => sqlx_0_9::prune_forever(&app.receipts, &app.pool, engine).await,
+            Variant::Copied => {
                 app.receipts
-                    .prune_forever(adapter::Sqlx(&app.pool), engine)
+                    .prune_forever(copied_adapter::Sqlx(&app.pool), engine)
                     .await
             }
         }

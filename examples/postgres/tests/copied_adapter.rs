@@ -1,11 +1,13 @@
-//! Connects `keyway-receipts` to sqlx. This is the only file to copy.
+//! The adapter for sqlx that users of 0.1.6 have copied, unchanged, and a handler for it.
 
 use std::time::Duration;
 
-use keyway::Failure;
-use keyway_receipts::Executor;
+use keyway::{Failure, Outcome, Record};
+use keyway_receipts::{Claim, Executor};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use sqlx::{Error, PgPool, PgTransaction};
+
+use crate::payments::{Payments, add_to_balance, booked_event};
 
 /// Wraps a transaction for claims, or the pool for pruning.
 pub(crate) struct Sqlx<T>(pub(crate) T);
@@ -48,4 +50,16 @@ pub(crate) fn classify(error: Error) -> Failure {
         None if matches!(error, Error::Io(_)) => Failure::connection_lost(error),
         None => error.into(),
     }
+}
+
+pub(crate) async fn book(app: Payments, record: Record) -> Result<Outcome, Failure> {
+    let mut tx = begin(&app.pool).await?;
+    if let Claim::Repeat(outcome) = app.receipts.claim(&mut tx, &record).await? {
+        return Ok(outcome);
+    }
+    add_to_balance(&mut tx.0, &record).await?;
+    let event = booked_event(&app, &record);
+    let outcome = app.receipts.store(&mut tx, &record, vec![event]).await?;
+    tx.0.commit().await.map_err(classify)?;
+    Ok(outcome)
 }
