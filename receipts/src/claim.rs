@@ -3,6 +3,7 @@
 //! ```text
 //!   has a receipt, or lies in a pruned range? ----------- yes --> its stored outputs, if any
 //!   another group's replay? ----------------------------- yes --> skip
+//!   an own replay, whose handler had returned outputs? -- yes --> skip
 //!   an own replay, of which another copy was applied? --- yes --> skip
 //!   otherwise it is new
 //! ```
@@ -61,7 +62,14 @@ impl Receipts {
             let (Claim::New, Some(replay)) = (&claim, replay_of(record)) else {
                 continue;
             };
-            if !owner.is_or_was(&replay.group) || !self.claim_replay(tx, &replay.first).await? {
+            let is_own = owner.is_or_was(&replay.group);
+            if is_own && replay.had_outputs {
+                tracing::warn!(
+                    record = %replay.first.id,
+                    "skipping a replay whose record was applied before its outputs failed: publish those yourself"
+                );
+            }
+            if !is_own || replay.had_outputs || !self.claim_replay(tx, &replay.first).await? {
                 self.0.skipped_replays.fetch_add(1, Ordering::Relaxed);
                 *claim = Claim::Repeat(Outcome::Skip);
             }

@@ -50,7 +50,7 @@ impl Receipts {
         }))
     }
 
-    /// Returns how often a claim has skipped a replayed dead letter: another group's, or a second copy of this group's.
+    /// Returns how often a claim has skipped a replayed dead letter: another group's, or one that this group has applied.
     pub fn skipped_replays(&self) -> u64 {
         self.0.skipped_replays.load(Ordering::Relaxed)
     }

@@ -21,6 +21,9 @@ pub(crate) const REPLAY_HEADER: &str = "keyway.replay";
 /// The last field of [`REPLAY_HEADER`], since a group's name can have any character.
 const GROUP_FIELD: &str = ";group=";
 
+/// Precedes the group, where 0.1.6 ignores it.
+const HAD_OUTPUTS_FIELD: &str = ";had_outputs=true";
+
 /// Returns true for a header that only a replay sends.
 pub(crate) fn is_replay_header(name: &[u8]) -> bool {
     name == ORIGIN_HEADER.as_bytes() || name == REPLAY_HEADER.as_bytes()
@@ -83,11 +86,22 @@ pub struct Replay {
     pub first: RecordOrigin,
     /// The group that gave the record up there.
     pub group: String,
+    /// True if that group's handler had returned outputs for it, and so had applied it.
+    pub had_outputs: bool,
 }
 
 impl Replay {
     pub(crate) fn encode(&self, topic: &str) -> String {
-        format!("{}{GROUP_FIELD}{}", self.first.encode(topic), self.group)
+        let mark = if self.had_outputs {
+            HAD_OUTPUTS_FIELD
+        } else {
+            ""
+        };
+        format!(
+            "{}{mark}{GROUP_FIELD}{}",
+            self.first.encode(topic),
+            self.group
+        )
     }
 
     /// Like [`RecordOrigin::decode`].
@@ -96,6 +110,7 @@ impl Replay {
         Some(Self {
             first: RecordOrigin::decode(first.as_bytes(), topic)?,
             group: group.to_owned(),
+            had_outputs: first.contains(HAD_OUTPUTS_FIELD),
         })
     }
 }

@@ -150,6 +150,11 @@ impl Record {
         self.message.failures()
     }
 
+    /// Returns true if an attempt has returned outputs, so that its handler has done its other work.
+    pub(crate) fn had_outputs(&self) -> bool {
+        self.message.had_outputs()
+    }
+
     /// Splits the record into the message, for the core, and the shared state, for the worker.
     pub(crate) fn into_parts(self) -> (Message, Arc<Shared>) {
         (self.message, self.shared)

@@ -1,8 +1,10 @@
 //! Replayed dead letters, and the group that owns a name.
 
+use std::time::Duration;
+
 use keyway::dead_letters::DeadLetter;
 use keyway::testing::{TestEngine, TestRecord};
-use keyway::{Builder, DeadLetters, Failure, Keyway, Record};
+use keyway::{Builder, CommitMode, DeadLetters, Exhausted, Failure, Keyway, Record, Retry};
 use keyway_receipts::{Receipts, sqlx_0_9};
 use keyway_tests::postgres::Postgres;
 
@@ -16,6 +18,10 @@ fn builder(group: &str, topic: &str) -> Builder {
 }
 
 fn ledger(schema: &Schema<'_>, group: &str, receipts: &Receipts, batch_max: usize) -> TestEngine {
+    TestEngine::new(service(schema, group, receipts, batch_max)).unwrap()
+}
+
+fn service(schema: &Schema<'_>, group: &str, receipts: &Receipts, batch_max: usize) -> Builder {
     let url = schema.url(schema.server.port());
     let app = Payments {
         pool: RUNTIME.block_on(async { sqlx_0_9::pool(&url, 4) }).unwrap(),
@@ -24,29 +30,33 @@ fn ledger(schema: &Schema<'_>, group: &str, receipts: &Receipts, batch_max: usiz
     };
     let book = |app, batch| async { RUNTIME.spawn(book_batch(app, batch)).await? };
     let builder = builder(group, "payments").async_batch_handler_with(app, book);
-    TestEngine::new(
-        builder
-            .batch_max(batch_max)
-            .batch_same_lane(true)
-            .concurrency(1),
-    )
-    .unwrap()
+    builder
+        .batch_max(batch_max)
+        .batch_same_lane(true)
+        .concurrency(1)
 }
 
 /// Returns the replay to `payments` of a payment that `group` has given up in a partition of `topic`.
 fn replay(group: &str, topic: &str, partition: i32, cents: &str) -> TestRecord {
-    let record = |topic, headers: &[(Vec<u8>, Option<Vec<u8>>)]| {
+    let service = builder(group, topic).handler(|_: &Record| Failure::dead_letter("rejected"));
+    let mut service = TestEngine::new(service.dead_letters(DeadLetters::headers("dead"))).unwrap();
+    service.feed(topic, partition, "a", cents).run();
+    replay_first(&service)
+}
+
+/// Returns the replay to `payments` of an engine's first dead letter.
+fn replay_first(service: &TestEngine) -> TestRecord {
+    let record = |topic, value: &Option<Vec<u8>>, headers: &[(Vec<u8>, Option<Vec<u8>>)]| {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
         headers.iter().fold(
-            TestRecord::new(topic, 0).key("a").value(cents),
+            TestRecord::new(topic, 0)
+                .key("a")
+                .value(value.clone().unwrap()),
             |record, (name, value)| {
                 record.header(text(name).as_str(), text(value.as_ref().unwrap()).as_str())
             },
         )
     };
-    let service = builder(group, topic).handler(|_: &Record| Failure::dead_letter("rejected"));
-    let mut service = TestEngine::new(service.dead_letters(DeadLetters::headers("dead"))).unwrap();
-    service.feed(topic, partition, "a", cents).run();
     let tool = builder("tool", "dead").handler(|it: &Record| {
         DeadLetter::open(it).map(|it| match it.story.topic.as_str() {
             "payments" => it.replay(),
@@ -54,9 +64,14 @@ fn replay(group: &str, topic: &str, partition: i32, cents: &str) -> TestRecord {
         })
     });
     let mut tool = TestEngine::new(tool).unwrap();
-    tool.feed_record(record("dead", &service.dead_letters()[0].headers))
+    let letter = &service.dead_letters()[0];
+    tool.feed_record(record("dead", &letter.value, &letter.headers))
         .run();
-    record("payments", &tool.outputs()[0].headers)
+    record(
+        "payments",
+        &tool.outputs()[0].value,
+        &tool.outputs()[0].headers,
+    )
 }
 
 #[test]
@@ -113,4 +128,42 @@ fn name_belongs_to_one_group_until_transferred() {
         .settle(TIMEOUT);
     assert_eq!(schema.query(BALANCES), ["a=11"]);
     assert!(stop_reason("first").contains("belong to group 'second'"));
+}
+
+/// In the control, the database rejects the payment instead of Kafka its event.
+#[test]
+fn payment_with_a_rejected_event_is_booked_once() {
+    let second = Duration::from_secs(1);
+    for (letters, is_transactional) in [
+        (DeadLetters::headers("dead"), true),
+        (DeadLetters::envelope("dead"), false),
+    ] {
+        for is_booked in [true, false] {
+            let (schema, receipts) = (Schema::create(Postgres::shared()), Receipts::new("ledger"));
+            schema.query(&format!(
+                "ALTER TABLE accounts ADD CONSTRAINT open CHECK ({is_booked})"
+            ));
+            let mut builder = service(&schema, "ledger", &receipts, 1)
+                .retry(Retry::every(second).attempts(3, Exhausted::DeadLetter))
+                .dead_letters(letters.clone());
+            if is_transactional {
+                builder = builder.commit_mode(CommitMode::Transactional(second));
+            }
+            let mut engine = TestEngine::new(builder).unwrap();
+            engine
+                .refuse_outputs(is_booked)
+                .feed("payments", 0, "a", "100");
+            for _ in 0..120 {
+                engine.settle(TIMEOUT).advance(second);
+            }
+            schema.query("ALTER TABLE accounts DROP CONSTRAINT open");
+            let replay = replay_first(&engine);
+            engine
+                .refuse_outputs(false)
+                .feed_record(replay)
+                .settle(TIMEOUT);
+            assert_eq!(schema.query(BALANCES), ["a=100"]);
+            assert_eq!(receipts.skipped_replays(), u64::from(is_booked));
+        }
+    }
 }

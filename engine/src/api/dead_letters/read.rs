@@ -69,6 +69,8 @@ pub struct Story {
     pub member: Option<String>,
     /// Why the record's own headers were omitted, if they were malformed.
     pub headers_unreadable: Option<String>,
+    /// True if an attempt returned outputs.
+    pub(super) had_outputs: bool,
 }
 
 /// The reason why a record can't be opened as a dead letter.
@@ -202,6 +204,7 @@ impl Story {
             last_failure: metadata.number(header_names::LAST_FAILURE)?,
             error: metadata.text(header_names::ERROR),
             group: metadata.text(header_names::GROUP),
+            had_outputs: metadata.text(header_names::HAD_OUTPUTS).is_some(),
             member: metadata.text(header_names::MEMBER),
             headers_unreadable: metadata.text(header_names::HEADERS_UNREADABLE),
         })

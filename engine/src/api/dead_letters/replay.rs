@@ -64,14 +64,18 @@ impl DeadLetter<'_> {
         let earlier = self
             .header(REPLAY_HEADER)
             .and_then(|value| Replay::decode(value, &self.story.topic));
-        Some(match earlier {
+        let mut replay = match earlier {
             // A group that gives up another's replay has seen the original too. Receipts recognize further copies by `first`.
             Some(earlier) if earlier.first.topic_id.is_some() => earlier,
             _ => Replay {
                 group: self.story.group.clone()?,
                 first: self.position(),
+                had_outputs: false,
             },
-        })
+        };
+        replay.had_outputs |=
+            self.story.had_outputs && self.story.group.as_ref() == Some(&replay.group);
+        Some(replay)
     }
 
     fn header(&self, name: &str) -> Option<&[u8]> {

@@ -31,6 +31,7 @@ pub(super) mod header_names {
     pub(crate) const ERROR: &str = "keyway.dlq.error";
     pub(crate) const GROUP: &str = "keyway.dlq.group";
     pub(crate) const MEMBER: &str = "keyway.dlq.member";
+    pub(crate) const HAD_OUTPUTS: &str = "keyway.dlq.had_outputs";
     /// The record's replay count. It is one of the record's own headers, not part of the failure metadata.
     pub(crate) const REPLAYS: &str = "keyway.dlq.replays";
     pub(crate) const HEADERS_UNREADABLE: &str = "keyway.dlq.headers_unreadable";
@@ -86,6 +87,10 @@ impl<'r> OutgoingDeadLetter<'r> {
         add(
             header_names::MEMBER,
             origin.member.as_ref().map(ToString::to_string),
+        );
+        add(
+            header_names::HAD_OUTPUTS,
+            record.had_outputs().then(|| true.to_string()),
         );
         let unreadable = record.headers().err();
         add(

@@ -36,6 +36,8 @@ struct Attachments {
     is_skipped: bool,
     /// The handler's outputs, on their way to the writer.
     outputs: PackedOutputs,
+    /// Set once any attempt has returned outputs.
+    had_outputs: bool,
     spans: Option<Box<Traced>>,
 }
 
@@ -253,18 +255,30 @@ impl Message {
 
     /// Attaches the outputs of the record's handler.
     pub(crate) fn with_outputs(self, outputs: PackedOutputs) -> Self {
-        let Message::Owned(native) = self else {
-            self.change_outputs(|attached| *attached = outputs);
-            return self;
+        let had_outputs = outputs.len() > 0;
+        let native = match self {
+            Message::Owned(native) => native,
+            Message::Shared(shared) => {
+                let mut attachments = lock(&shared.attachments);
+                attachments.outputs = outputs;
+                attachments.had_outputs |= had_outputs;
+                drop(attachments);
+                return Message::Shared(shared);
+            }
         };
         let attachments = Mutex::new(Attachments {
             outputs,
+            had_outputs,
             ..Attachments::default()
         });
         Message::Shared(Arc::new(SharedRecord {
             native,
             attachments,
         }))
+    }
+
+    pub(super) fn had_outputs(&self) -> bool {
+        matches!(self, Message::Shared(shared) if lock(&shared.attachments).had_outputs)
     }
 
     /// Calls `read` with the attached outputs.
