@@ -3,9 +3,15 @@
 //! Every operation is a call of one SQL function, from text to text. That keeps adapters short, and a pooler that confuses
 //! prepared statements can't take one of ours for another.
 
+use std::time::Duration;
+
 use keyway::Failure;
+use keyway::for_receipts::postpone;
 
 const STATEMENT: &str = "SELECT keyway_receipts($1)";
+
+/// The other transaction has committed, so a retry can succeed at once. The delay limits the work wasted on a contended row.
+const CONFLICT_DELAY: Duration = Duration::from_millis(100);
 
 const POOLER_HINT: &str = "a pooler in transaction mode must support prepared statements: use PgBouncer 1.21 or later with \
                            max_prepared_statements above 0, or session mode";
@@ -50,6 +56,7 @@ pub(crate) fn unexpected_result() -> Failure {
 /// | an invalid value or a constraint violation (classes 22 and 23) | [`Failure::give_up`], without the message, which quotes the record |
 /// | the server has ended the session | [`Failure::connection_lost`] |
 /// | the server is read-only, or a pooler has lost a prepared statement | [`Failure::unavailable`] |
+/// | a serialization failure (40001), which pruning causes too | the record is postponed by 100 ms, and uses no attempt |
 /// | any other, such as a deadlock or a timeout | a retry |
 pub fn classify(sqlstate: &str, error: impl Into<Failure>) -> Failure {
     let failure = error.into();
@@ -62,6 +69,7 @@ pub fn classify(sqlstate: &str, error: impl Into<Failure>) -> Failure {
         (_, "42883") if mentions("keyway_receipts(") => Failure::unavailable(hint(
             "run keyway_receipts::SCHEMA, and check the search_path",
         )),
+        (_, "40001") => postpone(CONFLICT_DELAY, failure),
         (_, "25006") => Failure::unavailable(failure),
         (Some("22" | "23"), _) => Failure::give_up(format!("rejected with SQLSTATE {sqlstate}")),
         (Some("08"), _)

@@ -1,7 +1,9 @@
 //! What `keyway-receipts` needs of the engine beyond its public API. Not under semver.
 
 use std::ops::Range;
+use std::time::Duration;
 
+use crate::api::failure::Failure;
 pub use crate::api::origin::Replay;
 use crate::api::origin::{REPLAY_HEADER, is_replay_header};
 use crate::api::output::Output;
@@ -37,6 +39,11 @@ pub fn log_start(status: &PartitionStatus) -> Option<i64> {
 /// Shows in the status that a database was restored, or with `None` that it is repaired. `source` tells databases apart.
 pub fn report_restore(engine: &Engine, source: usize, remedy: Option<String>) {
     engine.shared_status.report_restore(source, remedy);
+}
+
+/// Makes a failure [postpone](crate::Outcome::Postpone) its record, which uses no attempt and raises no alarm.
+pub fn postpone(delay: Duration, failure: Failure) -> Failure {
+    failure.postponed(delay)
 }
 
 /// An output as it is sent.

@@ -189,6 +189,12 @@ fn errors_are_classified() {
         fail("TABLE missing"),
         Failure::from("db error: ERROR: relation \"missing\" does not exist")
     );
+    assert_eq!(
+        fail("INSERT INTO accounts VALUES ('private', 1e9)"),
+        Failure::give_up("rejected with SQLSTATE 23514 by the constraint \"credit_limit\"")
+    );
+    let conflict = fail("DO 'BEGIN RAISE serialization_failure; END'");
+    assert!(matches!(conflict.into(), Outcome::Postpone(_)));
     for sql in ["SELECT pg_terminate_backend(pg_backend_pid())", "SELECT 1"] {
         let lost = fail(sql);
         assert_eq!(lost, Failure::connection_lost(lost.reason().as_str()));
