@@ -20,6 +20,8 @@ use crate::{Receipts, outputs};
 const NO_TOPIC_ID: &str = "receipts need the topic's id, and the brokers reported none: \
                            check that they run Kafka 2.8 or later, then restart";
 
+const STORED_TWICE: &str = "the record's outputs are stored already: pass all of them in one call of `store`, and only after `Claim::New`";
+
 /// What a transaction must do with a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
@@ -97,7 +99,7 @@ impl Receipts {
     /// A record that runs again gets them from its claim. Outputs that are not stored are lost then.
     ///
     /// # Errors
-    /// The executor's.
+    /// The executor's. [`Failure::give_up`] for a second call with the same record.
     pub async fn store(
         &self,
         tx: &mut impl Executor,
@@ -129,7 +131,12 @@ impl Receipts {
         for (_, outputs) in results {
             arguments.push(outputs::encode(outputs.as_ref())?);
         }
-        call(tx, "store", arguments).await.map(drop)
+        match call(tx, "store", arguments).await {
+            Err(failure) if failure.reason().as_str().contains("SQLSTATE 23505") => {
+                Err(Failure::give_up(STORED_TWICE))
+            }
+            result => result.map(drop),
+        }
     }
 
     /// Returns the records' logs, followed by their offsets.

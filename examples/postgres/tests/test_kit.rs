@@ -54,3 +54,20 @@ fn passes_twice_on_one_database() {
         assert_eq!(schema.query(BALANCES), [balance]);
     }
 }
+
+#[test]
+fn second_store_names_the_mistake() {
+    let (schema, runtime) = (Schema::create(Postgres::shared()), Runtime::new().unwrap());
+    let handler = |pool: PgPool, receipts: Receipts, record| async move {
+        let (mut tx, outputs) = (pool.begin().await?, vec![keyway::Output::to("booked")]);
+        _ = receipts.store(&mut tx, &record, outputs.clone()).await?;
+        receipts
+            .store(&mut tx, &record, outputs)
+            .await
+            .map_err(Failure::stop)
+    };
+    let mut engine = test_engine(&runtime, &schema.url(schema.server.port()), handler).unwrap();
+    engine.feed("payments", 0, "ann", "5").settle(TIMEOUT);
+    let error = engine.ended().unwrap().as_ref().unwrap_err().to_string();
+    assert!(error.contains("in one call of `store`"), "{error}");
+}
