@@ -15,6 +15,7 @@ use keyway::for_receipts::{group_of_record, replay_of};
 use keyway::{Failure, Outcome, Output, Record, RecordOrigin};
 
 use crate::executor::{Executor, call, unexpected_result};
+use crate::owner::Owner;
 use crate::{Receipts, outputs};
 
 const NO_TOPIC_ID: &str = "receipts need the topic's id, and the brokers reported none: \
@@ -59,7 +60,8 @@ impl Receipts {
         };
         let positions = self.positions(records)?;
         let owner = self.check_owner(tx, group_of_record(first)).await?;
-        let mut claims = insert_receipts(tx, positions).await?;
+        self.reject_if_restored(tx, &owner).await?;
+        let mut claims = insert_receipts(tx, &owner, positions).await?;
         for (record, claim) in records.iter().zip(&mut claims) {
             let (Claim::New, Some(replay)) = (&claim, replay_of(record)) else {
                 continue;
@@ -71,7 +73,10 @@ impl Receipts {
                     "skipping a replay whose record was applied before its outputs failed: publish those yourself"
                 );
             }
-            if !is_own || replay.had_outputs || !self.claim_replay(tx, &replay.first).await? {
+            if !is_own
+                || replay.had_outputs
+                || !self.claim_replay(tx, &owner, &replay.first).await?
+            {
                 self.0.skipped_replays.fetch_add(1, Ordering::Relaxed);
                 *claim = Claim::Repeat(Outcome::Skip);
             }
@@ -84,6 +89,7 @@ impl Receipts {
     async fn claim_replay(
         &self,
         tx: &mut impl Executor,
+        owner: &Owner,
         first: &RecordOrigin,
     ) -> Result<bool, Failure> {
         // Without it, another record may have had this position before the topic was recreated.
@@ -91,7 +97,10 @@ impl Receipts {
             return Ok(true);
         };
         let log = format!("{}.replayed", self.log(topic, first.id.partition));
-        Ok(insert_receipts(tx, vec![log, first.id.offset.to_string()]).await? == [Claim::New])
+        Ok(
+            insert_receipts(tx, owner, vec![log, first.id.offset.to_string()]).await?
+                == [Claim::New],
+        )
     }
 
     /// Stores the outputs of a [new](Claim::New) record. Returns the outcome for the handler to return after its commit.
@@ -159,10 +168,16 @@ impl Receipts {
 
 async fn insert_receipts(
     tx: &mut impl Executor,
+    owner: &Owner,
     positions: Vec<String>,
 ) -> Result<Vec<Claim>, Failure> {
     let count = positions.len() / 2;
-    let results = call(tx, "claim", positions).await?;
+    let operation = if owner.has_old_schema {
+        "claim"
+    } else {
+        "claim_optimistically"
+    };
+    let results = call(tx, operation, positions).await?;
     if results.len() != count {
         return Err(unexpected_result());
     }

@@ -9,10 +9,11 @@ mod executor;
 mod outputs;
 mod owner;
 mod prune;
+mod restore;
 #[cfg(feature = "with-sqlx-0_9")]
 pub mod sqlx_0_9;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 
 use keyway::TopicId;
@@ -20,10 +21,11 @@ use keyway::TopicId;
 pub use self::claim::Claim;
 pub use self::executor::{Executor, classify};
 
-/// One SQL statement that installs or upgrades the tables and functions, in the first schema of the `search_path`.
+/// One SQL statement that installs or upgrades the tables and functions. A first install uses the schema `keyway` if that is on
+/// the `search_path`, and otherwise the path's first.
 ///
 /// Several members may run it at once, and beside members of an earlier release. If the schema is current or newer, it changes
-/// nothing and needs no privileges.
+/// nothing and needs no privileges. A role that may not upgrade the schema of 0.1.6 gets a warning, and keeps using that.
 pub const SCHEMA: &str = include_str!("schema.sql");
 
 /// The receipts of one consumer group in one database. Clones share their state.
@@ -36,6 +38,9 @@ struct Shared {
     /// The owner that the pruner has last read, which saves each claim a query.
     owner: RwLock<Option<Arc<owner::Owner>>>,
     skipped_replays: AtomicU64,
+    /// The range that the pruner has written last.
+    latest_range: RwLock<restore::SeenRange>,
+    waits_after_restore: AtomicBool,
 }
 
 impl Receipts {
@@ -47,6 +52,8 @@ impl Receipts {
             name: name.to_owned(),
             owner: RwLock::default(),
             skipped_replays: AtomicU64::new(0),
+            latest_range: RwLock::default(),
+            waits_after_restore: AtomicBool::new(false),
         }))
     }
 

@@ -11,6 +11,8 @@ use crate::executor::{Executor, call, unexpected_result};
 pub(crate) struct Owner {
     group: String,
     former_groups: Vec<String>,
+    /// True for the schema of 0.1.6, which stays until a privileged role has upgraded it.
+    pub(crate) has_old_schema: bool,
 }
 
 impl Owner {
@@ -43,10 +45,10 @@ impl Receipts {
         &self,
         pool: &mut impl Executor,
         group: &str,
-    ) -> Result<(), Failure> {
+    ) -> Result<Arc<Owner>, Failure> {
         let owner = self.register(pool, group).await?;
         *self.0.owner.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&owner));
-        self.reject_other(owner, group).map(drop)
+        self.reject_other(owner, group)
     }
 
     /// Makes `group` the owner if there is none.
@@ -58,13 +60,16 @@ impl Receipts {
         let mut former_groups = call(
             executor,
             "register",
-            vec![self.0.name.clone(), group.to_owned()],
+            vec![self.0.name.clone(), group.to_owned(), "version".to_owned()],
         )
         .await?;
+        let version_at = former_groups.iter().position(String::is_empty);
+        former_groups.truncate(version_at.unwrap_or(usize::MAX));
         let group = former_groups.pop().ok_or_else(unexpected_result)?;
         Ok(Arc::new(Owner {
             group,
             former_groups,
+            has_old_schema: version_at.is_none(),
         }))
     }
 

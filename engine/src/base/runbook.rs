@@ -86,6 +86,8 @@ anchors! {
     COMMIT_TOO_LARGE = "commit-too-large";
     /// The database with the receipts has failed over, or was restored.
     DATABASE_RESTORED = "database-restored";
+    /// Receipts can't be pruned.
+    PRUNING_FAILS = "pruning-fails";
     /// The running members of a causal group differ.
     MEMBERS_DIFFER = "members-differ";
     /// Incomplete records are approaching the end of the topic's retention.

@@ -9,7 +9,7 @@ use crate::api::origin::{REPLAY_HEADER, is_replay_header};
 use crate::api::output::Output;
 use crate::api::record::Record;
 use crate::engine::Engine;
-use crate::status::snapshot::{PartitionStatus, Status};
+use crate::status::snapshot::{PartitionStatus, Status, TroubleKind};
 
 /// Returns the group that reads a record.
 pub fn group_of_record(record: &Record) -> &str {
@@ -36,9 +36,9 @@ pub fn log_start(status: &PartitionStatus) -> Option<i64> {
     status.log_start
 }
 
-/// Shows in the status that a database was restored, or with `None` that it is repaired. `source` tells databases apart.
-pub fn report_restore(engine: &Engine, source: usize, remedy: Option<String>) {
-    engine.shared_status.report_restore(source, remedy);
+/// Shows a trouble in the status, or ends it with `None`. `source` tells databases apart.
+pub fn report_trouble(engine: &Engine, kind: TroubleKind, source: usize, error: Option<String>) {
+    engine.shared_status.report_trouble((kind, source), error);
 }
 
 /// Makes a failure [postpone](crate::Outcome::Postpone) its record, which uses no attempt and raises no alarm.

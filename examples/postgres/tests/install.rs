@@ -1,4 +1,4 @@
-//! Installing the schema, and upgrading that of release 0.1.5.
+//! Installing the schema, and upgrading those of earlier releases.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -8,14 +8,14 @@ use keyway_tests::postgres::Postgres;
 
 use crate::fixture::{Ledger, for_each_handler};
 use crate::proxy::COMMIT_RESPONSE;
-use crate::schema::Schema;
+use crate::schema::{SCHEMA_0_1_6, Schema};
 use crate::service::Variant;
 use crate::v0_1_5;
 
 #[test]
 fn members_install_at_once() {
     for level in ["read committed", "serializable"] {
-        for tables in ["", v0_1_5::SCHEMA] {
+        for tables in ["", v0_1_5::SCHEMA, SCHEMA_0_1_6] {
             let schema = Schema::with_tables(Postgres::shared(), tables);
             thread::scope(|scope| {
                 for session in [(); 4].map(|()| schema.session()) {
@@ -37,21 +37,21 @@ fn members_install_at_once() {
 fn newer_schema_stays() {
     let schema = Schema::create(Postgres::shared());
     schema.query(
-        "CREATE OR REPLACE FUNCTION receipts_version() RETURNS int AS 'SELECT 3' LANGUAGE sql",
+        "CREATE OR REPLACE FUNCTION receipts_version() RETURNS int AS 'SELECT 4' LANGUAGE sql",
     );
     assert_eq!(
         schema.query(&format!("{SCHEMA} SELECT receipts_version()")),
-        ["3"]
+        ["4"]
     );
 }
 
 #[test]
 fn earlier_schema_on_the_path_hides_no_receipts() {
-    for (tables, is_current) in [(SCHEMA, true), (v0_1_5::SCHEMA, false)] {
+    for tables in [SCHEMA, v0_1_5::SCHEMA, SCHEMA_0_1_6] {
         let schema = Schema::with_tables(Postgres::shared(), tables);
         let (name, session) = (&schema.name, schema.session());
         session.query(&format!("SELECT claim('a', 1); CREATE SCHEMA {name}_app; SET search_path = {name}_app, {name}")).unwrap();
-        assert_eq!(session.query(SCHEMA).is_ok(), is_current);
+        session.query(SCHEMA).unwrap();
         assert_eq!(session.query("SELECT claim('a', 1)").unwrap(), ["f"]);
     }
 }

@@ -9,7 +9,9 @@ use crate::schema::Schema;
 
 use Claim::{Duplicate, Retry, Skip};
 
-const CLAIMS: [&str; 4] = [
+const CLAIMS: [&str; 6] = [
+    "SELECT 1 WHERE (keyway_receipts('{claim_optimistically,log,5}'))[1] = 'new'",
+    "SELECT 1 WHERE (keyway_receipts('{claim_optimistically,log,log,5,4}'))[1] = 'new'",
     "SELECT 1 WHERE (keyway_receipts('{claim,log,5}'))[1] = 'new'",
     "SELECT 1 WHERE (keyway_receipts('{claim,log,log,5,4}'))[1] = 'new'",
     "SELECT 1 WHERE claim('log', 5)",

@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use crate::TIMEOUT;
 use crate::handlers::{BALANCES, start, until_completed};
-use crate::schema::{RUNTIME, Schema};
+use crate::schema::{RUNTIME, SCHEMA_0_1_6, Schema};
 use crate::v0_1_5::SCHEMA;
 
 const ROWS: &str = include_str!("../../../compat/stored/0.1.5/postgres-rows.sql");
@@ -65,7 +65,6 @@ fn receipts_of_0_1_5_prevent_duplicates() {
 
 // ---- 0.1.6 ----
 
-const SCHEMA_0_1_6: &str = include_str!("../../../compat/stored/0.1.6/postgres-schema.sql");
 const ROWS_0_1_6: &str = include_str!("../../../compat/stored/0.1.6/postgres-rows.sql");
 const REPLAYS: &str = include_str!("../../../compat/stored/0.1.6/replays.jsonl");
 

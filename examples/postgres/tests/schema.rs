@@ -13,6 +13,9 @@ use tokio_postgres::{Client, Error, NoTls, SimpleQueryMessage};
 
 use crate::TIMEOUT;
 
+pub(crate) const SCHEMA_0_1_6: &str =
+    include_str!("../../../compat/stored/0.1.6/postgres-schema.sql");
+
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());

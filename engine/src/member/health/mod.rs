@@ -382,7 +382,7 @@ impl HealthMonitor {
         of_topics.extend(self.circuits.flapping(&status, now));
         of_topics.extend(self.crashes.troubles(view.core, &cx.slots, now));
         of_topics.extend(status.tenants.iter().filter_map(tenants::trouble));
-        of_topics.extend(self.shared_status.restore_troubles(now));
+        of_topics.extend(self.shared_status.reported_troubles(now));
         self.deferral.explain(&mut status, &self.retention);
         self.batch_limits.update(&status.routes);
         of_topics.extend(self.incidents.troubles(cx.take_incidents(), now));

@@ -11,6 +11,9 @@ use crate::base::metrics::Registry;
 use crate::config::resolved::Settings;
 use crate::status::health::{Health, LIVENESS_TIMEOUT, LoopHeartbeat, NotReady};
 
+/// The kind of a reported trouble, and the id of its database.
+type Source = (TroubleKind, usize);
+
 #[derive(Debug)]
 pub(crate) struct SharedStatus {
     pub(crate) member_info: Arc<MemberInfo>,
@@ -18,7 +21,7 @@ pub(crate) struct SharedStatus {
     pub(crate) metrics: Arc<Registry>,
     status: Mutex<Arc<Status>>,
     /// The reports of `keyway-receipts` by their source, and when each was first published.
-    restores: Mutex<BTreeMap<usize, (String, Option<Timestamp>)>>,
+    reports: Mutex<BTreeMap<Source, (String, Option<Timestamp>)>>,
 }
 
 impl SharedStatus {
@@ -29,7 +32,7 @@ impl SharedStatus {
             heartbeat: LoopHeartbeat::new(clock),
             metrics: Registry::current(),
             status: Mutex::default(),
-            restores: Mutex::default(),
+            reports: Mutex::default(),
         };
         shared_status.publish(Status::default());
         shared_status
@@ -44,23 +47,19 @@ impl SharedStatus {
         Arc::clone(&self.status.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Starts or ends a [`TroubleKind::DatabaseRestored`].
-    pub(crate) fn report_restore(&self, source: usize, remedy: Option<String>) {
-        let mut restores = self.restores.lock().unwrap_or_else(PoisonError::into_inner);
-        match remedy {
-            Some(remedy) => restores.entry(source).or_default().0 = remedy,
-            None => drop(restores.remove(&source)),
+    /// Starts or ends a trouble of `keyway-receipts`.
+    pub(crate) fn report_trouble(&self, source: Source, error: Option<String>) {
+        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        match error {
+            Some(error) => reports.entry(source).or_default().0 = error,
+            None => drop(reports.remove(&source)),
         }
     }
 
-    pub(crate) fn restore_troubles(&self, now: Timestamp) -> Vec<Trouble> {
-        let mut restores = self.restores.lock().unwrap_or_else(PoisonError::into_inner);
-        Vec::from_iter(restores.values_mut().map(|(remedy, since)| {
-            Trouble::new(
-                TroubleKind::DatabaseRestored,
-                now.since(*since.get_or_insert(now)),
-            )
-            .with_error(remedy)
+    pub(crate) fn reported_troubles(&self, now: Timestamp) -> Vec<Trouble> {
+        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        Vec::from_iter(reports.iter_mut().map(|((kind, _), (error, since))| {
+            Trouble::new(*kind, now.since(*since.get_or_insert(now))).with_error(error)
         }))
     }
 

@@ -134,11 +134,13 @@ pub enum TroubleKind {
     CommitStands,
     /// A route's circuit breaker has opened three times, and has not stayed closed for 90 s.
     CircuitFlaps,
+    /// `keyway-receipts` has failed to prune a partition for a minute, so its receipts accumulate.
+    PruningFails,
 }
 
 impl TroubleKind {
     /// The kinds that a member reports.
-    pub(crate) const OF_MEMBERS: [Self; 33] = [
+    pub(crate) const OF_MEMBERS: [Self; 34] = [
         Self::Denied,
         Self::CrashLoop,
         Self::CircuitOpen,
@@ -172,6 +174,7 @@ impl TroubleKind {
         Self::CallHangs,
         Self::KeyFails,
         Self::CircuitFlaps,
+        Self::PruningFails,
     ];
 
     /// Returns the JSON name, the runbook anchor and the description.
@@ -246,6 +249,7 @@ impl TroubleKind {
                 DATABASE_RESTORED,
                 "the database may have lost writes",
             ],
+            Self::PruningFails => ["pruning_fails", PRUNING_FAILS, "receipts can't be pruned"],
             Self::MembersDiffer => [
                 "members_differ",
                 MEMBERS_DIFFER,

@@ -218,8 +218,13 @@ const TROUBLES = {
   }),
   database_restored: () => ({
     title: "The database may have lost writes",
-    next: "New records are applied. No receipt is pruned until you confirm.",
+    next: "New records are applied, or wait if you have chosen that. No receipt is pruned until you confirm.",
     advice: "Reset the group and confirm, or only confirm after a switchover without loss.",
+  }),
+  pruning_fails: () => ({
+    title: "Receipts can't be pruned",
+    next: "They accumulate in the database. Pruning is retried every second.",
+    advice: "Fix the error, such as a missing grant.",
   }),
   members_differ: () => ({
     title: "The members of a causal group differ",
