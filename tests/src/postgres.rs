@@ -123,6 +123,23 @@ impl Postgres {
         self.process().run("pg_ctl", &["promote"]);
     }
 
+    /// Takes a base backup. Returns a function that restarts the server from it, with the same timeline and identifiers.
+    pub fn base_backup(&self) -> impl FnOnce() {
+        let backup = Process::create(self.process().programs.clone(), &self.password);
+        backup.run(
+            "pg_basebackup",
+            &["-c", "fast", "--no-sync", "-d", &self.url(self.port)],
+        );
+        move || {
+            self.crash();
+            let data = self.process().folder.join("data");
+            fs::remove_dir_all(&data).expect("the server's folder");
+            fs::rename(backup.folder.join("data"), data).expect("the backup");
+            drop(backup);
+            self.start();
+        }
+    }
+
     /// Dumps the database. Returns a function that replaces its contents with the dump.
     pub fn dump(&self) -> impl FnOnce() {
         let (process, url) = (self.process(), self.url(self.port));

@@ -65,21 +65,27 @@ impl Release {
             if let Some(folder) = env::var_os(COMMANDS_ENV_VAR) {
                 return Path::new(&folder).join(format!("keyway-{}", self.version));
             }
-            self.program("cli/src/main.rs", "keyway")
+            self.program(("cli", "src/main.rs"), "keyway")
         })
     }
 
     /// Returns the path of the release's `keyway-bench`, which is built like [`Self::keyway`].
     pub fn bench(&self) -> PathBuf {
-        self.program("bench/src/main.rs", "keyway-bench")
+        self.program(("bench", "src/main.rs"), "keyway-bench")
     }
 
     /// Returns the path of the release's `fault-member`, which can run a fold.
     pub fn fault_member(&self) -> PathBuf {
-        self.program("tests/faults/member/main.rs", "fault-member")
+        self.program(("tests", "faults/member/main.rs"), "fault-member")
     }
 
-    fn program(&self, source: &str, name: &str) -> PathBuf {
+    /// Returns the path of the release's service with receipts and sqlx.
+    pub fn sqlx_payments(&self) -> PathBuf {
+        self.program(("examples/postgres", "sqlx/main.rs"), "sqlx-payments")
+    }
+
+    /// `source` is a package's folder, and the program's file in it.
+    fn program(&self, source: (&str, &str), name: &str) -> PathBuf {
         let name = format!("{name}-{}", self.commit);
         let path = profile_dir().join("examples").join(&name);
         if !path.exists() {
@@ -90,8 +96,7 @@ impl Release {
 }
 
 /// Builds in the current target directory, so that only the release's own crates are compiled.
-fn build(release: &Release, source: &str, name: &str) {
-    let (package_dir, main) = source.split_once('/').expect("a file of a package");
+fn build(release: &Release, (package_dir, main): (&str, &str), name: &str) {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let tree = folder.path();
     extract_release(release, tree);

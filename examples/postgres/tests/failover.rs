@@ -8,8 +8,9 @@ use keyway_tests::{command, wait};
 
 use crate::TIMEOUT;
 use crate::fixture::{ACCOUNTS, Ledger, for_each_handler};
-use crate::member::Member;
-use crate::schema::{Schema, Session};
+use crate::member::{Handler, Member};
+use crate::roles::create_service_role;
+use crate::schema::{SCHEMA_0_1_6, Schema, Session};
 use crate::service::Variant;
 
 const TROUBLE: &str = "trouble database_restored: ";
@@ -26,19 +27,13 @@ fn verify(scenario: fn(&Postgres, &mut Ledger<'_>, Member)) {
     });
 }
 
-fn create_service_role(schema: &Schema<'_>) {
-    let name = &schema.name;
-    schema.query(&format!(
-        "CREATE ROLE service; GRANT USAGE ON SCHEMA {name} TO service; GRANT ALL ON ALL TABLES IN SCHEMA {name} TO service"
-    ));
-}
-
 fn member(ledger: &Ledger<'_>) -> Member {
     ledger.member_with(|options| options.url += "%20-crole=service")
 }
 
 /// Returns the statement that lists the resets, and the one that confirms.
 fn reported_steps(member: &Member) -> [String; 2] {
+    member.until_logged("ERROR keyway_receipts::prune: the database may have lost writes");
     let report = member.until_logged(TROUBLE);
     let statements = report.split('`').skip(1).step_by(2);
     Vec::from_iter(statements.map(|sql| format!("SET LOCAL ROLE service; {sql}")))
@@ -49,6 +44,10 @@ fn reported_steps(member: &Member) -> [String; 2] {
 fn repair(ledger: &mut Ledger<'_>, running: Member) {
     ledger.pay();
     ledger.until_committed();
+    follow_steps(ledger, running);
+}
+
+fn follow_steps(ledger: &Ledger<'_>, running: Member) {
     let [list, confirm] = reported_steps(&running);
     assert_eq!(ledger.errors().len() as i64, ACCOUNTS, "writes are lost");
     running.stop();
@@ -165,5 +164,90 @@ fn restart_and_vacuum_are_not_reported() {
         ledger.pay();
         ledger.until_pruned();
         assert_eq!(member.logged(TROUBLE), None);
+    });
+}
+
+#[test]
+#[ignore = "receipts"]
+fn restored_base_backup() {
+    verify(|primary, ledger, member| {
+        let restore = primary.base_backup();
+        ledger.pay();
+        ledger.until_pruned();
+        restore();
+        ledger.schema.reconnect();
+        repair(ledger, member);
+    });
+}
+
+#[test]
+#[ignore = "receipts"]
+fn no_record_passes_a_restore_if_claims_wait() {
+    for_each_handler(&[Variant::Sqlx], |handler| {
+        let primary = Postgres::primary();
+        let mut ledger = Ledger::new(&primary, handler);
+        create_service_role(&ledger.schema);
+        let restore = primary.base_backup();
+        let member = ledger.member_with(|options| options.waits_after_restore = true);
+        ledger.pay();
+        ledger.until_pruned();
+        member.process.pause();
+        restore();
+        ledger.pay();
+        member.process.resume();
+        member.until_logged("failed: waiting for the database");
+        member.until_logged(TROUBLE);
+        ledger.schema.reconnect();
+        assert!(ledger.schema.query("TABLE accounts").is_empty());
+        follow_steps(&ledger, member);
+    });
+}
+
+#[test]
+#[ignore = "receipts"]
+fn backup_from_before_the_upgrade() {
+    let (primary, handler) = (
+        Postgres::primary(),
+        Handler {
+            variant: Variant::Copied,
+            is_batched: false,
+        },
+    );
+    let mut ledger = Ledger::new(&primary, handler);
+    ledger.schema = Schema::with_tables(&primary, SCHEMA_0_1_6);
+    let member = ledger.member();
+    ledger.pay();
+    ledger.until_pruned();
+    member.until_logged("have the schema of 0.1.6");
+    let restore = primary.base_backup();
+    ledger.schema.query(keyway_receipts::SCHEMA);
+    for _ in 0..2 {
+        ledger.pay();
+        ledger.until_pruned();
+    }
+    assert_eq!(member.logged("lost writes"), None);
+    restore();
+    ledger.schema.reconnect();
+    member.until_logged(TROUBLE);
+    ledger.schema.query(keyway_receipts::SCHEMA);
+    create_service_role(&ledger.schema);
+    repair(&mut ledger, member);
+}
+
+#[test]
+#[ignore = "receipts"]
+fn rebalance_is_not_reported() {
+    verify(|_, ledger, first| {
+        let second = member(ledger);
+        wait::until("the second member's first call", TIMEOUT, || {
+            ledger.pay();
+            ledger.until_pruned();
+            second.logged("call started")
+        });
+        second.stop();
+        ledger.pay();
+        // A report would stop the pruning.
+        ledger.finish(first);
+        assert_eq!(ledger.errors(), BTreeMap::new());
     });
 }

@@ -52,8 +52,11 @@ pub(crate) struct Ledger<'s> {
 
 impl<'s> Ledger<'s> {
     pub(crate) fn new(server: &'s Postgres, handler: Handler) -> Self {
+        Self::named(server, handler, Cluster::start().unique("ledger"))
+    }
+
+    pub(crate) fn named(server: &'s Postgres, handler: Handler, name: String) -> Self {
         let cluster = Cluster::start();
-        let name = cluster.unique("ledger");
         cluster.create_topic(&name, PARTITIONS, &[]);
         let events = format!("{name}.booked");
         if matches!(
@@ -97,6 +100,7 @@ impl<'s> Ledger<'s> {
             events: self.events.clone(),
             is_transactional: false,
             starts_at_end: false,
+            waits_after_restore: false,
         };
         change(&mut options);
         Member::start(&options, proxy)

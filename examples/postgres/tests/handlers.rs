@@ -15,7 +15,7 @@ use crate::schema::{RUNTIME, Schema};
 
 pub(crate) const BALANCES: &str = "SELECT account || '=' || balance FROM accounts ORDER BY 1";
 
-fn set_up() -> (Cluster, Schema<'static>) {
+pub(crate) fn set_up() -> (Cluster, Schema<'static>) {
     (
         Cluster::in_process("payments", 1).unwrap(),
         Schema::create(Postgres::shared()),

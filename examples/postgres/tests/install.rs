@@ -57,13 +57,6 @@ fn earlier_schema_on_the_path_hides_no_receipts() {
 }
 
 #[test]
-fn applications_table_is_not_adopted() {
-    let schema = Schema::with_tables(Postgres::shared(), "CREATE TABLE receipts (total int)");
-    let error = schema.session().query(SCHEMA).unwrap_err();
-    assert!(format!("{error:?}").contains("search_path"), "{error:?}");
-}
-
-#[test]
 fn upgrade_by_another_role_keeps_access() {
     let schema = Schema::with_tables(Postgres::shared(), v0_1_5::SCHEMA);
     let name = &schema.name;

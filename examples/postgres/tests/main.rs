@@ -18,11 +18,16 @@ mod plain;
 mod pooler;
 mod program;
 mod proxy;
+mod pruner;
 mod pruning;
 mod released;
 mod replays;
+mod restores;
+mod roles;
+mod rollout;
 mod schema;
 mod service;
+mod silent_server;
 mod test_kit;
 mod v0_1_5;
 

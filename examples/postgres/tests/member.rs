@@ -1,6 +1,7 @@
 //! A member in a process of its own, which reaches the database through its own proxy.
 
 use std::os::unix::process::parent_id;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fs, thread};
@@ -35,6 +36,7 @@ pub(crate) struct Options {
     pub(crate) events: String,
     pub(crate) is_transactional: bool,
     pub(crate) starts_at_end: bool,
+    pub(crate) waits_after_restore: bool,
 }
 
 pub(crate) struct Member {
@@ -54,11 +56,12 @@ impl Member {
             "--ignored",
             "--nocapture",
         ];
-        let (program, log) = (
-            env::current_exe().unwrap(),
-            Log(NamedTempFile::new().unwrap()),
-        );
-        let process = Running::program_logged(&program, &arguments, log.0.reopen().unwrap());
+        Self::of_program(&env::current_exe().unwrap(), &arguments, proxy)
+    }
+
+    pub(crate) fn of_program(program: &Path, arguments: &[&str], proxy: Arc<Proxy>) -> Self {
+        let log = Log(NamedTempFile::new().unwrap());
+        let process = Running::program_logged(program, arguments, log.0.reopen().unwrap());
         Self {
             process,
             proxy,
@@ -125,6 +128,9 @@ async fn run() {
         &options.name,
         &options.events,
     );
+    if options.waits_after_restore {
+        _ = service.payments.receipts.clone().wait_after_restore();
+    }
     let mut builder = database::configure(Keyway::connect(&options.brokers))
         .property("session.timeout.ms", "6000")
         .property("heartbeat.interval.ms", "500")
@@ -154,7 +160,7 @@ async fn run() {
     let parent = parent_id();
     let orphaned = async {
         while parent_id() == parent {
-            if let Some(trouble) = engine.status().troubles.iter().find(|it| it.is_bad()) {
+            for trouble in &engine.status().troubles {
                 println!(
                     "trouble {}: {}",
                     trouble.kind.name(),

@@ -41,7 +41,7 @@ fn verify(scenario: fn(&mut Ledger<'_>)) {
     }
 }
 
-fn events(ledger: &Ledger<'_>) -> Vec<i64> {
+pub(crate) fn events(ledger: &Ledger<'_>) -> Vec<i64> {
     let (cluster, topic) = (ledger.cluster, &ledger.events);
     wait::until("open transactions to end", TIMEOUT, || {
         (!cluster.is_in_a_transaction(topic)).then_some(())

@@ -34,6 +34,8 @@ impl Held {
 pub(crate) struct Proxy {
     pub(crate) port: u16,
     transactions: AtomicU64,
+    /// Connections of an earlier generation are silent.
+    generation: AtomicU64,
     wanted: Mutex<Option<(Message, Sender<Held>)>>,
 }
 
@@ -43,6 +45,7 @@ impl Proxy {
         let proxy = Arc::new(Self {
             port: listener.local_addr().unwrap().port(),
             transactions: AtomicU64::new(0),
+            generation: AtomicU64::new(0),
             wanted: Mutex::default(),
         });
         let shared = Arc::clone(&proxy);
@@ -67,6 +70,11 @@ impl Proxy {
         held.recv_timeout(TIMEOUT).expect("the message is sent")
     }
 
+    /// Discards all that the open connections send from now on, as after a failover. New connections work.
+    pub(crate) fn silence(&self) {
+        self.generation.fetch_add(1, SeqCst);
+    }
+
     /// Returns the number of transactions that the server has committed or rolled back.
     pub(crate) fn transactions(&self) -> u64 {
         self.transactions.load(SeqCst)
@@ -75,10 +83,14 @@ impl Proxy {
     /// Reads and writes on separate threads, so that the delays of pipelined requests overlap.
     fn relay(self: &Arc<Self>, from: Arc<TcpStream>, to: Arc<TcpStream>, delay: Duration) {
         let (proxy, (queue, queued)) = (Arc::clone(self), channel());
+        let generation = self.generation.load(SeqCst);
         let _ = to.set_nodelay(true);
         thread::spawn(move || {
             let mut buffer = [0; 16_384];
             while let Ok(length @ 1..) = (&*from).read(&mut buffer) {
+                if proxy.generation.load(SeqCst) != generation {
+                    continue;
+                }
                 let bytes = buffer[..length].to_vec();
                 if !proxy.may_forward(&bytes) || queue.send((Instant::now(), bytes)).is_err() {
                     break;

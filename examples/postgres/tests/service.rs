@@ -32,7 +32,7 @@ pub(crate) struct Service {
     pool: Pool,
     ledger: receipts::Receipts,
     released: v0_1_5::Receipts,
-    payments: Payments,
+    pub(crate) payments: Payments,
 }
 
 impl Service {

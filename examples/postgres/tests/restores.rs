@@ -1,0 +1,147 @@
+//! What counts as a restore, without restarting a server. `failover` has the real ones.
+
+use std::sync::Arc;
+
+use deadpool_postgres::Pool;
+use keyway::{Failure, TroubleKind};
+use keyway_examples::Cluster;
+use keyway_postgres::database::configure;
+use keyway_postgres::outbox;
+use keyway_receipts::{Executor, Receipts};
+use keyway_tests::postgres::Postgres;
+use keyway_tests::wait;
+
+use crate::TIMEOUT;
+use crate::handlers::{BALANCES, set_up, start};
+use crate::schema::{RUNTIME, Schema};
+
+/// Of each three prunes, loses one request and one response.
+struct Lossy(Pool, u32);
+
+impl Executor for Lossy {
+    async fn query(
+        &mut self,
+        sql: &'static str,
+        parameter: &[String],
+    ) -> Result<Vec<String>, Failure> {
+        let is_prune = parameter[0] == "prune";
+        self.1 += u32::from(is_prune);
+        let fate = if is_prune { self.1 % 3 } else { 0 };
+        if fate == 1 {
+            return Err("the request is lost".into());
+        }
+        let row = self.0.get().await?.query_one(sql, &[&parameter]).await?;
+        if fate == 2 {
+            Err("the response is lost".into())
+        } else {
+            Ok(row.get(0))
+        }
+    }
+}
+
+/// Runs a member during `scenario`, which gets a function that waits until a restore is reported, or is not.
+fn with_member(
+    cluster: &Cluster,
+    schema: &Schema<'_>,
+    (group, receipts): (&str, &Receipts),
+    scenario: impl FnOnce(&dyn Fn(bool)),
+) {
+    let (pool, receipts) = (schema.pool(schema.server.port()), receipts.clone());
+    let state = (pool.clone(), receipts.clone(), "events".into());
+    let engine = Arc::new(start(cluster, group, |builder| {
+        configure(builder).async_batch_handler_with(state, outbox::book)
+    }));
+    let pruned = Arc::clone(&engine);
+    let pruner =
+        RUNTIME.spawn(async move { receipts.prune_forever(Lossy(pool, 0), &pruned).await });
+    scenario(&|is_reported| {
+        wait::until("the report to change", TIMEOUT, || {
+            let status = engine.status();
+            (status
+                .troubles
+                .iter()
+                .any(|it| it.kind == TroubleKind::DatabaseRestored)
+                == is_reported)
+                .then_some(())
+        });
+    });
+    pruner.abort();
+    RUNTIME.block_on(pruner).unwrap_err();
+}
+
+/// A report stops the pruning, so this also shows that there is none.
+#[track_caller]
+fn pay_and_prune(cluster: &Cluster, schema: &Schema<'_>, floors: i64) {
+    cluster.produce_all([("a", "1")]).unwrap();
+    schema.until_count("sum(floor) FROM floors", floors);
+}
+
+#[test]
+fn ordinary_changes_are_no_restore() {
+    let ((first, schema), recreated) = (set_up(), Cluster::in_process("payments", 1).unwrap());
+    // What these remember outlasts each engine.
+    let (receipts, rebuild) = (
+        Receipts::new("n").wait_after_restore(),
+        Receipts::new("rebuild"),
+    );
+    with_member(&first, &schema, ("g", &receipts), |_| {
+        (1..=2).for_each(|floor| pay_and_prune(&first, &schema, floor));
+    });
+    schema.query("SELECT transfer_receipts('n', 'renamed')");
+    with_member(&first, &schema, ("renamed", &receipts), |_| {
+        pay_and_prune(&first, &schema, 3);
+    });
+    with_member(&recreated, &schema, ("renamed", &receipts), |_| {
+        pay_and_prune(&recreated, &schema, 4);
+    });
+    assert_eq!(schema.query(BALANCES), ["a=4"]);
+    schema.query("TRUNCATE accounts");
+    with_member(&first, &schema, ("rebuild", &rebuild), |_| {
+        pay_and_prune(&first, &schema, 8);
+    });
+    assert_eq!(schema.query(BALANCES), ["a=4"]);
+}
+
+/// This imitates Amazon Aurora with a stock server.
+#[test]
+fn restore_is_seen_without_wal_functions() {
+    let (server, cluster) = (
+        Postgres::dedicated(),
+        Cluster::in_process("payments", 1).unwrap(),
+    );
+    let schema = Schema::create(&server);
+    schema.query(
+        "SELECT register_receipts('earlier', 'g'); ALTER FUNCTION pg_catalog.pg_current_wal_lsn RENAME TO stock_wal_lsn;
+         CREATE FUNCTION pg_catalog.pg_current_wal_lsn() RETURNS pg_lsn LANGUAGE plpgsql AS 'BEGIN RAISE SQLSTATE ''55000''; END'",
+    );
+    assert_eq!(
+        schema.query("SELECT is_receipts_history(history) FROM receipt_names"),
+        ["t"]
+    );
+    with_member(
+        &cluster,
+        &schema,
+        ("g", &Receipts::new("n").wait_after_restore()),
+        |until_reported| {
+            // The second time, the backup also lacks the first confirmation.
+            for floors in [1..=3, 4..=5] {
+                floors.for_each(|floor| pay_and_prune(&cluster, &schema, floor));
+                schema.query("UPDATE floors SET floor = 0; DELETE FROM receipt_confirmations");
+                until_reported(true);
+                schema.query("SELECT confirm_receipts('n')");
+                until_reported(false);
+            }
+        },
+    );
+}
+
+#[test]
+fn lost_range_stops_the_pruning_of_other_logs() {
+    let schema = Schema::create(Postgres::shared());
+    let prune = "SELECT (keyway_receipts('{prune,n,b,t:1,0,9,0,\"\",b,0,0,0,a,3,5,0,0}'))[1]";
+    schema.query("SELECT prune_receipts('a', 3, 4)");
+    assert_eq!(schema.query(prune), ["restored"]);
+    assert_eq!(schema.query("SELECT claim('b', 8)"), ["t"]);
+    schema.query("SELECT confirm_receipts('n')");
+    assert_eq!(schema.query(prune), ["pruned"]);
+}
