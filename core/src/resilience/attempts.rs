@@ -98,7 +98,7 @@ impl Resilience {
         );
         if charge.uses_attempt() {
             count = count.after_failure(is_own);
-            if count.used() < attempt {
+            if count.used() < attempt && call.kind != ResultKind::OutputsFailed {
                 charge = Charge::Spared;
             }
         }
