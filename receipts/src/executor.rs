@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use keyway::Failure;
 use keyway::for_receipts::postpone;
+use keyway::{Failure, Outcome};
 
 const STATEMENT: &str = "SELECT keyway_receipts($1)";
 
@@ -40,7 +40,12 @@ pub(crate) async fn call(
     mut arguments: Vec<String>,
 ) -> Result<Vec<String>, Failure> {
     arguments.insert(0, operation.to_owned());
-    executor.query(STATEMENT, &arguments).await
+    let result = executor.query(STATEMENT, &arguments).await;
+    // This statement conflicts with the pruner, so a smaller batch would not help.
+    result.map_err(|failure| match failure.clone().into() {
+        Outcome::Postpone(delay) => postpone(delay, false, failure),
+        _ => failure,
+    })
 }
 
 pub(crate) fn unexpected_result() -> Failure {
@@ -56,7 +61,7 @@ pub(crate) fn unexpected_result() -> Failure {
 /// | an invalid value or a constraint violation (classes 22 and 23) | [`Failure::give_up`], without the message, which quotes the record |
 /// | the server has ended the session | [`Failure::connection_lost`] |
 /// | the server is read-only, or a pooler has lost a prepared statement | [`Failure::unavailable`] |
-/// | a serialization failure (40001), which pruning causes too | the record is postponed by 100 ms, and uses no attempt |
+/// | a serialization failure (40001), which pruning causes too | the record is postponed by 100 ms, and uses no attempt. A batch whose own statement fails is split |
 /// | any other, such as a deadlock or a timeout | a retry |
 pub fn classify(sqlstate: &str, error: impl Into<Failure>) -> Failure {
     let failure = error.into();
@@ -69,7 +74,7 @@ pub fn classify(sqlstate: &str, error: impl Into<Failure>) -> Failure {
         (_, "42883") if mentions("keyway_receipts(") => Failure::unavailable(hint(
             "run keyway_receipts::SCHEMA, and check the search_path",
         )),
-        (_, "40001") => postpone(CONFLICT_DELAY, failure),
+        (_, "40001") => postpone(CONFLICT_DELAY, true, failure),
         (_, "25006") => Failure::unavailable(failure),
         (Some("22" | "23"), _) => Failure::give_up(format!("rejected with SQLSTATE {sqlstate}")),
         (Some("08"), _)

@@ -82,7 +82,10 @@ enum Action {
     Retry(Option<Duration>),
     Overloaded(Option<Duration>),
     Unavailable,
-    Postpone(Duration),
+    Postpone {
+        delay: Duration,
+        splits_batch: bool,
+    },
     GiveUp,
     DeadLetter,
     Stop,
@@ -259,15 +262,18 @@ impl Failure {
         let delay = match self.action {
             Action::Retry(delay) | Action::Overloaded(delay) => delay,
             Action::Unavailable => None,
-            Action::Postpone(delay) => Some(delay),
+            Action::Postpone { delay, .. } => Some(delay),
             // The failure is permanent, so the other records need not wait for a backoff.
             Action::GiveUp | Action::DeadLetter | Action::Stop => Some(Duration::ZERO),
         };
         (delay, self.reason)
     }
 
-    pub(crate) fn postponed(self, delay: Duration) -> Self {
-        self.with_action(Action::Postpone(delay))
+    pub(crate) fn postponed(self, delay: Duration, splits_batch: bool) -> Self {
+        self.with_action(Action::Postpone {
+            delay,
+            splits_batch,
+        })
     }
 
     fn with_symptom(mut self, symptom: Symptom) -> Self {
@@ -333,7 +339,7 @@ impl From<Failure> for Outcome {
             Action::Retry(Some(delay)) => Outcome::RetryAfter(delay, reason),
             Action::Overloaded(delay) => Outcome::Overloaded(delay, reason),
             Action::Unavailable => Outcome::Unavailable(reason),
-            Action::Postpone(delay) => Outcome::Postpone(delay),
+            Action::Postpone { delay, .. } => Outcome::Postpone(delay),
             Action::GiveUp => Outcome::GiveUp(reason),
             Action::DeadLetter => Outcome::DeadLetter(reason),
             Action::Stop => Outcome::Stop(reason),
@@ -351,12 +357,17 @@ impl From<Failure> for BatchOutcome {
     fn from(failure: Failure) -> Self {
         match failure.action {
             Action::Retry(None) => BatchOutcome::Failed(failure.reason),
-            Action::Stop | Action::Overloaded(_) | Action::Unavailable | Action::Postpone(_) => {
-                BatchOutcome::All(failure.into())
-            }
-            Action::Retry(Some(_)) | Action::GiveUp | Action::DeadLetter => {
-                BatchOutcome::OneFailed(failure)
-            }
+            Action::Stop
+            | Action::Overloaded(_)
+            | Action::Unavailable
+            | Action::Postpone {
+                splits_batch: false,
+                ..
+            } => BatchOutcome::All(failure.into()),
+            Action::Retry(Some(_))
+            | Action::GiveUp
+            | Action::DeadLetter
+            | Action::Postpone { .. } => BatchOutcome::OneFailed(failure),
         }
     }
 }

@@ -41,9 +41,10 @@ pub fn report_trouble(engine: &Engine, kind: TroubleKind, source: usize, error: 
     engine.shared_status.report_trouble((kind, source), error);
 }
 
-/// Makes a failure [postpone](crate::Outcome::Postpone) its record, which uses no attempt and raises no alarm.
-pub fn postpone(delay: Duration, failure: Failure) -> Failure {
-    failure.postponed(delay)
+/// Makes a failure [postpone](crate::Outcome::Postpone) its record, which uses no attempt and raises no alarm. With
+/// `splits_batch`, one record may have caused it, so a batch of several fails and is split.
+pub fn postpone(delay: Duration, splits_batch: bool, failure: Failure) -> Failure {
+    failure.postponed(delay, splits_batch)
 }
 
 /// An output as it is sent.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keyway::{Builder, Engine, Failure, Keyway, Outcome, StartAt, TroubleKind};
+use keyway::{Builder, Engine, Exhausted, Failure, Keyway, Outcome, Retry, StartAt, TroubleKind};
 use keyway_examples::Cluster;
 use keyway_postgres::database::{classify, configure, connect};
 use keyway_postgres::receipts::Receipts;
@@ -204,4 +204,26 @@ fn errors_are_classified() {
         .block_on(connect(&schema.pool(server.port())))
         .unwrap_err();
     assert_eq!(refused, Failure::connect_failed(refused.reason().as_str()));
+}
+
+#[test]
+fn contended_row_does_not_block_its_batch() {
+    let (cluster, schema) = set_up();
+    schema.query(
+        "CREATE FUNCTION fail() RETURNS trigger AS 'BEGIN RAISE serialization_failure; END' LANGUAGE plpgsql;
+         CREATE TRIGGER busy BEFORE INSERT ON accounts FOR EACH ROW WHEN (NEW.account = '0') EXECUTE FUNCTION fail()",
+    );
+    cluster
+        .produce_all((0..40).map(|key| (key.to_string(), "1")))
+        .unwrap();
+    let state = (schema.pool(schema.server.port()), Receipts::new("ledger"));
+    let engine = start(&cluster, "ledger", |builder| {
+        configure(builder)
+            .async_batch_handler_with(state, ledger::book)
+            .retry(Retry::every(TIMEOUT).attempts(1, Exhausted::Stop))
+            .concurrency(1)
+    });
+    until_completed(&engine, 39);
+    schema.query("DROP TRIGGER busy ON accounts");
+    until_completed(&engine, 40);
 }
