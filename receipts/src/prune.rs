@@ -189,6 +189,7 @@ impl Pruner<'_> {
                 start,
                 end,
                 confirmed_at,
+                seen_at: Some(std::time::Instant::now()),
             };
             if !range.is_empty() && (is_new == 1 || latest.is_empty()) {
                 self.receipts.set_latest_range(range.clone());

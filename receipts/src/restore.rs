@@ -6,6 +6,7 @@
 
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use keyway::Failure;
 
@@ -23,6 +24,7 @@ pub(crate) struct SeenRange {
     pub(crate) end: i64,
     /// The time of the last confirmation then. A later one accepts the loss of this range.
     pub(crate) confirmed_at: i64,
+    pub(crate) seen_at: Option<Instant>,
 }
 
 impl SeenRange {
@@ -65,7 +67,14 @@ impl Receipts {
             return Err(Failure::unavailable(OLD_SCHEMA));
         }
         let mut arguments = vec![self.0.name.clone()];
-        arguments.extend(self.latest_range().arguments());
+        let range = self.latest_range();
+        arguments.extend(range.arguments());
+        arguments.push(
+            range
+                .seen_at
+                .map_or(0, |at| at.elapsed().as_millis())
+                .to_string(),
+        );
         match call(tx, "is_restored", arguments).await? == ["false"] {
             true => Ok(()),
             false => Err(Failure::unavailable(format!(

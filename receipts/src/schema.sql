@@ -309,7 +309,9 @@ BEGIN
         RETURN (register_receipts(request[2], request[3])).groups || CASE request[4] WHEN 'version' THEN ARRAY['', receipts_version()::text] END;
     WHEN 'is_restored' THEN
         RETURN ARRAY[(
-            NOT is_receipts_history((register_receipts(request[2], NULL)).history) OR is_receipt_range_lost(request[2], request[3 : 6])
+            NOT is_receipts_history((register_receipts(request[2], NULL)).history)
+            -- The last argument is the range's age. The snapshot of an older transaction lacks it, and no restore lies between them.
+            OR (clock_timestamp() - now() < request[7]::bigint * interval '1 ms' AND is_receipt_range_lost(request[2], request[3 : 6]))
         )::text];
     WHEN 'prune' THEN
         -- The member has written to another history than the confirmed one, and is back on that: those writes are missing.

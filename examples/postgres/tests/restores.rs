@@ -145,3 +145,17 @@ fn lost_range_stops_the_pruning_of_other_logs() {
     schema.query("SELECT confirm_receipts('n')");
     assert_eq!(schema.query(prune), ["pruned"]);
 }
+
+#[test]
+fn range_newer_than_the_snapshot_is_not_lost() {
+    let schema = Schema::create(Postgres::shared());
+    let handler = schema.session();
+    handler
+        .query("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+        .unwrap();
+    schema.query("SELECT prune_receipts('a', 0, 5)");
+    for (age_millis, expected) in [(0, "{false}"), (3_600_000, "{true}")] {
+        let check = format!("SELECT keyway_receipts('{{is_restored,n,a,0,5,0,{age_millis}}}')");
+        assert_eq!(handler.query(&check).unwrap(), [expected]);
+    }
+}
