@@ -172,7 +172,7 @@ async fn insert_receipts(
     positions: Vec<String>,
 ) -> Result<Vec<Claim>, Failure> {
     let count = positions.len() / 2;
-    let operation = if owner.has_old_schema {
+    let operation = if owner.locks_floors {
         "claim"
     } else {
         "claim_optimistically"

@@ -31,7 +31,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use deadpool_postgres::tokio_postgres::Error;
+use deadpool_postgres::tokio_postgres::{Error, IsolationLevel};
 use deadpool_postgres::{
     BuildError, Client, ClientWrapper, GenericClient, Hook, HookError, Manager, Metrics, Pool,
     Runtime, Transaction,
@@ -39,7 +39,8 @@ use deadpool_postgres::{
 use keyway::{Engine, Failure};
 use tokio::time::timeout;
 
-use crate::driver::{CONNECT_TIMEOUT, PING_TIMEOUT, classify_server_error};
+use crate::driver::{Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, classify_server_error};
+use crate::owner::is_serializable;
 use crate::{Executor, Receipts};
 
 /// A connection that was last taken this long ago is pinged before its next use: it was idle, or its call may have timed out.
@@ -120,18 +121,26 @@ pub fn classify(error: Error) -> Failure {
 
 /// Runs [`Receipts::prune_forever`] on a pool.
 pub async fn prune_forever(receipts: &Receipts, pool: &Pool, engine: &Engine) -> Infallible {
-    receipts.prune_forever(Autocommit(pool), engine).await
+    receipts.prune_forever(Autocommit::new(pool), engine).await
 }
 
-struct Autocommit<'p>(&'p Pool);
-
-impl Executor for Autocommit<'_> {
+impl Executor for Autocommit<'_, Pool> {
     async fn query(
         &mut self,
         sql: &'static str,
         parameter: &[String],
     ) -> Result<Vec<String>, Failure> {
-        query(&connect(self.0).await?, sql, parameter).await
+        let mut client = connect(self.pool).await?;
+        if !self.is_serializable {
+            let result = query(&client, sql, parameter).await;
+            return result.inspect(|row| self.is_serializable = is_serializable(row));
+        }
+        let begin = client
+            .build_transaction()
+            .isolation_level(IsolationLevel::ReadCommitted);
+        let tx = begin.start().await.map_err(classify)?;
+        let row = query(&tx, sql, parameter).await?;
+        tx.commit().await.map(|()| row).map_err(classify)
     }
 }
 

@@ -13,6 +13,8 @@ pub(crate) struct Owner {
     former_groups: Vec<String>,
     /// True for the schema of 0.1.6, which stays until a privileged role has upgraded it.
     pub(crate) has_old_schema: bool,
+    /// True if claims keep the pruner out with a lock. A serializable prune would abort the transactions that it overlaps.
+    pub(crate) locks_floors: bool,
 }
 
 impl Owner {
@@ -64,11 +66,13 @@ impl Receipts {
         )
         .await?;
         let version_at = former_groups.iter().position(String::is_empty);
+        let locks_floors = version_at.is_none() || is_serializable(&former_groups);
         former_groups.truncate(version_at.unwrap_or(usize::MAX));
         let group = former_groups.pop().ok_or_else(unexpected_result)?;
         Ok(Arc::new(Owner {
             group,
             former_groups,
+            locks_floors,
             has_old_schema: version_at.is_none(),
         }))
     }
@@ -82,6 +86,12 @@ impl Receipts {
             "the receipts {name} belong to group {owner}: give each group its own name, or after a rename run `SELECT transfer_receipts({name}, {group})`"
         )))
     }
+}
+
+/// Returns true for the response to a `register` that ran in a serializable transaction.
+pub(crate) fn is_serializable(response: &[String]) -> bool {
+    let mut details = response.iter().skip_while(|it| !it.is_empty());
+    details.nth(2).is_some_and(|level| level == "serializable")
 }
 
 /// Quotes a name for a statement that an operator will copy.

@@ -29,7 +29,8 @@ const RESCAN_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Receipts {
     /// Keeps deleting the receipts of records that the engine has committed. Run it in a `select!` with the engine, on an
-    /// executor that commits each statement. Errors are logged and retried.
+    /// executor that commits each statement. Errors are logged and retried. If that executor is serializable, a busy
+    /// partition is not pruned.
     ///
     /// After a failover or a restore it deletes nothing until you confirm. It logs an error, and the status has the trouble
     /// [`DatabaseRestored`](keyway::TroubleKind::DatabaseRestored), with the steps.

@@ -306,7 +306,8 @@ BEGIN
         RETURN '{}';
     WHEN 'register' THEN
         -- Version 2 ignores the request for its version, and no group has an empty name.
-        RETURN (register_receipts(request[2], request[3])).groups || CASE request[4] WHEN 'version' THEN ARRAY['', receipts_version()::text] END;
+        RETURN (register_receipts(request[2], request[3])).groups
+            || CASE request[4] WHEN 'version' THEN ARRAY['', receipts_version()::text, current_setting('transaction_isolation')] END;
     WHEN 'is_restored' THEN
         RETURN ARRAY[(
             NOT is_receipts_history((register_receipts(request[2], NULL)).history)

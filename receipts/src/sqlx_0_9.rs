@@ -34,7 +34,8 @@ use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use sqlx::{Error, PgConnection, PgPool, PgTransaction, Postgres};
 use tokio::time::timeout;
 
-use crate::driver::{CONNECT_TIMEOUT, PING_TIMEOUT, classify_server_error};
+use crate::driver::{Autocommit, CONNECT_TIMEOUT, PING_TIMEOUT, classify_server_error};
+use crate::owner::is_serializable;
 use crate::{Executor, Receipts};
 
 /// Creates a pool with a connection for each concurrent call, and one for pruning. It connects on first use. A pool with your
@@ -128,18 +129,25 @@ pub fn classify(error: Error) -> Failure {
 
 /// Runs [`Receipts::prune_forever`] on a pool.
 pub async fn prune_forever(receipts: &Receipts, pool: &PgPool, engine: &Engine) -> Infallible {
-    receipts.prune_forever(Autocommit(pool), engine).await
+    receipts.prune_forever(Autocommit::new(pool), engine).await
 }
 
-struct Autocommit<'p>(&'p PgPool);
-
-impl Executor for Autocommit<'_> {
+impl Executor for Autocommit<'_, PgPool> {
     async fn query(
         &mut self,
         sql: &'static str,
         parameter: &[String],
     ) -> Result<Vec<String>, Failure> {
-        query(&mut *connect(self.0).await?, sql, parameter).await
+        let mut connection = connect(self.pool).await?;
+        if !self.is_serializable {
+            let result = query(&mut connection, sql, parameter).await;
+            return result.inspect(|row| self.is_serializable = is_serializable(row));
+        }
+        let begin =
+            sqlx::Connection::begin_with(&mut *connection, "BEGIN ISOLATION LEVEL READ COMMITTED");
+        let mut tx = begin.await.map_err(classify)?;
+        let row = query(&mut tx, sql, parameter).await?;
+        tx.commit().await.map(|()| row).map_err(classify)
     }
 }
 

@@ -273,11 +273,12 @@ fn recreated_topic() {
     });
 }
 
-/// Prunes cause serialization failures at this level, which are retried.
+/// A serializable prune would abort the handlers' transactions, so the constraint rejects one.
 #[test]
 #[ignore = "faults"]
 fn serializable_transactions() {
     correct_with_receipts(|ledger| {
+        ledger.schema.query("ALTER TABLE receipt_commits ADD CHECK (current_setting('transaction_isolation') = 'read committed')");
         let member = ledger.member_with(|options| {
             options.url += "%20-cdefault_transaction_isolation=serializable";
         });
