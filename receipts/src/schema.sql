@@ -25,7 +25,8 @@ home := coalesce(
     quote_ident(current_schema),
     callers_path
 );
-is_hidden := home = 'keyway' AND current_schema <> 'keyway';
+-- A migration tool may have another path than the service.
+is_hidden := home = 'keyway' AND (installed = 0 OR current_schema <> 'keyway');
 PERFORM set_config('search_path', home, true);
 
 -- A log is one partition as one group reads it: 'NAME/TOPIC_ID/PARTITION'.
@@ -368,6 +369,15 @@ BEGIN
 END $$ LANGUAGE plpgsql;
 
 CREATE OR REPLACE FUNCTION receipts_version() RETURNS int AS 'SELECT 3' LANGUAGE sql;
+
+-- Where functions are not public by default, the callers of the old ones need the new ones too.
+FOR role_id IN
+    SELECT DISTINCT grantee FROM pg_proc, aclexplode(coalesce(proacl, acldefault('f', proowner)))
+    WHERE oid IN ('claim(text, bigint)'::regprocedure, 'prune_receipts'::regproc)
+LOOP
+    EXECUTE 'GRANT EXECUTE ON FUNCTION add_receipt_range, delete_receipts, is_receipt_range_lost, prune_committed_receipts, receipts_version TO '
+        || CASE role_id WHEN 0 THEN 'PUBLIC' ELSE role_id::regrole::text END;
+END LOOP;
 
 -- The application's own `receipts` or `floors` come first on the path, so these set their own.
 IF is_hidden THEN

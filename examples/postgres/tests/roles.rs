@@ -82,6 +82,7 @@ fn applications_table_is_left_alone() {
     );
 
     admin.query(sql_of_manual("CREATE")).unwrap();
+    query(&format!("SET search_path = keyway; {SCHEMA}")).unwrap();
     for claim in ["{new}", "{[]}"] {
         let rows = query(&format!(
             "{SCHEMA} SELECT keyway_receipts('{{claim_optimistically,a,1}}'); SHOW statement_timeout; TABLE receipts;
@@ -90,4 +91,17 @@ fn applications_table_is_left_alone() {
         ));
         assert_eq!(rows.unwrap()[..4], [claim, "5s", "7", "pruned"]);
     }
+}
+
+#[test]
+fn upgrade_keeps_access_to_private_functions() {
+    let server = Postgres::dedicated();
+    let private = "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC;";
+    let schema = Schema::with_tables(&server, &[private, SCHEMA_0_1_6].concat());
+    let name = &schema.name;
+    let rows = schema.query(&format!(
+        "CREATE ROLE service; GRANT USAGE ON SCHEMA {name} TO service; GRANT ALL ON ALL TABLES IN SCHEMA {name} TO service;
+         GRANT ALL ON ALL FUNCTIONS IN SCHEMA {name} TO service; {SCHEMA} SET ROLE service; SELECT commit_receipts('n', 'a', 't:0', 0, 5, 0)"
+    ));
+    assert_eq!(rows, ["pruned"]);
 }
