@@ -26,7 +26,7 @@ home := coalesce(
     callers_path
 );
 -- A migration tool may have another path than the service.
-is_hidden := home = 'keyway' AND (installed = 0 OR current_schema <> 'keyway');
+is_hidden := home = 'keyway' AND EXISTS (SELECT FROM pg_class WHERE relname IN ('receipts', 'floors') AND relnamespace::regnamespace::text <> home);
 PERFORM set_config('search_path', home, true);
 
 -- A log is one partition as one group reads it: 'NAME/TOPIC_ID/PARTITION'.
@@ -373,16 +373,18 @@ CREATE OR REPLACE FUNCTION receipts_version() RETURNS int AS 'SELECT 3' LANGUAGE
 -- Where functions are not public by default, the callers of the old ones need the new ones too.
 FOR role_id IN
     SELECT DISTINCT grantee FROM pg_proc, aclexplode(coalesce(proacl, acldefault('f', proowner)))
-    WHERE oid IN ('claim(text, bigint)'::regprocedure, 'prune_receipts'::regproc)
+    WHERE oid IN ('claim(text, bigint)'::regprocedure, 'prune_receipts(text, bigint, bigint)'::regprocedure)
 LOOP
-    EXECUTE 'GRANT EXECUTE ON FUNCTION add_receipt_range, delete_receipts, is_receipt_range_lost, prune_committed_receipts, receipts_version TO '
+    EXECUTE 'GRANT EXECUTE ON FUNCTION add_receipt_range(text, bigint, bigint), delete_receipts(text, bigint, bigint), '
+        'prune_committed_receipts(text, text, text, bigint, bigint, bigint, bigint, bigint), '
+        'is_receipt_range_lost(text, text[]), receipts_version() TO '
         || CASE role_id WHEN 0 THEN 'PUBLIC' ELSE role_id::regrole::text END;
 END LOOP;
 
 -- The application's own `receipts` or `floors` come first on the path, so these set their own.
 IF is_hidden THEN
-    ALTER FUNCTION keyway_receipts SET search_path FROM CURRENT;
-    ALTER FUNCTION confirm_receipts SET search_path FROM CURRENT;
+    ALTER FUNCTION keyway_receipts(text[]) SET search_path FROM CURRENT;
+    ALTER FUNCTION confirm_receipts(text) SET search_path FROM CURRENT;
 END IF;
 PERFORM set_config('search_path', callers_path, true);
 

@@ -105,3 +105,15 @@ fn rolling_upgrade_and_back() {
         assert_eq!(ledger.errors(), BTreeMap::new());
     });
 }
+
+#[test]
+fn applications_overloads_and_renames_work() {
+    let server = Postgres::dedicated();
+    let rows = Schema::with_tables(&server, "").query(&format!(
+        "CREATE SCHEMA keyway; SET search_path = keyway;
+         CREATE FUNCTION prune_receipts(date) RETURNS void AS '' LANGUAGE sql;
+         CREATE FUNCTION delete_receipts(date) RETURNS void AS '' LANGUAGE sql;
+         {SCHEMA} ALTER SCHEMA keyway RENAME TO other; SET search_path = other; SELECT keyway_receipts('{{claim,a,1}}')"
+    ));
+    assert_eq!(rows, ["{new}"]);
+}
