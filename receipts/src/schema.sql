@@ -292,7 +292,8 @@ BEGIN
     CASE request[1]
     WHEN 'claim', 'claim_optimistically' THEN
         IF request[1] <> 'claim' AND current_setting('transaction_isolation') <> 'read committed' THEN
-            setting := set_config('keyway.optimistic', 'on', true);
+            -- A handler that claims late would conflict with most prunes, so it keeps them out.
+            setting := set_config('keyway.optimistic', CASE WHEN statement_timestamp() - now() < '200 ms' THEN 'on' ELSE 'off' END, true);
         END IF;
         -- One new record is the usual case, and much cheaper than a batch of one.
         IF cardinality(request) = 3 THEN

@@ -95,3 +95,19 @@ fn deletion_resumes_where_it_ended() {
     schema.query(&prune(10, 300_000, 10, 10..300_000));
     assert!(remaining().is_empty());
 }
+
+#[test]
+fn late_claim_keeps_its_lock() {
+    let schema = Schema::create(Postgres::shared());
+    schema.query(&prune(0, 1, 0, 0..0));
+    schema.query("SET idle_in_transaction_session_timeout = '1h'");
+    schema.query("BEGIN ISOLATION LEVEL REPEATABLE READ");
+    schema.until("statement_timestamp() - now() >= '200 ms'");
+    schema.query("SELECT keyway_receipts('{claim_optimistically,a,7}')");
+    assert!(
+        schema
+            .session()
+            .query("SELECT FROM floors FOR UPDATE NOWAIT")
+            .is_err()
+    );
+}
