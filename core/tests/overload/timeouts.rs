@@ -203,3 +203,20 @@ fn probe_does_not_hide_a_full_queue() {
         assert!(rate > 0.7 * 20.0, "{millis} ms: {rate}");
     }
 }
+
+#[test]
+fn slow_first_calls_are_no_queue() {
+    let hangs = Trouble::GetsAfter(Response::TimedOut, 2 * SECOND);
+    for trouble in [Trouble::Fails, hangs] {
+        let mut model = Model::new(UNLIMITED, 1_800);
+        (model.settings.circuit, model.trouble) = (None, Some(trouble));
+        model.script(
+            (0..800)
+                .map(|key| (at_second(0), key, (5..405).contains(&key)))
+                .collect(),
+        );
+        model.join(64, Off).run_until(1).latency = 6 * SECOND / 5;
+        let (rate, _) = model.run_until(40).rates(0..40);
+        assert_eq!((40.0 * rate).round(), 400.0, "{trouble:?}");
+    }
+}

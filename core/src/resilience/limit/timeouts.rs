@@ -99,6 +99,7 @@ pub(crate) struct TimeoutLimit {
     newest_success: Option<Timing>,
     /// The duration of the success that ended last, until a timeout follows.
     last_latency: Duration,
+    min_latency: Option<Duration>,
     /// When a timeout last followed a success that nearly timed out, and the duration of that success.
     full_queue: Option<(Timestamp, Duration)>,
     pub(crate) canary: Canary,
@@ -121,6 +122,7 @@ impl TimeoutLimit {
         self.canary.lane() == Some(call.lane)
             && self
                 .queue_latency(calls.now)
+                .min(self.timeout)
                 .div_duration_f64(calls.duration(call))
                 > FLAT_RATIO
     }
@@ -164,7 +166,10 @@ impl TimeoutLimit {
         now: Timestamp,
     ) {
         let latency = std::mem::take(&mut self.last_latency);
-        if (FULL_QUEUE_RATIO..=LONGER_RATIO).contains(&latency.div_duration_f64(call.took))
+        // Without growth, all calls may be this slow.
+        let has_grown = self.min_latency.is_some_and(|min| min < latency / 2);
+        if has_grown
+            && (FULL_QUEUE_RATIO..=LONGER_RATIO).contains(&latency.div_duration_f64(call.took))
             && !self.canary.is_succeeding(now)
         {
             // A probe that bypasses the queue must not lower it.
@@ -229,6 +234,7 @@ impl TimeoutLimit {
     ) {
         (self.excess, self.futile_since) = (self.excess.saturating_sub(calls), None);
         self.last_latency = mean.took;
+        self.min_latency = Some(self.min_latency.map_or(mean.took, |min| min.min(mean.took)));
         if self.newest_success.is_none_or(|its| its.began < mean.began) {
             self.newest_success = Some(mean);
         }
