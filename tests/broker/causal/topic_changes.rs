@@ -344,7 +344,10 @@ fn returning_topic_resumes_from_its_holes() {
                 1
             );
         }
-        assert!(!group.has_warned(SKIPS_MORE) && group.has_warned(MAY_INVERT));
+        assert!(!group.has_warned(SKIPS_MORE));
+        assert!(
+            !telemetry::logged(&["returns with unfinished records", group.questions()]).is_empty()
+        );
     });
 }
 
