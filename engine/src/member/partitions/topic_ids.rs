@@ -129,11 +129,13 @@ impl TopicIds {
 
     /// Records that a partition was unassigned. `base` is its lowest incomplete offset.
     pub(super) fn on_unassigned(&mut self, partition: &TopicPartition, base: Offset) {
-        if let Some(id) = self
-            .assigned_partitions
-            .remove(partition)
-            .and_then(|entry| entry.id)
-        {
+        let Some(entry) = self.assigned_partitions.remove(partition) else {
+            return;
+        };
+        // An assignment that ends before its id is confirmed passes on the id of the commit that it has continued.
+        let previous = self.unassigned.get(partition);
+        let continued = previous.filter(|its| entry.committed == Some(its.base));
+        if let Some(id) = entry.id.or(continued.map(|its| its.id)) {
             self.unassigned
                 .insert(partition.clone(), UnassignedPartition { id, base });
         }
@@ -291,6 +293,20 @@ mod tests {
             !response(&mut topic_ids, 7, 8).contains(&tp(1)),
             "the topic id is unchanged"
         );
+    }
+
+    #[test]
+    fn old_topic_commit_is_detected_after_short_assignments() {
+        for (id, restarts) in [(7, 0), (8, 1)] {
+            let mut topic_ids = TopicIds::default();
+            topic_ids.on_restored(&tp(0), None, None, false, at(1));
+            assert!(response(&mut topic_ids, 2, 7).is_empty());
+            for base in [28, 33, 40].map(offset) {
+                topic_ids.on_unassigned(&tp(0), base);
+                topic_ids.on_restored(&tp(0), TopicId::new([id; 16]), Some(base), false, at(3));
+            }
+            assert_eq!(response(&mut topic_ids, 4, id).len(), restarts);
+        }
     }
 
     /// Regression test: the first id of a topic must be remembered. Otherwise records written before the member noticed
