@@ -43,6 +43,22 @@ fn cluster_meets_test_assumptions() {
     assert_metadata_is_utf8(cluster);
 }
 
+#[test]
+#[ignore = "brokers"]
+fn topic_creation_outlasts_polls_that_time_out() {
+    let cluster = Cluster::with(Config::default());
+    cluster.create_topic("before", 1, &[]);
+    cluster.pause_node(1);
+    std::thread::scope(|scope| {
+        scope.spawn(|| cluster.create_topic("during", 1, &[]));
+        for _ in 0..3 {
+            assert_eq!(cluster.leader("before", 0), None);
+        }
+        cluster.resume_node(1);
+    });
+    assert_eq!(cluster.partitions("during"), 1);
+}
+
 /// With Kafka's default retention, a record with an old timestamp is occasionally deleted before a test reads it.
 #[test]
 fn cluster_retains_old_timestamps() {

@@ -206,7 +206,12 @@ impl Cluster {
     ) -> Cluster {
         let own = |&(name, value): &(&str, &str)| (name.to_owned(), value.to_owned());
         let properties: Vec<_> = config.client.iter().map(own).collect();
-        let admin = client_with(&bootstrap, &properties)
+        let mut admin = client_with(&bootstrap, &properties);
+        if config.nodes == 1 {
+            // All tests share this connection. By default one poll that times out closes it, and fails the others' requests.
+            admin.set("socket.max.fails", "0");
+        }
+        let admin = admin
             .create()
             .expect("an admin client needs no network to be created");
         Cluster {
