@@ -82,7 +82,7 @@ impl Application {
     }
 
     /// Creates those of [`topics`](Self::topics) that are missing, and returns their names. Existing topics stay as they
-    /// are. Needs the Create ACL.
+    /// are. Needs the Create ACL. Waits up to a minute until the brokers list the new topics.
     ///
     /// A topic gets the partition count of an existing one that it must match, or else `partitions`. Tick topics get
     /// one partition. The replication factor is the brokers' default.
@@ -119,6 +119,10 @@ impl Application {
             })? {
                 created.push(topic.name.clone());
             }
+        }
+        if !created.is_empty() {
+            // The topics exist in any case, and the start reports those that it can't find.
+            let _ = topics::await_created(&group, &created);
         }
         Ok(created)
     }

@@ -19,6 +19,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a missing topic may take to appear. The controller acknowledges a new topic before the brokers know it.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The same for a topic that is known to exist. A busy broker applies the controller's metadata late.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The delay before the second metadata request for a missing topic. It doubles with each further request.
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -86,6 +89,20 @@ pub(crate) fn partition_counts(group: &Group) -> Result<BTreeMap<Arc<str>, usize
         *counts.entry(partition.topic).or_default() += 1;
     }
     Ok(counts)
+}
+
+/// Waits until the brokers list topics that the controller has created.
+pub(crate) fn await_created(group: &Group, created: &[String]) -> Result<(), Fault> {
+    retry_missing(CREATION_TIMEOUT, || {
+        let listed = partition_counts(group)?;
+        let mut missing = created.to_vec();
+        missing.retain(|name| !listed.contains_key(name.as_str()));
+        if missing.is_empty() {
+            Ok(())
+        } else {
+            Err(Fault::MissingTopics(missing))
+        }
+    })
 }
 
 /// Repeats `fetch` for up to `timeout` while it reports missing topics.
