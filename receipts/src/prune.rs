@@ -5,7 +5,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway::for_receipts::{committed_range, group_of_member, log_start, report_trouble};
+use keyway::for_receipts::{
+    DATABASE_RESTORED, committed_range, group_of_member, log_start, report_trouble,
+};
 use keyway::{Engine, Failure, PartitionStatus, TroubleKind};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -41,6 +43,7 @@ impl Receipts {
             receipts: self,
             engine,
             logs: HashMap::new(),
+            latest_range: SeenRange::default(),
             confirmed_history: String::new(),
             is_restored: false,
             has_old_schema: false,
@@ -78,6 +81,8 @@ struct Pruner<'p> {
     engine: &'p Engine,
     /// Those of the assigned partitions.
     logs: HashMap<String, Progress>,
+    /// Not that of `receipts`, which may have another pruner for another database.
+    latest_range: SeenRange,
     /// As of the last response.
     confirmed_history: String,
     is_restored: bool,
@@ -158,7 +163,7 @@ impl Pruner<'_> {
         let (partition, committed) = (&status.partition, committed_range(status));
         let (progress, latest) = (
             self.logs.entry(log.clone()).or_default(),
-            self.receipts.latest_range(),
+            &mut self.latest_range,
         );
         let mut arguments = vec![
             self.receipts.0.name.clone(),
@@ -193,6 +198,7 @@ impl Pruner<'_> {
                 seen_at: Some(std::time::Instant::now()),
             };
             if !range.is_empty() && (is_new == 1 || latest.is_empty()) {
+                latest.clone_from(&range);
                 self.receipts.set_latest_range(range.clone());
             }
             (progress.range, progress.resume_at) = (range, resume_at);
@@ -209,6 +215,7 @@ impl Pruner<'_> {
             if !self.confirmed_history.is_empty() {
                 self.record_restore(true);
                 self.receipts.set_latest_range(SeenRange::default());
+                self.latest_range = SeenRange::default();
                 self.logs.clear();
             }
         }
@@ -221,7 +228,7 @@ impl Pruner<'_> {
             is_restored,
         ) {
             (false, true) => tracing::error!(
-                runbook = "database-restored",
+                runbook = DATABASE_RESTORED,
                 "the database may have lost writes: {}",
                 self.receipts.restore_remedy()
             ),

@@ -47,7 +47,7 @@ impl Receipts {
     /// records are applied meanwhile.
     ///
     /// Choose it if a handler decides by what it reads, such as a balance: the repair does not undo those decisions. It adds a
-    /// statement to each claim, and a switchover without loss stops the service too.
+    /// statement to each claim, and a switchover without loss stops the service too. Each database then needs its own `Receipts`.
     #[must_use]
     pub fn wait_after_restore(self) -> Self {
         self.0.waits_after_restore.store(true, Ordering::Relaxed);
@@ -84,7 +84,7 @@ impl Receipts {
         }
     }
 
-    pub(crate) fn latest_range(&self) -> SeenRange {
+    fn latest_range(&self) -> SeenRange {
         self.0
             .latest_range
             .read()

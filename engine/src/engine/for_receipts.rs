@@ -11,6 +11,9 @@ use crate::api::record::Record;
 use crate::engine::Engine;
 use crate::status::snapshot::{PartitionStatus, Status, TroubleKind};
 
+/// The runbook's anchor for a restored database.
+pub const DATABASE_RESTORED: &str = crate::base::runbook::DATABASE_RESTORED;
+
 /// Returns the group that reads a record.
 pub fn group_of_record(record: &Record) -> &str {
     record.group()

@@ -102,6 +102,16 @@ fn ordinary_changes_are_no_restore() {
     assert_eq!(schema.query(BALANCES), ["a=4"]);
 }
 
+#[test]
+fn second_database_is_no_restore() {
+    let receipts = Receipts::new("n");
+    for (cluster, schema) in [set_up(), set_up()] {
+        with_member(&cluster, &schema, ("g", &receipts), |_| {
+            (1..=2).for_each(|floor| pay_and_prune(&cluster, &schema, floor));
+        });
+    }
+}
+
 /// This imitates Amazon Aurora with a stock server.
 #[test]
 fn restore_is_seen_without_wal_functions() {
