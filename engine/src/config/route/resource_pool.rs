@@ -16,6 +16,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -72,7 +73,7 @@ struct State<S> {
     /// Healthy values for the waiting calls. The worker that returns one would otherwise take it again first.
     reserved: Vec<Box<Entry<S>>>,
     /// The id of the value on which each record failed last.
-    failed_on: HashMap<Position, u64>,
+    failed_on: HashMap<Position, Arc<FailedCall>>,
     /// All values, including those in a call and those being created.
     values: usize,
     failing_values: usize,
@@ -296,6 +297,12 @@ impl<S> ResourcePool<S> {
     }
 }
 
+struct FailedCall {
+    value_id: u64,
+    /// The number of its records that have not succeeded since.
+    remaining: AtomicUsize,
+}
+
 impl<S> Entry<S> {
     fn is_failing(&self) -> bool {
         self.streak >= FAILING_STREAK
@@ -322,7 +329,7 @@ impl<S> State<S> {
         }
         let may_add_spare =
             self.values < concurrency.min(self.peak_calls + 1) && now >= self.next_spare_at;
-        let failed_on = |record: &Record| self.failed_on.get(&record.position()).copied();
+        let failed_on = |record: &Record| Some(self.failed_on.get(&record.position())?.value_id);
         let avoided = Vec::from_iter(records.iter().filter_map(failed_on));
         let is_other = |index: &usize| !avoided.contains(&self.failed[*index].id);
         let are_broken = self.failed.iter().all(|entry| entry.is_broken);
@@ -364,11 +371,19 @@ impl<S> State<S> {
     ) {
         self.failing_values -= usize::from(entry.is_failing());
         (entry.streak, entry.ejection, entry.is_broken) = (0, None, false);
-        for id in records
+        for call in records
             .into_iter()
             .filter_map(|record| self.failed_on.remove(&record))
         {
-            if let Some(other) = self.failed.iter_mut().find(|other| other.id == id) {
+            // The healthy part of a split batch succeeds anywhere.
+            if call.remaining.fetch_sub(1, Ordering::Relaxed) > 1 {
+                continue;
+            }
+            if let Some(other) = self
+                .failed
+                .iter_mut()
+                .find(|other| other.id == call.value_id)
+            {
                 other.is_broken = other.is_failing();
             }
         }
@@ -391,8 +406,14 @@ impl<S> State<S> {
         if self.failed_on.len() >= MAX_FAILED_RECORDS {
             self.failed_on.clear();
         }
-        self.failed_on
-            .extend(records.into_iter().map(|record| (record, entry.id)));
+        let call = Arc::new(FailedCall {
+            value_id: entry.id,
+            remaining: AtomicUsize::new(0),
+        });
+        for record in records {
+            call.remaining.fetch_add(1, Ordering::Relaxed);
+            self.failed_on.insert(record, Arc::clone(&call));
+        }
     }
 }
 

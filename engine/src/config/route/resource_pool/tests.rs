@@ -219,3 +219,19 @@ fn retry_prefers_an_ejected_value_to_its_own() {
         .take(&[fixture.record(3)], fixture.shared.clock());
     assert_eq!(taken.map(|entry| entry.value), Ok(0));
 }
+
+#[test]
+fn part_of_a_failed_batch_blames_no_value() {
+    let (fixture, mut in_use) = Fixture::new(2, 1);
+    assert!((0..2).all(|offset| fixture.try_fail(offset)));
+    let batch = [7, 8].map(|offset| fixture.record(offset).position());
+    let mut state = fixture.pool.lock();
+    let mut failing = state.failed.pop_front().expect("a value");
+    state.record_failure(&mut failing, batch, fixture.shared.clock().now());
+    state.failed.push_back(failing);
+    let is_broken = batch.map(|record| {
+        state.record_success(&mut in_use[0], [record]);
+        state.failed[0].is_broken
+    });
+    assert_eq!(is_broken, [false, true]);
+}
