@@ -17,6 +17,7 @@ mod hooks;
 #[cfg(feature = "serde")]
 pub(crate) mod settings;
 
+mod conflicts;
 mod validate;
 
 use std::fmt;

@@ -9,6 +9,7 @@ use keyway_offsets::{Limits, ThresholdRatio};
 use keyway_rider::{BadMetadata, MapFormat};
 use rdkafka::ClientConfig;
 
+use super::conflicts::{check_ledger, check_pipelining};
 use super::{Builder, Keyway};
 use crate::api::errors::build::{BuildError, MAX_DURATION, in_range};
 use crate::api::hooks::observers::combine_observers;
@@ -24,7 +25,6 @@ use crate::config::key_isolation::KeyOffsetSupport;
 use crate::config::resolved::{CommitMode, MIN_LEASE, Settings, StartAt};
 use crate::config::route::LaneRule;
 use crate::config::route::RoutePlan;
-use crate::config::sequencing::Sequencing;
 use crate::config::transactional_id::TransactionalId;
 use crate::kafka::assignor::use_range_assignor;
 use crate::kafka::{
@@ -54,35 +54,6 @@ fn check_transactions(client: &ClientConfig, interval: Duration) -> Result<(), B
         TRANSACTION_TIMEOUT_RANGE.contains(&timeout),
         "from 1 s to 15 min: after a crash, the next owner of a partition waits this long for the open transaction",
     )
-}
-
-fn check_ledger(settings: &Settings) -> Result<(), BuildError> {
-    let has_merge = settings
-        .sequencing
-        .as_ref()
-        .is_some_and(Sequencing::has_merge);
-    match settings.remembers_failures && has_merge {
-        true => Err(BuildError::Conflict {
-            setting: "remember_failures",
-            why: "after a crash it would start a join's records out of timestamp order: leave it off for this stage",
-        }),
-        false => Ok(()),
-    }
-}
-
-fn check_pipelining(settings: &Settings) -> Result<(), BuildError> {
-    let why = match settings {
-        _ if !settings.pipelines_outputs => return Ok(()),
-        _ if settings.routes.iter().any(|route| route.needs.is_keyed) => {
-            "a keyed handler's state can't be rewound when an output fails: use `CommitMode::Transactional` instead"
-        }
-        _ if settings.sequencing.is_some() => {
-            "a stage's records can't run again out of sequence when an output fails: use `CommitMode::Transactional` instead"
-        }
-        _ => return Ok(()),
-    };
-    let setting = "pipeline_outputs";
-    Err(BuildError::Conflict { setting, why })
 }
 
 fn transactional_id(client: &ClientConfig) -> TransactionalId {
