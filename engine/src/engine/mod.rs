@@ -400,6 +400,9 @@ impl Engine {
 /// Returns the configuration of the client that reads the records.
 fn source_config(settings: &Settings) -> SourceConfig {
     let mut config = SourceConfig::new(settings.client.client.clone());
+    config
+        .on_statistics
+        .clone_from(&settings.hooks.on_statistics);
     config.token_refresh = settings.token_provider.is_some();
     if settings.subscription.has_patterns() {
         // The engine subscribes to matching topics by name, so librdkafka would recreate a deleted one.

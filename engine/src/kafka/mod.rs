@@ -102,7 +102,7 @@ pub(crate) use scan::{Polled, Scan};
 pub(crate) use scope::{ClientScope, client_thread};
 #[cfg(feature = "serde")]
 pub(crate) use secrets::is_harmless;
-pub(crate) use source::{FetchStats, Source, SourceConfig, SourceEvent, Start};
+pub(crate) use source::{FetchStats, Source, SourceConfig, SourceEvent, Start, StatisticsCallback};
 #[cfg(feature = "serde")]
 pub(crate) use tls::watch_inlined_file;
 pub use token::OauthToken;

@@ -34,6 +34,9 @@ use super::statistics::FetchedBytes;
 use super::{GroupClient, ResponseTotals, TopicPartition};
 use crate::base::runbook;
 
+/// Receives librdkafka's statistics as JSON.
+pub(crate) type StatisticsCallback = Arc<dyn Fn(&str) + Send + Sync>;
+
 /// The configuration of a source. It has no `Debug`, which would show the passwords among the properties.
 #[derive(Clone)]
 pub(crate) struct SourceConfig {
@@ -44,6 +47,7 @@ pub(crate) struct SourceConfig {
     pub(crate) token_refresh: bool,
     /// How long the native client waits for records that outlive the source. After that it is leaked instead of freed.
     pub(crate) close_timeout: Duration,
+    pub(crate) on_statistics: Option<StatisticsCallback>,
 }
 
 impl SourceConfig {
@@ -54,6 +58,7 @@ impl SourceConfig {
             client,
             token_refresh: false,
             close_timeout: Self::CLOSE_TIMEOUT,
+            on_statistics: None,
         }
     }
 }
@@ -138,6 +143,7 @@ pub(crate) struct Source {
     truncations: HashMap<TopicPartition, i64>,
     topics: TopicNames,
     fetched: FetchedBytes,
+    on_statistics: Option<StatisticsCallback>,
     leave_mode: LeaveMode,
     close_timeout: Duration,
     /// True if the last rebalance used an eager protocol.
@@ -173,6 +179,7 @@ impl Source {
             truncations: HashMap::new(),
             topics: TopicNames::default(),
             fetched: FetchedBytes::default(),
+            on_statistics: config.on_statistics.clone(),
             leave_mode: LeaveMode::Leave(StaticMember::Stays, None),
             close_timeout: config.close_timeout,
             is_eager: true,

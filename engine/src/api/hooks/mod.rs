@@ -38,6 +38,7 @@ use crate::api::observer::Observer;
 use crate::api::outcome::Reason;
 use crate::api::record::Record;
 use crate::api::rider::Assigned;
+use crate::kafka::StatisticsCallback;
 
 type PrepareFn = dyn Fn(&Assigned, Preparation) + Send + Sync;
 pub(crate) type CommitOutputsFn = dyn Fn(&Completing<'_>) -> Result<(), Reason> + Send + Sync;
@@ -49,6 +50,7 @@ pub(crate) struct Hooks {
     pub(crate) commit_outputs: Option<Arc<CommitOutputsFn>>,
     /// The observers of [`Builder::add_observer`](crate::Builder::add_observer).
     pub(crate) observers: Vec<Arc<dyn Observer>>,
+    pub(crate) on_statistics: Option<StatisticsCallback>,
     pub(crate) folds: FoldSettings,
 }
 

@@ -3,8 +3,15 @@
 use crate::api::errors::build::BuildError;
 use crate::config::resolved::Settings;
 use crate::config::sequencing::Sequencing;
+use crate::kafka::configured_duration;
 
-pub(super) fn check_ledger(settings: &Settings) -> Result<(), BuildError> {
+pub(super) fn check_conflicts(settings: &Settings) -> Result<(), BuildError> {
+    check_ledger(settings)?;
+    check_statistics(settings)?;
+    check_pipelining(settings)
+}
+
+fn check_ledger(settings: &Settings) -> Result<(), BuildError> {
     let has_merge = settings
         .sequencing
         .as_ref()
@@ -18,7 +25,7 @@ pub(super) fn check_ledger(settings: &Settings) -> Result<(), BuildError> {
     }
 }
 
-pub(super) fn check_pipelining(settings: &Settings) -> Result<(), BuildError> {
+fn check_pipelining(settings: &Settings) -> Result<(), BuildError> {
     let why = match settings {
         _ if !settings.pipelines_outputs => return Ok(()),
         _ if settings.routes.iter().any(|route| route.needs.is_keyed) => {
@@ -31,4 +38,15 @@ pub(super) fn check_pipelining(settings: &Settings) -> Result<(), BuildError> {
     };
     let setting = "pipeline_outputs";
     Err(BuildError::Conflict { setting, why })
+}
+
+fn check_statistics(settings: &Settings) -> Result<(), BuildError> {
+    let interval = configured_duration(&settings.client.client, "statistics.interval.ms");
+    if settings.hooks.on_statistics.is_some() && interval.unwrap_or_default().is_zero() {
+        return Err(BuildError::Conflict {
+            setting: "on_statistics",
+            why: "librdkafka reports no statistics by default: set `statistics.interval.ms`",
+        });
+    }
+    Ok(())
 }

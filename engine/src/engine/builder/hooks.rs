@@ -22,6 +22,17 @@ impl Builder {
         self
     }
 
+    /// Passes the statistics of the group's consumer to `report`, as librdkafka's JSON. Needs `statistics.interval.ms`.
+    /// Default: none.
+    ///
+    /// `report` runs on the engine's own thread, so keep it short. A panic is logged and changes nothing. The test kit has no
+    /// Kafka client, and never calls it.
+    #[doc(alias("stats", "stats_cb"))]
+    pub fn on_statistics(mut self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        self.hooks.on_statistics = Some(Arc::new(report));
+        self
+    }
+
     /// Sets a function that prepares each assigned partition, for example by loading its state. No record of the
     /// partition starts before the [`Preparation`] is ready. Other partitions and rebalances continue meanwhile.
     /// Default: none.

@@ -9,7 +9,7 @@ use keyway_offsets::{Limits, ThresholdRatio};
 use keyway_rider::{BadMetadata, MapFormat};
 use rdkafka::ClientConfig;
 
-use super::conflicts::{check_ledger, check_pipelining};
+use super::conflicts::check_conflicts;
 use super::{Builder, Keyway};
 use crate::api::errors::build::{BuildError, MAX_DURATION, in_range};
 use crate::api::hooks::observers::combine_observers;
@@ -275,8 +275,7 @@ impl Builder {
             },
         };
         keyway.settings.check_tenants()?;
-        check_ledger(&keyway.settings)?;
-        check_pipelining(&keyway.settings)?;
+        check_conflicts(&keyway.settings)?;
         warn_if_no_key_can_be_deferred(&keyway.settings);
         warn_if_nothing_is_superseded(&keyway.settings);
         warn_if_reruns_can_expire(&keyway.settings);

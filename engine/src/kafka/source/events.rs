@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rdkafka_sys::rd_kafka_resp_err_t as Rd;
 
 use super::Source;
+use crate::base::panics::guarded;
 use crate::kafka::native::{CallbackEvent, Failure, MessageFailure, Protocol};
 use crate::kafka::{ClientError, TopicPartition};
 
@@ -160,6 +161,9 @@ impl Source {
             CallbackEvent::TokenRefresh => SourceEvent::TokenRefresh,
             CallbackEvent::Statistics(json) => {
                 self.fetched.report(&json);
+                if let Some(report) = &self.on_statistics {
+                    guarded(|| report(&String::from_utf8_lossy(&json)));
+                }
                 return None;
             }
         })
