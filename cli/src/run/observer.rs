@@ -23,6 +23,10 @@ pub(super) struct RunObserver {
 }
 
 impl Observer for RunObserver {
+    fn asks_about_records(&self) -> bool {
+        false
+    }
+
     fn started(&self, record: &Record) {
         if let Some(record_file) = &self.record_file {
             record_file.started(record);

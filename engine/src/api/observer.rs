@@ -29,6 +29,13 @@ use crate::kafka::TopicPartition;
 /// ```
 #[doc(alias("Listener", "RebalanceListener"))]
 pub trait Observer: Send + Sync + 'static {
+    /// Return false if this observer never works out from a commit which records are complete, as with
+    /// [`Stored::is_complete`]. By default an observer turns [key isolation](crate::Builder::defer_keys) off, since that
+    /// result then depends on the record's key. Called once, by [`Builder::build`](crate::Builder::build).
+    fn asks_about_records(&self) -> bool {
+        true
+    }
+
     /// An attempt begins: the handler is called after this returns.
     fn started(&self, record: &Record) {
         let _ = record;

@@ -14,8 +14,6 @@ pub(crate) struct KeyIsolation {
     pub(crate) defers_keys: Option<bool>,
     /// True if the application has an observer, whose `stored` could ask about a record without its key.
     pub(crate) has_own_observer: bool,
-    /// True if the observers are known to ask about no record.
-    pub(crate) ignores_observers: bool,
     /// True if the state hooks are a stage's, which ask about records with their keys.
     pub(crate) has_stage_hooks: bool,
     /// True if a tenant that is down must use up its attempts, so that the run ends.

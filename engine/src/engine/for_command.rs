@@ -170,11 +170,9 @@ pub fn trouble(kind: TroubleKind, lasting: Duration) -> Trouble {
     Trouble::new(kind, lasting)
 }
 
-/// Makes the status page name the command's options, and its admin API if that is enabled. Declares that the command's
-/// observer asks about no record, so that keys may be deferred.
+/// Makes the status page name the command's options, and its admin API if that is enabled.
 pub fn serve_as_command(mut builder: Builder, has_admin_api: bool) -> Builder {
     builder.admin_api = Some(has_admin_api);
-    builder.key_isolation.ignores_observers = true;
     builder
 }
 

@@ -218,8 +218,14 @@ impl Builder {
             .sequencing
             .filter(|sequencing| sequencing.has_merge() || !is_unordered);
         let is_keyed = routes.iter().any(|route| route.needs.is_keyed);
-        let has_observer = self.observer.is_some() || !self.hooks.observers.is_empty();
-        self.key_isolation.has_own_observer = has_observer && !self.key_isolation.ignores_observers;
+        let observer = combine_observers(
+            self.observer
+                .into_iter()
+                .chain(self.hooks.observers.drain(..)),
+        );
+        self.key_isolation.has_own_observer = observer
+            .as_ref()
+            .is_some_and(|observer| observer.asks_about_records());
         let keyway = Keyway {
             settings: Settings {
                 client,
@@ -251,11 +257,7 @@ impl Builder {
                 group_rate: self.group_rate,
                 riders,
                 causal,
-                observer: combine_observers(
-                    self.observer
-                        .into_iter()
-                        .chain(self.hooks.observers.drain(..)),
-                ),
+                observer,
                 stages_done_records: self.hooks.commit_outputs.is_some()
                     || (is_keyed && transactional),
                 hooks: self.hooks,

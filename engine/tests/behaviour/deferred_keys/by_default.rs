@@ -89,6 +89,25 @@ struct Silent;
 
 impl Observer for Silent {}
 
+struct Counting;
+
+impl Observer for Counting {
+    fn asks_about_records(&self) -> bool {
+        false
+    }
+}
+
+#[test]
+fn observers_can_allow_deferral() {
+    let service = Service::default();
+    stuck(
+        &service,
+        unset().observer(Counting).add_observer(Counting),
+        failed,
+    );
+    assert_eq!(service.done().len() as i64, RECORDS / 2);
+}
+
 #[test]
 fn status_names_what_prevents_deferral() {
     let transactional = || unset().commit_mode(CommitMode::Transactional(SECOND));
@@ -96,6 +115,10 @@ fn status_names_what_prevents_deferral() {
         (unset().defer_keys(false), "has `defer_keys` off"),
         (unset().observer(Silent), "has an observer"),
         (unset().add_observer(Silent), "has an observer"),
+        (
+            unset().observer(Counting).add_observer(Silent),
+            "has an observer",
+        ),
         (
             unset().prepare(|_, partition| partition.ready()),
             "has state hooks",
