@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use keyway_core::{Epoch, PartitionSlot, Timestamp};
 use keyway_core::{Leases, MAX_SLOTS};
+use tokio::sync::Notify;
 
 use crate::api::lineage::LineageWriter;
 use crate::api::output::OutputTopics;
@@ -138,6 +139,7 @@ pub(crate) struct Shared {
     pipelines_outputs: bool,
     output_topics: OutputTopics,
     log_limiter: LogLimiter,
+    cancellations: Box<Notify>,
 }
 
 impl Shared {
@@ -162,6 +164,7 @@ impl Shared {
             pipelines_outputs: false,
             output_topics: OutputTopics::default(),
             log_limiter: LogLimiter::default(),
+            cancellations: Box::default(),
         }
     }
 
@@ -332,6 +335,21 @@ impl Shared {
     /// membership lease has expired.
     pub(crate) fn cancelled(&self, slot: PartitionSlot, epoch: Epoch) -> bool {
         self.is_assignment_over(slot, epoch) || self.is_membership_expired()
+    }
+
+    /// Call it after [`Shared::cancelled`] may have become true for any assignment.
+    pub(crate) fn notify_cancelled(&self) {
+        self.cancellations.notify_waiters();
+    }
+
+    pub(crate) async fn until_cancelled(self: Arc<Self>, slot: PartitionSlot, epoch: Epoch) {
+        loop {
+            let notified = self.cancellations.notified();
+            if self.cancelled(slot, epoch) {
+                return;
+            }
+            notified.await;
+        }
     }
 
     /// Returns true if no record of this assignment will ever start again: the partition was revoked or lost, or the

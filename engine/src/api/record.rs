@@ -257,6 +257,12 @@ impl Record {
         self.shared.cancelled(self.slot, self.epoch)
     }
 
+    /// Waits until the record is [cancelled](Self::cancelled), for use in a `select!`. A drain cancels nothing until it
+    /// turns into a stop. The future does not borrow the record.
+    pub fn until_cancelled(&self) -> impl Future<Output = ()> + Send + use<> {
+        Arc::clone(&self.shared).until_cancelled(self.slot, self.epoch)
+    }
+
     /// Returns true if no further record of this assignment will start. Unlike a cancellation, this is final.
     pub(crate) fn is_assignment_over(&self) -> bool {
         self.shared.is_assignment_over(self.slot, self.epoch)

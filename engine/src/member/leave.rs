@@ -36,6 +36,8 @@ impl<C: Cluster> Member<C> {
     }
 
     fn simulate_crash(mut self) -> Result<Report, StopReason> {
+        self.core.begin_stop();
+        self.cx.shared.notify_cancelled();
         self.health.remove_stale_metrics();
         self.cluster.abandon();
         self.records.close_pools();

@@ -96,6 +96,9 @@ impl<C: Cluster> Member<C> {
         }
         self.partitions
             .maintain_lease(&mut self.core, &mut self.cx, now);
+        if self.cx.shared.is_membership_expired() {
+            self.cx.shared.notify_cancelled();
+        }
         self.release_early_records(now);
         self.execute_commands(now);
         self.partitions

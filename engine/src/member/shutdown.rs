@@ -287,6 +287,7 @@ impl<C: Cluster> Member<C> {
                     "the engine is stopping: it finishes in-flight records, then shuts down"
                 );
                 self.core.begin_stop();
+                self.cx.shared.notify_cancelled();
                 self.reclaim_all_queued(now);
             }
         }

@@ -124,3 +124,37 @@ fn later_success_of_the_key_runs_again() {
         );
     }
 }
+
+#[test]
+fn until_cancelled_wakes_at_each_cause() {
+    /// An event, and the second in which it cancels the call.
+    type Case = (fn(&mut TestEngine), Option<u64>);
+    let cases: [Case; 6] = [
+        (|engine| _ = engine.revoke("t", 0), Some(0)),
+        (|engine| _ = engine.lose("t", 0).run(), Some(0)),
+        (|engine| _ = engine.stop(10 * SECOND), Some(0)),
+        (|engine| _ = engine.drain(10 * SECOND), None),
+        (
+            |engine| _ = engine.hold_commits(true).advance(40 * SECOND),
+            Some(30),
+        ),
+        (
+            |engine| _ = engine.assign("t", 1).revoke("t", 1).advance(40 * SECOND),
+            None,
+        ),
+    ];
+    for (number, (cancel, expected)) in cases.into_iter().enumerate() {
+        let (sender, waits) = std::sync::mpsc::channel();
+        let builder = base_builder().lease(30 * SECOND).async_handler_with(
+            sender,
+            |sender, record| async move {
+                let start = tokio::time::Instant::now();
+                record.until_cancelled().await;
+                sender.send(start.elapsed().as_secs())
+            },
+        );
+        let mut engine = engine(builder);
+        cancel(engine.feed("t", 0, "k", "").run());
+        assert_eq!(waits.try_recv().ok(), expected, "case {number}");
+    }
+}

@@ -167,6 +167,7 @@ impl Partitions {
             cx.slots.set_epoch(*slot, None);
             core.revoked(*slot);
         }
+        cx.shared.notify_cancelled();
         self.causal.on_assignments_ended(cx.now());
         self.place_topic_lists(core, cx);
         for partition in ended {

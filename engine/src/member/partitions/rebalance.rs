@@ -189,6 +189,7 @@ impl Partitions {
             core.revoking(*slot);
             cx.notify(|observer| observer.revoked(partition));
         }
+        cx.shared.notify_cancelled();
         let handler_deadline = now.after(self.rebalances.revoke_wait);
         self.rebalances.revoke = Some(PendingRevoke {
             partitions,
