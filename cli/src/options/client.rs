@@ -45,7 +45,7 @@ pub(super) fn wants_mock(args: &Args) -> bool {
 pub(super) fn start(args: &Args, client: &ClientConfig) -> Option<StartAt> {
     match args.requested_start() {
         Some(start) => Some(start.resolve_and_log()),
-        None if client.get(START).is_none_or(|value| value == "error") => Some(StartAt::Earliest),
+        None if client.get(START).is_none() => Some(StartAt::Earliest),
         None => None,
     }
 }

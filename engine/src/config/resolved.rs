@@ -46,6 +46,16 @@ pub enum StartAt {
     Timestamp(i64),
 }
 
+/// When a member may choose an offset, because the group has none that is in the log. Otherwise it stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OffsetResets {
+    Always,
+    /// `auto.offset.reset=error` with `start_at`.
+    WithoutCommit,
+    /// `auto.offset.reset=error`. A log that is created while the member runs is still read from offset 0.
+    Never,
+}
+
 /// Policy for hole maps whose commit has no leader epoch.
 ///
 /// Java's Parallel Consumer writes such commits. So do tools that copy a group to another cluster, where every record has
@@ -109,6 +119,7 @@ pub(crate) struct Settings {
     pub(crate) topic_routes: Vec<(String, usize)>,
     pub(crate) default_route: Option<usize>,
     pub(crate) start: StartAt,
+    pub(crate) resets: OffsetResets,
     pub(crate) bad_metadata: BadMetadata,
     pub(crate) maps_without_epoch: MapsWithoutEpoch,
     pub(crate) map_format: MapFormat,

@@ -136,6 +136,8 @@ pub(crate) enum OffsetResetPolicy {
     Earliest,
     /// After the last record of the log.
     Latest,
+    /// Nowhere: the member stops.
+    Error,
 }
 
 /// librdkafka's prefetch settings. A value set by the application takes precedence.
@@ -319,12 +321,12 @@ fn reset_policy(config: &ClientConfig) -> Result<Option<OffsetResetPolicy>, Conf
         // The last spelling on each line is that of the Go clients.
         "earliest" | "smallest" | "beginning" | "oldest" => Ok(Some(OffsetResetPolicy::Earliest)),
         "latest" | "largest" | "end" | "newest" => Ok(Some(OffsetResetPolicy::Latest)),
-        "error" => Ok(None),
+        "error" => Ok(Some(OffsetResetPolicy::Error)),
         _ => Err(ConfigError::Refused {
             property: "auto.offset.reset",
             value: safe_value(value),
             reason: "it sets where a partition without a committed offset starts",
-            instead: "Use `earliest` or `latest`, or Keyway's `start_at`",
+            instead: "Use `earliest` or `latest`, or Keyway's `start_at`. `error` stops the member instead",
         }),
     }
 }

@@ -50,7 +50,7 @@ use self::context::Context;
 use self::gate::EngineCore;
 use self::health::{HealthMonitor, MemberView};
 pub(crate) use self::inbox::{Inbound, Inbox, InboxSender, inbox};
-use self::partitions::{Partitions, report_deleted_unread};
+use self::partitions::Partitions;
 pub(crate) use self::partitions::{PauseTarget, RefreshSchedule};
 use self::records::Records;
 use self::shutdown::{Shutdown, ShutdownPlan};
@@ -369,7 +369,7 @@ impl<C: Cluster> Member<C> {
         }
         let deferred = self.records.deferred_mut();
         for (slot, deleted) in deferred.check(&mut self.core, &self.cluster, &self.cx, now) {
-            report_deleted_unread(&mut self.cx, slot, &deleted);
+            self.on_deleted_unread(slot, &deleted, now);
         }
         self.records
             .update_group_share(&mut self.cluster, &self.cx, now);

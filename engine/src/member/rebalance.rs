@@ -23,6 +23,7 @@ use super::Member;
 use super::context::warn_on_error;
 use super::partitions::start_position;
 use super::slots::{SlottedPartition, without_slots};
+use crate::api::errors::stop::StopReason;
 use crate::cluster::Cluster;
 use crate::cluster::kafka::commits::KeepAliveJob;
 use crate::cluster::kafka::restore::{ResolvedStart, RestoreResponse};
@@ -253,12 +254,7 @@ impl<C: Cluster> Member<C> {
         now: Timestamp,
     ) -> Vec<Start> {
         let states = ready.iter().map(|&(slot, _, found)| {
-            self.partitions.report_deleted(&mut self.cx, slot, found);
-            self.records.deferred().check_restored(
-                &self.cx,
-                slot,
-                found.with_key_offsets.as_ref(),
-            )?;
+            self.check_commit(slot, found)?;
             self.partitions
                 .continue_state(&self.core, &mut self.cx, slot, found)
         });
@@ -283,6 +279,21 @@ impl<C: Cluster> Member<C> {
             .iter()
             .map(|(slot, partition, found)| start_position(&self.core, *slot, partition, found));
         starts.collect()
+    }
+
+    /// Checks that a partition may resume from the group's commit.
+    fn check_commit(
+        &mut self,
+        slot: PartitionSlot,
+        found: &ResolvedStart,
+    ) -> Result<(), StopReason> {
+        if let Some(reason) = &found.forbidden_reset {
+            return Err(reason.clone());
+        }
+        self.partitions.report_deleted(&mut self.cx, slot, found)?;
+        self.records
+            .deferred()
+            .check_restored(&self.cx, slot, found.with_key_offsets.as_ref())
     }
 
     /// Ends the assignments of these partitions. Returns true if all their complete records are known to be committed.

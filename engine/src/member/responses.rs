@@ -1,9 +1,9 @@
 //! Dispatches the cluster's responses and errors to the components that they concern.
 
-use keyway_core::{CommitAnswer, CommitFinished, Timestamp};
+use keyway_core::{CommitAnswer, CommitFinished, DeletedRecords, PartitionSlot, Timestamp};
 
 use super::Member;
-use super::partitions::{CausalUpdate, report_deleted_unread};
+use super::partitions::CausalUpdate;
 use crate::api::errors::stop::StopReason;
 use crate::cluster::kafka::causal::reader::CausalResponse;
 use crate::cluster::kafka::commits::{Speed, Transacted};
@@ -56,7 +56,7 @@ impl<C: Cluster> Member<C> {
                 if let Some((slot, deleted)) =
                     deferred.on_response(&mut self.core, &self.cx, *read, now)
                 {
-                    report_deleted_unread(&mut self.cx, slot, &deleted);
+                    self.on_deleted_unread(slot, &deleted, now);
                 }
             }
             Response::Barrier(barrier) => {
@@ -85,6 +85,21 @@ impl<C: Cluster> Member<C> {
             Response::Defect(Defect { thread, panic }) => {
                 self.stop_with(StopReason::Defect(format!("`{thread}`: {panic}")), now);
             }
+        }
+    }
+
+    /// The core has already skipped these records of deferred keys, so another commit would hide them from the next start.
+    pub(super) fn on_deleted_unread(
+        &mut self,
+        slot: PartitionSlot,
+        deleted: &DeletedRecords,
+        now: Timestamp,
+    ) {
+        if let Err(reason) = self
+            .partitions
+            .report_deleted_unread(&mut self.cx, slot, deleted)
+        {
+            self.stop_without_commit(reason, now);
         }
     }
 

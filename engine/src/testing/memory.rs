@@ -35,6 +35,7 @@ use self::commits::InFlightCommit;
 use self::group::{Call, GroupState};
 use self::interleave::OutputOrder;
 use crate::api::context::Shared;
+use crate::api::errors::stop::StopReason;
 use crate::api::hooks::Preparers;
 use crate::api::observer::Observer;
 use crate::api::subscription::Subscription;
@@ -51,7 +52,7 @@ use crate::cluster::metadata::encoder::MetadataEncoder;
 use crate::cluster::metadata::runner::RiderRunner;
 use crate::cluster::owned::OwnedPartitions;
 use crate::cluster::{Cluster, Response};
-use crate::config::resolved::{Settings, StartAt};
+use crate::config::resolved::{OffsetResets, Settings, StartAt};
 use crate::kafka::{
     ClientError, FetchStats, LeaveOutcome, Membership, NativeRecord, OutputEnds, SourceEvent,
     Start, TopicPartition,
@@ -104,6 +105,7 @@ pub(crate) struct MemoryCluster {
     output_order: OutputOrder,
     subscription: Arc<Subscription>,
     start: StartAt,
+    resets: OffsetResets,
     max_window: u64,
     commit_builder: CommitBuilder,
     shared: Arc<Shared>,
@@ -139,6 +141,7 @@ impl MemoryCluster {
             output_order: OutputOrder::of(settings),
             subscription: Arc::clone(&settings.subscription),
             start: settings.start,
+            resets: settings.resets,
             max_window: settings.limits.max_window,
             commit_builder: CommitBuilder {
                 owned: Arc::clone(owned),
@@ -159,6 +162,8 @@ impl MemoryCluster {
     pub(crate) fn queue_assignment(&mut self, log: &mut Log, partitions: BTreeSet<TopicPartition>) {
         for name in &partitions {
             let first = match self.start {
+                // Only an empty partition counts as new to the running group, and may start without a commit.
+                _ if self.resets == OffsetResets::Never => log.end_offset(name),
                 StartAt::Earliest => Offset::ZERO,
                 StartAt::Latest => log.end_offset(name),
                 StartAt::Timestamp(millis) => log.offset_at_time(name, millis),
@@ -206,8 +211,16 @@ impl MemoryCluster {
     fn resolve_start(&self, partition: &TopicPartition) -> ResolvedStart {
         let first = self.log.initial_offsets.get(partition);
         let first = first.copied().unwrap_or(Offset::ZERO);
+        let restored = self.log.restored(partition, first, self.max_window);
+        let is_reset = restored.committed.is_none() && first > Offset::ZERO;
         ResolvedStart {
-            restored: self.log.restored(partition, first, self.max_window),
+            forbidden_reset: (is_reset && self.resets == OffsetResets::Never).then(|| {
+                StopReason::NoOffset {
+                    partition: partition.clone(),
+                    committed: None,
+                }
+            }),
+            restored,
             with_key_offsets: self.log.with_key_offsets(partition, self.max_window),
             topic_id: Some(self.log.records.id(&partition.topic)),
             epoch_bound: None,

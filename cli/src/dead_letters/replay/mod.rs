@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use keyway::dead_letters::DeadLetter;
 use keyway::group::{Group, GroupError, OpenTransactions};
-use keyway::{Outcome, Output, Rate, Record, StartAt, Status, TopicPartition};
+use keyway::{Outcome, Output, Rate, Record, Status, TopicPartition};
 
 use self::filtered::{Replay, Selection};
 use self::report::Report;
@@ -42,6 +42,7 @@ use crate::output::log::print_error;
 use crate::output::progress::Progress;
 use crate::output::{escape, exit, print_json, print_text};
 use crate::parse;
+use crate::properties::START;
 use crate::supervisor::signals::{ShutdownOptions, Signal};
 use crate::supervisor::{StopCause, Supervisor};
 
@@ -338,7 +339,8 @@ fn send_pass(
     }
     let builder = builder
         .topics([args.topic_args.topic.clone()])
-        .start_at(StartAt::Earliest)
+        // This replaces the service's `error`, with which expired dead letters would stop each replay.
+        .property(START, "earliest")
         .observer(SentCounter(Arc::clone(&replayed)))
         .handler(
             move |dlq_record: &Record| match handler_plan.in_scope(dlq_record) {

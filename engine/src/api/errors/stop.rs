@@ -164,11 +164,14 @@ pub enum StopReason {
     /// that, use [`Causal::accept_lost_frontier`](crate::Causal::accept_lost_frontier).
     #[error("causal delivery can't send: {0}")]
     SendingRefused(StampError),
-    /// With causal delivery, records were deleted before the group had processed them, so their effects could start
-    /// although they never ran. Raise the topic's retention. To continue without them, commit the partition's log start
+    /// Records were deleted before the group had processed them, with `auto.offset.reset=error` or with causal delivery,
+    /// where their effects could start although they never ran. Raise the topic's retention. To continue without them, commit the partition's log start
     /// offset.
     #[error(
-        "the log of {partition} begins at {log_start}, and the group has committed only {committed}: the records between were deleted unread"
+        "the log of {partition} begins at {log_start}, and the group has committed only {committed}: the records between were deleted unread. \
+         To go on without them, stop the group and run `keyway group reset --topic {}:{} --to-earliest`",
+        .partition.topic,
+        .partition.partition
     )]
     PositionsDiscardedUnread {
         /// The partition.
@@ -266,6 +269,32 @@ pub enum StopReason {
          `engine.run_until(..).await`"
     )]
     RuntimeShutDown,
+    /// With `auto.offset.reset=error`, the group has no offset for a partition, or one beyond the end of its log. Nothing of
+    /// the partition was processed or committed.
+    #[error("{}", no_offset(.partition, *.committed))]
+    #[non_exhaustive]
+    NoOffset {
+        /// The partition.
+        partition: TopicPartition,
+        /// The committed offset, if there is one.
+        committed: Option<i64>,
+    },
+}
+
+fn no_offset(partition: &TopicPartition, committed: Option<i64>) -> String {
+    let remedy = format!(
+        "and `auto.offset.reset` is `error`. Stop the group, and choose an offset with `keyway group reset --topic {}:{}`",
+        partition.topic, partition.partition
+    );
+    match committed {
+        Some(offset) => format!(
+            "the group has committed {offset} for {partition}, beyond the end of its log, {remedy}"
+        ),
+        None => format!(
+            "the group has no offset for {partition}, {remedy}, or for a new group with the whole topic. {} turns this check off",
+            Setting("start_at")
+        ),
+    }
 }
 
 /// Returns what accepts a state loss: the command's option, or a stage's call.

@@ -27,6 +27,9 @@ impl Builder {
 
     /// Sets where a partition without a committed offset starts. Default: the value of `auto.offset.reset`, else
     /// [`StartAt::Latest`], as in Kafka's own clients.
+    ///
+    /// With `auto.offset.reset=error`, such a partition stops the engine unless this is set. Records that were deleted unread
+    /// stop it either way.
     #[doc(alias = "auto.offset.reset")]
     pub fn start_at(mut self, start: StartAt) -> Self {
         self.start = Some(start);

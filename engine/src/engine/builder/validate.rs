@@ -22,7 +22,7 @@ use crate::config::budget::{MIN_MEMORY_BUDGET, MemoryBudget};
 use crate::config::causal::{Causal, CausalSettings};
 use crate::config::fetch_size::FetchSizing;
 use crate::config::key_isolation::KeyOffsetSupport;
-use crate::config::resolved::{CommitMode, MIN_LEASE, Settings, StartAt};
+use crate::config::resolved::{CommitMode, MIN_LEASE, OffsetResets, Settings, StartAt};
 use crate::config::route::LaneRule;
 use crate::config::route::RoutePlan;
 use crate::config::transactional_id::TransactionalId;
@@ -131,8 +131,15 @@ impl Builder {
             // In ListOffsets, negative timestamps are special values, such as -1 for the log end offset.
             (Some(StartAt::Timestamp(millis)), _) => StartAt::Timestamp(millis.max(0)),
             (Some(start), _) => start,
-            (None, Some(OffsetResetPolicy::Earliest)) => StartAt::Earliest,
+            (None, Some(OffsetResetPolicy::Earliest | OffsetResetPolicy::Error)) => {
+                StartAt::Earliest
+            }
             (None, Some(OffsetResetPolicy::Latest) | None) => StartAt::Latest,
+        };
+        let resets = match (client.start, self.start) {
+            (Some(OffsetResetPolicy::Error), None) => OffsetResets::Never,
+            (Some(OffsetResetPolicy::Error), Some(_)) => OffsetResets::WithoutCommit,
+            _ => OffsetResets::Always,
         };
         in_range(
             "commit_timeout",
@@ -234,6 +241,7 @@ impl Builder {
                 topic_routes,
                 default_route,
                 start,
+                resets,
                 bad_metadata,
                 maps_without_epoch: self.maps_without_epoch,
                 map_format: self.map_format,

@@ -183,17 +183,9 @@ pub(super) fn unused(config: &ClientConfig) -> Vec<String> {
         })
     };
     let unused = IGNORED_PROPERTIES.iter().filter(is_set);
-    let mut notices: Vec<String> = unused
+    unused
         .map(|(property, _, instead)| format!("`{property}`: {}", Advice(instead)))
-        .collect();
-    if config
-        .get("auto.offset.reset")
-        .is_some_and(|value| is_same_value("error", value))
-    {
-        let notice = "`auto.offset.reset`: a partition without a committed offset is not an error; `start_at` sets where it starts";
-        notices.push(Advice(notice).to_string());
-    }
-    notices
+        .collect()
 }
 
 /// Returns true if a metadata request of a consumer with these properties may create the topic that it names.

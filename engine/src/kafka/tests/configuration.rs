@@ -153,7 +153,7 @@ fn reset_policy_is_parsed_then_set_to_error() {
         (Some("earliest"), Some(OffsetResetPolicy::Earliest)),
         (Some("Smallest"), Some(OffsetResetPolicy::Earliest)),
         (Some("end"), Some(OffsetResetPolicy::Latest)),
-        (Some("error"), None),
+        (Some("error"), Some(OffsetResetPolicy::Error)),
         (None, None),
     ] {
         let config = config_with(

@@ -54,7 +54,6 @@ use self::recreated::FirstFetches;
 use self::rejoins::Rejoins;
 use self::restores::{InitialMetadata, Restores};
 use self::retention::OutOfRangeMaps;
-pub(super) use self::retention::report_deleted_unread;
 use self::topic_ids::TopicIds;
 use self::topic_lists::TopicLists;
 pub(crate) use self::topics::RefreshSchedule;
@@ -71,11 +70,10 @@ use crate::base::replies::Replies;
 use crate::cluster::Cluster;
 use crate::cluster::barrier::Barrier;
 use crate::cluster::kafka::causal::reader::CausalResponse;
-use crate::cluster::kafka::restore::ResolvedStart;
 use crate::cluster::kafka::topic_query::{FoundTopics, TopicIdsFetched, TopicQuery, TopicsListed};
 use crate::cluster::metadata::encoder::Omission;
 use crate::cluster::owned::OwnedPartitions;
-use crate::config::resolved::Settings;
+use crate::config::resolved::{OffsetResets, Settings};
 use crate::config::sequencing::Sequencing;
 use crate::kafka::{ClientError, TopicId, TopicPartition, max_poll_interval};
 use crate::status::health::NotReady;
@@ -96,6 +94,7 @@ pub(crate) struct Partitions {
     stale: HashSet<TopicPartition>,
     audit: Audit,
     out_of_range: OutOfRangeMaps,
+    resets: OffsetResets,
     causal: CausalRequests,
     pauses: Pauses,
     preparations: Preparations,
@@ -144,6 +143,7 @@ impl Partitions {
                 max_poll_interval(&settings.client.client),
             ),
             out_of_range: OutOfRangeMaps::default(),
+            resets: settings.resets,
             causal: CausalRequests::new(settings),
             pauses: Pauses::default(),
             preparations: Preparations::new(settings.hooks.clone(), prepared),
@@ -308,16 +308,6 @@ impl Partitions {
     /// Keeps the hole map of a partition whose fetch offset is out of range, until the partition restarts.
     pub(crate) fn keep_out_of_range_map(&mut self, slot: PartitionSlot, map: Progress) {
         self.out_of_range.insert(slot, map);
-    }
-
-    /// Reports the incomplete records below the offset at which an assignment starts.
-    pub(crate) fn report_deleted(
-        &mut self,
-        cx: &mut Context,
-        slot: PartitionSlot,
-        found: &ResolvedStart,
-    ) {
-        self.out_of_range.report_deleted(cx, slot, found);
     }
 }
 

@@ -1,14 +1,19 @@
 //! Reports records that retention deleted before the group had processed them. They can't be recovered.
+//! With `auto.offset.reset=error` the member stops instead.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use keyway_core::{DeletedRecords, PartitionSlot};
 use keyway_offsets::{HoleMap, Offset, Progress};
 
+use super::Partitions;
+use crate::api::errors::stop::StopReason;
 use crate::base::metrics;
 use crate::base::runbook;
 use crate::cluster::kafka::restore::ResolvedStart;
+use crate::config::resolved::OffsetResets;
 use crate::member::context::Context;
 use crate::status::snapshot::{Trouble, TroubleKind};
 
@@ -74,18 +79,23 @@ impl OutOfRangeMaps {
     pub(super) fn remove(&mut self, slot: PartitionSlot) -> Option<Progress> {
         self.0.remove(&slot)
     }
+}
 
+impl Partitions {
     /// Reports the incomplete records below the offset at which an assignment starts.
-    pub(super) fn report_deleted(
+    ///
+    /// # Errors
+    /// If there are any, and `auto.offset.reset` is `error`.
+    pub(crate) fn report_deleted(
         &mut self,
         cx: &mut Context,
         slot: PartitionSlot,
         found: &ResolvedStart,
-    ) {
-        let (newer, restored) = (self.remove(slot), &found.restored);
+    ) -> Result<(), StopReason> {
+        let (newer, restored) = (self.out_of_range.remove(slot), &found.restored);
         // Without a commit, either the topic was recreated or the group has not chosen its start offset yet.
         let Some(committed) = restored.committed else {
-            return;
+            return Ok(());
         };
         let progress = newer.or_else(|| found.with_key_offsets.clone());
         let progress = progress.unwrap_or_else(|| {
@@ -93,27 +103,48 @@ impl OutOfRangeMaps {
             map.unwrap_or(HoleMap::caught_up(committed)).into()
         });
         if let Some(deleted) = DeletedRange::with_key_offsets(&progress, restored.start) {
+            self.check_deleted(cx, slot, committed..restored.start)?;
             deleted.report(cx, slot);
         }
         // The core counts the records of deferred keys.
         if let Some(deleted) = DeletedRange::of(progress.map(), restored.start) {
             metrics::series(metrics::OFFSETS_DELETED, &[]).add(deleted.count as f64);
         }
+        Ok(())
     }
-}
 
-/// Reports the unread records of deferred keys that the log no longer has.
-pub(crate) fn report_deleted_unread(
-    cx: &mut Context,
-    slot: PartitionSlot,
-    deleted: &DeletedRecords,
-) {
-    let deleted = DeletedRange {
-        first: deleted.offsets.first.get(),
-        last: deleted.offsets.last.get(),
-        count: deleted.records,
-    };
-    deleted.report(cx, slot);
+    /// Like [`Partitions::report_deleted`], for the unread records of deferred keys.
+    pub(crate) fn report_deleted_unread(
+        &self,
+        cx: &mut Context,
+        slot: PartitionSlot,
+        deleted: &DeletedRecords,
+    ) -> Result<(), StopReason> {
+        self.check_deleted(cx, slot, deleted.offsets.first..deleted.offsets.last.next())?;
+        let deleted = DeletedRange {
+            first: deleted.offsets.first.get(),
+            last: deleted.offsets.last.get(),
+            count: deleted.records,
+        };
+        deleted.report(cx, slot);
+        Ok(())
+    }
+
+    fn check_deleted(
+        &self,
+        cx: &Context,
+        slot: PartitionSlot,
+        deleted: Range<Offset>,
+    ) -> Result<(), StopReason> {
+        if self.resets == OffsetResets::Always {
+            return Ok(());
+        }
+        Err(StopReason::PositionsDiscardedUnread {
+            partition: cx.slots.partition(slot).clone(),
+            committed: deleted.start.get(),
+            log_start: deleted.end.get(),
+        })
+    }
 }
 
 impl DeletedRange {

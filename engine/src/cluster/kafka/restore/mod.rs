@@ -19,6 +19,7 @@ pub(crate) mod dry_run;
 mod pending_job;
 mod pre_join;
 mod queries;
+mod reset_check;
 mod start_offset;
 mod topic_ids;
 
@@ -42,13 +43,14 @@ use crate::base::replies::Replies;
 use crate::base::runbook;
 use crate::cluster::Response;
 use crate::cluster::owned::StoredCommit;
-use crate::config::resolved::{MapsWithoutEpoch, Settings, StartAt};
+use crate::config::resolved::{MapsWithoutEpoch, OffsetResets, Settings, StartAt};
 use crate::kafka::{ClientError, DeniedWhat, GroupClient, TopicId, TopicPartition};
 
 /// Settings for choosing a partition's start offset.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RestorePolicy {
     pub(crate) start: StartAt,
+    pub(crate) resets: OffsetResets,
     pub(crate) bad_metadata: BadMetadata,
     pub(crate) maps_without_epoch: MapsWithoutEpoch,
     pub(crate) max_window: u64,
@@ -60,6 +62,7 @@ impl RestorePolicy {
     pub(crate) fn of(settings: &Settings) -> Self {
         Self {
             start: settings.start,
+            resets: settings.resets,
             bad_metadata: settings.bad_metadata,
             maps_without_epoch: settings.maps_without_epoch,
             max_window: settings.limits.max_window,
@@ -120,6 +123,8 @@ pub(crate) struct ResolvedStart {
     pub(crate) skips_backlog: bool,
     /// The commit as it was read, for keep-alives; `None` if there is none for this log.
     pub(crate) stored: Option<StoredCommit>,
+    /// Set if this start is a reset that `auto.offset.reset=error` forbids.
+    pub(crate) forbidden_reset: Option<StopReason>,
 }
 
 /// The timeout of one request, after which it is retried.
@@ -170,8 +175,11 @@ impl Restorer {
                     self.attempt(job, &pre_join);
                 }
                 let restored = job.take_resolved();
-                for (_, name, _) in &restored {
-                    pre_join.record_assigned(name);
+                for (_, name, found) in &restored {
+                    pre_join.record_assigned(
+                        name,
+                        found.as_ref().ok().and_then(|found| found.topic_id),
+                    );
                 }
                 let restored = restored.into_iter();
                 if !self.send_response(RestoreResponse {
@@ -202,10 +210,10 @@ impl Restorer {
         loop {
             let snapshot = match self.policy.start {
                 // With `Earliest` no snapshot is needed: every partition without a commit is read from its beginning.
-                StartAt::Earliest => Ok(PreJoinSnapshot::default()),
-                StartAt::Latest | StartAt::Timestamp(_) => {
-                    PreJoinSnapshot::take(&self.group, subscription)
+                StartAt::Earliest if self.policy.resets != OffsetResets::Never => {
+                    Ok(PreJoinSnapshot::default())
                 }
+                _ => PreJoinSnapshot::take(&self.group, subscription),
             };
             let (snapshot, failure) = match snapshot {
                 Ok(snapshot) => (Some(snapshot), None),
@@ -273,7 +281,7 @@ impl Restorer {
             });
             let result = match entry {
                 Some(Ok(offsets)) => {
-                    let result = self.resolve(&name, &offsets, is_grace_over);
+                    let result = self.resolve(&name, &offsets, pre_join, is_grace_over);
                     if result.is_none() && !std::mem::replace(&mut job.is_cross_checked, true) {
                         self.group.cross_check_metadata(&name.topic);
                     }
@@ -300,6 +308,7 @@ impl Restorer {
         &self,
         partition: &TopicPartition,
         offsets: &PartitionOffsets,
+        pre_join: &PreJoinSnapshot,
         is_grace_over: bool,
     ) -> Option<Result<ResolvedStart, StopReason>> {
         let resolution = resolve(offsets, &self.policy);
@@ -324,7 +333,11 @@ impl Restorer {
             with_key_offsets: resolution.with_key_offsets,
             epoch_bound: resolution.epoch_bound,
             log_end: Offset::new(offsets.range.end),
+            forbidden_reset: reset_check::forbidden_reset(offsets, self.policy.resets, pre_join),
         };
+        if found.forbidden_reset.is_some() {
+            return Some(Ok(found));
+        }
         if let Some(error) = &offsets.topic_id_error {
             tracing::warn!(
                 %partition,

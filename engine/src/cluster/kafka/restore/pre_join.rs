@@ -22,9 +22,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::REQUEST_TIMEOUT;
+use super::start_offset::PartitionOffsets;
 use crate::api::subscription::Subscription;
 use crate::cluster::kafka::topic_query::subscribed_partitions;
-use crate::kafka::{ClientError, GroupClient, TopicPartition};
+use crate::kafka::{ClientError, GroupClient, TopicId, TopicPartition};
 
 /// The max age at which a log may belong to a new topic: twice the time that members may take to discover a topic
 /// (`topic.metadata.refresh.interval.ms` is 300 s). A wrong guess reads at most this much backlog that could have been
@@ -41,8 +42,8 @@ pub(super) struct PreJoinSnapshot {
     topics: HashMap<Arc<str>, i32>,
     /// Topics for which the group had a committed offset.
     committed: HashSet<Arc<str>>,
-    /// Topics of which this member has since been assigned a partition.
-    assigned: HashSet<Arc<str>>,
+    /// Topics of which this member has since been assigned a partition, each with its first known id.
+    assigned: HashMap<Arc<str>, Option<TopicId>>,
 }
 
 impl PreJoinSnapshot {
@@ -95,20 +96,34 @@ impl PreJoinSnapshot {
 
     /// Returns true if a partition without a commit was created since the group first saw its topic.
     pub(super) fn is_new(&self, partition: &TopicPartition) -> bool {
+        self.committed.contains(&partition.topic) || self.was_absent(partition)
+    }
+
+    /// Returns true if a partition did not exist when this member started.
+    pub(super) fn was_absent(&self, partition: &TopicPartition) -> bool {
         let count = self.topics.get(&partition.topic);
-        self.committed.contains(&partition.topic)
-            || count.is_none_or(|count| partition.partition >= *count)
+        count.is_none_or(|count| partition.partition >= *count)
+    }
+
+    /// Returns whether the topic was recreated since its first assignment; `None` if an id is unknown.
+    pub(super) fn has_new_id(&self, offsets: &PartitionOffsets) -> Option<bool> {
+        let first = (*self.assigned.get(&offsets.name.topic)?)?;
+        Some(first.bytes() != offsets.topic_id?)
     }
 
     /// Returns true if a partition that is not known to be new counts as new when all its records are younger than
     /// [`NEW_LOG_MAX_AGE`].
     pub(super) fn may_be_new(&self, partition: &TopicPartition) -> bool {
-        !self.committed.is_empty() || self.assigned.contains(&partition.topic)
+        !self.committed.is_empty() || self.assigned.contains_key(&partition.topic)
     }
 
     /// Records that this partition was assigned to the member.
-    pub(super) fn record_assigned(&mut self, partition: &TopicPartition) {
-        self.assigned.insert(Arc::clone(&partition.topic));
+    pub(super) fn record_assigned(&mut self, partition: &TopicPartition, id: Option<TopicId>) {
+        let first = self
+            .assigned
+            .entry(Arc::clone(&partition.topic))
+            .or_default();
+        *first = first.or(id);
     }
 }
 
@@ -139,7 +154,7 @@ mod tests {
         PreJoinSnapshot {
             topics: topics.iter().map(|&(name, n)| (name.into(), n)).collect(),
             committed: committed.iter().map(|&name| name.into()).collect(),
-            assigned: HashSet::new(),
+            assigned: HashMap::new(),
         }
     }
 
@@ -166,7 +181,7 @@ mod tests {
         let widened = snapshot(&[("t", 2), ("other", 1)], &["other"]);
         assert_eq!(of(&widened), (false, true), "the age of the log decides");
         let mut assigned = snapshot(&[("t", 2)], &[]);
-        assigned.record_assigned(&TopicPartition::new("t", 0));
+        assigned.record_assigned(&TopicPartition::new("t", 0), None);
         assert_eq!(
             of(&assigned),
             (false, true),

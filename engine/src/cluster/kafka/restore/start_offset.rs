@@ -322,6 +322,7 @@ mod tests {
 
     const POLICY: RestorePolicy = RestorePolicy {
         start: StartAt::Earliest,
+        resets: crate::config::resolved::OffsetResets::Always,
         bad_metadata: BadMetadata::Ignore,
         maps_without_epoch: MapsWithoutEpoch::Accept,
         max_window: 1 << 28,
