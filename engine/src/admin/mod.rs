@@ -7,6 +7,7 @@ mod rewrite;
 mod scan;
 mod sender;
 mod transaction;
+pub(crate) mod wait;
 
 use std::fmt;
 use std::future::Future;

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use crate::admin::Group;
+pub use crate::admin::wait::OffsetTargets;
 use crate::api::errors::build::BuildError;
 use crate::api::errors::group::GroupError;
+pub use crate::api::errors::group::partition_list;
 use crate::api::errors::stop::StopReason;
 use crate::api::outcome::Reason;
 pub use crate::base::setting_names::show_settings_as_options;

@@ -21,6 +21,8 @@ mod foreign_commit_tests;
 mod rebalance_tests;
 #[cfg(test)]
 mod stale_assignment_tests;
+#[cfg(test)]
+mod wait_tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

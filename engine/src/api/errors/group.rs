@@ -108,6 +108,23 @@ pub enum GroupError {
          longer `transaction.timeout.ms` if that was exceeded"
     )]
     InDoubt(ClientError),
+    /// A [wait](crate::group::Group::wait_for_record) has timed out.
+    #[error("after {within:?} the group is still behind in {}: {}", partition_list(.partitions), wait_advice(.last_error.as_deref()))]
+    #[non_exhaustive]
+    Behind {
+        /// The partitions whose records are not known to be done.
+        partitions: Vec<TopicPartition>,
+        /// The timeout.
+        within: Duration,
+        /// Why the last check has failed, if it has.
+        last_error: Option<Box<GroupError>>,
+    },
+    /// The cluster does not list a partition.
+    #[error("{0} does not exist, or this client may not describe its topic")]
+    NoSuchPartition(TopicPartition),
+    /// A record was named by a negative offset.
+    #[error("{0} is no record's offset: a producer reports offsets only if `acks` is not 0")]
+    NegativeOffset(i64),
 }
 
 impl GroupError {
@@ -124,7 +141,28 @@ impl GroupError {
             Self::Unreadable { .. } => "commit_unreadable",
             Self::NotWritten { .. } => "not_written",
             Self::InDoubt(_) => "in_doubt",
+            Self::Behind { .. } => "behind",
+            Self::NoSuchPartition(_) => "no_such_partition",
+            Self::NegativeOffset(_) => "negative_offset",
         }
+    }
+}
+
+/// Names the first partitions, and counts the others.
+pub fn partition_list(partitions: &[TopicPartition]) -> String {
+    const MAX_NAMED: usize = 20;
+    let named =
+        Vec::from_iter(partitions.iter().take(MAX_NAMED).map(ToString::to_string)).join(", ");
+    match partitions.len().saturating_sub(MAX_NAMED) {
+        0 => named,
+        others => format!("{named} and {others} more"),
+    }
+}
+
+fn wait_advice(last_error: Option<&GroupError>) -> String {
+    match last_error {
+        Some(error) => error.to_string(),
+        None => "`keyway group inspect` shows its members and its incomplete records".to_owned(),
     }
 }
 
