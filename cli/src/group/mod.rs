@@ -13,6 +13,7 @@ mod park;
 mod reset;
 mod scrub;
 mod serve;
+mod wait;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -40,6 +41,7 @@ pub(crate) enum Command {
     Reset(reset::Args),
     Park(park::Args),
     Serve(serve::Args),
+    Wait(wait::Args),
     // This hidden command only prints a hint to use Kafka's own tool. Without it, clap would suggest a similar-looking
     // command, such as `complete`.
     #[command(hide = true, aliases = ["remove", "rm"])]
@@ -67,6 +69,7 @@ pub(crate) fn execute(command: &Command, json: bool) -> ExitCode {
         Command::Reset(args) => reset::reset(args, json),
         Command::Park(args) => park::park(args, json),
         Command::Serve(args) => serve::serve(args),
+        Command::Wait(args) => wait::wait(args, json),
         Command::Delete(_) => Err(CliError::BadInput(DELETE_HINT.to_owned()).into()),
     };
     finish_command(done, json)
