@@ -21,7 +21,7 @@ pub(crate) const MOCK: &str = "mock";
 
 /// Process records as a member of a consumer group, concurrently while each key stays in order.
 ///
-/// Runs until a signal arrives, or until --until-idle or --records ends it. SIGTERM, SIGINT and, without --file, SIGHUP
+/// Runs until a signal arrives, or until --until-end, --until-idle or --records ends it. SIGTERM, SIGINT and, without --file, SIGHUP
 /// start a graceful shutdown within --grace: in-flight handlers finish, their work is committed, and the member leaves
 /// the group. Queued records and pending retries are left to the next member; with --drain, those that need no later
 /// retry are finished too. A second signal abandons in-flight handlers. A third one, or SIGQUIT, exits immediately.
@@ -32,12 +32,13 @@ pub(crate) const MOCK: &str = "mock";
 ///
 /// If a broker does not respond, or a topic or an ACL is missing, the command waits. With --until-idle it waits at most
 /// 10 s for something that was never available, or 30 s for something that became unavailable, plus the idle time.
+/// With --until-end, --stall-timeout takes the place of the idle time.
 ///
 /// On exit it prints a summary as one JSON line on stdout.
 ///
 /// Exit code 0: a graceful shutdown, even if a signal left records to the next member.
 ///
-/// Exit code 1: --until-idle found incomplete records or something unavailable, in-flight work was abandoned or could
+/// Exit code 1: --until-end gave up, --until-idle found incomplete records or something unavailable, in-flight work was abandoned or could
 /// not be committed, or the engine stopped with an error.
 ///
 /// Exit code 2: the options are invalid.
@@ -276,6 +277,16 @@ pub(crate) struct Args {
     /// for this long
     #[arg(long, value_name = "DURATION", value_parser = parse::duration, conflicts_with = "records")]
     pub(crate) until_idle: Option<Duration>,
+
+    /// Exit when the whole group has completed all records that the topics had at the start. Newer records may run
+    /// too. Other options have the same defaults as with --until-idle
+    #[arg(long, conflicts_with_all = ["records", "until_idle"])]
+    pub(crate) until_end: bool,
+
+    /// With --until-end: exit with 1 if the group commits no progress towards the end for this long. Allow for the
+    /// session timeout of a member that crashes [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = parse::timeout, requires = "until_end")]
+    pub(crate) stall_timeout: Option<Duration>,
 
     /// Start at most N records, across all partitions, and exit when N are complete
     #[arg(long, value_name = "N", alias = "max-messages", value_parser = parse::count::<u64>)]

@@ -226,7 +226,7 @@ fn uses_external_service(args: &args::Args) -> bool {
 
 /// Returns true if the run terminates on its own, so it can't wait for a service to recover.
 fn is_finite(args: &args::Args) -> bool {
-    args.records.is_some() || args.until_idle.is_some()
+    args.records.is_some() || args.until_idle.is_some() || args.until_end
 }
 
 /// Returns the engine's error if the topic name is invalid.

@@ -104,6 +104,8 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
     ("Stopping", &[
         ("grace", "Timeout of the graceful shutdown"),
         ("drain", "Also finish the buffered records"),
+        ("until-end", "Exit after the records that exist at the start"),
+        ("stall-timeout", "Give up --until-end without progress"),
         ("until-idle", "Exit after being idle for this long"),
         ("records", "Exit after N records"),
     ]),

@@ -17,7 +17,7 @@ pub(crate) struct Overload {
 
     /// Start each record no earlier than this long after its timestamp
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
-    delay: Option<Duration>,
+    pub(crate) delay: Option<Duration>,
 
     /// Shed a record without a call if it is older than this when it would start
     #[arg(long, value_name = "DURATION", value_parser = parse::duration)]

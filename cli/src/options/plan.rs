@@ -159,7 +159,7 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
     if args.causal {
         builder = builder.causal(causal(args)?);
     }
-    if args.until_idle.is_some() {
+    if args.until_idle.is_some() || args.until_end {
         builder = keyway::for_command::until_idle(builder);
     }
     if options.guard.forbids_breakers(args) {

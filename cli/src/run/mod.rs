@@ -21,8 +21,9 @@ use std::cell::RefCell;
 use std::io;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use keyway::group::OpenTransactions;
 use signal_hook::consts::SIGHUP;
 use signal_hook::iterator::Signals;
 
@@ -42,7 +43,7 @@ use crate::output::error::CliError;
 use crate::output::progress::Progress;
 use crate::output::{escape, log};
 use crate::properties::GROUP;
-use crate::supervisor::{self, Supervisor, signals};
+use crate::supervisor::{self, Supervisor, UntilEnd, signals};
 
 pub(crate) fn execute(command_line: CommandLine, json: bool) -> ExitCode {
     run(command_line, json).unwrap_or_else(CliError::report)
@@ -79,6 +80,10 @@ fn run(command_line: CommandLine, json: bool) -> Result<ExitCode, CliError> {
     let resumed = args
         .requested_start()
         .map(|_| Arc::new(StartTracker::default()));
+    let until_end = args
+        .until_end
+        .then(|| watch_log_ends(options, &plan))
+        .transpose()?;
     let engine = Arc::new(supervisor::start(plan.builder.observer(RunObserver {
         resumed: resumed.clone(),
         stats: Arc::clone(&plan.stats),
@@ -120,6 +125,7 @@ fn run(command_line: CommandLine, json: bool) -> Result<ExitCode, CliError> {
         signals: &signals,
         shutdown: options.shutdown,
         until_idle: args.until_idle,
+        until_end,
         is_work_done: Box::new(|status| {
             resumed.iter().for_each(|resumed| resumed.poll(status));
             periodic_log
@@ -164,6 +170,22 @@ fn run(command_line: CommandLine, json: bool) -> Result<ExitCode, CliError> {
         &plan.stats,
         &signals,
     ))
+}
+
+fn watch_log_ends(options: &Options, plan: &Plan) -> Result<UntilEnd, CliError> {
+    const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+    let group = plan
+        .connection
+        .open(REQUEST_TIMEOUT, OpenTransactions::LookPast);
+    let group = group.map_err(|error| CliError::BadInput(error.to_string()))?;
+    let delay = options.overload.delay.unwrap_or_default();
+    UntilEnd::start(
+        group,
+        plan.topics.clone(),
+        options.args.stall_timeout,
+        delay,
+    )
+    .map_err(|error| CliError::Failed(format!("failed to start a thread: {error}")))
 }
 
 fn signal_error(error: io::Error) -> CliError {

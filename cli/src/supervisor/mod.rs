@@ -1,6 +1,7 @@
 //! Starts the engine and supervises it: waits until it stops, and shuts it down on a signal, a fatal error or an exit
 //! condition.
 
+mod end;
 mod idle;
 pub(crate) mod signals;
 mod unavailable;
@@ -10,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use keyway::{Builder, Engine, Keyway, Report, StartError, Status};
 
+pub(crate) use self::end::UntilEnd;
 use self::idle::UntilIdle;
 use self::signals::{ShutdownOptions, Signal, force_exit};
 use self::unavailable::{Availability, AvailabilityMonitor};
@@ -56,13 +58,14 @@ pub(crate) struct Supervisor<'e> {
     /// The options for a graceful shutdown.
     pub(crate) shutdown: ShutdownOptions,
     pub(crate) until_idle: Option<Duration>,
+    pub(crate) until_end: Option<UntilEnd>,
     /// Returns true when the intended work is done, even if more records have arrived since.
     pub(crate) is_work_done: Box<dyn Fn(&Status) -> bool + 'e>,
     /// Errors that stop the run, such as a failed write to the event log or the record file.
     pub(crate) fatal_errors: Vec<FatalError>,
     /// The progress line.
     pub(crate) progress: Option<Progress>,
-    /// Called on the first signal, to speed up in-flight work.
+    /// Called on the first signal or at the end of `--until-end`, to speed up in-flight work.
     pub(crate) on_signal: Box<dyn Fn() + 'e>,
     /// Called before the third signal ends the process.
     pub(crate) before_exit: Box<dyn Fn() + 'e>,
@@ -115,7 +118,11 @@ impl Supervisor<'_> {
         let started = Instant::now();
         let (mut cause, mut unavailable) = (None, None);
         let (mut signals, mut exit_deadline) = (0, None);
-        let mut availability = AvailabilityMonitor::new(self.until_idle);
+        let stall_timeout = self
+            .until_end
+            .as_ref()
+            .map(|end| end.stall_timeout.unwrap_or_default());
+        let mut availability = AvailabilityMonitor::new(self.until_idle.or(stall_timeout));
         let mut until_idle = self.until_idle.map(UntilIdle::new);
         loop {
             reap_orphans();
@@ -212,7 +219,7 @@ impl Supervisor<'_> {
     /// Stops the engine if an exit condition is met. Returns the cause, and a message if the cause is that something is
     /// unavailable.
     fn stop_if_finished(
-        &self,
+        &mut self,
         availability: &mut AvailabilityMonitor,
         until_idle: Option<&mut UntilIdle>,
     ) -> (Option<StopCause>, Option<String>) {
@@ -233,6 +240,23 @@ impl Supervisor<'_> {
         if let Availability::TimedOut(reason) = check {
             self.engine.stop(STOP_TIMEOUT);
             return (Some(StopCause::Unavailable), Some(reason));
+        }
+        // Newer records may be in flight, so they get the time of a graceful shutdown.
+        match self
+            .until_end
+            .as_mut()
+            .map(|end| end.poll(&status, Instant::now()))
+        {
+            None | Some(Ok(false)) => {}
+            Some(Ok(true)) => {
+                (self.on_signal)();
+                self.engine.stop(self.shutdown.grace);
+                return (Some(StopCause::Done), None);
+            }
+            Some(Err(reason)) => {
+                self.engine.stop(self.shutdown.grace);
+                return (Some(StopCause::Unavailable), Some(reason));
+            }
         }
         let Some(until_idle) = until_idle else {
             return (None, None);

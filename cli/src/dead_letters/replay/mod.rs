@@ -359,6 +359,7 @@ fn send_pass(
         signals,
         shutdown: ShutdownOptions::default(),
         until_idle: Some(STALL_TIMEOUT),
+        until_end: None,
         is_work_done: Box::new(|status| plan.is_done(status)),
         fatal_errors: Vec::new(),
         progress: if json { None } else { Progress::on_terminal() },
