@@ -242,6 +242,10 @@ pub enum Outcome {
     #[doc(hidden)]
     #[non_exhaustive]
     NotTaken,
+    /// Internal: the record goes to the ordered stream, and its lane continues.
+    #[doc(hidden)]
+    #[non_exhaustive]
+    Streamed,
 }
 
 impl Outcome {

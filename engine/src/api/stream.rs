@@ -5,6 +5,10 @@
 //!   handler --(Record, Ack)--> queue --> RecordStream --> the application
 //!      ^------------------------ outcome ------------------------'
 //! ```
+//!
+//! An ordered stream has the same queue, which the member fills itself.
+
+mod ticket;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,12 +20,14 @@ use std::task::{Context, Poll, Waker};
 use futures_core::Stream;
 use tokio::sync::{Notify, oneshot};
 
+pub(crate) use self::ticket::{LaneChannel, StreamAck, Ticket};
 use crate::api::outcome::Outcome;
 use crate::api::record::Record;
 use crate::base::runtime;
 
 /// The records of a route, each with its [`Ack`]; from [`Builder::stream`](crate::Builder::stream) or
-/// [`Route::stream`](crate::Route::stream).
+/// [`Route::stream`](crate::Route::stream). [`Builder::ordered_stream`](crate::Builder::ordered_stream) returns one too, and
+/// says how that differs.
 ///
 /// ```no_run
 /// # async fn post(_: &keyway::Record) -> std::io::Result<()> { Ok(()) }
@@ -58,8 +64,8 @@ impl RecordStream {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
 
-    /// Waits until the engine needs the acknowledgements of the records that were yielded: a partition is being revoked, or
-    /// the engine drains. If you gather records, flush them then. Otherwise the rebalance waits for
+    /// Waits until the engine needs the acknowledgements of the records that were yielded: a partition is being revoked,
+    /// the engine drains, or an ordered stream's buffers are full. If you gather records, flush them then. Otherwise the rebalance waits for
     /// [`revoke_wait`](crate::Builder::revoke_wait), and the partition's next owner gets them again.
     ///
     /// After it has completed, it does so again only once further records were yielded. The future is cancel safe, and does not
@@ -101,8 +107,12 @@ impl Stream for RecordStream {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut state = self.queue.lock();
-        let next =
-            std::iter::from_fn(|| state.queued.pop_front()).find(|(record, _)| record.may_start());
+        let next = std::iter::from_fn(|| state.queued.pop_front()).find_map(|(record, mut ack)| {
+            let is_behind_nack =
+                matches!(&ack.reply, Some(Reply::Member(ticket)) if ticket.is_behind_nack());
+            ack.is_yielded = record.may_start() && !is_behind_nack;
+            ack.is_yielded.then_some((record, ack))
+        });
         state.has_unflushed |= next.is_some();
         let is_ready = next.is_some() || state.has_ended;
         if !is_ready {
@@ -133,9 +143,25 @@ impl fmt::Debug for RecordStream {
 
 /// The acknowledgement of one record of a [`RecordStream`]. It can be sent to any task or thread, and never blocks.
 #[must_use = "a record whose `Ack` is dropped has failed"]
-pub struct Ack(Option<oneshot::Sender<Outcome>>);
+pub struct Ack {
+    reply: Option<Reply>,
+    is_yielded: bool,
+}
+
+enum Reply {
+    Handler(oneshot::Sender<Outcome>),
+    /// For an ordered stream.
+    Member(Ticket),
+}
 
 impl Ack {
+    fn new(reply: Reply) -> Self {
+        Self {
+            reply: Some(reply),
+            is_yielded: false,
+        }
+    }
+
     /// Reports that the record is done.
     pub fn done(self) {
         self.finish(Outcome::Done);
@@ -147,17 +173,24 @@ impl Ack {
     }
 
     fn send(&mut self, outcome: Outcome) {
-        if let Some(sender) = self.0.take() {
-            // After the engine has stopped the receiver is gone, and the record runs again.
-            let _ = sender.send(outcome);
+        // After the engine has stopped the receiver is gone, and the record runs again.
+        match self.reply.take() {
+            Some(Reply::Handler(sender)) => drop(sender.send(outcome)),
+            Some(Reply::Member(ticket)) => ticket.send(outcome),
+            None => {}
         }
     }
 }
 
 impl Drop for Ack {
     fn drop(&mut self) {
-        if self.0.is_some() && DroppedBy::current() == DroppedBy::Runtime {
-            self.send(Outcome::Unavailable(ACK_INTERRUPTED.into()));
+        match &self.reply {
+            Some(Reply::Member(_)) if !self.is_yielded => self.send(Outcome::NotTaken),
+            Some(_) if DroppedBy::current() == DroppedBy::Runtime => {
+                self.send(Outcome::Unavailable(ACK_INTERRUPTED.into()));
+            }
+            Some(Reply::Member(_)) => self.send(Outcome::Failed(ACK_DROPPED.into())),
+            Some(Reply::Handler(_)) | None => {}
         }
     }
 }
@@ -262,7 +295,9 @@ impl StreamSender {
         let queue = Arc::clone(&self.0);
         queue.update_and_wake(|state| {
             if !state.has_ended {
-                state.queued.push_back((record.clone(), Ack(Some(ack))));
+                state
+                    .queued
+                    .push_back((record.clone(), Ack::new(Reply::Handler(ack))));
             }
         });
         async move {
@@ -276,6 +311,19 @@ impl StreamSender {
                 }
             })
         }
+    }
+
+    /// Enqueues records of an ordered stream.
+    pub(crate) fn enqueue(&self, records: impl Iterator<Item = (Record, Ticket)>) {
+        self.0.update_and_wake(|state| {
+            state
+                .queued
+                .extend(records.map(|(record, ticket)| (record, Ack::new(Reply::Member(ticket)))));
+        });
+    }
+
+    pub(crate) fn is_dropped(&self) -> bool {
+        self.0.lock().dropped_by.is_some()
     }
 
     /// Opens the stream for one member.

@@ -22,7 +22,8 @@ use crate::api::bounds::{BatchHandlerResult, HandlerResult};
 use crate::api::dead_letters::DeadLetters;
 use crate::api::handler::Handler;
 #[cfg(doc)]
-use crate::api::outcome::{BatchOutcome, Outcome};
+use crate::api::outcome::BatchOutcome;
+use crate::api::outcome::Outcome;
 use crate::api::record::Record;
 use crate::api::stream::{RecordStream, StreamSender};
 use crate::config::circuit_breaker::Circuit;
@@ -103,6 +104,7 @@ pub(crate) struct HandlerRequirements {
     /// True if a record depends on the earlier ones of its key.
     pub(crate) is_keyed: bool,
     pub(crate) stream: Option<Arc<StreamSender>>,
+    pub(crate) is_ordered_stream: bool,
 }
 
 impl HandlerRequirements {
@@ -244,6 +246,16 @@ impl Route {
         let handler_sender = Arc::clone(&sender);
         let mut route = Self::async_handler(move |record| handler_sender.offer(record));
         route.needs.stream = Some(sender);
+        (route, records)
+    }
+
+    /// The handler only passes each record on: see `member/ordered_stream.rs`.
+    pub(crate) fn ordered_stream() -> (Self, RecordStream) {
+        let (sender, records) = StreamSender::new();
+        let mut route =
+            Self::handler(|record| record.message.take_nack().unwrap_or(Outcome::Streamed));
+        route.needs.stream = Some(sender);
+        route.needs.is_ordered_stream = true;
         (route, records)
     }
 

@@ -1,8 +1,8 @@
 //! Executes the core's commands. This is the engine's only match on them.
 
 use keyway_core::{
-    Command, CommitFinished, CommitOverflow, CommitPlan, DeadLetter, RouteId, Sending, Staged,
-    Timestamp, Transaction, WorkerIndex,
+    Command, CommitFinished, CommitOverflow, CommitPlan, DeadLetter, PartitionSlot, RouteId,
+    Sending, Staged, Timestamp, Transaction, WorkerIndex,
 };
 
 use super::context::warn_on_error;
@@ -67,8 +67,8 @@ impl<C: Cluster> Member<C> {
                         .commit(&self.core, &mut self.cluster, &self.cx, plan, encoding);
                 }
                 Command::Transact(transaction) => self.start_transaction(transaction, now),
-                Command::Pause(slot) => batched.pause(self.cx.slots.partition(slot)),
-                Command::Resume(slot) => batched.resume(self.cx.slots.partition(slot)),
+                Command::Pause(slot) => batched.pause(self.on_fetch_change(slot, true)),
+                Command::Resume(slot) => batched.resume(self.on_fetch_change(slot, false)),
                 Command::Stop(cause) => {
                     let reason = self.cx.slots.stop_reason(cause);
                     self.stop_with(self.cx.shared.output_topics().classify_stop(reason), now);
@@ -117,7 +117,18 @@ impl<C: Cluster> Member<C> {
             .begin_barriers(&mut self.core, &mut self.cluster, &self.cx, now);
         self.records.flush_pools(&self.core);
         self.writes.flush(&mut self.cluster);
+        if let Some(stream) = &mut self.ordered_stream {
+            stream.flush();
+        }
         self.execute_batched(batched, now);
+    }
+
+    /// Records that the core pauses or resumes a partition, and returns that partition.
+    fn on_fetch_change(&mut self, slot: PartitionSlot, is_paused: bool) -> &TopicPartition {
+        if let Some(stream) = &mut self.ordered_stream {
+            stream.set_paused(&self.cx, slot, is_paused);
+        }
+        self.cx.slots.partition(slot)
     }
 
     fn execute_batched(&mut self, commands: BatchedCommands, now: Timestamp) {
@@ -156,6 +167,9 @@ impl<C: Cluster> Member<C> {
     }
 
     fn send_outputs(&mut self, sending: Sending<Message>, now: Timestamp) {
+        if let Some(stream) = &mut self.ordered_stream {
+            return stream.send(&mut self.core, &self.cx, sending, now);
+        }
         let Some(sending) = self
             .writes
             .admit_outputs(&mut self.core, &self.cx, sending, now)

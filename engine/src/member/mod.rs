@@ -30,6 +30,7 @@ mod gate;
 mod health;
 mod inbox;
 mod leave;
+mod ordered_stream;
 mod partitions;
 mod rebalance;
 mod records;
@@ -50,6 +51,7 @@ use self::context::Context;
 use self::gate::EngineCore;
 use self::health::{HealthMonitor, MemberView};
 pub(crate) use self::inbox::{Inbound, Inbox, InboxSender, inbox};
+use self::ordered_stream::OrderedStream;
 use self::partitions::Partitions;
 pub(crate) use self::partitions::{PauseTarget, RefreshSchedule};
 use self::records::Records;
@@ -70,6 +72,7 @@ pub(crate) struct Member<C> {
     cluster: C,
     cx: Context,
     records: Records,
+    ordered_stream: Option<OrderedStream>,
     inbox: Inbox,
     partitions: Partitions,
     writes: Writes,
@@ -149,6 +152,11 @@ impl<C: Cluster> Member<C> {
                     self.stop_on_error(result, now);
                 }
                 Inbound::Send(request) => self.writes.queue_standalone(request),
+                Inbound::Ack(ack) => {
+                    if let Some(stream) = &mut self.ordered_stream {
+                        stream.on_ack(&mut self.core, &self.cx, ack, now);
+                    }
+                }
                 Inbound::Pause(target) => self.set_paused(&target, true, now),
                 Inbound::Resume(target) => self.set_paused(&target, false, now),
                 Inbound::Intervene(request) => {
@@ -207,6 +215,9 @@ impl<C: Cluster> Member<C> {
 
     /// Passes the workers' reports to the core. Returns the time at which the last report was read.
     fn drain_reports(&mut self) -> Timestamp {
+        if let Some(stream) = &mut self.ordered_stream {
+            stream.apply_acks(&mut self.core, self.cx.now());
+        }
         self.records.drain_reports(&mut self.core, &self.cx)
     }
 
@@ -214,7 +225,8 @@ impl<C: Cluster> Member<C> {
     fn receive(&mut self) {
         let wake_on_report = self.shutdown.is_in_progress()
             || self.partitions.is_rebalancing()
-            || self.shutdown.has_record_limit();
+            || self.shutdown.has_record_limit()
+            || self.ordered_stream.is_some();
         let wake_at = self.partitions.causal_wake_at(&self.core);
         let (core, cluster) = (&mut self.core, &mut self.cluster);
         let mut batch = self.records.poll(
@@ -284,7 +296,12 @@ impl<C: Cluster> Member<C> {
         } else if self.partitions.is_rebalancing() {
             self.records.withdraw_cancelled_from_streams();
         }
-        let awaits_acks = self.partitions.is_revoking() || self.shutdown.is_in_progress();
+        let awaits_acks = self.partitions.is_revoking()
+            || self.shutdown.is_in_progress()
+            || self
+                .ordered_stream
+                .as_ref()
+                .is_some_and(|stream| stream.needs_acks(&self.core, &self.cx));
         self.records.request_flush_of_streams(awaits_acks);
     }
 
@@ -332,6 +349,7 @@ impl<C: Cluster> Member<C> {
         self.writes
             .add_commit_waiter(self.core.mark(), deadline, reply);
         self.core.commit_now(CommitReason::Requested, None, now);
+        self.execute_commands(now);
     }
 
     fn poll_commit_waiters(&mut self, now: Timestamp) {

@@ -10,6 +10,7 @@ use keyway_offsets::Limits;
 use super::context::Context;
 use super::gate::{EngineCore, EngineGate};
 use super::health::HealthMonitor;
+use super::ordered_stream::OrderedStream;
 use super::partitions::Partitions;
 use super::records::Records;
 use super::shutdown::Shutdown;
@@ -88,6 +89,7 @@ impl<C: Cluster> Member<C> {
             cluster,
             cx,
             records,
+            ordered_stream: OrderedStream::of(settings, inbox.sender().replies(Inbound::Ack)),
             inbox,
             partitions,
             writes: Writes::new(settings),

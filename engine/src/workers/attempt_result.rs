@@ -94,7 +94,8 @@ impl AttemptResult {
             | Outcome::DoneWith(_)
             | Outcome::Send(_)
             | Outcome::SendWith(..)
-            | Outcome::Skip => "",
+            | Outcome::Skip
+            | Outcome::Streamed => "",
         }
     }
 
@@ -160,7 +161,11 @@ impl AttemptResult {
         self.log_and_notify(observer, record);
         guarded(|| drop(entered));
         let failure = match &mut self.outcome {
-            Outcome::Done | Outcome::DoneWith(_) | Outcome::Skip | Outcome::Postpone(_) => return,
+            Outcome::Done
+            | Outcome::DoneWith(_)
+            | Outcome::Skip
+            | Outcome::Postpone(_)
+            | Outcome::Streamed => return,
             Outcome::Send(outputs) | Outcome::SendWith(outputs, _) => {
                 return guarded(|| attempt.begin_sends(record, outputs));
             }
@@ -198,7 +203,8 @@ impl AttemptResult {
                 | Outcome::Send(_)
                 | Outcome::SendWith(..)
                 | Outcome::Skip
-                | Outcome::NotTaken,
+                | Outcome::NotTaken
+                | Outcome::Streamed,
                 _,
             ) => {}
             (
@@ -312,6 +318,12 @@ impl AttemptResult {
                 done_verdict(payload.with_skip(), None, shared)
             }
             Outcome::Skip => Verdict::Skipped,
+            // The record already counts against the buffers. Any size above zero makes the core send it.
+            Outcome::Streamed => Verdict::Staged {
+                payload,
+                update: None,
+                bytes: 1,
+            },
             Outcome::NotTaken => Verdict::Returned { payload },
             Outcome::Retry { after } => retry(with_error(payload, &RETRY_REQUESTED.into()), after),
             Outcome::Failed(error) => retry(with_error(payload, &error), None),
@@ -400,4 +412,9 @@ fn notify_failed(observer: Option<&dyn Observer>, record: &Record, error: &str) 
     if let Some(observer) = observer {
         observer.failed(record, error);
     }
+}
+
+/// Logs an outcome that no handler has returned, and shows it to the observer.
+pub(crate) fn report_outcome(outcome: Outcome, record: &Record, observer: Option<&dyn Observer>) {
+    AttemptResult::from(outcome).log_and_notify(observer, record);
 }

@@ -40,6 +40,7 @@ use keyway_core::{LaneIndex, RouteId, Timestamp, WorkerIndex};
 use keyway_core::{RunningCall, Task, TaskRef, Work};
 
 use self::attempt_result::AttemptResult;
+pub(crate) use self::attempt_result::report_outcome;
 use self::inline::InlineThreads;
 pub(crate) use self::report::{ReportSender, Reports, Results, reports};
 pub(crate) use self::timings::Timings;

@@ -7,7 +7,7 @@ use keyway_core::{AttemptError, ErrorKind, Lens, OverloadHooks, Prefetch};
 use keyway_offsets::KeySelector;
 
 use crate::api::context::Shared;
-use crate::api::outcome::Reason;
+use crate::api::outcome::{Outcome, Reason};
 use crate::api::output::PackedOutputs;
 use crate::api::trace::{OpenSpan, Traced};
 pub(crate) use crate::base::error_text::shown_error;
@@ -39,6 +39,14 @@ struct Attachments {
     /// Set once any attempt has returned outputs.
     had_outputs: bool,
     spans: Option<Box<Traced>>,
+    /// An outcome from an ordered stream, until the record's rerun returns it.
+    nack: Option<Box<Outcome>>,
+}
+
+impl SharedRecord {
+    pub(crate) fn replace_nack(&self, nack: Option<Outcome>) -> Option<Outcome> {
+        std::mem::replace(&mut lock(&self.attachments).nack, nack.map(Box::new)).map(|nack| *nack)
+    }
 }
 
 /// A summary of a record's failed attempts, for its dead letter and the status.
@@ -224,6 +232,13 @@ impl Message {
             }));
         }
         Message::Shared(shared)
+    }
+
+    pub(crate) fn take_nack(&self) -> Option<Outcome> {
+        match self {
+            Message::Owned(_) => None,
+            Message::Shared(shared) => shared.replace_nack(None),
+        }
     }
 
     /// Marks the record as skipped by the handler.

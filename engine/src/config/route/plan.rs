@@ -129,7 +129,10 @@ impl RoutePlan {
             .or(defaults.timeout.filter(|_| needs.can_cancel(&handler)));
         // A stalled pipeline would not consume the extra records of replaced calls either.
         let replace_stuck = own.replace_stuck.or(needs.stream.as_ref().map(|_| 0));
-        let settings = own.or(defaults);
+        let mut settings = own.or(defaults);
+        if needs.is_ordered_stream {
+            settings.concurrency = Some(1);
+        }
         let batch = BatchConfig::default();
         Self {
             lanes: settings

@@ -1,5 +1,7 @@
 //! Rejects features that can't be combined.
 
+use keyway_core::Adaptive;
+
 use crate::api::errors::build::BuildError;
 use crate::config::resolved::Settings;
 use crate::config::sequencing::Sequencing;
@@ -8,6 +10,7 @@ use crate::kafka::configured_duration;
 pub(super) fn check_conflicts(settings: &Settings) -> Result<(), BuildError> {
     check_ledger(settings)?;
     check_statistics(settings)?;
+    check_ordered_stream(settings)?;
     check_pipelining(settings)
 }
 
@@ -49,4 +52,46 @@ fn check_statistics(settings: &Settings) -> Result<(), BuildError> {
         });
     }
     Ok(())
+}
+
+/// Returns the error for the first conflict that applies.
+fn reject(setting: &'static str, conflicts: &[(bool, &'static str)]) -> Result<(), BuildError> {
+    match conflicts.iter().find(|(applies, _)| *applies) {
+        Some((_, why)) => Err(BuildError::Conflict { setting, why }),
+        None => Ok(()),
+    }
+}
+
+fn check_ordered_stream(settings: &Settings) -> Result<(), BuildError> {
+    let Some(route) = settings
+        .routes
+        .iter()
+        .find(|route| route.needs.is_ordered_stream)
+    else {
+        return Ok(());
+    };
+    let observes_calls = route.circuit.is_some()
+        || route.tenants.is_some()
+        || route.overload.adaptive != Adaptive::Off;
+    reject(
+        "ordered_stream",
+        &[
+            (
+                settings.routes.len() > 1,
+                "it takes all records of its engine: run the other routes in another group",
+            ),
+            (
+                settings.commit.transactional,
+                "it has no outputs for a transaction: use `CommitMode::Periodic`",
+            ),
+            (
+                observes_calls,
+                "`circuit`, `tenants` and `adaptive` judge by handler calls, and it has none: remove them, or use a batch handler",
+            ),
+            (
+                settings.remembers_failures,
+                "`remember_failures` runs handler calls alone, and it has none: leave that off",
+            ),
+        ],
+    )
 }

@@ -72,4 +72,23 @@ impl Builder {
         let (route, records) = Route::stream();
         (self.with_handler_of(route), records)
     }
+
+    /// Like [`stream`](Self::stream), for a pipeline that gathers records and acknowledges them later. A key's records come in
+    /// order, and **don't wait for the [`Ack`](crate::Ack) of earlier ones**. Apply them in the order in which they come.
+    ///
+    /// After a failure or a dropped `Ack`, that record comes again, and so do the later ones of its key, even if they were
+    /// acknowledged. So the key ends on its newest record. Only the first uses an attempt. The key then resumes with one
+    /// unacknowledged record, and gains one with each acknowledgement.
+    ///
+    /// [`partition_buffer`](Self::partition_buffer) and the memory budget bound the unacknowledged records, and
+    /// [`concurrency`](Self::concurrency) has no effect. With the default [`metadata_limit`](Self::metadata_limit), a
+    /// partition has at most 54,158. Flush on a timer, and at [`RecordStream::flush_requested`]. Otherwise a revoke waits for
+    /// twice [`revoke_wait`](Self::revoke_wait).
+    ///
+    /// `build` rejects other routes, transactions, tenants, a circuit breaker, adaptive concurrency and `remember_failures`. An `Ack` with outputs
+    /// stops the engine.
+    pub fn ordered_stream(self) -> (Self, RecordStream) {
+        let (route, records) = Route::ordered_stream();
+        (self.with_handler_of(route), records)
+    }
 }

@@ -308,11 +308,11 @@ impl Builder {
                     !limit.is_zero(),
                     "longer than zero",
                 )?;
-                if !matches!(route.handler, Handler::Async(_)) {
-                    return Err(BuildError::TimeoutOfThread);
-                }
                 if route.needs.stream.is_some() {
                     return Err(BuildError::TimeoutOfStream);
+                }
+                if !matches!(route.handler, Handler::Async(_)) {
+                    return Err(BuildError::TimeoutOfThread);
                 }
             }
             in_range(

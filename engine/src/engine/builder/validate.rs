@@ -224,6 +224,7 @@ impl Builder {
         let sequencing = self
             .sequencing
             .filter(|sequencing| sequencing.has_merge() || !is_unordered);
+        self.pipelines_outputs |= routes.iter().any(|route| route.needs.is_ordered_stream);
         let is_keyed = routes.iter().any(|route| route.needs.is_keyed);
         let observer = combine_observers(
             self.observer

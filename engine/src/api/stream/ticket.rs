@@ -1,0 +1,64 @@
+//! The way from an ordered stream's [`Ack`](super::Ack) back to its member.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::api::outcome::Outcome;
+use crate::base::replies::Replies;
+
+/// The response to one record of an ordered stream.
+#[derive(Debug)]
+pub(crate) struct StreamAck {
+    pub(crate) id: usize,
+    pub(crate) outcome: Outcome,
+}
+
+/// What the records of a lane share, from one rewind to the next.
+#[derive(Debug)]
+pub(crate) struct LaneChannel {
+    replies: Replies<StreamAck>,
+    /// Set by the first record that has to run again, so that no queued one passes it before the member knows.
+    is_closed: AtomicBool,
+}
+
+impl LaneChannel {
+    pub(crate) fn new(replies: Replies<StreamAck>) -> Arc<Self> {
+        Arc::new(Self {
+            replies,
+            is_closed: AtomicBool::new(false),
+        })
+    }
+}
+
+/// Identifies a record whose response the member awaits.
+pub(crate) struct Ticket {
+    pub(crate) id: usize,
+    pub(crate) channel: Arc<LaneChannel>,
+}
+
+impl Ticket {
+    pub(super) fn is_behind_nack(&self) -> bool {
+        self.channel.is_closed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn send(self, outcome: Outcome) {
+        let outcome = match outcome {
+            Outcome::Send(outputs) if outputs.is_empty() => Outcome::Done,
+            Outcome::SendWith(outputs, update) if outputs.is_empty() => Outcome::DoneWith(update),
+            Outcome::Send(_) | Outcome::SendWith(..) => {
+                Outcome::Stop("an ordered stream's `Ack` takes no outputs: send them with `Engine::send`, and acknowledge after its receipt".into())
+            }
+            outcome => outcome,
+        };
+        if !matches!(
+            outcome,
+            Outcome::Done | Outcome::DoneWith(_) | Outcome::Skip
+        ) {
+            self.channel.is_closed.store(true, Ordering::Relaxed);
+        }
+        self.channel.replies.send(StreamAck {
+            id: self.id,
+            outcome,
+        });
+    }
+}

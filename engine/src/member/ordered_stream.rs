@@ -1,0 +1,235 @@
+//! An ordered stream, as pipelined outputs: the stream takes the producer's place, and the `Ack` is the acknowledgement.
+//!
+//! ```text
+//!   core --> worker --> core --Send--> stream --> application --Ack--> inbox --> core
+//! ```
+//!
+//! The core knows three responses to a send: acknowledged, failed and not sent. Any other outcome, such as a permanent failure,
+//! is attached to its record, which is reported as not sent. The worker then returns that outcome for the rerun, so it has the
+//! same effect as a handler's.
+
+use std::sync::{Arc, Weak};
+
+use foldhash::HashMap;
+use keyway_core::{Acknowledged, Epoch, LaneIndex, PartitionSlot, Sending, Timestamp};
+use keyway_offsets::Offset;
+use slab::Slab;
+
+use super::context::Context;
+use super::gate::EngineCore;
+use crate::api::outcome::Outcome;
+use crate::api::record::{Message, Record, SharedRecord};
+use crate::api::stream::{LaneChannel, StreamAck, StreamSender, Ticket};
+use crate::base::replies::Replies;
+use crate::cluster::kafka::writer::notify_observer;
+use crate::config::resolved::Settings;
+use crate::workers::report_outcome;
+
+/// What an observer is told of a record that comes again without having failed.
+const REWOUND: &str = "the ordered stream rewinds the record's key";
+
+pub(super) struct OrderedStream {
+    sender: Arc<StreamSender>,
+    replies: Replies<StreamAck>,
+    /// By ticket.
+    unacked: Slab<Sending<Message>>,
+    /// The core reuses its lane indexes, which bounds this.
+    lanes: HashMap<LaneIndex, Lane>,
+    outgoing: Vec<(Record, Ticket)>,
+    acknowledged: Vec<Acknowledged<Message>>,
+    /// The assignments whose fetches the core has paused.
+    paused: HashMap<PartitionSlot, Option<Epoch>>,
+    /// True if a rate limit or a delay can fill the buffers, which no flush would relieve.
+    is_throttled: bool,
+}
+
+struct Lane {
+    channel: Arc<LaneChannel>,
+    /// The lowest record that has to run again. The outcomes of later ones don't count.
+    first_nack: Option<(Offset, Weak<SharedRecord>)>,
+}
+
+impl OrderedStream {
+    pub(super) fn of(settings: &Settings, replies: Replies<StreamAck>) -> Option<Self> {
+        let route = settings
+            .routes
+            .iter()
+            .find(|route| route.needs.is_ordered_stream)?;
+        let rates = [
+            settings.rate,
+            settings.group_rate,
+            route.rates.topic,
+            route.rates.key,
+        ];
+        Some(Self {
+            sender: route.needs.stream.clone()?,
+            replies,
+            unacked: Slab::new(),
+            lanes: HashMap::default(),
+            outgoing: Vec::new(),
+            acknowledged: Vec::new(),
+            paused: HashMap::default(),
+            is_throttled: rates.iter().any(Option::is_some) || !route.overload.delay.is_zero(),
+        })
+    }
+
+    /// Queues a record for the next [`OrderedStream::flush`].
+    pub(super) fn send(
+        &mut self,
+        core: &mut EngineCore,
+        cx: &Context,
+        mut sending: Sending<Message>,
+        now: Timestamp,
+    ) {
+        let at = sending.at;
+        let (Some(fence), false) = (cx.shared.admit(at.slot, at.epoch), sending.held_back) else {
+            return rerun(core, cx, sending, now);
+        };
+        let new_lane = || Lane {
+            channel: LaneChannel::new(self.replies.clone()),
+            first_nack: None,
+        };
+        let lane = self.lanes.entry(at.lane).or_insert_with(new_lane);
+        // After a nack, the core sends nothing of the lane until it has rewound it.
+        if lane.first_nack.is_some() {
+            *lane = new_lane();
+        }
+        let shared = sending.payload.into_shared();
+        sending.payload = Message::Shared(Arc::clone(&shared));
+        let record = Record::new(Message::Shared(shared), &at, fence, Arc::clone(&cx.shared));
+        let ticket = Ticket {
+            id: self.unacked.insert(sending),
+            channel: Arc::clone(&lane.channel),
+        };
+        self.outgoing.push((record, ticket));
+    }
+
+    pub(super) fn flush(&mut self) {
+        if !self.outgoing.is_empty() {
+            self.sender.enqueue(self.outgoing.drain(..));
+        }
+    }
+
+    /// Call it while the core has no pending send. Successes wait for [`OrderedStream::apply_acks`].
+    pub(super) fn on_ack(
+        &mut self,
+        core: &mut EngineCore,
+        cx: &Context,
+        ack: StreamAck,
+        now: Timestamp,
+    ) {
+        let Some(mut sending) = self.unacked.try_remove(ack.id) else {
+            return;
+        };
+        let is_skipped = matches!(ack.outcome, Outcome::Skip);
+        match ack.outcome {
+            Outcome::Done | Outcome::Skip => {}
+            Outcome::DoneWith(update) => sending.update = Some(update),
+            nack => return self.on_nack(core, cx, sending, nack, now),
+        }
+        sending.payload = notify_observer(
+            cx.observer(),
+            &sending.at,
+            sending.payload,
+            &cx.shared,
+            |observer, record| {
+                if is_skipped {
+                    observer.skipped(record);
+                } else {
+                    observer.done(record);
+                }
+            },
+        );
+        self.acknowledged.push(Acknowledged {
+            sending,
+            is_overtaken: false,
+        });
+    }
+
+    fn on_nack(
+        &mut self,
+        core: &mut EngineCore,
+        cx: &Context,
+        mut sending: Sending<Message>,
+        nack: Outcome,
+        now: Timestamp,
+    ) {
+        let (at, record) = (sending.at, sending.payload.into_shared());
+        sending.payload = Message::Shared(Arc::clone(&record));
+        let is_first = self
+            .lanes
+            .get_mut(&at.lane)
+            .is_some_and(|lane| lane.record_nack(at.offset, &record));
+        match nack {
+            _ if !is_first => {}
+            Outcome::NotTaken => {}
+            Outcome::Failed(_) | Outcome::Retry { .. } | Outcome::RetryAfter(..)
+                if cx.shared.cancelled(at.slot, at.epoch) || self.sender.is_dropped() => {}
+            Outcome::Failed(reason) => {
+                let record = Record::new(sending.payload, &at, 0, Arc::clone(&cx.shared));
+                report_outcome(Outcome::Failed(reason.clone()), &record, cx.observer());
+                sending.payload = record.into_parts().0.with_reason(&reason, &cx.shared);
+                return core.outputs_failed(sending, now);
+            }
+            other => drop(record.replace_nack(Some(other))),
+        }
+        rerun(core, cx, sending, now);
+    }
+
+    pub(super) fn apply_acks(&mut self, core: &mut EngineCore, now: Timestamp) {
+        if !self.acknowledged.is_empty() {
+            core.all_outputs_acknowledged(self.acknowledged.drain(..), now);
+        }
+    }
+
+    pub(super) fn set_paused(&mut self, cx: &Context, slot: PartitionSlot, is_paused: bool) {
+        if is_paused {
+            self.paused.insert(slot, cx.slots.epoch(slot));
+        } else {
+            self.paused.remove(&slot);
+        }
+    }
+
+    /// Returns true if the stream has all records that can start, and a partition needs their acknowledgements to fetch more.
+    pub(super) fn needs_acks(&self, core: &EngineCore, cx: &Context) -> bool {
+        let (buffered, running) = core.load();
+        if running > 0 || (self.is_throttled && 2 * self.unacked.len() < buffered) {
+            return false;
+        }
+        let mut paused = self.paused.iter();
+        core.is_full()
+            || paused.any(|(&slot, &epoch)| {
+                cx.slots.epoch(slot) == epoch && core.has_writes_in_flight(slot)
+            })
+    }
+}
+
+impl Lane {
+    /// Returns true if this is now the lane's first record that has to run again.
+    fn record_nack(&mut self, offset: Offset, record: &Arc<SharedRecord>) -> bool {
+        if self
+            .first_nack
+            .as_ref()
+            .is_some_and(|(first, _)| *first < offset)
+        {
+            return false;
+        }
+        let previous = self.first_nack.replace((offset, Arc::downgrade(record)));
+        if let Some(later) = previous.and_then(|(_, record)| record.upgrade()) {
+            later.replace_nack(None);
+        }
+        true
+    }
+}
+
+/// Returns a record to its lane without using an attempt. The observer has seen its start, so it gets an end.
+fn rerun(core: &mut EngineCore, cx: &Context, mut sending: Sending<Message>, now: Timestamp) {
+    sending.payload = notify_observer(
+        cx.observer(),
+        &sending.at,
+        sending.payload,
+        &cx.shared,
+        |observer, record| observer.failed(record, REWOUND),
+    );
+    core.outputs_not_sent(sending, now);
+}
