@@ -165,6 +165,8 @@ pub(crate) struct Settings {
     pub(crate) partitioners: Partitioners,
     pub(crate) tracer: Option<Arc<Tracer>>,
     pub(crate) token_provider: Option<TokenProvider>,
+    /// Set if outputs and dead letters go to another cluster.
+    pub(crate) output_cluster: Option<Prepared>,
 }
 
 impl fmt::Debug for Settings {
@@ -197,6 +199,14 @@ impl Settings {
     pub(crate) fn has_consumer_protocol(&self) -> bool {
         let protocol = self.client.client.get("group.protocol");
         protocol.is_some_and(|protocol| protocol.eq_ignore_ascii_case("consumer"))
+    }
+
+    /// Returns the properties and the token provider of producers. Another cluster must never get the consumer's.
+    pub(crate) fn producer_login(&self) -> (&ClientConfig, Option<TokenProvider>) {
+        match &self.output_cluster {
+            Some(other) => (&other.client, None),
+            None => (&self.client.client, self.token_provider.clone()),
+        }
     }
 
     /// Returns true if any route writes dead letters.

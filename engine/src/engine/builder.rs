@@ -14,6 +14,8 @@ mod riders;
 
 mod hooks;
 
+mod external;
+
 #[cfg(feature = "serde")]
 pub(crate) mod settings;
 
@@ -129,6 +131,7 @@ impl Keyway {
             partitioners: Partitioners::new(),
             trace: None,
             token_provider: None,
+            output_cluster: None,
         }
     }
 
@@ -144,6 +147,9 @@ impl Keyway {
         let id = self.settings.transactional_id.take();
         self.settings.transactional_id = id.map(TransactionalId::with_random_suffix);
         self.settings.client.announce();
+        if let Some(cluster) = &self.settings.output_cluster {
+            cluster.announce();
+        }
         if let Some(warning) = self.settings.fetch_warning() {
             tracing::warn!(runbook = crate::base::runbook::SETTINGS, "{warning}");
         }
@@ -164,7 +170,7 @@ impl Keyway {
 /// | ordering and throughput | [`ordering`](Self::ordering), [`order_by`](Self::order_by), [`tenants`](Self::tenants), [`concurrency`](Self::concurrency), [`rate`](Self::rate), [`memory_budget`](Self::memory_budget) |
 /// | error handling | [`retry`](Self::retry), [`dead_letters`](Self::dead_letters), [`circuit`](Self::circuit), [`defer_keys`](Self::defer_keys), [`remember_failures`](Self::remember_failures) |
 /// | commits, and exactly once | [`commit_mode`](Self::commit_mode) |
-/// | faster at-least-once outputs | [`pipeline_outputs`](Self::pipeline_outputs) |
+/// | at-least-once outputs | [`pipeline_outputs`](Self::pipeline_outputs), [`write_to`](Self::write_to) |
 /// | state in the offset metadata | [`rider_state`](Self::rider_state), [`rider`](Self::rider) |
 /// | external state | [`prepare`](Self::prepare), [`commit_outputs`](Self::commit_outputs) |
 /// | observability | [`observer`](Self::observer), [`metric_label`](Self::metric_label), [`log_keys`](Self::log_keys), [`tracing`](Self::tracing), [`span`](Self::span) |
@@ -223,6 +229,7 @@ pub struct Builder {
     pub(super) partitioners: Partitioners,
     trace: Option<TraceSettings>,
     token_provider: Option<TokenProvider>,
+    output_cluster: Option<ClientConfig>,
 }
 
 impl fmt::Debug for Builder {

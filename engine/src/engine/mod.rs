@@ -489,8 +489,13 @@ fn check_producer(settings: &Settings) -> Result<(), StartError> {
         Some(id) => ProducerKind::Transactional { id: id.name },
         None => ProducerKind::Plain,
     };
-    let client = &settings.client.client;
-    let Err(error) = Producers::check(&kind, client) else {
+    let (client, _) = settings.producer_login();
+    let result = match settings.output_cluster {
+        // No consumer has validated this login.
+        Some(_) => Producers::check_with_login(client),
+        None => Producers::check(&kind, client),
+    };
+    let Err(error) = result else {
         return Ok(());
     };
     let reason = match &error {

@@ -103,6 +103,7 @@ pub(crate) struct MemoryCluster {
     /// The end offsets written by the current transaction.
     ends: OutputEnds,
     output_order: OutputOrder,
+    writes_to_other_cluster: bool,
     subscription: Arc<Subscription>,
     start: StartAt,
     resets: OffsetResets,
@@ -139,6 +140,7 @@ impl MemoryCluster {
             readers: BTreeMap::new(),
             ends: OutputEnds::new(),
             output_order: OutputOrder::of(settings),
+            writes_to_other_cluster: settings.output_cluster.is_some(),
             subscription: Arc::clone(&settings.subscription),
             start: settings.start,
             resets: settings.resets,

@@ -76,7 +76,7 @@ const DEFERRED_DELAY: Duration = Duration::from_secs(366 * 24 * 3_600);
 /// they had already been replayed. "others" are records in the topic that are not dead letters. "hidden" are the
 /// offsets from which an open transaction hides a partition's records. "other_groups" get records that they did not give up.
 ///
-/// Exit code 1 if the topic does not exist, --to is compacted, the progress group has members, or not everything was sent.
+/// Exit code 1 if the topic does not exist, --to is compacted or is missing for records of another cluster, the progress group has members, or not everything was sent.
 /// Exit code 2 if the progress group has commits for another topic.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -139,11 +139,14 @@ struct ReplayPlan {
     /// The offsets of the dead letters that each pass has to send, if filters are set.
     selection: BTreeMap<Pass, Selection>,
     failed_groups: readers::FailedGroups,
+    /// The number of dead letters to send whose records came from another cluster.
+    from_other_cluster: u64,
 }
 
 pub(super) fn replay(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
     let group = open_progress_group(args)?;
     let (plan, mut report) = plan_replay(args, &group)?;
+    preflight::check_cluster(args, plan.from_other_cluster)?;
     let of_targets = preflight::check_targets(args, &group, &report)?;
     report.warnings.extend(of_targets);
     readers::report_others(args, &group, &plan.failed_groups, &mut report)?;
@@ -231,6 +234,7 @@ fn plan_replay(args: &Args, group: &Group) -> Result<(ReplayPlan, Report), Comma
             Ok(_) if pass == Pass::Again && !args.again => skipped.push(position),
             Ok(dead_letter) => {
                 report.letters += 1;
+                plan.from_other_cluster += u64::from(dead_letter.story.other_cluster);
                 *plan.letters.entry(pass).or_default() += 1;
                 if args.filter.is_set() {
                     plan.selection.entry(pass).or_default().push(record);

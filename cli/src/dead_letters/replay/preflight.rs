@@ -42,6 +42,20 @@ pub(super) fn check_progress_group(group: &Group, topic: &str) -> Result<(), Com
     Ok(())
 }
 
+/// Rejects a replay to topics that only have the names of those in another cluster.
+pub(super) fn check_cluster(args: &Args, from_other_cluster: u64) -> Result<(), CommandError> {
+    if from_other_cluster == 0 || args.outputs.to.is_some() {
+        return Ok(());
+    }
+    Err(CommandError::Rejected {
+        name: "other_cluster",
+        error: CliError::Failed(format!(
+            "{from_other_cluster} of the dead letters came from topics in another cluster, so nothing was sent: \
+             choose a topic of this cluster with --to"
+        )),
+    })
+}
+
 /// Rejects a compacted `--to`, and returns warnings about the destination topics.
 ///
 /// A record's original topic may legitimately be compacted, so that is only a warning.

@@ -61,6 +61,7 @@ impl DeadLetters {
     /// | `keyway.dlq.first_failure`, `keyway.dlq.last_failure` | the times of the first and the last failed attempt |
     /// | `keyway.dlq.error` | the last attempt's error, at most 4 KiB of it |
     /// | `keyway.dlq.group`, `keyway.dlq.member` | the group and the member that dead-lettered the record |
+    /// | `keyway.dlq.other_cluster` | `true` with [`Builder::write_to`](crate::Builder::write_to); absent otherwise |
     /// | `keyway.dlq.had_outputs` | `true` if an attempt returned outputs, which were not sent; absent otherwise |
     /// | `keyway.dlq.headers_unreadable` | why the record's own headers are omitted; only if they are malformed |
     ///

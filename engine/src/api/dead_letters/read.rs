@@ -69,6 +69,9 @@ pub struct Story {
     pub member: Option<String>,
     /// Why the record's own headers were omitted, if they were malformed.
     pub headers_unreadable: Option<String>,
+    /// True if the dead letter was written with [`Builder::write_to`](crate::Builder::write_to), so that the record's topic is
+    /// in another cluster.
+    pub other_cluster: bool,
     /// True if an attempt returned outputs.
     pub(super) had_outputs: bool,
 }
@@ -204,6 +207,7 @@ impl Story {
             last_failure: metadata.number(header_names::LAST_FAILURE)?,
             error: metadata.text(header_names::ERROR),
             group: metadata.text(header_names::GROUP),
+            other_cluster: metadata.text(header_names::OTHER_CLUSTER).is_some(),
             had_outputs: metadata.text(header_names::HAD_OUTPUTS).is_some(),
             member: metadata.text(header_names::MEMBER),
             headers_unreadable: metadata.text(header_names::HEADERS_UNREADABLE),
@@ -290,6 +294,7 @@ mod tests {
 
     fn origin() -> Origin {
         Origin {
+            is_other_cluster: false,
             group: "g".into(),
             member: None,
         }

@@ -130,6 +130,7 @@ mod tests {
         let origin = Origin {
             group: "g".into(),
             member: None,
+            is_other_cluster: false,
         };
         let letter = OutgoingDeadLetter::of(&failed, form, &origin, 1_700_000_000_000);
         let headers = letter.headers(None, None);

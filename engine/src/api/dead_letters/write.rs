@@ -16,6 +16,8 @@ pub(crate) struct Origin {
     pub(crate) group: Arc<str>,
     /// The member's id in its group; `None` while it is not in the group.
     pub(crate) member: Option<Arc<str>>,
+    /// True if the dead letter goes to another cluster than that of its record.
+    pub(crate) is_other_cluster: bool,
 }
 
 /// Header names of the failure metadata. The topic always comes first.
@@ -32,6 +34,7 @@ pub(super) mod header_names {
     pub(crate) const GROUP: &str = "keyway.dlq.group";
     pub(crate) const MEMBER: &str = "keyway.dlq.member";
     pub(crate) const HAD_OUTPUTS: &str = "keyway.dlq.had_outputs";
+    pub(crate) const OTHER_CLUSTER: &str = "keyway.dlq.other_cluster";
     /// The record's replay count. It is one of the record's own headers, not part of the failure metadata.
     pub(crate) const REPLAYS: &str = "keyway.dlq.replays";
     pub(crate) const HEADERS_UNREADABLE: &str = "keyway.dlq.headers_unreadable";
@@ -91,6 +94,10 @@ impl<'r> OutgoingDeadLetter<'r> {
         add(
             header_names::HAD_OUTPUTS,
             record.had_outputs().then(|| true.to_string()),
+        );
+        add(
+            header_names::OTHER_CLUSTER,
+            origin.is_other_cluster.then(|| true.to_string()),
         );
         let unreadable = record.headers().err();
         add(

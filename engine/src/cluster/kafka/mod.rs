@@ -48,7 +48,7 @@ use self::restore::{RestoreJob, RestorePolicy, Restorer};
 use self::sends::{SendJob, Sends};
 use self::spawn::LazyThread;
 use self::topic_query::{TopicFetcher, TopicQuery};
-use self::writer::{Job, ProducerKind, Producers, Writer};
+use self::writer::{Job, ProducerKind, Producers, TopicIdSource, Writer};
 use crate::admin::TokenSource;
 use crate::api::context::Shared;
 use crate::api::hooks::Preparers;
@@ -143,14 +143,15 @@ impl KafkaThreads<'_> {
         let scans = log_readers(client);
         let causal_queries = self.start_causal(token_source.clone(), scans)?;
         let writes = self.start_writer()?;
+        let (producer_config, producer_tokens) = self.settings.producer_login();
         let sends = Sends::new(
             Producers::new(
                 ProducerKind::Plain,
-                self.settings.client.client.clone(),
-                provider.clone(),
+                producer_config.clone(),
+                producer_tokens,
                 self.runtime.clone(),
             )
-            .watching_topic_ids(self.group.clone()),
+            .watching_topic_ids(self.topic_id_source()),
         );
         let catch_up = CatchUpConsumer::new(
             self.settings,
@@ -288,19 +289,27 @@ impl KafkaThreads<'_> {
             .map(Some)
     }
 
+    fn topic_id_source(&self) -> TopicIdSource {
+        match &self.settings.output_cluster {
+            Some(other) => TopicIdSource::OtherCluster(other.client.clone()),
+            None => TopicIdSource::Member(self.group.clone()),
+        }
+    }
+
     /// Starts the thread that sends outputs and writes dead letters.
     fn start_writer(&self) -> Result<Sender<Vec<Job>>, StartError> {
         let settings = self.settings;
+        let (config, tokens) = settings.producer_login();
         let writer = Writer::new(
-            settings.client.client.clone(),
-            settings.token_provider.clone(),
+            config.clone(),
+            tokens,
             self.runtime.clone(),
             Arc::clone(&self.owned),
             Arc::clone(&self.shared),
             settings.observer.clone(),
             self.responses.map(Response::Written),
         )
-        .watching_topic_ids(self.group.clone());
+        .watching_topic_ids(self.topic_id_source());
         // With transactions, the commit thread writes the dead letters.
         let writer = match settings.has_dead_letters() && !settings.commit.transactional {
             true => writer.opened()?,

@@ -11,6 +11,7 @@ pub(super) fn check_conflicts(settings: &Settings) -> Result<(), BuildError> {
     check_ledger(settings)?;
     check_statistics(settings)?;
     check_ordered_stream(settings)?;
+    check_output_cluster(settings)?;
     check_pipelining(settings)
 }
 
@@ -91,6 +92,25 @@ fn check_ordered_stream(settings: &Settings) -> Result<(), BuildError> {
             (
                 settings.remembers_failures,
                 "`remember_failures` runs handler calls alone, and it has none: leave that off",
+            ),
+        ],
+    )
+}
+
+fn check_output_cluster(settings: &Settings) -> Result<(), BuildError> {
+    if settings.output_cluster.is_none() {
+        return Ok(());
+    }
+    reject(
+        "write_to",
+        &[
+            (
+                settings.commit.transactional,
+                "a transaction can't span two clusters: use `CommitMode::Periodic`, outside a stage",
+            ),
+            (
+                settings.causal.is_some(),
+                "causal headers name offsets that the other cluster does not have: leave `causal` off",
             ),
         ],
     )

@@ -10,6 +10,7 @@ use keyway_rider::{BadMetadata, MapFormat};
 use rdkafka::ClientConfig;
 
 use super::conflicts::check_conflicts;
+use super::external::prepare_output_cluster;
 use super::{Builder, Keyway};
 use crate::api::errors::build::{BuildError, MAX_DURATION, in_range};
 use crate::api::hooks::observers::combine_observers;
@@ -283,6 +284,10 @@ impl Builder {
                 partitioners: self.partitioners,
                 tracer,
                 token_provider: self.token_provider,
+                output_cluster: self
+                    .output_cluster
+                    .map(prepare_output_cluster)
+                    .transpose()?,
             },
         };
         keyway.settings.check_tenants()?;

@@ -36,6 +36,7 @@ use crate::kafka::{ClientError, TopicPartition};
 pub(crate) struct Writes {
     /// The group id, for the failure metadata of dead letters.
     group_id: Arc<str>,
+    is_other_cluster: bool,
     /// Outputs and dead letters that are passed to the cluster as one batch.
     batch: Vec<Job>,
     /// Outputs that the application sends without an input record. They wait here for their causal header.
@@ -60,6 +61,7 @@ impl Writes {
                 .get("group.id")
                 .unwrap_or_default()
                 .into(),
+            is_other_cluster: settings.output_cluster.is_some(),
             batch: Vec::new(),
             standalone: Vec::new(),
             commit_span: None,
@@ -172,6 +174,7 @@ impl Writes {
         Origin {
             group: Arc::clone(&self.group_id),
             member: cluster.member().map(|member| member.id.into()),
+            is_other_cluster: self.is_other_cluster,
         }
     }
 }

@@ -108,7 +108,7 @@ impl MemoryCluster {
 
     /// Appends a message to its topic, if the log is shared.
     fn append_if_shared(&mut self, message: impl FnOnce() -> TestOutput) {
-        if self.log.is_shared {
+        if self.log.is_shared && !self.writes_to_other_cluster {
             let now = self.shared.clock().wall_millis();
             let (partition, end) = self.log.records.produce(message(), now);
             self.ends.insert(partition, end);

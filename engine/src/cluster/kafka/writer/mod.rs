@@ -64,6 +64,7 @@ pub(crate) use self::notify::{
 pub(crate) use self::producers::{ProducerKind, Producers};
 use self::purge::{PURGE_INTERVAL, Purge};
 use self::queues::{JobId, Queues};
+pub(crate) use self::topic_ids::TopicIdSource;
 pub(crate) use self::topics::FailingTopics;
 use self::window::Window;
 use crate::api::context::Shared;
@@ -73,8 +74,7 @@ use crate::api::record::Message;
 use crate::base::replies::Replies;
 use crate::cluster::owned::OwnedPartitions;
 use crate::kafka::{
-    ClientError, DeliveryReport, GroupClient, NotWritten, TokenProvider, pipelined_config,
-    prefetch_value,
+    ClientError, DeliveryReport, NotWritten, TokenProvider, pipelined_config, prefetch_value,
 };
 
 /// The max wait for delivery reports before checking for new jobs.
@@ -194,8 +194,8 @@ impl Writer {
     }
 
     /// See [`Producers::watching_topic_ids`].
-    pub(crate) fn watching_topic_ids(mut self, group: GroupClient) -> Self {
-        self.producers = self.producers.watching_topic_ids(group);
+    pub(crate) fn watching_topic_ids(mut self, source: TopicIdSource) -> Self {
+        self.producers = self.producers.watching_topic_ids(source);
         self
     }
 

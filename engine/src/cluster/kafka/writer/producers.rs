@@ -6,13 +6,13 @@ use rdkafka::ClientConfig;
 use rdkafka::config::RDKafkaLogLevel;
 use tokio::runtime::Handle;
 
-use super::topic_ids::OutputTopicIds;
+use super::topic_ids::{OutputTopicIds, TopicIdSource};
 use crate::base::runbook;
 use crate::config::resolved::Partitioners;
 use crate::kafka::token_refresh::TokenRefresher;
 use crate::kafka::{
-    ClientError, DeliveryReport, GroupClient, OutputEnds, Producer, PurgeScope, StepError,
-    TokenProvider, client_thread,
+    ClientError, DeliveryReport, OutputEnds, Producer, PurgeScope, StepError, TokenProvider,
+    client_thread,
 };
 
 /// The max backoff before a producer is replaced.
@@ -103,9 +103,9 @@ impl Producers {
     }
 
     /// Watches for recreated topics through this client. That uses up the [end offsets](Self::take_end_offsets).
-    pub(crate) fn watching_topic_ids(self, group: GroupClient) -> Self {
+    pub(crate) fn watching_topic_ids(self, source: TopicIdSource) -> Self {
         Self {
-            topic_ids: Some(OutputTopicIds::new(group)),
+            topic_ids: Some(OutputTopicIds::new(source)),
             ..self
         }
     }
@@ -115,13 +115,27 @@ impl Producers {
     /// # Errors
     /// When librdkafka rejects the configuration.
     pub(crate) fn check(kind: &ProducerKind, config: &ClientConfig) -> Result<(), ClientError> {
-        let mut alone = config.clone();
-        let is_checked = |name: &str| {
+        Self::check_properties(kind, config, |name| {
             !CHECK_EXCLUDED.contains(&name)
                 && !CHECK_EXCLUDED_PREFIXES
                     .iter()
                     .any(|kind| name.starts_with(kind))
-        };
+        })
+    }
+
+    /// Like [`Producers::check`], including the properties of TLS and SASL.
+    pub(crate) fn check_with_login(config: &ClientConfig) -> Result<(), ClientError> {
+        Self::check_properties(&ProducerKind::Plain, config, |name| {
+            name == "security.protocol" || !CHECK_EXCLUDED.contains(&name)
+        })
+    }
+
+    fn check_properties(
+        kind: &ProducerKind,
+        config: &ClientConfig,
+        is_checked: fn(&str) -> bool,
+    ) -> Result<(), ClientError> {
+        let mut alone = config.clone();
         for name in config.config_map().keys().filter(|name| !is_checked(name)) {
             alone.remove(name);
         }

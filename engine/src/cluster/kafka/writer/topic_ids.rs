@@ -10,8 +10,10 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use rdkafka::ClientConfig;
+
 use crate::base::runbook;
-use crate::kafka::{ClientError, GroupClient, TopicId, TopicIdentity, client_thread};
+use crate::kafka::{AdminClient, GroupClient, TopicId, TopicIdentity, client_thread};
 
 /// The age at which a message is late, and the min time between two requests for one topic's id.
 pub(super) const RECHECK_AFTER: Duration = Duration::from_secs(5);
@@ -21,6 +23,9 @@ const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The request timeout, after which the request is repeated.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time that a new client gets to connect and log in.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The ids of the topics that a producer has used. librdkafka keeps those topics for as long.
 #[derive(Default)]
@@ -46,20 +51,46 @@ impl KnownIds {
     }
 }
 
-/// Fetches the ids on another thread, and over the member's connections.
+/// The client that fetches the ids.
+#[derive(Clone)]
+pub(crate) enum TopicIdSource {
+    Member(GroupClient),
+    /// Requests are rare, so each opens a client with these properties.
+    OtherCluster(ClientConfig),
+}
+
+impl TopicIdSource {
+    fn fetch(&self, topics: &[Arc<str>]) -> Option<Vec<TopicIdentity>> {
+        match self {
+            Self::Member(group) => group
+                .topic_ids(topics, group.extend_timeout(REQUEST_TIMEOUT))
+                .ok(),
+            Self::OtherCluster(config) => {
+                let admin = AdminClient::open(config, false).ok()?.ok()?;
+                admin.avoid_full_listings(topics);
+                admin
+                    .group()
+                    .topic_ids(topics, CONNECT_TIMEOUT + REQUEST_TIMEOUT)
+                    .ok()
+            }
+        }
+    }
+}
+
+/// Fetches the ids on another thread.
 pub(super) struct OutputTopicIds {
-    group: GroupClient,
+    source: TopicIdSource,
     known: KnownIds,
     /// The topics to request, until a response has them.
     wanted: BTreeSet<Arc<str>>,
-    request: Option<JoinHandle<Result<Vec<TopicIdentity>, ClientError>>>,
+    request: Option<JoinHandle<Option<Vec<TopicIdentity>>>>,
     next_request_at: Instant,
 }
 
 impl OutputTopicIds {
-    pub(super) fn new(group: GroupClient) -> Self {
+    pub(super) fn new(source: TopicIdSource) -> Self {
         Self {
-            group,
+            source,
             known: KnownIds::default(),
             wanted: BTreeSet::new(),
             request: None,
@@ -89,17 +120,15 @@ impl OutputTopicIds {
         }
         let now = Instant::now();
         let finished = self.request.take_if(|request| request.is_finished());
-        if let Some(Ok(Ok(ids))) = finished.map(JoinHandle::join) {
+        if let Some(Ok(Some(ids))) = finished.map(JoinHandle::join) {
             for (topic, id) in ids {
                 self.wanted.remove(&*topic);
                 self.known.record(&topic, id.ok().flatten(), now);
             }
         } else if self.request.is_none() && now >= self.next_request_at {
             self.next_request_at = now + REQUEST_INTERVAL;
-            let (group, topics) = (self.group.clone(), Vec::from_iter(self.wanted.clone()));
-            let fetch = client_thread(move || {
-                group.topic_ids(&topics, group.extend_timeout(REQUEST_TIMEOUT))
-            });
+            let (source, topics) = (self.source.clone(), Vec::from_iter(self.wanted.clone()));
+            let fetch = client_thread(move || source.fetch(&topics));
             let thread = thread::Builder::new().name("keyway-topic-id".to_owned());
             self.request = thread.spawn(fetch).ok();
         }
