@@ -11,6 +11,7 @@ use keyway_core::{Epoch, PartitionSlot, Timestamp};
 use keyway_core::{Leases, MAX_SLOTS};
 use tokio::sync::Notify;
 
+use crate::api::hooks::SeekEpochs;
 use crate::api::lineage::LineageWriter;
 use crate::api::output::OutputTopics;
 use crate::api::topic_ids::TopicIdHistory;
@@ -124,6 +125,7 @@ pub(crate) struct Shared {
     group: Box<str>,
     /// Boxed, since each lookup writes to its lock.
     topic_ids: Box<TopicIdHistory>,
+    seek_epochs: Box<SeekEpochs>,
     clock: Clock,
     /// True if error texts are truncated to the length that dead letters store, instead of the shorter length that the
     /// status shows.
@@ -153,6 +155,7 @@ impl Shared {
             fences: Fences::new(),
             group: Box::default(),
             topic_ids: Box::default(),
+            seek_epochs: Box::default(),
             clock,
             keeps_long_errors: false,
             logs_keys: false,
@@ -294,6 +297,10 @@ impl Shared {
 
     pub(crate) fn clock(&self) -> &Clock {
         &self.clock
+    }
+
+    pub(crate) fn seek_epochs(&self) -> &SeekEpochs {
+        &self.seek_epochs
     }
 
     pub(crate) fn topic_ids(&self) -> &TopicIdHistory {

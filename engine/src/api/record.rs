@@ -109,6 +109,14 @@ impl Record {
         self.epoch
     }
 
+    /// The epoch in which this assignment was prepared.
+    pub(crate) fn prepared_epoch(&self) -> Epoch {
+        self.shared
+            .seek_epochs()
+            .prepared(self.slot, self.epoch)
+            .unwrap_or(self.epoch)
+    }
+
     /// Returns true if outputs are sent in transactions.
     pub(crate) fn stages_outputs(&self) -> bool {
         self.shared.stages_outputs()

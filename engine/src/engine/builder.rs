@@ -172,7 +172,7 @@ impl Keyway {
 /// | commits, and exactly once | [`commit_mode`](Self::commit_mode) |
 /// | at-least-once outputs | [`pipeline_outputs`](Self::pipeline_outputs), [`write_to`](Self::write_to) |
 /// | state in the offset metadata | [`rider_state`](Self::rider_state), [`rider`](Self::rider) |
-/// | external state | [`prepare`](Self::prepare), [`commit_outputs`](Self::commit_outputs) |
+/// | external state | [`prepare`](Self::prepare), [`commit_outputs`](Self::commit_outputs), [`external_offsets`](Self::external_offsets) |
 /// | observability | [`observer`](Self::observer), [`metric_label`](Self::metric_label), [`log_keys`](Self::log_keys), [`tracing`](Self::tracing), [`span`](Self::span) |
 ///
 /// Settings that a [`Route`] has too, such as `concurrency` and `retry`, are for the *default route*: the handler of all topics

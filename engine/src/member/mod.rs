@@ -146,9 +146,7 @@ impl<C: Cluster> Member<C> {
                 }
                 Inbound::Commit { deadline, reply } => self.request_commit(deadline, reply, now),
                 Inbound::Prepared(prepared) => {
-                    let result =
-                        self.partitions
-                            .on_prepared(&mut self.core, &mut self.cx, prepared, now);
+                    let result = self.on_prepared(prepared, now);
                     self.stop_on_error(result, now);
                 }
                 Inbound::Send(request) => self.writes.queue_standalone(request),

@@ -24,6 +24,7 @@ use super::context::warn_on_error;
 use super::partitions::start_position;
 use super::slots::{SlottedPartition, without_slots};
 use crate::api::errors::stop::StopReason;
+use crate::api::hooks::Prepared;
 use crate::cluster::Cluster;
 use crate::cluster::kafka::commits::KeepAliveJob;
 use crate::cluster::kafka::restore::{ResolvedStart, RestoreResponse};
@@ -254,7 +255,9 @@ impl<C: Cluster> Member<C> {
         now: Timestamp,
     ) -> Vec<Start> {
         let states = ready.iter().map(|&(slot, _, found)| {
-            self.check_commit(slot, found)?;
+            if !self.partitions.has_external_offsets() {
+                self.check_commit(slot, found)?;
+            }
             self.partitions
                 .continue_state(&self.core, &mut self.cx, slot, found)
         });
@@ -279,6 +282,46 @@ impl<C: Cluster> Member<C> {
             .iter()
             .map(|(slot, partition, found)| start_position(&self.core, *slot, partition, found));
         starts.collect()
+    }
+
+    /// Starts a partition that the application has prepared, at its store's offset if it has chosen one.
+    pub(super) fn on_prepared(
+        &mut self,
+        mut prepared: Prepared,
+        now: Timestamp,
+    ) -> Result<(), StopReason> {
+        let (slot, epoch) = prepared.assignment;
+        if self.partitions.has_external_offsets() && prepared.result.is_ok() {
+            // A partition that is on its way out keeps its commit.
+            if self.shutdown.is_in_progress() || self.cx.shared.is_assignment_over(slot, epoch) {
+                return Ok(());
+            }
+            match (self.partitions.take_unchecked_start(slot), prepared.seek_to) {
+                (Some(found), Some(offset)) => {
+                    prepared.assignment.1 = self.partitions.seek(
+                        &mut self.core,
+                        &mut self.cx,
+                        (slot, epoch),
+                        (found, offset),
+                        now,
+                    );
+                    // Before the next poll: a record or an EOF from the old position would turn unread offsets into gaps.
+                    let tp = self.cx.slots.partition(slot).clone();
+                    warn_on_error(self.cluster.seek(&[Start {
+                        tp,
+                        offset: offset.get(),
+                        epoch_bound: None,
+                    }]));
+                }
+                (Some(found), None) => {
+                    self.check_commit(slot, &found)?;
+                    self.core.release_commits(slot, now);
+                }
+                (None, _) => {}
+            }
+        }
+        self.partitions
+            .on_prepared(&mut self.core, &mut self.cx, prepared, now)
     }
 
     /// Checks that a partition may resume from the group's commit.

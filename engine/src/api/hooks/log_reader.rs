@@ -188,6 +188,8 @@ mod tests {
             partition: partition.clone(),
             assignment: (PartitionSlot(0), Epoch(1)),
             committed: None,
+            topic_id: None,
+            seek: None,
             records: crate::api::hooks::Completeness::new(HoleMap::caught_up(Offset::ZERO), None),
             progress: Arc::default(),
             preparers: Arc::new(markers.clone()),

@@ -17,6 +17,7 @@ mod fold_check;
 mod log_reader;
 pub(crate) mod observers;
 mod preparation;
+mod seek;
 mod sender;
 mod stored;
 pub(crate) mod versions;
@@ -31,6 +32,7 @@ pub(crate) use self::fold_check::{CheckedFold, FoldCheck, FoldSettings};
 pub(crate) use self::log_reader::{LogReader, Visit, Visited, fatal_read_error};
 pub use self::preparation::{Preparation, Preparing};
 pub(crate) use self::preparation::{Prepared, Preparers, Progress, Work, not_prepared};
+pub(crate) use self::seek::{Seek, SeekEpochs};
 pub(crate) use self::sender::SendRequest;
 pub use self::sender::{Receipt, SendError, Sender};
 pub use self::stored::Stored;
@@ -47,6 +49,7 @@ pub(crate) type CommitOutputsFn = dyn Fn(&Completing<'_>) -> Result<(), Reason> 
 #[derive(Clone, Default)]
 pub(crate) struct Hooks {
     pub(crate) prepare: Option<Arc<PrepareFn>>,
+    pub(crate) has_external_offsets: bool,
     pub(crate) commit_outputs: Option<Arc<CommitOutputsFn>>,
     /// The observers of [`Builder::add_observer`](crate::Builder::add_observer).
     pub(crate) observers: Vec<Arc<dyn Observer>>,
@@ -71,6 +74,6 @@ impl Preparation {
 impl Record {
     /// Returns the assignment under which this attempt began.
     pub fn assignment(&self) -> AssignmentId {
-        AssignmentId(self.epoch())
+        AssignmentId(self.prepared_epoch())
     }
 }

@@ -6,15 +6,15 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use keyway_core::{Epoch, PartitionSlot};
-use keyway_offsets::HoleMap;
+use keyway_offsets::{HoleMap, Offset};
 
-use super::{CheckedFold, Completeness, FoldCheck, LogReader};
+use super::{CheckedFold, Completeness, FoldCheck, LogReader, Seek};
 use crate::api::errors::group::GroupError;
 use crate::api::errors::stop::StopReason;
 use crate::api::outcome::Reason;
 use crate::base::panics::{PANICKED, caught};
 use crate::base::replies::Replies;
-use crate::kafka::TopicPartition;
+use crate::kafka::{TopicId, TopicPartition};
 
 /// A partition that waits for the application; see [`Builder::prepare`](crate::Builder::prepare).
 ///
@@ -26,6 +26,9 @@ pub struct Preparation {
     pub(crate) partition: TopicPartition,
     pub(crate) assignment: (PartitionSlot, Epoch),
     pub(crate) committed: Option<i64>,
+    pub(crate) topic_id: Option<TopicId>,
+    /// Set with external offsets.
+    pub(crate) seek: Option<Seek>,
     pub(crate) records: Completeness,
     /// Set if the partition is the source of a fold.
     pub(crate) fold: Option<FoldCheck>,
@@ -52,6 +55,7 @@ pub(crate) struct Prepared {
     pub(crate) assignment: (PartitionSlot, Epoch),
     /// On success, the state of the partition's fold, if it has one.
     pub(crate) result: Result<Option<CheckedFold>, StopReason>,
+    pub(crate) seek_to: Option<Offset>,
 }
 
 /// Returns the reason to stop after a preparation has failed.
@@ -153,7 +157,12 @@ impl Preparation {
                 .check(partition)
                 .and(result)
                 .map(|()| self.checked_fold.take().flatten());
-            replies.send(Prepared { assignment, result });
+            let seek_to = self.seek.take().and_then(Seek::into_offset);
+            replies.send(Prepared {
+                assignment,
+                result,
+                seek_to,
+            });
         }
     }
 }

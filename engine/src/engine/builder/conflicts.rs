@@ -3,6 +3,7 @@
 use keyway_core::Adaptive;
 
 use crate::api::errors::build::BuildError;
+use crate::api::rider::Riders;
 use crate::config::resolved::Settings;
 use crate::config::sequencing::Sequencing;
 use crate::kafka::configured_duration;
@@ -12,6 +13,7 @@ pub(super) fn check_conflicts(settings: &Settings) -> Result<(), BuildError> {
     check_statistics(settings)?;
     check_ordered_stream(settings)?;
     check_output_cluster(settings)?;
+    check_external_offsets(settings)?;
     check_pipelining(settings)
 }
 
@@ -111,6 +113,43 @@ fn check_output_cluster(settings: &Settings) -> Result<(), BuildError> {
             (
                 settings.causal.is_some(),
                 "causal headers name offsets that the other cluster does not have: leave `causal` off",
+            ),
+        ],
+    )
+}
+
+fn check_external_offsets(settings: &Settings) -> Result<(), BuildError> {
+    if !settings.hooks.has_external_offsets {
+        return Ok(());
+    }
+    let defers_keys = settings.key_isolation.defers_keys == Some(true)
+        || settings.routes.iter().any(|route| route.tenants.is_some());
+    reject(
+        "external_offsets",
+        &[
+            (
+                settings.hooks.prepare.is_none(),
+                "nothing reads the store's offsets: call `Preparation::seek` in `prepare`",
+            ),
+            (
+                settings.commit.transactional,
+                "a seek would repeat or skip the outputs of transactions: use `CommitMode::Periodic`",
+            ),
+            (
+                settings.causal.is_some(),
+                "a seek would run causes after their effects: leave `causal` off",
+            ),
+            (
+                matches!(settings.riders.riders, Riders::State(_)),
+                "a seek would part a `rider_state` from its offset: keep that state in the store",
+            ),
+            (
+                defers_keys,
+                "a seek discards the offsets of deferred keys: leave `defer_keys` and `tenants` off",
+            ),
+            (
+                settings.remembers_failures,
+                "a seek discards the failure ledger: leave `remember_failures` off",
             ),
         ],
     )

@@ -21,6 +21,18 @@ impl Builder {
         self.output_cluster = Some(cluster);
         self
     }
+
+    /// Lets your store decide where each partition starts, with [`Preparation::seek`](crate::hooks::Preparation::seek) in
+    /// [`prepare`](Self::prepare). Without that call the group's commit applies. Nothing new is committed for a partition until
+    /// it is prepared. Afterwards the group commits as usual, for monitoring. Default: off.
+    ///
+    /// `build` rejects what keeps state in the commit: transactions, causal delivery, a rider state, `defer_keys(true)`, tenants
+    /// and `remember_failures`. Don't use it with receipts, which skip what the group has committed.
+    #[doc(alias("seek", "store_offsets"))]
+    pub fn external_offsets(mut self) -> Self {
+        self.hooks.has_external_offsets = true;
+        self
+    }
 }
 
 /// Validates the properties of [`Builder::write_to`].

@@ -14,7 +14,9 @@
 //! exception is the lease: a revoke ends it earlier, so that no more records start while the revoke waits for running
 //! handlers.
 
-use keyway_core::{CommitFinished, PartitionSlot, Timestamp};
+use keyway_causal::sections_of;
+use keyway_core::{CommitFinished, Epoch, PartitionSlot, Restored, Timestamp};
+use keyway_offsets::Offset;
 use keyway_rider::Rider;
 
 use super::Partitions;
@@ -60,25 +62,17 @@ impl Partitions {
         // The fencing token must be set before the core grants the partition's lease. See `Shared::admit` for the
         // reason.
         cx.shared.set_fence(slot, self.fencing_token(cluster));
-        let epoch = match &found.with_key_offsets {
+        // With external offsets, key offsets are either discarded or rejected after the preparation.
+        let progress = found
+            .with_key_offsets
+            .as_ref()
+            .filter(|_| !self.has_external_offsets());
+        let epoch = match progress {
             Some(progress) => core.assigned_with(slot, &restored, progress, now),
             None => core.assigned(slot, &restored, now),
         };
-        // The buffers may be full before the first fetch. Back-pressure would then take a backlog for live traffic.
-        if let Some(log_end) = found.log_end {
-            core.log_end_fetched(slot, log_end, now);
-        }
-        cx.slots.set_epoch(slot, Some(epoch));
-        cx.slots.set_start(slot, core.base(slot).get());
-        self.owned
-            .add(slot, epoch, restored.rider.clone(), found.stored.clone());
-        if self.lease.assigns_by_topic_id() {
-            core.topic_identified(slot);
-        }
+        self.register_epoch(core, cx, (slot, epoch), found, now);
         let partition = cx.slots.partition(slot);
-        cx.shared
-            .topic_ids()
-            .insert(&partition.topic, epoch, found.topic_id);
         self.topic_ids.on_restored(
             partition,
             found.topic_id,
@@ -103,17 +97,88 @@ impl Partitions {
         cx.notify(|observer| observer.restored(partition, committed));
         cx.notify(|observer| observer.assigned(partition));
         tracing::debug!(%partition, committed, from = %core.base(slot), "starting the partition");
-        match self.preparations.start(
-            core,
-            cluster,
-            (slot, epoch),
-            &assigned,
-            (committed, fold),
-            now,
-        ) {
+        match self
+            .preparations
+            .start(core, cluster, (slot, epoch), &assigned, (found, fold), now)
+        {
             Some(failed) => self.on_prepared(core, cx, failed, now),
             None => Ok(()),
         }
+    }
+
+    fn register_epoch(
+        &self,
+        core: &mut EngineCore,
+        cx: &mut Context,
+        (slot, epoch): (PartitionSlot, Epoch),
+        found: &ResolvedStart,
+        now: Timestamp,
+    ) {
+        // The buffers may be full before the first fetch. Back-pressure would then take a backlog for live traffic.
+        if let Some(log_end) = found.log_end {
+            core.log_end_fetched(slot, log_end, now);
+        }
+        cx.slots.set_epoch(slot, Some(epoch));
+        cx.slots.set_start(slot, core.base(slot).get());
+        self.owned.add(
+            slot,
+            epoch,
+            found.restored.rider.clone(),
+            found.stored.clone(),
+        );
+        if self.lease.assigns_by_topic_id() {
+            core.topic_identified(slot);
+        }
+        let partition = cx.slots.partition(slot);
+        cx.shared
+            .topic_ids()
+            .insert(&partition.topic, epoch, found.topic_id);
+    }
+
+    pub(crate) fn has_external_offsets(&self) -> bool {
+        self.preparations.has_external_offsets()
+    }
+
+    /// With external offsets, takes the start that the group's commit gives a partition that is being prepared.
+    pub(crate) fn take_unchecked_start(&mut self, slot: PartitionSlot) -> Option<ResolvedStart> {
+        self.preparations.take_unchecked(slot)
+    }
+
+    /// Moves an assignment whose records have not started to `offset`, as if the group had no commit. It stays paused. Returns
+    /// its new epoch, which sets apart whatever is in flight for the old position.
+    pub(crate) fn seek(
+        &mut self,
+        core: &mut EngineCore,
+        cx: &mut Context,
+        (slot, prepared): (PartitionSlot, Epoch),
+        (mut found, offset): (ResolvedStart, Offset),
+        now: Timestamp,
+    ) -> Epoch {
+        tracing::info!(partition = %cx.slots.partition(slot), %offset, "starting the partition at the store's offset");
+        found.restored = Restored {
+            committed: None,
+            start: offset,
+            map: None,
+            leader_epoch: None,
+            ..found.restored
+        };
+        found.stored = None;
+        found.topic_id = cx
+            .shared
+            .topic_ids()
+            .get(&cx.slots.partition(slot).topic, prepared);
+        self.out_of_range.remove(slot);
+        self.owned.remove(slot);
+        let epoch = core.assigned(slot, &found.restored, now);
+        cx.shared.seek_epochs().insert(slot, prepared, epoch);
+        self.register_epoch(core, cx, (slot, epoch), &found, now);
+        self.report_known_topic_ids(core, cx);
+        core.set_had_rider(
+            slot,
+            sections_of(&found.restored.rider).application != Rider::None,
+        );
+        core.pause_by_user(slot);
+        epoch
     }
 
     /// Applies a commit's response to the riders that the supplier has returned for it. Call it before the core has the

@@ -8,12 +8,13 @@ use std::sync::{Arc, Mutex, OnceLock};
 use keyway_core::{Epoch, PartitionSlot, Timestamp};
 
 use crate::api::hooks::{
-    Completeness, FoldCheck, Hooks, Preparation, Prepared, Preparing, Progress, not_prepared,
+    Completeness, FoldCheck, Hooks, Preparation, Prepared, Preparing, Progress, Seek, not_prepared,
 };
 use crate::api::rider::Assigned;
 use crate::base::panics::{PANICKED, caught};
 use crate::base::replies::Replies;
 use crate::cluster::Cluster;
+use crate::cluster::kafka::restore::ResolvedStart;
 use crate::member::gate::EngineCore;
 use crate::member::slots::Slots;
 
@@ -28,6 +29,8 @@ pub(super) struct Preparations {
 struct PendingPreparation {
     since: Timestamp,
     progress: Arc<Progress>,
+    /// With external offsets, the start from the group's commit. It applies, and is checked, only if there is no seek.
+    unchecked: Option<ResolvedStart>,
 }
 
 impl Drop for PendingPreparation {
@@ -52,16 +55,25 @@ impl Preparations {
         cluster: &impl Cluster,
         assignment @ (slot, _): (PartitionSlot, Epoch),
         assigned: &Assigned,
-        (committed, fold): (Option<i64>, Option<FoldCheck>),
+        (found, fold): (&ResolvedStart, Option<FoldCheck>),
         now: Timestamp,
     ) -> Option<Prepared> {
         let prepare = self.hooks.prepare.as_ref()?;
         core.pause_by_user(slot);
+        let unchecked = self.has_external_offsets().then(|| found.clone());
+        if unchecked.is_some() {
+            // A new group would commit the log end before the store is read.
+            core.withhold_commits(slot);
+        }
         let progress = Arc::<Progress>::default();
         let preparation = Preparation {
             partition: assigned.partition.clone(),
             assignment,
-            committed,
+            committed: found.restored.committed.map(|offset| offset.get()),
+            topic_id: found.topic_id,
+            seek: unchecked
+                .as_ref()
+                .map(|found| Seek::new(found.restored.start, found.log_end)),
             fold,
             checked_fold: OnceLock::new(),
             records: Completeness::new(
@@ -74,19 +86,37 @@ impl Preparations {
             replies: Some(self.replies.clone()),
         };
         let since = now;
-        self.pending
-            .insert(slot, PendingPreparation { since, progress });
+        self.pending.insert(
+            slot,
+            PendingPreparation {
+                since,
+                progress,
+                unchecked,
+            },
+        );
         let panic = caught(|| prepare(assigned, preparation)).err()?;
         let result = Err(not_prepared(
             &assigned.partition,
             format!("{PANICKED}{panic}").into(),
         ));
-        Some(Prepared { assignment, result })
+        Some(Prepared {
+            assignment,
+            result,
+            seek_to: None,
+        })
     }
 
     /// Removes the preparation of a partition, which cancels it. Returns its start time.
     pub(super) fn remove(&mut self, slot: PartitionSlot) -> Option<Timestamp> {
         self.pending.remove(&slot).map(|pending| pending.since)
+    }
+
+    pub(super) fn has_external_offsets(&self) -> bool {
+        self.hooks.has_external_offsets
+    }
+
+    pub(super) fn take_unchecked(&mut self, slot: PartitionSlot) -> Option<ResolvedStart> {
+        self.pending.get_mut(&slot)?.unchecked.take()
     }
 
     pub(super) fn contains(&self, slot: PartitionSlot) -> bool {
