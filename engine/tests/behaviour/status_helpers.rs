@@ -82,3 +82,13 @@ pub(crate) fn metric(engine: &mut TestEngine, series: &str) -> f64 {
     let line = text.lines().find_map(|line| line.strip_prefix(series));
     line.expect(series).trim().parse().expect("a number")
 }
+
+/// Asserts that `build` rejects the builder for this setting.
+#[track_caller]
+pub(crate) fn assert_conflict(builder: keyway::Builder, expected: &str) {
+    let error = TestEngine::new(builder).expect_err("a conflict");
+    assert!(
+        matches!(error, keyway::BuildError::Conflict { setting, .. } if setting == expected),
+        "{error}"
+    );
+}

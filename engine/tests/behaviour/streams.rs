@@ -20,11 +20,11 @@ fn start_streaming(builder: Builder, keys: &str) -> (TestEngine, RecordStream) {
 }
 
 /// Returns a builder that allows one attempt per record, so that a spurious failed attempt shows as a skipped record.
-fn one_attempt_builder() -> Builder {
+pub(crate) fn one_attempt_builder() -> Builder {
     base_builder().retry(Retry::every(SECOND).attempts(1, Exhausted::Skip))
 }
 
-fn poll(records: &mut RecordStream) -> Poll<Option<(Record, Ack)>> {
+pub(crate) fn poll(records: &mut RecordStream) -> Poll<Option<(Record, Ack)>> {
     pin!(records.recv()).poll(&mut Context::from_waker(Waker::noop()))
 }
 

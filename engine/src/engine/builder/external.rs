@@ -53,3 +53,29 @@ pub(super) fn prepare_output_cluster(mut given: ClientConfig) -> Result<Prepared
         Err(error) => Err(error.into()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::{ClientConfig, Keyway, OauthToken, Record};
+
+    #[test]
+    fn other_cluster_gets_no_credentials() {
+        let mut other = ClientConfig::new();
+        other.set("bootstrap.servers", "other:9092");
+        let builder = Keyway::connect("own:9092")
+            .group("g")
+            .topics(["t"])
+            .handler(|_: &Record| ());
+        let builder = builder
+            .property("sasl.password", "secret")
+            .oauth_token(|| async { Err::<OauthToken, _>("unused") });
+        let settings = builder
+            .write_to(other)
+            .build()
+            .expect("valid settings")
+            .settings;
+        let (config, tokens) = settings.producer_login();
+        assert_eq!(config.get("bootstrap.servers"), Some("other:9092"));
+        assert!(config.get("sasl.password").is_none() && tokens.is_none());
+    }
+}
