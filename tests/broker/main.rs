@@ -23,6 +23,8 @@ mod dead_letters;
 mod deferred_keys;
 // check: consumer-protocol
 mod deploys;
+// check: consumer-protocol
+mod embedding;
 mod exit;
 mod fetch_size;
 mod footprint;
