@@ -44,7 +44,7 @@ pub(crate) struct Options {
     filter: filter::Filter,
 
     #[command(flatten)]
-    overload: overload::Overload,
+    pub(crate) overload: overload::Overload,
 
     #[command(flatten)]
     tenants: tenants::TenantOptions,
