@@ -12,6 +12,8 @@ mod causal {}
 mod configuration {}
 #[doc = include_str!("../../docs/connecting.md")]
 mod connecting {}
+#[doc = include_str!("../../docs/embedding.md")]
+mod embedding {}
 #[doc = include_str!("../../docs/from-parallel-consumer.md")]
 mod from_parallel_consumer {}
 #[doc = include_str!("../../docs/from-stream-consumer.md")]
