@@ -7,6 +7,7 @@ mod rewrite;
 mod scan;
 mod sender;
 mod transaction;
+#[cfg_attr(not(feature = "serde"), allow(unreachable_pub))]
 pub(crate) mod wait;
 
 use std::fmt;

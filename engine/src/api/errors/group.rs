@@ -149,6 +149,7 @@ impl GroupError {
 }
 
 /// Names the first partitions, and counts the others.
+#[cfg_attr(not(feature = "serde"), allow(unreachable_pub))]
 pub fn partition_list(partitions: &[TopicPartition]) -> String {
     const MAX_NAMED: usize = 20;
     let named =
