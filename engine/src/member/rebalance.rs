@@ -25,6 +25,7 @@ use super::partitions::start_position;
 use super::slots::{SlottedPartition, without_slots};
 use crate::api::errors::stop::StopReason;
 use crate::api::hooks::Prepared;
+use crate::base::runbook;
 use crate::cluster::Cluster;
 use crate::cluster::kafka::commits::KeepAliveJob;
 use crate::cluster::kafka::restore::{ResolvedStart, RestoreResponse};
@@ -254,14 +255,12 @@ impl<C: Cluster> Member<C> {
         ready: &[(PartitionSlot, TopicPartition, &ResolvedStart)],
         now: Timestamp,
     ) -> Vec<Start> {
+        let checked = self.check_commits(ready);
         let states = ready.iter().map(|&(slot, _, found)| {
-            if !self.partitions.has_external_offsets() {
-                self.check_commit(slot, found)?;
-            }
             self.partitions
                 .continue_state(&self.core, &mut self.cx, slot, found)
         });
-        match states.collect::<Result<Vec<_>, _>>() {
+        match checked.and_then(|()| states.collect::<Result<Vec<_>, _>>()) {
             Ok(states) => {
                 for (&(slot, _, found), state) in ready.iter().zip(states) {
                     let result = self.partitions.begin_assignment(
@@ -322,6 +321,25 @@ impl<C: Cluster> Member<C> {
         }
         self.partitions
             .on_prepared(&mut self.core, &mut self.cx, prepared, now)
+    }
+
+    /// Returns the first partition's error and logs the others, so that one round of repairs is enough. With external offsets the
+    /// check waits for the preparation.
+    fn check_commits(
+        &mut self,
+        ready: &[(PartitionSlot, TopicPartition, &ResolvedStart)],
+    ) -> Result<(), StopReason> {
+        if self.partitions.has_external_offsets() {
+            return Ok(());
+        }
+        let mut errors = ready
+            .iter()
+            .filter_map(|&(slot, _, found)| self.check_commit(slot, found).err());
+        let first = errors.next();
+        for reason in errors {
+            tracing::error!(%reason, runbook = runbook::ENDED, "a partition can't start");
+        }
+        first.map_or(Ok(()), Err)
     }
 
     /// Checks that a partition may resume from the group's commit.

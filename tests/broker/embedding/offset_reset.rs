@@ -30,10 +30,12 @@ impl Fixture {
             .split('`')
             .find_map(|text| text.strip_prefix("keyway "))
             .expect("a command");
-        let reset = self.command(&format!(
-            "{} --to-earliest --yes --timeout 60s",
-            advice.trim_end_matches("--to-earliest")
-        ));
+        let choice = if is_deletion(&errors[1]) {
+            ""
+        } else {
+            "--to-earliest"
+        };
+        let reset = self.command(&format!("{advice} {choice} --yes --timeout 60s"));
         assert_eq!(reset.code, 0, "{}", reset.stderr);
     }
 
@@ -168,4 +170,29 @@ fn deletion_under_a_deferred_key_stops() {
     assert!(is_deletion(&error_of(&engine)));
     assert_eq!(fixture.offsets(), [0]);
     fixture.assert_stops(|| fixture.strict(), is_deletion);
+    let healed = fixture.strict().handler(|_: &keyway::Record| ());
+    assert_eq!(
+        fixture.run_to(healed, &[1_000]),
+        200,
+        "only the key's remaining records run"
+    );
+}
+
+#[test]
+fn every_partition_with_a_deletion_is_named() {
+    let fixture = Fixture::new(3);
+    fixture.run_to(fixture.builder(), &[0, 0, 0]);
+    for partition in 0..3 {
+        fixture.fill(partition, 10, &["k"]);
+        fixture.cluster.delete_records(&fixture.name, partition, 5);
+    }
+    let run = fixture.command(&format!(
+        "run --topic {} --handler sleep:1ms --until-end -X auto.offset.reset=error",
+        fixture.name
+    ));
+    let is_named = |partition| {
+        run.stderr
+            .contains(&format!("--partition {partition} --offset 0-4`"))
+    };
+    assert!((0..3).all(is_named), "{}", run.stderr);
 }

@@ -169,9 +169,10 @@ pub enum StopReason {
     /// offset.
     #[error(
         "the log of {partition} begins at {log_start}, and the group has committed only {committed}: the records between were deleted unread. \
-         To go on without them, stop the group and run `keyway group reset --topic {}:{} --to-earliest`",
+         To go on without them, stop the group and run `keyway group complete --topic {} --partition {} --offset {committed}-{}`",
         .partition.topic,
-        .partition.partition
+        .partition.partition,
+        .log_start.saturating_sub(1)
     )]
     PositionsDiscardedUnread {
         /// The partition.

@@ -120,7 +120,14 @@ impl Partitions {
         slot: PartitionSlot,
         deleted: &DeletedRecords,
     ) -> Result<(), StopReason> {
-        self.check_deleted(cx, slot, deleted.offsets.first..deleted.offsets.last.next())?;
+        let stored = cx
+            .slots
+            .epoch(slot)
+            .and_then(|epoch| self.owned.stored(slot, epoch));
+        let committed = stored
+            .and_then(|stored| Offset::new(stored.offset))
+            .unwrap_or(deleted.offsets.first);
+        self.check_deleted(cx, slot, committed..deleted.offsets.last.next())?;
         let deleted = DeletedRange {
             first: deleted.offsets.first.get(),
             last: deleted.offsets.last.get(),
