@@ -65,7 +65,7 @@ impl RecordStream {
     }
 
     /// Waits until the engine needs the acknowledgements of the records that were yielded: a partition is being revoked,
-    /// the engine drains, or an ordered stream's buffers are full. If you gather records, flush them then. Otherwise the rebalance waits for
+    /// the engine drains, or an ordered stream has records that wait for them. If you gather records, flush them then. Otherwise the rebalance waits for
     /// [`revoke_wait`](crate::Builder::revoke_wait), and the partition's next owner gets them again.
     ///
     /// After it has completed, it does so again only once further records were yielded. The future is cancel safe, and does not

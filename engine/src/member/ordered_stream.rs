@@ -35,6 +35,8 @@ pub(super) struct OrderedStream {
     unacked: Slab<Sending<Message>>,
     /// The core reuses its lane indexes, which bounds this.
     lanes: HashMap<LaneIndex, Lane>,
+    /// The number of lanes that [need their acknowledgements](Lane::is_blocked).
+    blocked_lanes: usize,
     outgoing: Vec<(Record, Ticket)>,
     acknowledged: Vec<Acknowledged<Message>>,
     /// The assignments whose fetches the core has paused.
@@ -45,6 +47,9 @@ pub(super) struct OrderedStream {
 
 struct Lane {
     channel: Arc<LaneChannel>,
+    unacked: u32,
+    /// At most the window of the core's pipeline, which restarts at one record after a rewind.
+    window: u32,
     /// The lowest record that has to run again. The outcomes of later ones don't count.
     first_nack: Option<(Offset, Weak<SharedRecord>)>,
 }
@@ -66,6 +71,7 @@ impl OrderedStream {
             replies,
             unacked: Slab::new(),
             lanes: HashMap::default(),
+            blocked_lanes: 0,
             outgoing: Vec::new(),
             acknowledged: Vec::new(),
             paused: HashMap::default(),
@@ -87,13 +93,21 @@ impl OrderedStream {
         };
         let new_lane = || Lane {
             channel: LaneChannel::new(self.replies.clone()),
+            unacked: 0,
+            window: u32::MAX,
             first_nack: None,
         };
         let lane = self.lanes.entry(at.lane).or_insert_with(new_lane);
+        self.blocked_lanes -= usize::from(lane.is_blocked());
         // After a nack, the core sends nothing of the lane until it has rewound it.
         if lane.first_nack.is_some() {
-            *lane = new_lane();
+            *lane = Lane {
+                window: 1,
+                ..new_lane()
+            };
         }
+        lane.unacked += 1;
+        self.blocked_lanes += usize::from(lane.is_blocked());
         let shared = sending.payload.into_shared();
         sending.payload = Message::Shared(Arc::clone(&shared));
         let record = Record::new(Message::Shared(shared), &at, fence, Arc::clone(&cx.shared));
@@ -127,6 +141,9 @@ impl OrderedStream {
             Outcome::DoneWith(update) => sending.update = Some(update),
             nack => return self.on_nack(core, cx, sending, nack, now),
         }
+        self.record_response(sending.at.lane, |lane| {
+            lane.window = lane.window.saturating_add(1)
+        });
         sending.payload = notify_observer(
             cx.observer(),
             &sending.at,
@@ -156,10 +173,8 @@ impl OrderedStream {
     ) {
         let (at, record) = (sending.at, sending.payload.into_shared());
         sending.payload = Message::Shared(Arc::clone(&record));
-        let is_first = self
-            .lanes
-            .get_mut(&at.lane)
-            .is_some_and(|lane| lane.record_nack(at.offset, &record));
+        let is_first = self.record_response(at.lane, |lane| lane.record_nack(at.offset, &record))
+            == Some(true);
         match nack {
             _ if !is_first => {}
             Outcome::NotTaken => {}
@@ -176,6 +191,19 @@ impl OrderedStream {
         rerun(core, cx, sending, now);
     }
 
+    fn record_response<T>(
+        &mut self,
+        index: LaneIndex,
+        update: impl FnOnce(&mut Lane) -> T,
+    ) -> Option<T> {
+        let lane = self.lanes.get_mut(&index)?;
+        self.blocked_lanes -= usize::from(lane.is_blocked());
+        lane.unacked -= 1;
+        let result = update(lane);
+        self.blocked_lanes += usize::from(lane.is_blocked());
+        Some(result)
+    }
+
     pub(super) fn apply_acks(&mut self, core: &mut EngineCore, now: Timestamp) {
         if !self.acknowledged.is_empty() {
             core.all_outputs_acknowledged(self.acknowledged.drain(..), now);
@@ -190,10 +218,16 @@ impl OrderedStream {
         }
     }
 
-    /// Returns true if the stream has all records that can start, and a partition needs their acknowledgements to fetch more.
+    /// Returns true if the stream has all records that can start, and a key or a partition needs their acknowledgements to go on.
     pub(super) fn needs_acks(&self, core: &EngineCore, cx: &Context) -> bool {
         let (buffered, running) = core.load();
-        if running > 0 || (self.is_throttled && 2 * self.unacked.len() < buffered) {
+        if running > 0 {
+            return false;
+        }
+        if self.blocked_lanes > 0 && buffered > self.unacked.len() {
+            return true;
+        }
+        if self.is_throttled && 2 * self.unacked.len() < buffered {
             return false;
         }
         let mut paused = self.paused.iter();
@@ -205,6 +239,11 @@ impl OrderedStream {
 }
 
 impl Lane {
+    /// Returns true if no further record of the lane comes before a response.
+    fn is_blocked(&self) -> bool {
+        self.unacked >= self.window || (self.unacked > 0 && self.first_nack.is_some())
+    }
+
     /// Returns true if this is now the lane's first record that has to run again.
     fn record_nack(&mut self, offset: Offset, record: &Arc<SharedRecord>) -> bool {
         if self

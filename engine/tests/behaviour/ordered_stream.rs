@@ -299,3 +299,20 @@ fn conflicts_are_rejected() {
         assert_conflict(builder.ordered_stream().0, "ordered_stream");
     }
 }
+
+#[test]
+fn key_catches_up_after_a_nack_without_the_timer() {
+    let mut pipeline = Pipeline::start(base_builder().retry_delay(SECOND), &"a".repeat(1_000));
+    pipeline.flush_with(1, |_| failed());
+    let mut gathered = pipeline.gather();
+    let mut flushes = Vec::new();
+    while pipeline.wants_flush() {
+        flushes.push(gathered.len());
+        gathered.into_iter().for_each(|(_, ack)| ack.done());
+        gathered = pipeline.gather();
+    }
+    assert_eq!(
+        (flushes, gathered.len()),
+        (vec![1, 2, 4, 8, 16, 32, 64, 128, 256], 489)
+    );
+}
