@@ -21,6 +21,8 @@ pub(crate) struct Waiting {
     pub(crate) overload_error: Option<String>,
     /// True if outputs are acknowledged as usual, and each key waits for that.
     pub(crate) awaits_round_trips: bool,
+    /// True if the writes are the unacknowledged records of an ordered stream.
+    pub(crate) awaits_stream_acks: bool,
     /// True if transactions commit as usual, and their size limits the rate.
     pub(crate) is_transaction_limited: bool,
     /// True if workers are idle while a few keys fill the buffers, and `defer_keys` would read past them.
@@ -28,6 +30,18 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
+    pub(crate) fn words(&self, reason: WaitReason) -> WaitWords {
+        match reason {
+            WaitReason::Writes if self.awaits_stream_acks => WaitWords {
+                runbook: runbook::WAIT_REASONS,
+                awaited: "the ordered stream's acknowledgements",
+                remedy: "Check the pipeline's store, and that it flushes on a timer and at `flush_requested`.",
+                ..WaitWords::of(reason)
+            },
+            _ => WaitWords::of(reason),
+        }
+    }
+
     /// Returns what an operator can do about records that wait for this reason.
     pub(crate) fn remedy(&self, reason: WaitReason) -> &'static str {
         match reason {
@@ -44,7 +58,7 @@ impl Waiting {
                  key, set `defer_keys` (--defer-keys) or raise `memory_budget` (--memory-budget). Otherwise speed up the handler, \
                  or use batches."
             }
-            _ => WaitWords::of(reason).remedy,
+            _ => self.words(reason).remedy,
         }
     }
 }

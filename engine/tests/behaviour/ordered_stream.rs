@@ -11,7 +11,7 @@ use keyway::{
     RecordStream, Retry, Route, StopReason,
 };
 
-use super::status_helpers::assert_conflict;
+use super::status_helpers::{assert_conflict, json_of};
 use super::streams::{one_attempt_builder, poll};
 use super::world::{SECOND, base_builder, committed_offset, engine};
 
@@ -315,4 +315,18 @@ fn key_catches_up_after_a_nack_without_the_timer() {
         (flushes, gathered.len()),
         (vec![1, 2, 4, 8, 16, 32, 64, 128, 256], 489)
     );
+}
+
+#[test]
+fn gathering_is_healthy_until_the_flush_is_overdue() {
+    let mut pipeline = Pipeline::start(base_builder(), &"ab".repeat(1_000));
+    let _gathered = pipeline.gather();
+    let mut verdict_after =
+        |seconds| json_of(pipeline.engine.advance(seconds * SECOND), "/status")["verdict"].take();
+    let [early, late] = [90_u32, 300].map(&mut verdict_after);
+    assert!(
+        early["level"] == "good" && late["level"] == "bad",
+        "{early} {late}"
+    );
+    assert!(late.to_string().contains("flush_requested"), "{late}");
 }

@@ -101,7 +101,7 @@ impl OngoingIssues {
             status.waiting.stalled_for >= MAX_UNKNOWN
                 && (*reason == WaitReason::Overload || !is_explained)
         });
-        let Some(reason) = reason.map(WaitWords::of) else {
+        let Some(reason) = reason.map(|reason| status.waiting.words(reason)) else {
             self.stall = None;
             return;
         };

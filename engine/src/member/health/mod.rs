@@ -370,6 +370,7 @@ impl HealthMonitor {
             .update(&mut status, &cx.slots, &fetch_stats, now);
         status.idle_for = self.idle_for(view, &status, now);
         status.health.restart = self.restart.check();
+        self.waits.reclassify_gathered(&status, &mut lanes, now);
         self.add_sample(&mut status, &lanes, queued, now);
         self.fetches.check(fetch_stats, &mut status, cx, now);
         let mut of_topics = lag::troubles(&self.lag_trends, &status, now.since(self.started_at));

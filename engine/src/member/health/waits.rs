@@ -33,6 +33,10 @@ pub(super) struct WaitWatch {
     commit_interval: Duration,
     /// True if a lane waits for the acknowledgement of each record's outputs.
     awaits_acks: bool,
+    /// For an ordered stream, how long the application may gather records: its `stuck_after`.
+    max_flush_interval: Option<Duration>,
+    /// The number of completed records, and since when that has not changed while records were unacknowledged.
+    gathering: Option<(u64, Timestamp)>,
     /// By route: true if `defer_keys(true)` would defer more keys.
     can_opt_in: Vec<bool>,
     /// By route: true if a partition is one lane.
@@ -52,9 +56,50 @@ impl WaitWatch {
         Self {
             commit_interval: settings.commit.interval,
             awaits_acks: !settings.commit.transactional && !settings.pipelines_outputs,
+            max_flush_interval: settings
+                .routes
+                .iter()
+                .find(|route| route.needs.is_ordered_stream)
+                .map(|route| route.stuck_after),
             can_opt_in: settings.deferrals().into_iter().map(can_opt_in).collect(),
             orders_by_partition: settings.routes.iter().map(orders_by_partition).collect(),
             ..Self::default()
+        }
+    }
+
+    /// The core counts an ordered stream's unacknowledged records as writes. They wait for a batch instead, unless their flush is
+    /// overdue or holds up the fetches.
+    pub(super) fn reclassify_gathered(
+        &mut self,
+        status: &Status,
+        lanes: &mut Survey,
+        now: Timestamp,
+    ) {
+        let Some(max_interval) = self.max_flush_interval else {
+            return;
+        };
+        let ongoing = self
+            .gathering
+            .filter(|(completed, _)| *completed == status.completed);
+        self.gathering = (status.sending > 0).then(|| ongoing.unwrap_or((status.completed, now)));
+        let is_overdue = self
+            .gathering
+            .is_some_and(|(_, since)| now.since(since) >= max_interval);
+        if is_overdue || status.full || has_dead_letters(status) {
+            return;
+        }
+        for part in status.partitions.iter().filter(|part| !part.paused) {
+            let waits = &mut lanes.partitions[part.slot.index()].waits;
+            for (reason, records) in std::mem::take(waits).iter() {
+                waits.add(
+                    if reason == WaitReason::Writes {
+                        WaitReason::Batch
+                    } else {
+                        reason
+                    },
+                    records,
+                );
+            }
         }
     }
 
@@ -124,6 +169,7 @@ impl WaitWatch {
                 .map(|since| now.since(since).max(stalled_for)),
             overload_error: self.overload_error(lanes, now),
             suggests_deferral,
+            awaits_stream_acks: self.max_flush_interval.is_some() && !has_dead_letters(status),
             awaits_round_trips: self.awaits_acks && status.sending > 0 && are_writes_healthy,
             is_transaction_limited: status.are_transactions_full && are_writes_healthy,
         };
@@ -172,6 +218,10 @@ impl WaitWatch {
             .take_if(|(_, at)| now.since(*at) > OVERLOAD_ERROR_TTL);
         self.overload_error.as_ref().map(|(error, _)| error.clone())
     }
+}
+
+fn has_dead_letters(status: &Status) -> bool {
+    status.dead_letters_being_written + status.dead_letters_waiting > 0
 }
 
 fn orders_by_partition(route: &RoutePlan) -> bool {

@@ -95,7 +95,7 @@ fn waits_json(status: &Status) -> Value {
             runbook,
             awaited,
             ..
-        } = WaitWords::of(reason);
+        } = status.waiting.words(reason);
         let remedy = remedy(status, reason);
         json!({"reason": name, "records": records, "due": reason.is_due(), "text": awaited, "remedy": remedy, "runbook": runbook})
     };

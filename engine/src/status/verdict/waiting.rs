@@ -8,7 +8,6 @@ use super::remedy::remedy;
 use super::wording::{count, rate};
 use super::{Level, Verdict};
 use crate::status::snapshot::{Status, Trouble, TroubleKind};
-use crate::status::waits::WaitWords;
 
 /// A member needs an operator if a fault has kept all its due records from completing for this long.
 const BAD_STALL: Duration = Duration::from_secs(60);
@@ -35,7 +34,7 @@ pub(super) fn explain(mut verdict: Verdict, status: &Status) -> Verdict {
         verdict.explanation += " This may be an outage, so only a few records are given up until a call succeeds, for up to 15 minutes.";
     }
     if let Some(reason) = reason {
-        let words = WaitWords::of(reason);
+        let words = status.waiting.words(reason);
         verdict.reason = Some(words.name);
         if !is_one_key(status) {
             let records = count(status.waiting.records.of(reason), "record");
