@@ -283,8 +283,8 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with_all = ["records", "until_idle"])]
     pub(crate) until_end: bool,
 
-    /// With --until-end: exit with 1 if the group commits no progress towards the end for this long. Allow for the
-    /// session timeout of a member that crashes [default: no limit]
+    /// With --until-end: exit with 1 if the group commits no progress towards the end for this long, plus one
+    /// --commit-interval. Allow for the session timeout of a member that crashes [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout, requires = "until_end")]
     pub(crate) stall_timeout: Option<Duration>,
 

@@ -179,13 +179,13 @@ fn watch_log_ends(options: &Options, plan: &Plan) -> Result<UntilEnd, CliError> 
         .open(REQUEST_TIMEOUT, OpenTransactions::LookPast);
     let group = group.map_err(|error| CliError::BadInput(error.to_string()))?;
     let delay = options.overload.delay.unwrap_or_default();
-    UntilEnd::start(
-        group,
-        plan.topics.clone(),
-        options.args.stall_timeout,
-        delay,
-    )
-    .map_err(|error| CliError::Failed(format!("failed to start a thread: {error}")))
+    // Progress shows only in the next commit.
+    let stall_timeout = options
+        .args
+        .stall_timeout
+        .map(|timeout| timeout.saturating_add(options.args.commit_interval));
+    UntilEnd::start(group, plan.topics.clone(), stall_timeout, delay)
+        .map_err(|error| CliError::Failed(format!("failed to start a thread: {error}")))
 }
 
 fn signal_error(error: io::Error) -> CliError {

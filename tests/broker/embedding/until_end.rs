@@ -93,12 +93,19 @@ fn passes_markers_and_empty_partitions() {
 fn held_record_ends_the_job_with_an_error() {
     let fixture = Fixture::new(2);
     fixture.fill(1, 1, &["k"]);
-    let output = fixture.command(&fixture.job("--handler fail:1 --retry 1 --stall-timeout 30s"));
+    let output = fixture.command(
+        &fixture.job("--handler fail:1 --retry 1 --stall-timeout 10s --commit-interval 20s"),
+    );
     assert!(
         output.code == 1
             && output
                 .stderr
                 .contains(&format!("the end of {}-1.", fixture.name)),
+        "{}",
+        output.stderr
+    );
+    assert!(
+        output.stderr.contains("gave up after 30s"),
         "{}",
         output.stderr
     );
