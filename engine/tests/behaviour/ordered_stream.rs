@@ -323,7 +323,7 @@ fn gathering_is_healthy_until_the_flush_is_overdue() {
     let _gathered = pipeline.gather();
     let mut verdict_after =
         |seconds| json_of(pipeline.engine.advance(seconds * SECOND), "/status")["verdict"].take();
-    let [early, late] = [90_u32, 300].map(&mut verdict_after);
+    let [early, _, late] = [90_u32, 300, 90].map(&mut verdict_after);
     assert!(
         early["level"] == "good" && late["level"] == "bad",
         "{early} {late}"
