@@ -239,9 +239,10 @@ impl OrderedStream {
 }
 
 impl Lane {
-    /// Returns true if no further record of the lane comes before a response.
+    /// Returns true if the lane has recovered from a failure, and fills its window. A retry waits for the application's timer,
+    /// or keys that keep failing would cut everyone's batches short.
     fn is_blocked(&self) -> bool {
-        self.unacked >= self.window || (self.unacked > 0 && self.first_nack.is_some())
+        self.window > 1 && self.unacked >= self.window
     }
 
     /// Returns true if this is now the lane's first record that has to run again.

@@ -304,6 +304,9 @@ fn conflicts_are_rejected() {
 fn key_catches_up_after_a_nack_without_the_timer() {
     let mut pipeline = Pipeline::start(base_builder().retry_delay(SECOND), &"a".repeat(1_000));
     pipeline.flush_with(1, |_| failed());
+    let (_, retry) = pipeline.next().expect("a retry");
+    assert!(!pipeline.wants_flush());
+    retry.done();
     let mut gathered = pipeline.gather();
     let mut flushes = Vec::new();
     while pipeline.wants_flush() {
@@ -313,7 +316,7 @@ fn key_catches_up_after_a_nack_without_the_timer() {
     }
     assert_eq!(
         (flushes, gathered.len()),
-        (vec![1, 2, 4, 8, 16, 32, 64, 128, 256], 489)
+        (vec![2, 4, 8, 16, 32, 64, 128, 256], 489)
     );
 }
 
