@@ -163,7 +163,13 @@ fn deletion_under_a_deferred_key_stops() {
             .strict()
             .start_at(StartAt::Earliest)
             .partition_buffer(50)
-            .defer_keys(true),
+            .defer_keys(true)
+            // The key's first record succeeds during the stop, so that a final commit would move the offset.
+            .async_handler(|record: keyway::Record| async move {
+                if record.key() == Some(BAD.as_bytes()) {
+                    record.until_cancelled().await;
+                }
+            }),
     );
     fixture.until_done(999);
     fixture.cluster.delete_records(&fixture.name, 0, 600);
