@@ -142,7 +142,7 @@ impl OrderedStream {
             nack => return self.on_nack(core, cx, sending, nack, now),
         }
         self.record_response(sending.at.lane, |lane| {
-            lane.window = lane.window.saturating_add(1)
+            lane.window = lane.window.saturating_add(1);
         });
         sending.payload = notify_observer(
             cx.observer(),

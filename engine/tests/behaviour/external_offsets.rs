@@ -102,10 +102,9 @@ fn new_group_commits_nothing_while_it_prepares() {
 fn records_belong_to_the_prepared_assignment() {
     let seen = Arc::new(OnceLock::new());
     let handled = Arc::clone(&seen);
-    let (mut engine, preparation) =
-        preparing(base_builder().handler(move |record: &Record| {
-            _ = handled.set((record.assignment(), record.topic_id()))
-        }));
+    let (mut engine, preparation) = preparing(base_builder().handler(move |record: &Record| {
+        _ = handled.set((record.assignment(), record.topic_id()));
+    }));
     let expected = (preparation.assignment(), preparation.topic_id());
     seek(preparation, 9);
     engine.run();
