@@ -27,6 +27,8 @@ pub enum Section {
     Causal,
     /// Requests that span three topics, with stamps and with lineages.
     Sagas,
+    /// The requests of two causal members to the group coordinator.
+    Coordinator,
     /// Batches of 50,000 records.
     BulkSink,
     /// Large records behind busy handlers, with the bytes that are downloaded.
@@ -35,6 +37,8 @@ pub enum Section {
     AtLeastOnce,
     /// Outputs in transactions.
     ExactlyOnce,
+    /// Outputs in transactions, over ten seconds of commits.
+    SustainedExactlyOnce,
     /// Folds of `keyway-stages`, and the restore of their state.
     Stages,
     /// Keyway compared with Java's engine, on smaller topics.
@@ -131,6 +135,9 @@ pub fn all(records: u64) -> Vec<Case> {
         requests_case("chain", 3, 24, records / 50),
         requests_case("saga", 4, 24, records / 50),
         requests_case("saga", 4, 96, records / 15),
+    ]);
+    cases.extend(coordinator_cases(records));
+    cases.extend([
         sink_case(records / 2),
         large_records_case(10, records / 30),
         large_records_case(100, records / 300),
@@ -144,6 +151,7 @@ pub fn all(records: u64) -> Vec<Case> {
         exactly_once_case(records * 2),
         backlog_case(records / 5),
         distant_transactions_case(records / 2),
+        sustained_transactions_case(records * 6),
         transform_case(records / 5),
         filter_case(records / 10),
         fold_case("stages-new-keys", records / 5, records / 5),
@@ -354,6 +362,52 @@ fn requests_case(shape: &str, steps: usize, at_once: u32, records: u64) -> Case 
     }
 }
 
+/// Creates the cases that count requests. They have their own rows, since the proxy slows a fast consumer down.
+fn coordinator_cases(records: u64) -> [Case; 5] {
+    let counted = |name: &str, title: &str, case: Case| Case {
+        name: format!("coordinator-{name}"),
+        title: title.to_owned(),
+        section: Section::Coordinator,
+        contenders: vec![Contender::CausalPair],
+        ..case
+    };
+    let live = |is_stuck| Case {
+        load: Load::LiveCauses {
+            is_stuck,
+            records: u32::MAX.into(),
+        },
+        work: Work::Http(0),
+        ..two_members_case(records)
+    };
+    [
+        counted(
+            "backlog",
+            "a backlog of two topics that name each other",
+            two_members_case(records / 2),
+        ),
+        counted(
+            "chain",
+            "a backlog of chains, 24 at once",
+            requests_case("chain", 3, 24, records / 50),
+        ),
+        counted(
+            "saga",
+            "a backlog of sagas, 24 at once",
+            requests_case("saga", 4, 24, records / 50),
+        ),
+        counted(
+            "stuck",
+            "1,000 live records a second, of which half wait for a stuck cause",
+            live(true),
+        ),
+        counted(
+            "live",
+            "1,000 live records a second in two topics that name each other",
+            live(false),
+        ),
+    ]
+}
+
 fn sink_case(records: u64) -> Case {
     Case {
         title: "records of 1 kB, 50,000 or 30 s in a batch".to_owned(),
@@ -445,6 +499,14 @@ fn distant_transactions_case(records: u64) -> Case {
         title: "an output for each record, 50 ms from the broker".to_owned(),
         round_trip: Duration::from_millis(50),
         ..exactly_once_case(records)
+    }
+}
+
+fn sustained_transactions_case(records: u64) -> Case {
+    Case {
+        name: "exactly-once-50ms-sustained".to_owned(),
+        section: Section::SustainedExactlyOnce,
+        ..distant_transactions_case(records)
     }
 }
 

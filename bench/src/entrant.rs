@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::cases::{Case, Section};
 use crate::contender::{Contender, Measurement, STAGE, Task, Work, tune_fetching};
-use crate::http;
-use crate::topics::{self, COMPACTED};
+use crate::topics::{self, COMPACTED, Load};
+use crate::{committed, coordinator, service};
 
 /// The timeout of one run.
 const RUN_TIMEOUT: Duration = Duration::from_secs(600);
@@ -28,7 +28,7 @@ const SUSTAINED_SECONDS: u64 = 10;
 /// The max seconds of a run with at-least-once outputs. With few keys, all records would take many minutes.
 const AT_LEAST_ONCE_SECONDS: u64 = 4;
 
-/// The seconds that are measured of a saga, whose backlog would take minutes without lineages.
+/// The seconds that are measured of a saga, whose backlog would take minutes without lineages, and of counted requests.
 const SAGA_SECONDS: u64 = 5;
 
 /// JVM options. The heap must hold what Java's client prefetches, and 10,000 threads need small stacks.
@@ -72,19 +72,38 @@ impl Entrant {
 
     /// Consumes the topic once in a child process. Returns the measurement, or why there is none.
     pub fn run(&self, cluster: &Cluster, case: &Case, topic: &str) -> Result<Measurement, String> {
+        let Load::LiveCauses { is_stuck, .. } = case.load else {
+            return self.consume(cluster, case, topic);
+        };
+        topics::with_live_causes(cluster, is_stuck, |topics, port| {
+            let case = Case {
+                work: Work::Http(port),
+                ..case.clone()
+            };
+            self.consume(cluster, &case, &topics)
+        })
+    }
+
+    fn consume(&self, cluster: &Cluster, case: &Case, topic: &str) -> Result<Measurement, String> {
         let (mut task, awaited) = self.prepare(cluster, case, topic);
-        let counts_bytes = case.section == Section::LargeRecords;
-        let proxy = (counts_bytes || !case.round_trip.is_zero())
+        let counts = matches!(case.section, Section::LargeRecords | Section::Coordinator);
+        let proxy = (counts || !case.round_trip.is_zero())
             .then(|| Proxy::with_round_trip(cluster, case.round_trip));
         if let Some(proxy) = &proxy {
             task.brokers = proxy.address();
         }
-        let mut measured = self.measure(cluster, &task, awaited)?;
-        measured.downloaded_bytes = proxy
-            .as_ref()
-            .filter(|_| counts_bytes)
-            .map(Proxy::fetched_bytes);
-        Ok(measured)
+        let measure = || self.measure(cluster, &task, awaited);
+        match (case.section, &proxy) {
+            (Section::SustainedExactlyOnce, _) => {
+                committed::measure(cluster, &task, Process(self.start(&task)?))
+            }
+            (Section::Coordinator, Some(proxy)) => coordinator::count_requests(proxy, measure),
+            (Section::LargeRecords, Some(proxy)) => measure().map(|measured| Measurement {
+                downloaded_bytes: Some(proxy.fetched_bytes()),
+                ..measured
+            }),
+            _ => measure(),
+        }
     }
 
     /// Runs a task in a child process. `awaited` is the topic that receives one message per record, if any.
@@ -142,7 +161,7 @@ impl Entrant {
             topic: topic.to_owned(),
             records: case.load.records(),
             work: match case.work {
-                Work::Http(0) => Work::Http(http::service_port()),
+                Work::Http(0) => Work::Http(service::port()),
                 work => work,
             },
             at_once: case.at_once,
@@ -153,7 +172,7 @@ impl Entrant {
             delay: None,
             seconds: match case.section {
                 Section::Sustained => Some(SUSTAINED_SECONDS),
-                Section::Sagas => Some(SAGA_SECONDS),
+                Section::Sagas | Section::Coordinator => Some(SAGA_SECONDS),
                 Section::AtLeastOnce => Some(AT_LEAST_ONCE_SECONDS),
                 _ => None,
             },

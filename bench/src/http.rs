@@ -1,30 +1,29 @@
-//! The HTTP workload: JSON orders, a handler that posts them, and the service that it calls.
+//! The HTTP workload: JSON orders, and a handler that posts them.
 
-use std::convert::Infallible;
-use std::net::Ipv4Addr;
 use std::sync::{LazyLock, OnceLock};
-use std::thread;
 
 use http_body_util::{BodyExt as _, Full};
-use hyper::body::{Bytes, Incoming};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Request, Response, Uri};
+use hyper::body::Bytes;
+use hyper::{Request, Uri};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioExecutor;
 use serde::{Deserialize, Serialize};
-use tokio::net::{TcpListener, TcpSocket};
-
-/// The listen backlog. It holds the connections that a contender opens at once when it starts.
-const BACKLOG: u32 = 4_096;
 
 #[derive(Serialize, Deserialize)]
-struct Order {
-    id: u64,
-    customer: String,
+pub(crate) struct Order {
+    /// The record's number.
+    pub(crate) id: u64,
+    /// The record's key.
+    pub(crate) customer: String,
     note: String,
     items: Vec<Item>,
+}
+
+impl Order {
+    pub(crate) fn decode(value: &[u8]) -> Option<Self> {
+        serde_json::from_slice(value).ok()
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -59,11 +58,6 @@ pub fn transcode(value: &[u8]) -> Vec<u8> {
     serde_json::to_vec(&order).expect("an order serializes to JSON")
 }
 
-/// Returns the id of an order.
-pub fn order_id(value: &[u8]) -> Option<u64> {
-    Some(serde_json::from_slice::<Order>(value).ok()?.id)
-}
-
 /// Decodes an order, encodes it again, and posts it to the service on this loopback port.
 pub async fn post(port: u16, value: &[u8]) {
     static URI: OnceLock<Uri> = OnceLock::new();
@@ -77,39 +71,4 @@ pub async fn post(port: u16, value: &[u8]) {
     let response = CLIENT.request(request.expect("a request")).await;
     let body = response.expect("the service responds").into_body();
     body.collect().await.expect("the response is complete");
-}
-
-/// Returns the port of a service that accepts every request at once. It runs on one thread of this process, from the
-/// first call on.
-pub fn service_port() -> u16 {
-    static PORT: LazyLock<u16> = LazyLock::new(|| {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_all().build().expect("a runtime");
-        let listener = runtime.block_on(async {
-            let socket = TcpSocket::new_v4()?;
-            socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
-            socket.listen(BACKLOG)
-        });
-        let listener = listener.expect("a free loopback port");
-        let port = listener.local_addr().expect("the socket is bound").port();
-        thread::spawn(move || runtime.block_on(serve(listener)));
-        port
-    });
-    *PORT
-}
-
-async fn serve(listener: TcpListener) {
-    loop {
-        let (stream, _) = listener.accept().await.expect("a connection");
-        stream.set_nodelay(true).expect("a TCP socket");
-        tokio::spawn(
-            http1::Builder::new().serve_connection(TokioIo::new(stream), service_fn(respond)),
-        );
-    }
-}
-
-async fn respond(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
-    // A body is cut short when its contender is killed.
-    let _ = request.into_body().collect().await;
-    Ok(Response::new(Full::from("ok")))
 }

@@ -1,7 +1,9 @@
 #![doc = include_str!("../README.md")]
 
 pub mod cases;
+pub mod committed;
 pub mod contender;
+pub mod coordinator;
 pub mod entrant;
 pub mod footprint;
 pub mod http;
@@ -13,5 +15,6 @@ pub mod regression;
 pub mod report;
 pub mod rounds;
 pub mod scheduling;
+mod service;
 pub mod sweep;
 pub mod topics;

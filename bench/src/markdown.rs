@@ -9,7 +9,7 @@ use crate::rounds::CaseResults;
 
 impl Section {
     /// All sections, in the order of the tables and the plot.
-    pub(crate) const ALL: [Self; 16] = [
+    pub(crate) const ALL: [Self; 18] = [
         Section::Skewed,
         Section::NoOp,
         Section::Spinning,
@@ -18,10 +18,12 @@ impl Section {
         Section::Sustained,
         Section::Causal,
         Section::Sagas,
+        Section::Coordinator,
         Section::BulkSink,
         Section::LargeRecords,
         Section::AtLeastOnce,
         Section::ExactlyOnce,
+        Section::SustainedExactlyOnce,
         Section::Stages,
         Section::Java,
         Section::Latency,
@@ -40,10 +42,12 @@ impl Section {
             Section::Latency => "Latency",
             Section::Causal => "Causal delivery",
             Section::Sagas => "Sagas",
+            Section::Coordinator => "Requests to the group coordinator",
             Section::BulkSink => "Bulk sinks",
             Section::LargeRecords => "Large records",
             Section::AtLeastOnce => "Outputs, at least once",
             Section::ExactlyOnce => "Exactly once",
+            Section::SustainedExactlyOnce => "Exactly once, sustained",
             Section::Stages => "Stages",
             Section::SlowKeys => "Fast keys beside slow ones",
         }
@@ -92,6 +96,11 @@ impl Section {
                 "A backlog of orders, payments and shipments. In a saga, each shipment also closes its order. Handlers wait \
                  5 to 20 ms, and 500 ms for 1 % of the records. The rate is that of five seconds after a warm-up."
             }
+            Section::Coordinator => {
+                "Two causal members with default settings. A proxy on the same cores counts their OffsetCommit and OffsetFetch \
+                 requests for five seconds after a warm-up, or until the records end. The rates are the mean of the two members. \
+                 Live records are posted to a service, which never responds to the stuck cause."
+            }
             Section::BulkSink => {
                 "A flush copies the values into one buffer and waits 100 ms. Keyway is configured as in \
                  `docs/batches.md`. The last batch does not count, since it may wait for its deadline."
@@ -107,6 +116,10 @@ impl Section {
             Section::ExactlyOnce => {
                 "Timed from the first handled record until the last transaction has committed. A `read_committed` \
                  consumer then verifies that each output exists once."
+            }
+            Section::SustainedExactlyOnce => {
+                "Ten seconds from one commit to another, after a warm-up of five in which Keyway's transactions grow to their \
+                 full size. The records are counted by the group's committed offsets."
             }
             Section::Stages => {
                 "A fold stores each record's value as its key's state. The baseline is a plain handler with one \
@@ -134,6 +147,7 @@ pub fn tables(compared: &[CaseResults]) -> String {
         text += &format!("## {}\n\n{}\n\n", section.heading(), section.description());
         match section {
             Section::Latency | Section::SlowKeys => write_latency_table(&mut text, &in_section),
+            Section::Coordinator => write_request_table(&mut text, &in_section),
             _ => write_throughput_table(&mut text, &in_section),
         }
         text.push('\n');
@@ -156,7 +170,7 @@ fn write_throughput_table(text: &mut String, compared: &[&CaseResults]) {
             ),
         );
         for (index, (entrant, rounds)) in results.entrants.iter().enumerate() {
-            let metric = |metric: fn(&Measurement) -> f64| {
+            let metric = |metric: Metric| {
                 let quartiles = results
                     .quartiles(index, metric)
                     .map_or("failed".to_owned(), format_integers);
@@ -202,6 +216,33 @@ fn write_throughput_table(text: &mut String, compared: &[&CaseResults]) {
         }
     }
 }
+
+fn write_request_table(text: &mut String, compared: &[&CaseResults]) {
+    let columns: [Metric; 3] = [
+        Measurement::rate,
+        |measured| measured.requests.map_or(f64::NAN, |it| it.commits),
+        |measured| measured.requests.map_or(f64::NAN, |it| it.polls),
+    ];
+    text.push_str(
+        "| | records/s | a member's commits/s | a member's polls/s |\n|---|---:|---:|---:|\n",
+    );
+    for results in compared {
+        let (title, rounds) = (&results.case.title, results.rounds());
+        write_line(text, format_args!("| **{title}**, {rounds} rounds | | | |"));
+        for (index, (entrant, _)) in results.entrants.iter().enumerate() {
+            let cells = columns.map(|metric| {
+                let quartiles = results.quartiles(index, metric);
+                quartiles.map_or("failed".to_owned(), format_integers)
+            });
+            write_line(
+                text,
+                format_args!("| {} | {} |", entrant.title(), cells.join(" | ")),
+            );
+        }
+    }
+}
+
+type Metric = fn(&Measurement) -> f64;
 
 fn held_fraction(measured: &Measurement) -> f64 {
     measured.held as f64 / measured.records as f64

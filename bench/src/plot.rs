@@ -34,7 +34,12 @@ pub fn plot(compared: &[CaseResults]) -> String {
     let mut y = TOP_MARGIN;
     let plotted = Section::ALL
         .into_iter()
-        .filter(|section| !matches!(section, Section::Latency | Section::SlowKeys))
+        .filter(|section| {
+            !matches!(
+                section,
+                Section::Coordinator | Section::Latency | Section::SlowKeys
+            )
+        })
         .flat_map(|section| compared.iter().filter(move |it| it.case.section == section));
     for results in plotted {
         y += LINE_HEIGHT;

@@ -1,5 +1,6 @@
 //! The input topics. Each is filled once, when the first contender needs it.
 
+mod live;
 mod saga;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::live::with_live_causes;
 use crate::http;
 
 /// The size of a value in bytes. The first eight are the record's number.
@@ -88,6 +90,13 @@ pub enum Load {
         /// The number of entries, each with a key of its own.
         records: u64,
     },
+    /// Two topics that name each other, which each run creates and fills while the contender reads them.
+    LiveCauses {
+        /// True if a cause never finishes.
+        is_stuck: bool,
+        /// A number of records that no run reaches.
+        records: u64,
+    },
     /// No topic, since the contender produces its records while it runs.
     Live {
         /// The number of records that the contender produces.
@@ -123,6 +132,7 @@ impl Load {
         | Load::TwoTopics { records, .. }
         | Load::Requests { records, .. }
         | Load::Changelog { records }
+        | Load::LiveCauses { records, .. }
         | Load::Live { records }) = self;
         records
     }
@@ -159,7 +169,7 @@ impl<'a> Topics<'a> {
             Load::Zipf { skew, records } => fill_zipf(self.cluster, skew, records),
             Load::Sized { bytes, records } => fill_sized(self.cluster, bytes, records),
             Load::Changelog { records } => fill_changelog(self.cluster, records),
-            Load::Live { .. } => String::new(),
+            Load::LiveCauses { .. } | Load::Live { .. } => String::new(),
         };
         self.filled.entry(load).or_insert_with(fill).clone()
     }
@@ -377,33 +387,39 @@ impl CauseKind {
     /// Returns the causes of a record.
     fn of(self, number: u64, ids: [TopicId; 2]) -> Option<Causes> {
         let other = 1 - RecordPosition::of(number).topic;
-        let entry = |partition, offset| {
-            let channel =
-                Channel::new(ids[other], partition as u32).expect("the partition is valid");
-            let position = Position::new(offset as i64).expect("the offset is valid");
-            (channel, position)
-        };
         match self {
             CauseKind::NoCauses => None,
             // The first records must not be causes of each other.
             CauseKind::Past if number < 2 * PARTITIONS => Some(Causes::default()),
             CauseKind::Past => Some(
                 (0..PARTITIONS)
-                    .map(|partition| entry(partition, 0))
+                    .map(|partition| cause(ids[other], partition, 0))
                     .collect(),
             ),
             CauseKind::Recent | CauseKind::RecentInSmallBatches => {
-                let end = number.saturating_sub(SENDER_LAG);
-                let latest = (end.saturating_sub(2 * PARTITIONS)..end).map(RecordPosition::of);
-                let other_topic = latest.filter(|location| location.topic == other);
-                Some(
-                    other_topic
-                        .map(|location| entry(location.partition, location.offset))
-                        .collect(),
-                )
+                Some(latest_causes(number, SENDER_LAG, ids))
             }
         }
     }
+}
+
+/// Returns the other topic's latest offsets as of `lag` records before the one with this number.
+fn latest_causes(number: u64, lag: u64, ids: [TopicId; 2]) -> Causes {
+    let (other, end) = (
+        1 - RecordPosition::of(number).topic,
+        number.saturating_sub(lag),
+    );
+    (end.saturating_sub(2 * PARTITIONS)..end)
+        .map(RecordPosition::of)
+        .filter(|location| location.topic == other)
+        .map(|location| cause(ids[other], location.partition, location.offset))
+        .collect()
+}
+
+fn cause(topic: TopicId, partition: u64, offset: u64) -> (Channel, Position) {
+    let channel = Channel::new(topic, partition as u32).expect("the partition is valid");
+    let position = Position::new(offset as i64).expect("the offset is valid");
+    (channel, position)
 }
 
 /// A record's position. Topics alternate, and partitions are filled round-robin.

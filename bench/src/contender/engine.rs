@@ -8,10 +8,10 @@ use keyway::{
     Builder, Causal, CommitMode, Engine, Keyway, Ordering, Output, Rate, Record, StartAt,
 };
 use keyway_tests::{count, wait};
-use rdkafka::TopicPartitionList;
-use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::consumer::BaseConsumer;
 
 use super::{Contender, Measurement, Task, Work, loops, meter, sink};
+use crate::committed::committed_records;
 use crate::topics::PARTITIONS;
 
 /// The transaction interval of all contenders.
@@ -143,8 +143,6 @@ fn wait_for_acks(engine: &Engine, task: &Task) -> Measurement {
     let reader: BaseConsumer = loops::client(task)
         .create()
         .expect("failed to create the consumer");
-    let mut partitions = TopicPartitionList::new();
-    partitions.add_partition_range(&task.topic, 0, PARTITIONS as i32 - 1);
     meter::wait_until(
         task.records,
         task.seconds.map_or(Duration::MAX, Duration::from_secs),
@@ -154,15 +152,7 @@ fn wait_for_acks(engine: &Engine, task: &Task) -> Measurement {
             engine
                 .commit(COMMIT_TIMEOUT)
                 .expect("the offsets are committed");
-            let committed = reader.committed_offsets(partitions.clone(), COMMIT_TIMEOUT);
-            let committed = committed
-                .expect("the group's offsets")
-                .to_topic_map()
-                .into_values();
-            let records: i64 = committed
-                .filter_map(|offset| offset.to_raw())
-                .filter(|offset| *offset > 0)
-                .sum();
+            let records = committed_records(&reader, &task.topic).expect("the group's offsets");
             count::at_least(records, task.records).then_some(())
         };
         wait::until("all acknowledgements", COMMIT_TIMEOUT, is_committed);

@@ -140,7 +140,7 @@ fn measure_since(first: &Clocks, handled: u64) -> Measurement {
         nanos: nanos(last.time - first.time),
         cpu_nanos: nanos(last.cpu - first.cpu),
         client_cpu_nanos: nanos(last.librdkafka_cpu.saturating_sub(first.librdkafka_cpu)),
-        peak_bytes: peak_memory().unwrap_or_default(),
+        peak_bytes: peak_memory("self").unwrap_or_default(),
         ..Measurement::default()
     }
 }
@@ -153,9 +153,9 @@ pub(crate) fn percentiles(values: impl Iterator<Item = f64>) -> Option<[f64; 3]>
     Some([0.5, 0.99, 0.999].map(|share| values[(last as f64 * share) as usize]))
 }
 
-/// Returns the peak resident memory of this process, in bytes.
-fn peak_memory() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
+/// Returns the peak resident memory of a process, in bytes. `pid` is a number or `self`.
+pub(crate) fn peak_memory(pid: &str) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let kib = status.split_once("VmHWM:")?.1.split_whitespace().next()?;
     Some(kib.parse::<u64>().ok()? * 1_024)
 }

@@ -31,7 +31,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::loops::tune_fetching;
-pub(crate) use self::meter::percentiles;
+pub(crate) use self::meter::{peak_memory, percentiles};
 pub use self::stages::STAGE;
 pub use self::work::Work;
 
@@ -287,6 +287,9 @@ pub struct Measurement {
     /// The bytes of all Fetch responses, if a proxy has counted them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub downloaded_bytes: Option<u64>,
+    /// The requests to the group coordinator, if a proxy has counted them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requests: Option<RequestRates>,
     /// Records that waited for their causes.
     pub held: u64,
     /// Microseconds from a record's receipt to the start of its handler, at the 50th, 99th and 99.9th percentile.
@@ -296,6 +299,15 @@ pub struct Measurement {
     /// through the broker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since_produced: Option<[f64; 3]>,
+}
+
+/// Requests to the group coordinator, per member and second.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct RequestRates {
+    /// OffsetCommit requests.
+    pub commits: f64,
+    /// OffsetFetch requests.
+    pub polls: f64,
 }
 
 impl Measurement {

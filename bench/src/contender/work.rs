@@ -68,7 +68,7 @@ impl Work {
     /// Returns the number of the record that has written this output.
     pub(crate) fn source_of(self, output: &[u8]) -> Option<u64> {
         match self {
-            Work::Transform => http::order_id(output),
+            Work::Transform => http::Order::decode(output).map(|order| order.id),
             Work::Filter => Some(number_of(output)),
             // A changelog entry has a header before the record's value.
             _ => Some(number_of(output.last_chunk::<VALUE_BYTES>()?)),

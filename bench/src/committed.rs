@@ -1,0 +1,107 @@
+//! Measures a transactional contender by its group's committed offsets, so that a record counts only once its
+//! transaction has committed. The measured time begins and ends at a commit, and so holds whole transactions.
+
+use std::fs;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use keyway_tests::cluster::Cluster;
+use keyway_tests::cpu_time;
+use rdkafka::TopicPartitionList;
+use rdkafka::consumer::{BaseConsumer, Consumer as _};
+
+use crate::contender::{Measurement, Task, peak_memory};
+use crate::entrant::Process;
+use crate::topics::PARTITIONS;
+
+/// The time after the first commit in which Keyway's transactions grow to their full size.
+const WARM_UP: Duration = Duration::from_secs(5);
+
+const MEASURED_TIME: Duration = Duration::from_secs(10);
+
+/// Bounds how late a commit is noticed.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// The max time between two commits, which only a broken run reaches.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The state of a run when a commit was noticed.
+#[derive(Debug, Clone, Copy)]
+pub struct Commit {
+    /// The time since the contender's start.
+    pub time: Duration,
+    /// The committed records so far.
+    pub records: u64,
+    /// The contender's CPU time so far.
+    pub cpu: Duration,
+}
+
+/// Follows the commits of a running contender for the warm-up and the measured time, or until the records end.
+pub(crate) fn measure(
+    cluster: &Cluster,
+    task: &Task,
+    mut process: Process,
+) -> Result<Measurement, String> {
+    let reader: BaseConsumer = cluster
+        .client()
+        .set("group.id", &task.group)
+        // With `read_committed`, the request would wait while a transaction has pending offsets. It never returns those.
+        .set("isolation.level", "read_uncommitted")
+        .create()
+        .map_err(|error| error.to_string())?;
+    let (start, pid) = (Instant::now(), process.0.id().to_string());
+    let mut commits: Vec<Commit> = Vec::new();
+    while !is_complete(&commits, task.records) {
+        thread::sleep(POLL_INTERVAL);
+        let records = committed_records(&reader, &task.topic)?;
+        let last = commits.last();
+        if records > last.map_or(0, |last| last.records) {
+            let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+            commits.push(Commit {
+                time: start.elapsed(),
+                records,
+                cpu: cpu_time::parse(&stat).unwrap_or_default(),
+            });
+        } else if !matches!(process.0.try_wait(), Ok(None)) {
+            return Err("the contender exited early: see its errors above".to_owned());
+        } else if start.elapsed() > last.map_or(Duration::ZERO, |last| last.time) + COMMIT_TIMEOUT {
+            return Err(format!("nothing was committed for {COMMIT_TIMEOUT:?}"));
+        }
+    }
+    let measured = after_warm_up(&commits);
+    Ok(Measurement {
+        peak_bytes: peak_memory(&pid).unwrap_or_default(),
+        ..measured.ok_or("the records ended during the warm-up: raise --records")?
+    })
+}
+
+fn is_complete(commits: &[Commit], records: u64) -> bool {
+    let is_long_enough = |it: Measurement| Duration::from_nanos(it.nanos) >= MEASURED_TIME;
+    commits.last().is_some_and(|last| last.records >= records)
+        || after_warm_up(commits).is_some_and(is_long_enough)
+}
+
+/// Returns the measurement from the first commit after the warm-up to the last, or `None` without two such commits.
+pub fn after_warm_up(commits: &[Commit]) -> Option<Measurement> {
+    let (last, earlier) = commits.split_last()?;
+    let warm = earlier.first()?.time + WARM_UP;
+    let first = earlier.iter().find(|commit| commit.time >= warm)?;
+    Some(Measurement {
+        records: last.records - first.records,
+        nanos: (last.time - first.time).as_nanos() as u64,
+        cpu_nanos: last.cpu.saturating_sub(first.cpu).as_nanos() as u64,
+        ..Measurement::default()
+    })
+}
+
+/// Returns the sum of the committed offsets of the reader's group.
+pub(crate) fn committed_records(reader: &BaseConsumer, topic: &str) -> Result<u64, String> {
+    let mut partitions = TopicPartitionList::new();
+    partitions.add_partition_range(topic, 0, PARTITIONS as i32 - 1);
+    let committed = reader.committed_offsets(partitions, COMMIT_TIMEOUT);
+    let committed = committed.map_err(|error| format!("failed to read the commits: {error}"))?;
+    let offsets = committed.to_topic_map().into_values();
+    Ok(offsets
+        .filter_map(|offset| u64::try_from(offset.to_raw()?).ok())
+        .sum())
+}
