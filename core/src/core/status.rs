@@ -57,11 +57,17 @@ impl<P, G: Gate<P>> Core<P, G> {
                 || (nothing_ready() && nothing_due()))
     }
 
+    /// Returns true if a record waits only for a worker, or for a limit of its route.
+    #[doc(hidden)]
+    pub fn has_ready_records(&self) -> bool {
+        self.routes.iter().any(|route| route.has_waiting_lanes())
+    }
+
     /// Returns true if nothing will run until another record arrives. Any remaining records are on hold, or blocked
     /// behind one that is.
     pub fn is_idle(&self) -> bool {
         self.is_all_quiet()
-            && self.routes.iter().all(|route| !route.has_waiting_lanes())
+            && !self.has_ready_records()
             && self.retries.next() == Timestamp::NEVER
             && self.awaiting_causes.is_empty()
             && !self.partitions.iter().any(|partition| {

@@ -18,6 +18,9 @@ pub struct CausalStatus {
     pub longest_hold: Option<Duration>,
     /// Records that have been held since the engine started.
     pub held_total: u64,
+    /// True while a backlog advances with other members' commits. The member then polls those more often and, with the
+    /// default commit interval, commits early: up to 200 times a second each.
+    pub accelerated: bool,
     /// Number of partitions in the group's causal frontier. The causal header of every output lists them all.
     pub frontier_channels: usize,
     /// Size in bytes of the causal header (the stamp) that outputs carry.

@@ -202,6 +202,13 @@ impl OwnedPartitions {
         stored.map_or(0, |it| it.metadata.chars().count())
     }
 
+    /// Like [`Self::metadata_chars`], in bytes.
+    pub(crate) fn metadata_bytes(&self, slot: PartitionSlot) -> usize {
+        let assignments = self.lock();
+        let stored = assignments.get(&slot).and_then(|it| it.stored.as_ref());
+        stored.map_or(0, |it| it.metadata.len())
+    }
+
     /// Records a commit that is about to be sent.
     pub(crate) fn record_sent(&self, part: &PartitionPlan, metadata: &str) {
         self.with_assignment((part.slot, part.epoch), |it| {

@@ -146,6 +146,8 @@ pub(crate) struct CausalSettings {
     pub(crate) causal: Causal,
     /// The user's client configuration, for an admin client.
     pub(crate) client: ClientConfig,
+    /// True unless the user has set the commit mode or interval.
+    pub(crate) allows_early_commits: bool,
 }
 
 impl CausalSettings {

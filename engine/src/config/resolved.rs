@@ -98,7 +98,18 @@ pub enum CommitMode {
 
 impl Default for CommitMode {
     fn default() -> Self {
-        CommitMode::Periodic(Duration::from_secs(1))
+        CommitMode::Periodic(default_commit_interval(false))
+    }
+}
+
+/// Returns the default commit interval. With causal delivery it is shorter, since a cause counts on other members only once
+/// it is committed.
+#[cfg_attr(not(feature = "serde"), allow(unreachable_pub))]
+pub fn default_commit_interval(is_causal: bool) -> Duration {
+    if is_causal {
+        Duration::from_millis(100)
+    } else {
+        Duration::from_secs(1)
     }
 }
 

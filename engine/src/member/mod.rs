@@ -104,8 +104,14 @@ impl<C: Cluster> Member<C> {
         }
         self.release_early_records(now);
         self.execute_commands(now);
-        self.partitions
-            .poll_causal(&self.core, &mut self.cluster, now);
+        let is_stopping = self.shutdown.is_in_progress();
+        self.partitions.poll_causal(
+            &mut self.core,
+            &mut self.cluster,
+            &self.cx,
+            is_stopping,
+            now,
+        );
         self.stop_if_gate_failed(now);
         self.send_standalone_outputs();
         self.partitions.request_initial_metadata(&mut self.cluster);
@@ -225,7 +231,7 @@ impl<C: Cluster> Member<C> {
             || self.partitions.is_rebalancing()
             || self.shutdown.has_record_limit()
             || self.ordered_stream.is_some();
-        let wake_at = self.partitions.causal_wake_at(&self.core);
+        let wake_at = self.partitions.causal_wake_at(&self.core, &self.cx);
         let (core, cluster) = (&mut self.core, &mut self.cluster);
         let mut batch = self.records.poll(
             core,

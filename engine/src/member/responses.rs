@@ -135,6 +135,7 @@ impl<C: Cluster> Member<C> {
     fn on_commit_response(&mut self, finished: &CommitFinished, now: Timestamp) {
         self.writes.end_commit_span(&self.cx, finished, &[]);
         self.health.on_commit_finished(finished);
+        self.partitions.on_commit_response(finished, now);
         self.notify_stored(finished, &OutputEnds::new(), now);
         self.partitions
             .end_supplied_riders(&mut self.core, finished, false, now);

@@ -21,7 +21,7 @@ impl<C: Cluster> Member<C> {
         let deadlines = self
             .shutdown
             .deadlines()
-            .chain(self.partitions.deadlines(&self.core))
+            .chain(self.partitions.deadlines(&self.core, now))
             .chain(self.records.deferred().rate_limited_until(now));
         // Ignore deadlines in the past: their owners are waiting for an event, not for time.
         let next = deadlines.filter(|at| *at > now).min();

@@ -2,6 +2,8 @@
 
 // These modules are deliberately unsorted: rustdoc lists the methods of `TestEngine` in this order.
 #[cfg(test)]
+mod acceleration_tests;
+#[cfg(test)]
 mod progress_tests;
 mod world;
 

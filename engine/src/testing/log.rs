@@ -113,6 +113,8 @@ pub(crate) struct Log {
     pub(crate) initial_offsets: BTreeMap<TopicPartition, Offset>,
     /// The number of commits that were stored.
     pub(crate) commit_count: usize,
+    /// The number of polls for other members' commits.
+    pub(crate) poll_count: usize,
     /// True while commits are held in flight.
     pub(crate) holds_commits: bool,
     /// The number of transactions that are still to be aborted.

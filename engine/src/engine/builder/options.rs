@@ -118,7 +118,8 @@ impl Builder {
     }
 
     /// Commits at this interval. [`CommitMode::Transactional`] stays on; any other mode becomes [`CommitMode::Periodic`].
-    /// Default: 1 s, or 100 ms with [causal delivery](Self::causal).
+    /// Default: 1 s, or 100 ms with [causal delivery](Self::causal). A causal member also commits early, up to 200 times a
+    /// second, while its backlog waits for another member. Setting an interval or a mode turns that off.
     pub fn commit_interval(self, interval: Duration) -> Self {
         match self.commit {
             Some(CommitMode::Transactional(_)) => {

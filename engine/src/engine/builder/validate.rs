@@ -23,7 +23,9 @@ use crate::config::budget::{MIN_MEMORY_BUDGET, MemoryBudget};
 use crate::config::causal::{Causal, CausalSettings};
 use crate::config::fetch_size::FetchSizing;
 use crate::config::key_isolation::KeyOffsetSupport;
-use crate::config::resolved::{CommitMode, MIN_LEASE, OffsetResets, Settings, StartAt};
+use crate::config::resolved::{
+    CommitMode, MIN_LEASE, OffsetResets, Settings, StartAt, default_commit_interval,
+};
 use crate::config::route::LaneRule;
 use crate::config::route::RoutePlan;
 use crate::config::transactional_id::TransactionalId;
@@ -32,9 +34,6 @@ use crate::kafka::{
     OffsetResetPolicy, check_brokers, checked_properties, max_poll_interval, may_create_topics,
     prepare, transaction_timeout,
 };
-
-/// The default commit interval with causal delivery. A cause counts on other members only once it is committed.
-const CAUSAL_COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The valid range of `transaction.timeout.ms`. On healthy brokers a transaction takes at most a second, so a shorter
 /// timeout would abort live ones. The upper bound is the brokers' default `transaction.max.timeout.ms`.
@@ -178,10 +177,8 @@ impl Builder {
                            Prometheus reserves le and quantile",
             });
         }
-        let commit = self.commit.unwrap_or(match self.causal {
-            Some(_) => CommitMode::Periodic(CAUSAL_COMMIT_INTERVAL),
-            None => CommitMode::default(),
-        });
+        let default = CommitMode::Periodic(default_commit_interval(self.causal.is_some()));
+        let commit = self.commit.unwrap_or(default);
         let interval = match commit {
             CommitMode::Periodic(interval) => interval,
             CommitMode::Transactional(interval) => interval,
@@ -214,6 +211,7 @@ impl Builder {
         let causal = self.causal.map(|causal| CausalSettings {
             causal,
             client: self.client.clone(),
+            allows_early_commits: self.commit.is_none(),
         });
         let tracer = self.trace.map(|trace| Tracer::new(trace, &self.client));
         let is_unordered = routes.iter().all(|route| {

@@ -72,6 +72,8 @@ impl Partitions {
             None => core.assigned(slot, &restored, now),
         };
         self.register_epoch(core, cx, (slot, epoch), found, now);
+        self.causal
+            .on_assigned(slot, found.log_end.unwrap_or(restored.start), now);
         let partition = cx.slots.partition(slot);
         self.topic_ids.on_restored(
             partition,

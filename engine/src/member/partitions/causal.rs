@@ -9,6 +9,8 @@
 //! No record of an assignment starts until the group's commits are read. Each commit stores a part (shard) of the
 //! causal frontier, and without all parts the causal header of an output could omit causes.
 
+mod acceleration;
+mod backlog;
 mod blocked;
 mod peers;
 mod start;
@@ -23,6 +25,8 @@ use keyway_core::{PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
 use keyway_rider::descriptor::{GatedTopics, fingerprint};
 
+use self::acceleration::Acceleration;
+use self::backlog::{Backlogs, Load};
 use self::blocked::{BlockedRestores, RestoredCommits};
 use self::peers::Peers;
 use crate::base::runbook;
@@ -39,8 +43,8 @@ use crate::member::gate::EngineCore;
 use crate::member::slots::Slots;
 use crate::status::snapshot::Trouble;
 
-/// The initial interval for polling other members' commits while records wait for them. It is short because some members
-/// commit twenty times a second.
+/// The initial interval for polling other members' commits while records wait for them: half the default commit interval.
+/// A backlog gets [a shorter one](acceleration).
 ///
 /// Any change in a polled commit resets the interval to this value, even if it releases no record yet. Otherwise a
 /// causal chain through several members would cost a second per link.
@@ -74,6 +78,8 @@ pub(super) struct CausalRequests {
     poll_interval: Duration,
     /// True if other members' commits have advanced since the last poll.
     has_advanced: bool,
+    backlogs: Backlogs,
+    acceleration: Acceleration,
     /// Since when the polls of a wait have shown no progress.
     stalled_since: Option<Timestamp>,
     /// Since when some committed offset appears to have moved backwards.
@@ -120,6 +126,7 @@ impl CausalRequests {
         Self {
             scope: scope.unwrap_or_default(),
             starts_at_earliest: settings.start == StartAt::Earliest,
+            acceleration: Acceleration::new(settings),
             ..Self::default()
         }
     }
@@ -130,6 +137,30 @@ impl CausalRequests {
 
     pub(super) fn trouble(&self, now: Timestamp) -> Option<Trouble> {
         self.peers.trouble(now)
+    }
+
+    pub(super) fn on_assigned(&mut self, slot: PartitionSlot, log_end: Offset, now: Timestamp) {
+        self.backlogs.on_assigned(slot, log_end, now);
+    }
+
+    pub(super) fn on_commit_sent(&mut self, now: Timestamp) {
+        self.acceleration.on_commit_sent(now);
+    }
+
+    pub(super) fn on_commit_response(
+        &mut self,
+        metadata_bytes: impl Iterator<Item = usize>,
+        now: Timestamp,
+    ) {
+        self.acceleration.on_commit_response(metadata_bytes, now);
+    }
+
+    /// Commits before the interval has passed, if a backlog waits for that. A rebalance or a shutdown makes its own commits.
+    pub(super) fn commit_early(&mut self, core: &mut EngineCore, is_leaving: bool, now: Timestamp) {
+        if is_leaving {
+            self.acceleration.end();
+        }
+        self.acceleration.commit_if_due(core, now);
     }
 
     /// Schedules a comparison with the members that get this one's partitions.
@@ -279,8 +310,10 @@ impl CausalRequests {
                     }
                 }
                 if self.has_advanced {
+                    self.acceleration.on_progress();
                     // The next poll was scheduled before this response, with the backed-off interval.
-                    self.next_poll_at = self.next_poll_at.min(now.after(MIN_POLL_INTERVAL));
+                    let next_poll_at = now.after(self.min_poll_interval(now));
+                    self.next_poll_at = self.next_poll_at.min(next_poll_at);
                 }
                 self.last_error = failure;
                 core.pass_gate(now);
@@ -304,7 +337,11 @@ impl CausalRequests {
     }
 
     /// Returns the times at which a request is due.
-    pub(super) fn deadlines(&self, core: &EngineCore) -> impl Iterator<Item = Timestamp> + use<> {
+    pub(super) fn deadlines(
+        &self,
+        core: &EngineCore,
+        now: Timestamp,
+    ) -> impl Iterator<Item = Timestamp> + use<> {
         let needs_poll = core.gate().as_causal().is_some_and(|gate| {
             gate.suspects().next().is_some() || !gate.foreign_waited_for().is_empty()
         });
@@ -313,14 +350,16 @@ impl CausalRequests {
             .into_iter()
             .chain(next_poll_at)
             .chain(self.peers.check_at)
+            .chain(self.acceleration.commit_deadline(core, now))
     }
 
-    /// Returns when the loop has to wake for a poll that may be needed. Cheaper than [`Self::deadlines`].
-    pub(super) fn wake_at(&self, core: &EngineCore) -> Timestamp {
-        match !self.is_polling && core.gate().as_causal().is_some_and(CausalGate::has_waiting) {
-            true => self.next_poll_at,
-            false => Timestamp::NEVER,
-        }
+    /// Returns when the loop has to wake for a poll that may be needed, or an early commit. Cheaper than [`Self::deadlines`].
+    pub(super) fn wake_at(&self, core: &EngineCore, now: Timestamp) -> Timestamp {
+        let has_waiting = core.gate().as_causal().is_some_and(CausalGate::has_waiting);
+        let poll_at = (has_waiting && !self.is_polling).then_some(self.next_poll_at);
+        let commit_at = self.acceleration.commit_deadline(core, now);
+        let deadlines = poll_at.into_iter().chain(commit_at);
+        deadlines.min().unwrap_or(Timestamp::NEVER)
     }
 
     /// Sends the requests that are due.
@@ -328,6 +367,7 @@ impl CausalRequests {
         &mut self,
         core: &EngineCore,
         cluster: &mut impl Cluster,
+        slots: &Slots,
         subscribed: &[Arc<str>],
         now: Timestamp,
     ) {
@@ -343,9 +383,13 @@ impl CausalRequests {
         if self.is_polling || now < self.next_poll_at {
             return;
         }
-        self.next_poll_at = now.after(MIN_POLL_INTERVAL);
         let regressed: Vec<Channel> = gate.suspects().collect();
         let awaited = gate.foreign_waited_for();
+        // A member that has records to start is limited by its handlers, and not by the other members.
+        if !awaited.is_empty() && !core.has_ready_records() {
+            self.check_backlogs(core, gate, cluster, slots, now);
+        }
+        self.next_poll_at = now.after(self.min_poll_interval(now));
         let has_advanced = std::mem::take(&mut self.has_advanced);
         self.regressed_since = (!regressed.is_empty()).then(|| self.regressed_since.unwrap_or(now));
         if self
@@ -363,11 +407,44 @@ impl CausalRequests {
             return;
         }
         self.stalled_since = stalled_since.or(Some(now));
-        self.poll_interval = match has_advanced {
-            true => MIN_POLL_INTERVAL,
-            false => (self.poll_interval * 2).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL),
+        self.poll_interval = match self.acceleration.poll_interval(self.stalled_for(now), now) {
+            Some(shortened) => shortened,
+            None if has_advanced => MIN_POLL_INTERVAL,
+            None => (self.poll_interval * 2).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL),
         };
         self.request_commits(gate, cluster, awaited, Reading::First, now);
+    }
+
+    fn check_backlogs(
+        &mut self,
+        core: &EngineCore,
+        gate: &CausalGate,
+        cluster: &impl Cluster,
+        slots: &Slots,
+        now: Timestamp,
+    ) {
+        let heads = || gate.waiting_heads();
+        let load = Load {
+            waiting: heads().map(|(slot, _)| gate.waiting_in(slot)).sum(),
+            running: core.load().1,
+        };
+        let log_end = |slot| {
+            let fetched = cluster.log_end(slots.partition(slot)).and_then(Offset::new);
+            core.position(slot).max(fetched.unwrap_or(Offset::ZERO))
+        };
+        if self.backlogs.check(heads(), load, log_end, now) {
+            self.acceleration.on_backlog_advanced(now);
+        }
+    }
+
+    fn min_poll_interval(&self, now: Timestamp) -> Duration {
+        let shortened = self.acceleration.poll_interval(Duration::ZERO, now);
+        shortened.unwrap_or(MIN_POLL_INTERVAL)
+    }
+
+    fn stalled_for(&self, now: Timestamp) -> Duration {
+        self.stalled_since
+            .map_or(Duration::ZERO, |since| now.since(since))
     }
 
     fn request_commits(
@@ -388,14 +465,11 @@ impl CausalRequests {
             return;
         }
         self.is_polling = true;
-        self.next_poll_at = now.after(self.poll_interval.max(MIN_POLL_INTERVAL));
-        let stalled_for = self
-            .stalled_since
-            .map_or(Duration::ZERO, |since| now.since(since));
+        self.next_poll_at = now.after(self.poll_interval.max(self.min_poll_interval(now)));
         cluster.causal_query(CausalQuery::Committed {
             channels,
             reading,
-            stalled_for,
+            stalled_for: self.stalled_for(now),
         });
     }
 

@@ -14,6 +14,7 @@ impl Partitions {
     /// Records that a commit was sent. It is retried until the coordinator responds.
     pub(crate) fn on_commit_sent(&mut self, now: Timestamp) {
         self.lease.request_sent(now);
+        self.causal.on_commit_sent(now);
     }
 
     /// Records any response of the coordinator, even an error.

@@ -36,7 +36,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{PartitionSlot, Timestamp};
+use keyway_core::{CommitFinished, PartitionSlot, Timestamp};
 use keyway_offsets::Progress;
 use keyway_rider::descriptor::FoldState;
 
@@ -161,11 +161,15 @@ impl Partitions {
     }
 
     /// Returns the times at which a revoke stops waiting, or a rejoin or a request of causal delivery is due.
-    pub(crate) fn deadlines(&self, core: &EngineCore) -> impl Iterator<Item = Timestamp> {
+    pub(crate) fn deadlines(
+        &self,
+        core: &EngineCore,
+        now: Timestamp,
+    ) -> impl Iterator<Item = Timestamp> {
         self.rebalances
             .deadlines()
             .chain(self.rejoins.deadline())
-            .chain(self.causal.deadlines(core))
+            .chain(self.causal.deadlines(core, now))
     }
 }
 
@@ -387,19 +391,37 @@ impl Partitions {
 
 // Causal delivery.
 impl Partitions {
-    /// Sends the requests of causal delivery that are due.
+    /// Sends the requests of causal delivery that are due, and plans an early commit.
     pub(crate) fn poll_causal(
         &mut self,
-        core: &EngineCore,
+        core: &mut EngineCore,
         cluster: &mut impl Cluster,
+        cx: &Context,
+        is_stopping: bool,
         now: Timestamp,
     ) {
-        self.causal.poll(core, cluster, self.topics.names(), now);
+        if core.gate().as_causal().is_none() {
+            return;
+        }
+        self.causal
+            .poll(core, cluster, &cx.slots, self.topics.names(), now);
+        let is_leaving = is_stopping || self.is_rebalancing();
+        self.causal.commit_early(core, is_leaving, now);
     }
 
-    /// Returns when other members' commits may have to be polled.
-    pub(crate) fn causal_wake_at(&self, core: &EngineCore) -> Timestamp {
-        self.causal.wake_at(core)
+    /// Counts a commit's bytes towards the rate limit of early commits.
+    pub(crate) fn on_commit_response(&mut self, finished: &CommitFinished, now: Timestamp) {
+        let parts = finished.partitions.iter();
+        let bytes = parts.map(|part| self.owned.metadata_bytes(part.slot));
+        self.causal.on_commit_response(bytes, now);
+    }
+
+    /// Returns when other members' commits may have to be polled, or an early commit is due.
+    pub(crate) fn causal_wake_at(&self, core: &EngineCore, cx: &Context) -> Timestamp {
+        match core.gate().as_causal() {
+            Some(_) => self.causal.wake_at(core, cx.now()),
+            None => Timestamp::NEVER,
+        }
     }
 
     pub(crate) fn causal_trouble(&self, now: Timestamp) -> Option<Trouble> {

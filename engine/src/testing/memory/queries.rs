@@ -142,6 +142,7 @@ impl MemoryCluster {
             CausalQuery::Committed {
                 channels, reading, ..
             } => {
+                self.log.poll_count += 1;
                 let (mut offsets, mut maps) = (Vec::new(), Vec::new());
                 for (channel, name) in channels {
                     let commit = self.log.committed(&name, self.max_window);

@@ -52,6 +52,7 @@ impl CausalRequests {
             longest_hold: heads.iter().map(|head| head.waits_for).max(),
             heads,
             held_total: status.counters.held,
+            accelerated: self.acceleration.is_active(now),
             frontier_channels: status.frontier_channels,
             stamp_bytes: status.stamp_bytes,
             causes_budget: gate.config().causes_budget,
