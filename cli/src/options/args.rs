@@ -199,9 +199,9 @@ pub(crate) struct Args {
     pub(crate) pipeline_outputs: bool,
 
     /// Interval between commits of finished work. With 0s the next commit follows as soon as the last is acknowledged.
-    /// With --causal the default is 100ms
-    #[arg(long, value_name = "DURATION", default_value = "1s", default_value_if("causal", "true", "100ms"), value_parser = parse::duration)]
-    pub(crate) commit_interval: Duration,
+    /// With --causal the default is 100ms, and shorter while a backlog waits for another member [default: 1s]
+    #[arg(long, value_name = "DURATION", value_parser = parse::duration)]
+    pub(crate) commit_interval: Option<Duration>,
 
     /// Start records only for this long after the group coordinator last confirmed the membership, so that a
     /// disconnected member does not process partitions that another has taken over. At least 1s, and below the session

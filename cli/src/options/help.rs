@@ -82,7 +82,7 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
         ("memory-budget", "Memory for records [default: 256MiB, less in a small container]"),
     ]),
     ("Commits", &[
-        ("commit-interval", "Interval between commits"),
+        ("commit-interval", "Interval between commits [default: 1s]"),
         ("revoke-wait", "How long a rebalance waits for calls"),
         ("lease", "How long a confirmed membership lasts"),
         ("map-format", "Format of the hole map"),

@@ -19,6 +19,9 @@ mod tenants;
 pub(crate) mod traces;
 
 use std::path::PathBuf;
+use std::time::Duration;
+
+use keyway::for_command::default_commit_interval;
 
 use self::guard::Guard;
 pub(crate) use self::plan::Plan;
@@ -82,12 +85,22 @@ impl Options {
         client::wants_mock(&self.args)
     }
 
+    /// Returns the commit interval that was given, or else its default.
+    pub(crate) fn commit_interval(&self) -> Duration {
+        let default = default_commit_interval(self.args.causal);
+        self.args.commit_interval.unwrap_or(default)
+    }
+
     /// Returns the options whose defaults depend on other options, each with its effective default.
-    pub(crate) fn dependent_defaults(&self) -> [(&'static str, String); 4] {
+    pub(crate) fn dependent_defaults(&self) -> [(&'static str, String); 5] {
         let Self { args, guard, .. } = self;
         let retry = Retries::text(Default::default(), args.dead_letter.is_some());
         [
             ("retry", retry),
+            (
+                "commit-interval",
+                format!("{:?}", default_commit_interval(args.causal)),
+            ),
             ("circuit", guard.circuit_text(args)),
             ("max-dead-letters", guard.dead_letter_limit_text(args)),
             (

@@ -110,11 +110,12 @@ fn builder(options: &Options, connection: &Connection, route: Route) -> Result<B
         .maps_without_epoch(match args.maps_without_epoch {
             MapsWithoutEpoch::Accept => keyway::MapsWithoutEpoch::Accept,
             MapsWithoutEpoch::Discard => keyway::MapsWithoutEpoch::Discard,
-        })
-        .commit_mode(match args.exactly_once {
-            true => CommitMode::Transactional(args.commit_interval),
-            false => CommitMode::Periodic(args.commit_interval),
         });
+    if args.exactly_once {
+        builder = builder.commit_mode(CommitMode::Transactional(options.commit_interval()));
+    } else if let Some(interval) = args.commit_interval {
+        builder = builder.commit_mode(CommitMode::Periodic(interval));
+    }
     if let Some(start) = client::start(args, &connection.client) {
         builder = builder.start_at(start);
     }

@@ -183,7 +183,7 @@ fn watch_log_ends(options: &Options, plan: &Plan) -> Result<UntilEnd, CliError> 
     let stall_timeout = options
         .args
         .stall_timeout
-        .map(|timeout| timeout.saturating_add(options.args.commit_interval));
+        .map(|timeout| timeout.saturating_add(options.commit_interval()));
     UntilEnd::start(group, plan.topics.clone(), stall_timeout, delay)
         .map_err(|error| CliError::Failed(format!("failed to start a thread: {error}")))
 }
