@@ -13,6 +13,8 @@ use crate::topics::{CauseKind, Load};
 pub enum Section {
     /// Calls of 20 ms, with keys of very different frequency.
     Skewed,
+    /// Keyway compared with other Rust libraries.
+    Libraries,
     /// No-op handlers, which show the overhead per record.
     NoOp,
     /// CPU-bound handlers.
@@ -94,8 +96,9 @@ pub fn all(records: u64) -> Vec<Case> {
     cases.extend([
         waiting_case(20, 1_024, 8, records),
         waiting_case(1, 256, 1_000, records),
-        skewed_case("mild", "1 %", 6, records / 125),
-        skewed_case("strong", "10 %", 10, records / 625),
+    ]);
+    cases.extend(skewed_cases(records));
+    cases.extend([
         http_case(records / 20),
         distant_case(10, records * 12),
         distant_case(40, records * 12),
@@ -176,6 +179,7 @@ pub fn all(records: u64) -> Vec<Case> {
         quiet_partition_case(records / 10),
         slow_keys_case(records / 250),
     ]);
+    cases.extend(library_cases(records));
     cases
 }
 
@@ -263,6 +267,13 @@ fn waiting_case(millis: u64, at_once: u32, partitions: i32, records: u64) -> Cas
         round_trip: Duration::ZERO,
         contenders,
     }
+}
+
+fn skewed_cases(records: u64) -> [Case; 2] {
+    [
+        skewed_case("mild", "1 %", 6, records / 125),
+        skewed_case("strong", "10 %", 10, records / 625),
+    ]
 }
 
 fn skewed_case(name: &str, hottest: &str, skew: u8, records: u64) -> Case {
@@ -553,6 +564,33 @@ fn http_case(records: u64) -> Case {
             Contender::Unordered,
         ],
     }
+}
+
+fn library_cases(records: u64) -> [Case; 6] {
+    let with_libraries = |case: Case| Case {
+        name: format!("libraries-{}", case.name),
+        section: Section::Libraries,
+        contenders: vec![
+            Contender::Key,
+            Contender::Ruststream,
+            Contender::Prosody,
+            Contender::Arroyo,
+        ],
+        ..case
+    };
+    let mut noop = with_libraries(noop_case("nothing", 8, FEW_KEYS, records));
+    noop.title = "a no-op, 16 at once".to_owned();
+    // Workers only slow a no-op down.
+    noop.contenders.insert(2, Contender::RuststreamSequential);
+    let [mild, strong] = skewed_cases(records).map(with_libraries);
+    [
+        noop,
+        with_libraries(waiting_case(1, 256, 8, records)),
+        with_libraries(waiting_case(20, 1_024, 8, records)),
+        mild,
+        strong,
+        with_libraries(http_case(records / 20)),
+    ]
 }
 
 fn java_case(case: Case, java: Contender, keyway: Contender) -> Case {

@@ -42,17 +42,12 @@ pub(crate) fn measure(
     task: &Task,
     mut process: Process,
 ) -> Result<Measurement, String> {
-    let reader: BaseConsumer = cluster
-        .client()
-        .set("group.id", &task.group)
-        // With `read_committed`, the request would wait while a transaction has pending offsets. It never returns those.
-        .set("isolation.level", "read_uncommitted")
-        .create()
-        .map_err(|error| error.to_string())?;
+    let reader = commit_reader(cluster, &task.group)?;
     let (start, pid) = (Instant::now(), process.0.id().to_string());
     let mut commits: Vec<Commit> = Vec::new();
     while !is_complete(&commits, task.records) {
         thread::sleep(POLL_INTERVAL);
+        process.check_running()?;
         let records = committed_records(&reader, &task.topic)?;
         let last = commits.last();
         if records > last.map_or(0, |last| last.records) {
@@ -62,8 +57,6 @@ pub(crate) fn measure(
                 records,
                 cpu: cpu_time::parse(&stat).unwrap_or_default(),
             });
-        } else if !matches!(process.0.try_wait(), Ok(None)) {
-            return Err("the contender exited early: see its errors above".to_owned());
         } else if start.elapsed() > last.map_or(Duration::ZERO, |last| last.time) + COMMIT_TIMEOUT {
             return Err(format!("nothing was committed for {COMMIT_TIMEOUT:?}"));
         }
@@ -92,6 +85,17 @@ pub fn after_warm_up(commits: &[Commit]) -> Option<Measurement> {
         cpu_nanos: last.cpu.saturating_sub(first.cpu).as_nanos() as u64,
         ..Measurement::default()
     })
+}
+
+/// Creates a client that reads a group's commits without joining it.
+pub(crate) fn commit_reader(cluster: &Cluster, group: &str) -> Result<BaseConsumer, String> {
+    cluster
+        .client()
+        .set("group.id", group)
+        // With `read_committed`, a request would wait while a transaction has pending offsets. It never returns those.
+        .set("isolation.level", "read_uncommitted")
+        .create()
+        .map_err(|error| error.to_string())
 }
 
 /// Returns the sum of the committed offsets of the reader's group.

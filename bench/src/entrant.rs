@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::cases::{Case, Section};
 use crate::contender::{Contender, Measurement, STAGE, Task, Work, tune_fetching};
 use crate::topics::{self, COMPACTED, Load};
-use crate::{committed, coordinator, service};
+use crate::{committed, coordinator, libraries, service};
 
 /// The timeout of one run.
 const RUN_TIMEOUT: Duration = Duration::from_secs(600);
@@ -30,6 +30,9 @@ const AT_LEAST_ONCE_SECONDS: u64 = 4;
 
 /// The seconds that are measured of a saga, whose backlog would take minutes without lineages, and of counted requests.
 const SAGA_SECONDS: u64 = 5;
+
+/// The seconds that are measured of a library, which may need minutes for all records.
+const LIBRARY_SECONDS: u64 = 3;
 
 /// JVM options. The heap must hold what Java's client prefetches, and 10,000 threads need small stacks.
 const JVM_OPTIONS: [&str; 3] = [
@@ -55,6 +58,17 @@ pub struct Entrant {
 
 /// A process that is killed when dropped.
 pub(crate) struct Process(pub(crate) Child);
+
+impl Process {
+    pub(crate) fn check_running(&mut self) -> Result<(), String> {
+        match self.0.try_wait().map_err(|error| error.to_string())? {
+            None => Ok(()),
+            Some(status) => Err(format!(
+                "the contender ended with {status}: see its errors above"
+            )),
+        }
+    }
+}
 
 impl Drop for Process {
     fn drop(&mut self) {
@@ -95,7 +109,7 @@ impl Entrant {
         let measure = || self.measure(cluster, &task, awaited);
         match (case.section, &proxy) {
             (Section::SustainedExactlyOnce, _) => {
-                committed::measure(cluster, &task, Process(self.start(&task)?))
+                committed::measure(cluster, &task, self.start(&task)?)
             }
             (Section::Coordinator, Some(proxy)) => coordinator::count_requests(proxy, measure),
             (Section::LargeRecords, Some(proxy)) => measure().map(|measured| Measurement {
@@ -113,7 +127,7 @@ impl Entrant {
         task: &Task,
         awaited: Option<String>,
     ) -> Result<Measurement, String> {
-        let mut process = Process(self.start(task)?);
+        let mut process = self.start(task)?;
         let stdout = process
             .0
             .stdout
@@ -127,7 +141,7 @@ impl Entrant {
         });
         // Java's engine can't report its last commit, so it is told when a reader has all outputs.
         if let Some(output) = awaited.as_ref().filter(|_| self.contender.is_java()) {
-            let has_ended = || !matches!(process.0.try_wait(), Ok(None));
+            let has_ended = || process.check_running().is_err();
             read_outputs(cluster, output, task, has_ended)?;
             let stdin = process
                 .0
@@ -173,6 +187,10 @@ impl Entrant {
             seconds: match case.section {
                 Section::Sustained => Some(SUSTAINED_SECONDS),
                 Section::Sagas | Section::Coordinator => Some(SAGA_SECONDS),
+                // With skewed keys, the end of the backlog decides.
+                Section::Libraries if matches!(case.load, Load::Keyed { .. }) => {
+                    Some(LIBRARY_SECONDS)
+                }
                 Section::AtLeastOnce => Some(AT_LEAST_ONCE_SECONDS),
                 _ => None,
             },
@@ -208,10 +226,11 @@ impl Entrant {
         (task, awaited)
     }
 
-    fn start(&self, task: &Task) -> Result<Child, String> {
-        let mut command = match self.contender.is_java() {
-            true => java::interop("Contender", &JVM_OPTIONS),
-            false => contender_command(&self.program),
+    pub(crate) fn start(&self, task: &Task) -> Result<Process, String> {
+        let mut command = match self.contender {
+            java if java.is_java() => java::interop("Contender", &JVM_OPTIONS),
+            library if library.is_library() => contender_command(&libraries::program()?),
+            _ => contender_command(&self.program),
         };
         // Without the path, the child would run cargo in each round. Another build measures its own command.
         if self.contender == Contender::Command
@@ -223,7 +242,7 @@ impl Entrant {
             .args(task.arguments())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
-        let started = command.spawn();
+        let started = command.spawn().map(Process);
         started.map_err(|error| format!("{:?}: {error}", command.get_program()))
     }
 }

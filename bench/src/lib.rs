@@ -4,9 +4,11 @@ pub mod cases;
 pub mod committed;
 pub mod contender;
 pub mod coordinator;
+pub mod crash;
 pub mod entrant;
 pub mod footprint;
 pub mod http;
+mod libraries;
 pub mod machine;
 pub mod markdown;
 pub mod plot;
@@ -18,3 +20,6 @@ pub mod scheduling;
 mod service;
 pub mod sweep;
 pub mod topics;
+
+// `bench/libraries/` has this module under the same path.
+use keyway_tests::cpu_time;

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use keyway_bench::cases::{self, Case};
 use keyway_bench::contender::{Contender, Task, contend};
+use keyway_bench::crash::Crash;
 use keyway_bench::footprint::Footprint;
 use keyway_bench::report::Report;
 use keyway_bench::rounds::{CaseResults, Plan};
@@ -66,10 +67,12 @@ enum Command {
     /// Runs one contender of `scheduling`.
     #[command(hide = true)]
     Consume(Consumer),
-    /// Measures all figures of the manual in one run, and rewrites `bench/results.json` and the pages.
+    /// Measures the figures of the manual, and rewrites `bench/results.json` and the pages.
     Report(Report),
     /// Measures how backlogs and busy keys delay other records, beside plain per-key queues.
     Scheduling(Scheduling),
+    /// Counts the records that are repeated or lost after a SIGKILL beside a stuck key, also with other libraries.
+    Crash(Crash),
     /// Measures the bytes downloaded, peak memory and CPU over whole backlogs, beside a plain consumer.
     Sweep(Sweep),
     /// Counts an idle member's connections, requests and bytes on simulated brokers, beside a plain consumer.
@@ -96,6 +99,7 @@ fn main() -> ExitCode {
         Some(Command::Consume(consumer)) => consumer.run(),
         Some(Command::Scheduling(scheduling)) => scheduling.run().map(drop),
         Some(Command::Report(report)) => report.run(),
+        Some(Command::Crash(crash)) => crash.run(Cluster::start()).map(drop),
         Some(Command::Sweep(sweep)) => sweep.run(Cluster::start()).map(drop),
         Some(Command::Footprint(footprint)) => footprint
             .run(Cluster::start())

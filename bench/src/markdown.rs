@@ -9,8 +9,9 @@ use crate::rounds::CaseResults;
 
 impl Section {
     /// All sections, in the order of the tables and the plot.
-    pub(crate) const ALL: [Self; 18] = [
+    pub(crate) const ALL: [Self; 19] = [
         Section::Skewed,
+        Section::Libraries,
         Section::NoOp,
         Section::Spinning,
         Section::Waiting,
@@ -33,6 +34,7 @@ impl Section {
     pub(crate) fn heading(self) -> &'static str {
         match self {
             Section::Skewed => "Skewed keys",
+            Section::Libraries => "Other Rust libraries",
             Section::NoOp => "Handlers that do nothing",
             Section::Spinning => "Handlers that compute",
             Section::Waiting => "Handlers that wait",
@@ -59,6 +61,10 @@ impl Section {
             Section::Skewed => {
                 "A backlog whose 10,000 keys have a Zipf distribution, timed until its last record. A queue for each key and sharded tasks are \
                  the usual ways to keep order by hand. `buffer_unordered` keeps no order, so the hottest key does not limit it."
+            }
+            Section::Libraries => {
+                "All run the same handlers at the same concurrency, and commit every second. Cases with a hot key are timed until their \
+                 last record. In the others, a contender that needs over two seconds is timed for up to three, after a warm-up of one."
             }
             Section::NoOp => {
                 "The handlers are no-ops, so this measures each consumer's overhead per record. The CPU time of `keyway run` \
@@ -227,12 +233,14 @@ fn write_request_table(text: &mut String, compared: &[&CaseResults]) {
         "| | records/s | a member's commits/s | a member's polls/s |\n|---|---:|---:|---:|\n",
     );
     for results in compared {
-        let (title, rounds) = (&results.case.title, results.rounds());
-        write_line(text, format_args!("| **{title}**, {rounds} rounds | | | |"));
+        write_line(text, format_args!("| **{}** | | | |", results.case.title));
         for (index, (entrant, _)) in results.entrants.iter().enumerate() {
             let cells = columns.map(|metric| {
                 let quartiles = results.quartiles(index, metric);
-                quartiles.map_or("failed".to_owned(), format_integers)
+                quartiles.map_or("failed".to_owned(), |it| match results.rounds() {
+                    1 => with_separators(it.median.round() as u64),
+                    _ => format_integers(it),
+                })
             });
             write_line(
                 text,

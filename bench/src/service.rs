@@ -69,6 +69,16 @@ impl RecordingService {
         self.orders().accepted.len()
     }
 
+    /// Returns the order id of each accepted request, oldest first.
+    pub(crate) fn accepted(&self) -> Vec<u64> {
+        self.orders().accepted.clone()
+    }
+
+    /// Accepts the stuck key's orders from now on. Its earlier requests still get no response.
+    pub(crate) fn recover(&self) {
+        self.orders().stuck_key = None;
+    }
+
     fn orders(&self) -> MutexGuard<'_, Orders> {
         self.orders.lock().expect("the lock is not poisoned")
     }

@@ -15,10 +15,8 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::live::with_live_causes;
+use crate::contender::VALUE_BYTES;
 use crate::http;
-
-/// The size of a value in bytes. The first eight are the record's number.
-pub const VALUE_BYTES: usize = 100;
 
 /// The partition count of every topic except that of [`Load::Keyed`], and the number of entries in a causes header.
 pub const PARTITIONS: u64 = 8;
@@ -250,8 +248,13 @@ pub(crate) fn zipf_keys(exponent: f64) -> impl Fn(&mut fastrand::Rng) -> String 
     let cumulative: Vec<f64> = cumulative.collect();
     move |random| {
         let point = random.f64() * cumulative[cumulative.len() - 1];
-        format!("key-{:07}", cumulative.partition_point(|sum| *sum < point))
+        zipf_key(cumulative.partition_point(|sum| *sum < point))
     }
+}
+
+/// Returns the key with this index. The hottest has 0.
+pub(crate) fn zipf_key(index: usize) -> String {
+    format!("key-{index:07}")
 }
 
 fn fill_zipf(cluster: &Cluster, skew: u8, records: u64) -> String {

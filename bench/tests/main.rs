@@ -4,3 +4,4 @@ mod report;
 mod rules;
 mod runs;
 mod scheduling;
+mod windows;

@@ -1,10 +1,17 @@
-//! Holds the generated pages to the results file, and tests resuming a run.
+//! Holds the generated pages to the results file, and tests resuming and merging runs.
 
+use std::collections::BTreeMap;
 use std::fs;
 
+use keyway_bench::cases::{self, Section};
+use keyway_bench::contender::{Contender, Measurement};
+use keyway_bench::crash::Outcome;
+use keyway_bench::entrant::Entrant;
 use keyway_bench::markdown::tables;
 use keyway_bench::plot::plot;
 use keyway_bench::report::{RESULTS, Results, Suite, checkout, pages, run_missing};
+use keyway_bench::rounds::CaseResults;
+use serde_json::json;
 
 fn published() -> Results {
     Results::load(&checkout().join(RESULTS)).expect("a valid results file")
@@ -66,25 +73,136 @@ fn plot_follows_the_tables() {
 fn resume_runs_only_the_missing_suites() {
     /// A suite that records how many have succeeded before it.
     fn passing(name: &'static str) -> Suite {
-        (name, |results| {
+        Suite::new(name, |results| {
             let number = results.scenarios.len();
             results.scenarios.insert(number.to_string(), number.into());
             Ok(())
         })
     }
     fn failing(name: &'static str) -> Suite {
-        (name, |_| Err("no broker".into()))
+        Suite::new(name, |_| Err("no broker".into()))
     }
     let folder = tempfile::tempdir().expect("a temporary folder");
     let checkpoint = folder.path().join("report.json");
 
     let suites = [passing("a"), failing("b"), passing("c")];
-    let error = run_missing(&suites, Results::default(), &checkpoint).expect_err("b fails");
+    let error =
+        run_missing(&suites, Results::starting_on(Vec::new()), &checkpoint).expect_err("b fails");
     assert!(error.to_string().starts_with("b: no broker\n"), "{error}");
 
     let saved = Results::load(&checkpoint).expect("a checkpoint");
     let suites = [failing("a"), passing("b"), failing("c")];
     let results = run_missing(&suites, saved, &checkpoint).expect("only b runs");
-    assert_eq!(results.suite_seconds.len(), 3);
+    assert_eq!(results.runs[0].suite_seconds.len(), 3);
     assert_eq!(results.scenarios.len(), 3, "the earlier figures are kept");
+}
+
+/// Returns the results of a run that has measured these suites, and no figures.
+fn run_of<'a>(machine: &str, suites: impl IntoIterator<Item = &'a String>) -> Results {
+    let mut results = Results::starting_on(vec![machine.to_owned()]);
+    results.runs[0].suite_seconds = suites.into_iter().map(|suite| (suite.clone(), 1)).collect();
+    results
+}
+
+fn performance_page(results: &Results) -> String {
+    let pages = pages::render(results).expect("the templates render");
+    let page = pages
+        .into_iter()
+        .find(|(path, _)| *path == "docs/performance.md");
+    page.expect("a generated page").1
+}
+
+#[test]
+fn merge_replaces_only_what_was_measured() {
+    let (mut results, mut newer) = (
+        published(),
+        run_of("another machine", [&"scheduling".to_owned()]),
+    );
+    newer.cases.push(results.cases[1].clone());
+    newer.cases[0].case.title = "measured again".to_owned();
+    results.merge(newer);
+
+    let titles =
+        |results: Results| Vec::from_iter(results.cases.into_iter().map(|it| it.case.title));
+    let mut expected = titles(published());
+    expected[1] = "measured again".to_owned();
+    let page = performance_page(&results);
+    assert!(
+        page.contains("`scheduling`:\n\n- another machine\n"),
+        "{page}"
+    );
+    assert_eq!(page.matches("`scheduling`").count(), 1, "{page}");
+    assert_eq!(titles(results), expected);
+}
+
+#[test]
+fn whole_run_replaces_all_provenance() {
+    let mut results = published();
+    let suites = results.runs.iter().flat_map(|run| run.suite_seconds.keys());
+    let newer = run_of("another machine", suites);
+    results.merge(newer);
+    assert_eq!(results.runs.len(), 1);
+    let page = performance_page(&results);
+    assert!(
+        page.contains("- another machine\n") && !page.contains("`scheduling`"),
+        "{page}"
+    );
+}
+
+#[test]
+fn libraries_section_lists_what_beats_keyway() {
+    let mut results = published();
+    results
+        .cases
+        .retain(|it| it.case.section != Section::Libraries);
+    let entrant = |contender, nanos| {
+        let entrant = Entrant {
+            contender,
+            program: "this".into(),
+            suffix: "",
+            baseline: 0,
+        };
+        let measured = Measurement {
+            records: 1_000,
+            nanos,
+            cpu_nanos: nanos,
+            ..Measurement::default()
+        };
+        (entrant, vec![Some(measured)])
+    };
+    let case = cases::all(1_000_000)
+        .into_iter()
+        .find(|case| case.name == "libraries-nothing");
+    results.cases.push(CaseResults {
+        case: case.expect("a case"),
+        entrants: vec![
+            entrant(Contender::Key, 2_000),
+            entrant(Contender::Prosody, 4_000),
+            entrant(Contender::Arroyo, 1_000),
+        ],
+    });
+    let outcome = Outcome::of(1, &[0], 0);
+    let outcomes =
+        ["key", "ruststream", "prosody", "arroyo", "key-queues"].map(|name| (name, &outcome));
+    let versions = [
+        "prosody",
+        "ruststream",
+        "ruststream-rdkafka",
+        "sentry_arroyo",
+    ]
+    .map(|name| (name, "1"));
+    results.scenarios.extend([
+        ("crash".to_owned(), json!(BTreeMap::from(outcomes))),
+        (
+            "library-versions".to_owned(),
+            json!(BTreeMap::from(versions)),
+        ),
+    ]);
+
+    let page = performance_page(&results);
+    assert!(
+        page.contains("| a no-op, 16 at once | Arroyo | 2.00 | 0.50 |"),
+        "{page}"
+    );
+    assert!(!page.contains("at once | Prosody |"), "{page}");
 }

@@ -17,9 +17,6 @@ use crate::topics::PARTITIONS;
 /// The transaction interval of all contenders.
 pub(super) const TRANSACTION_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The commit interval without transactions, which is Keyway's default.
-pub(super) const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
-
 /// The timeout for a commit, which only a broken run reaches.
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
 

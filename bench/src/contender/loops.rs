@@ -16,25 +16,18 @@ use rdkafka::message::BorrowedMessage;
 use rdkafka::{ClientConfig, Message as _};
 use tokio::sync::{Semaphore, mpsc};
 
-use super::engine::COMMIT_INTERVAL;
+use super::settings::{COMMIT_INTERVAL, CONCURRENCY, MAX_QUEUED, TUNED_FETCHING};
 use super::{Contender, Measurement, Task, Work, meter};
-
-/// The concurrency if the task has none. It is Keyway's default too.
-const CONCURRENCY: u32 = 16;
 
 /// The capacity of a shard's channel, in records.
 const SHARD_DEPTH: usize = 64;
 
-/// The records in all keys' queues: about as many as Keyway buffers by default.
-const MAX_QUEUED: usize = 50_000;
-
-/// Sets the fetch properties that a tuned consumer has. By default, librdkafka fetches nothing for a second after its
-/// queue was full, which would throttle every peer.
+/// Sets the fetch properties that a tuned consumer has.
 pub(crate) fn tune_fetching(client: &mut ClientConfig) -> &mut ClientConfig {
+    for (name, value) in TUNED_FETCHING {
+        client.set(name, value);
+    }
     client
-        .set("fetch.queue.backoff.ms", "1")
-        .set("queued.min.messages", "5000")
-        .set("fetch.max.bytes", "4194304")
 }
 
 pub(super) fn client(task: &Task) -> ClientConfig {

@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keyway_tests::cpu_time;
 use rustix::time::{ClockId, clock_gettime};
 
-use super::{Measurement, Task};
+use super::protocol::{Measurement, Task};
+use crate::cpu_time;
 
 /// The shortest poll interval, which bounds how late the last record is noticed.
 pub(super) const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -89,7 +89,7 @@ pub(super) fn start_time() -> Option<Instant> {
 }
 
 /// Waits for the task's records or seconds, and returns the measurement.
-pub(super) fn measure(task: &Task) -> Measurement {
+pub(crate) fn measure(task: &Task) -> Measurement {
     let Some(seconds) = task.seconds else {
         return wait_for_records(task.records);
     };

@@ -11,7 +11,8 @@ use rdkafka::producer::{
 };
 use rdkafka::{ClientContext, Message as _};
 
-use super::engine::{COMMIT_INTERVAL, COMMIT_TIMEOUT, TRANSACTION_INTERVAL};
+use super::engine::{COMMIT_TIMEOUT, TRANSACTION_INTERVAL};
+use super::settings::COMMIT_INTERVAL;
 use super::{Contender, Measurement, Task, loops, meter};
 
 type Producer = ThreadedProducer<Deliveries>;

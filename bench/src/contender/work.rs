@@ -8,9 +8,11 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
-use super::{meter, trickle};
+use super::{latency, meter};
 use crate::http;
-use crate::topics::VALUE_BYTES;
+
+/// The size of a value in bytes. The first eight are the record's number.
+pub const VALUE_BYTES: usize = 100;
 
 /// A handler's workload per record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,13 +39,13 @@ const FILTER_KEEPS_ONE_IN: u64 = 101;
 
 impl Work {
     /// Returns true if only an async handler can do this work.
-    pub(super) fn is_async(self) -> bool {
+    pub(crate) fn is_async(self) -> bool {
         matches!(self, Work::Wait(_) | Work::Uneven | Work::Http(_))
     }
 
     /// Handles a record on this thread.
     #[inline]
-    pub(super) fn handle(self, value: &[u8]) {
+    pub(crate) fn handle(self, value: &[u8]) {
         self.start(value);
         meter::count_handled();
     }
@@ -76,7 +78,7 @@ impl Work {
     }
 
     /// Handles a record in an async handler.
-    pub(super) async fn handle_async(self, value: &[u8]) {
+    pub(crate) async fn handle_async(self, value: &[u8]) {
         self.start(value);
         match self {
             Work::Wait(time) => tokio::time::sleep(time).await,
@@ -90,7 +92,7 @@ impl Work {
 
     #[inline]
     fn start(self, value: &[u8]) {
-        trickle::record_latency(value);
+        latency::record_latency(value);
         if let Work::Spin(time) = self {
             // Use CPU time: by the wall clock, a descheduled thread would finish as soon as a running one.
             let end = thread_cpu() + time;

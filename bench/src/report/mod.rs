@@ -1,4 +1,4 @@
-//! The one run that all figures of the manual come from.
+//! Measures the figures of the manual, all at once or suite by suite.
 //!
 //! ```text
 //!   suites --> bench/results.json --+--> pages and plots
@@ -14,9 +14,10 @@ use std::path::Path;
 use std::time::Instant;
 use std::{env, fs};
 
+use clap::builder::PossibleValuesParser;
 use keyway_tests::cluster::Cluster;
 
-pub use self::results::Results;
+pub use self::results::{Results, Run};
 pub use self::suites::Suite;
 use crate::machine;
 
@@ -32,8 +33,12 @@ pub fn checkout() -> &'static Path {
 #[derive(Debug, clap::Args)]
 pub struct Report {
     /// Measures nothing, and rewrites the pages from the templates and the last results.
-    #[arg(long, conflicts_with = "resume")]
+    #[arg(long, conflicts_with_all = ["resume", "only"])]
     render: bool,
+    /// Measures only these suites, separated by commas, and keeps the last results of the others.
+    #[arg(long, value_delimiter = ',', value_name = "SUITE")]
+    #[arg(value_parser = PossibleValuesParser::new(suites::ALL.map(|suite| suite.name)))]
+    only: Vec<String>,
     /// Continues an unfinished run of this commit with its missing suites.
     #[arg(long)]
     resume: bool,
@@ -47,9 +52,12 @@ impl Report {
     pub fn run(&self) -> Result<(), String> {
         let path = checkout().join(RESULTS);
         if !self.render {
-            self.measure()
-                .map_err(|error| error.to_string())?
-                .save(&path)?;
+            let mut results = match self.only.is_empty() {
+                true => Results::default(),
+                false => Results::load(&path)?,
+            };
+            results.merge(self.measure().map_err(|error| error.to_string())?);
+            results.save(&path)?;
         }
         for (page, text) in pages::render(&Results::load(&path)?)? {
             fs::write(checkout().join(page), text).map_err(|error| format!("{page}: {error}"))?;
@@ -63,19 +71,21 @@ impl Report {
         }
         let checkpoint =
             env::current_exe()?.with_file_name(format!("report-{}.json", machine::git_commit()));
-        suites::build_programs();
+        let mut suites = suites::ALL.to_vec();
+        suites.retain(|suite| {
+            self.only.is_empty() || self.only.iter().any(|name| name == suite.name)
+        });
+        // First, so that no compiler runs beside a measurement.
+        suites.iter().try_for_each(|suite| (suite.build)())?;
         let results = match self.resume {
             true => Results::load(&checkpoint)?,
-            false => Results {
-                machine: machine::describe(Cluster::start()),
-                ..Results::default()
-            },
+            false => Results::starting_on(machine::describe(Cluster::start())),
         };
-        run_missing(&suites::ALL, results, &checkpoint)
+        run_missing(&suites, results, &checkpoint)
     }
 }
 
-/// Runs the suites that `results` lacks, and saves a checkpoint after each success.
+/// Runs the suites that `results` lacks as part of its last run, and saves a checkpoint after each success.
 ///
 /// # Errors
 /// If the checkpoint can't be written, or a suite fails. The suites after a failed one still run.
@@ -86,16 +96,19 @@ pub fn run_missing(
 ) -> Result<Results, Box<dyn Error>> {
     results.save(checkpoint)?;
     let mut failures = Vec::new();
-    for &(name, measure) in suites {
-        if results.suite_seconds.contains_key(name) {
+    for &Suite { name, measure, .. } in suites {
+        if results.has(name) {
             continue;
         }
         eprintln!("== {name}");
         let start = Instant::now();
         match measure(&mut results) {
             Ok(()) => {
-                results
-                    .suite_seconds
+                let run = results
+                    .runs
+                    .last_mut()
+                    .ok_or("no run has started: run `report` without --resume")?;
+                run.suite_seconds
                     .insert(name.to_owned(), start.elapsed().as_secs());
                 results.save(checkpoint)?;
             }
@@ -105,7 +118,7 @@ pub fn run_missing(
     match failures.is_empty() {
         true => Ok(results),
         false => Err(format!(
-            "{}\nfix the cause, then run `report --resume`",
+            "{}\nfix the cause, then run the same command with --resume",
             failures.join("\n")
         )
         .into()),

@@ -5,13 +5,14 @@ use std::fs;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::Serde;
 use minijinja::{Environment, UndefinedBehavior, context, path_loader};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{Results, checkout};
 use crate::cases::{Section, with_separators};
 use crate::contender::Measurement;
 use crate::markdown::{format_ratios, tables};
 use crate::plot::plot;
+use crate::quartiles::Quartiles;
 use crate::rounds::CaseResults;
 
 /// Returns the path in the checkout and the content of each generated file.
@@ -19,17 +20,26 @@ use crate::rounds::CaseResults;
 /// # Errors
 /// If a template is invalid, or names a figure that the results lack.
 pub fn render(results: &Results) -> Result<Vec<(&'static str, String)>, String> {
-    let (skewed, others): (Vec<_>, Vec<_>) = results
-        .cases
+    let mut others = results.cases.clone();
+    let mut take = |section| {
+        let (taken, rest): (Vec<_>, _) =
+            others.drain(..).partition(|it| it.case.section == section);
+        others = rest;
+        taken
+    };
+    let (skewed, libraries) = (take(Section::Skewed), take(Section::Libraries));
+    let seconds = results
+        .runs
         .iter()
-        .cloned()
-        .partition(|it| it.case.section == Section::Skewed);
+        .flat_map(|run| run.suite_seconds.values());
     let context = context! {
-        machine => Serde(&results.machine),
-        minutes => results.suite_seconds.values().sum::<u64>().div_ceil(60),
+        runs => Serde(&results.runs),
+        minutes => seconds.sum::<u64>().div_ceil(60),
         scenarios => Serde(&results.scenarios),
         cases => Serde(throughputs(&results.cases)),
         skewed_table => tables(&skewed),
+        libraries_table => tables(&libraries),
+        losses => Serde(losses(&libraries)),
         other_tables => tables(&others),
     };
     let environment = environment();
@@ -93,6 +103,28 @@ fn throughputs(cases: &[CaseResults]) -> Value {
         }
     }
     all
+}
+
+/// Returns each result that beats its baseline's, by a higher median rate or a lower median CPU time.
+fn losses(cases: &[CaseResults]) -> Vec<Value> {
+    let mut losses = Vec::new();
+    for results in cases {
+        for (index, (entrant, _)) in results.entrants.iter().enumerate() {
+            let rate = results.ratio(index, Measurement::rate);
+            let cpu = results.ratio(index, Measurement::cpu);
+            let beats =
+                |(rate, cpu): &(Quartiles, Quartiles)| rate.median > 1.0 || cpu.median < 1.0;
+            losses.extend(rate.zip(cpu).filter(beats).map(|(rate, cpu)| {
+                json!({
+                    "case": results.case.title,
+                    "contender": entrant.title(),
+                    "rate": rate.median,
+                    "cpu": cpu.median,
+                })
+            }));
+        }
+    }
+    losses
 }
 
 /// Returns the README with this text as its section "Performance". The rest is written by hand.

@@ -12,27 +12,57 @@ use keyway_tests::cluster::Cluster;
 use keyway_tests::command;
 
 use super::results::{Results, Scenarios};
-use crate::cases::{self, Case};
+use crate::cases::{self, Case, Section};
 use crate::contender::Contender;
+use crate::crash::Crash;
 use crate::footprint::Footprint;
+use crate::libraries;
 use crate::rounds::{CaseResults, Plan};
 use crate::scheduling::Scheduling;
 use crate::sweep::Sweep;
 
 type SuiteResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// A name, and the function that adds the measurements.
-pub type Suite = (&'static str, fn(&mut Results) -> SuiteResult);
+/// Measurements that are repeated together.
+#[derive(Debug, Clone, Copy)]
+pub struct Suite {
+    /// The name for `--only`.
+    pub name: &'static str,
+    /// Builds the other programs that the suite runs.
+    pub build: fn() -> Result<(), String>,
+    /// Adds the measurements.
+    pub measure: fn(&mut Results) -> SuiteResult,
+}
+
+impl Suite {
+    /// Creates a suite that needs no build.
+    pub const fn new(name: &'static str, measure: fn(&mut Results) -> SuiteResult) -> Self {
+        Self {
+            name,
+            build: || Ok(()),
+            measure,
+        }
+    }
+
+    const fn after(self, build: fn() -> Result<(), String>) -> Self {
+        Self { build, ..self }
+    }
+}
 
 /// Those with many partitions come last, since the broker deletes them in the background.
-pub(super) const ALL: [Suite; 7] = [
-    ("paced scenarios", paced_scenarios),
-    ("PostgreSQL", postgres),
-    ("key isolation", key_isolation),
-    ("scheduling", scheduling),
-    ("long cases", |results| compare(results, long_cases(), 3)),
-    ("short cases", |results| compare(results, short_cases(), 5)),
-    ("downloads", downloads),
+pub(super) const ALL: [Suite; 12] = [
+    Suite::new("paced-scenarios", paced_scenarios).after(build_programs),
+    Suite::new("postgres", postgres).after(build_programs),
+    Suite::new("key-isolation", key_isolation).after(build_programs),
+    Suite::new("scheduling", scheduling),
+    Suite::new("causal", causal),
+    Suite::new("sagas", sagas),
+    Suite::new("coordinator", coordinator),
+    Suite::new("long-cases", |results| compare(results, long_cases(), 3)),
+    Suite::new("distant-transactions", distant_transactions),
+    Suite::new("libraries", other_libraries).after(|| libraries::program().map(drop)),
+    Suite::new("short-cases", |results| compare(results, short_cases(), 5)).after(build_programs),
+    Suite::new("downloads", downloads),
 ];
 
 /// The path of each example that a suite runs. The first use builds them.
@@ -41,10 +71,11 @@ static EXAMPLES: LazyLock<BTreeMap<&str, PathBuf>> = LazyLock::new(|| {
     BTreeMap::from(names.map(|name| (name, command::example_path(name))))
 });
 
-/// Builds the other programs, so that no compiler runs beside a measurement.
-pub(super) fn build_programs() {
+/// Builds the command and the examples.
+fn build_programs() -> Result<(), String> {
     command::keyway();
     LazyLock::force(&EXAMPLES);
+    Ok(())
 }
 
 fn short_cases() -> Vec<Case> {
@@ -68,10 +99,6 @@ fn long_cases() -> Vec<Case> {
     let full_size = [
         "sustained-10ms-away",
         "sustained-40ms-away",
-        "causal-past",
-        "causal-recent",
-        "chain-24",
-        "saga-24",
         "sink",
         "large-10kb",
         "outputs-even",
@@ -79,7 +106,6 @@ fn long_cases() -> Vec<Case> {
         "outputs-16-keys",
         "exactly-once",
         "exactly-once-backlog",
-        "exactly-once-50ms",
         "transform",
         "filter",
         "stages-new-keys",
@@ -87,12 +113,50 @@ fn long_cases() -> Vec<Case> {
         "java-wait-1ms-256",
         "java-exactly-once",
     ];
-    [
-        select(1_000_000, &full_size),
+    [select(1_000_000, &full_size), select(200_000, &["latency"])].concat()
+}
+
+fn causal(results: &mut Results) -> SuiteResult {
+    let cases = [
+        select(1_000_000, &["causal-past", "causal-recent"]),
         select(500_000, &["causal-two-members"]),
-        select(200_000, &["latency"]),
-    ]
-    .concat()
+    ];
+    compare(results, cases.concat(), 3)
+}
+
+/// Timers set the pace, so rounds differ little.
+fn sagas(results: &mut Results) -> SuiteResult {
+    compare(results, select(1_000_000, &["chain-24", "saga-24"]), 2)
+}
+
+/// Timers set the request rates too.
+fn coordinator(results: &mut Results) -> SuiteResult {
+    compare(results, of_section(Section::Coordinator), 1)
+}
+
+/// Round trips set the pace, so rounds differ little.
+fn distant_transactions(results: &mut Results) -> SuiteResult {
+    let names = ["exactly-once-50ms", "exactly-once-50ms-sustained"];
+    compare(results, select(1_000_000, &names), 2)
+}
+
+fn other_libraries(results: &mut Results) -> SuiteResult {
+    compare(results, of_section(Section::Libraries), 3)?;
+    let outcomes = Crash::parse_from(["crash"]).run(Cluster::start())?;
+    results.scenarios.extend([
+        ("crash".to_owned(), serde_json::to_value(outcomes)?),
+        (
+            "library-versions".to_owned(),
+            serde_json::to_value(libraries::versions()?)?,
+        ),
+    ]);
+    Ok(())
+}
+
+fn of_section(section: Section) -> Vec<Case> {
+    let mut cases = cases::all(1_000_000);
+    cases.retain(|case| case.section == section);
+    cases
 }
 
 /// Returns these cases, at the size that `--records` would give them. Partition order is left out.
