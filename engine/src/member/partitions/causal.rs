@@ -26,7 +26,7 @@ use keyway_offsets::Offset;
 use keyway_rider::descriptor::{GatedTopics, fingerprint};
 
 use self::acceleration::Acceleration;
-use self::backlog::{Backlogs, Load};
+use self::backlog::Backlogs;
 use self::blocked::{BlockedRestores, RestoredCommits};
 use self::peers::Peers;
 use crate::base::runbook;
@@ -423,16 +423,11 @@ impl CausalRequests {
         slots: &Slots,
         now: Timestamp,
     ) {
-        let heads = || gate.waiting_heads();
-        let load = Load {
-            waiting: heads().map(|(slot, _)| gate.waiting_in(slot)).sum(),
-            running: core.load().1,
-        };
         let log_end = |slot| {
             let fetched = cluster.log_end(slots.partition(slot)).and_then(Offset::new);
             core.position(slot).max(fetched.unwrap_or(Offset::ZERO))
         };
-        if self.backlogs.check(heads(), load, log_end, now) {
+        if self.backlogs.check(gate.waiting_heads(), log_end, now) {
             self.acceleration.on_backlog_advanced(now);
         }
     }

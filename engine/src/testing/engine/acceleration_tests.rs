@@ -271,21 +271,27 @@ fn live_traffic_is_not_accelerated() {
 }
 
 #[test]
-fn slow_handlers_are_no_backlog() {
-    let mut pair = Pair::new(builder, 50);
-    pair.start();
-    // Effects wait for eight seconds, but the group keeps up.
-    for second in 0..30 {
-        pair.second_with(|pair, millis| {
-            if millis % 50 == 0 {
-                pair.append(0, false, 8_000);
-                pair.append(1, true, 8_000);
-            }
-        });
-        // The first wait looks like that for a stuck cause.
-        assert!(second < 20 || !pair.is_accelerated());
+fn slow_causes_are_no_backlog() {
+    for (call_seconds, records_per_slow_call) in [(7, 1), (7, 5), (12, 1)] {
+        let mut pair = Pair::new(builder, 100);
+        pair.start();
+        for second in 0..4 * call_seconds {
+            pair.second_with(|pair, millis| {
+                let is_slow = millis / 100 % records_per_slow_call == 0;
+                pair.append(0, false, if is_slow { call_seconds * 1_000 } else { 0 });
+                pair.append(1, true, 0);
+            });
+            // The first wait looks like that for a stuck cause.
+            assert!(second < 2 * call_seconds + 3 || !pair.is_accelerated());
+        }
+        assert!(pair.members[1].attempts().len() as u32 > 25 * call_seconds);
     }
-    assert!(pair.members[1].attempts().len() > 300);
+}
+
+#[test]
+fn delay_is_no_backlog() {
+    let mut pair = backlog(|| builder().delay(100 * MILLI));
+    assert!(pair.started() > 0 && !pair.is_accelerated());
 }
 
 #[test]

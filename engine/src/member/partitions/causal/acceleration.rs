@@ -43,7 +43,7 @@ const MAX_COMMIT_CREDIT: u32 = 16;
 /// The state of early commits and shorter poll intervals.
 #[derive(Default)]
 pub(super) struct Acceleration {
-    /// The shortest poll interval. `None` if commits are too rare for a shorter one to help.
+    /// The shortest poll interval. `None` if this member never accelerates.
     min_poll_interval: Option<Duration>,
     /// False if the user has chosen when to commit.
     allows_early_commits: bool,
@@ -66,8 +66,12 @@ impl Acceleration {
         } else {
             settings.commit.interval.max(MIN_REQUEST_INTERVAL)
         };
+        // A delay makes a lag that looks like a backlog at each assignment, and for as long as the delay.
+        let mut routes = settings.routes.iter();
+        let has_delay = routes.any(|route| !route.overload.delay.is_zero());
+        let can_help = min_poll_interval < MIN_POLL_INTERVAL && !has_delay;
         Self {
-            min_poll_interval: (min_poll_interval < MIN_POLL_INTERVAL).then_some(min_poll_interval),
+            min_poll_interval: can_help.then_some(min_poll_interval),
             allows_early_commits,
             ..Self::default()
         }

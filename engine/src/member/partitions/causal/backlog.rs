@@ -4,8 +4,12 @@
 //!   offsets:  done | head: waits for its causes ........ | backlog end ....... | log end
 //! ```
 //!
-//! The length of a wait says little, since slow handlers and retries make long waits in a group that keeps up. So a
-//! backlog is what the log had at the assignment, or has once the partition lags by several seconds.
+//! The length of a wait says little, since slow handlers and retries make long waits in a group that keeps up. But that
+//! group's time lag is steady. So a backlog begins at the assignment or when the lag jumps, and lasts until the lag is
+//! small or steady.
+//!
+//! The lag is measured in rounds: each takes the log end, and lasts until the head has reached it. That needs no record
+//! timestamps, which can be event times.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -13,12 +17,17 @@ use std::time::Duration;
 use keyway_core::{PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
 
-/// The time lag from which live traffic becomes a backlog.
-const MIN_TIME_LAG: Duration = Duration::from_secs(5);
+/// The min time lag at which live traffic becomes a backlog.
+const MIN_LAG_THRESHOLD: Duration = Duration::from_secs(5);
 
-/// Slow handlers reach any time lag, but then about as many records run as wait. So a backlog also needs this many
-/// waiting records for each running one.
-const MIN_WAITING_PER_RUNNING: usize = 100;
+/// A lag that remains after a backlog may come from slow handlers. The next backlog needs this many times as much.
+const LAG_THRESHOLD_FACTOR: u32 = 2;
+
+/// A backlog ends with a time lag below this.
+const SMALL_LAG: Duration = Duration::from_secs(1);
+
+/// A lag is steady if it differs from that of the previous round by less than itself divided by this.
+const STEADY_LAG_DIVISOR: u32 = 4;
 
 /// The backlogs of a member's partitions.
 #[derive(Default)]
@@ -29,15 +38,27 @@ struct Backlog {
     end: Offset,
     /// The lowest waiting offset at the last check.
     head: Option<Offset>,
-    /// An earlier log end that the head has not reached, and since when it is known.
-    sample: (Offset, Timestamp),
+    round: Round,
+    previous_lag: Duration,
+    /// The time lag at which a backlog begins.
+    lag_threshold: Duration,
 }
 
-/// The numbers of a member's records.
-#[derive(Clone, Copy)]
-pub(super) struct Load {
-    pub(super) waiting: usize,
-    pub(super) running: usize,
+struct Round {
+    log_end: Offset,
+    started_at: Timestamp,
+    /// For how long the head was seen below that log end.
+    lag: Duration,
+}
+
+impl Round {
+    fn new(log_end: Offset, started_at: Timestamp) -> Self {
+        Self {
+            log_end,
+            started_at,
+            lag: Duration::ZERO,
+        }
+    }
 }
 
 impl Backlogs {
@@ -45,7 +66,9 @@ impl Backlogs {
         let backlog = Backlog {
             end: log_end,
             head: None,
-            sample: (log_end, now),
+            round: Round::new(log_end, now),
+            previous_lag: Duration::ZERO,
+            lag_threshold: MIN_LAG_THRESHOLD,
         };
         self.0.insert(slot, backlog);
     }
@@ -55,26 +78,46 @@ impl Backlogs {
     pub(super) fn check(
         &mut self,
         heads: impl Iterator<Item = (PartitionSlot, Offset)>,
-        load: Load,
         log_end: impl Fn(PartitionSlot) -> Offset,
         now: Timestamp,
     ) -> bool {
-        let is_queue_long = load.waiting >= load.running * MIN_WAITING_PER_RUNNING;
         let mut has_advanced = false;
         for (slot, head) in heads {
-            let Some(backlog) = self.0.get_mut(&slot) else {
-                continue;
-            };
-            let (sampled_end, sampled_at) = backlog.sample;
-            if head >= sampled_end {
-                backlog.sample = (log_end(slot), now);
-            } else if is_queue_long && now.since(sampled_at) >= MIN_TIME_LAG {
-                backlog.end = log_end(slot);
-                backlog.sample = (backlog.end, now);
+            if let Some(backlog) = self.0.get_mut(&slot) {
+                has_advanced |= backlog.check(head, || log_end(slot), now);
             }
-            let has_moved = backlog.head.replace(head).is_some_and(|last| last < head);
-            has_advanced |= has_moved && head < backlog.end;
         }
         has_advanced
+    }
+}
+
+impl Backlog {
+    fn check(&mut self, head: Offset, log_end: impl Fn() -> Offset, now: Timestamp) -> bool {
+        if head >= self.round.log_end {
+            self.start_round(log_end(), now);
+        }
+        self.round.lag = now.since(self.round.started_at);
+        if self.round.lag >= self.lag_threshold {
+            self.end = log_end();
+        }
+        let has_moved = self.head.replace(head).is_some_and(|last| last < head);
+        has_moved && head < self.end
+    }
+
+    fn start_round(&mut self, log_end: Offset, now: Timestamp) {
+        let ended = std::mem::replace(&mut self.round, Round::new(log_end, now));
+        let previous_lag = std::mem::replace(&mut self.previous_lag, ended.lag);
+        let threshold = (ended.lag * LAG_THRESHOLD_FACTOR).max(MIN_LAG_THRESHOLD);
+        let was_backlog = ended.log_end <= self.end;
+        if !was_backlog {
+            // A threshold that rose with the lag would never be reached by a partition that falls behind slowly.
+            self.lag_threshold = self.lag_threshold.min(threshold);
+            return;
+        }
+        self.lag_threshold = threshold;
+        let is_steady = ended.lag.abs_diff(previous_lag) < ended.lag / STEADY_LAG_DIVISOR;
+        if ended.lag >= SMALL_LAG && !is_steady {
+            self.end = log_end;
+        }
     }
 }
