@@ -54,6 +54,55 @@ fn flags_override_env_overrides_file() {
 }
 
 #[test]
+fn strict_reset_applies_beside_a_start() {
+    let (start, strict) = ("start = 'earliest'", "[kafka]\nauto.offset.reset = 'error'");
+    for (options, text, expected) in [
+        (
+            "--start earliest",
+            strict,
+            [Some("earliest"), Some("error")],
+        ),
+        (
+            "-X auto.offset.reset=error",
+            start,
+            [Some("earliest"), Some("error")],
+        ),
+        ("-X auto.offset.reset=latest", start, [None, Some("latest")]),
+        (
+            "-X auto.offset.reset=latest",
+            strict,
+            [None, Some("latest")],
+        ),
+    ] {
+        let mut command = keyway(&format!(
+            "config show --brokers a:1 --group g --topic t {options}"
+        ));
+        let (code, shown) = with_file(&mut command, text);
+        assert_eq!(code, 0, "{shown}");
+        let settings = [
+            &shown["options"]["start"],
+            &shown["kafka"]["auto.offset.reset"],
+        ];
+        assert_eq!(
+            settings.map(|it| it["value"].as_str()),
+            expected,
+            "{options} over {text}"
+        );
+    }
+}
+
+#[test]
+fn default_commit_interval_follows_causal() {
+    for (options, expected) in [("", "1s"), ("--causal", "100ms")] {
+        let mut command = keyway(&format!(
+            "config show --brokers a:1 --group g --topic t {options}"
+        ));
+        let (_, shown) = with_file(&mut command, "");
+        assert_eq!(shown["options"]["commit-interval"]["value"], expected);
+    }
+}
+
+#[test]
 fn errors_name_the_line_but_not_the_value() {
     for (text, expected) in [
         (

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::cluster::CommandError;
 use crate::options::sources::command_line::OptionDefinitions;
-use crate::options::sources::layer::{EQUIVALENT_PROPERTIES, Setting, Source};
+use crate::options::sources::layer::{EQUIVALENT_PROPERTIES, Setting, Source, is_replaceable};
 use crate::options::sources::{CommandLine, Resolved};
 use crate::output::table::{Row, table};
 use crate::output::{self, exit};
@@ -111,7 +111,7 @@ fn properties(resolved: &Resolved) -> BTreeMap<String, Value> {
     let in_effect = settings
         .properties
         .iter()
-        .filter(|(name, _)| !is_overridden(name));
+        .filter(|(name, setting)| !(is_overridden(name) && is_replaceable(name, setting)));
     let values = in_effect.map(|(name, setting)| {
         let text = Some(setting.text()).filter(|text| is_harmless(name, text));
         (name.clone(), Value::of(setting, text))

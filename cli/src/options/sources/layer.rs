@@ -18,6 +18,12 @@ pub(crate) const EQUIVALENT_PROPERTIES: [(&str, &str); 4] = [
     ("from-beginning", properties::START),
 ];
 
+/// Returns true if an equivalent option replaces this property. `auto.offset.reset=error` names no start, so it applies
+/// beside `--start`.
+pub(crate) fn is_replaceable(property: &str, setting: &Setting) -> bool {
+    property != properties::START || !setting.text().trim().eq_ignore_ascii_case("error")
+}
+
 /// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
@@ -110,13 +116,18 @@ impl Layer {
         }
     }
 
+    fn has_replaceable(&self, property: &str) -> bool {
+        let setting = self.properties.get(property);
+        setting.is_some_and(|setting| is_replaceable(property, setting))
+    }
+
     /// Overrides this layer with `upper`. Lists are replaced, not concatenated.
     pub(super) fn override_with(&mut self, upper: Self) {
         let sets = |property: &str| {
             let mut equivalents = EQUIVALENT_PROPERTIES
                 .iter()
                 .filter(|(_, equivalent)| *equivalent == property);
-            upper.properties.contains_key(property)
+            upper.has_replaceable(property)
                 || equivalents.any(|(option, _)| upper.options.contains_key(*option))
         };
         for (option, property) in EQUIVALENT_PROPERTIES
@@ -124,7 +135,9 @@ impl Layer {
             .filter(|(_, property)| sets(property))
         {
             self.options.remove(option);
-            self.properties.remove(property);
+            if self.has_replaceable(property) {
+                self.properties.remove(property);
+            }
         }
         self.options.extend(upper.options);
         self.properties.extend(upper.properties);

@@ -292,7 +292,8 @@ fn no_offset(partition: &TopicPartition, committed: Option<i64>) -> String {
             "the group has committed {offset} for {partition}, beyond the end of its log, {remedy}"
         ),
         None => format!(
-            "the group has no offset for {partition}, {remedy}, or for a new group with the whole topic. {} turns this check off",
+            "the group has no offset for {partition}, {remedy}, or for a new group with the whole topic. {} turns this check off, \
+             also for offsets that have expired",
             Setting("start_at")
         ),
     }
