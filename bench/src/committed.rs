@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use keyway_tests::cluster::Cluster;
-use keyway_tests::cpu_time;
+use keyway_tests::{cpu_time, wait};
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 
@@ -102,7 +102,9 @@ pub(crate) fn commit_reader(cluster: &Cluster, group: &str) -> Result<BaseConsum
 pub(crate) fn committed_records(reader: &BaseConsumer, topic: &str) -> Result<u64, String> {
     let mut partitions = TopicPartitionList::new();
     partitions.add_partition_range(topic, 0, PARTITIONS as i32 - 1);
-    let committed = reader.committed_offsets(partitions, COMMIT_TIMEOUT);
+    // A new broker has no coordinator until it has created and loaded its offsets topic.
+    let read = || reader.committed_offsets(partitions.clone(), COMMIT_TIMEOUT);
+    let committed = wait::try_until(COMMIT_TIMEOUT, || read().ok()).map_or_else(read, Ok);
     let committed = committed.map_err(|error| format!("failed to read the commits: {error}"))?;
     let offsets = committed.to_topic_map().into_values();
     Ok(offsets
