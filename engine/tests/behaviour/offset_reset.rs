@@ -1,7 +1,7 @@
 //! `auto.offset.reset=error` in the test kit, whose log deletes nothing. `tests/broker/embedding` has the other cases.
 
 use keyway::testing::TestCluster;
-use keyway::{Builder, Output, Record, StartAt, StopReason};
+use keyway::{BuildError, Builder, Causal, Output, Record, StartAt, StopReason};
 
 use super::world::{SECOND, attempted_offsets, base_builder, committed_offset, engine};
 
@@ -51,4 +51,16 @@ fn backlog_needs_a_commit_a_start_or_a_seek() {
             (committed.is_none(), committed)
         );
     }
+}
+
+#[test]
+fn causal_delivery_needs_a_start() {
+    let causal = || strict().causal(Causal::default());
+    assert!(matches!(
+        causal().build(),
+        Err(BuildError::NotWithCausal { .. })
+    ));
+    let mut engine = engine(causal().start_at(StartAt::Earliest));
+    engine.feed("t", 0, "k", "v").advance(SECOND);
+    assert_eq!(attempted_offsets(&engine, 0), [0]);
 }

@@ -141,6 +141,14 @@ impl Builder {
             (Some(OffsetResetPolicy::Error), Some(_)) => OffsetResets::WithoutCommit,
             _ => OffsetResets::Always,
         };
+        // Beside `start_at`, `error` names no start.
+        if self.causal.is_some() && client.start.is_some() && resets != OffsetResets::WithoutCommit
+        {
+            return Err(BuildError::NotWithCausal {
+                setting: "auto.offset.reset",
+                why: "set the group's start offsets with `start_at`, which commits them at once",
+            });
+        }
         in_range(
             "commit_timeout",
             self.commit_timeout.as_millis(),
@@ -366,12 +374,6 @@ impl Builder {
             return reject(
                 "topic_pattern",
                 "all topics of the group must be known from the start: name each of them",
-            );
-        }
-        if self.client.get("auto.offset.reset").is_some() {
-            return reject(
-                "auto.offset.reset",
-                "set the group's start offsets with `start_at`, which commits them at once",
             );
         }
         let has_dead_letters = routes.iter().any(|route| route.dead_letters.is_some());
