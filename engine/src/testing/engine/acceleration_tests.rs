@@ -289,6 +289,20 @@ fn slow_causes_are_no_backlog() {
 }
 
 #[test]
+fn bursts_of_slow_causes_are_no_backlog() {
+    let mut pair = Pair::new(builder, 100);
+    pair.start();
+    for second in 0..48 {
+        pair.second_with(|pair, _| {
+            pair.append(0, false, if second % 16 < 3 { 7_000 } else { 0 });
+            pair.append(1, true, 0);
+        });
+        assert!(second < 16 || !pair.is_accelerated(), "second {second}");
+    }
+    assert!(pair.members[1].attempts().len() > 400);
+}
+
+#[test]
 fn delay_is_no_backlog() {
     let mut pair = backlog(|| builder().delay(100 * MILLI));
     assert!(pair.started() > 0 && !pair.is_accelerated());

@@ -23,6 +23,9 @@ const MIN_LAG_THRESHOLD: Duration = Duration::from_secs(5);
 /// A lag that remains after a backlog may come from slow handlers. The next backlog needs this many times as much.
 const LAG_THRESHOLD_FACTOR: u32 = 2;
 
+/// A raised threshold is halved after this time. Irregular slow calls would pass one that fell with each short round again and again.
+const THRESHOLD_HALF_LIFE: Duration = Duration::from_secs(600);
+
 /// A backlog ends with a time lag below this.
 const SMALL_LAG: Duration = Duration::from_secs(1);
 
@@ -42,6 +45,7 @@ struct Backlog {
     previous_lag: Duration,
     /// The time lag at which a backlog begins.
     lag_threshold: Duration,
+    threshold_set_at: Timestamp,
 }
 
 struct Round {
@@ -69,6 +73,7 @@ impl Backlogs {
             round: Round::new(log_end, now),
             previous_lag: Duration::ZERO,
             lag_threshold: MIN_LAG_THRESHOLD,
+            threshold_set_at: now,
         };
         self.0.insert(slot, backlog);
     }
@@ -107,16 +112,18 @@ impl Backlog {
     fn start_round(&mut self, log_end: Offset, now: Timestamp) {
         let ended = std::mem::replace(&mut self.round, Round::new(log_end, now));
         let previous_lag = std::mem::replace(&mut self.previous_lag, ended.lag);
-        let threshold = (ended.lag * LAG_THRESHOLD_FACTOR).max(MIN_LAG_THRESHOLD);
         let was_backlog = ended.log_end <= self.end;
-        if !was_backlog {
-            // A threshold that rose with the lag would never be reached by a partition that falls behind slowly.
-            self.lag_threshold = self.lag_threshold.min(threshold);
-            return;
+        let threshold = ended.lag * LAG_THRESHOLD_FACTOR;
+        // A threshold that rose with any lag would never be reached by a partition that falls behind slowly.
+        if was_backlog && threshold > self.lag_threshold {
+            (self.lag_threshold, self.threshold_set_at) = (threshold, now);
+        } else if now.since(self.threshold_set_at) >= THRESHOLD_HALF_LIFE {
+            let halved = (self.lag_threshold / 2).max(threshold);
+            self.lag_threshold = halved.clamp(MIN_LAG_THRESHOLD, self.lag_threshold);
+            self.threshold_set_at = now;
         }
-        self.lag_threshold = threshold;
         let is_steady = ended.lag.abs_diff(previous_lag) < ended.lag / STEADY_LAG_DIVISOR;
-        if ended.lag >= SMALL_LAG && !is_steady {
+        if was_backlog && ended.lag >= SMALL_LAG && !is_steady {
             self.end = log_end;
         }
     }
