@@ -303,6 +303,22 @@ fn bursts_of_slow_causes_are_no_backlog() {
 }
 
 #[test]
+fn bursty_producer_with_slow_calls_is_no_backlog() {
+    let mut pair = Pair::new(builder, 100);
+    pair.start();
+    for second in 0..48 {
+        pair.second_with(|pair, _| {
+            if second % 16 < 5 {
+                pair.append(0, false, 6_000);
+                pair.append(1, true, 0);
+            }
+        });
+        assert!(second < 16 || !pair.is_accelerated(), "second {second}");
+    }
+    assert_eq!(pair.members[1].attempts().len(), 150);
+}
+
+#[test]
 fn delay_is_no_backlog() {
     let mut pair = backlog(|| builder().delay(100 * MILLI));
     assert!(pair.started() > 0 && !pair.is_accelerated());

@@ -5,8 +5,8 @@
 //! ```
 //!
 //! The length of a wait says little, since slow handlers and retries make long waits in a group that keeps up. But that
-//! group's time lag is steady. So a backlog begins at the assignment or when the lag jumps, and lasts until the lag is
-//! small or steady.
+//! group's time lag stays in its range. So a backlog is what the log has at the assignment, or while the lag is far above that of the
+//! last backlog.
 //!
 //! The lag is measured in rounds: each takes the log end, and lasts until the head has reached it. That needs no record
 //! timestamps, which can be event times.
@@ -26,12 +26,6 @@ const LAG_THRESHOLD_FACTOR: u32 = 2;
 /// A raised threshold is halved after this time. Irregular slow calls would pass one that fell with each short round again and again.
 const THRESHOLD_HALF_LIFE: Duration = Duration::from_secs(600);
 
-/// A backlog ends with a time lag below this.
-const SMALL_LAG: Duration = Duration::from_secs(1);
-
-/// A lag is steady if it differs from that of the previous round by less than itself divided by this.
-const STEADY_LAG_DIVISOR: u32 = 4;
-
 /// The backlogs of a member's partitions.
 #[derive(Default)]
 pub(super) struct Backlogs(HashMap<PartitionSlot, Backlog>);
@@ -42,7 +36,6 @@ struct Backlog {
     /// The lowest waiting offset at the last check.
     head: Option<Offset>,
     round: Round,
-    previous_lag: Duration,
     /// The time lag at which a backlog begins.
     lag_threshold: Duration,
     threshold_set_at: Timestamp,
@@ -71,7 +64,6 @@ impl Backlogs {
             end: log_end,
             head: None,
             round: Round::new(log_end, now),
-            previous_lag: Duration::ZERO,
             lag_threshold: MIN_LAG_THRESHOLD,
             threshold_set_at: now,
         };
@@ -111,7 +103,6 @@ impl Backlog {
 
     fn start_round(&mut self, log_end: Offset, now: Timestamp) {
         let ended = std::mem::replace(&mut self.round, Round::new(log_end, now));
-        let previous_lag = std::mem::replace(&mut self.previous_lag, ended.lag);
         let was_backlog = ended.log_end <= self.end;
         let threshold = ended.lag * LAG_THRESHOLD_FACTOR;
         // A threshold that rose with any lag would never be reached by a partition that falls behind slowly.
@@ -121,10 +112,6 @@ impl Backlog {
             let halved = (self.lag_threshold / 2).max(threshold);
             self.lag_threshold = halved.clamp(MIN_LAG_THRESHOLD, self.lag_threshold);
             self.threshold_set_at = now;
-        }
-        let is_steady = ended.lag.abs_diff(previous_lag) < ended.lag / STEADY_LAG_DIVISOR;
-        if was_backlog && ended.lag >= SMALL_LAG && !is_steady {
-            self.end = log_end;
         }
     }
 }
