@@ -46,13 +46,17 @@ impl Bench {
             buffers: BufferConfig::default(),
             commit: CommitConfig::default(),
         };
-        let mut core = Core::new(config, Arc::new(Leases::default()));
-        // In this benchmark, each payload is the record's timestamp.
-        core.set_lens(Lens {
-            timestamp: |millis| Some(*millis as i64),
-            error: |_| None,
-            key: |_| None,
-        });
+        let setup = keyway_core::Setup {
+            // In this benchmark, each payload is the record's timestamp.
+            lens: Lens {
+                timestamp: |millis| Some(*millis as i64),
+                error: |_| None,
+                key: |_| None,
+            },
+            ..Default::default()
+        };
+        let leases = Arc::new(Leases::default());
+        let mut core = Core::with_setup(config, setup, leases, keyway_core::OpenGate);
         let restored = Restored {
             committed: Some(Offset::ZERO),
             start: Offset::ZERO,
