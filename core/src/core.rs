@@ -15,13 +15,16 @@
 
 mod arrival;
 mod assignments;
+mod back_pressure;
 mod batches;
 mod commits;
 mod completion;
 mod crashes;
 mod deferral;
 mod failures;
+mod gate;
 mod invariants;
+mod merge;
 mod pipelining;
 mod reports;
 mod reruns;
@@ -231,17 +234,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Recycles the vector of a dispatch, so that the next dispatch needs no allocation.
     pub fn recycle(&mut self, tasks: Vec<Task<P>>) {
         self.spare_vectors.recycle(tasks);
-    }
-
-    /// Returns the gate.
-    pub fn gate(&self) -> &G {
-        &self.gate
-    }
-
-    /// Returns the causal gate, for updates from outside the core. Call [`Core::pass_gate`] afterwards to start the
-    /// records that the updates unblock.
-    pub fn gate_mut(&mut self) -> &mut G {
-        &mut self.gate
     }
 }
 

@@ -1,4 +1,4 @@
-//! Incoming records: from the fetch through the causal gate to their lane, and the back-pressure on fetching.
+//! Incoming records: from the fetch through the causal gate to their lane.
 //!
 //! ```text
 //!   records -> tracker -> gate -> lane --(a worker has capacity)--> dispatched at once
@@ -11,29 +11,15 @@
 use keyway_offsets::{Offset, Received};
 
 use super::Core;
+use super::gate::completions;
 use crate::base::{
     Admission, Arrival, Epoch, Gate, LaneId, LaneIndex, Mutant, PartitionSlot, Task, TaskRef,
     Timestamp, mutated,
 };
 use crate::parts::backlog::backlog_threshold;
-use crate::parts::commits::staging::Staging;
 use crate::state::lanes::{Awaits, Waiting};
-use crate::state::partition::{Partition, Phase};
-use crate::state::route::Route;
-use crate::state::route::merge::Merge;
-use crate::steps::back_pressure::review::{Consumption, RESUME_TIME};
+use crate::state::partition::Phase;
 use crate::steps::deferral::arrival::Intercepted;
-
-/// Returns the gate's view of the trackers.
-fn completions<'a, P>(
-    partitions: &'a [Partition<P>],
-    staging: &'a Staging,
-) -> impl Fn(PartitionSlot, Offset) -> bool + 'a {
-    move |slot, offset| {
-        partitions[slot.index()].tracker.is_complete(offset)
-            || mutated(Mutant::RolledBackAncestorCounts) && staging.is_rolled_back((slot, offset))
-    }
-}
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Event: records of one partition arrived, in offset order.
@@ -307,165 +293,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.commits.mark_changed();
         self.report_base_to_gate(slot);
         self.measure_map_if_blocking(slot, now)
-    }
-
-    /// Reports the partition's base offset, below which every record is complete, to the gate.
-    pub(super) fn report_base_to_gate(&mut self, slot: PartitionSlot) {
-        let base = self.partitions[slot.index()].tracker.base();
-        self.gate.settled(slot, base);
-    }
-
-    /// Releases the records that the gate has unblocked.
-    #[doc(alias = "poll_gate")]
-    pub fn pass_gate(&mut self, now: Timestamp) {
-        if self.release_unblocked(now) {
-            self.dispatch_all(now);
-        }
-    }
-
-    /// Like [`Self::pass_gate`], without a dispatch. Returns true if a record was released.
-    pub(super) fn release_unblocked(&mut self, now: Timestamp) -> bool {
-        let mut freed = self.measure_maps_beside_grown_riders(now);
-        self.gate
-            .recheck(&completions(&self.partitions, &self.staging));
-        while let Some((slot, offset)) = self.gate.next_freed() {
-            freed |= self.release_from_gate(slot, offset, now);
-        }
-        freed
-    }
-
-    /// Releases one record that waits for its causes.
-    pub fn release(&mut self, slot: PartitionSlot, offset: Offset, now: Timestamp) {
-        if self.release_from_gate(slot, offset, now) {
-            let route = self.partitions[slot.index()].route;
-            self.dispatch_ready(route, now);
-        }
-    }
-
-    /// Unblocks a record that waits for its causes. Returns false if it was not blocked.
-    fn release_from_gate(&mut self, slot: PartitionSlot, offset: Offset, now: Timestamp) -> bool {
-        let Some(index) = self.awaiting_causes.remove(&(slot, offset)) else {
-            return false;
-        };
-        if let Some(held) = self.partitions[slot.index()].held_mut() {
-            held.release(offset);
-        }
-        if self.lanes.get_mut(index).release_from_gate(offset) {
-            self.queue_lane(index, now);
-        } else {
-            self.lane_queue().record_waiting(slot, offset, index);
-        }
-        true
-    }
-
-    /// Returns how many of these records fit before the partition reaches its buffer limit. An empty partition always
-    /// accepts one, however full the buffers are.
-    pub fn admitted(&self, slot: PartitionSlot, arrivals: &[Arrival<P>]) -> usize {
-        let own = self.partitions[slot.index()].buffered;
-        self.buffers.count_fitting(own, arrivals)
-    }
-
-    /// Returns true if no partition should be fetched.
-    pub fn is_full(&self) -> bool {
-        self.buffers.are_full() && !self.waits_for_unfetched_records()
-    }
-
-    /// Like [`Core::is_full`], but steady while polls keep topping up the buffers.
-    #[doc(hidden)]
-    pub fn is_nearly_full(&self) -> bool {
-        self.buffers.are_nearly_full() && !self.waits_for_unfetched_records()
-    }
-
-    /// Returns true if the buffers are far beyond their limit, so that even single records should be rare.
-    #[doc(hidden)]
-    pub fn is_overdrawn(&self) -> bool {
-        self.buffers.are_overdrawn()
-    }
-
-    /// Returns true if every buffered record waits for causes, or for a merged partition, that were not fetched yet.
-    /// Waiting would then free no capacity.
-    fn waits_for_unfetched_records(&self) -> bool {
-        let mut merges = self.routes.iter().filter_map(Route::merge);
-        let waits = !self.awaiting_causes.is_empty() || merges.any(Merge::awaits_fetch);
-        waits && self.is_all_quiet() && self.staging.records() == 0
-    }
-
-    /// Tells the buffers how many records wait for other partitions. In a merge, all of them may.
-    fn update_share_mode(&mut self) {
-        let has_merge = self.routes.iter().any(|route| route.merge().is_some());
-        self.buffers.update_share_mode(if has_merge {
-            usize::MAX
-        } else {
-            self.awaiting_causes
-                .len()
-                .saturating_sub(self.gate.exact_waits())
-        });
-    }
-
-    /// Returns how many records to fetch so that they fit without a pause.
-    #[doc(alias = "capacity")]
-    pub fn room_for_records(&self) -> usize {
-        self.buffers.max_records_to_fetch()
-    }
-
-    /// Returns the bytes that may still arrive before the buffers are full.
-    pub fn bytes_until_full(&self) -> usize {
-        self.buffers.bytes_until_full()
-    }
-
-    /// Reviews back-pressure at the high watermark, and periodically from then on.
-    pub(super) fn review_buffers_if_due(&mut self, now: Timestamp) {
-        let has_filled = self.buffers.state.is_filling() && self.buffers.are_at_pause_threshold();
-        if has_filled || now >= self.buffer_deadline() {
-            self.update_share_mode();
-            let routes =
-                Vec::from_iter(self.routes.iter().map(|route| self.consumption(route, now)));
-            self.back_pressure().review(&routes, now);
-        }
-    }
-
-    fn consumption(&self, route: &Route<P>, now: Timestamp) -> Consumption {
-        if !self.awaiting_causes.is_empty() {
-            return Consumption::Gated;
-        }
-        if route.batching.is_lingering() {
-            return Consumption::Lingering;
-        }
-        // Behind a rate limit, a circuit breaker or slow writes, the duration of calls says nothing about how long records last.
-        let is_unlimited = route.service.is_measured()
-            && !route.is_throttled(now)
-            && route.shedding.policy().delay.is_zero()
-            && !self.outputs.are_full();
-        let per_worker =
-            route.service.attempts_within(RESUME_TIME) as usize * usize::from(is_unlimited);
-        Consumption::Running {
-            min_records: per_worker.saturating_mul(route.concurrency() as usize),
-        }
-    }
-
-    /// Returns when [`Core::tick`] is next needed for the buffers.
-    pub(super) fn buffer_deadline(&self) -> Timestamp {
-        self.flow_reviews.deadline(self.buffers.state)
-    }
-
-    /// Pauses a partition for the user: none of its records is fetched or started until [`Core::resume_by_user`].
-    /// Running handlers finish, and commits continue. The pause ends with the assignment.
-    pub fn pause_by_user(&mut self, slot: PartitionSlot) {
-        self.back_pressure().pause_by_user(slot);
-        if !mutated(Mutant::NoRecallOnPause) {
-            self.recall_partition(slot);
-        }
-    }
-
-    /// Ends a pause by the user.
-    pub fn resume_by_user(&mut self, slot: PartitionSlot, now: Timestamp) {
-        if !self.back_pressure().resume_by_user(slot) {
-            return;
-        }
-        let route = self.partitions[slot.index()].route;
-        self.deferral.wake();
-        self.lane_queue().queue_partition(slot);
-        self.dispatch_ready(route, now);
     }
 
     /// Calls `visit` with the payload of each long-lived record: a record that waits in the core and had already

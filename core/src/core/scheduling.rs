@@ -1,7 +1,5 @@
 //! Drives scheduling: queues lanes, dispatches them, and applies changes to concurrency and limits.
 
-use std::time::Duration;
-
 use super::Core;
 use crate::base::{
     BatchConfig, Command, Gate, LaneIndex, Mutant, PartitionSlot, RouteId, TaskRef, Timestamp,
@@ -10,9 +8,6 @@ use crate::base::{
 use crate::parts::crashes::guard::Wave;
 use crate::parts::flow_control::rate_limit::{ADMITTED, Pace};
 use crate::state::lanes::Awaits;
-use crate::state::partition::sequence::{MergePlace, UpstreamBarrier};
-use crate::state::route::Route;
-use crate::state::route::merge::Merge;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Queues a lane that has nothing in flight, or writes the dead letter that is due at its front.
@@ -178,62 +173,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         if self.config.commit.transactional && state.is_pinned() && state.config.batch.is_none() {
             state.sequencing = Some(Default::default());
         }
-    }
-
-    /// Merges the partitions of this many topics by timestamp, on a route with sequential dispatch.
-    #[doc(hidden)]
-    pub fn merge_by_timestamp(&mut self, route: RouteId, topics: usize, idle_wait: Duration) {
-        if let Some(sequencing) = &mut self.routes[route.index()].sequencing {
-            sequencing.merge = Some(Merge::new(topics, idle_wait, self.gate.keeps_cut()));
-        }
-    }
-
-    /// Declares that upstream stages write a merged topic, so that its log end alone does not make it idle.
-    #[doc(hidden)]
-    pub fn merge_after_upstream(&mut self, route: RouteId, topic: usize) {
-        if let Some(merge) = self.routes[route.index()].merge_mut() {
-            merge.with_upstream.insert(topic);
-        }
-    }
-
-    /// Returns a merged topic for which a record needs a barrier that begins now. Ignore it if one is in flight: the
-    /// request is repeated after [`Core::upstream_caught_up`].
-    #[doc(hidden)]
-    pub fn next_barrier_request(&mut self) -> Option<usize> {
-        let mut merges = self.routes.iter_mut().filter_map(Route::merge_mut);
-        merges.find_map(|merge| merge.barrier_requests.pop_first())
-    }
-
-    /// Event: a barrier has ended, with a result for each of its partitions that is assigned.
-    #[doc(hidden)]
-    pub fn upstream_caught_up(
-        &mut self,
-        barriers: &[(PartitionSlot, UpstreamBarrier)],
-        now: Timestamp,
-    ) {
-        for (slot, barrier) in barriers {
-            self.partitions[slot.index()].record_barrier(*barrier);
-        }
-        self.dispatch_all(now);
-    }
-
-    /// Adds a partition to its route's merge. Call it after each [`Core::assigned`].
-    #[doc(hidden)]
-    pub fn join_merge(&mut self, slot: PartitionSlot, place: MergePlace) {
-        let partition = &mut self.partitions[slot.index()];
-        if let Some(merge) = self.routes[partition.route.index()].merge_mut() {
-            merge.join(slot, partition, place);
-        }
-    }
-
-    /// Returns the partitions that a merge has stopped waiting for since the last call.
-    #[doc(hidden)]
-    pub fn take_merge_timeouts(&mut self) -> Vec<MergePlace> {
-        self.routes
-            .iter_mut()
-            .filter_map(Route::merge_mut)
-            .flat_map(Merge::take_timeouts)
-            .collect()
     }
 
     /// Returns how many calls a route may have in flight, including those that replace hanging calls.

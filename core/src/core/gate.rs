@@ -1,0 +1,81 @@
+//! Causal gating: releases the records that the [`Gate`] has unblocked.
+
+use keyway_offsets::Offset;
+
+use super::Core;
+use crate::base::{Gate, Mutant, PartitionSlot, Timestamp, mutated};
+use crate::parts::commits::staging::Staging;
+use crate::state::partition::Partition;
+
+/// Returns the gate's view of the trackers.
+pub(super) fn completions<'a, P>(
+    partitions: &'a [Partition<P>],
+    staging: &'a Staging,
+) -> impl Fn(PartitionSlot, Offset) -> bool + 'a {
+    move |slot, offset| {
+        partitions[slot.index()].tracker.is_complete(offset)
+            || mutated(Mutant::RolledBackAncestorCounts) && staging.is_rolled_back((slot, offset))
+    }
+}
+
+impl<P, G: Gate<P>> Core<P, G> {
+    /// Returns the gate.
+    pub fn gate(&self) -> &G {
+        &self.gate
+    }
+
+    /// Returns the causal gate, for updates from outside the core. Call [`Core::pass_gate`] afterwards to start the
+    /// records that the updates unblock.
+    pub fn gate_mut(&mut self) -> &mut G {
+        &mut self.gate
+    }
+
+    /// Reports the partition's base offset, below which every record is complete, to the gate.
+    pub(super) fn report_base_to_gate(&mut self, slot: PartitionSlot) {
+        let base = self.partitions[slot.index()].tracker.base();
+        self.gate.settled(slot, base);
+    }
+
+    /// Releases the records that the gate has unblocked.
+    #[doc(alias = "poll_gate")]
+    pub fn pass_gate(&mut self, now: Timestamp) {
+        if self.release_unblocked(now) {
+            self.dispatch_all(now);
+        }
+    }
+
+    /// Like [`Self::pass_gate`], without a dispatch. Returns true if a record was released.
+    pub(super) fn release_unblocked(&mut self, now: Timestamp) -> bool {
+        let mut freed = self.measure_maps_beside_grown_riders(now);
+        self.gate
+            .recheck(&completions(&self.partitions, &self.staging));
+        while let Some((slot, offset)) = self.gate.next_freed() {
+            freed |= self.release_from_gate(slot, offset, now);
+        }
+        freed
+    }
+
+    /// Releases one record that waits for its causes.
+    pub fn release(&mut self, slot: PartitionSlot, offset: Offset, now: Timestamp) {
+        if self.release_from_gate(slot, offset, now) {
+            let route = self.partitions[slot.index()].route;
+            self.dispatch_ready(route, now);
+        }
+    }
+
+    /// Unblocks a record that waits for its causes. Returns false if it was not blocked.
+    fn release_from_gate(&mut self, slot: PartitionSlot, offset: Offset, now: Timestamp) -> bool {
+        let Some(index) = self.awaiting_causes.remove(&(slot, offset)) else {
+            return false;
+        };
+        if let Some(held) = self.partitions[slot.index()].held_mut() {
+            held.release(offset);
+        }
+        if self.lanes.get_mut(index).release_from_gate(offset) {
+            self.queue_lane(index, now);
+        } else {
+            self.lane_queue().record_waiting(slot, offset, index);
+        }
+        true
+    }
+}
