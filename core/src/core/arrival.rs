@@ -13,13 +13,28 @@ use keyway_offsets::{Offset, Received};
 use super::Core;
 use super::gate::completions;
 use crate::base::{
-    Admission, Arrival, Epoch, Gate, LaneId, LaneIndex, Mutant, PartitionSlot, Task, TaskRef,
-    Timestamp, mutated,
+    Admission, Arrival, Epoch, Gate, LaneId, LaneIndex, Mutant, PartitionSlot, RouteId, Task,
+    TaskRef, Timestamp, mutated,
 };
 use crate::parts::backlog::backlog_threshold;
 use crate::state::lanes::{Awaits, Waiting};
 use crate::state::partition::Phase;
 use crate::steps::deferral::arrival::Intercepted;
+
+/// What the steps of [`Core::records`] pass on to each other.
+struct Fetch {
+    slot: PartitionSlot,
+    epoch: Epoch,
+    route: RouteId,
+    /// The partition's version, which changes when a gap in the log is marked complete.
+    version_before: u64,
+    /// The number of records that have entered the buffers.
+    accepted: usize,
+    /// True if a record waits in the core for a dispatch.
+    has_waiting: bool,
+    /// True if one of the gate's riders has grown, which leaves less space for its hole map.
+    has_grown_rider: bool,
+}
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Event: records of one partition arrived, in offset order.
@@ -34,75 +49,86 @@ impl<P, G: Gate<P>> Core<P, G> {
         arrivals: &mut Vec<Arrival<P>>,
         now: Timestamp,
     ) {
+        let Some(mut fetch) = self.begin_fetch(slot, epoch) else {
+            return arrivals.clear();
+        };
+        // Every record needs the steps without a comment. The others name their feature.
+        self.forget_truncated_failures(slot, arrivals); // ledger
+        self.update_share_mode(); // gate, merge
+        self.record_merge_arrival(slot, arrivals, now); // merge
+        let first_due = self.first_due(fetch.route, arrivals, now); // delay
+
+        self.accept_fitting(&mut fetch, arrivals, now);
+        self.dispatch_accepted(&fetch, now);
+
+        self.poll_gate_after_fetch(fetch.has_grown_rider, now); // gate
+        self.update_back_pressure(slot, first_due, now);
+        self.dispatch_if_paused(slot, now); // batches, merge
+    }
+
+    /// Returns `None` if the records are of an assignment that is ending or has ended.
+    #[inline]
+    fn begin_fetch(&self, slot: PartitionSlot, epoch: Epoch) -> Option<Fetch> {
         let partition = &self.partitions[slot.index()];
-        let old = partition.epoch != epoch && !mutated(Mutant::OldRecordsAccepted);
-        if old || partition.phase != Phase::Assigned {
-            arrivals.clear();
-            return;
-        }
-        let route = partition.route;
-        let before = partition.version();
-        self.partitions[slot.index()].check_failures_against(arrivals);
-        self.update_share_mode();
-        if let Some((merge, first)) = self.routes[route.index()].merge().zip(arrivals.first()) {
-            merge.record_arrival(&mut self.partitions[slot.index()], first.offset, now);
-        }
-        let mut fast_path = self.dispatcher().has_fast_path(route);
-        let first_due = self.routes[route.index()]
-            .shedding
-            .first_due(arrivals, &self.stats, now);
-        let (mut waits, mut has_grown) = (false, false);
+        let is_stale = partition.epoch != epoch && !mutated(Mutant::OldRecordsAccepted);
+        (!is_stale && partition.phase == Phase::Assigned).then(|| Fetch {
+            slot,
+            epoch,
+            route: partition.route,
+            version_before: partition.version(),
+            accepted: 0,
+            has_waiting: false,
+            has_grown_rider: false,
+        })
+    }
+
+    /// Moves the records that fit into the buffers out of `arrivals`: to a worker, or else to their lanes.
+    fn accept_fitting(
+        &mut self,
+        fetch: &mut Fetch,
+        arrivals: &mut Vec<Arrival<P>>,
+        now: Timestamp,
+    ) {
+        let mut fast_path = self.dispatcher().has_fast_path(fetch.route);
         let received = self.stats.counters.received;
-        loop {
-            // Records that are already complete use no capacity, so later ones may still fit.
-            let admitted = self.admitted(slot, arrivals);
-            if admitted == 0 {
-                break;
-            }
+        // Records that are already complete use no capacity, so later ones may still fit.
+        while let admitted @ 1.. = self.admitted(fetch.slot, arrivals) {
             for arrival in arrivals.drain(..admitted) {
-                waits |= self.accept_record(slot, epoch, arrival, fast_path, now);
+                fetch.has_waiting |=
+                    self.accept_record(fetch.slot, fetch.epoch, arrival, fast_path, now);
                 if self.measure_maps_beside_grown_riders(now) {
                     // The measurement may have queued lanes.
-                    (fast_path, waits, has_grown) = (false, true, true);
+                    (fast_path, fetch.has_waiting, fetch.has_grown_rider) = (false, true, true);
                 }
             }
         }
         if mutated(Mutant::RestForgotten) {
             arrivals.clear();
         }
-        let records = (self.stats.counters.received - received) as usize;
+        fetch.accepted = (self.stats.counters.received - received) as usize;
+    }
+
+    /// Gives waiting records to the workers that have capacity, and emits the fetch's dispatches.
+    fn dispatch_accepted(&mut self, fetch: &Fetch, now: Timestamp) {
+        let Fetch {
+            slot,
+            route,
+            accepted,
+            ..
+        } = *fetch;
         self.routes[route.index()]
             .resilience
-            .on_arrivals(records, now);
-        waits |= self.handle_gaps(slot, before, now);
-        if waits {
+            .on_arrivals(accepted, now);
+        let has_unblocked = self.handle_gaps(slot, fetch.version_before, now);
+        if fetch.has_waiting || has_unblocked {
             self.lane_queue().queue_partition(slot);
             self.dispatcher()
                 .picker
-                .prioritize_arrivals(slot, records, now);
+                .prioritize_arrivals(slot, accepted, now);
             self.fill_workers(route, now);
             self.dispatcher().serve_quiet_partition(route, slot, now);
         }
         self.dispatcher().flush(route);
-        if self.gate.take_news() {
-            // The causal gate's rider has changed and must be committed, even if these records take long to process.
-            self.commits.mark_changed();
-        }
-        self.pass_gate(now);
-        if has_grown {
-            self.dispatch_all(now);
-        }
-        self.back_pressure().on_records(slot, now);
-        if let Some(due) = first_due {
-            self.back_pressure().on_delayed(slot, due, now);
-        }
-        self.review_buffers_if_due(now);
-        if self.partitions[slot.index()].is_paused_as_full()
-            && (self.routes[route.index()].batching.is_lingering()
-                || self.routes[route.index()].has_causal_merge())
-        {
-            self.dispatch_ready(route, now);
-        }
     }
 
     /// Accepts one record. Returns true if it waits in the core, false if it was dispatched or was already complete.

@@ -15,7 +15,8 @@ use keyway_offsets::{HoleMap, Progress};
 
 use super::Core;
 use crate::base::{
-    Command, Epoch, Gate, Mutant, PartitionSlot, Restored, RouteId, Timestamp, mutated,
+    Command, Epoch, Gate, Mutant, PartitionSlot, Restored, RouteId, Timestamp, WorkerReport,
+    mutated,
 };
 use crate::parts::commits::rider::PartitionRider;
 use crate::shared::leases::MAX_SLOTS;
@@ -262,6 +263,13 @@ impl<P, G: Gate<P>> Core<P, G> {
         if now >= self.lease.deadline() || self.leases.is_membership_expired() {
             self.expire_lease(now);
         }
+    }
+
+    /// Keeps the calls that an expired lease has cancelled from counting as failed attempts.
+    #[inline]
+    pub(super) fn discount_expired_lease(&mut self, report: &mut WorkerReport<P>, now: Timestamp) {
+        self.check_lease(now);
+        self.lease.discount_cancelled(report, &mut self.lanes);
     }
 
     fn expire_lease(&mut self, now: Timestamp) {

@@ -62,6 +62,33 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.buffers.bytes_until_full()
     }
 
+    /// After a fetch, pauses the partition if its buffer is full, or if its first record is delayed for long.
+    #[inline]
+    pub(super) fn update_back_pressure(
+        &mut self,
+        slot: PartitionSlot,
+        first_due: Option<Timestamp>,
+        now: Timestamp,
+    ) {
+        self.back_pressure().on_records(slot, now);
+        if let Some(due) = first_due {
+            self.back_pressure().on_delayed(slot, due, now);
+        }
+        self.review_buffers_if_due(now);
+    }
+
+    /// A partition that is paused as full delivers nothing more, so a partial batch or a merge stops waiting for it.
+    #[inline]
+    pub(super) fn dispatch_if_paused(&mut self, slot: PartitionSlot, now: Timestamp) {
+        let partition = &self.partitions[slot.index()];
+        let route = &self.routes[partition.route.index()];
+        if partition.is_paused_as_full()
+            && (route.batching.is_lingering() || route.has_causal_merge())
+        {
+            self.dispatch_ready(partition.route, now);
+        }
+    }
+
     /// Reviews back-pressure at the high watermark, and periodically from then on.
     pub(super) fn review_buffers_if_due(&mut self, now: Timestamp) {
         let has_filled = self.buffers.state.is_filling() && self.buffers.are_at_pause_threshold();

@@ -11,6 +11,7 @@ use crate::state::lanes::Lane;
 impl<P, G: Gate<P>> Core<P, G> {
     /// Records the end of a batch's call, before its results are applied. `done` has its successes that are not in
     /// `report`. Returns `None` if the report is of no batch.
+    #[inline]
     pub(super) fn end_batch(
         &mut self,
         report: &mut WorkerReport<P>,

@@ -77,75 +77,121 @@ impl<P, G: Gate<P>> Core<P, G> {
         mut report: WorkerReport<P>,
         now: Timestamp,
     ) -> Vec<TaskResult<P>> {
-        self.check_lease(now);
-        self.lease.discount_cancelled(&mut report, &mut self.lanes);
-        let WorkerReport {
-            route,
-            worker,
-            busy,
-            slow,
-            ..
-        } = report;
-        let mut run = std::mem::take(&mut self.success_buffer);
-        if let Some(worker) = worker {
-            let in_flight = self.routes[route.index()].in_flight_mut(worker);
-            in_flight.take_first(done, &mut run);
+        // Every record needs the steps without a comment. The others name their feature.
+        self.discount_expired_lease(&mut report, now); // lease
+        let mut successes = self.take_in_flight(&report, done);
+        let batch = self.end_batch(&mut report, &successes, now); // batches
+        let calls = self.report_to_policy(&report, &successes, batch, now); // failures
+        self.list_successes_if_needed(&mut report, &mut successes); // transactions, failures
+        self.measure_calls(&report, successes.len());
+        self.free_worker(&report, successes.len());
+
+        self.group_successes(&mut report, &mut successes, batch); // pools, batches
+        self.apply_successes(report.route, &mut successes, now);
+        self.apply_listed_results(&mut report, &mut successes, &calls, batch, now);
+        (self.success_buffer, self.call_buffer) = (successes, calls);
+
+        self.after_results(report.route, now);
+        report.finished
+    }
+
+    /// Takes the report's records off a pinned worker's list. Returns the first `done`, which have succeeded.
+    #[inline]
+    fn take_in_flight(&mut self, report: &WorkerReport<P>, done: usize) -> Vec<TaskRef> {
+        let mut successes = std::mem::take(&mut self.success_buffer);
+        if let Some(worker) = report.worker {
+            let in_flight = self.routes[report.route.index()].in_flight_mut(worker);
+            in_flight.take_first(done, &mut successes);
             in_flight.remove(report.finished.iter().map(|result| result.at));
         }
-        let mut calls = std::mem::take(&mut self.call_buffer);
-        let batch = self.end_batch(&mut report, &run, now);
-        let is_retried_whole = batch.is_some_and(|batch| batch.whole_retries > 0);
-        self.report_to_policy(&report, &run, is_retried_whole, &mut calls, now);
-        let mut finished = report.finished;
-        if self.is_transactional() || self.routes[route.index()].resilience.needs_each_result() {
-            let verdict = |at| TaskResult::new(at, Verdict::Done);
-            finished.splice(0..0, run.drain(..).map(verdict));
+        successes
+    }
+
+    /// Moves the successes into the report's list if each must be staged, or seen by the failure policy.
+    #[inline]
+    fn list_successes_if_needed(&self, report: &mut WorkerReport<P>, successes: &mut Vec<TaskRef>) {
+        if self.is_transactional()
+            || self.routes[report.route.index()]
+                .resilience
+                .needs_each_result()
+        {
+            let done = |at| TaskResult::new(at, Verdict::Done);
+            report.finished.splice(0..0, successes.drain(..).map(done));
         }
-        let state = &mut self.routes[route.index()];
-        let attempts = finished
-            .iter()
-            .filter(|finished| !matches!(finished.verdict, Verdict::Returned { .. }))
-            .count();
-        let all = run.len() + attempts;
-        state.service.observe(all as u32, busy, slow);
-        let closes_lane =
-            |result: &&TaskResult<P>| matches!(result.verdict, Verdict::Outputs { .. });
-        state
-            .run_length
-            .observe(all, finished.iter().filter(closes_lane).count());
-        self.outputs.record_output_bytes(&finished, all);
-        let state = &mut self.routes[route.index()];
-        if let Some(worker) = worker.filter(|_| !run.is_empty() || !finished.is_empty()) {
-            state.record_returned(worker);
-            self.retire_if_empty(route, worker);
+    }
+
+    /// Updates the estimates that size the next dispatches: the time and the output bytes of a call.
+    #[inline]
+    fn measure_calls(&mut self, report: &WorkerReport<P>, successes: usize) {
+        let verdicts = || report.finished.iter().map(|result| &result.verdict);
+        let started = verdicts().filter(|verdict| !matches!(verdict, Verdict::Returned { .. }));
+        let with_outputs = verdicts().filter(|verdict| matches!(verdict, Verdict::Outputs { .. }));
+        let attempts = successes + started.count();
+        let route = &mut self.routes[report.route.index()];
+        route
+            .service
+            .observe(attempts as u32, report.busy, report.slow);
+        route.run_length.observe(attempts, with_outputs.count());
+        self.outputs.record_output_bytes(&report.finished, attempts);
+    }
+
+    /// Lets a pinned worker that has returned records get new ones, or exit if it is no longer needed.
+    #[inline]
+    fn free_worker(&mut self, report: &WorkerReport<P>, successes: usize) {
+        if let (Some(worker), 1..) = (report.worker, successes + report.finished.len()) {
+            self.routes[report.route.index()].record_returned(worker);
+            self.retire_if_empty(report.route, worker);
         }
-        let is_plain_batch = batch.is_some()
-            && finished
-                .iter()
-                .all(|its| matches!(its.verdict, Verdict::Done));
-        if (self.routes[route.index()].has_runs() || is_plain_batch) && !self.is_transactional() {
-            group_successes(&mut finished, &mut run);
+    }
+
+    /// Moves the plain successes of a pool or a batch to `successes`, grouped by partition, so that each partition is
+    /// updated once. Within a lane they precede any result that closes it.
+    #[inline]
+    fn group_successes(
+        &self,
+        report: &mut WorkerReport<P>,
+        successes: &mut Vec<TaskRef>,
+        batch: Option<EndedBatch>,
+    ) {
+        let is_plain = |result: &TaskResult<P>| matches!(result.verdict, Verdict::Done);
+        let is_plain_batch = batch.is_some() && report.finished.iter().all(is_plain);
+        if (self.routes[report.route.index()].has_runs() || is_plain_batch)
+            && !self.is_transactional()
+        {
+            report.finished.retain(|result| {
+                successes.extend(is_plain(result).then_some(result.at));
+                !is_plain(result)
+            });
+            successes.sort_by_key(|at| at.slot);
         }
-        self.apply_runs(route, &mut run, now);
+    }
+
+    /// Applies and removes the results that the report lists, in order. Consecutive successes are gathered in
+    /// `successes` and applied together. `calls` classifies the failures.
+    #[inline]
+    fn apply_listed_results(
+        &mut self,
+        report: &mut WorkerReport<P>,
+        successes: &mut Vec<TaskRef>,
+        calls: &[Call],
+        batch: Option<EndedBatch>,
+        now: Timestamp,
+    ) {
+        let route = report.route;
         let may_group = !self.routes[route.index()].resilience.needs_each_result();
         let mut failures = calls.iter().filter(|call| call.kind.is_retried());
-        for result in finished.drain(..) {
+        for result in report.finished.drain(..) {
             let rest = match may_group {
-                true => self.add_to_run(result, &mut run),
+                true => self.gather_success(result, successes),
                 false => Some(result),
             };
             let Some(result) = rest else { continue };
-            self.apply_runs(route, &mut run, now);
+            self.apply_successes(route, successes, now);
             let is_failure = matches!(result.verdict, Verdict::Failed { .. });
             let failure = is_failure.then(|| failures.next()).flatten();
             self.apply_result(route, result, failure, batch, now);
         }
-        self.apply_runs(route, &mut run, now);
-        self.success_buffer = run;
-        calls.clear();
-        self.call_buffer = calls;
-        self.after_results(route, now);
-        finished
+        self.apply_successes(route, successes, now);
     }
 
     /// Event: these unstarted tasks were taken back from a worker that is busy with a slow attempt. The worker gets no
@@ -179,6 +225,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
+    /// Starts the records that results have made ready, and plans a commit if one is due.
     pub(super) fn after_results(&mut self, route: RouteId, now: Timestamp) {
         self.pass_gate(now);
         if self.crash_guard.is_some() {
@@ -195,13 +242,13 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.plan_if_due(now);
     }
 
-    /// Stages a success or applies its state update, and leaves the rest to [`Self::apply_runs`]. Returns the result if it must
+    /// Stages a success or applies its state update, and leaves the rest to [`Self::apply_successes`]. Returns the result if it must
     /// be applied by itself.
     #[inline]
-    fn add_to_run(
+    fn gather_success(
         &mut self,
         result: TaskResult<P>,
-        run: &mut Vec<TaskRef>,
+        successes: &mut Vec<TaskRef>,
     ) -> Option<TaskResult<P>> {
         let at = result.at;
         if !self.is_result_current(&at) || !self.partitions[at.slot.index()].deferred.is_empty() {
@@ -226,24 +273,25 @@ impl<P, G: Gate<P>> Core<P, G> {
             Verdict::DoneWith(update) if !is_transactional => self.apply_state_update(at, &update),
             _ => return Some(result),
         }
-        run.push(at);
+        successes.push(at);
         None
     }
 
-    /// Applies and removes the successes in `runs`.
+    /// Applies and removes these successes: their records are complete, or staged, and their lanes continue.
     #[inline]
-    fn apply_runs(&mut self, route: RouteId, runs: &mut Vec<TaskRef>, now: Timestamp) {
-        for run in runs.chunk_by(|one, next| (one.slot, one.epoch) == (next.slot, next.epoch)) {
-            self.apply_successes(route, run, now);
+    fn apply_successes(&mut self, route: RouteId, successes: &mut Vec<TaskRef>, now: Timestamp) {
+        for run in successes.chunk_by(|one, next| (one.slot, one.epoch) == (next.slot, next.epoch))
+        {
+            self.apply_run(route, run, now);
         }
-        runs.clear();
+        successes.clear();
     }
 
     /// Applies a run of successes from one worker: records of one assignment that are staged, or need no write.
     ///
     /// A fast handler finishes thousands of mostly consecutive records between two loop iterations. So the partition is
     /// updated once per run, and only the lanes are updated per record.
-    fn apply_successes(&mut self, route: RouteId, run: &[TaskRef], now: Timestamp) {
+    fn apply_run(&mut self, route: RouteId, run: &[TaskRef], now: Timestamp) {
         let Some(first) = run.first() else { return };
         self.buffers.take_back(run.len());
         if self.is_result_current(first) {
@@ -525,15 +573,4 @@ impl<P, G: Gate<P>> Core<P, G> {
         let own = &mut self.partitions[slot.index()].buffered;
         self.buffers.release_record(own, bytes);
     }
-}
-
-/// Moves the plain successes of a pool or a batch to `successes`, grouped by partition, so that each partition is updated once. Within a
-/// lane they precede any result that closes it.
-fn group_successes<P>(finished: &mut Vec<TaskResult<P>>, successes: &mut Vec<TaskRef>) {
-    finished.retain(|result| {
-        let is_plain = matches!(result.verdict, Verdict::Done);
-        successes.extend(is_plain.then_some(result.at));
-        !is_plain
-    });
-    successes.sort_by_key(|at| at.slot);
 }

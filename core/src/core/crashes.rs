@@ -7,8 +7,8 @@ use keyway_rider::ledger::Ledger;
 
 use super::Core;
 use crate::base::{
-    CrashEvent, CrashLoop, Gate, LaneIndex, PartitionPlan, PartitionSlot, Restored, ResultKind,
-    Task, Timestamp,
+    Arrival, CrashEvent, CrashLoop, Gate, LaneIndex, PartitionPlan, PartitionSlot, Restored,
+    ResultKind, Task, Timestamp,
 };
 use crate::parts::crashes::guard::Wave;
 use crate::resilience::{Call, Charge};
@@ -113,6 +113,16 @@ impl<P, G: Gate<P>> Core<P, G> {
                 guard.has_culprit = None;
             }
         }
+    }
+
+    /// Forgets the failures at offsets that a truncation of the log may have given to other records.
+    #[inline]
+    pub(super) fn forget_truncated_failures(
+        &mut self,
+        slot: PartitionSlot,
+        arrivals: &[Arrival<P>],
+    ) {
+        self.partitions[slot.index()].check_failures_against(arrivals);
     }
 
     /// Records that a partition was read to the end of its log.

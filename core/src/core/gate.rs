@@ -44,6 +44,19 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
+    /// Schedules a commit of what the gate has learnt from a fetch, and starts the records that this unblocks.
+    #[inline]
+    pub(super) fn poll_gate_after_fetch(&mut self, has_grown_rider: bool, now: Timestamp) {
+        if self.gate.take_news() {
+            // The gate's rider must be committed even if the fetched records take long to process.
+            self.commits.mark_changed();
+        }
+        self.pass_gate(now);
+        if has_grown_rider {
+            self.dispatch_all(now);
+        }
+    }
+
     /// Like [`Self::pass_gate`], without a dispatch. Returns true if a record was released.
     pub(super) fn release_unblocked(&mut self, now: Timestamp) -> bool {
         let mut freed = self.measure_maps_beside_grown_riders(now);

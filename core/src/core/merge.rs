@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Core;
-use crate::base::{Gate, PartitionSlot, RouteId, Timestamp};
+use crate::base::{Arrival, Gate, PartitionSlot, RouteId, Timestamp};
 use crate::state::partition::sequence::{MergePlace, UpstreamBarrier};
 use crate::state::route::Route;
 use crate::state::route::merge::Merge;
@@ -52,6 +52,23 @@ impl<P, G: Gate<P>> Core<P, G> {
         let partition = &mut self.partitions[slot.index()];
         if let Some(merge) = self.routes[partition.route.index()].merge_mut() {
             merge.join(slot, partition, place);
+        }
+    }
+
+    /// Starts the time for which these records wait for the merge's idle partitions.
+    #[inline]
+    pub(super) fn record_merge_arrival(
+        &mut self,
+        slot: PartitionSlot,
+        arrivals: &[Arrival<P>],
+        now: Timestamp,
+    ) {
+        let partition = &mut self.partitions[slot.index()];
+        if let (Some(merge), Some(first)) = (
+            self.routes[partition.route.index()].merge(),
+            arrivals.first(),
+        ) {
+            merge.record_arrival(partition, first.offset, now);
         }
     }
 

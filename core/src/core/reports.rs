@@ -2,30 +2,31 @@
 
 use super::Core;
 use crate::base::{
-    CircuitState, Command, Gate, ResultKind, RouteId, TaskRef, TaskResult, Timestamp, Verdict,
-    WorkerReport,
+    CircuitState, Command, EndedBatch, Gate, ResultKind, RouteId, TaskRef, TaskResult, Timestamp,
+    Verdict, WorkerReport,
 };
 use crate::resilience::{BreakerChange, Call, Calls, Effects};
 use crate::state::lanes::Lane;
 
 impl<P, G: Gate<P>> Core<P, G> {
-    /// Classifies the results into `calls`, unless all are successes that need only be counted. `done` has the successes
+    /// Returns the classified results, or none if all are successes that need only be counted. `done` has the successes
     /// before those in `report`.
     #[inline]
     pub(super) fn report_to_policy(
         &mut self,
         report: &WorkerReport<P>,
         done: &[TaskRef],
-        is_retried_whole: bool,
-        calls: &mut Vec<Call>,
+        batch: Option<EndedBatch>,
         now: Timestamp,
-    ) {
+    ) -> Vec<Call> {
+        let mut calls = std::mem::take(&mut self.call_buffer);
+        calls.clear();
         let route = &mut self.routes[report.route.index()];
         let mut summary = Calls {
             each: &[],
             busy: report.busy,
             batch_failed: report.batch_failed,
-            is_retried_whole,
+            is_retried_whole: batch.is_some_and(|batch| batch.whole_retries > 0),
             concurrency: route.concurrency(),
             max_running: route.max_running_records(),
             in_flight: 0,
@@ -54,7 +55,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 .resilience
                 .on_successes(records, &summary, has_retries)
         {
-            return;
+            return calls;
         }
         let done = done.iter().map(|at| (*at, (ResultKind::Succeeded, None)));
         let finished = finished.map(|its| match is_pipelined_skip(its) {
@@ -68,7 +69,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             Call { symptom, ..call }
         };
         calls.extend(done.chain(finished).map(call));
-        summary.each = calls;
+        summary.each = &calls;
         if calls.iter().any(|call| call.kind == ResultKind::Failed) {
             // Only a pool's runs still count after their report.
             summary.in_flight = route.calls() + u32::from(!route.has_runs());
@@ -78,9 +79,10 @@ impl<P, G: Gate<P>> Core<P, G> {
             route.resilience.on_report(&summary, &mut tenants)
         };
         if is_guarded {
-            self.report_to_crash_guard(calls, now);
+            self.report_to_crash_guard(&calls, now);
         }
         self.apply_effects(report.route, effects, now);
+        calls
     }
 
     fn apply_effects(&mut self, route: RouteId, effects: Effects, now: Timestamp) {

@@ -1,10 +1,22 @@
-//! Completes the records that a dispatch has [shed](crate::state::route::shedding).
+//! Delays records, and completes those that a dispatch has [shed](crate::state::route::shedding).
 
 use super::Core;
-use crate::base::{Gate, LaneIndex, Mutant, RouteId, Task, TaskRef, Timestamp, mutated};
+use crate::base::{Arrival, Gate, LaneIndex, Mutant, RouteId, Task, TaskRef, Timestamp, mutated};
 use crate::state::lanes::{LaneState, Shed};
 
 impl<P, G: Gate<P>> Core<P, G> {
+    /// Returns when the first of these records may start, if the route's delay keeps it waiting.
+    #[inline]
+    pub(super) fn first_due(
+        &self,
+        route: RouteId,
+        arrivals: &[Arrival<P>],
+        now: Timestamp,
+    ) -> Option<Timestamp> {
+        let shedding = &self.routes[route.index()].shedding;
+        shedding.first_due(arrivals, &self.stats, now)
+    }
+
     /// Ends the hold of a lane with nothing in flight if one of its `newest` records supersedes it, so that the held record is
     /// shed at its turn. Returns true if it did. A record that has stopped the engine has no such hold.
     #[inline]
