@@ -26,6 +26,7 @@ mod gate;
 mod invariants;
 mod merge;
 mod pipelining;
+mod released;
 mod reports;
 mod reruns;
 mod scheduling;
@@ -124,13 +125,6 @@ pub struct Core<P, G = OpenGate> {
     last_epoch: u64,
 }
 
-impl<P> Core<P> {
-    /// Returns a core without partitions, whose gate admits every record.
-    pub fn new(config: CoreConfig, leases: Arc<Leases>) -> Self {
-        Self::with_gate(config, leases, OpenGate)
-    }
-}
-
 impl<P, G: Gate<P>> Core<P, G> {
     /// Returns a core without partitions.
     pub fn with_gate(config: CoreConfig, leases: Arc<Leases>, gate: G) -> Self {
@@ -221,14 +215,6 @@ impl<P, G: Gate<P>> Core<P, G> {
                 .fold(deadline, Timestamp::min);
         }
         deadline
-    }
-
-    /// Returns the next command. Execute commands in this order.
-    pub fn next_command(&mut self) -> Option<Command<P>> {
-        if self.commands.is_empty() {
-            invariants::debug_check(self);
-        }
-        self.commands.pop_front()
     }
 
     /// Recycles the vector of a dispatch, so that the next dispatch needs no allocation.

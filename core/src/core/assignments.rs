@@ -9,9 +9,7 @@
 //! time. So a slot stays with its partition until the partition has nothing in flight. A later event of the old
 //! assignment is recognised by its epoch, since epochs are never reused.
 
-use std::time::Duration;
-
-use keyway_offsets::{HoleMap, Progress};
+use keyway_offsets::Progress;
 
 use super::Core;
 use crate::base::{
@@ -64,16 +62,6 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.free_slots.insert(*slot);
         }
         free
-    }
-
-    /// Event: the partition was assigned and starts from `restored`. All state of an earlier assignment is dropped,
-    /// except the attempts on a route with crash isolation.
-    pub fn assigned(&mut self, slot: PartitionSlot, restored: &Restored, now: Timestamp) -> Epoch {
-        let map = restored
-            .map
-            .clone()
-            .unwrap_or(HoleMap::caught_up(restored.start));
-        self.assigned_with(slot, restored, &map.into(), now)
     }
 
     /// Like [`Core::assigned`], with `progress` in place of the restored map. Fetch from [`Core::position`].
@@ -140,12 +128,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.end_assignment(slot);
     }
 
-    /// Event: the partition was lost. Like [`Core::revoked`], but without a final commit.
-    pub fn lost(&mut self, slot: PartitionSlot) {
-        self.end_assignment(slot);
-    }
-
-    fn end_assignment(&mut self, slot: PartitionSlot) {
+    pub(super) fn end_assignment(&mut self, slot: PartitionSlot) {
         if self.partitions[slot.index()].phase == Phase::Vacant {
             return;
         }
@@ -211,13 +194,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         for partition in &mut self.partitions {
             partition.committed.retry_if_denied();
         }
-    }
-
-    /// Makes the start of every record depend on a membership lease of this length. It begins expired: call
-    /// [`Core::renew_lease`] with each proof of membership.
-    pub fn require_lease(&mut self, length: Duration, now: Timestamp) {
-        self.lease.require(length);
-        self.check_lease(now);
     }
 
     /// Event: the group's coordinator has confirmed the membership in response to a request that was sent at `sent_at`.

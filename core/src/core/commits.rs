@@ -1,9 +1,7 @@
 //! Commits: when one is planned, its response, keep-alives, riders, and queries about what is committed.
 
-use std::time::Duration;
-
 use keyway_offsets::{HoleMap, Offset, Progress};
-use keyway_rider::{MapFormat, StateCell};
+use keyway_rider::MapFormat;
 
 use super::Core;
 use crate::base::{
@@ -15,23 +13,10 @@ use crate::state::partition::{Partition, Phase};
 use crate::steps::commits::CommitMark;
 
 impl<P, G: Gate<P>> Core<P, G> {
-    /// Sets the format in which the maps of plans are encoded, so that back-pressure measures what is written. Call
-    /// this before the first assignment. Default: [`MapFormat::Java`], which
-    /// [`CommitMap::new`](keyway_rider::CommitMap::new) writes.
-    pub fn set_map_format(&mut self, format: MapFormat) {
-        self.commits.set_format(format);
-    }
-
     /// Returns the hole map format of the plan in flight, or else of the next one. It falls back to Java's when the
     /// broker rejects compact metadata that is within the cap.
     pub fn map_format(&self) -> MapFormat {
         self.commits.format()
-    }
-
-    /// Sets the state that changes with the partition's completions, made from its restored rider. Call this right
-    /// after [`Core::assigned`], before any record.
-    pub fn attach_state(&mut self, slot: PartitionSlot, state: StateCell) {
-        self.partitions[slot.index()].rider.attach(state);
     }
 
     pub(super) fn plan_if_due(&mut self, now: Timestamp) {
@@ -228,12 +213,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
-    /// Turns keep-alive commits on: at each assignment, and for every partition that has had no commit for `interval`.
-    /// Call [`Core::next_keep_alive`] along with [`Core::next_command`].
-    pub fn keep_alive_every(&mut self, interval: Duration) {
-        self.keep_alives.enable(interval);
-    }
-
     /// Event: the id of the partition's topic is known, and is confirmed with each keep-alive. Without a topic id, the
     /// partition gets at most one keep-alive per hour.
     pub fn topic_identified(&mut self, slot: PartitionSlot) {
@@ -243,11 +222,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         {
             self.keep_alives.reschedule();
         }
-    }
-
-    /// Returns the keep-alive to send, if one was planned.
-    pub fn next_keep_alive(&mut self) -> Option<KeepAlive> {
-        self.keep_alives.take_planned()
     }
 
     /// Returns true while the plan in flight is a keep-alive of a partition that is still assigned.

@@ -12,9 +12,9 @@ use keyway_rider::Update;
 use super::Core;
 use super::reruns::Ending;
 use crate::base::{
-    Carried, Command, EndedBatch, Exhausted, Finished, Gate, LaneIndex, Mutant, PartitionSlot,
-    Pushback, Report, ResultKind, RouteId, Sending, StopCause, Task, TaskRef, TaskResult,
-    Timestamp, Verdict, WorkerIndex, WorkerReport, mutated,
+    Carried, Command, EndedBatch, Exhausted, Gate, LaneIndex, Mutant, PartitionSlot, Pushback,
+    ResultKind, RouteId, Sending, StopCause, Task, TaskRef, TaskResult, Timestamp, Verdict,
+    WorkerIndex, WorkerReport, mutated,
 };
 use crate::parts::deferred_keys::key::DeferredKey;
 use crate::parts::flow_control::rate_limit::ADMITTED;
@@ -23,30 +23,6 @@ use crate::state::lanes::{Awaits, Waiting};
 use crate::state::partition::Phase;
 
 impl<P, G: Gate<P>> Core<P, G> {
-    /// Event: a worker reports results. Returns the emptied vector for reuse.
-    pub fn completed(&mut self, report: Report<P>, now: Timestamp) -> Vec<Finished<P>> {
-        self.completed_after(0, report, now)
-    }
-
-    /// Event: a worker with pinned lanes reports that its first `done` records succeeded without outputs or state
-    /// updates. `report` has the results of the records after those. Returns the report's emptied vector for reuse.
-    pub fn completed_after(
-        &mut self,
-        done: usize,
-        mut report: Report<P>,
-        now: Timestamp,
-    ) -> Vec<Finished<P>> {
-        self.reported(done, report.take(self.is_transactional()), now);
-        report.finished
-    }
-
-    /// Event: a batch call returns some of its records and continues with the others. Returns the emptied vector for
-    /// reuse.
-    pub fn returned_early(&mut self, mut report: Report<P>, now: Timestamp) -> Vec<Finished<P>> {
-        self.reported_early(report.take(self.is_transactional()), now);
-        report.finished
-    }
-
     /// Like [`Self::completed_after`], with the causes of failures.
     #[doc(hidden)]
     pub fn reported(

@@ -7,10 +7,10 @@ use keyway_offsets::Offset;
 use super::Core;
 use super::reruns::Ending;
 use crate::base::{
-    Command, DeadLetter, EndedBatch, Exhausted, Gate, LaneIndex, LetterBound, Mutant,
-    PartitionSlot, Pushback, RouteId, StopCause, TaskRef, Timestamp, mutated,
+    Command, DeadLetter, EndedBatch, Exhausted, Gate, LaneIndex, Mutant, PartitionSlot, Pushback,
+    RouteId, StopCause, TaskRef, Timestamp, mutated,
 };
-use crate::resilience::{Call, Charge, NextCall, Setting};
+use crate::resilience::{Call, Charge, NextCall};
 use crate::state::lanes::{Blocker, Lane, LaneState};
 use crate::steps::failures::intervention::GivenUp;
 
@@ -202,29 +202,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.stats.partition_stats(&at).passed_over += 1;
         self.commands.push_back(Command::PassedOver { at, payload });
         self.complete_or_stage(at, None, now);
-    }
-
-    /// Limits the route's dead letters to `bound`. Exceeding the limit opens its circuit breaker.
-    #[doc(alias = "dead letter rate limit")]
-    pub fn bound_letters(&mut self, route: RouteId, bound: LetterBound) {
-        self.routes[route.index()]
-            .resilience
-            .configure(Setting::DeadLetterRate(bound));
-    }
-
-    /// Limits the route's dead letters without a success between them. Exceeding the limit opens its circuit breaker.
-    pub fn limit_dead_letter_streak(&mut self, route: RouteId, max: u32) {
-        self.routes[route.index()]
-            .resilience
-            .configure(Setting::DeadLetterStreak(max));
-    }
-
-    /// Enables early probes: between the scheduled probes, the route's open circuit breaker also probes lanes, first
-    /// those that have never failed.
-    pub fn enable_early_probes(&mut self, route: RouteId) {
-        self.routes[route.index()]
-            .resilience
-            .configure(Setting::EarlyProbes);
     }
 
     /// Checks the dead-letter rate limit for this record. Returns `None` if its dead letter may be written, or else the

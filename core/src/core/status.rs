@@ -10,7 +10,7 @@ use crate::base::{
     WorkerIndex,
 };
 use crate::parts::deferred_keys::max_keys;
-use crate::parts::stats::{Lens, Tally};
+use crate::parts::stats::Tally;
 use crate::state::partition::{Partition, Phase};
 use crate::steps::lane_scan::{LaneScan, Scanner};
 use crate::steps::lane_snapshot::{LaneScanner, Survey};
@@ -127,12 +127,6 @@ impl<P, G: Gate<P>> Core<P, G> {
             && self.outputs.are_full()
     }
 
-    /// Returns true if some buffered records wait for a broker's acknowledgement.
-    pub fn is_writing(&self) -> bool {
-        self.outputs.have_writes_in_flight()
-            || (self.is_transactional() && self.commit_in_flight().is_some())
-    }
-
     /// Returns the bytes of outputs that are in flight or wait for their transaction.
     pub fn output_bytes(&self) -> usize {
         self.outputs.bytes()
@@ -190,12 +184,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub fn failed_key(&self, at: &TaskRef) -> Option<&str> {
         let lane = Some(self.lanes.get(at.lane)).filter(|lane| lane.slot == at.slot)?;
         lane.failed_key(at.offset)
-    }
-
-    /// Sets the payload accessors. Without them, status reports have no record ages or error texts.
-    #[doc(alias = "payload accessors")]
-    pub fn set_lens(&mut self, lens: Lens<P>) {
-        self.stats.set_lens(lens);
     }
 
     /// Sets the Unix time, in milliseconds, that corresponds to `now`. Call it periodically, since the system clock may

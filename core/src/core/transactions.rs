@@ -18,23 +18,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.config.commit.transactional
     }
 
-    /// Limits the first transaction to `bytes` of outputs. Each commit that reaches the limit raises it by half,
-    /// up to half of the output capacity or until [one is slow](Core::transaction_was_slow). Without this, a backlog under a produce quota is written and
-    /// aborted several times before a transaction is small enough.
-    pub fn slow_start_transactions(&mut self, bytes: usize) {
-        self.staging.begin_slow_start(bytes);
-    }
-
-    /// Makes each record depend on the earlier ones of its lane, as for handlers that keep per-key state. Workers must
-    /// report every success as [`Verdict::Staged`]. No effect without transactions.
-    ///
-    /// When a staged record is rolled back, every later result in its lane is invalid: outputs, failures, a hold, a
-    /// dead letter. Those records rerun without using an attempt. Only a skipped record is not rerun, since its payload
-    /// is gone.
-    pub fn chain_lanes(&mut self) {
-        self.chains_lanes = self.is_transactional();
-    }
-
     /// Stages a success. It keeps its payload if its own writes, or earlier ones of its lane, can be rejected.
     #[inline]
     pub(super) fn stage_success(&mut self, success: Sending<P>) {
@@ -102,36 +85,12 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
-    /// Event: the transaction in flight could not be written within its timeout. The next one carries half the bytes of
-    /// `staged`. Call this before [`Core::transaction_finished`].
-    pub fn transaction_was_slow(&mut self, staged: &[Vec<Staged<P>>]) {
-        let written = staged.iter().flatten().map(Staged::written_bytes);
-        self.staging.record_slow(written.sum());
-    }
-
-    /// Event: the transaction in flight was committed well within its timeout. If an earlier transaction was too slow,
-    /// the size limit is doubled. Call this before [`Core::transaction_finished`].
-    pub fn transaction_was_quick(&mut self) {
-        self.staging.record_quick(self.config.buffers.output_bytes);
-    }
-
     /// Event: writes are permanently disabled for this member. Finished records without outputs are still committed, up
     /// to the first record with outputs. [`Core::is_settled`] is true for a partition when only uncommittable records
     /// remain.
     #[doc(alias = "disable_writes")]
     pub fn nothing_may_be_written(&mut self) {
         self.staging.disable_writes();
-    }
-
-    /// Event: the transaction in flight has ended, and returns its staged records. Either all are stored or none is. No
-    /// partition's result may be [`CommitAnswer::Unknown`]: the caller resolves the outcome first.
-    pub fn transaction_finished(
-        &mut self,
-        finished: &CommitFinished,
-        mut staged: Vec<Vec<Staged<P>>>,
-        now: Timestamp,
-    ) {
-        self.transaction_finished_with(finished, &mut staged, now);
     }
 
     /// Like [`Core::transaction_finished`], but leaves the records that are no longer needed in `staged`. Freeing them

@@ -41,13 +41,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.commands.push_back(Command::Send(sending));
     }
 
-    /// Event: the broker has acknowledged all outputs of this record, which makes it complete.
-    pub fn outputs_acknowledged(&mut self, sent: Sent, now: Timestamp) {
-        let mut responses = Responses::default();
-        self.acknowledge(sent, &mut responses, now);
-        self.after_responses(responses, now);
-    }
-
     /// Like [`Core::outputs_acknowledged`] for many records. Pipelined outputs must be acknowledged this way.
     #[doc(hidden)]
     pub fn all_outputs_acknowledged(
@@ -94,7 +87,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.after_responses(responses, now);
     }
 
-    fn acknowledge(
+    pub(super) fn acknowledge(
         &mut self,
         Sent { at, update, bytes }: Sent,
         responses: &mut Responses,
@@ -124,7 +117,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
-    fn after_responses(&mut self, mut responses: Responses, now: Timestamp) {
+    pub(super) fn after_responses(&mut self, mut responses: Responses, now: Timestamp) {
         responses.completed.sort_by_key(|at| at.slot);
         for records in responses
             .completed

@@ -1,0 +1,5 @@
+//! What exists only for programs that were written against a release. Neither the engine nor a simulator uses it.
+
+mod commands;
+mod config;
+mod events;
