@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use keyway_core::{
-    Arrival, BufferConfig, Command, CommitAnswer, CommitConfig, CommitFinished, Core, CoreConfig,
-    LaneId, LaneNames, Leases, Lens, Ordering, PartitionAnswer, PartitionSlot, Restored,
-    RouteConfig, RouteId, Running, Shape, TaskRef, Timestamp, Work, WorkerIndex, WorkerReport,
+    Arrival, BufferConfig, Command, CommitAnswer, CommitConfig, CommitFinished, Config, Core,
+    LaneId, LaneNames, Leases, Lens, OpenGate, Ordering, PartitionAnswer, PartitionSlot, Restored,
+    RouteId, RouteSettings, Running, Shape, TaskRef, Timestamp, Work, WorkerIndex, WorkerReport,
 };
 use keyway_offsets::{Limits, Offset};
 
@@ -33,30 +33,29 @@ struct Bench {
 
 impl Bench {
     fn new(partitions: u32) -> Self {
-        let config = CoreConfig {
-            routes: vec![RouteConfig {
+        let config = Config {
+            routes: vec![RouteSettings {
                 shape: Shape::Pinned { workers: 4 },
                 batch: None,
                 dead_letters: false,
                 retry: keyway_core::RetryPolicy::fixed(Duration::from_secs(1)),
                 circuit: None,
+                ..RouteSettings::default()
             }],
             limits: Limits::default(),
             riders: keyway_core::RiderSource::None,
             buffers: BufferConfig::default(),
             commit: CommitConfig::default(),
-        };
-        let setup = keyway_core::Setup {
             // In this benchmark, each payload is the record's timestamp.
             lens: Lens {
                 timestamp: |millis| Some(*millis as i64),
                 error: |_| None,
                 key: |_| None,
             },
-            ..Default::default()
+            ..Config::default()
         };
         let leases = Arc::new(Leases::default());
-        let mut core = Core::with_setup(config, setup, leases, keyway_core::OpenGate);
+        let mut core = Core::with_config(config, leases, OpenGate, Timestamp::ZERO);
         let restored = Restored {
             committed: Some(Offset::ZERO),
             start: Offset::ZERO,

@@ -19,6 +19,7 @@ mod back_pressure;
 mod batches;
 mod commits;
 mod completion;
+mod config;
 mod crashes;
 mod deferral;
 mod failures;
@@ -26,11 +27,10 @@ mod gate;
 mod invariants;
 mod merge;
 mod pipelining;
-mod released;
+pub(crate) mod released;
 mod reports;
 mod reruns;
 mod scheduling;
-mod setup;
 mod shedding;
 mod status;
 mod transactions;
@@ -41,10 +41,11 @@ use std::sync::Arc;
 
 use keyway_offsets::Offset;
 
+pub use self::config::{Config, LedgerSetup, Pipelining};
 pub use self::invariants::check_invariants;
-pub use self::setup::{LedgerSetup, Pipelining, RouteSetup, Setup};
 use crate::base::{
-    Command, CoreConfig, Gate, LaneIndex, OpenGate, PartitionSlot, Task, TaskRef, Timestamp,
+    BufferConfig, Command, CommitConfig, Gate, LaneIndex, OpenGate, PartitionSlot, RiderSource,
+    RouteSettings, Task, TaskRef, Timestamp,
 };
 use crate::parts::batch_writes::BatchWrites;
 use crate::parts::commits::keep_alive::KeepAlives;
@@ -84,7 +85,9 @@ use crate::steps::writes::WriteHandler;
 /// `P` is the payload that handlers get. It is opaque to the core.
 #[derive(Debug)]
 pub struct Core<P, G = OpenGate> {
-    config: CoreConfig,
+    commit_config: CommitConfig,
+    buffer_config: BufferConfig,
+    rider_source: RiderSource,
     gate: G,
     leases: Arc<Leases>,
     partitions: Vec<Partition<P>>,
@@ -113,7 +116,7 @@ pub struct Core<P, G = OpenGate> {
     spare_vectors: TaskVectors<P>,
     start_limit: StartLimit,
     draining: bool,
-    /// True after [`Core::chain_lanes`].
+    /// See [`Config::chains_lanes`].
     chains_lanes: bool,
     /// Set if outputs are pipelined.
     pipelining: Option<Pipelining<P>>,
@@ -127,18 +130,28 @@ pub struct Core<P, G = OpenGate> {
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Returns a core without partitions.
-    pub fn with_gate(config: CoreConfig, leases: Arc<Leases>, gate: G) -> Self {
-        let routes = config.routes.iter().cloned().map(Route::new).collect();
-        Self {
-            commits: Commits::new(config.limits),
-            keep_alives: KeepAlives::default(),
-            lease: MembershipLease::default(),
-            staging: Staging::default(),
-            buffers: Buffers::new(config.buffers),
-            outputs: Outputs::new(config.buffers.output_bytes),
-            rider_refresh: RiderRefresh::new(config.riders),
-            routes,
-            config,
+    #[doc(hidden)]
+    pub fn with_config(config: Config<P>, leases: Arc<Leases>, gate: G, now: Timestamp) -> Self {
+        let is_transactional = config.commit.transactional;
+        let new_route = |settings: &RouteSettings| {
+            let mut route = Route::new(
+                settings.clone(),
+                config.hooks,
+                config.filter.clone(),
+                config.tenant_of,
+            );
+            if is_transactional {
+                route.enable_sequencing(gate.keeps_cut());
+            }
+            route
+        };
+        let new_guard =
+            |ledger: LedgerSetup<P>| Box::new(CrashGuard::new(ledger.process, ledger.mark_blamed));
+        let mut core = Self {
+            routes: config.routes.iter().map(new_route).collect(),
+            commit_config: config.commit,
+            buffer_config: config.buffers,
+            rider_source: config.riders,
             gate,
             leases,
             partitions: Vec::new(),
@@ -147,22 +160,48 @@ impl<P, G: Gate<P>> Core<P, G> {
             retries: Retries::default(),
             rate_limiter: RateLimiter::none(),
             awaiting_causes: BTreeMap::new(),
-            deferral: Deferral::default(),
-            crash_guard: None,
-
+            deferral: Deferral::new(config.lane_names, config.hash_key, &config.routes),
+            crash_guard: config.ledger.map(new_guard),
+            commits: Commits::new(config.limits),
+            keep_alives: KeepAlives::default(),
+            lease: MembershipLease::default(),
+            staging: Staging::default(),
+            buffers: Buffers::new(config.buffers),
             flow_reviews: Reviews::default(),
+            outputs: Outputs::new(config.buffers.output_bytes),
+            batch_writes: BatchWrites::default(),
             stats: Stats::default(),
             commands: VecDeque::new(),
             spare_vectors: TaskVectors::default(),
             start_limit: StartLimit::default(),
             draining: false,
-            batch_writes: BatchWrites::default(),
-            chains_lanes: false,
-            pipelining: None,
+            chains_lanes: config.chains_lanes && is_transactional,
+            pipelining: if is_transactional {
+                None
+            } else {
+                config.pipelining
+            },
+            rider_refresh: RiderRefresh::new(config.riders),
             success_buffer: Vec::new(),
             call_buffer: Vec::new(),
             last_epoch: 0,
+        };
+        core.commits.set_format(config.map_format);
+        core.stats.set_lens(config.lens);
+        if let Some(interval) = config.keep_alive_interval {
+            core.keep_alives.enable(interval);
         }
+        if let Some(length) = config.lease {
+            core.lease.require(length);
+            core.check_lease(now);
+        }
+        if let Some(records) = config.max_starts {
+            core.start_limit.set(records);
+        }
+        if let Some(bytes) = config.first_transaction_bytes {
+            core.staging.begin_slow_start(bytes);
+        }
+        core
     }
 
     /// Event: time passed. Starts retries that are due, and plans a commit that is due.
@@ -329,7 +368,8 @@ impl<P, G> Core<P, G> {
 
     fn commit_handler(&mut self) -> CommitHandler<'_, P, G> {
         CommitHandler {
-            config: &self.config,
+            config: &self.commit_config,
+            rider_source: self.rider_source,
             gate: &mut self.gate,
             commits: &mut self.commits,
             partitions: &mut self.partitions,

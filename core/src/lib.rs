@@ -46,22 +46,23 @@ mod steps;
 pub use base::mutate;
 #[doc(hidden)]
 pub use base::{
-    Acknowledged, BatchLimit, CrashEvent, CrashLoop, FailureCause, Filter, Mutant, OverloadHooks,
-    OverloadPolicy, Pushback, Symptom, TaskResult, TenantFn, TenantHealth, TenantStatus,
-    WaitReason, Waits, WorkerReport, mutated,
+    Acknowledged, BatchLimit, CrashEvent, CrashLoop, FailureCause, Filter, KeyDeferral,
+    MergeSettings, Mutant, OverloadHooks, OverloadPolicy, Pushback, RouteSettings, Symptom,
+    TaskResult, TenantFn, TenantHealth, TenantStatus, WaitReason, Waits, WorkerReport, mutated,
 };
 pub use base::{
     Adaptive, Admission, Arrival, BatchConfig, BufferConfig, Carried, CircuitPolicy, CircuitState,
-    Command, CommitAnswer, CommitConfig, CommitFinished, CommitPlan, CommitReason, CoreConfig,
-    Counters, DeadLetter, DeferredStatus, Epoch, Exhausted, Finished, Gate, IsComplete, LaneId,
-    LaneIndex, LetterBound, LimitReason, Missing, OpenGate, PartitionAnswer, PartitionPlan,
-    PartitionSlot, PartitionStatus, PlanId, PlannedRider, Report, Restored, RetryPolicy,
-    RiderSource, RouteConfig, RouteId, RouteStatus, SLOW_ATTEMPT, Sending, Sent, Shape, Staged,
-    Status, StopCause, Task, TaskRef, Timestamp, Transaction, Verdict, Work, WorkerIndex,
+    Command, CommitAnswer, CommitConfig, CommitFinished, CommitPlan, CommitReason, Counters,
+    DeadLetter, DeferredStatus, Epoch, Exhausted, Finished, Gate, IsComplete, LaneId, LaneIndex,
+    LetterBound, LimitReason, Missing, OpenGate, PartitionAnswer, PartitionPlan, PartitionSlot,
+    PartitionStatus, PlanId, PlannedRider, Report, Restored, RetryPolicy, RiderSource, RouteId,
+    RouteStatus, SLOW_ATTEMPT, Sending, Sent, Shape, Staged, Status, StopCause, Task, TaskRef,
+    Timestamp, Transaction, Verdict, Work, WorkerIndex,
 };
 pub use core::Core;
+pub use core::released::*;
 #[doc(hidden)]
-pub use core::{LedgerSetup, Pipelining, RouteSetup, Setup, check_invariants};
+pub use core::{Config, LedgerSetup, Pipelining, check_invariants};
 #[doc(hidden)]
 pub use parts::catch_up::CatchUp;
 pub use parts::commits::keep_alive::KeepAlive;

@@ -46,8 +46,6 @@ mod starts;
 mod tenants;
 mod wait_lists;
 
-use std::time::Duration;
-
 use keyway_offsets::Offset;
 
 pub(crate) use self::attempts::{Charge, NextCall, discount_cancelled};
@@ -72,14 +70,14 @@ pub(crate) use self::tenants::TenantId;
 use self::tenants::Tenants;
 pub(crate) use self::wait_lists::BatchPartner;
 use crate::base::{
-    Adaptive, CircuitState, LaneId, LetterBound, LimitReason, PartitionSlot, RouteConfig, TaskRef,
-    TenantHealth, Timestamp,
+    CircuitState, KeyDeferral, LaneId, LetterBound, LimitReason, PartitionSlot, RouteSettings,
+    TaskRef, TenantHealth, Timestamp,
 };
 
 /// The failure policy of one route.
 #[derive(Debug)]
 pub(crate) struct Resilience {
-    config: RouteConfig,
+    config: RouteSettings,
     outage: Outage,
     counter: AttemptCounter,
     circuit: Option<Circuit>,
@@ -92,33 +90,6 @@ pub(crate) struct Resilience {
     was_tripped_in_report: bool,
     /// When the last backoff of a [`Charge::Victim`] ends.
     victims_due_at: Timestamp,
-    has_one_host: bool,
-    rations_give_ups: bool,
-}
-
-/// A setting beyond the route's [`RouteConfig`].
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Setting {
-    Adaptive {
-        mode: Adaptive,
-        concurrency: u32,
-    },
-    /// Isolates records that crash the dependency. They wait up to this long for each other's calls.
-    CrashIsolation {
-        max_call_time: Duration,
-    },
-    /// Tracks trouble by tenant, optionally with a circuit breaker for each.
-    Tenants {
-        has_breakers: bool,
-    },
-    /// Exceeding either limit opens the circuit breaker.
-    DeadLetterRate(LetterBound),
-    DeadLetterStreak(u32),
-    EarlyProbes,
-    /// All calls go to the same host, so no record can cause a refused connection.
-    OneHost,
-    /// [Rations](ration) the records that are given up while nothing succeeds.
-    Rationing,
 }
 
 /// The policy's part of a route's status.
@@ -134,49 +105,58 @@ pub(crate) struct PolicyStatus {
 }
 
 impl Resilience {
-    pub(crate) fn new(config: RouteConfig) -> Self {
-        Self {
+    pub(crate) fn new(config: RouteSettings, concurrency: u32) -> Self {
+        let tenants = match config.keys {
+            Some((_, KeyDeferral::Tenants { has_breakers })) => Some(Tenants::new(has_breakers)),
+            _ => None,
+        };
+        let mut policy = Self {
             circuit: config.circuit.map(Circuit::new),
-            config,
             outage: Outage::default(),
             counter: AttemptCounter::default(),
             limit: ConcurrencyLimit::default(),
             degraded: DegradedLanes::default(),
             splits: Splits::default(),
-            onsets: None,
-            tenants: None,
+            onsets: config
+                .max_call_time
+                .map(|time| Box::new(Onsets::new(&config, time))),
+            tenants: tenants.map(Box::new),
             was_tripped_in_report: false,
             victims_due_at: Timestamp::ZERO,
-            has_one_host: false,
-            rations_give_ups: false,
+            config,
+        };
+        policy.limit.set_adaptive(policy.config.overload.adaptive);
+        policy.limit.update_force(concurrency);
+        if let Some(bound) = policy.config.dead_letter_rate {
+            policy.limit_dead_letter_rate(bound);
         }
+        if let Some(max) = policy.config.dead_letter_streak {
+            policy.limit_dead_letter_streak(max);
+        }
+        if policy.config.has_early_probes {
+            policy.enable_early_probes();
+        }
+        policy
     }
 
-    pub(crate) fn configure(&mut self, setting: Setting) {
-        let circuit = &mut self.circuit;
-        match setting {
-            Setting::Adaptive { mode, concurrency } => {
-                self.limit.set_adaptive(mode);
-                self.limit.update_force(concurrency);
-            }
-            Setting::CrashIsolation { max_call_time } => {
-                self.onsets = Some(Box::new(Onsets::new(&self.config, max_call_time)));
-            }
-            Setting::Tenants { has_breakers } => {
-                self.tenants = Some(Box::new(Tenants::new(has_breakers)));
-            }
-            Setting::DeadLetterRate(bound) => {
-                let circuit = circuit.get_or_insert_with(Circuit::for_dead_letters_only);
-                circuit.dead_letter_limiter = Some(DeadLetterLimiter::new(bound));
-            }
-            Setting::DeadLetterStreak(max) => {
-                let circuit = circuit.get_or_insert_with(Circuit::for_dead_letters_only);
-                circuit.dead_letter_streak = Some(DeadLetterStreak::new(max));
-            }
-            Setting::Rationing => self.rations_give_ups = true,
-            Setting::OneHost => self.has_one_host = true,
-            Setting::EarlyProbes => circuit.iter_mut().for_each(Circuit::enable_early_probes),
-        }
+    pub(crate) fn limit_dead_letter_rate(&mut self, bound: LetterBound) {
+        let circuit = self
+            .circuit
+            .get_or_insert_with(Circuit::for_dead_letters_only);
+        circuit.dead_letter_limiter = Some(DeadLetterLimiter::new(bound));
+    }
+
+    pub(crate) fn limit_dead_letter_streak(&mut self, max: u32) {
+        let circuit = self
+            .circuit
+            .get_or_insert_with(Circuit::for_dead_letters_only);
+        circuit.dead_letter_streak = Some(DeadLetterStreak::new(max));
+    }
+
+    pub(crate) fn enable_early_probes(&mut self) {
+        self.circuit
+            .iter_mut()
+            .for_each(Circuit::enable_early_probes);
     }
 
     /// Returns true if the circuit breaker is open or half-open.

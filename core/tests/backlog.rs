@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use keyway_core::{CoreConfig, PartitionSlot, RetryPolicy, RouteId, Timestamp};
+use keyway_core::{Config, PartitionSlot, RetryPolicy, Timestamp};
 
-use crate::support::{Fixture, pinned, pool};
+use crate::support::{Fixture, pinned, pool, pool_with_ready_queue};
 
 const RECORDS: i64 = 20_000;
 
@@ -43,9 +43,8 @@ fn run(
 /// If all records joined their lanes on arrival, records at the end of the buffer would run first.
 #[test]
 fn healthy_backlog_keeps_holes_near_the_base() {
-    for config in [pinned(16), pool(16)] {
+    for config in [pinned(16), pool_with_ready_queue(16)] {
         let mut fixture = Fixture::new(config);
-        fixture.core.use_ready_queue(RouteId(0));
         fixture.arrive_range(0, 0..RECORDS, scattered_key);
         let mut widest = 0;
         run(
@@ -77,7 +76,7 @@ fn backlog_flows_past_a_failing_key() {
 /// Without backoff, the failing lanes are always ready.
 #[test]
 fn retries_do_not_starve_the_backlog() {
-    let mut config: CoreConfig = pool(4);
+    let mut config: Config<u64> = pool(4);
     config.routes[0].retry = RetryPolicy::fixed(Duration::ZERO);
     let mut fixture = Fixture::new(config);
     fixture.arrive_range(0, 0..2_000, |offset| offset);
@@ -88,10 +87,9 @@ fn retries_do_not_starve_the_backlog() {
 /// Nothing is dispatched while the lease is expired, so nothing else would remove the partition from its route's queue.
 #[test]
 fn lost_backlog_does_not_delay_a_drain() {
-    let mut fixture = Fixture::new(pool(4));
-    fixture
-        .core
-        .require_lease(Duration::from_secs(1), fixture.now);
+    let mut config = pool(4);
+    config.lease = Some(Duration::from_secs(1));
+    let mut fixture = Fixture::new(config);
     fixture.arrive_range(0, 0..2_000, |offset| offset);
     fixture.core.lost(PartitionSlot(0));
     assert!(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::{Fixture, RETRY_DELAY, batches};
-use keyway_core::{BatchConfig, BatchLimit, CoreConfig, RouteId, Shape, Verdict};
+use keyway_core::{BatchConfig, BatchLimit, Config, RouteId, Shape, Verdict};
 
 const POOL: Shape = Shape::Pool { concurrency: 2 };
 const ONE_WORKER: Shape = Shape::Pinned { workers: 1 };
@@ -208,7 +208,7 @@ fn early_return_does_not_end_the_batch() {
     );
 }
 
-fn sink(max_records: usize, same_lane: bool) -> CoreConfig {
+fn sink(max_records: usize, same_lane: bool) -> Config<u64> {
     let wait = Duration::from_secs(30);
     batches(
         ONE_WORKER,
@@ -222,7 +222,7 @@ fn sink(max_records: usize, same_lane: bool) -> CoreConfig {
 
 /// Feeds a backlog whenever back-pressure allows, and completes each batch. The clock stands still, so a batch that
 /// lingers would never go. Returns the limit that the status names.
-fn limit_under_backlog(config: CoreConfig, keys: i64) -> Option<BatchLimit> {
+fn limit_under_backlog(config: Config<u64>, keys: i64) -> Option<BatchLimit> {
     let mut fixture = Fixture::new(config);
     for _ in 0..10 {
         while fixture.running().is_empty() {
@@ -243,7 +243,7 @@ fn limit_under_backlog(config: CoreConfig, keys: i64) -> Option<BatchLimit> {
 
 #[test]
 fn backlog_never_lingers_and_names_its_limit() {
-    type Change = fn(&mut CoreConfig);
+    type Change = fn(&mut Config<u64>);
     let cases: [(Change, _, _); 6] = [
         (|_| {}, 1_000, None),
         (|config| *config = sink(200, true), 3, None),

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::support::{Fixture, at, batches, pinned, pool};
 use keyway_core::{
-    BatchConfig, CircuitPolicy, CircuitState, CoreConfig, Exhausted, PartitionSlot, RetryPolicy,
-    RouteSetup, Setup, Shape, Verdict,
+    BatchConfig, CircuitPolicy, CircuitState, Config, Exhausted, PartitionSlot, RetryPolicy, Shape,
+    Verdict,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ const POLICY: CircuitPolicy = CircuitPolicy {
     probes: 1,
 };
 
-fn with_circuit(mut config: CoreConfig) -> Fixture {
+fn with_circuit(mut config: Config<u64>) -> Fixture {
     config.routes[0].circuit = Some(POLICY);
     config.routes[0].retry = RetryPolicy {
         attempts: NonZeroU32::new(3),
@@ -31,17 +31,8 @@ fn with_circuit(mut config: CoreConfig) -> Fixture {
         ..RetryPolicy::fixed(SECOND)
     };
     // As in the engine, an open time that the user has chosen is not cut short.
-    let route = RouteSetup {
-        has_early_probes: false,
-        ..RouteSetup::default()
-    };
-    Fixture::with_setup(
-        config,
-        Setup {
-            routes: vec![route],
-            ..Setup::default()
-        },
-    )
+    config.routes[0].has_early_probes = false;
+    Fixture::new(config)
 }
 
 fn keys(offsets: std::ops::Range<i64>) -> Vec<(i64, String)> {
@@ -59,7 +50,7 @@ fn arrive(fixture: &mut Fixture, offsets: std::ops::Range<i64>) {
 }
 
 /// Returns a fixture in which four records have failed in sequence. The fourth failure has opened the breaker.
-fn with_open_breaker(config: CoreConfig) -> Fixture {
+fn with_open_breaker(config: Config<u64>) -> Fixture {
     let mut fixture = with_circuit(config);
     arrive(&mut fixture, 0..4);
     for offset in 0..4 {
@@ -400,8 +391,8 @@ fn probes_sample_newest_and_spread_lanes() {
 fn early_probes_are_bounded() {
     let mut config = pool(4);
     config.routes[0].circuit = Some(POLICY);
+    config.routes[0].has_early_probes = true;
     let mut fixture = Fixture::new(config);
-    fixture.core.enable_early_probes(keyway_core::RouteId(0));
     arrive(&mut fixture, 0..4);
     (0..4).for_each(|offset| fixture.fail(&[offset]));
     let until = fixture.now.after(OPEN_TIME);

@@ -231,7 +231,9 @@ fn only_rejected_partitions_are_resent() {
 
 #[test]
 fn too_large_lowers_cap_and_retries() {
-    let mut fixture = Fixture::without_setup(pinned(16));
+    let mut config = pinned(16);
+    config.map_format = keyway_rider::MapFormat::Java;
+    let mut fixture = Fixture::new(config);
     fixture.commit_first_record();
     fixture.arrive(&[(1, "slow")]);
     let others: Vec<i64> = (2..40).collect();

@@ -1,9 +1,7 @@
 //! Consistent cuts: a gate requires that no completion is committed without all earlier ones, of any partition.
 
 use crate::support::{COMMIT_BACKOFF, COMMIT_INTERVAL, Fixture, RETRY_DELAY, pinned, pool};
-use keyway_core::{
-    Admission, CommitAnswer, CommitReason, CoreConfig, Gate, PartitionSlot, StopCause,
-};
+use keyway_core::{Admission, CommitAnswer, CommitReason, Config, Gate, PartitionSlot, StopCause};
 use keyway_offsets::Offset;
 
 /// A gate that admits everything and requires consistent cuts.
@@ -20,7 +18,7 @@ impl Gate<u64> for ConsistentCutGate {
 }
 
 /// Returns a fixture with two partitions, after its first commit.
-fn fixture(config: CoreConfig) -> Fixture<ConsistentCutGate> {
+fn fixture(config: Config<u64>) -> Fixture<ConsistentCutGate> {
     let mut fixture = Fixture::with_gate(config, ConsistentCutGate, 2);
     for slot in 0..2 {
         fixture.assign(slot, Some(0), None);

@@ -5,27 +5,23 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use crate::support::{Fixture, pinned, pool};
-use keyway_core::{
-    CircuitState, CoreConfig, Exhausted, LetterBound, RetryPolicy, RouteId, Verdict,
-};
+use keyway_core::{CircuitState, Config, Exhausted, LetterBound, RetryPolicy, Verdict};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Returns a fixture that may write two dead letters a minute, and gives a record up after its third attempt.
-fn with_dead_letter_limit(mut config: CoreConfig) -> Fixture {
+fn with_dead_letter_limit(mut config: Config<u64>) -> Fixture {
     config.routes[0].retry = RetryPolicy {
         attempts: NonZeroU32::new(3),
         exhausted: Exhausted::DeadLetter,
         ..RetryPolicy::fixed(SECOND)
     };
-    let mut fixture = Fixture::new(config);
-    let bound = LetterBound {
+    config.routes[0].dead_letter_rate = Some(LetterBound {
         letters: 2,
         per: MINUTE,
-    };
-    fixture.core.bound_letters(RouteId(0), bound);
-    fixture
+    });
+    Fixture::new(config)
 }
 
 /// Delivers records, each with its own key.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::support::{COMMIT_INTERVAL, Fixture, at, batches, map, pinned, pool};
 use keyway_core::{
-    BatchConfig, CommitAnswer, CommitReason, CoreConfig, Exhausted, PartitionSlot, RetryPolicy,
-    Shape, Timestamp, Verdict,
+    BatchConfig, CommitAnswer, CommitReason, Config, Exhausted, PartitionSlot, RetryPolicy, Shape,
+    Timestamp, Verdict,
 };
 
 const SLOT: PartitionSlot = PartitionSlot(0);
@@ -15,7 +15,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Longer than any backoff of a dead letter.
 const BEYOND_MAX_BACKOFF: Duration = Duration::from_secs(60);
 
-fn dead_letter_after(attempts: u32, mut config: CoreConfig) -> Fixture {
+fn dead_letter_after(attempts: u32, mut config: Config<u64>) -> Fixture {
     config.routes[0].retry = RetryPolicy {
         attempts: NonZeroU32::new(attempts),
         exhausted: Exhausted::DeadLetter,

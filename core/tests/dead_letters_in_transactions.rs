@@ -3,11 +3,8 @@
 use std::time::Duration;
 
 use crate::support::{COMMIT_INTERVAL, Fixture, pinned};
-use keyway_core::{
-    CommitAnswer, LaneNames, OpenGate, PartitionSlot, RetryPolicy, RouteId, Verdict,
-};
+use keyway_core::{CommitAnswer, KeyDeferral, PartitionSlot, RetryPolicy, Verdict};
 use keyway_offsets::KeySelector;
-use keyway_rider::MapFormat;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -72,13 +69,10 @@ fn rejected_dead_letter_keeps_its_place() {
 fn truncation_keeps_the_floor_of_a_key() {
     let mut config = pinned(1);
     config.commit.transactional = true;
-    let mut fixture = Fixture::with_gate(config, OpenGate, 1);
-    let (names, slot) = (LaneNames::new(1), PartitionSlot(0));
-    fixture.core.set_map_format(MapFormat::Compact);
-    fixture
-        .core
-        .set_key_hasher(names.clone(), |_, _| Some(KeySelector::hash(b"a")));
-    fixture.core.order_by(RouteId(0), KeySelector::Key, true);
+    config.hash_key = |_, _| Some(KeySelector::hash(b"a"));
+    config.routes[0].keys = Some((KeySelector::Key, KeyDeferral::IfUseful));
+    let (names, slot) = (config.lane_names.clone(), PartitionSlot(0));
+    let mut fixture = Fixture::unassigned(config, 1);
     fixture.assign_from(0, Some(7), 0, None);
     fixture.arrive(&[(0, "a"), (1, "a")]);
     fixture.report(0, &[0], false, |payload| Verdict::DeadLetter { payload });

@@ -1,7 +1,7 @@
 //! A rollback discards a deferred key's later records. They keep their used attempts when they are read again.
 
 use keyway_core::{
-    Arrival, CommitAnswer, CommitReason, LaneNames, PartitionSlot, RouteId, SLOW_ATTEMPT, Setup,
+    Arrival, CommitAnswer, CommitReason, KeyDeferral, LaneNames, PartitionSlot, SLOW_ATTEMPT,
 };
 use keyway_offsets::KeySelector;
 
@@ -27,12 +27,11 @@ fn stage_first(fixture: &mut Fixture) {
 fn after_two_failures() -> Fixture {
     let mut config = pool(4);
     config.commit.transactional = true;
-    let mut fixture = Fixture::unassigned(config, Setup::default(), 1);
+    config.hash_key = |_, _| Some(key_hash());
+    config.routes[0].keys = Some((KeySelector::Key, KeyDeferral::IfUseful));
+    let mut fixture = Fixture::unassigned(config, 1);
     // After fast calls, both records would be dispatched at once.
     fixture.attempt_duration = 2 * SLOW_ATTEMPT;
-    let core = &mut fixture.core;
-    core.set_key_hasher(LaneNames::new(1), |_, _| Some(key_hash()));
-    core.order_by(RouteId(0), KeySelector::Key, true);
     fixture.assign(0, Some(0), None);
     fixture.commit_first_record();
     stage_first(&mut fixture);

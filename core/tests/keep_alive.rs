@@ -12,8 +12,9 @@ const SLOT: PartitionSlot = PartitionSlot(0);
 
 /// Returns a fixture whose partitions have each had the initial keep-alive commit that follows an assignment.
 fn fixture(partitions: u32) -> Fixture {
-    let mut fixture = Fixture::with_partitions(pinned(2), partitions);
-    fixture.core.keep_alive_every(KEEP_ALIVE_INTERVAL);
+    let mut config = pinned(2);
+    config.keep_alive_interval = Some(KEEP_ALIVE_INTERVAL);
+    let mut fixture = Fixture::with_partitions(config, partitions);
     assert_eq!(
         fixture
             .keep_alive_after(Duration::ZERO, CommitAnswer::Stored)
@@ -168,8 +169,15 @@ fn stop_sends_final_keep_alive() {
 
 #[test]
 fn lease_renewal_rotates_partitions() {
-    let mut fixture = with_topic_ids(2);
-    fixture.with(|core, now| core.require_lease(3 * KEEP_ALIVE_INTERVAL, now));
+    let mut config = pinned(2);
+    config.keep_alive_interval = Some(KEEP_ALIVE_INTERVAL);
+    config.lease = Some(3 * KEEP_ALIVE_INTERVAL);
+    let mut fixture = Fixture::with_partitions(config, 2);
+    (0..2).for_each(|slot| fixture.core.topic_identified(PartitionSlot(slot)));
+    assert_eq!(
+        fixture.keep_alive_after(Duration::ZERO, CommitAnswer::Stored),
+        [0, 1]
+    );
     assert_eq!(fixture.keep_alive_after(SECOND, CommitAnswer::Denied), [0]);
     assert_eq!(fixture.keep_alive_after(SECOND, CommitAnswer::Stored), [1]);
 }

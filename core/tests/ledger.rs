@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::{
-    CommitAnswer, CommitReason, CrashEvent, LedgerSetup, PartitionSlot, Restored, Setup,
-};
+use keyway_core::{CommitAnswer, CommitReason, CrashEvent, LedgerSetup, PartitionSlot, Restored};
 use keyway_rider::{Rider, Sections};
 
 use crate::support::{COMMIT_INTERVAL, Fixture, at, map, pool};
@@ -31,14 +29,12 @@ impl Process {
     }
 
     fn start(id: u32, stored: [Restored; 2]) -> Self {
-        let setup = Setup {
-            ledger: Some(LedgerSetup {
-                process: id,
-                mark_blamed: |payload, _| payload,
-            }),
-            ..Setup::default()
-        };
-        let mut fixture = Fixture::unassigned(pool(4), setup, 2);
+        let mut config = pool(4);
+        config.ledger = Some(LedgerSetup {
+            process: id,
+            mark_blamed: |payload, _| payload,
+        });
+        let mut fixture = Fixture::unassigned(config, 2);
         for (slot, restored) in (0..).zip(&stored) {
             fixture.restore(slot, restored);
         }

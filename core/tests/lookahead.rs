@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use keyway_core::{Pace, RouteId, TaskRef, Timestamp, Turn};
 
-use crate::support::{Fixture, pool};
+use crate::support::{Fixture, pool, pool_with_ready_queue};
 
 const CONCURRENCY: u32 = 4;
 
@@ -13,8 +13,7 @@ const FIRST: i64 = 1_000;
 
 /// Returns a member with two partitions that knows how long its calls take.
 fn warm_pool(call: Duration) -> Fixture {
-    let mut fixture = Fixture::with_partitions(pool(CONCURRENCY), 2);
-    fixture.core.use_ready_queue(RouteId(0));
+    let mut fixture = Fixture::with_partitions(pool_with_ready_queue(CONCURRENCY), 2);
     fixture.attempt_duration = call;
     fixture.warm_up(0, FIRST);
     fixture
@@ -47,8 +46,7 @@ fn lookahead_is_bounded() {
 
 #[test]
 fn no_lookahead_before_the_first_result() {
-    let mut fixture = Fixture::new(pool(CONCURRENCY));
-    fixture.core.use_ready_queue(RouteId(0));
+    let mut fixture = Fixture::new(pool_with_ready_queue(CONCURRENCY));
     assert_eq!(dispatched_of_backlog(&mut fixture), 4);
 }
 

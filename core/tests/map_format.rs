@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use keyway_core::{CommitAnswer, CommitFinished, OpenGate, PartitionAnswer};
+use keyway_core::{CommitAnswer, CommitFinished, PartitionAnswer};
 use keyway_offsets::{DEFAULT_CAP_CHARS, HoleMap, Limits};
 use keyway_rider::{CommitMap, MapFormat, Offer};
 
@@ -19,8 +19,9 @@ fn random_map(span: i64) -> HoleMap {
 
 /// Returns a fixture whose partitions each have a restored map of `span` offsets, and a plan in flight.
 fn with_commit_in_flight(format: MapFormat, partitions: u32, span: i64) -> Fixture {
-    let mut fixture = Fixture::with_gate(pool(64), OpenGate, partitions);
-    fixture.core.set_map_format(format);
+    let mut config = pool(64);
+    config.map_format = format;
+    let mut fixture = Fixture::unassigned(config, partitions);
     for slot in 0..partitions {
         fixture.assign(slot, Some(0), Some(random_map(span)));
         fixture.arrive_at(slot, &[(0, "key")]);
@@ -54,8 +55,8 @@ fn back_pressure_measures_encoded_map() {
 fn initial_window_size(limits: Limits) -> i64 {
     let mut config = pool(100_000);
     config.limits = limits;
-    let mut fixture = Fixture::with_gate(config, OpenGate, 1);
-    fixture.core.set_map_format(MapFormat::Compact);
+    config.map_format = MapFormat::Compact;
+    let mut fixture = Fixture::unassigned(config, 1);
     fixture.assign(0, Some(0), None);
     let keys: Vec<String> = (0..16 * limits.cap_chars)
         .map(|key| key.to_string())

@@ -17,7 +17,7 @@ fn limits_with_threshold(threshold: usize) -> Limits {
 }
 
 /// Returns a fixture in which every second of the first `count` records is done, so that the map has many holes.
-fn fixture_with_holes(config: keyway_core::CoreConfig, count: i64) -> Fixture {
+fn fixture_with_holes(config: keyway_core::Config<u64>, count: i64) -> Fixture {
     let mut fixture = fixture_with_format(MapFormat::Java, config);
     fixture.commit_first_record();
     fixture.arrive(&records(&keys(count as usize), 1));
@@ -81,8 +81,8 @@ fn oversized_map_is_stripped_and_counted() {
     let mut config = pool(64);
     config.limits = Limits::new(8, ThresholdRatio::default());
     let holes: Vec<i64> = (0..40).step_by(2).collect();
-    let mut fixture = Fixture::with_gate(config, keyway_core::OpenGate, 1);
-    fixture.core.set_map_format(MapFormat::Java);
+    config.map_format = MapFormat::Java;
+    let mut fixture = Fixture::unassigned(config, 1);
     fixture.assign(0, Some(0), Some(map(0, 39, &holes)));
     fixture.arrive(&records(&keys(1), 0));
     fixture.done(&[0]);
@@ -97,8 +97,8 @@ fn compacted_holes_block_nothing() {
     let mut config = pinned(2);
     config.limits = limits_with_threshold(8);
     let holes: Vec<i64> = (0..40).step_by(2).collect();
-    let mut fixture = Fixture::with_gate(config, keyway_core::OpenGate, 1);
-    fixture.core.set_map_format(MapFormat::Java);
+    config.map_format = MapFormat::Java;
+    let mut fixture = Fixture::unassigned(config, 1);
     fixture.assign(0, Some(0), Some(map(0, 39, &holes)));
     assert!(fixture.is_blocked_by_map());
     // Compaction removed the records in the holes. The first remaining record is above the hole map, and no running
@@ -148,9 +148,9 @@ fn in_both_formats<T: Copy>(cases: &[T]) -> impl Iterator<Item = (MapFormat, T)>
 }
 
 /// Returns a fixture with one assigned partition, whose maps have this format.
-fn fixture_with_format(format: MapFormat, config: keyway_core::CoreConfig) -> Fixture {
-    let mut fixture = Fixture::with_gate(config, keyway_core::OpenGate, 1);
-    fixture.core.set_map_format(format);
+fn fixture_with_format(format: MapFormat, mut config: keyway_core::Config<u64>) -> Fixture {
+    config.map_format = format;
+    let mut fixture = Fixture::unassigned(config, 1);
     fixture.assign(0, Some(0), None);
     fixture
 }

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use crate::support::{COMMIT_INTERVAL, Fixture, RETRY_DELAY, at, batches, map, pinned, pool};
 use keyway_core::{
-    BatchConfig, CommitAnswer, CommitReason, CoreConfig, Exhausted, PartitionSlot, RetryPolicy,
-    Shape, Verdict,
+    BatchConfig, CommitAnswer, CommitReason, Config, Exhausted, PartitionSlot, RetryPolicy, Shape,
+    Verdict,
 };
 
 const SLOT: PartitionSlot = PartitionSlot(0);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Returns a configuration with one batch call at a time, in which a batch may have several records of a lane.
-fn batches_of_a_lane() -> CoreConfig {
+fn batches_of_a_lane() -> Config<u64> {
     let batch = BatchConfig {
         same_lane: true,
         ..BatchConfig::default()

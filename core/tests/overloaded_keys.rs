@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::{LaneNames, PartitionSlot, RouteId, Setup};
+use keyway_core::{KeyDeferral, PartitionSlot};
 use keyway_offsets::KeySelector;
 
 use crate::support::{Fixture, pool};
@@ -22,14 +22,13 @@ fn key_of<const HOT: i64>(offset: i64) -> i64 {
 fn run<const HOT: i64>(workers: u32, buffer: usize) -> (bool, i64) {
     let mut config = pool(workers);
     config.buffers.partition_records = buffer;
-    let mut fixture = Fixture::unassigned(config, Setup::default(), 1);
+    config.hash_key = |_, offset| {
+        let key = key_of::<HOT>(*offset as i64).to_string();
+        Some(KeySelector::hash(key.as_bytes()))
+    };
+    config.routes[0].keys = Some((KeySelector::Key, KeyDeferral::IfBlocked));
+    let mut fixture = Fixture::unassigned(config, 1);
     fixture.attempt_duration = Duration::from_millis(50);
-    fixture.core.set_key_hasher(LaneNames::new(1), |_, offset| {
-        Some(KeySelector::hash(
-            key_of::<HOT>(*offset as i64).to_string().as_bytes(),
-        ))
-    });
-    fixture.core.defer_if_blocked(RouteId(0), KeySelector::Key);
     fixture.assign(0, Some(0), None);
     fixture.core.permit_deferral(PartitionSlot(0), true);
     let (mut position, mut has_deferred, mut latency) = (0, false, 0);

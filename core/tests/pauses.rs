@@ -1,11 +1,11 @@
 //! Partitions paused by the user.
 
 use crate::support::{COMMIT_INTERVAL, Fixture, at, batches, pinned, pool};
-use keyway_core::{BatchConfig, CoreConfig, PartitionSlot, Shape};
+use keyway_core::{BatchConfig, Config, PartitionSlot, Shape};
 
 const SLOT: PartitionSlot = PartitionSlot(0);
 
-fn execution_models() -> [CoreConfig; 3] {
+fn execution_models() -> [Config<u64>; 3] {
     let batch = batches(Shape::Pool { concurrency: 4 }, BatchConfig::default());
     [pool(4), pinned(2), batch]
 }

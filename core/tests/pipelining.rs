@@ -1,24 +1,18 @@
 //! Pipelined outputs: a lane continues at once, completes in order, and is rewound when an output fails.
 
-use keyway_core::{CoreConfig, PartitionSlot, Pipelining, Setup};
+use keyway_core::{Config, PartitionSlot, Pipelining};
 
 use crate::support::{Fixture, RETRY_DELAY, at, pinned, pool};
 
 const SLOT: PartitionSlot = PartitionSlot(0);
 
 /// Runs the records 0 to 4 of one key, of which 3 has no outputs. None is acknowledged.
-fn five_in_pipeline(config: CoreConfig) -> Fixture {
-    let pipelining = Some(Pipelining {
+fn five_in_pipeline(mut config: Config<u64>) -> Fixture {
+    config.pipelining = Some(Pipelining {
         is_skipped: |_| false,
         take_skipped: |_| false,
     });
-    let mut fixture = Fixture::with_setup(
-        config,
-        Setup {
-            pipelining,
-            ..Setup::default()
-        },
-    );
+    let mut fixture = Fixture::new(config);
     fixture.arrive_range(0, 0..5, |_| 0);
     for offset in 0..5 {
         fixture.stage(&[offset], if offset == 3 { 0 } else { 100 });

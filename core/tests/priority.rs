@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use keyway_core::{BatchConfig, CoreConfig, RouteId, Shape};
+use keyway_core::{BatchConfig, Config, RouteId, Shape};
 
-use crate::support::{Fixture, batches, pinned, pool};
+use crate::support::{Fixture, batches, pinned, pool, pool_with_ready_queue};
 
 const CALL: Duration = Duration::from_millis(50);
 const HOT: i64 = -1;
 
-fn slow(config: CoreConfig, partitions: u32) -> Fixture {
+fn slow(config: Config<u64>, partitions: u32) -> Fixture {
     let mut fixture = Fixture::with_partitions(config, partitions);
     fixture.attempt_duration = CALL;
     fixture
@@ -28,7 +28,7 @@ fn backlog(fixture: &mut Fixture, slot: u32, hot: i64, cold: i64) {
 }
 
 /// Each of these runs 16 records at once.
-fn shapes() -> [CoreConfig; 3] {
+fn shapes() -> [Config<u64>; 3] {
     let batch = BatchConfig {
         max_records: 4,
         ..BatchConfig::default()
@@ -188,9 +188,8 @@ pub(crate) fn hot_lane_starves_nobody() {
 #[test]
 fn only_critical_lanes_suspend_lookahead() {
     for (millis, hot, has_lookahead) in [(5, 2_000, false), (5, 400, true), (1, 2_000, true)] {
-        let mut fixture = slow(pool(16), 1);
+        let mut fixture = slow(pool_with_ready_queue(16), 1);
         fixture.attempt_duration = Duration::from_millis(millis);
-        fixture.core.use_ready_queue(RouteId(0));
         backlog(&mut fixture, 0, hot, 10_000);
         for _ in 0..30 {
             fixture.finish_calls();

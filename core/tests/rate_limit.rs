@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use crate::support::{Fixture, batches, pinned, pool};
 use keyway_core::{
-    BatchConfig, CommitAnswer, CoreConfig, Pace, PartitionSlot, Shape, TaskRef, Timestamp, Turn,
-    Whose,
+    BatchConfig, CommitAnswer, Config, Pace, PartitionSlot, Shape, TaskRef, Timestamp, Turn, Whose,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -76,7 +75,7 @@ impl Pace<u64> for IntervalLimiter {
     }
 }
 
-fn execution_models() -> [CoreConfig; 3] {
+fn execution_models() -> [Config<u64>; 3] {
     let batch = BatchConfig {
         max_records: 1,
         ..BatchConfig::default()
@@ -85,7 +84,7 @@ fn execution_models() -> [CoreConfig; 3] {
     [pool(4), pinned(4), batch]
 }
 
-fn with_rate_limiter(config: CoreConfig, partitions: u32, limiter: IntervalLimiter) -> Fixture {
+fn with_rate_limiter(config: Config<u64>, partitions: u32, limiter: IntervalLimiter) -> Fixture {
     let mut fixture = Fixture::with_partitions(config, partitions);
     fixture.core.set_pace(Some(Box::new(limiter)));
     fixture

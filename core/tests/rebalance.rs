@@ -114,7 +114,10 @@ fn stale_records_are_dropped() {
 
 #[test]
 fn stale_retry_does_not_delay_new_assignment() {
-    let mut fixture = Fixture::without_setup(pinned(1));
+    let mut config = pinned(1);
+    // Otherwise the attempts, with their backoff, would outlast the assignment.
+    config.routes[0].max_call_time = None;
+    let mut fixture = Fixture::new(config);
     fixture.arrive(&[(0, "a")]);
     fixture.fail(&[0]);
     fixture.with(|core, _| core.revoked(SLOT));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::support::{COMMIT_INTERVAL, Fixture, at, batches, pinned, pool};
 use keyway_core::{
-    BatchConfig, CommitAnswer, CoreConfig, Exhausted, PartitionSlot, RetryPolicy, Shape, StopCause,
+    BatchConfig, CommitAnswer, Config, Exhausted, PartitionSlot, RetryPolicy, Shape, StopCause,
     Timestamp,
 };
 
@@ -19,7 +19,7 @@ fn policy(attempts: u32, exhausted: Exhausted) -> RetryPolicy {
     }
 }
 
-fn with_policy(mut config: CoreConfig, policy: RetryPolicy) -> Fixture {
+fn with_policy(mut config: Config<u64>, policy: RetryPolicy) -> Fixture {
     config.routes[0].retry = policy;
     Fixture::new(config)
 }

@@ -3,25 +3,26 @@
 use std::time::Duration;
 
 use keyway_core::{
-    CircuitPolicy, CircuitState, CoreConfig, MAX_MERGE_WAIT, MergePlace, PartitionSlot, RouteId,
-    Setup,
+    CircuitPolicy, CircuitState, Config, MAX_MERGE_WAIT, MergePlace, MergeSettings, PartitionSlot,
 };
 
 use crate::support::{Fixture, RETRY_DELAY, pinned};
 
-fn sequential(mut config: CoreConfig, partitions: u32) -> Fixture {
+fn sequential(mut config: Config<u64>, partitions: u32) -> Fixture {
     config.commit.transactional = true;
-    let mut fixture = Fixture::with_partitions(config, partitions);
-    fixture.core.dispatch_sequentially(RouteId(0));
-    fixture
+    config.routes[0].is_sequential = true;
+    Fixture::with_partitions(config, partitions)
 }
 
 /// Returns a merge of two inputs.
 fn merged() -> Fixture {
-    let mut fixture = sequential(pinned(1), 2);
-    fixture
-        .core
-        .merge_by_timestamp(RouteId(0), 2, Duration::ZERO);
+    let mut config = pinned(1);
+    config.routes[0].merge = Some(MergeSettings {
+        topics: 2,
+        idle_wait: Duration::ZERO,
+        with_upstream: Vec::new(),
+    });
+    let mut fixture = sequential(config, 2);
     for topic in 0..2 {
         fixture.core.join_merge(
             PartitionSlot(topic as u32),
@@ -38,11 +39,10 @@ fn merged() -> Fixture {
 #[test]
 fn lease_resumes_only_after_the_queue_is_taken_back() {
     const LEASE: Duration = Duration::from_secs(10);
-    let mut fixture = sequential(pinned(1), 1);
-    fixture.with(|core, now| {
-        core.require_lease(LEASE, now);
-        core.renew_lease(now, now);
-    });
+    let mut config = pinned(1);
+    config.lease = Some(LEASE);
+    let mut fixture = sequential(config, 1);
+    fixture.with(|core, now| core.renew_lease(now, now));
     fixture.warm_up(0, 20);
     fixture.arrive(&[(20, "a"), (21, "b")]);
     assert_eq!(fixture.running(), [20, 21]);
@@ -163,9 +163,7 @@ fn hanging_keys_do_not_starve_the_sequence() {
 fn rejected_keys_do_not_starve_the_sequence() {
     let mut config = pinned(1);
     config.routes[0].circuit = Some(CircuitPolicy::default());
-    config.commit.transactional = true;
-    let mut fixture = Fixture::with_setup(config, Setup::default());
-    fixture.core.dispatch_sequentially(RouteId(0));
+    let mut fixture = sequential(config, 1);
     fixture.arrive(&[(0, "a"), (1, "b"), (2, "c"), (3, "d")]);
     let starts_healthy_record = |fixture: &mut Fixture| {
         (0..3_000).any(|_| {

@@ -8,20 +8,20 @@ use crate::support::{
     COMMIT_BACKOFF, COMMIT_INTERVAL, Fixture, RETRY_DELAY, at, map, pinned, pool,
 };
 use keyway_core::{
-    CommitAnswer, CommitReason, CoreConfig, Exhausted, PartitionSlot, RetryPolicy, Verdict,
+    CommitAnswer, CommitReason, Config, Exhausted, PartitionSlot, RetryPolicy, Verdict,
 };
 use keyway_offsets::{Limits, ThresholdRatio};
 
 const SLOT: PartitionSlot = PartitionSlot(0);
 
-fn transactional(config: CoreConfig) -> CoreConfig {
+fn transactional(config: Config<u64>) -> Config<u64> {
     let mut config = config;
     config.commit.transactional = true;
     config
 }
 
 /// Returns a fixture after its first transaction, so that the next is an interval away.
-fn fixture(config: CoreConfig) -> Fixture {
+fn fixture(config: Config<u64>) -> Fixture {
     let mut fixture = Fixture::new(transactional(config));
     fixture.commit_first_record();
     fixture
@@ -411,8 +411,8 @@ fn check_disabled_writes(bytes: u32) {
 fn backoff_leaves_the_size_limit_to_others() {
     let mut config = transactional(pool(4));
     config.commit.interval = Duration::ZERO;
+    config.first_transaction_bytes = Some(100);
     let mut fixture = Fixture::with_partitions(config, 2);
-    fixture.core.slow_start_transactions(100);
     fixture.arrive(&[(0, "a"), (1, "b")]);
     fixture.stage(&[0], 100);
     fixture.stage(&[1], 100);

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use keyway_offsets::Limits;
+use keyway_offsets::KeySelector;
 
-use super::circuit::CircuitPolicy;
+use super::circuit::{CircuitPolicy, LetterBound};
+use super::overload::OverloadPolicy;
 use super::retry::RetryPolicy;
-use super::rider::RiderSource;
 
 /// A route's execution model: how its records are dispatched to workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,19 +51,95 @@ impl Default for BatchConfig {
 }
 
 /// How the records of one route are processed.
-#[derive(Clone, Debug, PartialEq)]
-pub struct RouteConfig {
+#[derive(Clone, Debug)]
+pub struct RouteSettings {
     /// How records are dispatched to workers.
     pub shape: Shape,
+    /// True if a pool takes its work from a `ReadyQueue`, staffed up to `Core::concurrency`. A dispatch may then have
+    /// more runs than there are free workers.
+    pub has_ready_queue: bool,
     /// The batch settings for a batch handler; `None` for a handler of single records.
     pub batch: Option<BatchConfig>,
+    /// Set if lanes are those of `LaneNames::hashed` for the ordering keys that this selector gives. A route without
+    /// it must have no ordering to be assigned key offsets.
+    pub keys: Option<(KeySelector, KeyDeferral)>,
+    /// True if each partition's records start one after the other, lowest ready offset first. It has no effect without
+    /// transactions, on a pool, or with batches.
+    pub is_sequential: bool,
+    /// Set to merge the partitions of a sequential route by timestamp.
+    pub merge: Option<MergeSettings>,
+    /// The latency limit, delay and shedding.
+    pub overload: OverloadPolicy,
     /// The policy for failed attempts.
     pub retry: RetryPolicy,
     /// The circuit breaker's policy; `None` for no breaker.
     pub circuit: Option<CircuitPolicy>,
-    /// True if the route has a dead-letter topic. Without that topic, records that would be dead-lettered are put on
-    /// hold.
+    /// True if an open breaker also probes lanes between its scheduled probes.
+    pub has_early_probes: bool,
+    /// True if the route has a dead-letter topic. Without one, records are put on hold instead.
     pub dead_letters: bool,
+    /// The rate of dead letters above which the circuit breaker opens.
+    pub dead_letter_rate: Option<LetterBound>,
+    /// The same for dead letters without a success between them.
+    pub dead_letter_streak: Option<u32>,
+    /// Set to isolate records that crash the dependency, and to keep attempts beyond an assignment: how long other
+    /// records wait for a call that must run apart from them.
+    pub max_call_time: Option<Duration>,
+    /// True if all calls go to the same host.
+    pub has_one_host: bool,
+    /// True if the run must end soon, even by giving up records in an outage.
+    pub is_finite: bool,
+}
+
+impl Default for RouteSettings {
+    /// Returns a route with one call at a time and a retry each second. The rest is as in the engine.
+    fn default() -> Self {
+        Self {
+            shape: Shape::Pool { concurrency: 1 },
+            has_ready_queue: false,
+            batch: None,
+            keys: None,
+            is_sequential: false,
+            merge: None,
+            overload: OverloadPolicy::default(),
+            retry: RetryPolicy::fixed(Duration::from_secs(1)),
+            circuit: None,
+            has_early_probes: true,
+            dead_letters: false,
+            dead_letter_rate: None,
+            dead_letter_streak: None,
+            max_call_time: Some(Duration::from_secs(300)),
+            has_one_host: false,
+            is_finite: false,
+        }
+    }
+}
+
+/// When a route defers keys. One whose batches have several records of a lane must defer none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyDeferral {
+    /// Never, but it resumes from key offsets.
+    Never,
+    /// Whenever other keys gain.
+    IfUseful,
+    /// If they fail or are overloaded, and block their partition. Each assignment needs `Core::permit_deferral`.
+    IfBlocked,
+    /// Like `IfUseful`, for [tenants' lanes](KeySelector::TenantLanes). Not with a sequence or latest-wins.
+    Tenants {
+        /// Without a circuit breaker of its own, a tenant that is down uses up its attempts.
+        has_breakers: bool,
+    },
+}
+
+/// The settings of a merge by timestamp.
+#[derive(Clone, Debug)]
+pub struct MergeSettings {
+    /// The number of merged topics.
+    pub topics: usize,
+    /// How long a record waits for idle partitions.
+    pub idle_wait: Duration,
+    /// The topics that upstream stages write, by index. Their log end alone does not make them idle.
+    pub with_upstream: Vec<usize>,
 }
 
 /// Limits on the records that are fetched but not complete.
@@ -117,19 +193,4 @@ impl Default for CommitConfig {
             transactional: false,
         }
     }
-}
-
-/// The configuration of a [`Core`](crate::Core).
-#[derive(Clone, Debug)]
-pub struct CoreConfig {
-    /// The routes; a [`RouteId`](crate::RouteId) is an index into them.
-    pub routes: Vec<RouteConfig>,
-    /// Limits of the offset metadata and of the hole map's window.
-    pub limits: Limits,
-    /// The buffer limits.
-    pub buffers: BufferConfig,
-    /// When to commit.
-    pub commit: CommitConfig,
-    /// Where the riders of commits come from.
-    pub riders: RiderSource,
 }

@@ -198,7 +198,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         let begins = || {
             // Latest-wins, tenants, and batches with several records per lane need those records in the lanes.
             let route = &self.routes[partition.route.index()];
-            partition.buffered.records() > backlog_threshold(&self.config.buffers)
+            partition.buffered.records() > backlog_threshold(&self.buffer_config)
                 && !route.config.batch.is_some_and(|batch| batch.same_lane)
                 && !route.shedding.policy().latest_wins
                 && route.tenants.is_none()

@@ -118,7 +118,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.leases.end(slot);
             self.drop_waiting(slot);
             let partition = &mut self.partitions[slot.index()];
-            partition.require_final_rider(self.config.riders);
+            partition.require_final_rider(self.rider_source);
             partition.committed.retry_if_denied();
         }
     }

@@ -36,7 +36,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                     .next_retry_at(now)
                     .filter(|at| *at != Timestamp::NEVER),
             };
-            let interval = self.config.commit.interval;
+            let interval = self.commit_config.interval;
             self.commits.wait_until(next.unwrap_or(now.after(interval)));
         }
     }
@@ -105,7 +105,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub fn begin_last_commit(&mut self) {
         self.close_ledgers();
         for partition in &mut self.partitions {
-            partition.require_final_rider(self.config.riders);
+            partition.require_final_rider(self.rider_source);
         }
     }
 
@@ -270,7 +270,7 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Returns true if completions are committed at once, without an interval.
     pub fn commits_at_once(&self) -> bool {
-        self.config.commit.interval.is_zero()
+        self.commit_config.interval.is_zero()
     }
 
     /// Returns the offset that a commit of the partition would carry.

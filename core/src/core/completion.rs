@@ -507,7 +507,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 });
             }
         } else {
-            let is_staged = self.config.commit.transactional;
+            let is_staged = self.commit_config.transactional;
             for at in records {
                 self.partitions[slot.index()].finish(self.lanes.get(at.lane), at, is_staged);
                 self.apply_pending_updates(at);

@@ -1,67 +1,14 @@
 //! The entry points of [key isolation](crate::steps::deferral). It must not be combined with a gate that holds records.
 
-use keyway_offsets::{KeySelector, Offset};
+use keyway_offsets::Offset;
 
 use super::Core;
-use crate::base::{Gate, LaneId, PartitionSlot, RouteId, TaskRef, TenantFn, Timestamp};
+use crate::base::{Gate, LaneId, PartitionSlot, TaskRef, Timestamp};
 use crate::parts::catch_up::CatchUp;
 use crate::parts::deferred_keys::DeferralRule;
-use crate::parts::ordering::LaneNames;
-use crate::resilience::Setting;
-use crate::state::route::tenants::TenantNames;
-use crate::steps::deferral::KeyHashFn;
 use crate::steps::deferral::reads::DeletedRecords;
 
 impl<P, G: Gate<P>> Core<P, G> {
-    /// Sets the lane names that arriving records have, and how to hash a payload's key. Call this before any assignment
-    /// with key offsets.
-    #[doc(hidden)]
-    pub fn set_key_hasher(&mut self, names: LaneNames, hash: KeyHashFn<P>) {
-        self.deferral.set_hasher(names, hash);
-    }
-
-    /// Declares that the route's lanes are [those of](LaneNames::hashed) the ordering keys that `selector` gives, and
-    /// whether its keys may be deferred. A route without this must have no ordering to be assigned key offsets. One
-    /// whose batches have several records of a lane must not defer keys.
-    #[doc(hidden)]
-    pub fn order_by(&mut self, route: RouteId, selector: KeySelector, may_defer: bool) {
-        let rule = match may_defer {
-            true => DeferralRule::IfUseful,
-            false => DeferralRule::Never,
-        };
-        self.deferral.add_route(route, selector, rule);
-    }
-
-    /// Like [`Core::order_by`], for a route that defers only failing or overloaded keys which block their partition. Each
-    /// assignment needs a [permit](Core::permit_deferral).
-    #[doc(hidden)]
-    pub fn defer_if_blocked(&mut self, route: RouteId, selector: KeySelector) {
-        let rule = DeferralRule::AwaitsPermit;
-        self.deferral.add_route(route, selector, rule);
-    }
-
-    /// Declares that a route's lanes are those of a [selector with tenants](KeySelector::TenantLanes), and lets it defer
-    /// them. Call it before any record arrives. It must not be combined with sequential dispatch or latest-wins.
-    /// Without `has_breakers`, a tenant that is down uses up its attempts.
-    #[doc(hidden)]
-    pub fn order_by_tenants(
-        &mut self,
-        route: RouteId,
-        selector: KeySelector,
-        tenant_of: TenantFn<P>,
-        has_breakers: bool,
-    ) {
-        self.order_by(route, selector.clone(), true);
-        let state = &mut self.routes[route.index()];
-        state.tenants = Some(Box::new(TenantNames {
-            selector,
-            tenant_of,
-        }));
-        state
-            .resilience
-            .configure(Setting::Tenants { has_breakers });
-    }
-
     /// Grants or withdraws an assignment's permit to defer keys, if its route needs one.
     #[doc(hidden)]
     pub fn permit_deferral(&mut self, slot: PartitionSlot, is_permitted: bool) {

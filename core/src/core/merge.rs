@@ -1,30 +1,12 @@
 //! The entry points of a [merge by timestamp](crate::state::route::merge).
 
-use std::time::Duration;
-
 use super::Core;
-use crate::base::{Arrival, Gate, PartitionSlot, RouteId, Timestamp};
+use crate::base::{Arrival, Gate, PartitionSlot, Timestamp};
 use crate::state::partition::sequence::{MergePlace, UpstreamBarrier};
 use crate::state::route::Route;
 use crate::state::route::merge::Merge;
 
 impl<P, G: Gate<P>> Core<P, G> {
-    /// Merges the partitions of this many topics by timestamp, on a route with sequential dispatch.
-    #[doc(hidden)]
-    pub fn merge_by_timestamp(&mut self, route: RouteId, topics: usize, idle_wait: Duration) {
-        if let Some(sequencing) = &mut self.routes[route.index()].sequencing {
-            sequencing.merge = Some(Merge::new(topics, idle_wait, self.gate.keeps_cut()));
-        }
-    }
-
-    /// Declares that upstream stages write a merged topic, so that its log end alone does not make it idle.
-    #[doc(hidden)]
-    pub fn merge_after_upstream(&mut self, route: RouteId, topic: usize) {
-        if let Some(merge) = self.routes[route.index()].merge_mut() {
-            merge.with_upstream.insert(topic);
-        }
-    }
-
     /// Returns a merged topic for which a record needs a barrier that begins now. Ignore it if one is in flight: the
     /// request is repeated after [`Core::upstream_caught_up`].
     #[doc(hidden)]

@@ -3,3 +3,5 @@
 mod commands;
 mod config;
 mod events;
+
+pub use self::config::{CoreConfig, RouteConfig};

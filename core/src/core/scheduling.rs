@@ -157,24 +157,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
-    /// Declares that a route's pool takes its work from a [`ReadyQueue`](crate::ReadyQueue), staffed up to
-    /// [`Core::concurrency`]. A dispatch may then have several runs, more than there are free workers. A
-    /// [`Command::TakeBack`](crate::Command::TakeBack) for the route recalls them.
-    #[doc(hidden)]
-    pub fn use_ready_queue(&mut self, route: RouteId) {
-        self.routes[route.index()].pool.has_ready_queue = true;
-    }
-
-    /// Makes each partition's records start one after the other, lowest ready offset first. Call it before any record
-    /// arrives. It has no effect without transactions, on a pool, or with batches.
-    #[doc(hidden)]
-    pub fn dispatch_sequentially(&mut self, route: RouteId) {
-        let state = &mut self.routes[route.index()];
-        if self.config.commit.transactional && state.is_pinned() && state.config.batch.is_none() {
-            state.sequencing = Some(Default::default());
-        }
-    }
-
     /// Returns how many calls a route may have in flight, including those that replace hanging calls.
     #[doc(hidden)]
     pub fn concurrency(&self, route: RouteId) -> u32 {

@@ -121,7 +121,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Returns true if transactions are as large as the output capacity allows, and records wait because of that.
     #[doc(hidden)]
     pub fn are_transactions_full(&self) -> bool {
-        let is_largest = |bytes| bytes >= self.config.buffers.output_bytes / 2;
+        let is_largest = |bytes| bytes >= self.buffer_config.output_bytes / 2;
         self.is_transactional()
             && self.staging.max_bytes().is_none_or(is_largest)
             && self.outputs.are_full()
@@ -269,7 +269,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     fn status_with(&self, counts: &LaneCounts) -> Status {
-        let max_keys = max_keys(&self.commits, self.config.buffers.partition_records);
+        let max_keys = max_keys(&self.commits, self.buffer_config.partition_records);
         let slots = PartitionSlot::range(self.partitions.len()).zip(&self.partitions);
         let partitions = slots
             .filter(|(_, partition)| partition.phase != Phase::Vacant)

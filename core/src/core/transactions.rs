@@ -15,7 +15,7 @@ use crate::parts::commits::overflow::CommitOverflow;
 impl<P, G: Gate<P>> Core<P, G> {
     /// Returns true if outputs and offsets are committed together.
     pub(super) fn is_transactional(&self) -> bool {
-        self.config.commit.transactional
+        self.commit_config.transactional
     }
 
     /// Stages a success. It keeps its payload if its own writes, or earlier ones of its lane, can be rejected.
@@ -74,7 +74,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub(super) fn after_staging(&mut self, records: &[TaskRef], now: Timestamp) {
         let Some(at) = records.first() else { return };
         self.mark_complete(records, now);
-        let bounds = self.config.buffers;
+        let bounds = self.buffer_config;
         // A causal merge would stand still for the rest of the interval, once for each of its inputs.
         let partition = &self.partitions[at.slot.index()];
         let delays_fetch = partition.is_paused_as_full()
@@ -113,7 +113,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         {
             // Commit the records that the size limit left out at once: they have already waited a commit interval.
             self.commits.schedule_commit_at(now);
-            self.staging.record_stored(self.config.buffers.output_bytes);
+            self.staging.record_stored(self.buffer_config.output_bytes);
         }
         self.commit_finished(finished, now);
     }

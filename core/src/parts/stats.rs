@@ -13,7 +13,7 @@ use self::timestamps::Timestamps;
 use crate::base::{Counters, PartitionSlot, TaskRef, Timestamp};
 
 /// Accessors with which the core reads a payload's timestamp, error and key for status reports.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[doc(alias = "payload accessors")]
 pub struct Lens<P> {
     /// Returns the record's timestamp in milliseconds since 1970. Called once for each record.

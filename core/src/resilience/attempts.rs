@@ -138,7 +138,7 @@ impl Resilience {
 
     /// Returns true if the [rations](super::ration) of its route and its tenant let a last attempt count, and charges them.
     fn admit_give_up(&mut self, call: &Call, now: Timestamp) -> bool {
-        let is_rationed = self.rations_give_ups
+        let is_rationed = !self.config.is_finite
             && self.config.circuit.is_some()
             && self.config.retry.exhausted != Exhausted::Stop
             && (call.kind == ResultKind::Failed || call.is_ambiguous())
@@ -210,7 +210,7 @@ impl Resilience {
     /// Returns true for a refused connection on a route with a breaker, unless only this record's host is down.
     fn is_refused_by_route(&self, call: &Call) -> bool {
         let is_dead_host = self.fails_while_others_succeed(call)
-            && !self.has_one_host
+            && !self.config.has_one_host
             && !mutated(Mutant::DeadHostSpared);
         call.symptom == Some(Symptom::NotSent) && self.config.circuit.is_some() && !is_dead_host
     }

@@ -8,7 +8,7 @@ use super::circuit::detector::{Attempt, FailureKind, SuccessCounters};
 use super::tenants::TenantId;
 use super::{AttemptCount, Resilience, SLOW_FAILURE};
 use crate::base::{
-    Exhausted, FailureCause, LaneId, Mutant, PartitionSlot, Pushback, ResultKind, RouteConfig,
+    Exhausted, FailureCause, LaneId, Mutant, PartitionSlot, Pushback, ResultKind, RouteSettings,
     Symptom, TaskRef, TaskResult, Timestamp, Verdict, mutated,
 };
 
@@ -129,7 +129,7 @@ impl Call {
     }
 
     /// Returns a result as a circuit breaker sees it. `kind` classifies a failure.
-    pub(super) fn attempt(&self, config: &RouteConfig, kind: FailureKind) -> Attempt {
+    pub(super) fn attempt(&self, config: &RouteSettings, kind: FailureKind) -> Attempt {
         let retry = &config.retry;
         let is_dead_letter = match self.kind {
             ResultKind::Succeeded => return Attempt::Succeeded,
@@ -159,7 +159,7 @@ impl Call {
     }
 
     /// Returns true if the record would have been given up by now, had it been no victim.
-    pub(super) fn is_extra_retry(&self, config: &RouteConfig) -> bool {
+    pub(super) fn is_extra_retry(&self, config: &RouteSettings) -> bool {
         let attempt = self.unspared_attempt();
         attempt > self.at.attempt
             && config.retry.is_last(attempt - 1)

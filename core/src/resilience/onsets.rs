@@ -18,7 +18,7 @@ use std::time::Duration;
 use keyway_offsets::Offset;
 
 use super::Call;
-use crate::base::{Mutant, PartitionSlot, RouteConfig, Symptom, Timestamp, mutated};
+use crate::base::{Mutant, PartitionSlot, RouteSettings, Symptom, Timestamp, mutated};
 
 /// The strikes that make a record a crash suspect.
 const SUSPECT_STRIKES: u8 = 2;
@@ -185,7 +185,7 @@ pub(super) struct Onsets {
 }
 
 impl Onsets {
-    pub(super) fn new(config: &RouteConfig, max_call_time: Duration) -> Self {
+    pub(super) fn new(config: &RouteSettings, max_call_time: Duration) -> Self {
         let attempts = config.retry.attempts.map_or(u32::MAX, |max| max.get());
         let last_strike = attempts.saturating_add(SPARE_STRIKES);
         let (min_records, min_recoveries) = match config.batch {

@@ -22,8 +22,8 @@ use self::tenants::TenantNames;
 use self::workers::Worker;
 use super::lanes::Lane;
 use crate::base::{
-    BatchConfig, OverloadHooks, OverloadPolicy, RouteConfig, RouteId, RouteStatus, Shape, Task,
-    Timestamp, WorkerIndex,
+    BatchConfig, Filter, KeyDeferral, OverloadHooks, RouteId, RouteSettings, RouteStatus, Shape,
+    Task, TenantFn, Timestamp, WorkerIndex,
 };
 use crate::parts::run_length::RunLength;
 use crate::parts::service_time::ServiceTime;
@@ -40,12 +40,10 @@ const RATE_LIMIT_MEMORY: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Route<P> {
-    pub(crate) config: RouteConfig,
+    pub(crate) config: RouteSettings,
     pub(crate) service: ServiceTime,
     pub(crate) run_length: RunLength,
     pub(crate) resilience: Resilience,
-    /// Set if attempts are kept beyond an assignment: how long other records wait for a call that must run apart from them.
-    pub(crate) max_call_time: Option<Duration>,
     pub(crate) tenants: Option<Box<TenantNames<P>>>,
     pub(crate) shedding: Shedding<P>,
     pub(crate) hooks: OverloadHooks<P>,
@@ -70,20 +68,31 @@ pub(crate) struct Route<P> {
 }
 
 impl<P> Route<P> {
-    pub(crate) fn new(config: RouteConfig) -> Self {
+    pub(crate) fn new(
+        config: RouteSettings,
+        hooks: OverloadHooks<P>,
+        filter: Option<Filter<P>>,
+        tenant_of: TenantFn<P>,
+    ) -> Self {
         let (count, calls) = match config.shape {
             Shape::Pinned { workers } => (workers.max(1), workers.max(1)),
             Shape::Pool { concurrency } => (0, concurrency.max(1)),
         };
+        let tenants = match config.keys.clone() {
+            Some((selector, KeyDeferral::Tenants { .. })) => Some(Box::new(TenantNames {
+                selector,
+                tenant_of,
+            })),
+            _ => None,
+        };
         Self {
-            resilience: Resilience::new(config.clone()),
+            resilience: Resilience::new(config.clone(), calls),
+            shedding: Shedding::new(config.overload, filter),
             config,
             service: ServiceTime::unknown(),
             run_length: RunLength::default(),
-            max_call_time: None,
-            tenants: None,
-            shedding: Shedding::new(OverloadPolicy::default(), None),
-            hooks: OverloadHooks::default(),
+            tenants,
+            hooks,
             workers: (0..count).map(|_| Worker::new()).collect(),
             idle: (0..count).rev().map(WorkerIndex).collect(),
             preferred: WorkerIndex(0),
@@ -96,6 +105,17 @@ impl<P> Route<P> {
             rate_limited_until: Timestamp::ZERO,
             sequencing: None,
             batching: Batching::default(),
+        }
+    }
+
+    /// Applies the settings for a sequence and a merge, which need transactions.
+    pub(crate) fn enable_sequencing(&mut self, is_causal: bool) {
+        if self.config.is_sequential && self.is_pinned() && self.config.batch.is_none() {
+            let merge = self.config.merge.as_ref();
+            self.sequencing = Some(Sequencing {
+                merge: merge.map(|merge| Merge::new(merge, is_causal)),
+                ..Sequencing::default()
+            });
         }
     }
 

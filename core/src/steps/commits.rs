@@ -11,7 +11,7 @@ pub(crate) mod response;
 
 use std::collections::VecDeque;
 
-use crate::base::{Command, CoreConfig, Counters, Epoch, Gate, PartitionSlot};
+use crate::base::{Command, CommitConfig, Counters, Epoch, Gate, PartitionSlot, RiderSource};
 #[cfg(doc)]
 use crate::core::Core;
 use crate::parts::commits::schedule::Commits;
@@ -26,7 +26,8 @@ pub struct CommitMark(pub(crate) Vec<(PartitionSlot, Epoch, u64)>);
 
 /// Handler that builds commit plans and applies their responses.
 pub(crate) struct CommitHandler<'a, P, G> {
-    pub(crate) config: &'a CoreConfig,
+    pub(crate) config: &'a CommitConfig,
+    pub(crate) rider_source: RiderSource,
     pub(crate) gate: &'a mut G,
     pub(crate) commits: &'a mut Commits,
     pub(crate) partitions: &'a mut [Partition<P>],

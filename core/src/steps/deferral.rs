@@ -36,7 +36,7 @@ use keyway_offsets::KeySelector;
 use self::policy::ReviewSchedule;
 use super::back_pressure::review::Reviews;
 use super::queue::LaneQueue;
-use crate::base::{Counters, PartitionSlot, RouteId, Timestamp};
+use crate::base::{Counters, KeyDeferral, PartitionSlot, RouteId, RouteSettings, Timestamp};
 use crate::parts::commits::schedule::Commits;
 use crate::parts::deferred_keys::DeferralRule;
 use crate::parts::flow_control::buffers::Buffers;
@@ -77,31 +77,30 @@ pub(crate) struct Deferral<P> {
     pub(crate) deleted_records: u64,
 }
 
-impl<P> Default for Deferral<P> {
-    fn default() -> Self {
+impl<P> Deferral<P> {
+    pub(crate) fn new(names: LaneNames, hash: KeyHashFn<P>, routes: &[RouteSettings]) -> Self {
+        let keyed = |(route, settings): (u16, &RouteSettings)| {
+            let (selector, deferral) = settings.keys.clone()?;
+            let rule = match deferral {
+                KeyDeferral::Never => DeferralRule::Never,
+                KeyDeferral::IfUseful | KeyDeferral::Tenants { .. } => DeferralRule::IfUseful,
+                KeyDeferral::IfBlocked => DeferralRule::AwaitsPermit,
+            };
+            Some(KeyedRoute {
+                route: RouteId(route),
+                selector,
+                rule,
+            })
+        };
         Self {
-            names: LaneNames::new(0),
-            hash: |_, _| None,
-            routes: Vec::new(),
+            names,
+            hash,
+            routes: (0..).zip(routes).filter_map(keyed).collect(),
             slots: BTreeSet::new(),
             last_read: PartitionSlot(0),
             schedule: ReviewSchedule::default(),
             deleted_records: 0,
         }
-    }
-}
-
-impl<P> Deferral<P> {
-    pub(crate) fn set_hasher(&mut self, names: LaneNames, hash: KeyHashFn<P>) {
-        (self.names, self.hash) = (names, hash);
-    }
-
-    pub(crate) fn add_route(&mut self, route: RouteId, selector: KeySelector, rule: DeferralRule) {
-        self.routes.push(KeyedRoute {
-            route,
-            selector,
-            rule,
-        });
     }
 
     pub(crate) fn slots(&self) -> impl ExactSizeIterator<Item = PartitionSlot> {

@@ -48,7 +48,10 @@ impl<P> FailureHandler<'_, P> {
         lane.mark_failed(at.offset);
         lane.back_off(now.after(delay));
         let partition = &mut self.partitions[at.slot.index()];
-        let is_tracked = self.routes[partition.route.index()].max_call_time.is_some();
+        let is_tracked = self.routes[partition.route.index()]
+            .config
+            .max_call_time
+            .is_some();
         if let Some(position) = lane.failure_index(at.offset).ok().filter(|_| is_tracked) {
             let clock = (self.stats.wall(), now);
             partition

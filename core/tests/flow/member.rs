@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use keyway_core::{
     Arrival, BatchConfig, BufferConfig, CatchUp, Command, CommitAnswer, CommitConfig,
-    CommitFinished, CommitPlan, Core, CoreConfig, Epoch, FailureCause, LaneNames, Next,
+    CommitFinished, CommitPlan, Config, Core, Epoch, FailureCause, KeyDeferral, LaneNames, Next,
     PartitionAnswer, PartitionSlot, Pushback, QueueWorker, ReadyQueue, Restored, RetryPolicy,
-    RiderSource, RouteConfig, RouteId, SLOW_ATTEMPT, Setup, Shape, Task, TaskResult, TimedResult,
-    Timestamp, Verdict, Work, WorkerIndex, WorkerReport,
+    RouteId, RouteSettings, SLOW_ATTEMPT, Shape, Task, TaskResult, TimedResult, Timestamp, Verdict,
+    Work, WorkerIndex, WorkerReport,
 };
 use keyway_offsets::{KeySelector, Limits, Offset};
-use keyway_rider::{CommitMap, MapFormat, Offer, Rider};
+use keyway_rider::{CommitMap, Offer, Rider};
 
 use super::client::Client;
 use super::scenario::{
@@ -91,9 +91,9 @@ fn offset(index: usize) -> Offset {
     Offset::new(index as i64).expect("an offset")
 }
 
-fn config(scenario: &Scenario) -> CoreConfig {
+fn config(scenario: &Scenario) -> Config<Record> {
     let workers = scenario.workers as u32;
-    let route = RouteConfig {
+    let route = RouteSettings {
         shape: match scenario.is_pinned {
             true => Shape::Pinned { workers },
             false => Shape::Pool {
@@ -107,9 +107,11 @@ fn config(scenario: &Scenario) -> CoreConfig {
         }),
         retry: RetryPolicy::fixed(Duration::from_secs(1)),
         circuit: None,
-        dead_letters: false,
+        has_ready_queue: !scenario.is_pinned,
+        keys: Some((KeySelector::Key, KeyDeferral::IfBlocked)),
+        ..RouteSettings::default()
     };
-    CoreConfig {
+    Config {
         routes: vec![route; 1 + usize::from(scenario.has_live_route)],
         limits: Limits::default(),
         buffers: BufferConfig {
@@ -120,26 +122,17 @@ fn config(scenario: &Scenario) -> CoreConfig {
             output_bytes: BUDGET / 16,
         },
         commit: CommitConfig::default(),
-        riders: RiderSource::None,
+        hash_key: |_, record| Some(record.key),
+        ..Config::default()
     }
 }
 
 impl<'s> Member<'s> {
     pub(super) fn new(scenario: &'s Scenario, logs: &'s [Vec<Record>]) -> Self {
-        let (config, names) = (config(scenario), LaneNames::new(0));
+        let config = config(scenario);
+        let names = config.lane_names.clone();
         let queues = Vec::from_iter(config.routes.iter().map(|_| ReadyQueue::default()));
-        let setup = Setup {
-            map_format: MapFormat::Compact,
-            ..Setup::default()
-        };
-        let mut core = changed_core::<Record>(scenario.change, config, setup);
-        core.set_key_hasher(names.clone(), |_, record| Some(record.key));
-        for route in (0..queues.len() as u16).map(RouteId) {
-            core.defer_if_blocked(route, KeySelector::Key);
-            if !scenario.is_pinned {
-                core.use_ready_queue(route);
-            }
-        }
+        let mut core = changed_core(scenario.change, config);
         let restored = Restored {
             committed: Some(Offset::ZERO),
             start: Offset::ZERO,

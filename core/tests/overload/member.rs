@@ -4,11 +4,11 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use keyway_core::{
-    Adaptive, Arrival, BatchConfig, BufferConfig, CircuitPolicy, Command, CommitConfig, Core,
-    CoreConfig, Epoch, FailureCause, LaneNames, Next, OverloadPolicy, PartitionSlot, Pushback,
-    QueueWorker, ReadyQueue, Restored, RetryPolicy, RiderSource, RouteConfig, RouteId, RouteSetup,
-    RouteStatus, Setup, Shape, Symptom, Task, TaskResult, TimedResult, Timestamp, Verdict, Work,
-    WorkerIndex, WorkerReport,
+    Adaptive, Arrival, BatchConfig, BufferConfig, CircuitPolicy, Command, CommitConfig, Config,
+    Core, Epoch, FailureCause, KeyDeferral, LaneNames, Next, OverloadPolicy, PartitionSlot,
+    Pushback, QueueWorker, ReadyQueue, Restored, RetryPolicy, RouteId, RouteSettings, RouteStatus,
+    Shape, Symptom, Task, TaskResult, TimedResult, Timestamp, Verdict, Work, WorkerIndex,
+    WorkerReport,
 };
 use keyway_offsets::{KeySelector, Limits, Offset, ThresholdRatio};
 use keyway_rider::Rider;
@@ -91,8 +91,13 @@ impl Default for Settings {
 }
 
 impl Settings {
-    fn config(&self, shape: Shape) -> CoreConfig {
-        let route = RouteConfig {
+    fn config(&self, shape: Shape, adaptive: Adaptive) -> Config<Record> {
+        let tenants = KeySelector::TenantLanes {
+            tenant: KeySelector::Header("tenant".into()).into(),
+            lanes: u16::MAX,
+        };
+        let deferral = KeyDeferral::Tenants { has_breakers: true };
+        let route = RouteSettings {
             shape,
             batch: self.batch.map(|max_records| BatchConfig {
                 max_records,
@@ -102,10 +107,18 @@ impl Settings {
             }),
             retry: self.retry,
             circuit: self.circuit,
-            dead_letters: false,
+            has_ready_queue: matches!(shape, Shape::Pool { .. }),
+            keys: self.has_tenants.then_some((tenants, deferral)),
+            overload: OverloadPolicy {
+                adaptive,
+                ..OverloadPolicy::default()
+            },
+            has_one_host: self.handler == Handler::Command,
+            is_finite: self.is_finite,
+            ..RouteSettings::default()
         };
         // The records of bad keys pile up, and there is no key isolation here.
-        CoreConfig {
+        Config {
             routes: vec![route],
             limits: Limits::new(1 << 24, ThresholdRatio::default()),
             buffers: BufferConfig {
@@ -117,7 +130,8 @@ impl Settings {
                 interval: 86_400 * SECOND,
                 ..CommitConfig::default()
             },
-            riders: RiderSource::None,
+            tenant_of: |_, record| Some(&record.tenant),
+            ..Config::default()
         }
     }
 }
@@ -141,30 +155,7 @@ impl Keyway {
         adaptive: Adaptive,
         now: Timestamp,
     ) -> Self {
-        let route = RouteSetup {
-            overload: OverloadPolicy {
-                adaptive,
-                ..OverloadPolicy::default()
-            },
-            has_one_host: settings.handler == Handler::Command,
-            is_finite: settings.is_finite,
-            ..RouteSetup::default()
-        };
-        let setup = Setup::<Record> {
-            routes: vec![route],
-            ..Setup::default()
-        };
-        let mut core = changed_core(settings.change, settings.config(shape), setup);
-        if matches!(shape, Shape::Pool { .. }) {
-            core.use_ready_queue(ROUTE);
-        }
-        if settings.has_tenants {
-            let selector = KeySelector::TenantLanes {
-                tenant: KeySelector::Header("tenant".into()).into(),
-                lanes: u16::MAX,
-            };
-            core.order_by_tenants(ROUTE, selector, |_, record| Some(&record.tenant), true);
-        }
+        let mut core = changed_core(settings.change, settings.config(shape, adaptive));
         let restored = Restored {
             committed: Some(Offset::ZERO),
             start: Offset::ZERO,

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{Core, CoreConfig, Exhausted, Filter, Pace, Setup, TaskRef, Timestamp, Turn};
+use keyway_core::{Config, Core, Exhausted, Filter, OpenGate, Pace, TaskRef, Timestamp, Turn};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Change {
@@ -32,21 +33,16 @@ impl<P> Pace<P> for NoLimit {
 }
 
 /// Returns a core with the change, if that is one of its settings.
-pub(crate) fn changed_core<P>(
-    change: Option<Change>,
-    mut config: CoreConfig,
-    mut setup: Setup<P>,
-) -> Core<P> {
+pub(crate) fn changed_core<P>(change: Option<Change>, mut config: Config<P>) -> Core<P> {
     match change {
         Some(Change::Expiry) => {
-            setup.routes.resize(config.routes.len(), Default::default());
-            setup.routes[0].overload.expiry = Some((Duration::from_secs(86_400), Exhausted::Skip));
+            config.routes[0].overload.expiry = Some((Duration::from_secs(86_400), Exhausted::Skip));
         }
-        Some(Change::Filter) => setup.filter = Some(Filter::excluding(|_| false)),
+        Some(Change::Filter) => config.filter = Some(Filter::excluding(|_| false)),
         Some(Change::IdleRoute) => config.routes.push(config.routes[0].clone()),
         _ => {}
     }
-    let mut core = Core::with_setup(config, setup, Default::default(), keyway_core::OpenGate);
+    let mut core = Core::with_config(config, Arc::default(), OpenGate, Timestamp::ZERO);
     if change == Some(Change::Rate) {
         core.set_pace(Some(Box::new(NoLimit)));
     }

@@ -14,15 +14,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{
-    Arrival, CircuitState, Command, CommitPlan, Core, CoreConfig, DeadLetter, Epoch, Gate,
-    LaneIndex, LaneNames, Leases, OpenGate, Ordering, PartitionSlot, Restored, RouteId, Sending,
-    Setup, Staged, StopCause, Task, Timestamp, Transaction, Work, WorkerIndex,
+    Arrival, CircuitState, Command, CommitPlan, Config, Core, DeadLetter, Epoch, Gate, LaneIndex,
+    LaneNames, Leases, OpenGate, Ordering, PartitionSlot, Restored, RouteId, Sending, Staged,
+    StopCause, Task, Timestamp, Transaction, Work, WorkerIndex,
 };
 use keyway_offsets::{HoleMap, Offset, OffsetRange};
 use keyway_rider::{Rider, StateFault};
 
 pub(crate) use self::settings::{
     COMMIT_BACKOFF, COMMIT_INTERVAL, FAST_ATTEMPT, RETRY_DELAY, batches, pinned, pool,
+    pool_with_ready_queue,
 };
 
 pub(crate) fn at(offset: i64) -> Offset {
@@ -89,34 +90,16 @@ pub(crate) struct Fixture<G: Gate<u64> = OpenGate> {
 }
 
 impl Fixture {
-    /// Returns a fixture with one partition, and other settings than the engine's defaults.
-    pub(crate) fn with_setup(config: CoreConfig, setup: Setup<u64>) -> Self {
-        let mut fixture = Self::unassigned(config, setup, 1);
-        fixture.assign(0, Some(0), None);
-        fixture
-    }
-
-    pub(crate) fn unassigned(config: CoreConfig, setup: Setup<u64>, partitions: u32) -> Self {
-        let leases = Arc::new(Leases::default());
-        let core = Core::with_setup(config, setup, Arc::clone(&leases), OpenGate);
-        Self::with_core(core, leases, partitions)
-    }
-
-    /// Like [`Fixture::new`], with the released constructor, which writes Java's maps, forgets attempts at a revoke, and lacks
-    /// the rules for outages.
-    pub(crate) fn without_setup(config: CoreConfig) -> Self {
-        let leases = Arc::new(Leases::default());
-        let mut fixture = Self::with_core(Core::new(config, Arc::clone(&leases)), leases, 1);
-        fixture.assign(0, Some(0), None);
-        fixture
+    pub(crate) fn unassigned(config: Config<u64>, partitions: u32) -> Self {
+        Self::with_gate(config, OpenGate, partitions)
     }
 
     /// Returns a member with one partition, assigned at offset 0.
-    pub(crate) fn new(config: CoreConfig) -> Self {
+    pub(crate) fn new(config: Config<u64>) -> Self {
         Self::with_partitions(config, 1)
     }
 
-    pub(crate) fn with_partitions(config: CoreConfig, partitions: u32) -> Self {
+    pub(crate) fn with_partitions(config: Config<u64>, partitions: u32) -> Self {
         let mut fixture = Self::with_gate(config, OpenGate, partitions);
         for slot in 0..partitions {
             fixture.assign(slot, Some(0), None);
@@ -126,20 +109,18 @@ impl Fixture {
 }
 
 impl<G: Gate<u64>> Fixture<G> {
-    pub(crate) fn with_gate(config: CoreConfig, gate: G, partitions: u32) -> Self {
+    pub(crate) fn with_gate(config: Config<u64>, gate: G, partitions: u32) -> Self {
         let leases = Arc::new(Leases::default());
-        let core = Core::with_setup(config, Setup::default(), Arc::clone(&leases), gate);
-        Self::with_core(core, leases, partitions)
-    }
-
-    fn with_core(mut core: Core<u64, G>, leases: Arc<Leases>, partitions: u32) -> Self {
+        let now = Timestamp::from_nanos(1_000_000_000);
+        let names = config.lane_names.clone();
+        let mut core = Core::with_config(config, Arc::clone(&leases), gate, now);
         for _ in 0..partitions {
             core.add_partition(RouteId(0)).expect("a slot");
         }
         Self {
             core,
             leases,
-            now: Timestamp::from_nanos(1_000_000_000),
+            now,
             ordering: Ordering::Key,
             leader_epoch: None,
             dispatched: Vec::new(),
@@ -163,7 +144,7 @@ impl<G: Gate<u64>> Fixture<G> {
             outputs_in_flight: BTreeMap::new(),
             attempt_duration: FAST_ATTEMPT,
             epochs: vec![Epoch::NONE; partitions as usize],
-            names: LaneNames::new(1),
+            names,
         }
     }
 

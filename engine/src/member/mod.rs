@@ -26,6 +26,7 @@
 
 mod commands;
 mod context;
+mod core_config;
 mod gate;
 mod health;
 mod inbox;

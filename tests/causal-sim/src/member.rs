@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use keyway_causal::{CausalConfig, CausalGate};
 use keyway_core::{
-    CommitFinished, CommitPlan, Core, Epoch, Leases, PartitionSlot, RouteId, Sending, Setup,
-    Staged, Task,
+    CommitFinished, CommitPlan, Core, Epoch, Leases, PartitionSlot, RouteId, Sending, Staged, Task,
+    Timestamp,
 };
 use keyway_offsets::{HoleMap, Offset};
 
@@ -151,11 +151,11 @@ impl Member {
         } else {
             gate
         };
-        let mut core = Core::with_setup(
+        let mut core = Core::with_config(
             scenario.core.clone(),
-            Setup::default(),
             Arc::clone(&leases),
             gate,
+            Timestamp::ZERO,
         );
         for _ in 0..slots {
             core.add_partition(RouteId(0))

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use keyway_core::{
-    BufferConfig, CommitConfig, CoreConfig, RetryPolicy, RiderSource, RouteConfig, Shape,
+    BufferConfig, CommitConfig, Config, RetryPolicy, RiderSource, RouteSettings, Shape,
 };
 use keyway_offsets::Limits;
 use keyway_sim::driver::Rng;
+
+use crate::record::Payload;
 
 /// The probability of each event, per mille.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +60,7 @@ pub(crate) struct Scenario {
     pub(crate) starts_latest: bool,
     /// True if the operator has accepted in advance that the group's stored causal state may be lost.
     pub(crate) accepts_loss: bool,
-    pub(crate) core: CoreConfig,
+    pub(crate) core: Config<Payload>,
     pub(crate) rates: Rates,
     pub(crate) weights: Weights,
 }
@@ -135,10 +137,10 @@ impl Scenario {
     }
 }
 
-fn draw_core(rng: &mut Rng) -> CoreConfig {
+fn draw_core(rng: &mut Rng) -> Config<Payload> {
     let total = rng.pick(&[1, 3, 6, 20, 10_000]);
-    CoreConfig {
-        routes: vec![RouteConfig {
+    Config {
+        routes: vec![RouteSettings {
             shape: Shape::Pool {
                 concurrency: rng.pick(&[1, 2, 4, 8]),
             },
@@ -146,6 +148,7 @@ fn draw_core(rng: &mut Rng) -> CoreConfig {
             retry: RetryPolicy::fixed(Duration::from_micros(200)),
             circuit: None,
             dead_letters: false,
+            ..RouteSettings::default()
         }],
         limits: Limits::default(),
         buffers: BufferConfig {
@@ -161,5 +164,6 @@ fn draw_core(rng: &mut Rng) -> CoreConfig {
             transactional: false,
         },
         riders: RiderSource::None,
+        ..Config::default()
     }
 }

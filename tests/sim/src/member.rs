@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use keyway_core::{
-    Admission, CircuitState, Command, CommitPlan, Core, DeadLetter, Gate, LaneNames, Leases, Lens,
-    PartitionSlot, RouteId, RouteSetup, Sending, Setup, Shape, Staged, TaskRef, Timestamp,
+    Admission, CircuitState, Command, CommitPlan, Config, Core, DeadLetter, Gate, LaneNames,
+    Leases, MergeSettings, PartitionSlot, RouteId, Sending, Shape, Staged, TaskRef, Timestamp,
     WorkerIndex,
 };
 use keyway_offsets::Offset;
@@ -178,45 +178,9 @@ impl Member {
 
     pub(crate) fn start(scenario: &Scenario, incarnation: u64, seed: u64) -> Self {
         let leases = Arc::new(Leases::default());
-        let route = RouteSetup {
-            dead_letter_rate: scenario.dead_letter_limit,
-            has_early_probes: seed % 2 == 0,
-            ..RouteSetup::default()
-        };
-        let setup = Setup {
-            map_format: scenario.map_format(),
-            routes: vec![route; scenario.core.routes.len()],
-            ..Setup::default()
-        };
-        let mut core = Core::with_setup(
-            scenario.core.clone(),
-            setup,
-            Arc::clone(&leases),
-            HoldMarkedGate,
-        );
-        for route in 0..scenario.core.routes.len() {
-            if matches!(scenario.core.routes[route].shape, Shape::Pool { .. }) {
-                core.use_ready_queue(RouteId(route as u16));
-            }
-            if scenario.sequencing != Sequencing::None {
-                core.dispatch_sequentially(RouteId(route as u16));
-            }
-        }
-        if let Sequencing::Merge { idle_wait } = scenario.sequencing {
-            core.merge_by_timestamp(RouteId(0), scenario.partitions, idle_wait);
-            core.set_lens(Lens {
-                timestamp: |record| Some(timestamp_of(record.partition, record.offset)),
-                error: |_| None,
-                key: |_| None,
-            });
-        }
-        let lease = scenario.timeouts.and_then(|timeouts| timeouts.lease);
-        if let Some(lease) = lease {
-            core.require_lease(lease, Timestamp::ZERO);
-        }
-        if let Some(timeouts) = scenario.timeouts {
-            core.keep_alive_every(timeouts.keep_alive);
-        }
+        let config = core_config(scenario, seed);
+        let lease = config.lease;
+        let core = Core::with_config(config, Arc::clone(&leases), HoldMarkedGate, Timestamp::ZERO);
         let routes = scenario.core.routes.iter();
         let concurrency = routes.map(|route| match route.shape {
             Shape::Pinned { workers } => workers,
@@ -473,4 +437,29 @@ impl Member {
     pub(crate) fn has_assignments(&self) -> bool {
         self.partitions.iter().any(|slot| slot.assignment.is_some())
     }
+}
+
+/// Returns the configuration of one member. Members with different seeds differ in their probes.
+fn core_config(scenario: &Scenario, seed: u64) -> Config<Payload> {
+    let mut config = Config {
+        map_format: scenario.map_format(),
+        lease: scenario.timeouts.and_then(|timeouts| timeouts.lease),
+        keep_alive_interval: scenario.timeouts.map(|timeouts| timeouts.keep_alive),
+        ..scenario.core.clone()
+    };
+    for route in &mut config.routes {
+        route.dead_letter_rate = scenario.dead_letter_limit;
+        route.has_early_probes = seed % 2 == 0;
+        route.has_ready_queue = matches!(route.shape, Shape::Pool { .. });
+        route.is_sequential = scenario.sequencing != Sequencing::None;
+    }
+    if let Sequencing::Merge { idle_wait } = scenario.sequencing {
+        config.routes[0].merge = Some(MergeSettings {
+            topics: scenario.partitions,
+            idle_wait,
+            with_upstream: Vec::new(),
+        });
+        config.lens.timestamp = |record| Some(timestamp_of(record.partition, record.offset));
+    }
+    config
 }

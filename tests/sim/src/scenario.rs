@@ -6,8 +6,8 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use keyway_core::{
-    BatchConfig, BufferConfig, CircuitPolicy, CommitConfig, CoreConfig, Exhausted, LetterBound,
-    Ordering, RetryPolicy, RiderSource, RouteConfig, RouteId, Shape,
+    BatchConfig, BufferConfig, CircuitPolicy, CommitConfig, Config, Exhausted, LetterBound,
+    Ordering, RetryPolicy, RiderSource, RouteId, RouteSettings, Shape,
 };
 use keyway_offsets::{DEFAULT_CAP_CHARS, Limits, ThresholdRatio};
 use keyway_rider::MapFormat;
@@ -15,6 +15,7 @@ use keyway_rider::MapFormat;
 use crate::driver::Rng;
 use crate::membership::Timeouts;
 use crate::rate_limiter::RateLimitIntervals;
+use crate::record::Payload;
 use crate::sequence::Sequencing;
 
 /// The probability of each kind of failure, per mille.
@@ -61,7 +62,7 @@ pub(crate) struct Scenario {
     pub(crate) members: usize,
     pub(crate) partitions: usize,
     pub(crate) ordering: Ordering,
-    pub(crate) core: CoreConfig,
+    pub(crate) core: Config<Payload>,
     /// The broker's limit for offset metadata, in characters. The core may start with a higher limit.
     pub(crate) broker_cap: usize,
     /// The number of distinct keys. There are few, so that lanes fill up.
@@ -198,7 +199,7 @@ impl Scenario {
             } else {
                 limits.cap_chars
             },
-            core: CoreConfig {
+            core: Config {
                 routes: (0..rng.between(1, 2))
                     .map(|_| draw_route(rng, with_batches))
                     .collect(),
@@ -216,6 +217,7 @@ impl Scenario {
                     backoff: Duration::from_micros(rng.pick(&[100, 2_000, 10_000])),
                     transactional: rng.chance(350),
                 },
+                ..Config::default()
             },
             keys: rng.between(1, 6),
             null_keys: rng.pick(&[0, 0, 200]),
@@ -263,7 +265,7 @@ fn draw_limits(rng: &mut Rng) -> Limits {
     }
 }
 
-fn draw_route(rng: &mut Rng, with_batches: bool) -> RouteConfig {
+fn draw_route(rng: &mut Rng, with_batches: bool) -> RouteSettings {
     let shape = if rng.chance(600) {
         Shape::Pinned {
             workers: rng.between(1, 3) as u32,
@@ -279,12 +281,13 @@ fn draw_route(rng: &mut Rng, with_batches: bool) -> RouteConfig {
         wait: Duration::from_micros(rng.pick(&[0, 0, 3_000])),
         same_lane: rng.chance(500),
     });
-    RouteConfig {
+    RouteSettings {
         shape,
         batch,
         retry: draw_retry(rng),
         circuit: draw_circuit(rng),
         dead_letters: true,
+        ..RouteSettings::default()
     }
 }
 

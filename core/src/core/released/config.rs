@@ -1,15 +1,49 @@
-//! The released constructors and setters.
+//! The released configuration, constructors and setters. [`Config`] replaces them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use keyway_offsets::Limits;
 use keyway_rider::MapFormat;
 
-use super::super::Core;
-use crate::base::{CoreConfig, Gate, LetterBound, OpenGate, RouteId, Timestamp};
+use super::super::{Config, Core};
+use crate::base::{
+    BatchConfig, BufferConfig, CircuitPolicy, CommitConfig, Gate, LetterBound, OpenGate,
+    RetryPolicy, RiderSource, RouteId, RouteSettings, Shape, Timestamp,
+};
 use crate::parts::stats::Lens;
-use crate::resilience::Setting;
 use crate::shared::leases::Leases;
+
+/// How the records of one route are processed.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RouteConfig {
+    /// How records are dispatched to workers.
+    pub shape: Shape,
+    /// The batch settings for a batch handler; `None` for a handler of single records.
+    pub batch: Option<BatchConfig>,
+    /// The policy for failed attempts.
+    pub retry: RetryPolicy,
+    /// The circuit breaker's policy; `None` for no breaker.
+    pub circuit: Option<CircuitPolicy>,
+    /// True if the route has a dead-letter topic. Without that topic, records that would be dead-lettered are put on
+    /// hold.
+    pub dead_letters: bool,
+}
+
+/// The configuration of a [`Core`](crate::Core).
+#[derive(Clone, Debug)]
+pub struct CoreConfig {
+    /// The routes; a [`RouteId`](crate::RouteId) is an index into them.
+    pub routes: Vec<RouteConfig>,
+    /// Limits of the offset metadata and of the hole map's window.
+    pub limits: Limits,
+    /// The buffer limits.
+    pub buffers: BufferConfig,
+    /// When to commit.
+    pub commit: CommitConfig,
+    /// Where the riders of commits come from.
+    pub riders: RiderSource,
+}
 
 impl<P> Core<P> {
     /// Returns a core without partitions, whose gate admits every record.
@@ -19,6 +53,32 @@ impl<P> Core<P> {
 }
 
 impl<P, G: Gate<P>> Core<P, G> {
+    /// Returns a core without partitions.
+    pub fn with_gate(config: CoreConfig, leases: Arc<Leases>, gate: G) -> Self {
+        let route = |route: RouteConfig| RouteSettings {
+            shape: route.shape,
+            batch: route.batch,
+            retry: route.retry,
+            circuit: route.circuit,
+            dead_letters: route.dead_letters,
+            // The rules for outages are younger than this constructor.
+            has_early_probes: false,
+            max_call_time: None,
+            is_finite: true,
+            ..RouteSettings::default()
+        };
+        let config = Config {
+            routes: config.routes.into_iter().map(route).collect(),
+            limits: config.limits,
+            buffers: config.buffers,
+            commit: config.commit,
+            riders: config.riders,
+            map_format: MapFormat::Java,
+            ..Config::default()
+        };
+        Self::with_config(config, leases, gate, Timestamp::ZERO)
+    }
+
     /// Sets the format in which the maps of plans are encoded, so that back-pressure measures what is written. Call
     /// this before the first assignment. Default: [`MapFormat::Java`], which
     /// [`CommitMap::new`](keyway_rider::CommitMap::new) writes.
@@ -67,21 +127,19 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub fn bound_letters(&mut self, route: RouteId, bound: LetterBound) {
         self.routes[route.index()]
             .resilience
-            .configure(Setting::DeadLetterRate(bound));
+            .limit_dead_letter_rate(bound);
     }
 
     /// Limits the route's dead letters without a success between them. Exceeding the limit opens its circuit breaker.
     pub fn limit_dead_letter_streak(&mut self, route: RouteId, max: u32) {
         self.routes[route.index()]
             .resilience
-            .configure(Setting::DeadLetterStreak(max));
+            .limit_dead_letter_streak(max);
     }
 
     /// Enables early probes: between the scheduled probes, the route's open circuit breaker also probes lanes, first
     /// those that have never failed.
     pub fn enable_early_probes(&mut self, route: RouteId) {
-        self.routes[route.index()]
-            .resilience
-            .configure(Setting::EarlyProbes);
+        self.routes[route.index()].resilience.enable_early_probes();
     }
 }

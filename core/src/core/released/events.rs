@@ -78,7 +78,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Event: the transaction in flight was committed well within its timeout. If an earlier transaction was too slow,
     /// the size limit is doubled. Call this before [`Core::transaction_finished`].
     pub fn transaction_was_quick(&mut self) {
-        self.staging.record_quick(self.config.buffers.output_bytes);
+        self.staging.record_quick(self.buffer_config.output_bytes);
     }
 
     /// Event: the transaction in flight has ended, and returns its staged records. Either all are stored or none is. No

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use keyway_offsets::Offset;
 
-use crate::base::{LaneIndex, Mutant, PartitionSlot, Timestamp, mutated};
+use crate::base::{LaneIndex, MergeSettings, Mutant, PartitionSlot, Timestamp, mutated};
 use crate::state::partition::Partition;
 use crate::state::partition::sequence::held::HeldRecords;
 use crate::state::partition::sequence::{MergeInput, MergePlace, UpstreamBarrier};
@@ -50,7 +50,7 @@ pub(crate) struct Merge {
     /// Inputs whose wait has timed out since the last call of [`Merge::take_timeouts`].
     timeouts: Vec<MergePlace>,
     /// The topics that an upstream stage writes.
-    pub(crate) with_upstream: BTreeSet<usize>,
+    with_upstream: Vec<usize>,
     /// Those of them for which a record needs a new barrier.
     pub(crate) barrier_requests: BTreeSet<usize>,
 }
@@ -64,17 +64,17 @@ pub(crate) struct Input {
 }
 
 impl Merge {
-    pub(crate) fn new(topics: usize, idle_wait: Duration, is_causal: bool) -> Self {
+    pub(crate) fn new(settings: &MergeSettings, is_causal: bool) -> Self {
         Self {
-            topics,
-            idle_wait,
+            topics: settings.topics,
+            idle_wait: settings.idle_wait,
             is_causal,
             groups: BTreeMap::new(),
             idle_until: Timestamp::NEVER,
             timeout_at: Timestamp::NEVER,
             recheck_at: Timestamp::NEVER,
             timeouts: Vec::new(),
-            with_upstream: BTreeSet::new(),
+            with_upstream: settings.with_upstream.clone(),
             barrier_requests: BTreeSet::new(),
         }
     }

@@ -11,8 +11,6 @@ pub(crate) struct PoolLoad {
     pub(crate) runs: u32,
     /// The number of records in runs.
     pub(crate) records: u32,
-    /// True if the pool takes its runs from a ready queue.
-    pub(crate) has_ready_queue: bool,
     /// True if runs were dispatched since the last recall.
     pub(crate) may_have_unstarted: bool,
 }

@@ -102,7 +102,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             gate: self.gate,
         };
         let size_bound = bounds.size_bound(request.slots, now);
-        let bound = match self.config.commit.transactional && keeps_cut {
+        let bound = match self.config.transactional && keeps_cut {
             true => bounds.causal_bound(size_bound),
             false => size_bound,
         };
@@ -140,7 +140,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         if stays_staged && self.staging.has_rollbacks() && staged.iter().all(Vec::is_empty) {
             // All staged records wait behind a rolled-back record. Without a backoff, a revoke or shutdown would repeat
             // this empty transaction in a busy loop.
-            let retry_at = now.after(self.config.commit.backoff);
+            let retry_at = now.after(self.config.backoff);
             for part in &partitions {
                 self.partitions[part.slot.index()]
                     .committed
@@ -171,7 +171,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         let owes_rider = self.owes_rider(slot);
         if rider_only
             && !owes_rider
-            && !(request.refreshes_riders && partition.wants_rider_refresh(self.config.riders))
+            && !(request.refreshes_riders && partition.wants_rider_refresh(self.rider_source))
         {
             return Inclusion::Unneeded;
         }
@@ -196,7 +196,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         now: Timestamp,
     ) -> Option<StagedSelection<P>> {
         let partition = &mut self.partitions[slot.index()];
-        let cover = match self.config.commit.transactional {
+        let cover = match self.config.transactional {
             true => {
                 let budget = HoleMapBudget::new(self.commits, self.gate.rider_chars(slot));
                 let finished = (&partition.tracker, &partition.deferred);
@@ -219,7 +219,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             !writes_disabled || cover.includes_all_staged || !cover.staged.is_empty()
         });
         let covers_all_staged = cover.as_ref().map(|cover| cover.includes_all_staged);
-        let retry_at = now.after(self.config.commit.backoff);
+        let retry_at = now.after(self.config.backoff);
         partition
             .committed
             .record_coverage(covers_all_staged, retry_at);
@@ -276,7 +276,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         }
         let rider = partition
             .rider
-            .plan(self.config.riders, self.gate.rider(slot));
+            .plan(self.rider_source, self.gate.rider(slot));
         PartitionPlan {
             rider,
             rider_only,
@@ -308,11 +308,10 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             limits: *self.commits.limits(),
             partitions,
         };
-        self.commands
-            .push_back(match self.config.commit.transactional {
-                true => Command::Transact(Transaction { plan, staged }),
-                false => Command::Commit(plan),
-            });
+        self.commands.push_back(match self.config.transactional {
+            true => Command::Transact(Transaction { plan, staged }),
+            false => Command::Commit(plan),
+        });
         Some(id)
     }
 }

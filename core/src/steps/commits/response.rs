@@ -18,7 +18,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         }
         let latest = partition.version();
         let state = &mut partition.committed;
-        state.apply_response(response.answer, latest, &self.config.commit, now);
+        state.apply_response(response.answer, latest, self.config, now);
         let is_final = state.is_stored_commit_known();
         partition.ledger.apply_response(response.answer, is_final);
         partition.rider.apply_response(response.answer);

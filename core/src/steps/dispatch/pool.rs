@@ -55,7 +55,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             } else {
                 break;
             }
-            if !self.route(route).pool.has_ready_queue {
+            if !self.route(route).config.has_ready_queue {
                 self.dispatch_runs(route, std::mem::take(&mut tasks));
             }
         }
@@ -97,7 +97,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let state = &self.picker.routes[route.index()];
         // A rate limit's permit and a circuit breaker's probe are granted for this moment, so their records must not
         // queue. Batches are formed when a worker is free, so that they are as large as possible.
-        let has_lookahead = state.pool.has_ready_queue
+        let has_lookahead = state.config.has_ready_queue
             && state.config.batch.is_none()
             && !is_metered(state, self.picker.limits.rate_limiter);
         if !has_lookahead || !state.service.is_measured() {
@@ -191,8 +191,8 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         if tasks.is_empty() {
             return;
         }
-        let pool = &mut self.picker.routes[route.index()].pool;
-        pool.may_have_unstarted = pool.has_ready_queue;
+        let state = &mut self.picker.routes[route.index()];
+        state.pool.may_have_unstarted = state.config.has_ready_queue;
         self.commands.push_back(Command::Dispatch {
             route,
             worker: None,

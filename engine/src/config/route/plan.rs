@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyway_core::{Adaptive, BatchConfig, Exhausted, Ordering, OverloadPolicy, RouteConfig};
+use keyway_core::{Adaptive, BatchConfig, Exhausted, Ordering, OverloadPolicy};
 
 use super::{
     DEFAULT_CONCURRENCY, DEFAULT_REPLACE_STUCK, DEFAULT_STUCK_AFTER, HandlerRequirements, LaneRule,
@@ -190,16 +190,6 @@ impl RoutePlan {
         match self.handler {
             Handler::Threads(_) => MAX_THREADS,
             Handler::Cpu(_) | Handler::Async(_) => MAX_CONCURRENCY,
-        }
-    }
-
-    pub(crate) fn config(&self) -> RouteConfig {
-        RouteConfig {
-            shape: self.handler.shape(self.concurrency),
-            batch: self.handler.is_batch().then_some(self.batch),
-            retry: self.retry.policy(),
-            circuit: self.circuit.map(|circuit| circuit.policy()),
-            dead_letters: self.dead_letters.is_some(),
         }
     }
 }

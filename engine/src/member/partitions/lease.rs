@@ -41,6 +41,35 @@ const SELF_RENEWAL_INTERVAL: Duration = Duration::from_millis(100);
 /// its session timer.
 const SESSION_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The length of the lease, and the interval of the keep-alive commits that renew it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeaseTimes {
+    /// `None` if the user has turned the lease off.
+    pub(crate) length: Option<Duration>,
+    pub(crate) keep_alive_interval: Duration,
+    is_classic: bool,
+}
+
+impl LeaseTimes {
+    /// Returns `None` for a cluster without sessions, unless a lease is configured.
+    pub(crate) fn of<C: Cluster>(settings: &Settings) -> Option<Self> {
+        let is_classic = C::HAS_SESSIONS && !settings.has_consumer_protocol();
+        let length = match settings.lease {
+            Some(length) => length,
+            None if is_classic => guaranteed_session(settings),
+            None if C::HAS_SESSIONS => DEFAULT_LEASE,
+            None => return None,
+        };
+        let length = (!length.is_zero()).then_some(length);
+        let renewal = length.map_or(Duration::MAX, |length| length / RENEWALS_PER_LEASE);
+        Some(Self {
+            length,
+            keep_alive_interval: renewal.min(KEEP_ALIVE_INTERVAL),
+            is_classic,
+        })
+    }
+}
+
 /// The state that the member keeps for renewing the lease.
 #[derive(Debug, Default)]
 pub(super) struct Lease {
@@ -64,31 +93,14 @@ struct SelfRenewal {
 }
 
 impl Lease {
-    /// Enables the core's lease and keep-alive commits. For a cluster without sessions, they are enabled only if a
-    /// lease is configured.
-    pub(super) fn start<C: Cluster>(
-        settings: &Settings,
-        core: &mut EngineCore,
-        now: Timestamp,
-    ) -> Self {
-        if !C::HAS_SESSIONS && settings.lease.is_none() {
+    pub(super) fn new<C: Cluster>(settings: &Settings) -> Self {
+        let Some(times) = LeaseTimes::of::<C>(settings) else {
             return Self::default();
-        }
-        let is_classic = C::HAS_SESSIONS && !settings.has_consumer_protocol();
-        let length = settings.lease.unwrap_or_else(|| match is_classic {
-            true => guaranteed_session(settings),
-            false => DEFAULT_LEASE,
-        });
-        let mut keep_alive_interval = KEEP_ALIVE_INTERVAL;
-        if !length.is_zero() {
-            keep_alive_interval = keep_alive_interval.min(length / RENEWALS_PER_LEASE);
-            core.require_lease(length, now);
-        }
-        core.keep_alive_every(keep_alive_interval);
+        };
         Self {
-            assigns_by_topic_id: !is_classic,
-            self_renewal: is_classic.then(|| SelfRenewal {
-                keep_alive_interval,
+            assigns_by_topic_id: !times.is_classic,
+            self_renewal: times.is_classic.then(|| SelfRenewal {
+                keep_alive_interval: times.keep_alive_interval,
                 ..SelfRenewal::default()
             }),
             is_expiry_logged: false,

@@ -46,6 +46,7 @@ use self::causal::CausalRequests;
 pub(super) use self::causal::CausalUpdate;
 use self::eager_pause::EagerPause;
 use self::lease::Lease;
+pub(super) use self::lease::LeaseTimes;
 pub(crate) use self::pauses::PauseTarget;
 use self::pauses::Pauses;
 use self::preparations::Preparations;
@@ -119,11 +120,9 @@ impl Partitions {
     /// Creates the component and starts the membership lease. `prepared` receives the results of the `prepare` hook.
     pub(crate) fn new<C: Cluster>(
         settings: &Settings,
-        core: &mut EngineCore,
         owned: Arc<OwnedPartitions>,
         schedule: Option<RefreshSchedule>,
         prepared: Replies<Prepared>,
-        now: Timestamp,
     ) -> Self {
         let subscription = Arc::clone(&settings.subscription);
         Self {
@@ -147,7 +146,7 @@ impl Partitions {
             causal: CausalRequests::new(settings),
             pauses: Pauses::default(),
             preparations: Preparations::new(settings.hooks.clone(), prepared),
-            lease: Lease::start::<C>(settings, core, now),
+            lease: Lease::new::<C>(settings),
             owned,
             riders: settings.riders.clone(),
             fold_settings: settings.hooks.folds.clone(),

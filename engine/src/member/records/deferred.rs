@@ -3,15 +3,14 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use keyway_core::{DeletedRecords, LaneNames, PartitionSlot, RouteId, Timestamp};
+use keyway_core::{DeletedRecords, PartitionSlot, Timestamp};
 use keyway_offsets::{Offset, Progress};
 
 use crate::api::errors::stop::StopReason;
-use crate::api::record::Message;
 use crate::base::{metrics, runbook};
 use crate::cluster::Cluster;
 use crate::cluster::catch_up::Read;
-use crate::config::key_isolation::{Deferral, KeyOffsetSupport};
+use crate::config::key_isolation::KeyOffsetSupport;
 use crate::config::resolved::Settings;
 use crate::kafka::ClientError;
 use crate::member::context::Context;
@@ -79,29 +78,9 @@ impl ReadBudget {
 }
 
 impl DeferredKeys {
-    /// Declares the routes' orderings to the core. `seed` is that of the lane ids.
-    pub(super) fn new(settings: &Settings, core: &mut EngineCore, seed: u64) -> Self {
-        let support = settings.key_offset_support();
-        core.set_key_hasher(LaneNames::new(seed), Message::ordering_hash);
-        for ((route, support), deferral) in
-            (0..).map(RouteId).zip(&support).zip(settings.deferrals())
-        {
-            let (KeyOffsetSupport::Ordered(selector) | KeyOffsetSupport::Batched(selector)) =
-                support.clone()
-            else {
-                continue;
-            };
-            match deferral {
-                _ if selector.has_tenants() => {
-                    let has_breakers = !settings.key_isolation.has_no_tenant_breakers;
-                    core.order_by_tenants(route, selector, Message::tenant, has_breakers);
-                }
-                Deferral::IfBlocked => core.defer_if_blocked(route, selector),
-                other => core.order_by(route, selector, other == Deferral::IfUseful),
-            }
-        }
+    pub(super) fn new(settings: &Settings) -> Self {
         Self {
-            support,
+            support: settings.key_offset_support(),
             is_reading: false,
             skips_wakes: settings.skips_wakes,
             budget: ReadBudget {

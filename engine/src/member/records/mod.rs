@@ -90,11 +90,6 @@ impl Records {
     ) -> Self {
         let rate_limits = RateLimits::new(settings, seed);
         rate_limits.apply_to(core);
-        for (route, pool) in (0..).map(RouteId).zip(&pools) {
-            if pool.has_ready_queue() {
-                core.use_ready_queue(route);
-            }
-        }
         let open_stream = |route: &RoutePlan| Some(route.needs.stream.as_ref()?.open());
         let causal = settings.causal.as_ref();
         Self {
@@ -111,7 +106,7 @@ impl Records {
             delivery: Delivery::new(settings),
             skips_wakes: settings.skips_wakes,
             early: EarlyRecords::new(settings),
-            deferred: DeferredKeys::new(settings, core, seed),
+            deferred: DeferredKeys::new(settings),
             stuck_calls: StuckCallDetector::new(settings),
             progress: ProcessingStats::default(),
             reclaimed: Vec::new(),

@@ -13,10 +13,9 @@ use keyway_causal::{
 };
 use keyway_core::{
     Arrival, BufferConfig, Command, CommitAnswer, CommitConfig, CommitFinished, CommitPlan,
-    CommitReason, Core, CoreConfig, Epoch, Finished, LaneId, Leases, PartitionAnswer,
-    PartitionPlan, PartitionSlot, PlanId, PlannedRider, Report, Restored, RetryPolicy, RiderSource,
-    RouteConfig, RouteId, Sending, Sent, Shape, Staged, StopCause, Task, Timestamp, Transaction,
-    Verdict,
+    CommitReason, Config, Core, Epoch, Finished, LaneId, Leases, PartitionAnswer, PartitionPlan,
+    PartitionSlot, PlanId, PlannedRider, Report, Restored, RetryPolicy, RiderSource, RouteId,
+    RouteSettings, Sending, Sent, Shape, Staged, StopCause, Task, Timestamp, Transaction, Verdict,
 };
 use keyway_offsets::{HoleMap, Limits, Offset};
 use keyway_rider::{CommitMap, CommitText, Offer, Rider, RiderBytes};
@@ -191,8 +190,8 @@ impl Bench {
     }
 
     pub(crate) fn with(setup: Setup) -> Self {
-        let config = CoreConfig {
-            routes: vec![RouteConfig {
+        let config = Config {
+            routes: vec![RouteSettings {
                 shape: Shape::Pool {
                     concurrency: setup.concurrency,
                 },
@@ -200,6 +199,7 @@ impl Bench {
                 retry: RetryPolicy::fixed(RETRY_DELAY),
                 circuit: None,
                 dead_letters: false,
+                ..RouteSettings::default()
             }],
             limits: Limits::default().lowered_to(setup.cap_chars),
             buffers: BufferConfig {
@@ -214,6 +214,7 @@ impl Bench {
                 ..CommitConfig::default()
             },
             riders: RiderSource::None,
+            ..Config::default()
         };
         let gate = CausalGate::new(setup.config.clone());
         let gate = if setup.follows_lineage {
@@ -221,12 +222,8 @@ impl Bench {
         } else {
             gate
         };
-        let mut core = Core::with_setup(
-            config,
-            keyway_core::Setup::default(),
-            Arc::new(Leases::default()),
-            gate,
-        );
+        let mut core =
+            Core::with_config(config, Arc::new(Leases::default()), gate, Timestamp::ZERO);
         let slots: u32 = setup
             .topics
             .iter()

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{
-    AttemptError, CatchUp, Core, DeadLetter, Epoch, ErrorKind, LaneNames, Leases, LedgerSetup,
-    Lens, PartitionSlot, Pipelining, RouteSetup, Setup, Shape, Timestamp,
+    AttemptError, CatchUp, Config, Core, DeadLetter, Epoch, ErrorKind, KeyDeferral, LaneNames,
+    Leases, LedgerSetup, Lens, PartitionSlot, Pipelining, RouteSettings, Shape, Timestamp,
 };
 
 use super::commits::Request;
@@ -63,69 +63,12 @@ pub(super) struct Assignment {
 
 impl Member {
     pub(super) fn start(scenario: &Scenario, kind: Kind, seed: u64) -> Self {
-        let (leases, names) = (Arc::new(Leases::default()), LaneNames::new(seed));
-        let lens = Lens {
-            timestamp: |record: &Record| Some(record.timestamp),
-            error: |record| {
-                let (text, kind) = ("failed".into(), ErrorKind::Failed);
-                Some(AttemptError {
-                    text,
-                    kind,
-                    first_at: record.first_run_at?,
-                })
-            },
-            key: |_| None,
-        };
-        let route = RouteSetup {
-            overload: scenario
-                .overload
-                .map(|(policy, _)| policy)
-                .unwrap_or_default(),
-            max_call_time: Duration::from_secs(60),
-            has_early_probes: scenario.has_early_probes,
-            ..RouteSetup::default()
-        };
-        let setup = Setup {
-            lens,
-            hooks: super::overload::HOOKS,
-            ledger: scenario.remembers_failures.then_some(LedgerSetup {
-                process: seed as u32,
-                mark_blamed: |record, _| record,
-            }),
-            pipelining: scenario.pipelines_outputs.then_some(Pipelining {
-                is_skipped: |record| record.id % 5 == 0,
-                take_skipped: |record| record.id % 5 == 0,
-            }),
-            routes: vec![route],
-            ..Setup::default()
-        };
-        let (config, gate) = (scenario.core.clone(), MarkGate::default());
-        let mut core = Core::with_setup(config, setup, Arc::clone(&leases), gate);
-        core.set_key_hasher(names.clone(), |selector, record| record.hash(selector));
-        let selector = scenario.selector();
-        match kind {
-            _ if !scenario.has_key_offsets() => {}
-            Kind::Unordered => {}
-            Kind::Defers if scenario.tenants > 0 => {
-                core.order_by_tenants(ROUTE, selector, |_, record| record.tenant(), true);
-            }
-            Kind::Defers if scenario.defers_if_blocked => {
-                core.defer_if_blocked(ROUTE, selector);
-            }
-            _ => core.order_by(ROUTE, selector, kind == Kind::Defers),
-        }
-        if matches!(scenario.core.routes[0].shape, Shape::Pool { .. }) {
-            core.use_ready_queue(ROUTE);
-        }
-        if seed % 3 == 0 {
-            core.slow_start_transactions(10);
-        }
-        if scenario.is_sequential {
-            core.dispatch_sequentially(ROUTE);
-        }
-        if let Some(lease) = scenario.lease {
-            core.require_lease(lease, Timestamp::ZERO);
-        }
+        let (leases, config) = (
+            Arc::new(Leases::default()),
+            core_config(scenario, kind, seed),
+        );
+        let (names, gate) = (config.lane_names.clone(), MarkGate::default());
+        let mut core = Core::with_config(config, Arc::clone(&leases), gate, Timestamp::ZERO);
         let permits = Permits::default();
         if scenario.rate_limits.is_set() {
             let mut limiter = FixedRateLimiter::new(scenario.rate_limits, permits.clone());
@@ -167,5 +110,60 @@ impl Member {
         partitions
             .map(|partition| partition.deferred.map_or(0, |deferred| deferred.keys))
             .collect()
+    }
+}
+
+fn core_config(scenario: &Scenario, kind: Kind, seed: u64) -> Config<Record> {
+    let lens = Lens {
+        timestamp: |record: &Record| Some(record.timestamp),
+        error: |record| {
+            let (text, kind) = ("failed".into(), ErrorKind::Failed);
+            Some(AttemptError {
+                text,
+                kind,
+                first_at: record.first_run_at?,
+            })
+        },
+        key: |_| None,
+    };
+    let deferral = match kind {
+        _ if !scenario.has_key_offsets() => None,
+        Kind::Unordered => None,
+        Kind::Defers if scenario.tenants > 0 => Some(KeyDeferral::Tenants { has_breakers: true }),
+        Kind::Defers if scenario.defers_if_blocked => Some(KeyDeferral::IfBlocked),
+        Kind::Defers => Some(KeyDeferral::IfUseful),
+        _ => Some(KeyDeferral::Never),
+    };
+    let route = &scenario.core.routes[0];
+    let route = RouteSettings {
+        has_ready_queue: matches!(route.shape, Shape::Pool { .. }),
+        keys: deferral.map(|deferral| (scenario.selector(), deferral)),
+        is_sequential: scenario.is_sequential,
+        overload: scenario
+            .overload
+            .map(|(policy, _)| policy)
+            .unwrap_or_default(),
+        max_call_time: Some(Duration::from_secs(60)),
+        has_early_probes: scenario.has_early_probes,
+        ..route.clone()
+    };
+    Config {
+        routes: vec![route],
+        lease: scenario.lease,
+        first_transaction_bytes: (seed % 3 == 0).then_some(10),
+        pipelining: scenario.pipelines_outputs.then_some(Pipelining {
+            is_skipped: |record| record.id % 5 == 0,
+            take_skipped: |record| record.id % 5 == 0,
+        }),
+        ledger: scenario.remembers_failures.then_some(LedgerSetup {
+            process: seed as u32,
+            mark_blamed: |record, _| record,
+        }),
+        lens,
+        hooks: super::overload::HOOKS,
+        lane_names: LaneNames::new(seed),
+        hash_key: |selector, record| record.hash(selector),
+        tenant_of: |_, record| record.tenant(),
+        ..scenario.core.clone()
     }
 }

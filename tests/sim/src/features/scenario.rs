@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use keyway_core::{
-    BatchConfig, BufferConfig, CircuitPolicy, CommitConfig, CoreConfig, Exhausted, OverloadPolicy,
-    PartitionSlot, RetryPolicy, RiderSource, RouteConfig, Shape,
+    BatchConfig, BufferConfig, CircuitPolicy, CommitConfig, Config, Exhausted, OverloadPolicy,
+    PartitionSlot, RetryPolicy, RiderSource, RouteSettings, Shape,
 };
 use keyway_offsets::{KeySelector, Limits, ThresholdRatio};
 
+use super::log::Record;
 use super::overload::draw_overload;
 use super::steps::Fault;
 use crate::driver::Rng;
@@ -26,7 +27,7 @@ pub(super) enum Kind {
 
 #[derive(Debug)]
 pub(super) struct Scenario {
-    pub(super) core: CoreConfig,
+    pub(super) core: Config<Record>,
     pub(super) partitions: usize,
     pub(super) keys: usize,
     /// The number of distinct hashes.
@@ -168,7 +169,7 @@ impl Scenario {
             &[Kind::Defers, Kind::Defers, Kind::Honours, Kind::Unordered],
         ];
         Self {
-            core: CoreConfig {
+            core: Config {
                 routes: vec![draw_route(rng)],
                 limits,
                 buffers: BufferConfig {
@@ -188,6 +189,7 @@ impl Scenario {
                     transactional,
                 },
                 riders: RiderSource::None,
+                ..Config::default()
             },
             partitions,
             keys: rng.pick(&[2, 4, 8]),
@@ -260,9 +262,9 @@ impl Scenario {
     }
 }
 
-fn draw_route(rng: &mut Rng) -> RouteConfig {
+fn draw_route(rng: &mut Rng) -> RouteSettings {
     let calls = rng.pick(&[1, 3, 8]);
-    RouteConfig {
+    RouteSettings {
         shape: rng.pick(&[
             Shape::Pinned { workers: calls },
             Shape::Pool { concurrency: calls },
@@ -285,5 +287,6 @@ fn draw_route(rng: &mut Rng) -> RouteConfig {
             ..CircuitPolicy::default()
         }),
         dead_letters: true,
+        ..RouteSettings::default()
     }
 }
