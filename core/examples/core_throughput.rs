@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use keyway_core::{
-    Arrival, BufferConfig, Command, CommitAnswer, CommitConfig, CommitFinished, Config, Core,
+    Action, Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished, Config, Core,
     LaneId, LaneNames, Leases, Lens, OpenGate, Ordering, PartitionAnswer, PartitionSlot, Restored,
     RouteId, RouteSettings, Running, Shape, TaskRef, Timestamp, Work, WorkerIndex, WorkerReport,
 };
@@ -77,16 +77,13 @@ impl Bench {
         }
     }
 
-    /// Executes the core's commands: every record succeeds at once, and every commit is stored.
-    fn run_commands(&mut self) {
-        while let Some(command) = self.core.next_command() {
-            match command {
-                Command::Dispatch {
-                    route,
-                    worker,
-                    work,
-                } => self.finish_work(route, worker, work),
-                Command::Commit(plan) => {
+    /// Executes the core's actions: every record succeeds at once, and every commit is stored.
+    fn run_actions(&mut self) {
+        while let Some(action) = self.core.next_action() {
+            match action {
+                Action::Dispatch(route, worker, work) => self.finish_work(route, worker, work),
+                Action::Commit(plan) => {
+                    let plan = plan.commit;
                     let partitions = plan
                         .partitions
                         .iter()
@@ -107,19 +104,7 @@ impl Bench {
                         took,
                     });
                 }
-                other @ (Command::Reopen { .. }
-                | Command::TakeBack { .. }
-                | Command::Retire { .. }
-                | Command::Transact(_)
-                | Command::Pause(_)
-                | Command::Resume(_)
-                | Command::StateLost { .. }
-                | Command::PassedOver { .. }
-                | Command::OnHold { .. }
-                | Command::Circuit { .. }
-                | Command::Send(_)
-                | Command::WriteDeadLetter(_)
-                | Command::Stop(_)) => panic!("unexpected {other:?} in a run without failures"),
+                other => panic!("unexpected {other:?} in a run without failures"),
             }
         }
     }
@@ -142,10 +127,10 @@ impl Bench {
     fn feed(&mut self, slot: PartitionSlot, arrivals: &mut Vec<Arrival<u64>>, now: Timestamp) {
         self.core
             .records(slot, self.epochs[slot.index()], arrivals, now);
-        self.run_commands();
+        self.run_actions();
         while let Some((done, report)) = self.reports.pop() {
             self.core.reported(done, report, now);
-            self.run_commands();
+            self.run_actions();
         }
         while let Some(finished) = self.commit_responses.pop() {
             self.core.commit_finished(&finished, now);
@@ -207,7 +192,7 @@ fn time_batches(hashing: bool, times: &mut Vec<Duration>) {
         }
         bench.feed(slot, &mut arrivals, now);
         bench.core.tick(now);
-        bench.run_commands();
+        bench.run_actions();
         times.push(started.elapsed());
     }
     assert_eq!(

@@ -1,10 +1,11 @@
-//! The vocabulary of the core: ids, settings, commands, results and status types.
+//! The vocabulary of the core: ids, settings, actions, results and status types.
 
+mod action;
 mod batches;
 mod circuit;
-mod command;
 mod config;
 mod crashes;
+mod events;
 mod gate;
 mod ids;
 mod mutant;
@@ -18,11 +19,12 @@ mod waits;
 mod work;
 mod writes;
 
+pub use self::action::*;
 pub use self::batches::*;
 pub use self::circuit::*;
-pub use self::command::*;
 pub use self::config::*;
 pub use self::crashes::*;
+pub use self::events::*;
 pub use self::gate::*;
 pub use self::ids::*;
 pub use self::mutant::*;

@@ -1,4 +1,4 @@
-//! The state machine: events in by method, commands out by [`Core::next_command`].
+//! The state machine: events in by method, actions out by [`Core::next_action`].
 //!
 //! ```text
 //!   assigned, records, completed,         +------+   Dispatch, Reopen, Commit,
@@ -7,7 +7,7 @@
 //! ```
 //!
 //! One thread owns the core. It has no clock, randomness or I/O: methods take the time as an argument, and the same
-//! events produce the same commands.
+//! events produce the same actions.
 //!
 //! [`Core`] has the public entry points and orders the steps of each event, in one submodule per group of events. Its
 //! fields are private to this module. The steps themselves belong to the types that own the state, or to short-lived
@@ -44,7 +44,7 @@ use keyway_offsets::Offset;
 pub use self::config::{Config, LedgerSetup, Pipelining};
 pub use self::invariants::check_invariants;
 use crate::base::{
-    BufferConfig, Command, CommitConfig, Gate, LaneIndex, OpenGate, PartitionSlot, RiderSource,
+    Action, BufferConfig, CommitConfig, Gate, LaneIndex, OpenGate, PartitionSlot, RiderSource,
     RouteSettings, Task, TaskRef, Timestamp,
 };
 use crate::parts::batch_writes::BatchWrites;
@@ -112,7 +112,7 @@ pub struct Core<P, G = OpenGate> {
     batch_writes: BatchWrites<P>,
 
     stats: Stats<P>,
-    commands: VecDeque<Command<P>>,
+    actions: VecDeque<Action<P>>,
     spare_vectors: TaskVectors<P>,
     start_limit: StartLimit,
     draining: bool,
@@ -171,7 +171,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             outputs: Outputs::new(config.buffers.output_bytes),
             batch_writes: BatchWrites::default(),
             stats: Stats::default(),
-            commands: VecDeque::new(),
+            actions: VecDeque::new(),
             spare_vectors: TaskVectors::default(),
             start_limit: StartLimit::default(),
             draining: false,
@@ -256,6 +256,30 @@ impl<P, G: Gate<P>> Core<P, G> {
         deadline
     }
 
+    /// Returns the next action. After an event, execute actions until there is none.
+    ///
+    /// Most are queued in the order of their causes, and a new kind belongs in that queue. The others are kept apart,
+    /// because [`Core::free_slots`] waits for the queue, and released programs take keep-alives alone.
+    #[doc(hidden)]
+    #[inline]
+    pub fn next_action(&mut self) -> Option<Action<P>> {
+        let guard = self.crash_guard.as_mut();
+        if let Some(event) = guard.and_then(|guard| guard.events.pop_front()) {
+            return Some(Action::Crash(event));
+        }
+        if let Some(mut action) = self.actions.pop_front() {
+            if let Action::Commit(plan) | Action::Transact(plan, _) = &mut action {
+                self.fill_plan(plan);
+            }
+            return Some(action);
+        }
+        invariants::debug_check(self);
+        let overflow = self.commits.overflow.take().map(Action::CommitOverflow);
+        overflow
+            .or_else(|| self.keep_alives.take_planned().map(Action::KeepAlive))
+            .or_else(|| self.next_merge_action())
+    }
+
     /// Recycles the vector of a dispatch, so that the next dispatch needs no allocation.
     pub fn recycle(&mut self, tasks: Vec<Task<P>>) {
         self.spare_vectors.recycle(tasks);
@@ -294,7 +318,7 @@ impl<P, G> Core<P, G> {
             outputs: &mut self.outputs,
             gate: &mut self.gate,
             spare_vectors: &mut self.spare_vectors,
-            commands: &mut self.commands,
+            actions: &mut self.actions,
         }
     }
 
@@ -304,7 +328,7 @@ impl<P, G> Core<P, G> {
             buffers: &mut self.buffers,
             partitions: &mut self.partitions,
             counters: &mut self.stats.counters,
-            commands: &mut self.commands,
+            actions: &mut self.actions,
         }
     }
 
@@ -342,7 +366,7 @@ impl<P, G> Core<P, G> {
             lanes: &mut self.lanes,
             partitions: &mut self.partitions,
             routes: &mut self.routes,
-            commands: &mut self.commands,
+            actions: &mut self.actions,
         }
     }
 
@@ -375,7 +399,7 @@ impl<P, G> Core<P, G> {
             partitions: &mut self.partitions,
             staging: &mut self.staging,
             counters: &mut self.stats.counters,
-            commands: &mut self.commands,
+            actions: &mut self.actions,
             has_ledgers: self.crash_guard.is_some(),
         }
     }

@@ -2,7 +2,7 @@
 //! clock, randomness or threads: the engine provides these, as does the simulator that tests it.
 //!
 //! ```text
-//!                 events                                 commands
+//!                 events                                 actions
 //!   assigned, records, completed, ...  --> Core<P> -->  Dispatch, Commit, Pause, ...
 //!                                            |
 //!        partition: Tracker, commit state, map pressure      (keyway-offsets)
@@ -46,18 +46,19 @@ mod steps;
 pub use base::mutate;
 #[doc(hidden)]
 pub use base::{
-    Acknowledged, BatchLimit, CrashEvent, CrashLoop, FailureCause, Filter, KeyDeferral,
-    MergeSettings, Mutant, OverloadHooks, OverloadPolicy, Pushback, RouteSettings, Symptom,
-    TaskResult, TenantFn, TenantHealth, TenantStatus, WaitReason, Waits, WorkerReport, mutated,
+    Acknowledged, Action, BatchLimit, CommitOverflow, CrashEvent, CrashLoop, FailureCause, Filter,
+    KeyDeferral, MergeSettings, Mutant, OverloadHooks, OverloadPolicy, Plan, Pushback,
+    RouteSettings, Symptom, TaskResult, TenantFn, TenantHealth, TenantStatus, WaitReason, Waits,
+    WorkerReport, mutated,
 };
 pub use base::{
     Adaptive, Admission, Arrival, BatchConfig, BufferConfig, Carried, CircuitPolicy, CircuitState,
-    Command, CommitAnswer, CommitConfig, CommitFinished, CommitPlan, CommitReason, Counters,
-    DeadLetter, DeferredStatus, Epoch, Exhausted, Finished, Gate, IsComplete, LaneId, LaneIndex,
-    LetterBound, LimitReason, Missing, OpenGate, PartitionAnswer, PartitionPlan, PartitionSlot,
-    PartitionStatus, PlanId, PlannedRider, Report, Restored, RetryPolicy, RiderSource, RouteId,
-    RouteStatus, SLOW_ATTEMPT, Sending, Sent, Shape, Staged, Status, StopCause, Task, TaskRef,
-    Timestamp, Transaction, Verdict, Work, WorkerIndex,
+    CommitAnswer, CommitConfig, CommitFinished, CommitPlan, CommitReason, Counters, DeadLetter,
+    DeferredStatus, Epoch, Exhausted, Finished, Gate, IsComplete, KeepAlive, LaneId, LaneIndex,
+    LetterBound, LimitReason, MergePlace, Missing, OpenGate, PartitionAnswer, PartitionPlan,
+    PartitionSlot, PartitionStatus, PlanId, PlannedRider, Report, Restored, RetryPolicy,
+    RiderSource, RouteId, RouteStatus, SLOW_ATTEMPT, Sending, Sent, Shape, Staged, Status,
+    StopCause, Task, TaskRef, Timestamp, Transaction, Verdict, Work, WorkerIndex,
 };
 pub use core::Core;
 pub use core::released::*;
@@ -65,9 +66,6 @@ pub use core::released::*;
 pub use core::{Config, LedgerSetup, Pipelining, check_invariants};
 #[doc(hidden)]
 pub use parts::catch_up::CatchUp;
-pub use parts::commits::keep_alive::KeepAlive;
-#[doc(hidden)]
-pub use parts::commits::overflow::CommitOverflow;
 pub use parts::flow_control::rate_limit::{Pace, Turn, Whose};
 pub use parts::ordering::{LaneNames, Ordering};
 pub use parts::stats::histogram::Durations;
@@ -79,7 +77,7 @@ pub use shared::leases::{Leases, MAX_SLOTS};
 pub use shared::ready_queue::{Next, Prefetch, QueueWorker, ReadyQueue, Staffing, TimedResult};
 pub use shared::running::{Running, RunningCall};
 pub use shared::work_queue::{Item, WorkQueue};
-pub use state::partition::sequence::{MergePlace, UpstreamBarrier};
+pub use state::partition::sequence::UpstreamBarrier;
 pub use state::route::merge::MAX_MERGE_WAIT;
 pub use steps::commits::CommitMark;
 #[doc(hidden)]

@@ -34,7 +34,7 @@ impl Fixture {
     /// Advances the clock, and responds to the keep-alive that is then due. Returns the keep-alive's partition slots.
     fn keep_alive_after(&mut self, delay: Duration, result: CommitAnswer) -> Vec<u32> {
         self.advance_clock(delay);
-        let Some(keep_alive) = self.core.next_keep_alive() else {
+        let Some(keep_alive) = self.keep_alive.take() else {
             return Vec::new();
         };
         self.finish_keep_alive(&keep_alive, result);
@@ -86,7 +86,7 @@ fn hourly_without_a_topic_id() {
         [0; 0]
     );
     fixture.with(|core, now| core.last_keep_alive(now));
-    assert_eq!(fixture.core.next_keep_alive(), None);
+    assert_eq!(fixture.keep_alive.take(), None);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn failure_is_retried_and_dirties_nothing() {
 fn commit_and_revoke_wait_for_keep_alive() {
     let mut fixture = with_topic_ids(1);
     fixture.advance_clock(KEEP_ALIVE_INTERVAL);
-    let keep_alive = fixture.core.next_keep_alive().expect("due");
+    let keep_alive = fixture.keep_alive.take().expect("due");
     assert!(!fixture.core.is_settled(SLOT));
     fixture.complete(0);
     fixture.advance_clock(COMMIT_INTERVAL);
@@ -154,10 +154,7 @@ fn stop_sends_final_keep_alive() {
     let mut fixture = with_topic_ids(1);
     fixture.advance_clock(5 * SECOND);
     fixture.with(|core, now| core.last_keep_alive(now));
-    let keep_alive = fixture
-        .core
-        .next_keep_alive()
-        .expect("the final keep-alive");
+    let keep_alive = fixture.keep_alive.take().expect("the final keep-alive");
     assert!(fixture.core.is_keeping_alive());
     fixture.finish_keep_alive(&keep_alive, CommitAnswer::Repeat);
     fixture.with(|core, now| core.last_keep_alive(now));

@@ -58,7 +58,7 @@ impl Process {
         fixture.advance_clock(COMMIT_INTERVAL);
         while fixture.core.commit_in_flight().is_some() {
             for part in &fixture.last_plan().partitions {
-                let ledger = fixture.core.planned_ledger(part);
+                let ledger = fixture.ledgers.get(&part.slot);
                 self.stored[part.slot.index()] = Restored {
                     committed: Some(part.map.base()),
                     start: part.map.base(),
@@ -110,7 +110,7 @@ impl Process {
     }
 
     fn events(&mut self) -> Vec<CrashEvent> {
-        self.fixture.core.take_crash_events()
+        std::mem::take(&mut self.fixture.crash_events)
     }
 }
 

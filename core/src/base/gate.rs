@@ -10,7 +10,7 @@
 
 use keyway_offsets::Offset;
 
-use super::command::Restored;
+use super::events::Restored;
 use super::ids::PartitionSlot;
 
 /// The gate's decision about a record.

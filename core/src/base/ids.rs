@@ -115,3 +115,13 @@ impl LaneIndex {
 /// Identifies a commit plan. Later plans have higher ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PlanId(pub u64);
+
+/// The place of a partition in a merge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct MergePlace {
+    /// The partition number, which co-partitioned partitions share.
+    pub partition: i32,
+    /// The index of the topic. Of records with equal timestamps, that of the lower index starts first.
+    pub topic: usize,
+}

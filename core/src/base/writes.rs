@@ -52,7 +52,7 @@ pub struct Sent {
 /// Like [`Sent`], with the payload, which a pipeline may need to run the record again.
 #[derive(Debug)]
 pub struct Acknowledged<P> {
-    /// The record, as it was in [`Command::Send`](crate::Command::Send).
+    /// The record, as it was in [`Action::Send`](super::Action::Send).
     pub sending: Sending<P>,
     /// True if an output of a later record of the lane was sent before one of this record.
     pub is_overtaken: bool,

@@ -13,8 +13,7 @@ use keyway_offsets::Progress;
 
 use super::Core;
 use crate::base::{
-    Command, Epoch, Gate, Mutant, PartitionSlot, Restored, RouteId, Timestamp, WorkerReport,
-    mutated,
+    Action, Epoch, Gate, Mutant, PartitionSlot, Restored, RouteId, Timestamp, WorkerReport, mutated,
 };
 use crate::parts::commits::rider::PartitionRider;
 use crate::shared::leases::MAX_SLOTS;
@@ -40,9 +39,9 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Frees the slots of partitions that have left this member, and returns those that were freed. The others still
     /// have a record, output, dead letter or commit in flight: try them again later.
     ///
-    /// Execute all commands first. No slot is freed while a command is pending, since the command may refer to it.
+    /// Execute all actions first. No slot is freed while an action is pending, since the action may refer to it.
     pub fn free_slots(&mut self, left: &[PartitionSlot]) -> Vec<PartitionSlot> {
-        if !self.commands.is_empty() {
+        if !self.actions.is_empty() {
             return Vec::new();
         }
         let mut is_busy = vec![false; self.partitions.len()];
@@ -215,11 +214,11 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// A sequence first needs its queued records taken back. Otherwise its worker could start one behind those that it
     /// has declined. The next tick then resumes.
     pub(super) fn resume_lease(&mut self, now: Timestamp) {
-        let takes_back_sequence = |command: &Command<P>| match command {
-            Command::TakeBack { route, .. } => self.routes[route.index()].is_sequential(),
+        let takes_back_sequence = |action: &Action<P>| match action {
+            Action::TakeBack(route, _) => self.routes[route.index()].is_sequential(),
             _ => false,
         };
-        if self.commands.iter().any(takes_back_sequence) {
+        if self.actions.iter().any(takes_back_sequence) {
             return self.lease.postpone_resume();
         }
         if let Some(until) = self.lease.resume(now) {
@@ -263,7 +262,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 .workers()
                 .filter(|(_, worker)| worker.record_count() > 1)
             {
-                self.commands.push_back(Command::TakeBack { route, worker });
+                self.actions.push_back(Action::TakeBack(route, worker));
             }
         }
     }

@@ -4,11 +4,11 @@ use keyway_offsets::{HoleMap, Offset, Progress};
 use keyway_rider::MapFormat;
 
 use super::Core;
+use crate::base::KeepAlive;
 use crate::base::{
-    CommitAnswer, CommitFinished, CommitReason, Gate, Mutant, PartitionAnswer, PartitionPlan,
-    PartitionSlot, PlanId, PlannedRider, Timestamp, mutated,
+    CommitAnswer, CommitFinished, CommitReason, Gate, Mutant, PartitionAnswer, PartitionSlot, Plan,
+    PlanId, Timestamp, mutated,
 };
-use crate::parts::commits::keep_alive::KeepAlive;
 use crate::state::partition::{Partition, Phase};
 use crate::steps::commits::CommitMark;
 
@@ -84,6 +84,29 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.roll_back_uncommittable(now);
         }
         self.commit_handler().send_plan(draft, now)
+    }
+
+    /// Adds what is stored beside the plan's maps, for the assignments that still last.
+    pub(super) fn fill_plan(&self, plan: &mut Plan) {
+        for part in &plan.commit.partitions {
+            let (slot, partition) = (part.slot, &self.partitions[part.slot.index()]);
+            if partition.epoch != part.epoch {
+                continue;
+            }
+            if let Some(progress) = &partition.planned_progress {
+                plan.with_key_offsets.insert(slot, progress.clone());
+            }
+            if let Some(rider) = partition.rider.beside_gate() {
+                plan.beside_gate.insert(slot, rider.clone());
+            }
+            if let Some(ledger) = partition
+                .ledger
+                .planned()
+                .filter(|ledger| !ledger.is_empty())
+            {
+                plan.ledgers.insert(slot, ledger.clone());
+            }
+        }
     }
 
     /// Forces a redundant commit of one partition, to test whether the broker accepts commits. Does nothing if a
@@ -298,23 +321,6 @@ impl<P, G: Gate<P>> Core<P, G> {
     #[doc(hidden)]
     pub fn progress(&self, slot: PartitionSlot) -> Progress {
         self.partitions[slot.index()].progress()
-    }
-
-    /// Returns the whole map and the key offsets for one partition of the plan in flight, if it has deferred keys. They
-    /// are stored in place of the plan's map.
-    #[doc(hidden)]
-    pub fn planned_progress(&self, part: &PartitionPlan) -> Option<&Progress> {
-        let partition = &self.partitions[part.slot.index()];
-        let planned = partition.planned_progress.as_ref();
-        planned.filter(|_| partition.epoch == part.epoch)
-    }
-
-    /// Returns the application's rider for one partition of the plan in flight, if the plan itself carries the gate's.
-    #[doc(hidden)]
-    pub fn planned_beside_gate(&self, part: &PartitionPlan) -> Option<&PlannedRider> {
-        let partition = &self.partitions[part.slot.index()];
-        let planned = partition.rider.beside_gate();
-        planned.filter(|_| partition.epoch == part.epoch)
     }
 
     /// Marks all uncommitted completions; [`Core::is_stored`] later reports whether they are committed.

@@ -12,7 +12,7 @@ use keyway_rider::Update;
 use super::Core;
 use super::reruns::Ending;
 use crate::base::{
-    Carried, Command, EndedBatch, Exhausted, Gate, LaneIndex, Mutant, PartitionSlot, Pushback,
+    Action, Carried, EndedBatch, Exhausted, Gate, LaneIndex, Mutant, PartitionSlot, Pushback,
     ResultKind, RouteId, Sending, StopCause, Task, TaskRef, TaskResult, Timestamp, Verdict,
     WorkerIndex, WorkerReport, mutated,
 };
@@ -197,7 +197,7 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     fn retire_if_empty(&mut self, route: RouteId, worker: WorkerIndex) {
         if self.routes[route.index()].worker(worker).may_exit() {
-            self.commands.push_back(Command::Retire { route, worker });
+            self.actions.push_back(Action::Retire(route, worker));
         }
     }
 
@@ -402,7 +402,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.give_up(Exhausted::DeadLetter, at, payload, now);
             }
             Verdict::Stop { payload, reason } => {
-                self.commands.push_back(Command::Stop(StopCause::Handler {
+                self.actions.push_back(Action::Stop(StopCause::Handler {
                     slot: at.slot,
                     offset: at.offset,
                     reason,
@@ -474,11 +474,8 @@ impl<P, G: Gate<P>> Core<P, G> {
     fn update_state(&mut self, slot: PartitionSlot, offset: Offset, update: &Update) {
         let applied = self.partitions[slot.index()].rider.apply(update);
         if let Err(fault) = applied {
-            self.commands.push_back(Command::StateLost {
-                slot,
-                offset,
-                fault,
-            });
+            self.actions
+                .push_back(Action::StateLost(slot, offset, fault));
         }
     }
 

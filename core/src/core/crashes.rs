@@ -7,8 +7,8 @@ use keyway_rider::ledger::Ledger;
 
 use super::Core;
 use crate::base::{
-    Arrival, CrashEvent, CrashLoop, Gate, LaneIndex, PartitionPlan, PartitionSlot, Restored,
-    ResultKind, Task, Timestamp,
+    Arrival, CrashEvent, CrashLoop, Gate, LaneIndex, PartitionSlot, Restored, ResultKind, Task,
+    Timestamp,
 };
 use crate::parts::crashes::guard::Wave;
 use crate::resilience::{Call, Charge};
@@ -17,13 +17,6 @@ use crate::state::partition::Phase;
 use crate::steps::crash_guard::CrashHandler;
 
 impl<P, G: Gate<P>> Core<P, G> {
-    /// Takes the events since the last call.
-    #[doc(hidden)]
-    pub fn take_crash_events(&mut self) -> Vec<CrashEvent> {
-        let guard = self.crash_guard.as_mut();
-        guard.map_or(Vec::new(), |guard| std::mem::take(&mut guard.events))
-    }
-
     fn crash_handler(&mut self) -> Option<CrashHandler<'_, P>> {
         Some(CrashHandler {
             guard: self.crash_guard.as_mut()?,
@@ -250,14 +243,6 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
             ledger.close();
         }
-    }
-
-    /// Returns the ledger for one partition of the plan in flight, unless it is empty.
-    #[doc(hidden)]
-    pub fn planned_ledger(&self, part: &PartitionPlan) -> Option<&Ledger> {
-        let partition = &self.partitions[part.slot.index()];
-        let planned = partition.ledger.planned();
-        planned.filter(|ledger| partition.epoch == part.epoch && !ledger.is_empty())
     }
 
     /// Returns the partitions because of which records start in waves.

@@ -7,7 +7,7 @@ use keyway_offsets::Offset;
 use super::Core;
 use super::reruns::Ending;
 use crate::base::{
-    Command, DeadLetter, EndedBatch, Exhausted, Gate, LaneIndex, Mutant, PartitionSlot, Pushback,
+    Action, DeadLetter, EndedBatch, Exhausted, Gate, LaneIndex, Mutant, PartitionSlot, Pushback,
     RouteId, StopCause, TaskRef, Timestamp, mutated,
 };
 use crate::resilience::{Call, Charge, NextCall};
@@ -178,14 +178,12 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.skip_record(at, payload, now);
             }
             Exhausted::Hold | Exhausted::DeadLetter => {
-                self.commands.push_back(Command::OnHold {
-                    at,
-                    without_topic: exhausted == Exhausted::DeadLetter,
-                });
+                self.actions
+                    .push_back(Action::OnHold(at, exhausted == Exhausted::DeadLetter));
                 self.failure_handler().put_on_hold(at, payload, now);
             }
             Exhausted::Stop => {
-                self.commands.push_back(Command::Stop(StopCause::Exhausted {
+                self.actions.push_back(Action::Stop(StopCause::Exhausted {
                     slot: at.slot,
                     offset: at.offset,
                     attempts: at.attempt,
@@ -200,7 +198,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub(super) fn skip_record(&mut self, at: TaskRef, payload: P, now: Timestamp) {
         self.stats.counters.skipped += 1;
         self.stats.partition_stats(&at).passed_over += 1;
-        self.commands.push_back(Command::PassedOver { at, payload });
+        self.actions.push_back(Action::Skipped(at, payload));
         self.complete_or_stage(at, None, now);
     }
 

@@ -1,20 +1,11 @@
 //! The entry points of a [merge by timestamp](crate::state::route::merge).
 
 use super::Core;
-use crate::base::{Arrival, Gate, PartitionSlot, Timestamp};
-use crate::state::partition::sequence::{MergePlace, UpstreamBarrier};
+use crate::base::{Action, Arrival, Gate, MergePlace, PartitionSlot, Timestamp};
+use crate::state::partition::sequence::UpstreamBarrier;
 use crate::state::route::Route;
-use crate::state::route::merge::Merge;
 
 impl<P, G: Gate<P>> Core<P, G> {
-    /// Returns a merged topic for which a record needs a barrier that begins now. Ignore it if one is in flight: the
-    /// request is repeated after [`Core::upstream_caught_up`].
-    #[doc(hidden)]
-    pub fn next_barrier_request(&mut self) -> Option<usize> {
-        let mut merges = self.routes.iter_mut().filter_map(Route::merge_mut);
-        merges.find_map(|merge| merge.barrier_requests.pop_first())
-    }
-
     /// Event: a barrier has ended, with a result for each of its partitions that is assigned.
     #[doc(hidden)]
     pub fn upstream_caught_up(
@@ -37,6 +28,16 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
+    /// Takes a merge's request for a barrier, or else one of its timeouts.
+    #[inline]
+    pub(super) fn next_merge_action(&mut self) -> Option<Action<P>> {
+        let mut merges = self.routes.iter_mut().filter_map(Route::merge_mut);
+        merges.find_map(|merge| {
+            let barrier = merge.barrier_requests.pop_first().map(Action::BeginBarrier);
+            barrier.or_else(|| merge.timeouts.pop_front().map(Action::MergeTimedOut))
+        })
+    }
+
     /// Starts the time for which these records wait for the merge's idle partitions.
     #[inline]
     pub(super) fn record_merge_arrival(
@@ -52,15 +53,5 @@ impl<P, G: Gate<P>> Core<P, G> {
         ) {
             merge.record_arrival(partition, first.offset, now);
         }
-    }
-
-    /// Returns the partitions that a merge has stopped waiting for since the last call.
-    #[doc(hidden)]
-    pub fn take_merge_timeouts(&mut self) -> Vec<MergePlace> {
-        self.routes
-            .iter_mut()
-            .filter_map(Route::merge_mut)
-            .flat_map(Merge::take_timeouts)
-            .collect()
     }
 }

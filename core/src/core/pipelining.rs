@@ -12,7 +12,7 @@ use keyway_rider::Update;
 use super::Core;
 use super::writes::Responses;
 use crate::base::{
-    Command, Exhausted, Gate, LaneIndex, Mutant, PartitionSlot, Sending, TaskRef, Timestamp,
+    Action, Exhausted, Gate, LaneIndex, Mutant, PartitionSlot, Sending, TaskRef, Timestamp,
     Verdict, mutated,
 };
 use crate::state::lanes::pipeline::Stage;
@@ -30,7 +30,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         if has_outputs {
             self.outputs.add(sending.bytes);
             self.write_handler().begin_pipelined(at, Stage::Sending);
-            self.commands.push_back(Command::Send(sending));
+            self.actions.push_back(Action::Send(sending));
         } else if self.lanes.get(at.lane).pipelined() > 0 {
             let Sending {
                 payload, update, ..

@@ -4,4 +4,5 @@ mod commands;
 mod config;
 mod events;
 
+pub use self::commands::Command;
 pub use self::config::{CoreConfig, RouteConfig};

@@ -2,7 +2,7 @@
 
 use super::Core;
 use crate::base::{
-    CircuitState, Command, EndedBatch, Gate, ResultKind, RouteId, TaskRef, TaskResult, Timestamp,
+    Action, CircuitState, EndedBatch, Gate, ResultKind, RouteId, TaskRef, TaskResult, Timestamp,
     Verdict, WorkerReport,
 };
 use crate::resilience::{BreakerChange, Call, Calls, Effects};
@@ -89,7 +89,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         for tenant in effects.opened_tenants {
             self.routes[route.index()]
                 .pool
-                .recall(route, &mut self.commands);
+                .recall(route, &mut self.actions);
             let unstarted = self.breakers().refund_attempts(route, Some(tenant));
             self.refund_starts(unstarted, now);
         }
@@ -109,7 +109,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             Some(BreakerChange::Opened(state)) => {
                 // Dispatch the work pending from this event first, so that it is taken back with the rest.
                 self.dispatcher().flush(route);
-                self.commands.push_back(Command::Circuit { route, state });
+                self.actions.push_back(Action::Circuit(route, state));
                 self.stats.counters.circuits_opened += 1;
                 let unstarted = self.breakers().stop_route(route);
                 self.refund_starts(unstarted, now);
@@ -118,7 +118,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 if state == CircuitState::Closed {
                     self.lane_queue().set_split_lanes_apart(route);
                 }
-                self.commands.push_back(Command::Circuit { route, state });
+                self.actions.push_back(Action::Circuit(route, state));
             }
             None => {}
         }

@@ -2,7 +2,7 @@
 
 use super::Core;
 use crate::base::{
-    BatchConfig, Command, Gate, LaneIndex, Mutant, PartitionSlot, RouteId, TaskRef, Timestamp,
+    Action, BatchConfig, Gate, LaneIndex, Mutant, PartitionSlot, RouteId, TaskRef, Timestamp,
     mutated,
 };
 use crate::parts::crashes::guard::Wave;
@@ -53,7 +53,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
-    /// Dispatches the route's ready records, and emits the commands for them.
+    /// Dispatches the route's ready records, and emits the actions for them.
     pub(super) fn dispatch_ready(&mut self, route: RouteId, now: Timestamp) {
         self.fill_workers(route, now);
         self.dispatcher().flush(route);
@@ -77,7 +77,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.lane_queue().assign_lanes_of_route(route, usize::MAX);
         }
         if let Some(state) = self.dispatcher().picker.probe_if_due(route, now) {
-            self.commands.push_back(Command::Circuit { route, state });
+            self.actions.push_back(Action::Circuit(route, state));
         }
         loop {
             match self.routes[route.index()].batch_config() {
@@ -101,10 +101,10 @@ impl<P, G: Gate<P>> Core<P, G> {
         let (calls, concurrency) = (state.calls(), state.concurrency());
         let (is_newly_limited, change) = state.resilience.before_dispatch(calls, concurrency, now);
         if is_newly_limited {
-            state.pool.recall(route, &mut self.commands);
+            state.pool.recall(route, &mut self.actions);
         }
-        self.commands
-            .extend(change.map(|state| Command::Circuit { route, state }));
+        self.actions
+            .extend(change.map(|state| Action::Circuit(route, state)));
     }
 
     fn fill_batches(&mut self, route: RouteId, config: BatchConfig, now: Timestamp) {
@@ -134,7 +134,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     fn resize(&mut self, route: RouteId, now: Timestamp) {
-        self.routes[route.index()].resize(route, &mut self.commands);
+        self.routes[route.index()].resize(route, &mut self.actions);
         self.dispatch_ready(route, now);
     }
 
@@ -175,13 +175,13 @@ impl<P, G: Gate<P>> Core<P, G> {
         let partition = &self.partitions[slot.index()];
         if partition.in_flight > 0 {
             let pool = &mut self.routes[partition.route.index()].pool;
-            pool.recall(partition.route, &mut self.commands);
+            pool.recall(partition.route, &mut self.actions);
         }
     }
 
     pub(super) fn recall_all(&mut self) {
         for (route, state) in (0..).map(RouteId).zip(&mut self.routes) {
-            state.pool.recall(route, &mut self.commands);
+            state.pool.recall(route, &mut self.actions);
         }
     }
 

@@ -10,7 +10,6 @@ use crate::base::{
     Carried, CommitAnswer, CommitFinished, DeadLetter, Gate, Mutant, PartitionAnswer,
     PartitionSlot, Sending, Staged, TaskRef, Timestamp, Verdict, mutated,
 };
-use crate::parts::commits::overflow::CommitOverflow;
 
 impl<P, G: Gate<P>> Core<P, G> {
     /// Returns true if outputs and offsets are committed together.
@@ -180,12 +179,6 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
             self.roll_back(slot, back, now);
         }
-    }
-
-    /// Returns a partition that can't progress under the metadata limit. The caller should stop.
-    #[doc(hidden)]
-    pub fn take_commit_overflow(&mut self) -> Option<CommitOverflow> {
-        self.commits.overflow.take()
     }
 
     /// Rolls staged records back to their lanes. Rejected outputs count as a failed attempt; rejected dead letters are

@@ -3,7 +3,7 @@
 use super::Core;
 use super::reruns::Ending;
 use crate::base::{
-    Acknowledged, Command, DeadLetter, Gate, LaneIndex, Mutant, RouteId, Sending, Sent, Task,
+    Acknowledged, Action, DeadLetter, Gate, LaneIndex, Mutant, RouteId, Sending, Sent, Task,
     TaskRef, Timestamp, Verdict, WriteKind, mutated,
 };
 use crate::state::lanes::pipeline::Stage;
@@ -27,18 +27,18 @@ impl<P, G: Gate<P>> Core<P, G> {
         let at = sending.at;
         sending.held_back = self.must_rerun(&at, Ending::Success { has_outputs: true });
         if mutated(Mutant::OutputsNotAwaited) {
-            self.commands.push_back(Command::Send(sending));
+            self.actions.push_back(Action::Send(sending));
             self.complete(&[at], now);
             return;
         }
         self.await_outputs(sending);
     }
 
-    /// Emits the send command, and blocks the record's lane until the response.
+    /// Emits the send action, and blocks the record's lane until the response.
     pub(super) fn await_outputs(&mut self, sending: Sending<P>) {
         self.write_handler().begin_send(&sending.at, sending.bytes);
         self.track_batch_write(&sending.at);
-        self.commands.push_back(Command::Send(sending));
+        self.actions.push_back(Action::Send(sending));
     }
 
     /// Like [`Core::outputs_acknowledged`] for many records. Pipelined outputs must be acknowledged this way.
@@ -220,7 +220,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         let at = letter.at;
         self.failure_handler()
             .mark_dead_letter(&at, &letter.payload, now);
-        self.commands.push_back(Command::WriteDeadLetter(letter));
+        self.actions.push_back(Action::WriteDeadLetter(letter));
         self.lanes.get_mut(at.lane).mark_failed(at.offset);
         if mutated(Mutant::LetterNotAwaited) {
             self.complete(&[at], now);

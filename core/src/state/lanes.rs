@@ -206,7 +206,7 @@ impl<P> Lane<P> {
         self.flow = Flow::Failed(self.failed_at().map_or(offset, |first| first.min(offset)));
     }
 
-    /// Records that the worker has stopped running the lane, and so needs a `Reopen` command.
+    /// Records that the worker has stopped running the lane, and so needs a `Reopen` action.
     pub(crate) fn close(&mut self) {
         if self.flow == Flow::Open {
             self.flow = Flow::Closed;

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use self::review::Reviews;
-use crate::base::{Command, Counters, Mutant, PartitionSlot, Timestamp, mutated};
+use crate::base::{Action, Counters, Mutant, PartitionSlot, Timestamp, mutated};
 use crate::parts::flow_control::buffers::Buffers;
 use crate::parts::flow_control::watermarks::{Level, TURNOVER_TIME};
 use crate::state::partition::fetch::Pause;
@@ -33,7 +33,7 @@ pub(crate) struct BackPressure<'a, P> {
     pub(crate) reviews: &'a mut Reviews,
     pub(crate) partitions: &'a mut [Partition<P>],
     pub(crate) counters: &'a mut Counters,
-    pub(crate) commands: &'a mut VecDeque<Command<P>>,
+    pub(crate) actions: &'a mut VecDeque<Action<P>>,
 }
 
 impl<P> BackPressure<'_, P> {
@@ -88,7 +88,7 @@ impl<P> BackPressure<'_, P> {
                 self.reviews.any_paused = true;
                 self.counters.pauses += 1;
                 if !partition.paused_by_user {
-                    self.commands.push_back(Command::Pause(slot));
+                    self.actions.push_back(Action::Pause(slot));
                 }
             }
             (Some(Pause::AwaitsRefill), _) | (_, Pause::Delayed(_)) => {}
@@ -174,7 +174,7 @@ impl<P> BackPressure<'_, P> {
         (partition.fetch.pause, partition.fetch.unserved_since) = (None, None);
         partition.fetch.level_at_resume = self.buffers.level(partition.buffered);
         if !partition.paused_by_user {
-            self.commands.push_back(Command::Resume(slot));
+            self.actions.push_back(Action::Resume(slot));
         }
     }
 
@@ -184,7 +184,7 @@ impl<P> BackPressure<'_, P> {
         if partition.phase == Phase::Assigned && !partition.paused_by_user {
             partition.paused_by_user = true;
             if !partition.is_paused() {
-                self.commands.push_back(Command::Pause(slot));
+                self.actions.push_back(Action::Pause(slot));
             }
         }
     }
@@ -198,7 +198,7 @@ impl<P> BackPressure<'_, P> {
         partition.paused_by_user = false;
         partition.forget_log_end();
         if !partition.is_paused() {
-            self.commands.push_back(Command::Resume(slot));
+            self.actions.push_back(Action::Resume(slot));
         }
         true
     }

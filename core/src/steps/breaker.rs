@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::{Command, Mutant, RouteId, mutated};
+use crate::base::{Action, Mutant, RouteId, mutated};
 use crate::resilience::TenantId;
 use crate::state::lanes::LaneTable;
 use crate::state::partition::Partition;
@@ -13,7 +13,7 @@ pub(crate) struct BreakerHandler<'a, P> {
     pub(crate) lanes: &'a mut LaneTable<P>,
     pub(crate) partitions: &'a mut [Partition<P>],
     pub(crate) routes: &'a mut [Route<P>],
-    pub(crate) commands: &'a mut VecDeque<Command<P>>,
+    pub(crate) actions: &'a mut VecDeque<Action<P>>,
 }
 
 impl<P> BreakerHandler<'_, P> {
@@ -22,11 +22,11 @@ impl<P> BreakerHandler<'_, P> {
     pub(crate) fn stop_route(&mut self, route: RouteId) -> u64 {
         for (worker, state) in self.routes[route.index()].workers() {
             if state.record_count() > 0 {
-                self.commands.push_back(Command::TakeBack { route, worker });
+                self.actions.push_back(Action::TakeBack(route, worker));
             }
         }
         if !mutated(Mutant::NoRecallOnOpenBreaker) {
-            self.routes[route.index()].pool.recall(route, self.commands);
+            self.routes[route.index()].pool.recall(route, self.actions);
         }
         self.refund_attempts(route, None)
     }

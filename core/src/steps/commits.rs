@@ -11,7 +11,7 @@ pub(crate) mod response;
 
 use std::collections::VecDeque;
 
-use crate::base::{Command, CommitConfig, Counters, Epoch, Gate, PartitionSlot, RiderSource};
+use crate::base::{Action, CommitConfig, Counters, Epoch, Gate, PartitionSlot, RiderSource};
 #[cfg(doc)]
 use crate::core::Core;
 use crate::parts::commits::schedule::Commits;
@@ -33,7 +33,7 @@ pub(crate) struct CommitHandler<'a, P, G> {
     pub(crate) partitions: &'a mut [Partition<P>],
     pub(crate) staging: &'a mut Staging,
     pub(crate) counters: &'a mut Counters,
-    pub(crate) commands: &'a mut VecDeque<Command<P>>,
+    pub(crate) actions: &'a mut VecDeque<Action<P>>,
     pub(crate) has_ledgers: bool,
 }
 

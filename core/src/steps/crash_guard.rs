@@ -56,7 +56,7 @@ impl<P> CrashHandler<'_, P> {
         let ledger = &mut self.partitions[slot.index()].ledger;
         if ledger.open(marks, self.guard.process) {
             let event = CrashEvent::Crashed(slot, ledger.marks.crashes);
-            self.guard.events.push(event);
+            self.guard.events.push_back(event);
         }
         if ledger.marks.crashes > 0 {
             self.guard.calls = None;
@@ -106,7 +106,7 @@ impl<P> CrashHandler<'_, P> {
         if !self.has_barrier() {
             self.guard.wave = Wave::Off;
             if self.ledgers().next().is_some() {
-                self.guard.events.push(CrashEvent::Recovered);
+                self.guard.events.push_back(CrashEvent::Recovered);
             }
         }
     }
@@ -152,7 +152,9 @@ impl<P> CrashHandler<'_, P> {
         let record = ledger.marks.suspects.get_mut(&offset)?;
         if !std::mem::replace(&mut record.is_blamed, true) {
             ledger.record_awaited_change();
-            self.guard.events.push(CrashEvent::Blamed(slot, offset));
+            self.guard
+                .events
+                .push_back(CrashEvent::Blamed(slot, offset));
             self.guard.has_culprit = Some(true);
             self.set_awaits_success(true);
         }
@@ -272,7 +274,7 @@ impl<P> CrashHandler<'_, P> {
             .has_culprit
             .take_if(|_| !has_quarantined && is_stored);
         if has_culprit == Some(false) {
-            self.guard.events.push(CrashEvent::NoCulprit);
+            self.guard.events.push_back(CrashEvent::NoCulprit);
         }
         if has_culprit.is_some() || self.guard.has_recovered() {
             self.ledgers().for_each(PartitionLedger::reset);
@@ -295,7 +297,7 @@ impl<P> CrashHandler<'_, P> {
             self.guard.slices.begin_lone_call(now);
             self.guard
                 .events
-                .push(CrashEvent::Alone(slot, offset, crashes));
+                .push_back(CrashEvent::Alone(slot, offset, crashes));
         } else if self.refill_waves(|route| !has_lone || can_start(route)) {
             let alone = self.ledgers().filter(|ledger| ledger.marks.is_alone);
             alone.for_each(PartitionLedger::clear_running);

@@ -122,7 +122,7 @@ impl<P> Deferral<P> {
     }
 }
 
-/// Handler that defers keys and moves their records between the log and their lanes. It emits no commands.
+/// Handler that defers keys and moves their records between the log and their lanes. It emits no actions.
 pub(crate) struct DeferralHandler<'a, P> {
     pub(crate) deferral: &'a mut Deferral<P>,
     pub(crate) lanes: &'a mut LaneTable<P>,

@@ -1,7 +1,7 @@
 //! Starts the records that the [picker](super::picker) chooses. This module supplies the capacity of pinned workers.
 //!
 //! ```text
-//!   picker --(the route allows a call)--> worker with capacity --> Command::Dispatch
+//!   picker --(the route allows a call)--> worker with capacity --> Action::Dispatch
 //! ```
 
 pub(crate) mod batches;
@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use super::admission::route_blocker;
 use super::picker::Picker;
 use crate::base::{
-    Command, Gate, LaneIndex, Mutant, RouteId, Shape, Task, TaskRef, Timestamp, Work, WorkerIndex,
+    Action, Gate, LaneIndex, Mutant, RouteId, Shape, Task, TaskRef, Timestamp, Work, WorkerIndex,
     mutated,
 };
 use crate::parts::flow_control::buffers::Buffers;
@@ -30,7 +30,7 @@ pub(crate) struct Dispatcher<'a, P, G> {
     pub(crate) outputs: &'a mut Outputs,
     pub(crate) gate: &'a mut G,
     pub(crate) spare_vectors: &'a mut TaskVectors<P>,
-    pub(crate) commands: &'a mut VecDeque<Command<P>>,
+    pub(crate) actions: &'a mut VecDeque<Action<P>>,
 }
 
 impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
@@ -173,11 +173,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let lane = self.picker.lanes.get(index);
         let worker = lane.worker;
         if lane.is_closed() && state.is_pinned() && mutated(Mutant::ReopenedTooEarly) {
-            self.commands.push_back(Command::Reopen {
-                route,
-                worker,
-                lane: index,
-            });
+            self.actions.push_back(Action::Reopen(route, worker, index));
         }
         if self.picker.may_continue(route, index) {
             self.dispatch_lane(route, index, worker, now);
@@ -188,26 +184,20 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     #[inline]
     pub(crate) fn reopen_lane(&mut self, route: RouteId, index: LaneIndex) {
         let lane = self.picker.lanes.get_mut(index);
-        // A worker stops running a lane after a failure, even a failure in a batch, so it needs a `Reopen` command.
+        // A worker stops running a lane after a failure, even a failure in a batch, so it needs a `Reopen` action.
         if lane.is_closed() && self.picker.routes[route.index()].is_pinned() {
-            self.commands.push_back(Command::Reopen {
-                route,
-                worker: lane.worker,
-                lane: index,
-            });
+            self.actions
+                .push_back(Action::Reopen(route, lane.worker, index));
         }
         lane.reopen();
     }
 
-    /// Emits a dispatch command for each worker that was given records during this event.
+    /// Emits a dispatch action for each worker that was given records during this event.
     pub(crate) fn flush(&mut self, route: RouteId) {
         let state = &mut self.picker.routes[route.index()];
         while let Some((worker, tasks)) = state.next_pending(self.spare_vectors) {
-            self.commands.push_back(Command::Dispatch {
-                route,
-                worker: Some(worker),
-                work: Work::Records(tasks),
-            });
+            self.actions
+                .push_back(Action::Dispatch(route, Some(worker), Work::Records(tasks)));
         }
     }
 

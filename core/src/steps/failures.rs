@@ -16,7 +16,7 @@ use crate::state::lanes::{Awaits, LaneTable, UNSPLIT, Waiting};
 use crate::state::partition::{Partition, Phase};
 use crate::state::route::Route;
 
-/// Handler that records failures and returns unfinished records to their lanes. It emits no commands.
+/// Handler that records failures and returns unfinished records to their lanes. It emits no actions.
 pub(crate) struct FailureHandler<'a, P> {
     pub(crate) lanes: &'a mut LaneTable<P>,
     pub(crate) partitions: &'a mut [Partition<P>],

@@ -1,7 +1,7 @@
 //! Plans [keep-alive commits](crate::parts::commits::keep_alive) and applies their results.
 
-use crate::base::{CommitAnswer, Mutant, PartitionSlot, Timestamp, mutated};
-use crate::parts::commits::keep_alive::{KeepAlive, KeepAliveState, KeepAlives};
+use crate::base::{CommitAnswer, KeepAlive, Mutant, PartitionSlot, Timestamp, mutated};
+use crate::parts::commits::keep_alive::{KeepAliveState, KeepAlives};
 use crate::parts::commits::schedule::Commits;
 use crate::state::partition::{Partition, Phase};
 

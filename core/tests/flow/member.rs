@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use keyway_core::{
-    Arrival, BatchConfig, BufferConfig, CatchUp, Command, CommitAnswer, CommitConfig,
+    Action, Arrival, BatchConfig, BufferConfig, CatchUp, CommitAnswer, CommitConfig,
     CommitFinished, CommitPlan, Config, Core, Epoch, FailureCause, KeyDeferral, LaneNames, Next,
     PartitionAnswer, PartitionSlot, Pushback, QueueWorker, ReadyQueue, Restored, RetryPolicy,
     RouteId, RouteSettings, SLOW_ATTEMPT, Shape, Task, TaskResult, TimedResult, Timestamp, Verdict,
@@ -220,9 +220,9 @@ impl<'s> Member<'s> {
         self.poll_catch_up();
         self.report_log_ends();
         self.client.advance(self.now);
-        self.execute_commands();
+        self.execute_actions();
         let polled = self.poll();
-        self.execute_commands();
+        self.execute_actions();
         self.client.advance(self.now);
         let mut wake_at = self
             .core
@@ -360,22 +360,18 @@ impl<'s> Member<'s> {
         self.catch_up = Some((self.now + self.client.transfer_time(records), read));
     }
 
-    fn execute_commands(&mut self) {
-        while let Some(command) = self.core.next_command() {
-            match command {
-                Command::Dispatch {
-                    route,
-                    worker,
-                    work,
-                } => self.dispatch(route, worker, work),
-                Command::TakeBack { route, worker } if !self.scenario.is_pinned => {
+    fn execute_actions(&mut self) {
+        while let Some(action) = self.core.next_action() {
+            match action {
+                Action::Dispatch(route, worker, work) => self.dispatch(route, worker, work),
+                Action::TakeBack(route, worker) if !self.scenario.is_pinned => {
                     let mut tasks = Vec::new();
                     self.queues[route.index()].recall(&mut tasks);
                     self.core.taken_back(route, worker, &mut tasks, self.time());
                 }
-                Command::Pause(slot) => self.client.set_paused(slot.index(), true),
-                Command::Resume(slot) => self.client.set_paused(slot.index(), false),
-                Command::Commit(plan) => self.commit(&plan),
+                Action::Pause(slot) => self.client.set_paused(slot.index(), true),
+                Action::Resume(slot) => self.client.set_paused(slot.index(), false),
+                Action::Commit(plan) => self.commit(&plan.commit),
                 _ => {}
             }
         }

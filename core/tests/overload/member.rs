@@ -4,11 +4,11 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use keyway_core::{
-    Adaptive, Arrival, BatchConfig, BufferConfig, CircuitPolicy, Command, CommitConfig, Config,
-    Core, Epoch, FailureCause, KeyDeferral, LaneNames, Next, OverloadPolicy, PartitionSlot,
-    Pushback, QueueWorker, ReadyQueue, Restored, RetryPolicy, RouteId, RouteSettings, RouteStatus,
-    Shape, Symptom, Task, TaskResult, TimedResult, Timestamp, Verdict, Work, WorkerIndex,
-    WorkerReport,
+    Action as CoreAction, Adaptive, Arrival, BatchConfig, BufferConfig, CircuitPolicy,
+    CommitConfig, Config, Core, Epoch, FailureCause, KeyDeferral, LaneNames, Next, OverloadPolicy,
+    PartitionSlot, Pushback, QueueWorker, ReadyQueue, Restored, RetryPolicy, RouteId,
+    RouteSettings, RouteStatus, Shape, Symptom, Task, TaskResult, TimedResult, Timestamp, Verdict,
+    Work, WorkerIndex, WorkerReport,
 };
 use keyway_offsets::{KeySelector, Limits, Offset, ThresholdRatio};
 use keyway_rider::Rider;
@@ -269,29 +269,21 @@ impl Consumer for Keyway {
     }
 
     fn next_action(&mut self, now: Timestamp) -> Option<Action> {
-        while let Some(command) = self.core.next_command() {
-            match command {
-                Command::PassedOver { payload, .. } => return Some(Action::GiveUp(payload)),
-                Command::Dispatch {
-                    work: Work::Batch(tasks),
-                    worker,
-                    ..
-                } => return Some(Action::Call(worker, tasks)),
-                Command::Dispatch {
-                    work, worker: None, ..
-                } => drop(self.queue.push(work)),
-                Command::TakeBack { worker, .. } => {
+        while let Some(action) = self.core.next_action() {
+            match action {
+                CoreAction::Skipped(_, payload) => return Some(Action::GiveUp(payload)),
+                CoreAction::Dispatch(_, worker, Work::Batch(tasks)) => {
+                    return Some(Action::Call(worker, tasks));
+                }
+                CoreAction::Dispatch(_, None, work) => drop(self.queue.push(work)),
+                CoreAction::TakeBack(_, worker) => {
                     let mut tasks = Vec::new();
                     self.queue.recall(&mut tasks);
                     if !tasks.is_empty() {
                         self.core.taken_back(ROUTE, worker, &mut tasks, now);
                     }
                 }
-                Command::Dispatch {
-                    work: Work::Records(mut tasks),
-                    worker: worker @ Some(from),
-                    ..
-                } => {
+                CoreAction::Dispatch(_, worker @ Some(from), Work::Records(mut tasks)) => {
                     // Before the first report, a worker may get a second record. The engine takes it back from a slow call.
                     if tasks.len() > 1 {
                         self.core

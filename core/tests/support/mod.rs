@@ -1,4 +1,4 @@
-//! The test fixture: it feeds records to a core by offset and key, records its commands, and lets the test choose the
+//! The test fixture: it feeds records to a core by offset and key, records its actions, and lets the test choose the
 //! result of each attempt and commit.
 
 mod commits;
@@ -14,11 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{
-    Arrival, CircuitState, Command, CommitPlan, Config, Core, DeadLetter, Epoch, Gate, LaneIndex,
-    LaneNames, Leases, OpenGate, Ordering, PartitionSlot, Restored, RouteId, Sending, Staged,
-    StopCause, Task, Timestamp, Transaction, Work, WorkerIndex,
+    Action, Arrival, CircuitState, CommitPlan, Config, Core, CrashEvent, DeadLetter, Epoch, Gate,
+    KeepAlive, LaneIndex, LaneNames, Leases, OpenGate, Ordering, PartitionSlot, Plan, Restored,
+    RouteId, Sending, Staged, StopCause, Task, Timestamp, Work, WorkerIndex,
 };
 use keyway_offsets::{HoleMap, Offset, OffsetRange};
+use keyway_rider::ledger::Ledger;
 use keyway_rider::{Rider, StateFault};
 
 pub(crate) use self::settings::{
@@ -36,7 +37,7 @@ pub(crate) fn map(base: i64, highest: i64, holes: &[i64]) -> HoleMap {
     HoleMap::new(at(base), highest, holes).expect("a map")
 }
 
-/// One dispatch command.
+/// One dispatch action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Dispatched {
     pub(crate) worker: Option<WorkerIndex>,
@@ -59,6 +60,10 @@ pub(crate) struct Fixture<G: Gate<u64> = OpenGate> {
     calls: Vec<Vec<(u32, i64)>>,
     pub(crate) reopened: Vec<(WorkerIndex, LaneIndex)>,
     pub(crate) plans: Vec<CommitPlan>,
+    /// The failure ledgers of the latest plan.
+    pub(crate) ledgers: BTreeMap<PartitionSlot, Ledger>,
+    pub(crate) keep_alive: Option<KeepAlive>,
+    pub(crate) crash_events: Vec<CrashEvent>,
     /// The records of the transaction in flight, grouped by partition.
     pub(crate) open_transaction: Option<Vec<Vec<Staged<u64>>>>,
     /// Workers for which the core has emitted `TakeBack`.
@@ -128,6 +133,9 @@ impl<G: Gate<u64>> Fixture<G> {
             calls: Vec::new(),
             reopened: Vec::new(),
             plans: Vec::new(),
+            ledgers: BTreeMap::new(),
+            keep_alive: None,
+            crash_events: Vec::new(),
             open_transaction: None,
             take_backs: Vec::new(),
             retired: Vec::new(),
@@ -179,7 +187,7 @@ impl<G: Gate<u64>> Fixture<G> {
     pub(crate) fn restore(&mut self, slot: u32, restored: &Restored) -> Epoch {
         let epoch = self.core.assigned(PartitionSlot(slot), restored, self.now);
         self.epochs[slot as usize] = epoch;
-        self.run_commands();
+        self.run_actions();
         epoch
     }
 
@@ -234,13 +242,13 @@ impl<G: Gate<u64>> Fixture<G> {
         if let Some(first) = arrivals.first() {
             self.not_accepted.push((slot.0, first.offset.get()));
         }
-        self.run_commands();
+        self.run_actions();
     }
 
-    fn run_commands(&mut self) {
-        while let Some(command) = self.core.next_command() {
-            match command {
-                Command::Dispatch { worker, work, .. } => {
+    fn run_actions(&mut self) {
+        while let Some(action) = self.core.next_action() {
+            match action {
+                Action::Dispatch(_, worker, work) => {
                     let batch = matches!(work, Work::Batch(_));
                     let (Work::Records(tasks) | Work::Batch(tasks)) = work;
                     let offsets = tasks.iter().map(|task| task.at.offset.get()).collect();
@@ -262,27 +270,31 @@ impl<G: Gate<u64>> Fixture<G> {
                         );
                     }
                 }
-                Command::Reopen { worker, lane, .. } => self.reopened.push((worker, lane)),
-                Command::Commit(plan) => self.plans.push(plan),
-                Command::Transact(Transaction { plan, staged }) => {
-                    self.plans.push(plan);
+                Action::Reopen(_, worker, lane) => self.reopened.push((worker, lane)),
+                Action::Commit(plan) => self.keep_plan(*plan),
+                Action::Transact(plan, staged) => {
+                    self.keep_plan(*plan);
                     let twice = self.open_transaction.replace(staged);
                     assert!(twice.is_none(), "two transactions at once");
                 }
-                Command::TakeBack { worker, .. } => self.take_backs.push(worker),
-                Command::Retire { worker, .. } => self.retired.push(worker),
-                Command::Circuit { state, .. } => self.circuit_states.push(state),
-                Command::Pause(slot) => self.paused.push(slot),
-                Command::Resume(slot) => self.resumed.push(slot),
-                Command::Stop(cause) => self.stop = Some(cause),
-                Command::OnHold { at, without_topic } => {
+                Action::TakeBack(_, worker) => self.take_backs.push(worker),
+                Action::Retire(_, worker) => self.retired.push(worker),
+                Action::Circuit(_, state) => self.circuit_states.push(state),
+                Action::KeepAlive(keep_alive) => self.keep_alive = Some(keep_alive),
+                Action::Crash(event) => self.crash_events.push(event),
+                // The simulator and the engine's tests cover these.
+                Action::BeginBarrier(_) | Action::MergeTimedOut(_) | Action::CommitOverflow(_) => {}
+                Action::Pause(slot) => self.paused.push(slot),
+                Action::Resume(slot) => self.resumed.push(slot),
+                Action::Stop(cause) => self.stop = Some(cause),
+                Action::OnHold(at, without_topic) => {
                     self.on_hold.push((at.offset.get(), without_topic));
                 }
-                Command::PassedOver { at, payload } => {
+                Action::Skipped(at, payload) => {
                     assert_eq!(payload, at.offset.get() as u64);
                     self.skipped.push((at.offset.get(), at.attempt));
                 }
-                Command::WriteDeadLetter(letter) => {
+                Action::WriteDeadLetter(letter) => {
                     assert_eq!(letter.payload, letter.at.offset.get() as u64);
                     let record_id = (letter.at.slot.0, letter.at.offset.get());
                     let twice = self.dead_letter_writes.insert(record_id, letter);
@@ -291,7 +303,7 @@ impl<G: Gate<u64>> Fixture<G> {
                         "record (slot, offset) = {record_id:?} has two dead letters in flight"
                     );
                 }
-                Command::Send(sending) => {
+                Action::Send(sending) => {
                     assert_eq!(sending.payload, sending.at.offset.get() as u64);
                     let record_id = (sending.at.slot.0, sending.at.offset.get());
                     let twice = self.outputs_in_flight.insert(record_id, sending);
@@ -300,33 +312,38 @@ impl<G: Gate<u64>> Fixture<G> {
                         "record (slot, offset) = {record_id:?} has its outputs in flight twice"
                     );
                 }
-                Command::StateLost { offset, fault, .. } => {
+                Action::StateLost(_, offset, fault) => {
                     self.states_lost.push((offset.get(), fault));
                 }
             }
         }
     }
 
+    fn keep_plan(&mut self, plan: Plan) {
+        self.plans.push(plan.commit);
+        self.ledgers = plan.ledgers;
+    }
+
     pub(crate) fn release(&mut self, offset: i64) {
         self.core.release(PartitionSlot(0), at(offset), self.now);
-        self.run_commands();
+        self.run_actions();
     }
 
     /// Advances the clock and ticks the core.
     pub(crate) fn advance_clock(&mut self, delay: Duration) {
         self.now = self.now.after(delay);
         self.core.tick(self.now);
-        self.run_commands();
+        self.run_actions();
         assert!(
             self.core.next_deadline() > self.now,
             "the next deadline is in the future after a tick"
         );
     }
 
-    /// Calls the core and executes its commands.
+    /// Calls the core and executes its actions.
     pub(crate) fn with<T>(&mut self, call: impl FnOnce(&mut Core<u64, G>, Timestamp) -> T) -> T {
         let result = call(&mut self.core, self.now);
-        self.run_commands();
+        self.run_actions();
         result
     }
 

@@ -47,7 +47,7 @@ impl<G: Gate<u64>> Fixture<G> {
         for offsets in by_worker.values() {
             let report = self.report_of(slot, offsets, batch_failed, &verdict);
             self.core.completed(report, self.now);
-            self.run_commands();
+            self.run_actions();
         }
     }
 
@@ -77,7 +77,7 @@ impl<G: Gate<u64>> Fixture<G> {
     pub(crate) fn return_early(&mut self, offsets: &[i64]) {
         let report = self.report_of(0, offsets, false, |payload| Verdict::Returned { payload });
         self.core.returned_early(report, self.now);
-        self.run_commands();
+        self.run_actions();
     }
 
     fn report_of(
@@ -152,7 +152,7 @@ impl<G: Gate<u64>> Fixture<G> {
             batch_failed: false,
         };
         self.core.completed_after(done.len(), report, self.now);
-        self.run_commands();
+        self.run_actions();
     }
 
     /// Reports a record of another route's pool as done.
@@ -173,7 +173,7 @@ impl<G: Gate<u64>> Fixture<G> {
             batch_failed: false,
         };
         self.core.completed(report, self.now);
-        self.run_commands();
+        self.run_actions();
     }
 
     pub(crate) fn done(&mut self, offsets: &[i64]) {
@@ -235,7 +235,7 @@ impl<G: Gate<u64>> Fixture<G> {
         }
         self.core
             .taken_back(RouteId(0), worker, &mut tasks, self.now);
-        self.run_commands();
+        self.run_actions();
     }
 
     /// Teaches the core that the handler is fast, by completing `count` records with distinct keys from offset `first`.

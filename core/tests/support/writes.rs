@@ -30,7 +30,7 @@ impl<G: Gate<u64>> Fixture<G> {
             .remove(&(0, offset))
             .expect("the dead letter is in flight");
         self.core.dead_letter_written(letter.at, self.now);
-        self.run_commands();
+        self.run_actions();
     }
 
     /// Fails to write a dead letter of slot 0.
@@ -40,7 +40,7 @@ impl<G: Gate<u64>> Fixture<G> {
             .remove(&(0, offset))
             .expect("the dead letter is in flight");
         self.core.dead_letter_failed(letter, self.now);
-        self.run_commands();
+        self.run_actions();
     }
 
     /// Finishes records of slot 0, each with `bytes` of outputs to send.
@@ -71,7 +71,7 @@ impl<G: Gate<u64>> Fixture<G> {
         } = self.take_sending(offset);
         let sent = Sent { at, update, bytes };
         self.core.outputs_acknowledged(sent, self.now);
-        self.run_commands();
+        self.run_actions();
     }
 
     /// Acknowledges pipelined outputs of records of slot 0 together.
@@ -90,13 +90,13 @@ impl<G: Gate<u64>> Fixture<G> {
     pub(crate) fn fail_outputs(&mut self, offset: i64) {
         let sending = self.take_sending(offset);
         self.core.outputs_failed(sending, self.now);
-        self.run_commands();
+        self.run_actions();
     }
 
     /// Leaves the outputs of a record of slot 0 unsent, since those of an earlier record could not be sent.
     pub(crate) fn hold_back_outputs(&mut self, offset: i64) {
         let sending = self.take_sending(offset);
         self.core.outputs_not_sent(sending, self.now);
-        self.run_commands();
+        self.run_actions();
     }
 }

@@ -1,10 +1,10 @@
 //! The event loop of one consumer group member. Its thread has exclusive ownership of the cluster connection and the core.
 //!
 //! ```text
-//!   one iteration:  inbox, worker reports --> core --> execute commands      (commands.rs)
+//!   one iteration:  inbox, worker reports --> core --> execute actions      (actions.rs)
 //!                   timers: rebalances, topic refresh, shutdown
 //!                   wait for records, a wake-up or a deadline
-//!                   records --> core --> execute commands
+//!                   records --> core --> execute actions
 //!                   cluster events: rebalances, end of partition, errors
 //! ```
 //!
@@ -21,10 +21,10 @@
 //!
 //! The components' methods borrow the core, the cluster and the [`Context`] as needed. [`Partitions`], [`Records`] and
 //! [`Writes`] don't depend on each other, and [`HealthMonitor`] only reads them. [`Member`] coordinates any operation
-//! that involves several components, using their return values. Only [`Member`] executes the core's commands or starts
+//! that involves several components, using their return values. Only [`Member`] executes the core's actions or starts
 //! a shutdown, because both can affect every component.
 
-mod commands;
+mod actions;
 mod context;
 mod core_config;
 mod gate;
@@ -104,7 +104,7 @@ impl<C: Cluster> Member<C> {
             self.cx.shared.notify_cancelled();
         }
         self.release_early_records(now);
-        self.execute_commands(now);
+        self.execute_actions(now);
         let is_stopping = self.shutdown.is_in_progress();
         self.partitions.poll_causal(
             &mut self.core,
@@ -126,7 +126,7 @@ impl<C: Cluster> Member<C> {
             return false;
         }
         self.reclaim_from_slow_workers(now);
-        self.execute_commands(now);
+        self.execute_actions(now);
         self.poll_catch_up(now);
         self.poll_commit_waiters(now);
         self.publish_if_due(now);
@@ -266,7 +266,7 @@ impl<C: Cluster> Member<C> {
                 );
             }
             self.release_early_records(now);
-            self.execute_commands(now);
+            self.execute_actions(now);
         }
         self.records.recycle_batch(batch);
     }
@@ -354,14 +354,14 @@ impl<C: Cluster> Member<C> {
         self.writes
             .add_commit_waiter(self.core.mark(), deadline, reply);
         self.core.commit_now(CommitReason::Requested, None, now);
-        self.execute_commands(now);
+        self.execute_actions(now);
     }
 
     fn poll_commit_waiters(&mut self, now: Timestamp) {
         self.writes.resolve_commit_waiters(&self.core, now);
         if self.writes.has_commit_waiters() {
             self.core.commit_now(CommitReason::Requested, None, now);
-            self.execute_commands(now);
+            self.execute_actions(now);
         }
     }
 
@@ -415,8 +415,6 @@ impl<C: Cluster> Member<C> {
         self.collect_counters(now);
         self.writes.prune_output_errors(&self.core, &self.cx, now);
         self.records.report_order_problems(&mut self.cx, now);
-        self.partitions
-            .report_merge_timeouts(&mut self.core, &mut self.cx);
         let causal = self.partitions.causal_status(&self.core, &self.cx, now);
         let view = MemberView {
             core: &self.core,
@@ -448,7 +446,7 @@ impl<C: Cluster> Member<C> {
             "adjusting the number of extra workers that replace stuck handler calls"
         );
         self.core.set_surplus(route, extra, now);
-        self.execute_commands(now);
+        self.execute_actions(now);
     }
 
     fn collect_counters(&mut self, now: Timestamp) {

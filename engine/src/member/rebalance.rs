@@ -152,9 +152,9 @@ impl<C: Cluster> Member<C> {
 
     fn assign(&mut self, partitions: &[TopicPartition], now: Timestamp) {
         self.partitions.on_assigned(&mut self.cx, partitions, now);
-        // Flush pending commands and counters first: they may refer to the slot (index) of an old partition, which is
+        // Flush pending actions and counters first: they may refer to the slot (index) of an old partition, which is
         // about to be freed.
-        self.execute_commands(now);
+        self.execute_actions(now);
         self.collect_counters(now);
         let restoring = self.partitions.restoring();
         match self

@@ -178,7 +178,7 @@ impl<C: Cluster> Member<C> {
         self.partitions
             .request_deferred_restores(&self.core, &mut self.cluster);
         // The next transaction runs while the records of this one are freed.
-        self.execute_commands(now);
+        self.execute_actions(now);
         super::writes::drop_staged(response.staged);
     }
 

@@ -298,7 +298,7 @@ impl<C: Cluster> Member<C> {
             }
             self.core.commit_now(CommitReason::Shutdown, None, now);
         }
-        self.execute_commands(now);
+        self.execute_actions(now);
     }
 
     /// Advances a shutdown in progress. Returns true when the loop should exit.
@@ -331,7 +331,7 @@ impl<C: Cluster> Member<C> {
         let is_settled = self.core.is_all_settled();
         if is_settled {
             self.core.last_keep_alive(now);
-            self.execute_commands(now);
+            self.execute_actions(now);
             if !self.core.is_keeping_alive() {
                 return true;
             }
@@ -351,7 +351,7 @@ impl<C: Cluster> Member<C> {
             return true;
         }
         self.core.commit_now(CommitReason::Shutdown, None, now);
-        self.execute_commands(now);
+        self.execute_actions(now);
         false
     }
 }

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use keyway_core::{
-    Admission, CircuitState, Command, CommitPlan, Config, Core, DeadLetter, Gate, LaneNames,
-    Leases, MergeSettings, PartitionSlot, RouteId, Sending, Shape, Staged, TaskRef, Timestamp,
-    WorkerIndex,
+    Action, Admission, CircuitState, CommitPlan, Config, Core, DeadLetter, Gate, LaneNames, Leases,
+    MergeSettings, PartitionSlot, RouteId, Sending, Shape, Staged, TaskRef, Timestamp, WorkerIndex,
 };
 use keyway_offsets::Offset;
 
@@ -154,8 +153,8 @@ pub(crate) struct Member {
     pub(crate) sends: Vec<Sending<Payload>>,
     /// Dead letters that are being written.
     pub(crate) dead_letters: Vec<DeadLetter<Payload>>,
-    /// Commands of the core that were inspected but not executed yet.
-    pub(crate) commands: VecDeque<Command<Payload>>,
+    /// Actions of the core that were inspected but not executed yet.
+    pub(crate) actions: VecDeque<Action<Payload>>,
     /// The number of records that may still start, if there is a limit.
     pub(crate) starts_left: Option<u64>,
     /// The permits that the rate limiter has granted, if there is one.
@@ -213,7 +212,7 @@ impl Member {
             in_flight: 0,
             sends: Vec::new(),
             dead_letters: Vec::new(),
-            commands: VecDeque::new(),
+            actions: VecDeque::new(),
             starts_left: None,
             permits: None,
             shutdown_commit_tries: 0,
@@ -245,7 +244,7 @@ impl Member {
         }
     }
 
-    /// Starts the workers that the pools need, as the engine does after executing commands.
+    /// Starts the workers that the pools need, as the engine does after executing actions.
     pub(crate) fn staff_pools(&mut self) {
         for (route, pool) in (0..).map(RouteId).zip(&mut self.pools) {
             let staffing = pool.queue.staff(self.core.concurrency(route));
@@ -346,16 +345,16 @@ impl Member {
         }
     }
 
-    /// Returns the core's next command.
-    pub(crate) fn next_command(&mut self) -> Option<Command<Payload>> {
-        let peeked = self.commands.pop_front();
-        peeked.or_else(|| self.core.next_command())
+    /// Returns the core's next action.
+    pub(crate) fn next_action(&mut self) -> Option<Action<Payload>> {
+        let peeked = self.actions.pop_front();
+        peeked.or_else(|| self.core.next_action())
     }
 
-    /// Buffers the core's commands, so that they can be inspected before they are executed.
-    fn peek_commands(&mut self) {
-        while let Some(command) = self.core.next_command() {
-            self.commands.push_back(command);
+    /// Buffers the core's actions, so that they can be inspected before they are executed.
+    fn peek_actions(&mut self) {
+        while let Some(action) = self.core.next_action() {
+            self.actions.push_back(action);
         }
     }
 
@@ -365,36 +364,33 @@ impl Member {
         &mut self,
         route: RouteId,
     ) -> (BTreeSet<(PartitionSlot, i64)>, bool) {
-        self.peek_commands();
-        let letter = |command: &Command<Payload>| match command {
-            Command::WriteDeadLetter(letter) => Some((letter.at.slot, letter.at.offset.get())),
+        self.peek_actions();
+        let letter = |action: &Action<Payload>| match action {
+            Action::WriteDeadLetter(letter) => Some((letter.at.slot, letter.at.offset.get())),
             _ => None,
         };
-        let state = |command: &Command<Payload>| match command {
-            Command::Circuit {
-                route: other_route,
-                state,
-            } if *other_route == route => Some(*state),
+        let state = |action: &Action<Payload>| match action {
+            Action::Circuit(other_route, state) if *other_route == route => Some(*state),
             _ => None,
         };
-        let first = self.commands.iter().find_map(state);
+        let first = self.actions.iter().find_map(state);
         let by_failures = matches!(first, Some(CircuitState::Open { .. }));
         (
-            self.commands.iter().filter_map(letter).collect(),
+            self.actions.iter().filter_map(letter).collect(),
             by_failures,
         )
     }
 
     /// Returns the records whose outputs the core withholds, because an earlier record runs again.
     pub(crate) fn held_back(&mut self) -> BTreeSet<(PartitionSlot, i64)> {
-        self.peek_commands();
-        let of_held_back = |command: &Command<Payload>| match command {
-            Command::Send(sending) if sending.held_back => {
+        self.peek_actions();
+        let of_held_back = |action: &Action<Payload>| match action {
+            Action::Send(sending) if sending.held_back => {
                 Some((sending.at.slot, sending.at.offset.get()))
             }
             _ => None,
         };
-        self.commands.iter().filter_map(of_held_back).collect()
+        self.actions.iter().filter_map(of_held_back).collect()
     }
 
     /// Raises the model's highest complete offset to that of the core's map, if there are complete offsets in between.

@@ -8,24 +8,13 @@
 
 use std::time::Duration;
 
-use crate::base::{Epoch, Mutant, PartitionSlot, PlanId, Timestamp, mutated};
+use crate::base::{KeepAlive, Mutant, Timestamp, mutated};
 #[cfg(doc)]
 use crate::core::Core;
 
 /// The interval for a partition whose topic id is unknown. Its topic may have been recreated unnoticed, and each
 /// keep-alive risks committing the old topic's offset to the new one.
 const INTERVAL_WITHOUT_TOPIC_ID: Duration = Duration::from_secs(3600);
-
-/// A request to recommit the stored offsets of these partitions. Respond with [`Core::keep_alive_finished`]; nothing
-/// else is committed until then.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct KeepAlive {
-    /// The keep-alive's id, from the same sequence as the ids of commit plans.
-    pub id: PlanId,
-    /// The partitions, each with its assignment.
-    pub partitions: Vec<(PartitionSlot, Epoch)>,
-}
 
 /// The keep-alive commit schedule, which all partitions share.
 #[derive(Debug, Default)]

@@ -5,24 +5,13 @@
 
 use std::time::Duration;
 
-use crate::base::{PartitionSlot, Timestamp};
+use crate::base::Timestamp;
 
 /// How long a partition may complete nothing while its staged records don't fit.
 const MAX_STALL: Duration = Duration::from_secs(60);
 
 /// How often the staged records may be rolled back and run again before one of them is committed.
 const MAX_ROLLBACKS: u32 = 3;
-
-/// A partition that makes no progress because its commit exceeds the metadata limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CommitOverflow {
-    /// The partition.
-    pub slot: PartitionSlot,
-    /// The length of the offset metadata in characters.
-    pub chars: usize,
-    /// The limit in characters.
-    pub limit: usize,
-}
 
 /// What has happened since a partition's staged records last fit.
 #[derive(Clone, Copy, Debug, Default)]

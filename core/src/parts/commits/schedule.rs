@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use keyway_offsets::Limits;
 use keyway_rider::MapFormat;
 
-use super::overflow::CommitOverflow;
-use crate::base::{Mutant, PartitionAnswer, PartitionSlot, PlanId, Timestamp, mutated};
+use crate::base::{
+    CommitOverflow, Mutant, PartitionAnswer, PartitionSlot, PlanId, Timestamp, mutated,
+};
 
 /// The state of commits that all partitions share.
 #[derive(Debug)]

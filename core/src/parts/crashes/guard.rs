@@ -10,6 +10,7 @@
 //!
 //! This module has the state that all partitions share.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::time_slices::TimeSlices;
@@ -51,7 +52,7 @@ pub(crate) struct CrashGuard<P> {
     pub(crate) calls: Option<(Timestamp, Timestamp)>,
     /// The number of refills so far, which rotates the partition that is served first.
     pub(crate) waves: usize,
-    pub(crate) events: Vec<CrashEvent>,
+    pub(crate) events: VecDeque<CrashEvent>,
 }
 
 impl<P> CrashGuard<P> {
@@ -68,7 +69,7 @@ impl<P> CrashGuard<P> {
             has_culprit: None,
             calls: None,
             waves: 0,
-            events: Vec::new(),
+            events: VecDeque::new(),
         }
     }
 

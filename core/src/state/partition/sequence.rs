@@ -9,7 +9,7 @@ use keyway_offsets::Offset;
 
 use self::held::HeldRecords;
 use super::{Partition, Phase};
-use crate::base::{LaneIndex, Mutant, PartitionSlot, Timestamp, WorkerIndex, mutated};
+use crate::base::{LaneIndex, MergePlace, Mutant, PartitionSlot, Timestamp, WorkerIndex, mutated};
 use crate::parts::flow_control::buffers::RESUME_DIVISOR;
 
 /// The state of one partition under sequential dispatch.
@@ -51,16 +51,6 @@ impl SequenceState {
     pub(crate) fn record_waiting(&mut self, offset: Offset, lane: LaneIndex) {
         self.in_flight_lanes.push(Reverse((offset, lane)));
     }
-}
-
-/// The place of a partition in a merge.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
-pub struct MergePlace {
-    /// The partition number, which co-partitioned partitions share.
-    pub partition: i32,
-    /// The index of the topic. Of records with equal timestamps, that of the lower index starts first.
-    pub topic: usize,
 }
 
 /// The proof that a partition has, below `end`, everything that the upstream stages make of the records that they had to

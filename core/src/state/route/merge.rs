@@ -19,10 +19,12 @@ use std::time::Duration;
 
 use keyway_offsets::Offset;
 
-use crate::base::{LaneIndex, MergeSettings, Mutant, PartitionSlot, Timestamp, mutated};
+use crate::base::{
+    LaneIndex, MergePlace, MergeSettings, Mutant, PartitionSlot, Timestamp, mutated,
+};
 use crate::state::partition::Partition;
 use crate::state::partition::sequence::held::HeldRecords;
-use crate::state::partition::sequence::{MergeInput, MergePlace, UpstreamBarrier};
+use crate::state::partition::sequence::{MergeInput, UpstreamBarrier};
 
 /// The max wait for an input that delivers nothing although it is not at its log end. It outlasts a leader election and
 /// the default session timeout.
@@ -47,8 +49,8 @@ pub(crate) struct Merge {
     timeout_at: Timestamp,
     /// When a wait for other merges is checked again.
     recheck_at: Timestamp,
-    /// Inputs whose wait has timed out since the last call of [`Merge::take_timeouts`].
-    timeouts: Vec<MergePlace>,
+    /// Inputs whose wait has timed out, until that is reported.
+    pub(crate) timeouts: VecDeque<MergePlace>,
     /// The topics that an upstream stage writes.
     with_upstream: Vec<usize>,
     /// Those of them for which a record needs a new barrier.
@@ -73,7 +75,7 @@ impl Merge {
             idle_until: Timestamp::NEVER,
             timeout_at: Timestamp::NEVER,
             recheck_at: Timestamp::NEVER,
-            timeouts: Vec::new(),
+            timeouts: VecDeque::new(),
             with_upstream: settings.with_upstream.clone(),
             barrier_requests: BTreeSet::new(),
         }
@@ -155,10 +157,6 @@ impl Merge {
         self.deadline() != Timestamp::NEVER && self.idle_until > until
     }
 
-    pub(crate) fn take_timeouts(&mut self) -> Vec<MergePlace> {
-        std::mem::take(&mut self.timeouts)
-    }
-
     pub(crate) fn input_mut(&mut self, place: MergePlace) -> Option<&mut Input> {
         self.groups.get_mut(&place.partition)?.get_mut(place.topic)
     }
@@ -200,7 +198,7 @@ impl Merge {
             return true;
         }
         if !std::mem::replace(&mut input.has_timed_out, true) {
-            self.timeouts.push(place);
+            self.timeouts.push_back(place);
         }
         false
     }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::{Command, RouteId, WorkerIndex};
+use crate::base::{Action, RouteId, WorkerIndex};
 
 /// The work that a pool has and has not reported.
 #[derive(Debug, Default)]
@@ -17,10 +17,10 @@ pub(crate) struct PoolLoad {
 
 impl PoolLoad {
     /// Takes back all records in the pool's ready queue that have not started.
-    pub(crate) fn recall<P>(&mut self, route: RouteId, commands: &mut VecDeque<Command<P>>) {
+    pub(crate) fn recall<P>(&mut self, route: RouteId, actions: &mut VecDeque<Action<P>>) {
         if std::mem::take(&mut self.may_have_unstarted) && self.records > 0 {
             let worker = WorkerIndex(0);
-            commands.push_back(Command::TakeBack { route, worker });
+            actions.push_back(Action::TakeBack(route, worker));
         }
     }
 }

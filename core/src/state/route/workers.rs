@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use super::Route;
-use crate::base::{Command, Mutant, RouteId, Shape, Task, TaskRef, WorkerIndex, mutated};
+use crate::base::{Action, Mutant, RouteId, Shape, Task, TaskRef, WorkerIndex, mutated};
 use crate::parts::in_flight::InFlight;
 use crate::parts::task_vectors::TaskVectors;
 
@@ -199,7 +199,7 @@ impl<P> Route<P> {
 
     /// Adjusts the workers to the configured plus the extra concurrency. Unneeded workers are retired, and reactivated
     /// when needed again.
-    pub(crate) fn resize(&mut self, route: RouteId, commands: &mut VecDeque<Command<P>>) {
+    pub(crate) fn resize(&mut self, route: RouteId, actions: &mut VecDeque<Action<P>>) {
         let calls = self.concurrency();
         match &mut self.config.shape {
             Shape::Pool { concurrency } => *concurrency = calls,
@@ -217,9 +217,9 @@ impl<P> Route<P> {
                     if was_retired && !retired && state.in_flight.is_empty() {
                         self.idle.push(worker);
                     } else if retired && !was_retired {
-                        commands.push_back(match state.record_count() {
-                            0 => Command::Retire { route, worker },
-                            _ => Command::TakeBack { route, worker },
+                        actions.push_back(match state.record_count() {
+                            0 => Action::Retire(route, worker),
+                            _ => Action::TakeBack(route, worker),
                         });
                     }
                 }

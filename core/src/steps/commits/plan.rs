@@ -1,8 +1,10 @@
 //! Builds a commit plan: selects its partitions and takes a snapshot of each.
 //!
 //! ```text
-//!   is a commit allowed now? -> where does the transaction end? -> snapshot each included partition -> command
+//!   is a commit allowed now? -> where does the transaction end? -> snapshot each included partition -> action
 //! ```
+
+use std::collections::BTreeMap;
 
 use keyway_offsets::Progress;
 use keyway_rider::most_bytes;
@@ -10,10 +12,10 @@ use keyway_rider::most_bytes;
 use super::CommitHandler;
 use super::bound::TransactionBound;
 use crate::base::{
-    Command, CommitPlan, CommitReason, Gate, Mutant, PartitionPlan, PartitionSlot, PlanId,
-    StageOrder, Staged, Timestamp, Transaction, mutated,
+    Action, CommitOverflow, CommitPlan, CommitReason, Gate, Mutant, PartitionPlan, PartitionSlot,
+    Plan, PlanId, StageOrder, Staged, Timestamp, mutated,
 };
-use crate::parts::commits::overflow::{CommitOverflow, OverflowWatch};
+use crate::parts::commits::overflow::OverflowWatch;
 use crate::parts::staged_records::{HoleMapBudget, StagedSelection};
 
 /// The parameters of a commit plan.
@@ -256,11 +258,8 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
     ) -> PartitionPlan {
         let partition = &mut self.partitions[slot.index()];
         if let Err((offset, fault)) = partition.rider.begin_transaction(staged) {
-            self.commands.push_back(Command::StateLost {
-                slot,
-                offset,
-                fault,
-            });
+            self.actions
+                .push_back(Action::StateLost(slot, offset, fault));
         }
         let mut map = progress.clipped();
         partition.planned_progress =
@@ -287,7 +286,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         }
     }
 
-    /// Emits the command for a plan and returns its id, or `None` if the plan is empty.
+    /// Emits the action for a plan and returns its id, or `None` if the plan is empty.
     pub(crate) fn send_plan(&mut self, draft: PlanDraft<P>, now: Timestamp) -> Option<PlanId> {
         let PlanDraft {
             reason,
@@ -302,15 +301,23 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         let id = self.commits.begin(slots);
         self.commits.mark_commits_pending(now);
         self.counters.plans += 1;
-        let plan = CommitPlan {
-            id,
-            reason,
-            limits: *self.commits.limits(),
-            partitions,
-        };
-        self.commands.push_back(match self.config.transactional {
-            true => Command::Transact(Transaction { plan, staged }),
-            false => Command::Commit(plan),
+        let limits = *self.commits.limits();
+        // The maps are filled when the action is taken.
+        let plan = Box::new(Plan {
+            commit: CommitPlan {
+                id,
+                reason,
+                limits,
+                partitions,
+            },
+            format: self.commits.format(),
+            with_key_offsets: BTreeMap::new(),
+            beside_gate: BTreeMap::new(),
+            ledgers: BTreeMap::new(),
+        });
+        self.actions.push_back(match self.config.transactional {
+            true => Action::Transact(plan, staged),
+            false => Action::Commit(plan),
         });
         Some(id)
     }

@@ -5,7 +5,7 @@
 
 use super::CommitHandler;
 use crate::base::{
-    Command, CommitAnswer, CommitFinished, Gate, PartitionAnswer, StopCause, Timestamp,
+    Action, CommitAnswer, CommitFinished, Gate, PartitionAnswer, StopCause, Timestamp,
 };
 use crate::state::partition::Phase;
 
@@ -86,8 +86,8 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
                 }
                 CommitAnswer::Superseded | CommitAnswer::MemberLost | CommitAnswer::Denied => {
                     let slot = response.slot;
-                    self.commands
-                        .push_back(Command::Stop(StopCause::CutTorn { slot }));
+                    self.actions
+                        .push_back(Action::Stop(StopCause::CutTorn { slot }));
                 }
             }
         }

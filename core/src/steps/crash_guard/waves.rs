@@ -196,7 +196,9 @@ impl<P> CrashHandler<'_, P> {
         let mut has_listed = false;
         for (_, slot, offset, lane) in records.into_iter().take(max) {
             if self.partitions[slot.index()].ledger.list(offset, lane) {
-                self.guard.events.push(CrashEvent::InWave(slot, offset));
+                self.guard
+                    .events
+                    .push_back(CrashEvent::InWave(slot, offset));
                 has_listed = true;
             }
         }

@@ -2,7 +2,7 @@
 
 use super::Dispatcher;
 use crate::base::{
-    BatchConfig, BatchLimit, Command, Gate, RouteId, Shape, Task, Timestamp, Work, WorkerIndex,
+    Action, BatchConfig, BatchLimit, Gate, RouteId, Shape, Task, Timestamp, Work, WorkerIndex,
 };
 use crate::state::lanes::{UNSPLIT, Waiting};
 
@@ -70,7 +70,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         }
     }
 
-    /// Emits the command for a batch.
+    /// Emits the action for a batch.
     pub(crate) fn dispatch_batch(&mut self, route: RouteId, batch: Batch<P>, now: Timestamp) {
         let Batch { worker, tasks } = batch;
         let state = &mut self.picker.routes[route.index()];
@@ -86,11 +86,8 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             }
             None => state.pool.runs += 1,
         }
-        self.commands.push_back(Command::Dispatch {
-            route,
-            worker,
-            work: Work::Batch(tasks),
-        });
+        self.actions
+            .push_back(Action::Dispatch(route, worker, Work::Batch(tasks)));
     }
 
     /// Takes the records of one batch. A lane whose record does not fit keeps its place, and so begins the next one.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Dispatcher;
 use crate::base::{
-    Command, Gate, LaneIndex, PartitionSlot, RouteId, Task, Timestamp, Work, WorkerIndex,
+    Action, Gate, LaneIndex, PartitionSlot, RouteId, Task, Timestamp, Work, WorkerIndex,
 };
 use crate::steps::admission::is_metered;
 
@@ -193,10 +193,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         }
         let state = &mut self.picker.routes[route.index()];
         state.pool.may_have_unstarted = state.config.has_ready_queue;
-        self.commands.push_back(Command::Dispatch {
-            route,
-            worker: None,
-            work: Work::Records(tasks),
-        });
+        self.actions
+            .push_back(Action::Dispatch(route, None, Work::Records(tasks)));
     }
 }

@@ -6,8 +6,8 @@ use keyway_offsets::Offset;
 
 use super::Picker;
 use super::sequence::Next;
-use crate::base::{Mutant, PartitionSlot, RouteId, Timestamp, mutated};
-use crate::state::partition::sequence::{MergePlace, UpstreamBarrier};
+use crate::base::{MergePlace, Mutant, PartitionSlot, RouteId, Timestamp, mutated};
+use crate::state::partition::sequence::UpstreamBarrier;
 use crate::state::route::merge::Input;
 
 /// The oldest ready record of a merge.

@@ -50,47 +50,45 @@ impl Crashes {
     }
 }
 
-/// Logs the crash guard's steps. Call it before their commit is sent, so that a line precedes the crash that it explains.
-pub(crate) fn log_crash_events(core: &mut EngineCore, cx: &mut Context) {
-    for event in core.take_crash_events() {
-        match event {
-            CrashEvent::LedgerIgnored(slot) => log_ignored(cx, slot),
-            CrashEvent::Crashed(slot, crashes) => {
-                let partition = cx.slots.partition(slot);
-                tracing::warn!(
-                    topic = &*partition.topic,
-                    %partition,
-                    offset = core.base(slot).get(),
-                    crashes,
-                    runbook = runbook::CRASH_LOOP,
-                    "the partition's previous owner has crashed or lost its session. After two crashes in a row, records \
-                     start in waves"
-                );
-            }
-            CrashEvent::InWave(slot, offset) => {
-                let partition = cx.slots.partition(slot);
-                let (topic, offset) = (&*partition.topic, offset.get());
-                tracing::debug!(topic, %partition, offset, "the record starts in a wave");
-            }
-            CrashEvent::Alone(slot, offset, crashes) => {
-                let partition = cx.slots.partition(slot);
-                tracing::info!(
-                    topic = &*partition.topic,
-                    %partition,
-                    offset = offset.get(),
-                    crashes_alone = crashes,
-                    "the record was running at a crash, and now runs alone"
-                );
-            }
-            CrashEvent::Blamed(slot, offset) => log_blamed(cx, slot, offset),
-            CrashEvent::NoCulprit => tracing::warn!(
+/// Logs a step of the crash guard.
+pub(crate) fn log_crash_event(core: &EngineCore, cx: &mut Context, event: CrashEvent) {
+    match event {
+        CrashEvent::LedgerIgnored(slot) => log_ignored(cx, slot),
+        CrashEvent::Crashed(slot, crashes) => {
+            let partition = cx.slots.partition(slot);
+            tracing::warn!(
+                topic = &*partition.topic,
+                %partition,
+                offset = core.base(slot).get(),
+                crashes,
                 runbook = runbook::CRASH_LOOP,
-                "no record of the crashed wave crashes this member alone. If they crash it together, as through their \
-                 total memory, lower the concurrency"
-            ),
-            CrashEvent::Recovered => {
-                tracing::info!("the crash loop is over: records no longer start in waves");
-            }
+                "the partition's previous owner has crashed or lost its session. After two crashes in a row, records \
+                 start in waves"
+            );
+        }
+        CrashEvent::InWave(slot, offset) => {
+            let partition = cx.slots.partition(slot);
+            let (topic, offset) = (&*partition.topic, offset.get());
+            tracing::debug!(topic, %partition, offset, "the record starts in a wave");
+        }
+        CrashEvent::Alone(slot, offset, crashes) => {
+            let partition = cx.slots.partition(slot);
+            tracing::info!(
+                topic = &*partition.topic,
+                %partition,
+                offset = offset.get(),
+                crashes_alone = crashes,
+                "the record was running at a crash, and now runs alone"
+            );
+        }
+        CrashEvent::Blamed(slot, offset) => log_blamed(cx, slot, offset),
+        CrashEvent::NoCulprit => tracing::warn!(
+            runbook = runbook::CRASH_LOOP,
+            "no record of the crashed wave crashes this member alone. If they crash it together, as through their \
+             total memory, lower the concurrency"
+        ),
+        CrashEvent::Recovered => {
+            tracing::info!("the crash loop is over: records no longer start in waves");
         }
     }
 }

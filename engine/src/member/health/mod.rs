@@ -39,7 +39,7 @@ use keyway_core::{
 use self::batch_limits::BatchLimitLog;
 use self::circuits::CircuitLog;
 use self::crashes::Crashes;
-pub(super) use self::crashes::log_crash_events;
+pub(super) use self::crashes::log_crash_event;
 use self::events::OngoingIssues;
 use self::fetch_states::FetchStates;
 use self::fetches::FetchWatch;

@@ -1,6 +1,6 @@
 //! Connects the core's merge by timestamp to the cluster: its partitions, its barriers, and the waits that time out.
 
-use keyway_core::{MAX_MERGE_WAIT, PartitionSlot, Timestamp, UpstreamBarrier};
+use keyway_core::{MAX_MERGE_WAIT, MergePlace, PartitionSlot, Timestamp, UpstreamBarrier};
 use keyway_offsets::Offset;
 
 use super::Partitions;
@@ -34,29 +34,23 @@ impl Partitions {
         }
     }
 
-    /// Begins the barriers that records wait for.
-    pub(crate) fn begin_barriers(
+    /// Begins a barrier for a merged topic, unless one is in flight. The core then repeats its request.
+    pub(crate) fn begin_barrier(
         &mut self,
-        core: &mut EngineCore,
         cluster: &mut impl Cluster,
         cx: &Context,
+        topic: usize,
         now: Timestamp,
     ) {
-        while let Some(topic) = core.next_barrier_request() {
-            let Some(index) = self
-                .barriers
-                .iter()
-                .position(|barrier| barrier.topic == topic)
-            else {
-                continue;
-            };
-            let mut barrier = Box::new(self.barriers.swap_remove(index));
-            let assigned = cx.slots.assigned().map(|(_, partition)| partition);
-            let merged = assigned
-                .filter(|partition| partition.topic == self.sequencing.merged_topics[topic]);
-            barrier.begin(merged.cloned(), now);
-            cluster.await_barrier(barrier);
-        }
+        let Some(index) = self.barriers.iter().position(|idle| idle.topic == topic) else {
+            return;
+        };
+        let mut barrier = Box::new(self.barriers.swap_remove(index));
+        let assigned = cx.slots.assigned().map(|(_, partition)| partition);
+        let merged =
+            assigned.filter(|partition| partition.topic == self.sequencing.merged_topics[topic]);
+        barrier.begin(merged.cloned(), now);
+        cluster.await_barrier(barrier);
     }
 
     pub(crate) fn on_barrier(
@@ -95,15 +89,13 @@ impl Partitions {
         self.barriers.push(barrier);
     }
 
-    pub(crate) fn report_merge_timeouts(&self, core: &mut EngineCore, cx: &mut Context) {
-        for place in core.take_merge_timeouts() {
-            let topic = &self.sequencing.merged_topics[place.topic];
-            let partition = TopicPartition::new(&**topic, place.partition);
-            let text = format!(
-                "{partition} has delivered nothing for {MAX_MERGE_WAIT:?}: the other sources continue, out of timestamp order"
-            );
-            tracing::warn!(%partition, runbook = runbook::STAGES, "{text}");
-            cx.record_event("merge_timed_out", text);
-        }
+    pub(crate) fn report_merge_timeout(&self, cx: &mut Context, place: MergePlace) {
+        let topic = &self.sequencing.merged_topics[place.topic];
+        let partition = TopicPartition::new(&**topic, place.partition);
+        let text = format!(
+            "{partition} has delivered nothing for {MAX_MERGE_WAIT:?}: the other sources continue, out of timestamp order"
+        );
+        tracing::warn!(%partition, runbook = runbook::STAGES, "{text}");
+        cx.record_event("merge_timed_out", text);
     }
 }

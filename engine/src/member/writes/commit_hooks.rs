@@ -9,10 +9,9 @@ use std::slice;
 use std::sync::Arc;
 
 use keyway_core::{
-    Carried, CommitAnswer, CommitFinished, CommitPlan, PartitionPlan, PartitionSlot, Staged,
-    Transaction,
+    Carried, CommitAnswer, CommitFinished, CommitPlan, PartitionPlan, PartitionSlot, Plan, Staged,
 };
-use keyway_offsets::HoleMap;
+use keyway_offsets::{HoleMap, Progress};
 
 use crate::api::errors::stop::StopReason;
 use crate::api::hooks::{CommitOutputsFn, Completeness, Completing, Stored};
@@ -21,7 +20,9 @@ use crate::api::record::Message;
 use crate::base::panics::{PANICKED, caught};
 use crate::kafka::OutputEnds;
 use crate::member::context::Context;
-use crate::member::gate::EngineCore;
+
+/// See [`Plan::with_key_offsets`].
+type KeyOffsets = BTreeMap<PartitionSlot, Progress>;
 
 /// The `commit_outputs` hook, and the hooks' state for the commit in flight.
 pub(super) struct CommitHooks {
@@ -44,20 +45,20 @@ impl CommitHooks {
     /// Adds the hook's outputs, if there is a hook. Returns false if an assignment in the transaction has ended.
     pub(super) fn add_outputs(
         &mut self,
-        core: &EngineCore,
         cx: &Context,
-        transaction: &Transaction<Message>,
+        plan: &Plan,
+        staged: &[Vec<Staged<Message>>],
     ) -> Result<bool, StopReason> {
         let Some(hook) = &self.commit_outputs else {
             return Ok(true);
         };
-        let Transaction { plan, staged } = transaction;
         let has_ended = |part: &PartitionPlan| cx.slots.epoch(part.slot) != Some(part.epoch);
-        if plan.partitions.iter().any(has_ended) {
+        if plan.commit.partitions.iter().any(has_ended) {
             return Ok(false);
         }
-        let parts = plan.partitions.iter().zip(staged);
-        let results = parts.map(|(part, staged)| call_hook(core, cx, &**hook, part, staged));
+        let parts = plan.commit.partitions.iter().zip(staged);
+        let results = parts
+            .map(|(part, staged)| call_hook(cx, &**hook, part, &plan.with_key_offsets, staged));
         let by_partition: Vec<_> = results.collect::<Result<_, _>>()?;
         for (part, outputs) in by_partition.into_iter().enumerate() {
             let mut by_record = BTreeMap::<_, Vec<_>>::new();
@@ -96,11 +97,11 @@ impl CommitHooks {
     }
 
     /// Keeps the hole maps of a commit that is about to be sent, for [`CommitHooks::notify_stored`].
-    pub(super) fn keep_maps(&mut self, core: &EngineCore, cx: &Context, plan: &CommitPlan) {
+    pub(super) fn keep_maps(&mut self, cx: &Context, plan: &CommitPlan, key_offsets: &KeyOffsets) {
         if cx.observer().is_some() {
             let parts = plan.partitions.iter();
             self.hole_maps = parts
-                .map(|part| (part.slot, planned_records(core, part)))
+                .map(|part| (part.slot, planned_records(part, key_offsets)))
                 .collect();
         }
     }
@@ -140,20 +141,20 @@ impl CommitHooks {
     }
 }
 
-fn planned_records(core: &EngineCore, part: &PartitionPlan) -> Completeness {
-    Completeness::new(part.map.clone(), core.planned_progress(part).cloned())
+fn planned_records(part: &PartitionPlan, key_offsets: &KeyOffsets) -> Completeness {
+    Completeness::new(part.map.clone(), key_offsets.get(&part.slot).cloned())
 }
 
 /// Calls the hook for one partition. Returns its outputs, each with the index of its record.
 fn call_hook(
-    core: &EngineCore,
     cx: &Context,
     hook: &CommitOutputsFn,
     part: &PartitionPlan,
+    key_offsets: &KeyOffsets,
     staged: &[Staged<Message>],
 ) -> Result<Vec<(usize, Output)>, StopReason> {
     let partition = cx.slots.partition(part.slot);
-    let records = planned_records(core, part);
+    let records = planned_records(part, key_offsets);
     let completing = Completing::new(partition, &records, staged);
     if completing.done().next().is_none() {
         return Ok(Vec::new());

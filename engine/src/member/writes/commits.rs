@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use crossbeam_channel::Sender;
 use keyway_core::{
-    Carried, CommitFinished, CommitMark, CommitPlan, PartitionSlot, Staged, Timestamp, Transaction,
+    Carried, CommitFinished, CommitMark, CommitPlan, PartitionSlot, Plan, Staged, Timestamp,
+    Transaction,
 };
 use keyway_offsets::Offset;
 
@@ -30,14 +31,14 @@ pub(super) struct CommitWaiter {
 impl Writes {
     pub(crate) fn commit(
         &mut self,
-        core: &EngineCore,
         cluster: &mut impl Cluster,
         cx: &Context,
         plan: CommitPlan,
         encoding: MapEncoding,
     ) {
         self.begin_commit_span(cx, &plan);
-        self.commit_hooks.keep_maps(core, cx, &plan);
+        self.commit_hooks
+            .keep_maps(cx, &plan, &encoding.with_key_offsets);
         cluster.commit(CommitJob {
             names: plan_partitions(cx, &plan),
             encoding,
@@ -52,23 +53,23 @@ impl Writes {
     /// If the hook fails or panics, or its outputs would form a loop.
     pub(crate) fn add_hook_outputs(
         &mut self,
-        core: &EngineCore,
         cx: &Context,
-        transaction: &Transaction<Message>,
+        plan: &Plan,
+        staged: &[Vec<Staged<Message>>],
     ) -> Result<bool, StopReason> {
-        self.commit_hooks.add_outputs(core, cx, transaction)
+        self.commit_hooks.add_outputs(cx, plan, staged)
     }
 
     pub(crate) fn commit_transaction(
         &mut self,
-        core: &EngineCore,
         cluster: &mut impl Cluster,
         cx: &Context,
         transaction: Transaction<Message>,
         stamp: Stamp,
         encoding: MapEncoding,
     ) {
-        self.commit_hooks.keep_maps(core, cx, &transaction.plan);
+        self.commit_hooks
+            .keep_maps(cx, &transaction.plan, &encoding.with_key_offsets);
         let parts = transaction.plan.partitions.iter();
         let dead_letter_topics = parts.map(|part| cx.slots.dead_letters(part.slot));
         let job = TransactionJob {

@@ -1,7 +1,7 @@
 //! Everything that the member writes to Kafka: commits, transactions, outputs and dead letters.
 //!
 //! ```text
-//!   core command --> job --> the cluster's threads --> response --> logs, observer, status --> core
+//!   core action --> job --> the cluster's threads --> response --> logs, observer, status --> core
 //! ```
 
 mod commit_hooks;

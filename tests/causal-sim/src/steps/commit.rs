@@ -7,7 +7,7 @@ use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, Epoch, PartitionAnsw
 use keyway_offsets::Offset;
 use keyway_rider::{CommitMap, Offer, RiderBytes};
 
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use super::{Step, transactions};
 use crate::broker::{Committed, Entry as LogEntry};
 use crate::coverage::Event;
@@ -260,7 +260,7 @@ pub(super) fn respond(world: &mut World, m: usize) -> Check {
         }
         None => world.members[m].core.commit_finished(&finished, now),
     }
-    execute_commands(world, m)?;
+    execute_actions(world, m)?;
     match is_torn {
         true => torn::check_rest_is_resent(m, &world.members[m]),
         false => Ok(()),

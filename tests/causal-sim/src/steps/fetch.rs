@@ -4,7 +4,7 @@ use keyway_core::{Arrival, LaneId, PartitionSlot};
 use keyway_offsets::Offset;
 
 use super::Step;
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use crate::broker::Entry;
 use crate::coverage::Event;
 use crate::invariants::Check;
@@ -86,7 +86,7 @@ pub(super) fn deliver(world: &mut World, m: usize, p: usize) -> Check {
         }
         None => member.slots[p].position = to,
     }
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 /// Reports the consumer position to the core, once every record below it was delivered.
@@ -102,5 +102,5 @@ pub(super) fn report_position(world: &mut World, m: usize, p: usize) -> Check {
         let slot = PartitionSlot(p as u32);
         member.core.position_reached(slot, epoch, position, now);
     }
-    execute_commands(world, m)
+    execute_actions(world, m)
 }

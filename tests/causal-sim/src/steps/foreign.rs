@@ -3,7 +3,7 @@
 use keyway_causal::Reading;
 
 use super::Step;
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use crate::coverage::Event;
 use crate::invariants::Check;
 use crate::world::World;
@@ -66,5 +66,5 @@ fn fetch_committed(
     if member.core.gate().counters().freed > by_offsets {
         world.coverage.hit(Event::ForeignMapFreed);
     }
-    execute_commands(world, m)
+    execute_actions(world, m)
 }

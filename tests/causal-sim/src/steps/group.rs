@@ -5,7 +5,7 @@ use keyway_offsets::{HoleMap, Offset};
 use keyway_rider::{CommitMap, Offer};
 
 use super::Step;
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use crate::bits::BitSet;
 use crate::coverage::Event;
 use crate::invariants::{Check, memory};
@@ -92,7 +92,7 @@ pub(super) fn assign(world: &mut World, p: usize) -> Check {
     }
     read_group(world, m);
     restore(world, m, p);
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 /// Reads the commits of the whole group into the member's gate.
@@ -153,7 +153,7 @@ pub(super) fn revoke(world: &mut World, m: usize, p: usize) -> Check {
     let member = &mut world.members[m];
     member.core.revoking(PartitionSlot(p as u32));
     member.slots[p].revoke_tries = Some(0);
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 /// Returns true if a revoke can take another step.
@@ -180,7 +180,7 @@ pub(super) fn advance_revoke(world: &mut World, m: usize, p: usize) -> Check {
                 .core
                 .commit_now(CommitReason::Revoke, Some(&[slot]), now);
         }
-        return execute_commands(world, m);
+        return execute_actions(world, m);
     }
     // As in the engine, only complete records that are not committed count.
     let is_clean = member.core.is_clean(slot);
@@ -189,11 +189,11 @@ pub(super) fn advance_revoke(world: &mut World, m: usize, p: usize) -> Check {
     world.broker.owner[p] = None;
     if is_clean {
         world.coverage.hit(Event::RevokedClean);
-        return execute_commands(world, m);
+        return execute_actions(world, m);
     }
     world.coverage.hit(Event::RevokedDirty);
     restore_remaining(world, m)?;
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 /// Restores the member's other partitions from their commits, after a partition was revoked without its final commit.
@@ -250,7 +250,7 @@ pub(super) fn detect_eviction(world: &mut World, m: usize) -> Check {
     }
     member.is_evicted = false;
     member.generation = world.broker.generation;
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 pub(super) fn crash(world: &mut World, m: usize) -> Check {

@@ -1,7 +1,7 @@
 //! The simulation steps, one file per subject. Each file's `enabled` function lists the steps that are currently
 //! possible.
 
-mod commands;
+mod actions;
 pub(crate) mod commit;
 mod fetch;
 mod foreign;

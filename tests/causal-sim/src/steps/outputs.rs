@@ -5,7 +5,7 @@ use keyway_causal::{Lineage, Position};
 use keyway_core::{Sending, Sent};
 
 use super::Step;
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use crate::coverage::Event;
 use crate::invariants::{Check, Violation, lost, stamp};
 use crate::member::Output;
@@ -139,5 +139,5 @@ pub(super) fn complete_send(world: &mut World, m: usize, index: usize) -> Check 
         core.outputs_acknowledged(Sent { at, update, bytes }, now);
         super::work::complete(world, m, &at);
     }
-    execute_commands(world, m)
+    execute_actions(world, m)
 }

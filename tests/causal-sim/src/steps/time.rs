@@ -5,7 +5,7 @@ use std::time::Duration;
 use keyway_core::Timestamp;
 
 use super::Step;
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use crate::invariants::Check;
 use crate::world::World;
 
@@ -21,7 +21,7 @@ pub(super) fn enabled(world: &World, into: &mut Vec<(Step, u32)>) {
 pub(super) fn tick(world: &mut World, m: usize) -> Check {
     let now = world.now;
     world.members[m].core.tick(now);
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 /// Advances the clock a little, or to the next deadline.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use keyway_core::{Task, TaskRef, TaskResult, Verdict, WorkerReport};
 
 use super::Step;
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use crate::broker::Entry;
 use crate::coverage::Event;
 use crate::invariants::{Check, order};
@@ -148,7 +148,7 @@ fn report(world: &mut World, m: usize, r: usize, finished: Vec<TaskResult<Payloa
     for at in done {
         complete(world, m, &at);
     }
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 /// Completes a record, if its partition is still assigned to this member.

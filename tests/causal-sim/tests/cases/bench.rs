@@ -12,10 +12,10 @@ use keyway_causal::{
     HeaderValue, LineageValue, Position, StampError, TopicId, find_value,
 };
 use keyway_core::{
-    Arrival, BufferConfig, Command, CommitAnswer, CommitConfig, CommitFinished, CommitPlan,
+    Action, Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished, CommitPlan,
     CommitReason, Config, Core, Epoch, Finished, LaneId, Leases, PartitionAnswer, PartitionPlan,
     PartitionSlot, PlanId, PlannedRider, Report, Restored, RetryPolicy, RiderSource, RouteId,
-    RouteSettings, Sending, Sent, Shape, Staged, StopCause, Task, Timestamp, Transaction, Verdict,
+    RouteSettings, Sending, Sent, Shape, Staged, StopCause, Task, Timestamp, Verdict,
 };
 use keyway_offsets::{HoleMap, Limits, Offset};
 use keyway_rider::{CommitMap, CommitText, Offer, Rider, RiderBytes};
@@ -296,13 +296,13 @@ impl Bench {
         };
         let epoch = self.core.assigned(PartitionSlot(slot), &restored, self.now);
         self.epochs.insert(slot, epoch);
-        self.execute_commands();
+        self.execute_actions();
     }
 
     pub(crate) fn lose(&mut self, slot: u32) {
         self.core.lost(PartitionSlot(slot));
         self.epochs.remove(&slot);
-        self.execute_commands();
+        self.execute_actions();
     }
 
     /// Delivers records of a partition, each with its offset and causes, and each in its own lane. Returns how many fit
@@ -329,7 +329,7 @@ impl Bench {
         let epoch = self.epochs[&slot];
         self.core
             .records(PartitionSlot(slot), epoch, &mut arrivals, self.now);
-        self.execute_commands();
+        self.execute_actions();
         given - arrivals.len()
     }
 
@@ -337,7 +337,7 @@ impl Bench {
         let epoch = self.epochs[&slot];
         self.core
             .position_reached(PartitionSlot(slot), epoch, at(position), self.now);
-        self.execute_commands();
+        self.execute_actions();
     }
 
     /// Reports another member's committed offset for a partition.
@@ -345,38 +345,43 @@ impl Bench {
         let gate = self.core.gate_mut();
         gate.foreign_committed(channel, committed.map(at), keyway_causal::Reading::First);
         self.core.pass_gate(self.now);
-        self.execute_commands();
+        self.execute_actions();
     }
 
-    pub(crate) fn execute_commands(&mut self) {
-        while let Some(command) = self.core.next_command() {
-            match command {
-                Command::Dispatch { work, .. } => {
+    pub(crate) fn execute_actions(&mut self) {
+        while let Some(action) = self.core.next_action() {
+            match action {
+                Action::Dispatch(_, _, work) => {
                     let (keyway_core::Work::Records(tasks) | keyway_core::Work::Batch(tasks)) =
                         work;
                     self.runs.push(tasks.into());
                 }
-                Command::Send(sending) => self.sends.push(sending),
-                Command::Commit(plan) => {
+                Action::Send(sending) => self.sends.push(sending),
+                Action::Commit(plan) => {
                     assert!(self.plan.is_none(), "two commit plans in flight");
-                    self.plan = Some(plan);
+                    self.plan = Some(plan.commit);
                 }
-                Command::Transact(Transaction { plan, staged }) => {
+                Action::Transact(plan, staged) => {
                     assert!(self.plan.is_none(), "two commit plans in flight");
-                    (self.plan, self.staged) = (Some(plan), Some(staged));
+                    (self.plan, self.staged) = (Some(plan.commit), Some(staged));
                 }
-                Command::Stop(cause) => self.core_stop = Some(cause),
-                // No test checks these commands.
-                Command::Reopen { .. }
-                | Command::TakeBack { .. }
-                | Command::Retire { .. }
-                | Command::Pause(_)
-                | Command::Resume(_)
-                | Command::StateLost { .. }
-                | Command::PassedOver { .. }
-                | Command::OnHold { .. }
-                | Command::Circuit { .. }
-                | Command::WriteDeadLetter(_) => {}
+                Action::Stop(cause) => self.core_stop = Some(cause),
+                // No test checks these actions.
+                Action::Reopen(..)
+                | Action::TakeBack(..)
+                | Action::Retire(..)
+                | Action::Pause(_)
+                | Action::Resume(_)
+                | Action::StateLost(..)
+                | Action::Skipped(..)
+                | Action::OnHold(..)
+                | Action::Circuit(..)
+                | Action::KeepAlive(_)
+                | Action::BeginBarrier(_)
+                | Action::MergeTimedOut(_)
+                | Action::Crash(_)
+                | Action::CommitOverflow(_)
+                | Action::WriteDeadLetter(_) => {}
             }
         }
         if let Some(stop) = self.core.gate_mut().take_stop() {
@@ -432,7 +437,7 @@ impl Bench {
             batch_failed: false,
         };
         self.core.completed(report, self.now);
-        self.execute_commands();
+        self.execute_actions();
     }
 
     pub(crate) fn finish(&mut self, slot: u32, offset: i64) {
@@ -483,7 +488,7 @@ impl Bench {
             .core
             .give_up_record(PartitionSlot(slot), at(offset), self.now);
         assert!(outcome.is_some(), "{slot}@{offset} is not failing");
-        self.execute_commands();
+        self.execute_actions();
     }
 
     /// Acknowledges the oldest unacknowledged output.
@@ -492,7 +497,7 @@ impl Bench {
         let (at, update, bytes) = (sending.at, sending.update, sending.bytes);
         self.core
             .outputs_acknowledged(Sent { at, update, bytes }, self.now);
-        self.execute_commands();
+        self.execute_actions();
     }
 
     /// Returns the causes that a send would carry at this moment.
@@ -511,7 +516,7 @@ impl Bench {
             slots.map(|slots| slots.iter().map(|slot| PartitionSlot(*slot)).collect());
         self.core
             .commit_now(CommitReason::Requested, slots.as_deref(), self.now);
-        self.execute_commands();
+        self.execute_actions();
         self.plan.as_ref()
     }
 
@@ -556,7 +561,7 @@ impl Bench {
             Some(staged) => self.core.transaction_finished(&finished, staged, self.now),
             None => self.core.commit_finished(&finished, self.now),
         }
-        self.execute_commands();
+        self.execute_actions();
     }
 
     /// Commits everything successfully. The next automatic commit is far in the future.
@@ -570,6 +575,6 @@ impl Bench {
     pub(crate) fn wait(&mut self, time: Duration) {
         self.now = self.now.after(time);
         self.core.tick(self.now);
-        self.execute_commands();
+        self.execute_actions();
     }
 }

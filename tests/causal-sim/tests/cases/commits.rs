@@ -178,7 +178,7 @@ fn c33_confirmed_offset_decrease_stops_member() {
         .core
         .gate_mut()
         .foreign_committed(a0(), Some(at(4)), Reading::Again);
-    bench.execute_commands();
+    bench.execute_actions();
     let decreased = CausalStop::CommittedWentDown {
         channel: a0(),
         from: 9,
@@ -197,7 +197,7 @@ fn c33_stale_response_does_not_stop_member() {
         .core
         .gate_mut()
         .foreign_committed(a0(), Some(at(9)), Reading::Again);
-    bench.execute_commands();
+    bench.execute_actions();
     assert_eq!(
         (bench.stop, bench.core.gate().suspects().count()),
         (None, 0)

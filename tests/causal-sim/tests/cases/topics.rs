@@ -78,7 +78,7 @@ fn c25_deleted_topic_releases_waiters() {
     assert!(!bench.is_running(A0, 0));
     bench.core.gate_mut().topic_deleted(id(2));
     bench.core.pass_gate(Default::default());
-    bench.execute_commands();
+    bench.execute_actions();
     assert!(bench.is_running(A0, 0));
     let stamp = bench.stamp();
     assert_eq!(stamp.get(b0()), None);

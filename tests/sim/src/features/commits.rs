@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use keyway_core::{
     Carried, CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, PartitionPlan,
-    PartitionSlot, Staged,
+    PartitionSlot, Plan, Staged,
 };
 use keyway_rider::{CommitMap, CommitText, MapFormat, Offer, read_progress};
 
@@ -35,8 +35,8 @@ struct Part {
 }
 
 impl World {
-    pub(super) fn plan(&mut self, plan: CommitPlan, staged: Vec<Vec<Staged<Record>>>) -> Check {
-        let parts = plan.partitions.iter().enumerate();
+    pub(super) fn plan(&mut self, plan: Plan, staged: Vec<Vec<Staged<Record>>>) -> Check {
+        let parts = plan.commit.partitions.iter().enumerate();
         let parts = parts.map(|(index, part)| {
             self.encode(&plan, part, staged.get(index).map_or(&[], Vec::as_slice))
         });
@@ -51,7 +51,7 @@ impl World {
                 .hit_many(Event::CoveredInPart, u64::from(is_partial));
         }
         self.member.request = Some(Request {
-            plan,
+            plan: plan.commit,
             parts,
             staged,
             answer: None,
@@ -61,20 +61,20 @@ impl World {
 
     fn encode(
         &mut self,
-        plan: &CommitPlan,
+        plan: &Plan,
         part: &PartitionPlan,
         staged: &[Staged<Record>],
     ) -> Result<Part, Violation> {
-        let planned = self.member.core.planned_progress(part).cloned();
+        let planned = plan.with_key_offsets.get(&part.slot).cloned();
         let planned = planned.unwrap_or_else(|| part.map.clone().into());
-        let text = CommitMap::of_progress(MapFormat::Compact, &planned, &plan.limits)
+        let text = CommitMap::of_progress(MapFormat::Compact, &planned, &plan.commit.limits)
             .with(&Offer::Nothing);
         ensure(!text.stripped, "fits", || format!("{planned:?} is omitted"))?;
         let decoded = read_progress(
             None,
             part.map.base(),
             text.text.as_bytes(),
-            plan.limits.max_window,
+            plan.commit.limits.max_window,
         );
         let progress = decoded.map_err(|error| Violation {
             invariant: "text",
@@ -83,7 +83,7 @@ impl World {
         let commit = Commit {
             progress,
             leader_epoch: part.leader_epoch,
-            ledger: self.member.core.planned_ledger(part).cloned(),
+            ledger: plan.ledgers.get(&part.slot).cloned(),
         };
         self.trace(|_| format!("       {commit:?}"));
         self.check_planned(part.slot, commit.ledger.as_ref())?;

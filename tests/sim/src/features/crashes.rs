@@ -200,35 +200,31 @@ impl World {
     }
 
     /// Checks that only records with enough crashes of their own are blamed.
-    pub(super) fn check_crash_events(&mut self) -> Check {
-        for event in self.member.core.take_crash_events() {
-            self.trace(|_| format!("       {event:?}"));
-            if let CrashEvent::Alone(..) | CrashEvent::Blamed(..) | CrashEvent::NoCulprit = event {
-                self.crashes.unexplained = None;
-            }
-            if let CrashEvent::Alone(slot, offset, _) = event {
-                self.crashes.returned.remove(&(slot, offset));
-            }
-            let CrashEvent::Blamed(slot, offset) = event else {
-                self.coverage.hit_many(
-                    Event::RanAlone,
-                    matches!(event, CrashEvent::Alone(..)).into(),
-                );
-                continue;
-            };
-            self.coverage.hit(Event::Blamed);
-            let id = self
-                .member
-                .assignment(slot)
-                .fetched
-                .get(&offset.get())
-                .copied();
-            let crashes = id.and_then(|id| self.crashes.alone.get(&id)).copied();
-            ensure(crashes >= Some(CRASHES_OF_CULPRIT), "blame", || {
-                format!("{offset:?} of {slot:?} is blamed after {crashes:?} crashes alone")
-            })?;
+    pub(super) fn check_crash_event(&mut self, event: CrashEvent) -> Check {
+        if let CrashEvent::Alone(..) | CrashEvent::Blamed(..) | CrashEvent::NoCulprit = event {
+            self.crashes.unexplained = None;
         }
-        Ok(())
+        if let CrashEvent::Alone(slot, offset, _) = event {
+            self.crashes.returned.remove(&(slot, offset));
+        }
+        let CrashEvent::Blamed(slot, offset) = event else {
+            self.coverage.hit_many(
+                Event::RanAlone,
+                matches!(event, CrashEvent::Alone(..)).into(),
+            );
+            return Ok(());
+        };
+        self.coverage.hit(Event::Blamed);
+        let id = self
+            .member
+            .assignment(slot)
+            .fetched
+            .get(&offset.get())
+            .copied();
+        let crashes = id.and_then(|id| self.crashes.alone.get(&id)).copied();
+        ensure(crashes >= Some(CRASHES_OF_CULPRIT), "blame", || {
+            format!("{offset:?} of {slot:?} is blamed after {crashes:?} crashes alone")
+        })
     }
 
     /// Crashes the member if one of these records is poison. Returns true if it did.

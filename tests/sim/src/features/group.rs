@@ -62,10 +62,10 @@ impl World {
 
     /// Ends the assignment at once and begins another. Its commit in flight is fenced.
     pub(super) fn restart(&mut self, slot: PartitionSlot) -> Check {
-        self.execute_commands()?;
+        self.execute_actions()?;
         self.member.core.revoked(slot);
         self.fence_commit(slot);
-        self.execute_commands()?;
+        self.execute_actions()?;
         self.assign(slot);
         Ok(())
     }

@@ -124,7 +124,7 @@ impl World {
         self.steps += 1;
         if self.scenario.lease.is_some() && (!self.has_faults || self.rng.chance(20)) {
             self.member.core.renew_lease(self.now, self.now);
-            self.execute_commands()?;
+            self.execute_actions()?;
             self.check_overtaking()?;
         }
         let enabled = self.enabled();
@@ -161,7 +161,7 @@ impl World {
             }
             Step::Tick => self.tick()?,
         }
-        self.execute_commands()?;
+        self.execute_actions()?;
         self.request_read();
         keyway_core::check_invariants(&self.member.core);
         self.check_overtaking()?;
@@ -279,7 +279,7 @@ impl World {
     pub(super) fn limit_starts(&mut self, records: u64) -> Check {
         self.member.core.limit_starts(records);
         self.member.core.tick(self.now);
-        self.execute_commands()
+        self.execute_actions()
     }
 
     fn inject(&mut self, fault: Fault) -> Check {

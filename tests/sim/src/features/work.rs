@@ -1,10 +1,10 @@
-//! The core's commands, and the workers that execute them.
+//! The core's actions, and the workers that execute them.
 
 use std::time::Duration;
 
 use keyway_core::{
-    CircuitState, Command, FailureCause, Shape, Symptom, Task, TaskRef, TaskResult, Transaction,
-    Verdict, Work, WorkerIndex, WorkerReport,
+    Action, CircuitState, FailureCause, Shape, Symptom, Task, TaskRef, TaskResult, Verdict, Work,
+    WorkerIndex, WorkerReport,
 };
 
 use super::Event;
@@ -22,38 +22,48 @@ const HANG_TIME: Duration = Duration::from_millis(1_100);
 const SLOW_CALL_TIME: Duration = Duration::from_millis(50);
 
 impl World {
-    pub(super) fn execute_commands(&mut self) -> Check {
+    pub(super) fn execute_actions(&mut self) -> Check {
         let mut take_backs = Vec::new();
-        self.check_crash_events()?;
-        while let Some(command) = self.member.core.next_command() {
-            self.trace(|_| format!("       {command:?}"));
-            match command {
-                Command::Dispatch { worker, work, .. } => self.dispatch(worker, work)?,
-                Command::Reopen { worker, lane, .. } => {
+        while let Some(action) = self.member.core.next_action() {
+            self.trace(|_| format!("       {action:?}"));
+            match action {
+                Action::Dispatch(_, worker, work) => self.dispatch(worker, work)?,
+                Action::Reopen(_, worker, lane) => {
                     let runner = self.pinned(worker);
                     runner.queue.reopen(lane);
                     runner.on_reopen_queued();
                 }
-                Command::TakeBack { worker, .. } => take_backs.push(worker),
-                Command::Commit(plan) => self.plan(plan, Vec::new())?,
-                Command::Transact(Transaction { plan, staged }) => self.plan(plan, staged)?,
-                Command::Pause(slot) => self.member.assignment(slot).is_paused = true,
-                Command::Resume(slot) => self.member.assignment(slot).is_paused = false,
-                Command::Send(sending) => self.member.sends.push(Send {
+                Action::TakeBack(_, worker) => take_backs.push(worker),
+                Action::Commit(plan) => self.plan(*plan, Vec::new())?,
+                Action::Transact(plan, staged) => self.plan(*plan, staged)?,
+                Action::Crash(event) => self.check_crash_event(event)?,
+                Action::Pause(slot) => self.member.assignment(slot).is_paused = true,
+                Action::Resume(slot) => self.member.assignment(slot).is_paused = false,
+                Action::Send(sending) => self.member.sends.push(Send {
                     sending,
                     is_overtaken: false,
                 }),
-                Command::WriteDeadLetter(letter) => {
+                Action::WriteDeadLetter(letter) => {
                     self.partitions[letter.at.slot.index()]
                         .judge
                         .forget_write(&letter.payload);
                     self.member.dead_letters.push(letter);
                 }
-                Command::PassedOver { at, payload } => self.skip(&at, &payload)?,
-                Command::Circuit { state, .. } => {
+                Action::Skipped(at, payload) => self.skip(&at, &payload)?,
+                Action::Circuit(_, state) => {
                     self.member.fairness.is_probing = state != CircuitState::Closed;
                 }
-                other => return ensure(false, "commands", || format!("{other:?} is unexpected")),
+                // The main simulator covers these.
+                other @ (Action::Retire(..)
+                | Action::KeepAlive(_)
+                | Action::BeginBarrier(_)
+                | Action::MergeTimedOut(_)
+                | Action::StateLost(..)
+                | Action::OnHold(..)
+                | Action::Stop(_)
+                | Action::CommitOverflow(_)) => {
+                    return ensure(false, "commands", || format!("{other:?} is unexpected"));
+                }
             }
         }
         for worker in take_backs {
@@ -86,7 +96,7 @@ impl World {
         self.member
             .core
             .taken_back(ROUTE, worker, &mut tasks, self.now);
-        self.execute_commands()
+        self.execute_actions()
     }
 
     /// Counts a record that the core completes without a successful call.

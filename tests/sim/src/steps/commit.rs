@@ -7,7 +7,7 @@ use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer};
 use keyway_offsets::HoleMap;
 use keyway_rider::{CommitMap, Metadata, Rider, Rung};
 
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use super::{Step, membership, transactions};
 use crate::broker::Committed;
 use crate::coverage::Event;
@@ -247,7 +247,7 @@ pub(super) fn respond(world: &mut World, index: usize) -> Check {
         return transactions::respond(world, index, &finished, carried);
     }
     world.members[index].core.commit_finished(&finished, now);
-    execute_commands(world, index)
+    execute_actions(world, index)
 }
 
 /// Stores a delayed commit, if at most one newer commit of the partition was stored since.

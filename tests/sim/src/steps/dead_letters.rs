@@ -5,7 +5,7 @@
 use keyway_core::DeadLetter;
 
 use super::Step;
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use crate::coverage::Event;
 use crate::invariants::{Check, ensure};
 use crate::record::Payload;
@@ -82,7 +82,7 @@ pub(super) fn write(world: &mut World, m: usize, index: usize) -> Check {
         assignment.complete(offset);
     }
     member.core.dead_letter_written(at, now);
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 /// Reports to the core that the dead letter failed. It may have been written anyway, and is then written twice.
@@ -97,5 +97,5 @@ pub(super) fn fail(world: &mut World, m: usize, index: usize) -> Check {
             .insert(letter.at.offset.get());
     }
     world.members[m].core.dead_letter_failed(letter, now);
-    execute_commands(world, m)
+    execute_actions(world, m)
 }

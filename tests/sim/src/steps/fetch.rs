@@ -4,7 +4,7 @@ use keyway_core::Arrival;
 use keyway_offsets::Offset;
 
 use super::Step;
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use crate::broker::Kind;
 use crate::coverage::Event;
 use crate::invariants::Check;
@@ -60,7 +60,7 @@ pub(super) fn pause(world: &mut World, index: usize, partition: usize) -> Check 
     let slot = member.slot_of(partition);
     member.expect_recall(|other| other == partition);
     member.core.pause_by_user(slot);
-    execute_commands(world, index)
+    execute_actions(world, index)
 }
 
 /// Resumes a partition as the user would.
@@ -73,7 +73,7 @@ pub(super) fn resume(world: &mut World, index: usize, partition: usize) -> Check
         assignment.sequence.log_end = None;
     }
     member.core.resume_by_user(slot, now);
-    execute_commands(world, index)
+    execute_actions(world, index)
 }
 
 pub(super) fn fetch(world: &mut World, index: usize, partition: usize) -> Check {
@@ -170,7 +170,7 @@ pub(super) fn deliver(world: &mut World, index: usize, partition: usize) -> Chec
         let slot = &mut member.partitions[partition];
         slot.position = position;
         slot.inbox.retain(|behind| behind.epoch != fetched.epoch);
-        return execute_commands(world, index);
+        return execute_actions(world, index);
     }
     // A merge takes the reported position for the log end, as the engine reports no other.
     let is_reported = match world.scenario.sequencing {
@@ -189,7 +189,7 @@ pub(super) fn deliver(world: &mut World, index: usize, partition: usize) -> Chec
             }
         }
     }
-    execute_commands(world, index)
+    execute_actions(world, index)
 }
 
 /// Releases one of the records that the gate holds.
@@ -208,7 +208,7 @@ pub(super) fn release(world: &mut World, index: usize, partition: usize) -> Chec
     world.members[index]
         .core
         .release(slot, offset_of(offset), now);
-    execute_commands(world, index)
+    execute_actions(world, index)
 }
 
 pub(crate) fn offset_of(value: i64) -> Offset {

@@ -4,7 +4,7 @@ use keyway_core::{CommitReason, PartitionSlot, Restored, RiderSource};
 use keyway_rider::StateCell;
 
 use super::Step;
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use super::commit::{committed_map, committed_rider};
 use super::fetch::offset_of;
 use crate::assignment::Assignment;
@@ -214,7 +214,7 @@ pub(super) fn assign(world: &mut World, partition: usize) -> Check {
         let in_flight = member.core.commit_in_flight().is_some();
         deadlines::check_first_commit_is_due(now, member.core.next_deadline(), in_flight)?;
     }
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 pub(super) fn revoke(world: &mut World, partition: usize) -> Check {
@@ -232,7 +232,7 @@ pub(super) fn revoke(world: &mut World, partition: usize) -> Check {
         assignment.revoking = true;
         assignment.held_by_gate.clear();
     }
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 /// Returns true if a revoke can take another step.
@@ -267,7 +267,7 @@ pub(super) fn advance_revoke(world: &mut World, m: usize, partition: usize) -> C
                 .core
                 .commit_now(CommitReason::Revoke, Some(&[slot]), now);
         }
-        return execute_commands(world, m);
+        return execute_actions(world, m);
     }
     if clean && member.core.is_quiet(slot) {
         world.coverage.hit(Event::RevokedClean);
@@ -284,7 +284,7 @@ pub(super) fn advance_revoke(world: &mut World, m: usize, partition: usize) -> C
     world.members[m].core.revoked(slot);
     world.broker.owner[partition] = None;
     world.end_assignment(m, partition, false);
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 /// Evicts a member from the group, and frees its partitions for others before it notices.
@@ -316,7 +316,7 @@ pub(super) fn detect_eviction(world: &mut World, m: usize) -> Check {
     world.members[m].evicted = false;
     world.members[m].membership.has_timed_out = false;
     world.members[m].generation = world.broker.generation;
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 impl World {
@@ -390,7 +390,7 @@ pub(super) fn drain(world: &mut World, m: usize) -> Check {
     let now = world.now;
     world.members[m].mode = Mode::Draining;
     world.members[m].core.begin_drain(now);
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 pub(crate) fn begin_stop(world: &mut World, m: usize) {
@@ -421,7 +421,7 @@ pub(super) fn advance_shutdown(world: &mut World, m: usize) -> Check {
             member.shutdown_commit_tries += 1;
         }
         // Even a plan that commits nothing may roll records back.
-        return execute_commands(world, m);
+        return execute_actions(world, m);
     }
     for partition in 0..world.scenario.partitions {
         if world.members[m].partitions[partition].assignment.is_some() {
@@ -430,7 +430,7 @@ pub(super) fn advance_shutdown(world: &mut World, m: usize) -> Check {
             world.end_assignment(m, partition, false);
         }
     }
-    execute_commands(world, m)?;
+    execute_actions(world, m)?;
     world.coverage.hit(Event::Stopped);
     world.collect_counters(m);
     go_down(world, m);

@@ -2,7 +2,7 @@
 
 use keyway_core::{CommitAnswer, CommitFinished, KeepAlive};
 
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use super::commit::{commit_result, store};
 use super::{Step, group};
 use crate::coverage::Event;
@@ -147,5 +147,5 @@ pub(super) fn respond_to_keep_alive(world: &mut World, m: usize) -> Check {
         member.confirm_membership(member.membership.sent_at, world.now);
     }
     member.core.keep_alive_finished(&plan, &results, world.now);
-    execute_commands(world, m)
+    execute_actions(world, m)
 }

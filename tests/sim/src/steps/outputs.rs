@@ -6,7 +6,7 @@
 use keyway_core::{Sending, Sent, TaskRef, Timestamp};
 
 use super::Step;
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use super::reports::give_up;
 use crate::assignment::Assignment;
 use crate::coverage::Event;
@@ -131,7 +131,7 @@ pub(super) fn acknowledge(world: &mut World, m: usize, index: usize) -> Check {
     }
     let sent = Sent { at, update, bytes };
     member.core.outputs_acknowledged(sent, now);
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 /// Reports to the core that the send failed. The outputs may have been written anyway, and are then written twice.
@@ -163,7 +163,7 @@ pub(super) fn fail(world: &mut World, m: usize, index: usize) -> Check {
         let sending = remove_send(world, m, behind);
         hold_back(world, m, sending)?;
     }
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 /// Withholds outputs, since an earlier record of their lane runs again.

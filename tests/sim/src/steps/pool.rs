@@ -3,7 +3,7 @@
 use keyway_core::{RouteId, WorkerIndex};
 
 use super::Step;
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use super::reports::deliver_report;
 use crate::coverage::Event;
 use crate::invariants::Check;
@@ -36,7 +36,7 @@ pub(super) fn collect(world: &mut World, m: usize, route: usize) -> Check {
 pub(super) fn set_rate_limit(world: &mut World, m: usize) -> Check {
     world.coverage.hit(Event::RateLimitSet);
     world.members[m].set_rate_limit(&world.scenario);
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 /// Returns the unstarted records of a ready queue to the core.
@@ -50,5 +50,5 @@ pub(super) fn recall(world: &mut World, m: usize, route: RouteId) -> Check {
     member
         .core
         .taken_back(route, WorkerIndex(0), &mut tasks, world.now);
-    execute_commands(world, m)
+    execute_actions(world, m)
 }

@@ -8,7 +8,7 @@ use keyway_core::{
 };
 use keyway_offsets::Offset;
 
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use crate::assignment::Assignment;
 use crate::coverage::Event;
 use crate::history::PartitionHistory;
@@ -139,7 +139,7 @@ pub(super) fn deliver_report(
         world.members[m].sync_highest_complete();
     }
     world.drop_finished_runs(m);
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 /// Removes the leading run of successful records from a pinned worker's report. Returns their number, which is all that

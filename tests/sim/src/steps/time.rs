@@ -5,7 +5,7 @@ use std::time::Duration;
 use keyway_core::Timestamp;
 
 use super::Step;
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use crate::invariants::{Check, deadlines};
 use crate::world::World;
 
@@ -50,7 +50,7 @@ pub(super) fn tick(world: &mut World, index: usize) -> Check {
     let now = world.now;
     world.members[index].check_lease_expiry(now);
     world.members[index].core.tick(now);
-    execute_commands(world, index)?;
+    execute_actions(world, index)?;
     deadlines::check_deadline_is_in_future(now, world.members[index].core.next_deadline())
 }
 

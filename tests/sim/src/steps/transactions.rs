@@ -3,7 +3,7 @@
 use keyway_core::{Carried, CommitAnswer, CommitFinished, CommitPlan, Staged};
 use keyway_offsets::{HoleMap, Offset};
 
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use super::commit::{commit_result, committed_map, finished, read, store};
 use super::outputs::{revoke_permit, schedule_retry};
 use super::reports::give_up;
@@ -192,7 +192,7 @@ pub(super) fn respond(
     }
     let member = &mut world.members[m];
     member.core.transaction_finished(finished, carried, now);
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 /// Applies a transaction's result to one record of the reference model.

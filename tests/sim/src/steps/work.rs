@@ -6,7 +6,7 @@ use keyway_core::{PartitionSlot, RiderSource, RouteId, Task, TaskResult, Verdict
 use keyway_rider::Update;
 
 use super::Step;
-use super::commands::execute_commands;
+use super::actions::execute_actions;
 use crate::coverage::Event;
 use crate::history::Attempt;
 use crate::invariants::{Check, expiry, order, recall, replay, sequence};
@@ -49,7 +49,7 @@ pub(super) fn resize(world: &mut World, m: usize, route: usize) -> Check {
     let member = &mut world.members[m];
     member.concurrency[route] = concurrency;
     member.core.set_concurrency(id, concurrency, now);
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 /// Lets a worker take the next item from its queue, and start it if it may run.
@@ -329,7 +329,7 @@ pub(super) fn take_back(world: &mut World, m: usize, r: usize) -> Check {
     world.members[m]
         .core
         .taken_back(route, worker, &mut tasks, now);
-    execute_commands(world, m)
+    execute_actions(world, m)
 }
 
 impl World {

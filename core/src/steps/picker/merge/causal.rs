@@ -8,8 +8,7 @@
 
 use keyway_offsets::Offset;
 
-use crate::base::{PartitionSlot, RouteId, Timestamp};
-use crate::state::partition::sequence::MergePlace;
+use crate::base::{MergePlace, PartitionSlot, RouteId, Timestamp};
 use crate::state::route::merge::MAX_MERGE_WAIT;
 use crate::steps::picker::Picker;
 

@@ -1,7 +1,7 @@
-//! Executes the core's commands. This is the engine's only match on them.
+//! Executes the core's actions. This is the engine's only match on them.
 
 use keyway_core::{
-    Command, CommitFinished, CommitOverflow, CommitPlan, DeadLetter, PartitionSlot, RouteId,
+    Action, CommitFinished, CommitOverflow, CommitPlan, DeadLetter, PartitionSlot, Plan, RouteId,
     Sending, Staged, Timestamp, Transaction, WorkerIndex,
 };
 
@@ -14,22 +14,22 @@ use crate::cluster::causal_header::Stamp;
 use crate::cluster::metadata::encoder::MapEncoding;
 use crate::kafka::TopicPartition;
 
-/// Commands that are batched and executed after all others.
+/// Actions that are batched and executed after all others.
 #[derive(Default)]
-struct BatchedCommands {
+struct BatchedActions {
     pause: Vec<TopicPartition>,
     resume: Vec<TopicPartition>,
     reclaim: Vec<(RouteId, WorkerIndex)>,
 }
 
-impl BatchedCommands {
-    /// Pauses a partition, overriding an earlier command to resume it.
+impl BatchedActions {
+    /// Pauses a partition, overriding an earlier action to resume it.
     fn pause(&mut self, partition: &TopicPartition) {
         self.resume.retain(|resumed| resumed != partition);
         self.pause.push(partition.clone());
     }
 
-    /// Resumes a partition, overriding an earlier command to pause it.
+    /// Resumes a partition, overriding an earlier action to pause it.
     fn resume(&mut self, partition: &TopicPartition) {
         self.pause.retain(|paused| paused != partition);
         self.resume.push(partition.clone());
@@ -37,59 +37,69 @@ impl BatchedCommands {
 }
 
 impl<C: Cluster> Member<C> {
-    /// Executes the core's pending commands in order.
-    pub(super) fn execute_commands(&mut self, now: Timestamp) {
+    /// Executes the core's pending actions in order.
+    pub(super) fn execute_actions(&mut self, now: Timestamp) {
         records::notify_causal_holds(&mut self.core, &self.cx);
-        health::log_crash_events(&mut self.core, &mut self.cx);
-        let mut batched = BatchedCommands::default();
-        while let Some(command) = self.core.next_command() {
-            match command {
-                Command::Dispatch {
-                    route,
-                    worker,
-                    work,
-                } => {
+        let mut batched = BatchedActions::default();
+        while let Some(action) = self.core.next_action() {
+            match action {
+                Action::Dispatch(route, worker, work) => {
                     if let Some(spent) = self.records.pool_mut(route).dispatch(worker, work) {
                         self.core.recycle(spent);
                     }
                 }
-                Command::Reopen {
-                    route,
-                    worker,
-                    lane,
-                } => self.records.pool_mut(route).reopen(worker, lane),
-                Command::TakeBack { route, worker } => batched.reclaim.push((route, worker)),
-                Command::Retire { route, worker } => self.records.pool_mut(route).retire(worker),
-                Command::Commit(plan) => {
-                    self.partitions.on_commit_sent(now);
-                    let encoding = self.map_encoding(&plan);
-                    self.writes
-                        .commit(&self.core, &mut self.cluster, &self.cx, plan, encoding);
+                Action::Reopen(route, worker, lane) => {
+                    self.records.pool_mut(route).reopen(worker, lane)
                 }
-                Command::Transact(transaction) => self.start_transaction(transaction, now),
-                Command::Pause(slot) => batched.pause(self.on_fetch_change(slot, true)),
-                Command::Resume(slot) => batched.resume(self.on_fetch_change(slot, false)),
-                Command::Stop(cause) => {
+                Action::TakeBack(route, worker) => batched.reclaim.push((route, worker)),
+                Action::Retire(route, worker) => self.records.pool_mut(route).retire(worker),
+                Action::Commit(plan) => {
+                    self.partitions.on_commit_sent(now);
+                    let (plan, encoding) = self.with_encoding(*plan);
+                    self.writes
+                        .commit(&mut self.cluster, &self.cx, plan, encoding);
+                }
+                Action::Transact(plan, staged) => self.start_transaction(*plan, staged, now),
+                Action::KeepAlive(plan) => {
+                    self.partitions
+                        .send_keep_alive(&mut self.cluster, &self.cx, plan, now)
+                }
+                Action::BeginBarrier(topic) => {
+                    self.partitions
+                        .begin_barrier(&mut self.cluster, &self.cx, topic, now)
+                }
+                Action::MergeTimedOut(place) => {
+                    self.partitions.report_merge_timeout(&mut self.cx, place)
+                }
+                Action::Crash(event) => health::log_crash_event(&self.core, &mut self.cx, event),
+                Action::CommitOverflow(CommitOverflow { slot, chars, limit }) => {
+                    let partition = self.cx.slots.partition(slot).clone();
+                    let reason = StopReason::CommitTooLarge {
+                        partition,
+                        chars,
+                        limit,
+                    };
+                    self.stop_with(reason, now);
+                }
+                Action::Pause(slot) => batched.pause(self.on_fetch_change(slot, true)),
+                Action::Resume(slot) => batched.resume(self.on_fetch_change(slot, false)),
+                Action::Stop(cause) => {
                     let reason = self.cx.slots.stop_reason(cause);
                     self.stop_with(self.cx.shared.output_topics().classify_stop(reason), now);
                 }
-                Command::Circuit { route, state } => {
+                Action::Circuit(route, state) => {
                     self.health
                         .on_circuit_change(&mut self.cx, &self.writes, route, state, now);
                 }
-                Command::OnHold { at, without_topic } => {
+                Action::OnHold(at, without_topic) => {
                     records::log_on_hold(&self.cx, &at, self.core.failed_key(&at), without_topic);
                 }
-                Command::PassedOver { at, payload } => {
+                Action::Skipped(at, payload) => {
                     records::report_skipped(&self.cx, &at, payload);
                 }
-                Command::Send(sending) => self.send_outputs(sending, now),
-                Command::WriteDeadLetter(letter) => self.write_dead_letter(letter, now),
-                Command::StateLost {
-                    slot,
-                    offset,
-                    fault,
-                } => {
+                Action::Send(sending) => self.send_outputs(sending, now),
+                Action::WriteDeadLetter(letter) => self.write_dead_letter(letter, now),
+                Action::StateLost(slot, offset, fault) => {
                     if let Some(reason) =
                         records::rider_update_error(self.cx.slots.partition(slot), offset, fault)
                     {
@@ -98,23 +108,6 @@ impl<C: Cluster> Member<C> {
                 }
             }
         }
-        if let Some(CommitOverflow { slot, chars, limit }) = self.core.take_commit_overflow() {
-            let partition = self.cx.slots.partition(slot).clone();
-            self.stop_with(
-                StopReason::CommitTooLarge {
-                    partition,
-                    chars,
-                    limit,
-                },
-                now,
-            );
-        }
-        if let Some(plan) = self.core.next_keep_alive() {
-            self.partitions
-                .send_keep_alive(&mut self.cluster, &self.cx, plan, now);
-        }
-        self.partitions
-            .begin_barriers(&mut self.core, &mut self.cluster, &self.cx, now);
         self.records.flush_pools(&self.core);
         self.writes.flush(&mut self.cluster);
         if let Some(stream) = &mut self.ordered_stream {
@@ -131,12 +124,12 @@ impl<C: Cluster> Member<C> {
         self.cx.slots.partition(slot)
     }
 
-    fn execute_batched(&mut self, commands: BatchedCommands, now: Timestamp) {
-        let BatchedCommands {
+    fn execute_batched(&mut self, actions: BatchedActions, now: Timestamp) {
+        let BatchedActions {
             pause,
             resume,
             reclaim,
-        } = commands;
+        } = actions;
         if !pause.is_empty() {
             tracing::debug!(partitions = ?pause, "the buffers are full: pausing fetches");
             warn_on_error(self.cluster.pause(&pause));
@@ -195,24 +188,21 @@ impl<C: Cluster> Member<C> {
         }
     }
 
-    fn start_transaction(&mut self, transaction: Transaction<Message>, now: Timestamp) {
-        let stamp = match transaction.staged.iter().flatten().any(Staged::has_writes) {
+    fn start_transaction(&mut self, plan: Plan, staged: Vec<Vec<Staged<Message>>>, now: Timestamp) {
+        let stamp = match staged.iter().flatten().any(Staged::has_writes) {
             true => self.causal_stamp(now),
             false => Some(None),
         };
         let Some(stamp) = stamp else {
             self.core.nothing_may_be_written();
-            return self.abort_transaction(transaction, now);
+            return self.abort_transaction(&plan.commit, staged, now);
         };
-        match self
-            .writes
-            .add_hook_outputs(&self.core, &self.cx, &transaction)
-        {
+        match self.writes.add_hook_outputs(&self.cx, &plan, &staged) {
             Ok(true) => {
                 self.partitions.on_commit_sent(now);
-                let encoding = self.map_encoding(&transaction.plan);
+                let (plan, encoding) = self.with_encoding(plan);
+                let transaction = Transaction { plan, staged };
                 self.writes.commit_transaction(
-                    &self.core,
                     &mut self.cluster,
                     &self.cx,
                     transaction,
@@ -220,42 +210,40 @@ impl<C: Cluster> Member<C> {
                     encoding,
                 );
             }
-            Ok(false) => self.abort_transaction(transaction, now),
+            Ok(false) => self.abort_transaction(&plan.commit, staged, now),
             Err(reason) => {
                 match reason {
                     StopReason::KeylessQuery { .. } => self.core.end_commits(),
                     _ => self.core.nothing_may_be_written(),
                 }
                 self.stop_with(reason, now);
-                self.abort_transaction(transaction, now);
+                self.abort_transaction(&plan.commit, staged, now);
             }
         }
     }
 
-    /// Returns what the plan's offset metadata needs beside the plan.
-    fn map_encoding(&mut self, plan: &CommitPlan) -> MapEncoding {
-        let (core, parts) = (&self.core, || plan.partitions.iter());
-        MapEncoding {
-            with_key_offsets: parts()
-                .filter_map(|part| Some((part.slot, core.planned_progress(part)?.clone())))
-                .collect(),
-            beside_shards: parts()
-                .filter_map(|part| Some((part.slot, core.planned_beside_gate(part)?.clone())))
-                .collect(),
-            ledgers: parts()
-                .filter_map(|part| Some((part.slot, core.planned_ledger(part)?.clone())))
-                .collect(),
-            descriptors: self.partitions.descriptors(plan),
-            timestamps: self.records.timestamps_at(plan),
-            ..core.map_format().into()
-        }
+    /// Splits a plan into its commit, and what the offset metadata needs beside that.
+    fn with_encoding(&mut self, plan: Plan) -> (CommitPlan, MapEncoding) {
+        let encoding = MapEncoding {
+            with_key_offsets: plan.with_key_offsets,
+            beside_shards: plan.beside_gate,
+            ledgers: plan.ledgers,
+            descriptors: self.partitions.descriptors(&plan.commit),
+            timestamps: self.records.timestamps_at(&plan.commit),
+            ..plan.format.into()
+        };
+        (plan.commit, encoding)
     }
 
     /// Reports a transaction to the core as aborted, without writing any of it.
-    fn abort_transaction(&mut self, transaction: Transaction<Message>, now: Timestamp) {
-        let Transaction { plan, staged } = transaction;
+    fn abort_transaction(
+        &mut self,
+        plan: &CommitPlan,
+        staged: Vec<Vec<Staged<Message>>>,
+        now: Timestamp,
+    ) {
         self.core
-            .transaction_finished(&CommitFinished::aborted(&plan), staged, now);
+            .transaction_finished(&CommitFinished::aborted(plan), staged, now);
         self.partitions
             .request_deferred_restores(&self.core, &mut self.cluster);
     }
@@ -292,6 +280,6 @@ impl<C: Cluster> Member<C> {
         // Finished records free capacity at the worker, so the core may dispatch more records to it. If the worker is
         // still slow, the next check reclaims those too.
         let now = self.drain_reports();
-        self.execute_commands(now);
+        self.execute_actions(now);
     }
 }

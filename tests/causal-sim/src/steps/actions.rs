@@ -1,19 +1,19 @@
-//! Executes the core's commands.
+//! Executes the core's actions.
 
 use keyway_causal::CausalStop;
-use keyway_core::{Command, CommitPlan, Transaction, Work};
+use keyway_core::{Action, CommitPlan, Work};
 
 use crate::bits::BitSet;
 use crate::invariants::{Check, ensure};
 use crate::member::{OracleSnapshot, Request, Run};
 use crate::world::World;
 
-/// Executes all commands of a member's core, then checks whether its gate requested a stop.
-pub(super) fn execute_commands(world: &mut World, m: usize) -> Check {
-    while let Some(command) = world.members[m].core.next_command() {
-        world.log(|_| format!("       {m}: {command:?}"));
-        match command {
-            Command::Dispatch { route, work, .. } => {
+/// Executes all actions of a member's core, then checks whether its gate requested a stop.
+pub(super) fn execute_actions(world: &mut World, m: usize) -> Check {
+    while let Some(action) = world.members[m].core.next_action() {
+        world.log(|_| format!("       {m}: {action:?}"));
+        match action {
+            Action::Dispatch(route, _, work) => {
                 let (Work::Records(tasks) | Work::Batch(tasks)) = work;
                 world.members[m].runs.push(Run {
                     route,
@@ -21,25 +21,30 @@ pub(super) fn execute_commands(world: &mut World, m: usize) -> Check {
                     running: None,
                 });
             }
-            Command::Commit(plan) => accept_plan(world, m, plan)?,
-            Command::Transact(Transaction { plan, staged }) => {
+            Action::Commit(plan) => accept_plan(world, m, plan.commit)?,
+            Action::Transact(plan, staged) => {
                 let transaction = super::transactions::begin(world, m, staged)?;
                 world.members[m].transaction = Some(transaction);
-                accept_plan(world, m, plan)?;
+                accept_plan(world, m, plan.commit)?;
             }
-            Command::Send(sending) => super::outputs::send(world, m, sending)?,
-            Command::Pause(slot) => world.members[m].slots[slot.index()].paused = true,
-            Command::Resume(slot) => world.members[m].slots[slot.index()].paused = false,
-            // The simulator's routes are pools whose handlers never give up on a record, so these commands never occur.
-            other @ (Command::Reopen { .. }
-            | Command::TakeBack { .. }
-            | Command::Retire { .. }
-            | Command::StateLost { .. }
-            | Command::PassedOver { .. }
-            | Command::OnHold { .. }
-            | Command::Circuit { .. }
-            | Command::WriteDeadLetter(_)
-            | Command::Stop(_)) => return World::violation("commands", format!("{m}: {other:?}")),
+            Action::Send(sending) => super::outputs::send(world, m, sending)?,
+            Action::Pause(slot) => world.members[m].slots[slot.index()].paused = true,
+            Action::Resume(slot) => world.members[m].slots[slot.index()].paused = false,
+            // The simulator's routes are pools whose handlers never give up on a record, so these actions never occur.
+            other @ (Action::Reopen(..)
+            | Action::TakeBack(..)
+            | Action::Retire(..)
+            | Action::StateLost(..)
+            | Action::Skipped(..)
+            | Action::OnHold(..)
+            | Action::Circuit(..)
+            | Action::WriteDeadLetter(_)
+            | Action::KeepAlive(_)
+            | Action::BeginBarrier(_)
+            | Action::MergeTimedOut(_)
+            | Action::Crash(_)
+            | Action::CommitOverflow(_)
+            | Action::Stop(_)) => return World::violation("commands", format!("{m}: {other:?}")),
         }
     }
     match world.members[m].core.gate_mut().take_stop() {

@@ -1,8 +1,6 @@
-//! Executes the core's commands and checks each of them.
+//! Executes the core's actions and checks each of them.
 
-use keyway_core::{
-    CircuitState, Command, CommitPlan, RouteId, Shape, Task, Transaction, Work, WorkerIndex,
-};
+use keyway_core::{Action, CircuitState, CommitPlan, RouteId, Shape, Task, Work, WorkerIndex};
 
 use crate::coverage::Event;
 use crate::invariants::{
@@ -13,42 +11,40 @@ use crate::record::{Lane, Payload};
 use crate::sequence::Sequencing;
 use crate::world::World;
 
-/// Executes all commands of a member's core.
-pub(super) fn execute_commands(world: &mut World, index: usize) -> Check {
-    let mut stops = false;
+/// Executes all actions of a member's core.
+pub(super) fn execute_actions(world: &mut World, index: usize) -> Check {
+    let (mut stops, mut has_merge_timeout) = (false, false);
     let mut taken_back = Vec::new();
-    while let Some(command) = world.members[index].next_command() {
-        world.log(|_| format!("       {index}: {command:?}"));
-        match command {
-            Command::Dispatch {
-                route,
-                worker,
-                work,
-            } => dispatch(world, index, route, worker, work)?,
-            Command::Reopen {
-                route,
-                worker,
-                lane,
-            } => {
+    while let Some(action) = world.members[index].next_action() {
+        world.log(|_| format!("       {index}: {action:?}"));
+        match action {
+            Action::Dispatch(route, worker, work) => dispatch(world, index, route, worker, work)?,
+            Action::Reopen(route, worker, lane) => {
                 let member = &mut world.members[index];
                 let r = member.runner(route, worker);
                 let runner = &mut member.runners[r];
                 runner.queue.reopen(lane);
                 runner.on_reopen_queued();
             }
-            Command::Circuit { route, state } => {
+            Action::Circuit(route, state) => {
                 world.members[index].circuits[route.index()] = state;
                 if state == CircuitState::Closed {
                     world.coverage.hit(Event::CircuitClosed);
                 }
             }
-            Command::TakeBack { route, worker } => taken_back.push((route, worker)),
-            Command::Retire { route, worker } => retire(world, index, route, worker)?,
-            Command::Commit(plan) => accept_plan(world, index, plan, Vec::new())?,
-            Command::Transact(Transaction { plan, staged }) => {
-                accept_plan(world, index, plan, staged)?;
+            Action::TakeBack(route, worker) => taken_back.push((route, worker)),
+            Action::Retire(route, worker) => retire(world, index, route, worker)?,
+            Action::Commit(plan) => accept_plan(world, index, plan.commit, Vec::new())?,
+            Action::Transact(plan, staged) => accept_plan(world, index, plan.commit, staged)?,
+            Action::KeepAlive(keep_alive) => {
+                super::membership::send_keep_alive(world, index, keep_alive)?
             }
-            Command::Pause(slot) => {
+            Action::MergeTimedOut(_) => has_merge_timeout = true,
+            Action::CommitOverflow(_) => {
+                raise_metadata_limit(world, index)?;
+                stops = true;
+            }
+            Action::Pause(slot) => {
                 let partition = world.members[index].partition_of(slot);
                 let paused = &mut world.members[index].partitions[partition].paused;
                 ensure(!std::mem::replace(paused, true), "buffers", || {
@@ -56,7 +52,7 @@ pub(super) fn execute_commands(world: &mut World, index: usize) -> Check {
                 })?;
                 world.coverage.hit(Event::Paused);
             }
-            Command::Resume(slot) => {
+            Action::Resume(slot) => {
                 let partition = world.members[index].partition_of(slot);
                 let paused = &mut world.members[index].partitions[partition].paused;
                 ensure(std::mem::replace(paused, false), "buffers", || {
@@ -64,44 +60,28 @@ pub(super) fn execute_commands(world: &mut World, index: usize) -> Check {
                 })?;
                 world.coverage.hit(Event::Resumed);
             }
-            Command::OnHold { .. } => {}
-            Command::PassedOver { at, payload } => {
+            Action::OnHold(..) => {}
+            Action::Skipped(at, payload) => {
                 ensure(payload.offset == at.offset.get(), "dispatch", || {
                     format!("{at:?} is skipped with the payload of another record")
                 })?;
                 world.coverage.hit(Event::SkippedAfterRetries);
             }
-            Command::Send(sending) => super::outputs::on_request(world, index, sending)?,
-            Command::WriteDeadLetter(letter) => {
+            Action::Send(sending) => super::outputs::on_request(world, index, sending)?,
+            Action::WriteDeadLetter(letter) => {
                 super::dead_letters::on_request(world, index, letter)?;
             }
-            Command::Stop(_) => {
+            Action::Stop(_) => {
                 world.coverage.hit(Event::StopRequested);
                 stops = true;
             }
-            // The simulator's rider state accepts every update, so it is never lost.
-            lost @ Command::StateLost { .. } => {
-                return ensure(false, "commands", || {
-                    format!("a rider state was lost: {lost:?}")
-                });
+            // The rider state accepts every update, no member has a ledger, and no merge has upstream stages.
+            other @ (Action::StateLost(..) | Action::Crash(_) | Action::BeginBarrier(_)) => {
+                return ensure(false, "commands", || format!("{other:?} is unexpected"));
             }
         }
     }
-    if world.members[index].core.take_commit_overflow().is_some() {
-        world.coverage.hit(Event::CommitOverflowed);
-        // An operator raises the broker's limit, as the error says.
-        let limit = world.scenario.core.limits.cap_chars;
-        let is_lowered = world.members[index].core.status().limits.cap_chars < limit;
-        ensure(is_lowered, "liveness", || {
-            "a member gives up on a commit under the limit that back-pressure has kept".to_owned()
-        })?;
-        world.scenario.broker_cap = limit;
-        stops = true;
-    }
-    if let Some(keep_alive) = world.members[index].core.next_keep_alive() {
-        super::membership::send_keep_alive(world, index, keep_alive)?;
-    }
-    if !world.members[index].core.take_merge_timeouts().is_empty() {
+    if has_merge_timeout {
         world.coverage.hit(Event::MergeTimedOut);
     }
     world.members[index].staff_pools();
@@ -120,6 +100,17 @@ pub(super) fn execute_commands(world: &mut World, index: usize) -> Check {
         super::group::begin_stop(world, index);
     }
     Ok(())
+}
+
+/// An operator raises the broker's limit, as the error of a commit overflow says.
+fn raise_metadata_limit(world: &mut World, index: usize) -> Check {
+    world.coverage.hit(Event::CommitOverflowed);
+    let limit = world.scenario.core.limits.cap_chars;
+    world.scenario.broker_cap = limit;
+    let is_lowered = world.members[index].core.status().limits.cap_chars < limit;
+    ensure(is_lowered, "liveness", || {
+        "a member gives up on a commit under the limit that back-pressure has kept".to_owned()
+    })
 }
 
 /// Stops a worker's thread. If the worker is needed again, it gets a new thread.

@@ -1,0 +1,128 @@
+//! What the core asks its driver to do.
+
+use std::collections::BTreeMap;
+
+use keyway_offsets::{Offset, Progress};
+use keyway_rider::ledger::Ledger;
+use keyway_rider::{MapFormat, StateFault};
+
+use super::circuit::CircuitState;
+use super::crashes::CrashEvent;
+use super::events::CommitPlan;
+use super::ids::{Epoch, LaneIndex, MergePlace, PartitionSlot, PlanId, RouteId, WorkerIndex};
+use super::rider::PlannedRider;
+use super::work::{TaskRef, Work};
+use super::writes::{DeadLetter, Sending, Staged};
+
+/// The core's only output. Execute actions in order, and match them without a wildcard, so that each driver decides
+/// about a new one. The methods named here are those of [`Core`](crate::Core).
+#[derive(Debug)]
+pub enum Action<P> {
+    /// Give work to a pinned worker, or else to the route's pool. Respond with `reported`.
+    Dispatch(RouteId, Option<WorkerIndex>, Work<P>),
+    /// Let the worker run a lane again, after it stopped running that lane because of a failure.
+    Reopen(RouteId, WorkerIndex, LaneIndex),
+    /// Take back the worker's unstarted records. Respond with `taken_back`.
+    TakeBack(RouteId, WorkerIndex),
+    /// The worker is idle and gets no more records: its thread may exit.
+    Retire(RouteId, WorkerIndex),
+    /// Commit the plan. Respond with `commit_finished`.
+    Commit(Box<Plan>),
+    /// Commit the plan in one transaction with the staged records of each partition. Respond with `transaction_ended`.
+    Transact(Box<Plan>, Vec<Vec<Staged<P>>>),
+    /// Send the stored commits again. Respond with `keep_alive_finished`.
+    KeepAlive(KeepAlive),
+    /// Produce the record's outputs. Respond with `outputs_written`, `outputs_failed` or `outputs_not_sent`.
+    Send(Sending<P>),
+    /// Write the record to its route's dead-letter topic. Respond with `dead_letter_written` or `dead_letter_failed`.
+    WriteDeadLetter(DeadLetter<P>),
+    /// Stop fetching a partition.
+    Pause(PartitionSlot),
+    /// Resume fetching a partition.
+    Resume(PartitionSlot),
+    /// Begin a barrier for the merged topic with this index, unless one is in flight. Respond with `upstream_caught_up`.
+    BeginBarrier(usize),
+    /// Report that a merge no longer waits for this partition.
+    MergeTimedOut(MergePlace),
+    /// Report that a record's state update has failed, so that its partition's commits carry no more state.
+    StateLost(PartitionSlot, Offset, StateFault),
+    /// Report that a record is skipped after its last attempt, or shed (with attempt 0). It precedes the record's commit.
+    Skipped(TaskRef, P),
+    /// Report that a record is on hold. The flag is true if it only lacks a dead-letter topic.
+    OnHold(TaskRef, bool),
+    /// Report that a route's circuit breaker has changed its state.
+    Circuit(RouteId, CircuitState),
+    /// Report a step of the crash guard. It precedes its commit, so that the log explains the next crash.
+    Crash(CrashEvent),
+    /// Stop the member.
+    Stop(StopCause),
+    /// Stop the member, since a partition can't progress under the metadata limit.
+    CommitOverflow(CommitOverflow),
+}
+
+/// A commit, and all that its offset metadata is made of.
+#[derive(Debug)]
+pub struct Plan {
+    /// The offset, hole map and rider of each partition.
+    pub commit: CommitPlan,
+    /// The format of the hole maps.
+    pub format: MapFormat,
+    /// For the partitions with deferred keys, the whole map and the key offsets. They are stored in place of its map.
+    pub with_key_offsets: BTreeMap<PartitionSlot, Progress>,
+    /// The application's riders, for the partitions whose planned rider is the gate's.
+    pub beside_gate: BTreeMap<PartitionSlot, PlannedRider>,
+    /// The failure ledgers that are not empty.
+    pub ledgers: BTreeMap<PartitionSlot, Ledger>,
+}
+
+/// A request to recommit the stored offsets of these partitions. Respond with [`Core::keep_alive_finished`]; nothing
+/// else is committed until then.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeepAlive {
+    /// The keep-alive's id, from the same sequence as the ids of commit plans.
+    pub id: PlanId,
+    /// The partitions, each with its assignment.
+    pub partitions: Vec<(PartitionSlot, Epoch)>,
+}
+
+/// The reason why the member has to stop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StopCause {
+    /// A handler requested the stop.
+    Handler {
+        /// Partition of the record.
+        slot: PartitionSlot,
+        /// Offset of the record.
+        offset: Offset,
+        /// The handler's reason.
+        reason: String,
+    },
+    /// The last attempt at a record has failed.
+    Exhausted {
+        /// Partition of the record.
+        slot: PartitionSlot,
+        /// Offset of the record.
+        offset: Offset,
+        /// Attempts made.
+        attempts: u32,
+    },
+    /// Partial commit: the broker stored some partitions of a commit and rejects the others, so a record may be
+    /// committed without its causes.
+    #[doc(alias = "partial commit")]
+    CutTorn {
+        /// One of the rejected partitions.
+        slot: PartitionSlot,
+    },
+}
+
+/// A partition that makes no progress because its commit exceeds the metadata limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CommitOverflow {
+    /// The partition.
+    pub slot: PartitionSlot,
+    /// The length of the offset metadata in characters.
+    pub chars: usize,
+    /// The limit in characters.
+    pub limit: usize,
+}
