@@ -66,7 +66,7 @@ impl Bench {
         let epochs = (0..partitions)
             .map(|_| {
                 let slot = core.add_partition(RouteId(0)).expect("a slot");
-                core.assigned(slot, &restored, Timestamp::ZERO)
+                core.assigned_with(slot, (&restored).into(), Timestamp::ZERO)
             })
             .collect();
         Self {
@@ -120,6 +120,7 @@ impl Bench {
             busy: Duration::from_nanos(100) * done as u32,
             slow: 0,
             batch_failed: false,
+            is_partial: false,
         };
         self.reports.push((done, report));
     }
@@ -129,7 +130,7 @@ impl Bench {
             .records(slot, self.epochs[slot.index()], arrivals, now);
         self.run_actions();
         while let Some((done, report)) = self.reports.pop() {
-            self.core.reported(done, report, now);
+            self.core.reported(report, done, now);
             self.run_actions();
         }
         while let Some(finished) = self.commit_responses.pop() {

@@ -46,19 +46,19 @@ mod steps;
 pub use base::mutate;
 #[doc(hidden)]
 pub use base::{
-    Acknowledged, Action, BatchLimit, CommitOverflow, CrashEvent, CrashLoop, FailureCause, Filter,
-    KeyDeferral, MergeSettings, Mutant, OverloadHooks, OverloadPolicy, Plan, Pushback,
-    RouteSettings, Symptom, TaskResult, TenantFn, TenantHealth, TenantStatus, WaitReason, Waits,
-    WorkerReport, mutated,
+    Acknowledged, Action, Assignment, BatchLimit, CommitOverflow, CrashEvent, CrashLoop,
+    FailureCause, Filter, KeyDeferral, MergeSettings, Mutant, OverloadHooks, OverloadPolicy, Plan,
+    Pushback, RouteSettings, Speed, Symptom, TaskResult, TenantFn, TenantHealth, TenantStatus,
+    TransactionEnd, WaitReason, Waits, WorkerReport, mutated,
 };
 pub use base::{
     Adaptive, Admission, Arrival, BatchConfig, BufferConfig, Carried, CircuitPolicy, CircuitState,
     CommitAnswer, CommitConfig, CommitFinished, CommitPlan, CommitReason, Counters, DeadLetter,
-    DeferredStatus, Epoch, Exhausted, Finished, Gate, IsComplete, KeepAlive, LaneId, LaneIndex,
-    LetterBound, LimitReason, MergePlace, Missing, OpenGate, PartitionAnswer, PartitionPlan,
-    PartitionSlot, PartitionStatus, PlanId, PlannedRider, Report, Restored, RetryPolicy,
-    RiderSource, RouteId, RouteStatus, SLOW_ATTEMPT, Sending, Sent, Shape, Staged, Status,
-    StopCause, Task, TaskRef, Timestamp, Transaction, Verdict, Work, WorkerIndex,
+    DeferredStatus, Epoch, Exhausted, Gate, IsComplete, KeepAlive, LaneId, LaneIndex, LetterBound,
+    LimitReason, MergePlace, Missing, OpenGate, PartitionAnswer, PartitionPlan, PartitionSlot,
+    PartitionStatus, PlanId, PlannedRider, Restored, RetryPolicy, RiderSource, RouteId,
+    RouteStatus, SLOW_ATTEMPT, Sending, Shape, Staged, Status, StopCause, Task, TaskRef, Timestamp,
+    Transaction, Verdict, Work, WorkerIndex,
 };
 pub use core::Core;
 pub use core::released::*;

@@ -91,7 +91,7 @@ fn lost_backlog_does_not_delay_a_drain() {
     config.lease = Some(Duration::from_secs(1));
     let mut fixture = Fixture::new(config);
     fixture.arrive_range(0, 0..2_000, |offset| offset);
-    fixture.core.lost(PartitionSlot(0));
+    fixture.core.revoked(PartitionSlot(0));
     assert!(
         fixture.core.is_empty()
             && fixture

@@ -274,7 +274,7 @@ fn stale_response_leaves_partition_dirty() {
     fixture.arrive(&[(0, "a")]);
     fixture.done(&[0]);
     fixture.advance_clock(COMMIT_INTERVAL);
-    fixture.with(|core, _| core.lost(PartitionSlot(0)));
+    fixture.with(|core, _| core.revoked(PartitionSlot(0)));
     fixture.assign(0, Some(0), None);
     fixture.arrive(&[(0, "a")]);
     fixture.done(&[0]);
@@ -362,6 +362,6 @@ fn commit_is_due_from_plan_until_stored() {
     let first = due(&fixture);
     fixture.respond(CommitAnswer::Unknown);
     assert!(first.len() == 1 && due(&fixture) == first, "{first:?}");
-    fixture.with(|core, _| core.lost(PartitionSlot(0)));
+    fixture.with(|core, _| core.revoked(PartitionSlot(0)));
     assert_eq!(due(&fixture), []);
 }

@@ -264,7 +264,7 @@ fn stale_dead_letter_response_is_dropped() {
         let mut fixture = dead_letter_after(1, pool(4));
         fixture.arrive(&[(0, "a")]);
         fixture.fail(&[0]);
-        fixture.with(|core, _| core.lost(SLOT));
+        fixture.with(|core, _| core.revoked(SLOT));
         fixture.assign(0, Some(0), None);
         fixture.arrive(&[(0, "a"), (1, "b")]);
         assert_eq!(

@@ -229,7 +229,7 @@ fn stale_output_response_is_dropped() {
         let mut fixture = Fixture::new(pool(4));
         fixture.arrive(&[(0, "a")]);
         fixture.send(&[0], 100);
-        fixture.with(|core, _| core.lost(SLOT));
+        fixture.with(|core, _| core.revoked(SLOT));
         fixture.assign(0, Some(0), None);
         fixture.arrive(&[(0, "a"), (1, "b")]);
         assert_eq!(fixture.running(), [1], "the lane's outputs are in flight");

@@ -96,7 +96,7 @@ fn reruns_count_as_sent_once() {
 #[test]
 fn next_assignment_waits_for_old_outputs() {
     let mut fixture = five_in_pipeline(pool(4));
-    fixture.with(|core, _| core.lost(SLOT));
+    fixture.with(|core, _| core.revoked(SLOT));
     fixture.assign(0, Some(0), None);
     fixture.arrive_range(0, 0..2, |_| 0);
     fixture.ack_pipelined(&[0, 1, 2], false);

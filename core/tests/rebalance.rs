@@ -53,7 +53,7 @@ fn late_result_is_dropped_and_record_reruns() {
         .at_workers
         .remove(&(0, 0))
         .expect("the record is running");
-    fixture.with(|core, _| core.lost(SLOT));
+    fixture.with(|core, _| core.revoked(SLOT));
     fixture.assign(0, Some(0), None);
     fixture.arrive(&[(0, "a")]);
     assert!(
@@ -135,7 +135,7 @@ fn loss_leaves_other_partitions_alone() {
     let mut fixture = Fixture::with_partitions(pinned(2), 2);
     fixture.arrive_at(0, &[(0, "a")]);
     fixture.arrive_at(1, &[(0, "a")]);
-    fixture.with(|core, _| core.lost(SLOT));
+    fixture.with(|core, _| core.revoked(SLOT));
     fixture.done_at(1, &[0]);
     fixture.advance_clock(COMMIT_INTERVAL);
     assert_eq!(fixture.last_plan().partitions.len(), 1);

@@ -28,10 +28,9 @@ impl RiderState for Sum {
 fn with_state() -> Fixture {
     let mut config = pool(64);
     config.riders = RiderSource::State;
-    let mut fixture = Fixture::new(config);
-    fixture
-        .core
-        .attach_state(PartitionSlot(0), StateCell::new(Sum(0)));
+    let mut fixture = Fixture::unassigned(config, 1);
+    fixture.rider_state = Some(StateCell::new(Sum(0)));
+    fixture.assign(0, Some(0), None);
     fixture
 }
 
@@ -77,11 +76,9 @@ fn stale_update_is_dropped() {
     let mut fixture = with_state();
     fixture.commit_first_record();
     fixture.arrive(&[(1, "a")]);
-    fixture.core.lost(PartitionSlot(0));
+    fixture.core.revoked(PartitionSlot(0));
+    fixture.rider_state = Some(StateCell::new(Sum(5)));
     fixture.assign(0, Some(1), None);
-    fixture
-        .core
-        .attach_state(PartitionSlot(0), StateCell::new(Sum(5)));
     done_with(&mut fixture, 1, Update::new(10_u64));
     fixture.arrive(&[(1, "a")]);
     done_with(&mut fixture, 1, Update::new(1_u64));

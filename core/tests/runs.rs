@@ -46,7 +46,7 @@ fn run_excludes_taken_back_records() {
 #[test]
 fn stale_run_is_ignored() {
     let mut fixture = with_backlogged_worker();
-    fixture.core.lost(PartitionSlot(0));
+    fixture.core.revoked(PartitionSlot(0));
     fixture.assign(0, Some(300), None);
     fixture.report_successes(&[300, 301, 302, 303], None);
     assert_eq!(base_offset(&fixture), 300);

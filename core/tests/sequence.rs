@@ -24,13 +24,11 @@ fn merged() -> Fixture {
     });
     let mut fixture = sequential(config, 2);
     for topic in 0..2 {
-        fixture.core.join_merge(
-            PartitionSlot(topic as u32),
-            MergePlace {
-                partition: 0,
-                topic,
-            },
-        );
+        fixture.merge_place = Some(MergePlace {
+            partition: 0,
+            topic,
+        });
+        fixture.assign(topic as u32, Some(0), None);
     }
     fixture
 }

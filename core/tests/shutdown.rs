@@ -119,7 +119,7 @@ fn late_return_refunds_its_start() {
         .at_workers
         .remove(&(0, 0))
         .expect("the record was dispatched");
-    fixture.with(|core, _| core.lost(PartitionSlot(0)));
+    fixture.with(|core, _| core.revoked(PartitionSlot(0)));
     fixture.assign(0, Some(0), None);
     fixture.at_workers.insert((0, 0), unstarted);
     fixture.return_unstarted(&[0]);

@@ -24,7 +24,7 @@ fn transactional() -> Fixture {
 
 /// Reports the partition in slot 0 as lost. Returns true if its slot could be freed.
 fn lose_and_free(fixture: &mut Fixture) -> bool {
-    fixture.with(|core, _| core.lost(SLOT));
+    fixture.with(|core, _| core.revoked(SLOT));
     try_free_slot(fixture)
 }
 
@@ -134,7 +134,7 @@ fn in_flight_transaction_keeps_slot() {
 fn pending_command_keeps_slot() {
     let mut fixture = fixture();
     fixture.core.pause_by_user(SLOT);
-    fixture.core.lost(SLOT);
+    fixture.core.revoked(SLOT);
     assert!(!try_free_slot(&mut fixture));
     fixture.with(|_, _| ());
     assert!(try_free_slot(&mut fixture));

@@ -225,7 +225,7 @@ fn lost_partition_drops_staged_records() {
     fixture.stage(&[1], 100);
     fixture.advance_clock(COMMIT_INTERVAL);
     fixture.stage(&[2], 50);
-    fixture.with(|core, _| core.lost(SLOT));
+    fixture.with(|core, _| core.revoked(SLOT));
     assert_eq!(
         fixture.core.output_bytes(),
         100,

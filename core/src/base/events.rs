@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use keyway_offsets::{HoleMap, Limits, Offset};
-use keyway_rider::{CommitText, Rider};
+use keyway_offsets::{HoleMap, Limits, Offset, Progress};
+use keyway_rider::{CommitText, Rider, StateCell};
 
-use super::ids::{Epoch, LaneId, PartitionSlot, PlanId};
+use super::ids::{Epoch, LaneId, MergePlace, PartitionSlot, PlanId};
 use super::rider::PlannedRider;
 use super::writes::Staged;
 
@@ -40,6 +40,33 @@ pub struct Restored {
     pub leader_epoch: Option<i32>,
     /// The application's rider in the commit.
     pub rider: Rider,
+}
+
+/// Everything that an assignment begins with.
+#[derive(Debug)]
+pub struct Assignment<'a> {
+    /// The start position and the restored commit.
+    pub restored: &'a Restored,
+    /// The whole map with the offsets of deferred keys, if the commit has any. It replaces the restored map.
+    pub progress: Option<&'a Progress>,
+    /// The state that changes with the partition's completions, made from its restored rider.
+    pub state: Option<StateCell>,
+    /// Whether the commit has a rider of the application. Without it, the core takes a gate's plain rider for none.
+    pub had_rider: Option<bool>,
+    /// The partition's place in its route's merge.
+    pub merge: Option<MergePlace>,
+}
+
+impl<'a> From<&'a Restored> for Assignment<'a> {
+    fn from(restored: &'a Restored) -> Self {
+        Self {
+            restored,
+            progress: None,
+            state: None,
+            had_rider: None,
+            merge: None,
+        }
+    }
 }
 
 /// What triggered a commit plan.
@@ -189,4 +216,38 @@ impl CommitFinished {
             took: Duration::ZERO,
         }
     }
+}
+
+/// The end of a transaction. Either all its partitions are stored or none is, and no result is [`CommitAnswer::Unknown`].
+#[derive(Debug)]
+pub struct TransactionEnd<P> {
+    /// The result of each partition of the plan.
+    pub finished: CommitFinished,
+    /// The staged records of each partition, as they were in the action.
+    pub staged: Vec<Vec<Staged<P>>>,
+    /// How long it took.
+    pub speed: Speed,
+}
+
+impl<P> TransactionEnd<P> {
+    /// Returns the end of a transaction of which nothing was stored, so that the core retries it.
+    pub fn aborted(plan: &CommitPlan, staged: Vec<Vec<Staged<P>>>) -> Self {
+        Self {
+            finished: CommitFinished::aborted(plan),
+            staged,
+            speed: Speed::Usual,
+        }
+    }
+}
+
+/// How long a transaction took, relative to its timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Speed {
+    /// The transaction timed out, or its batches must become so small that it would, or throttling used up much of its
+    /// timeout. The next one carries half the bytes.
+    TooSlow,
+    /// Neither.
+    Usual,
+    /// The transaction was committed with much time to spare. A size limit that a slow one has set is doubled.
+    Quick,
 }

@@ -1,9 +1,9 @@
-//! Results with the cause of each failure. The released [`Finished`] and [`Report`] can't gain fields, and convert into these.
+//! What workers report: the result of each task, and the cause of each failure.
 
 use std::time::Duration;
 
 use super::ids::{RouteId, WorkerIndex};
-use super::work::{Finished, Report, TaskRef, Verdict};
+use super::work::{TaskRef, Verdict};
 
 /// What the handler knows about a [`Verdict::Failed`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,38 +64,23 @@ impl<P> TaskResult<P> {
     }
 }
 
-/// The results that a worker reports at once, with the fields of [`Report`].
+/// The results that a worker reports at once.
 #[derive(Debug)]
-#[allow(missing_docs)]
 pub struct WorkerReport<P> {
+    /// The route of the worker.
     pub route: RouteId,
+    /// The worker, for routes whose lanes are pinned.
     pub worker: Option<WorkerIndex>,
+    /// The results, in completion order.
     pub finished: Vec<TaskResult<P>>,
+    /// Time spent in handlers for these results, all attempts together.
     pub busy: Duration,
+    /// The number of attempts that took longer than [`SLOW_ATTEMPT`](crate::SLOW_ATTEMPT).
     pub slow: u32,
+    /// True if the call of a batch failed as a whole, with an error or a panic. The next attempt splits the batch.
     pub batch_failed: bool,
-}
-
-impl<P> Report<P> {
-    /// Moves the results into a [`WorkerReport`], where 0 bytes always mean that a record has no outputs.
-    pub(crate) fn take(&mut self, is_transactional: bool) -> WorkerReport<P> {
-        for finished in self.finished.iter_mut().filter(|_| is_transactional) {
-            if let Verdict::Staged { bytes, .. } = &mut finished.verdict {
-                *bytes = (*bytes).max(1);
-            }
-        }
-        let results = self.finished.drain(..);
-        WorkerReport {
-            route: self.route,
-            worker: self.worker,
-            finished: results
-                .map(|Finished { at, verdict }| TaskResult::new(at, verdict))
-                .collect(),
-            busy: self.busy,
-            slow: self.slow,
-            batch_failed: self.batch_failed,
-        }
-    }
+    /// True if a batch call returns these records early, and continues with its others.
+    pub is_partial: bool,
 }
 
 /// What a result says about the route's dependency.

@@ -1,7 +1,7 @@
 //! The tasks and results exchanged between the core and the workers.
 //!
 //! ```text
-//!   core --Dispatch{Work}--> worker --Report{Finished, ..}--> core
+//!   core --Dispatch{Work}--> worker --WorkerReport--> core
 //! ```
 //!
 //! The payload of an incomplete record is always returned, so that no record is lost.
@@ -11,7 +11,7 @@ use std::time::Duration;
 use keyway_offsets::Offset;
 use keyway_rider::Update;
 
-use super::ids::{Epoch, LaneIndex, PartitionSlot, RouteId, WorkerIndex};
+use super::ids::{Epoch, LaneIndex, PartitionSlot};
 
 /// Identifies a task: enough to find its partition and lane, and to detect that its assignment has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,32 +153,6 @@ impl<P> Verdict<P> {
             | Verdict::Returned { .. } => true,
         }
     }
-}
-
-/// A task with its result.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Finished<P> {
-    /// The task.
-    pub at: TaskRef,
-    /// The task's result.
-    pub verdict: Verdict<P>,
-}
-
-/// The results that a worker reports at once.
-#[derive(Debug)]
-pub struct Report<P> {
-    /// The route of the worker.
-    pub route: RouteId,
-    /// The worker, for routes whose lanes are pinned.
-    pub worker: Option<WorkerIndex>,
-    /// The results, in completion order.
-    pub finished: Vec<Finished<P>>,
-    /// Time spent in handlers for these results, all attempts together.
-    pub busy: Duration,
-    /// The number of attempts that took longer than [`SLOW_ATTEMPT`].
-    pub slow: u32,
-    /// True if the call of a batch failed as a whole, with an error or a panic. The next attempt splits the batch.
-    pub batch_failed: bool,
 }
 
 /// The duration above which an attempt counts as slow, since it delays the records queued behind it. It is also the max

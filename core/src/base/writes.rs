@@ -37,19 +37,7 @@ impl<P> Sending<P> {
     }
 }
 
-/// A record whose outputs the broker has all acknowledged.
-#[derive(Debug, PartialEq, Eq)]
-#[doc(alias = "acknowledged outputs")]
-pub struct Sent {
-    /// The record.
-    pub at: TaskRef,
-    /// The state update, copied from [`Sending::update`].
-    pub update: Option<Update>,
-    /// The bytes of the outputs, copied from [`Sending::bytes`].
-    pub bytes: u32,
-}
-
-/// Like [`Sent`], with the payload, which a pipeline may need to run the record again.
+/// A record whose outputs the broker has all acknowledged. A pipeline may need its payload to run it again.
 #[derive(Debug)]
 pub struct Acknowledged<P> {
     /// The record, as it was in [`Action::Send`](super::Action::Send).

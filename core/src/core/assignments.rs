@@ -9,11 +9,12 @@
 //! time. So a slot stays with its partition until the partition has nothing in flight. A later event of the old
 //! assignment is recognised by its epoch, since epochs are never reused.
 
-use keyway_offsets::Progress;
+use keyway_offsets::{HoleMap, Progress};
 
 use super::Core;
 use crate::base::{
-    Action, Epoch, Gate, Mutant, PartitionSlot, Restored, RouteId, Timestamp, WorkerReport, mutated,
+    Action, Assignment, Epoch, Gate, Mutant, PartitionSlot, Restored, RouteId, Timestamp,
+    WorkerReport, mutated,
 };
 use crate::parts::commits::rider::PartitionRider;
 use crate::shared::leases::MAX_SLOTS;
@@ -63,19 +64,46 @@ impl<P, G: Gate<P>> Core<P, G> {
         free
     }
 
-    /// Like [`Core::assigned`], with `progress` in place of the restored map. Fetch from [`Core::position`].
+    /// Event: the partition was assigned. Fetch it from [`Core::position`]. All state of an earlier assignment is
+    /// dropped, except the attempts on a route with crash isolation.
     #[doc(hidden)]
     pub fn assigned_with(
         &mut self,
         slot: PartitionSlot,
+        start: Assignment<'_>,
+        now: Timestamp,
+    ) -> Epoch {
+        let restored = start.restored;
+        let committed = start.progress.cloned().unwrap_or_else(|| {
+            let caught_up = HoleMap::caught_up(restored.start);
+            restored.map.clone().unwrap_or(caught_up).into()
+        });
+        let epoch = self.begin_assignment(slot, restored, &committed, now);
+        let partition = &mut self.partitions[slot.index()];
+        partition.rider.had_rider = start.had_rider.unwrap_or(partition.rider.had_rider);
+        if let Some(state) = start.state {
+            partition.rider.attach(state);
+        }
+        if let (Some(merge), Some(place)) = (
+            self.routes[partition.route.index()].merge_mut(),
+            start.merge,
+        ) {
+            merge.join(slot, partition, place);
+        }
+        epoch
+    }
+
+    fn begin_assignment(
+        &mut self,
+        slot: PartitionSlot,
         restored: &Restored,
-        progress: &Progress,
+        committed: &Progress,
         now: Timestamp,
     ) -> Epoch {
         self.end_assignment(slot);
         self.last_epoch += 1;
         let epoch = Epoch(self.last_epoch);
-        let (committed, progress) = (progress, progress.clip_below(restored.start));
+        let progress = committed.clip_below(restored.start);
         self.partitions[slot.index()].restore(epoch, restored, &progress);
         self.deferral_handler().restore(slot, &progress, committed);
         self.restore_ledger(slot, restored, &progress.clipped(), now);
@@ -122,12 +150,12 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
-    /// Event: the partition was revoked. Later results are recognised and dropped.
+    /// Event: the partition was revoked or lost. Later results are recognised and dropped.
     pub fn revoked(&mut self, slot: PartitionSlot) {
         self.end_assignment(slot);
     }
 
-    pub(super) fn end_assignment(&mut self, slot: PartitionSlot) {
+    fn end_assignment(&mut self, slot: PartitionSlot) {
         if self.partitions[slot.index()].phase == Phase::Vacant {
             return;
         }

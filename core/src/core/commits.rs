@@ -132,12 +132,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
-    /// Says whether the restored commit has a rider of the application, which the core can't tell from a gate's plain rider.
-    #[doc(hidden)]
-    pub fn set_had_rider(&mut self, slot: PartitionSlot, had_rider: bool) {
-        self.partitions[slot.index()].rider.had_rider = had_rider;
-    }
-
     /// Commits the partition even if it stays idle, because a section of its stored rider is out of date.
     #[doc(hidden)]
     pub fn rewrite_rider(&mut self, slot: PartitionSlot) {

@@ -23,34 +23,25 @@ use crate::state::lanes::{Awaits, Waiting};
 use crate::state::partition::Phase;
 
 impl<P, G: Gate<P>> Core<P, G> {
-    /// Like [`Self::completed_after`], with the causes of failures.
+    /// Event: a worker reports results. On a pinned worker, its `done` oldest records have succeeded without outputs or
+    /// state updates, and `report` lists those after them. Returns the report's emptied vector for reuse.
     #[doc(hidden)]
     pub fn reported(
         &mut self,
-        done: usize,
         report: WorkerReport<P>,
+        done: usize,
         now: Timestamp,
     ) -> Vec<TaskResult<P>> {
-        if report.worker.is_none() {
+        if report.worker.is_none() && !report.is_partial {
             self.routes[report.route.index()].end_batch();
         }
-        self.apply_report(done, report, now)
-    }
-
-    /// Like [`Self::returned_early`], with the causes of failures.
-    #[doc(hidden)]
-    pub fn reported_early(
-        &mut self,
-        report: WorkerReport<P>,
-        now: Timestamp,
-    ) -> Vec<TaskResult<P>> {
-        self.apply_report(0, report, now)
+        self.apply_report(report, done, now)
     }
 
     fn apply_report(
         &mut self,
-        done: usize,
         mut report: WorkerReport<P>,
+        done: usize,
         now: Timestamp,
     ) -> Vec<TaskResult<P>> {
         // Every record needs the steps without a comment. The others name their feature.

@@ -1,7 +1,7 @@
 //! The entry points of a [merge by timestamp](crate::state::route::merge).
 
 use super::Core;
-use crate::base::{Action, Arrival, Gate, MergePlace, PartitionSlot, Timestamp};
+use crate::base::{Action, Arrival, Gate, PartitionSlot, Timestamp};
 use crate::state::partition::sequence::UpstreamBarrier;
 use crate::state::route::Route;
 
@@ -17,15 +17,6 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.partitions[slot.index()].record_barrier(*barrier);
         }
         self.dispatch_all(now);
-    }
-
-    /// Adds a partition to its route's merge. Call it after each [`Core::assigned`].
-    #[doc(hidden)]
-    pub fn join_merge(&mut self, slot: PartitionSlot, place: MergePlace) {
-        let partition = &mut self.partitions[slot.index()];
-        if let Some(merge) = self.routes[partition.route.index()].merge_mut() {
-            merge.join(slot, partition, place);
-        }
     }
 
     /// Takes a merge's request for a barrier, or else one of its timeouts.

@@ -6,3 +6,4 @@ mod events;
 
 pub use self::commands::Command;
 pub use self::config::{CoreConfig, RouteConfig};
+pub use self::events::{Finished, Report, Sent};

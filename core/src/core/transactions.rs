@@ -7,8 +7,8 @@ use keyway_rider::Update;
 use super::Core;
 use super::reruns::Ending;
 use crate::base::{
-    Carried, CommitAnswer, CommitFinished, DeadLetter, Gate, Mutant, PartitionAnswer,
-    PartitionSlot, Sending, Staged, TaskRef, Timestamp, Verdict, mutated,
+    Carried, CommitAnswer, DeadLetter, Gate, Mutant, PartitionAnswer, PartitionSlot, Sending,
+    Speed, Staged, TaskRef, Timestamp, TransactionEnd, Verdict, mutated,
 };
 
 impl<P, G: Gate<P>> Core<P, G> {
@@ -92,15 +92,20 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.staging.disable_writes();
     }
 
-    /// Like [`Core::transaction_finished`], but leaves the records that are no longer needed in `staged`. Freeing them
-    /// takes milliseconds, so the caller should start the next transaction first.
+    /// Event: the transaction in flight has ended. The records that are no longer needed are left in `end`. Freeing
+    /// them takes milliseconds, so the caller should start the next transaction first.
     #[doc(hidden)]
-    pub fn transaction_finished_with(
-        &mut self,
-        finished: &CommitFinished,
-        staged: &mut [Vec<Staged<P>>],
-        now: Timestamp,
-    ) {
+    pub fn transaction_ended(&mut self, end: &mut TransactionEnd<P>, now: Timestamp) {
+        let TransactionEnd {
+            finished,
+            staged,
+            speed,
+        } = end;
+        match speed {
+            Speed::TooSlow => self.staging.record_slow(written_bytes(staged)),
+            Speed::Usual => {}
+            Speed::Quick => self.staging.record_quick(self.buffer_config.output_bytes),
+        }
         if self.commit_in_flight() != Some(finished.plan) {
             return;
         }
@@ -270,4 +275,8 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
         }
     }
+}
+
+pub(super) fn written_bytes<P>(staged: &[Vec<Staged<P>>]) -> usize {
+    staged.iter().flatten().map(Staged::written_bytes).sum()
 }

@@ -1,10 +1,12 @@
 //! Outputs and dead letters: requests their writes, and applies the broker's responses.
 
+use keyway_rider::Update;
+
 use super::Core;
 use super::reruns::Ending;
 use crate::base::{
-    Acknowledged, Action, DeadLetter, Gate, LaneIndex, Mutant, RouteId, Sending, Sent, Task,
-    TaskRef, Timestamp, Verdict, WriteKind, mutated,
+    Acknowledged, Action, DeadLetter, Gate, LaneIndex, Mutant, RouteId, Sending, Task, TaskRef,
+    Timestamp, Verdict, WriteKind, mutated,
 };
 use crate::state::lanes::pipeline::Stage;
 use crate::state::lanes::{Awaits, Waiting};
@@ -41,9 +43,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.actions.push_back(Action::Send(sending));
     }
 
-    /// Like [`Core::outputs_acknowledged`] for many records. Pipelined outputs must be acknowledged this way.
+    /// Event: the broker has acknowledged all outputs of these records, which makes them complete.
     #[doc(hidden)]
-    pub fn all_outputs_acknowledged(
+    pub fn outputs_written(
         &mut self,
         acks: impl IntoIterator<Item = Acknowledged<P>>,
         now: Timestamp,
@@ -62,7 +64,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 ..
             } = sending;
             let Some(position) = self.position_in_pipeline(&at) else {
-                self.acknowledge(Sent { at, update, bytes }, &mut responses, now);
+                self.acknowledge(at, update, bytes, &mut responses, now);
                 continue;
             };
             self.outputs.remove(bytes);
@@ -89,7 +91,9 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     pub(super) fn acknowledge(
         &mut self,
-        Sent { at, update, bytes }: Sent,
+        at: TaskRef,
+        update: Option<Update>,
+        bytes: u32,
         responses: &mut Responses,
         now: Timestamp,
     ) {

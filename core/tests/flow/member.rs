@@ -143,7 +143,7 @@ impl<'s> Member<'s> {
         let epochs = Vec::from_iter((0..logs.len()).map(|partition| {
             let route = RouteId(scenario.route_of(partition) as u16);
             let slot = core.add_partition(route).expect("a free slot");
-            let epoch = core.assigned(slot, &restored, Timestamp::ZERO);
+            let epoch = core.assigned_with(slot, (&restored).into(), Timestamp::ZERO);
             core.permit_deferral(slot, true);
             epoch
         }));
@@ -263,12 +263,13 @@ impl<'s> Member<'s> {
                         .filter(|(_, took)| *took > SLOW_ATTEMPT)
                         .count() as u32,
                     batch_failed: false,
+                    is_partial: false,
                 }
             }));
         }
         let now = self.time();
         for report in self.reports.drain(..) {
-            self.core.reported(0, report, now);
+            self.core.reported(report, 0, now);
         }
     }
 
@@ -482,6 +483,7 @@ impl<'s> Member<'s> {
                     busy,
                     slow: u32::from(busy > SLOW_ATTEMPT),
                     batch_failed: false,
+                    is_partial: false,
                 });
                 true
             }

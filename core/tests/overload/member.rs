@@ -165,7 +165,7 @@ impl Keyway {
         };
         let assign = |_| {
             let slot = core.add_partition(ROUTE).expect("a free slot");
-            (core.assigned(slot, &restored, now), 0)
+            (core.assigned_with(slot, (&restored).into(), now), 0)
         };
         let partitions = (0..settings.partitions).map(assign).collect();
         Self {
@@ -246,8 +246,9 @@ impl Consumer for Keyway {
             busy: call.took,
             slow: 1,
             batch_failed: self.settings.batch.is_some() && is_error,
+            is_partial: false,
         };
-        self.core.reported(0, report, now);
+        self.core.reported(report, 0, now);
     }
 
     fn tick(&mut self, now: Timestamp) {

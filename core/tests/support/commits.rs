@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, Gate, PartitionAnswer, Verdict};
+use keyway_core::{
+    CommitAnswer, CommitFinished, CommitPlan, Gate, PartitionAnswer, Speed, TransactionEnd, Verdict,
+};
 use keyway_offsets::HoleMap;
 use keyway_rider::{CommitMap, Offer};
 
@@ -36,6 +38,10 @@ impl<G: Gate<u64>> Fixture<G> {
     }
 
     pub(crate) fn respond_each(&mut self, answer: impl Fn(u32) -> CommitAnswer) {
+        self.respond_at(Speed::Usual, answer);
+    }
+
+    fn respond_at(&mut self, speed: Speed, answer: impl Fn(u32) -> CommitAnswer) {
         let plan = self.last_plan().clone();
         let partitions = plan
             .partitions
@@ -54,7 +60,12 @@ impl<G: Gate<u64>> Fixture<G> {
         };
         match self.open_transaction.take() {
             Some(staged) => {
-                self.with(|core, now| core.transaction_finished(&finished, staged, now));
+                let mut end = TransactionEnd {
+                    finished,
+                    staged,
+                    speed,
+                };
+                self.with(|core, now| core.transaction_ended(&mut end, now));
             }
             None => self.with(|core, now| core.commit_finished(&finished, now)),
         }
@@ -78,16 +89,12 @@ impl<G: Gate<u64>> Fixture<G> {
 
     /// Aborts the transaction in flight as too slow.
     pub(crate) fn abort_as_slow(&mut self) {
-        let staged = self.open_transaction.take().expect("a transaction");
-        self.core.transaction_was_slow(&staged);
-        self.open_transaction = Some(staged);
-        self.respond(CommitAnswer::Repeat);
+        self.respond_at(Speed::TooSlow, |_| CommitAnswer::Repeat);
     }
 
     /// Commits the transaction in flight, well within its timeout.
     pub(crate) fn commit_quickly(&mut self) {
-        self.core.transaction_was_quick();
-        self.respond(CommitAnswer::Stored);
+        self.respond_at(Speed::Quick, |_| CommitAnswer::Stored);
     }
 
     /// Rejects the writes of this record of slot 0, which aborts the transaction.

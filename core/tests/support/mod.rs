@@ -14,13 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyway_core::{
-    Action, Arrival, CircuitState, CommitPlan, Config, Core, CrashEvent, DeadLetter, Epoch, Gate,
-    KeepAlive, LaneIndex, LaneNames, Leases, OpenGate, Ordering, PartitionSlot, Plan, Restored,
-    RouteId, Sending, Staged, StopCause, Task, Timestamp, Work, WorkerIndex,
+    Action, Arrival, Assignment, CircuitState, CommitPlan, Config, Core, CrashEvent, DeadLetter,
+    Epoch, Gate, KeepAlive, LaneIndex, LaneNames, Leases, MergePlace, OpenGate, Ordering,
+    PartitionSlot, Plan, Restored, RouteId, Sending, Staged, StopCause, Task, Timestamp, Work,
+    WorkerIndex,
 };
 use keyway_offsets::{HoleMap, Offset, OffsetRange};
 use keyway_rider::ledger::Ledger;
-use keyway_rider::{Rider, StateFault};
+use keyway_rider::{Rider, StateCell, StateFault};
 
 pub(crate) use self::settings::{
     COMMIT_BACKOFF, COMMIT_INTERVAL, FAST_ATTEMPT, RETRY_DELAY, batches, pinned, pool,
@@ -79,6 +80,9 @@ pub(crate) struct Fixture<G: Gate<u64> = OpenGate> {
     pub(crate) stop: Option<StopCause>,
     /// The rider that the next assignment restores.
     pub(crate) restored_rider: Rider,
+    /// The rider state and the place in a merge that only the next assignment gets.
+    pub(crate) rider_state: Option<StateCell>,
+    pub(crate) merge_place: Option<MergePlace>,
     pub(crate) states_lost: Vec<(i64, StateFault)>,
     /// Skipped offsets, with their number of attempts.
     pub(crate) skipped: Vec<(i64, u32)>,
@@ -145,6 +149,8 @@ impl<G: Gate<u64>> Fixture<G> {
             not_accepted: Vec::new(),
             stop: None,
             restored_rider: Rider::None,
+            rider_state: None,
+            merge_place: None,
             states_lost: Vec::new(),
             skipped: Vec::new(),
             on_hold: Vec::new(),
@@ -185,7 +191,14 @@ impl<G: Gate<u64>> Fixture<G> {
     }
 
     pub(crate) fn restore(&mut self, slot: u32, restored: &Restored) -> Epoch {
-        let epoch = self.core.assigned(PartitionSlot(slot), restored, self.now);
+        let start = Assignment {
+            state: self.rider_state.take(),
+            merge: self.merge_place.take(),
+            ..restored.into()
+        };
+        let epoch = self
+            .core
+            .assigned_with(PartitionSlot(slot), start, self.now);
         self.epochs[slot as usize] = epoch;
         self.run_actions();
         epoch

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use keyway_core::{
-    FailureCause, Finished, Gate, Pushback, Report, RouteId, Task, TaskResult, Verdict,
-    WorkerIndex, WorkerReport,
+    FailureCause, Gate, Pushback, RouteId, Task, TaskResult, Verdict, WorkerIndex, WorkerReport,
 };
 
 use super::Fixture;
@@ -46,7 +45,7 @@ impl<G: Gate<u64>> Fixture<G> {
         }
         for offsets in by_worker.values() {
             let report = self.report_of(slot, offsets, batch_failed, &verdict);
-            self.core.completed(report, self.now);
+            self.core.reported(report, 0, self.now);
             self.run_actions();
         }
     }
@@ -68,7 +67,7 @@ impl<G: Gate<u64>> Fixture<G> {
                 }
                 all
             });
-            self.with(|core, now| core.completed(report.expect("a record"), now));
+            self.with(|core, now| core.reported(report.expect("a record"), 0, now));
         }
         calls.concat()
     }
@@ -76,7 +75,11 @@ impl<G: Gate<u64>> Fixture<G> {
     /// Returns records of slot 0 unstarted, while the rest of their batch keeps running.
     pub(crate) fn return_early(&mut self, offsets: &[i64]) {
         let report = self.report_of(0, offsets, false, |payload| Verdict::Returned { payload });
-        self.core.returned_early(report, self.now);
+        let report = WorkerReport {
+            is_partial: true,
+            ..report
+        };
+        self.core.reported(report, 0, self.now);
         self.run_actions();
     }
 
@@ -86,7 +89,7 @@ impl<G: Gate<u64>> Fixture<G> {
         offsets: &[i64],
         batch_failed: bool,
         verdict: impl Fn(u64) -> Verdict<u64>,
-    ) -> Report<u64> {
+    ) -> WorkerReport<u64> {
         let mut finished = Vec::new();
         let mut worker = None;
         for offset in offsets {
@@ -95,16 +98,13 @@ impl<G: Gate<u64>> Fixture<G> {
                 .remove(&(slot, *offset))
                 .expect("the record is at a worker");
             worker = of;
-            finished.push(Finished {
-                at: task.at,
-                verdict: verdict(task.payload),
-            });
+            finished.push(TaskResult::new(task.at, verdict(task.payload)));
         }
         let started = finished
             .iter()
             .filter(|f| !matches!(f.verdict, Verdict::Returned { .. }))
             .count() as u32;
-        Report {
+        WorkerReport {
             route: RouteId(0),
             worker,
             finished,
@@ -115,6 +115,7 @@ impl<G: Gate<u64>> Fixture<G> {
                 0
             },
             batch_failed,
+            is_partial: false,
         }
     }
 
@@ -141,17 +142,18 @@ impl<G: Gate<u64>> Fixture<G> {
             let Task { at, payload } = take(offset);
             let after = None;
             let verdict = Verdict::Failed { payload, after };
-            Finished { at, verdict }
+            TaskResult::new(at, verdict)
         });
-        let report = Report {
+        let report = WorkerReport {
             route: RouteId(0),
             worker: reporting_worker,
             busy: self.attempt_duration * done.len() as u32,
             finished: failed.into_iter().collect(),
             slow: 0,
             batch_failed: false,
+            is_partial: false,
         };
-        self.core.completed_after(done.len(), report, self.now);
+        self.core.reported(report, done.len(), self.now);
         self.run_actions();
     }
 
@@ -161,18 +163,16 @@ impl<G: Gate<u64>> Fixture<G> {
             .at_workers
             .remove(&(slot, offset))
             .expect("the record is at a worker");
-        let report = Report {
+        let report = WorkerReport {
             route: RouteId(route),
             worker,
-            finished: vec![Finished {
-                at: task.at,
-                verdict: Verdict::Done,
-            }],
+            finished: vec![TaskResult::new(task.at, Verdict::Done)],
             busy: self.attempt_duration,
             slow: 0,
             batch_failed: false,
+            is_partial: false,
         };
-        self.core.completed(report, self.now);
+        self.core.reported(report, 0, self.now);
         self.run_actions();
     }
 
@@ -206,8 +206,9 @@ impl<G: Gate<u64>> Fixture<G> {
             busy: self.attempt_duration,
             slow: 0,
             batch_failed: false,
+            is_partial: false,
         };
-        self.with(|core, now| core.reported(0, report, now));
+        self.with(|core, now| core.reported(report, 0, now));
     }
 
     pub(crate) fn fail_batch(&mut self, offsets: &[i64]) {

@@ -1,6 +1,6 @@
 //! Helpers for dead letters and outputs in flight, and for the broker's responses to them.
 
-use keyway_core::{Acknowledged, Gate, Sending, Sent, Verdict};
+use keyway_core::{Acknowledged, Gate, Sending, Verdict};
 
 use super::Fixture;
 
@@ -66,12 +66,7 @@ impl<G: Gate<u64>> Fixture<G> {
 
     /// Acknowledges the outputs of a record of slot 0.
     pub(crate) fn ack_outputs(&mut self, offset: i64) {
-        let Sending {
-            at, update, bytes, ..
-        } = self.take_sending(offset);
-        let sent = Sent { at, update, bytes };
-        self.core.outputs_acknowledged(sent, self.now);
-        self.run_actions();
+        self.ack_pipelined(&[offset], false);
     }
 
     /// Acknowledges pipelined outputs of records of slot 0 together.
@@ -83,7 +78,7 @@ impl<G: Gate<u64>> Fixture<G> {
                 is_overtaken,
             })
             .collect();
-        self.with(|core, now| core.all_outputs_acknowledged(acks, now));
+        self.with(|core, now| core.outputs_written(acks, now));
     }
 
     /// Fails to send the outputs of a record of slot 0.

@@ -1,8 +1,8 @@
 //! Executes the core's actions. This is the engine's only match on them.
 
 use keyway_core::{
-    Action, CommitFinished, CommitOverflow, CommitPlan, DeadLetter, PartitionSlot, Plan, RouteId,
-    Sending, Staged, Timestamp, Transaction, WorkerIndex,
+    Action, CommitOverflow, CommitPlan, DeadLetter, PartitionSlot, Plan, RouteId, Sending, Staged,
+    Timestamp, Transaction, TransactionEnd, WorkerIndex,
 };
 
 use super::context::warn_on_error;
@@ -243,7 +243,7 @@ impl<C: Cluster> Member<C> {
         now: Timestamp,
     ) {
         self.core
-            .transaction_finished(&CommitFinished::aborted(plan), staged, now);
+            .transaction_ended(&mut TransactionEnd::aborted(plan, staged), now);
         self.partitions
             .request_deferred_restores(&self.core, &mut self.cluster);
     }

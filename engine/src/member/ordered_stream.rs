@@ -206,7 +206,7 @@ impl OrderedStream {
 
     pub(super) fn apply_acks(&mut self, core: &mut EngineCore, now: Timestamp) {
         if !self.acknowledged.is_empty() {
-            core.all_outputs_acknowledged(self.acknowledged.drain(..), now);
+            core.outputs_written(self.acknowledged.drain(..), now);
         }
     }
 

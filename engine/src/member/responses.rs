@@ -6,7 +6,7 @@ use super::Member;
 use super::partitions::CausalUpdate;
 use crate::api::errors::stop::StopReason;
 use crate::cluster::kafka::causal::reader::CausalResponse;
-use crate::cluster::kafka::commits::{Speed, Transacted};
+use crate::cluster::kafka::commits::Transacted;
 use crate::cluster::kafka::restore::PRE_JOIN_ID;
 use crate::cluster::kafka::spawn::Defect;
 use crate::cluster::kafka::topic_query::{EndOffsets, TopicIdsFetched, TopicsListed};
@@ -153,33 +153,27 @@ impl<C: Cluster> Member<C> {
 
     fn on_transaction_response(&mut self, mut response: Transacted, now: Timestamp) {
         self.writes
-            .end_commit_span(&self.cx, &response.finished, &response.staged);
-        self.health.on_commit_finished(&response.finished);
+            .end_commit_span(&self.cx, &response.end.finished, &response.end.staged);
+        self.health.on_commit_finished(&response.end.finished);
         self.partitions
-            .advance_changelogs(&self.cx, &response.finished, &response.ends);
-        self.notify_stored(&response.finished, &response.ends, now);
+            .advance_changelogs(&self.cx, &response.end.finished, &response.ends);
+        self.notify_stored(&response.end.finished, &response.ends, now);
         self.partitions
-            .end_supplied_riders(&mut self.core, &response.finished, true, now);
+            .end_supplied_riders(&mut self.core, &response.end.finished, true, now);
         self.writes
             .on_transaction_finished(&self.cx, &mut response, now);
         if !response.got_no_response {
             self.partitions.on_coordinator_response();
         }
         self.partitions.renew_lease(&mut self.core, now);
-        match response.speed {
-            Speed::TooSlow => self.core.transaction_was_slow(&response.staged),
-            Speed::Usual => {}
-            Speed::Quick => self.core.transaction_was_quick(),
-        }
         let format = self.core.map_format();
-        self.core
-            .transaction_finished_with(&response.finished, &mut response.staged, now);
+        self.core.transaction_ended(&mut response.end, now);
         log_format_change(format, self.core.map_format());
         self.partitions
             .request_deferred_restores(&self.core, &mut self.cluster);
         // The next transaction runs while the records of this one are freed.
         self.execute_actions(now);
-        super::writes::drop_staged(response.staged);
+        super::writes::drop_staged(response.end.staged);
     }
 
     /// Joins the group once the initial metadata is known. After an error, the restorer retries by itself.

@@ -62,9 +62,6 @@ pub(crate) struct Results {
     pub(crate) done: usize,
     /// The individual results that follow the `done` records, and the statistics for all records.
     pub(crate) report: WorkerReport<Message>,
-    /// True if the report only returns records that were excluded from a batch, while the batch's handler call is still
-    /// in flight.
-    pub(crate) early: bool,
     /// The durations of the handler calls.
     pub(crate) timings: Timings,
 }
@@ -164,11 +161,11 @@ impl Reports {
             busy,
             slow,
             batch_failed: false,
+            is_partial: false,
         };
         Some(Results {
             done: 0,
             report,
-            early: false,
             timings,
         })
     }
@@ -323,7 +320,7 @@ impl ReportBuffer {
         self.send_report(false, true);
     }
 
-    fn send_report(&mut self, batch_failed: bool, early: bool) {
+    fn send_report(&mut self, batch_failed: bool, is_partial: bool) {
         // A report may have only timings, if the member loop flushed the results before the worker measured their
         // duration.
         if self.done == 0 && self.finished.is_empty() && self.timings.iter().next().is_none() {
@@ -336,11 +333,11 @@ impl ReportBuffer {
             busy: std::mem::take(&mut self.busy),
             slow: std::mem::take(&mut self.slow),
             batch_failed,
+            is_partial,
         };
         self.sender.send(Envelope::Results(Results {
             done: std::mem::take(&mut self.done),
             report,
-            early,
             timings: std::mem::take(&mut self.timings),
         }));
     }

@@ -44,6 +44,7 @@ impl<P: Prefetch> Pool<P> {
             busy: durations().sum(),
             slow: durations().filter(|took| *took > SLOW_ATTEMPT).count() as u32,
             batch_failed: false,
+            is_partial: false,
         }
     }
 }

@@ -232,6 +232,7 @@ impl<P: Prefetch> Runner<P> {
             busy: std::mem::take(&mut self.busy),
             slow: std::mem::take(&mut self.slow),
             batch_failed: std::mem::take(&mut self.batch_failed),
+            is_partial: false,
         });
     }
 

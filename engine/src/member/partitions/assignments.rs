@@ -15,7 +15,7 @@
 //! handlers.
 
 use keyway_causal::sections_of;
-use keyway_core::{CommitFinished, Epoch, PartitionSlot, Restored, Timestamp};
+use keyway_core::{Assignment, CommitFinished, Epoch, PartitionSlot, Restored, Timestamp};
 use keyway_offsets::Offset;
 use keyway_rider::Rider;
 
@@ -67,10 +67,17 @@ impl Partitions {
             .with_key_offsets
             .as_ref()
             .filter(|_| !self.has_external_offsets());
-        let epoch = match progress {
-            Some(progress) => core.assigned_with(slot, &restored, progress, now),
-            None => core.assigned(slot, &restored, now),
+        // An idle partition would keep another program's metadata, and report a lost state at each start.
+        let has_foreign_metadata =
+            state.is_some() && assigned.rider == Rider::Unreadable && assigned.map_discarded;
+        let start = Assignment {
+            restored: &restored,
+            progress,
+            state,
+            had_rider: Some(assigned.rider != Rider::None),
+            merge: self.sequencing.place_of(cx.slots.partition(slot)),
         };
+        let epoch = core.assigned_with(slot, start, now);
         self.register_epoch(core, cx, (slot, epoch), found, now);
         self.causal
             .on_assigned(slot, found.log_end.unwrap_or(restored.start), now);
@@ -82,16 +89,10 @@ impl Partitions {
             found.skips_backlog,
             now,
         );
-        core.set_had_rider(slot, assigned.rider != Rider::None);
-        if let Some(state) = state {
-            core.attach_state(slot, state);
-            // An idle partition would keep another program's metadata, and report a lost state at each start.
-            if assigned.rider == Rider::Unreadable && assigned.map_discarded {
-                core.rewrite_rider(slot);
-            }
+        if has_foreign_metadata {
+            core.rewrite_rider(slot);
         }
         let fold = self.begin_descriptor(core, slot, &stored, fold);
-        self.join_merge(core, slot, partition);
         if self.pauses.contains(partition) {
             core.pause_by_user(slot);
         }
@@ -171,14 +172,14 @@ impl Partitions {
             .get(&cx.slots.partition(slot).topic, prepared);
         self.out_of_range.remove(slot);
         self.owned.remove(slot);
-        let epoch = core.assigned(slot, &found.restored, now);
+        let start = Assignment {
+            had_rider: Some(sections_of(&found.restored.rider).application != Rider::None),
+            ..(&found.restored).into()
+        };
+        let epoch = core.assigned_with(slot, start, now);
         cx.shared.seek_epochs().insert(slot, prepared, epoch);
         self.register_epoch(core, cx, (slot, epoch), &found, now);
         self.report_known_topic_ids(core, cx);
-        core.set_had_rider(
-            slot,
-            sections_of(&found.restored.rider).application != Rider::None,
-        );
         core.pause_by_user(slot);
         epoch
     }

@@ -1,6 +1,6 @@
-//! Connects the core's merge by timestamp to the cluster: its partitions, its barriers, and the waits that time out.
+//! Connects the core's merge by timestamp to the cluster: its barriers, and the waits that time out.
 
-use keyway_core::{MAX_MERGE_WAIT, MergePlace, PartitionSlot, Timestamp, UpstreamBarrier};
+use keyway_core::{MAX_MERGE_WAIT, MergePlace, Timestamp, UpstreamBarrier};
 use keyway_offsets::Offset;
 
 use super::Partitions;
@@ -22,18 +22,6 @@ pub(super) fn barriers(sequencing: Option<&Sequencing>) -> Vec<Barrier> {
 }
 
 impl Partitions {
-    /// Adds a newly assigned partition to its merge, if its topic has one.
-    pub(super) fn join_merge(
-        &self,
-        core: &mut EngineCore,
-        slot: PartitionSlot,
-        partition: &TopicPartition,
-    ) {
-        if let Some(place) = self.sequencing.place_of(partition) {
-            core.join_merge(slot, place);
-        }
-    }
-
     /// Begins a barrier for a merged topic, unless one is in flight. The core then repeats its request.
     pub(crate) fn begin_barrier(
         &mut self,

@@ -75,15 +75,11 @@ impl Records {
         let Results {
             done,
             report,
-            early,
             timings,
         } = results;
         self.progress.record_timings(&timings);
         self.reports.recycle_timings(timings);
-        let spent = match early {
-            true => core.reported_early(report, now),
-            false => core.reported(done, report, now),
-        };
+        let spent = core.reported(report, done, now);
         self.reports.recycle(spent);
     }
 

@@ -127,11 +127,11 @@ impl Writes {
         now: Timestamp,
     ) {
         self.commit_hooks
-            .remove_outputs(&response.finished, &mut response.staged);
+            .remove_outputs(&response.end.finished, &mut response.end.staged);
         self.output_errors.clear_topics(&response.recovered);
         let keys = match response.rejections.is_empty() {
             true => HashMap::new(),
-            false => rejected_keys(cx, &response.staged),
+            false => rejected_keys(cx, &response.end.staged),
         };
         for RejectedRecord {
             at,
@@ -152,7 +152,7 @@ impl Writes {
                 false => self.output_errors.on_rejected(cx, &at, key, failure, now),
             }
         }
-        for staged in stored_records(&response.finished, &response.staged) {
+        for staged in stored_records(&response.end.finished, &response.end.staged) {
             self.output_errors.on_committed(&staged.at);
             if let Carried::Letter { payload, .. } = &staged.carried {
                 self.record_dead_letter_cause(cx, &staged.at, payload);

@@ -95,10 +95,7 @@ impl Writes {
         match reply {
             WriterReply::Acknowledged { sent, recovered } => {
                 self.output_errors.clear_topics(&recovered);
-                core.all_outputs_acknowledged(
-                    prefetching(sent, |ack| Some(&ack.sending.payload)),
-                    now,
-                );
+                core.outputs_written(prefetching(sent, |ack| Some(&ack.sending.payload)), now);
             }
             WriterReply::Failed { sending, failure } => {
                 self.on_write_failed(core, cx, sending, failure, now);

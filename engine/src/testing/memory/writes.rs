@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use keyway_core::{Carried, CommitFinished, DeadLetter, LaneIndex, Staged, Transaction};
+use keyway_core::{
+    Carried, CommitFinished, DeadLetter, LaneIndex, Speed, Staged, Transaction, TransactionEnd,
+};
 
 use super::MemoryCluster;
 use super::interleave::interleave;
@@ -13,8 +15,7 @@ use crate::api::output::{PackedOutput, PackedOutputs};
 use crate::api::record::{Message, Record};
 use crate::cluster::causal_header::{Stamp, send_stamped};
 use crate::cluster::kafka::commits::{
-    RejectedRecord, Speed, Transacted, TransactionJob, dead_letter_record, in_writing_order,
-    reject_staged,
+    RejectedRecord, Transacted, TransactionJob, dead_letter_record, in_writing_order, reject_staged,
 };
 use crate::cluster::kafka::sends::SendJob;
 use crate::cluster::kafka::writer::{
@@ -217,14 +218,16 @@ impl MemoryCluster {
             None => CommitFinished::aborted(&plan),
         };
         Transacted {
-            finished,
-            staged,
+            end: TransactionEnd {
+                finished,
+                staged,
+                speed: Speed::Usual,
+            },
             rejections,
             recovered: self.log.outputs[before..]
                 .iter()
                 .map(|output| output.topic.clone())
                 .collect(),
-            speed: Speed::Usual,
             got_no_response: false,
             ends: std::mem::take(&mut self.ends),
         }

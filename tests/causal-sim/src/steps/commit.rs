@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, Epoch, PartitionAnswer, PlannedRider};
+use keyway_core::{
+    CommitAnswer, CommitFinished, CommitPlan, Epoch, PartitionAnswer, PlannedRider, Speed,
+    TransactionEnd,
+};
 use keyway_offsets::Offset;
 use keyway_rider::{CommitMap, Offer, RiderBytes};
 
@@ -254,9 +257,12 @@ pub(super) fn respond(world: &mut World, m: usize) -> Check {
     match world.members[m].transaction.take() {
         Some(transaction) => {
             transactions::roll_back(world, m, &transaction);
-            world.members[m]
-                .core
-                .transaction_finished(&finished, transaction.staged, now);
+            let mut end = TransactionEnd {
+                finished,
+                staged: transaction.staged,
+                speed: Speed::Usual,
+            };
+            world.members[m].core.transaction_ended(&mut end, now);
         }
         None => world.members[m].core.commit_finished(&finished, now),
     }

@@ -132,7 +132,7 @@ fn restore(world: &mut World, m: usize, p: usize) {
     let complete = committed.map(|committed| committed.complete.clone());
     let now = world.now;
     let member = &mut world.members[m];
-    let epoch = member.core.assigned(slot, &restored, now);
+    let epoch = member.core.assigned_with(slot, (&restored).into(), now);
     let state = &mut member.slots[p];
     state.assignment = Some(Assignment {
         epoch,
@@ -244,7 +244,7 @@ pub(super) fn detect_eviction(world: &mut World, m: usize) -> Check {
     let member = &mut world.members[m];
     for p in 0..member.slots.len() {
         if member.slots[p].assignment.is_some() {
-            member.core.lost(PartitionSlot(p as u32));
+            member.core.revoked(PartitionSlot(p as u32));
             member.slots[p] = crate::member::Slot::default();
         }
     }

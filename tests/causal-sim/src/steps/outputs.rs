@@ -2,7 +2,7 @@
 //! acknowledged.
 
 use keyway_causal::{Lineage, Position};
-use keyway_core::{Sending, Sent};
+use keyway_core::{Acknowledged, Sending};
 
 use super::Step;
 use super::actions::execute_actions;
@@ -135,8 +135,11 @@ pub(super) fn complete_send(world: &mut World, m: usize, index: usize) -> Check 
     if fails {
         core.outputs_failed(sending, now);
     } else {
-        let (update, bytes) = (sending.update, sending.bytes);
-        core.outputs_acknowledged(Sent { at, update, bytes }, now);
+        let ack = Acknowledged {
+            sending,
+            is_overtaken: false,
+        };
+        core.outputs_written([ack], now);
         super::work::complete(world, m, &at);
     }
     execute_actions(world, m)

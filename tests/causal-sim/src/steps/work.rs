@@ -143,8 +143,9 @@ fn report(world: &mut World, m: usize, r: usize, finished: Vec<TaskResult<Payloa
         busy: Duration::from_micros(1),
         slow: 0,
         batch_failed: false,
+        is_partial: false,
     };
-    member.core.reported(0, report, now);
+    member.core.reported(report, 0, now);
     for at in done {
         complete(world, m, &at);
     }

@@ -12,10 +12,11 @@ use keyway_causal::{
     HeaderValue, LineageValue, Position, StampError, TopicId, find_value,
 };
 use keyway_core::{
-    Action, Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished, CommitPlan,
-    CommitReason, Config, Core, Epoch, Finished, LaneId, Leases, PartitionAnswer, PartitionPlan,
-    PartitionSlot, PlanId, PlannedRider, Report, Restored, RetryPolicy, RiderSource, RouteId,
-    RouteSettings, Sending, Sent, Shape, Staged, StopCause, Task, Timestamp, Verdict,
+    Acknowledged, Action, Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished,
+    CommitPlan, CommitReason, Config, Core, Epoch, LaneId, Leases, PartitionAnswer, PartitionPlan,
+    PartitionSlot, PlanId, PlannedRider, Restored, RetryPolicy, RiderSource, RouteId,
+    RouteSettings, Sending, Shape, Speed, Staged, StopCause, Task, TaskResult, Timestamp,
+    TransactionEnd, Verdict, WorkerReport,
 };
 use keyway_offsets::{HoleMap, Limits, Offset};
 use keyway_rider::{CommitMap, CommitText, Offer, Rider, RiderBytes};
@@ -294,13 +295,15 @@ impl Bench {
             leader_epoch: None,
             rider: base.map_or(Rider::None, |(base, text)| read(*base, text).1),
         };
-        let epoch = self.core.assigned(PartitionSlot(slot), &restored, self.now);
+        let epoch = self
+            .core
+            .assigned_with(PartitionSlot(slot), (&restored).into(), self.now);
         self.epochs.insert(slot, epoch);
         self.execute_actions();
     }
 
     pub(crate) fn lose(&mut self, slot: u32) {
-        self.core.lost(PartitionSlot(slot));
+        self.core.revoked(PartitionSlot(slot));
         self.epochs.remove(&slot);
         self.execute_actions();
     }
@@ -424,19 +427,17 @@ impl Bench {
         if self.runs[run].is_empty() {
             self.runs.remove(run);
         }
-        let finished = vec![Finished {
-            at: task.at,
-            verdict: verdict(task.payload),
-        }];
-        let report = Report {
+        let finished = vec![TaskResult::new(task.at, verdict(task.payload))];
+        let report = WorkerReport {
             route: RouteId(0),
             worker: None,
             finished,
             busy: Duration::ZERO,
             slow: 0,
             batch_failed: false,
+            is_partial: false,
         };
-        self.core.completed(report, self.now);
+        self.core.reported(report, 0, self.now);
         self.execute_actions();
     }
 
@@ -494,9 +495,11 @@ impl Bench {
     /// Acknowledges the oldest unacknowledged output.
     pub(crate) fn acknowledge(&mut self) {
         let sending = self.sends.remove(0);
-        let (at, update, bytes) = (sending.at, sending.update, sending.bytes);
-        self.core
-            .outputs_acknowledged(Sent { at, update, bytes }, self.now);
+        let ack = Acknowledged {
+            sending,
+            is_overtaken: false,
+        };
+        self.core.outputs_written([ack], self.now);
         self.execute_actions();
     }
 
@@ -558,7 +561,14 @@ impl Bench {
             took: Duration::ZERO,
         };
         match self.staged.take() {
-            Some(staged) => self.core.transaction_finished(&finished, staged, self.now),
+            Some(staged) => {
+                let mut end = TransactionEnd {
+                    finished,
+                    staged,
+                    speed: Speed::Usual,
+                };
+                self.core.transaction_ended(&mut end, self.now);
+            }
             None => self.core.commit_finished(&finished, self.now),
         }
         self.execute_actions();

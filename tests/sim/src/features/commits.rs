@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use keyway_core::{
     Carried, CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, PartitionPlan,
-    PartitionSlot, Plan, Staged,
+    PartitionSlot, Plan, Speed, Staged, TransactionEnd,
 };
 use keyway_rider::{CommitMap, CommitText, MapFormat, Offer, read_progress};
 
@@ -148,9 +148,12 @@ impl World {
         };
         match self.scenario.is_transactional() {
             true => {
-                self.member
-                    .core
-                    .transaction_finished(&finished, request.staged, self.now);
+                let mut end = TransactionEnd {
+                    finished,
+                    staged: request.staged,
+                    speed: Speed::Usual,
+                };
+                self.member.core.transaction_ended(&mut end, self.now);
             }
             false => self.member.core.commit_finished(&finished, self.now),
         }

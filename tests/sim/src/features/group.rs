@@ -46,7 +46,11 @@ impl World {
         self.trace(|_| format!("       {:?} starts from {progress:?}", self.member.kind));
         self.restore_attempts(slot);
         let core = &mut self.member.core;
-        let epoch = core.assigned_with(slot, &restored, &progress, self.now);
+        let start = keyway_core::Assignment {
+            progress: Some(&progress),
+            ..(&restored).into()
+        };
+        let epoch = core.assigned_with(slot, start, self.now);
         core.permit_deferral(slot, true);
         let end = progress.map().highest() + 1;
         self.member.assignments[slot.index()] = Assignment {

@@ -394,6 +394,6 @@ impl World {
                 self.partitions[at.slot.index()].judge.report(id);
             }
         }
-        self.member.core.reported(0, report, self.now);
+        self.member.core.reported(report, 0, self.now);
     }
 }

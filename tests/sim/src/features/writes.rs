@@ -56,7 +56,7 @@ impl World {
             };
             self.respond(index, &mut acks);
         }
-        self.member.core.all_outputs_acknowledged(acks, self.now);
+        self.member.core.outputs_written(acks, self.now);
     }
 
     /// Responds to all sends of a lane that has several, the newest first, after the time that a resend takes. The oldest
@@ -83,7 +83,7 @@ impl World {
         {
             self.respond(index, &mut acks);
         }
-        self.member.core.all_outputs_acknowledged(acks, self.now);
+        self.member.core.outputs_written(acks, self.now);
     }
 
     /// Reports the failure of a send, or adds it to `acks`.

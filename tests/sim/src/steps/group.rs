@@ -1,6 +1,6 @@
 //! The steps of the group: assignments, revokes, lost partitions, crashes, restarts, drains and stops.
 
-use keyway_core::{CommitReason, PartitionSlot, Restored, RiderSource};
+use keyway_core::{CommitReason, MergePlace, PartitionSlot, Restored, RiderSource};
 use keyway_rider::StateCell;
 
 use super::Step;
@@ -170,22 +170,19 @@ pub(super) fn assign(world: &mut World, partition: usize) -> Check {
     }
     let slot = member.slot_of(partition);
     member.confirm_membership(now, now);
-    let epoch = member.core.assigned(slot, &restored, now);
-    member.core.topic_identified(slot);
-    member.last_assigned_at = now;
-    member.core.join_merge(
-        slot,
-        keyway_core::MergePlace {
+    let rider_state = RiderChecksum::restored(&restored.rider);
+    let has_state = world.scenario.core.riders == RiderSource::State;
+    let assignment = keyway_core::Assignment {
+        state: has_state.then(|| StateCell::new(rider_state.clone())),
+        merge: Some(MergePlace {
             partition: 0,
             topic: partition,
-        },
-    );
-    let rider_state = RiderChecksum::restored(&restored.rider);
-    if world.scenario.core.riders == RiderSource::State {
-        member
-            .core
-            .attach_state(slot, StateCell::new(rider_state.clone()));
-    }
+        }),
+        ..(&restored).into()
+    };
+    let epoch = member.core.assigned_with(slot, assignment, now);
+    member.core.topic_identified(slot);
+    member.last_assigned_at = now;
     if rider_state != RiderChecksum::default() {
         world.coverage.hit(Event::RiderRestored);
     }
@@ -309,7 +306,7 @@ pub(super) fn detect_eviction(world: &mut World, m: usize) -> Check {
     for partition in 0..world.scenario.partitions {
         if world.members[m].partitions[partition].assignment.is_some() {
             let slot = world.members[m].slot_of(partition);
-            world.members[m].core.lost(slot);
+            world.members[m].core.revoked(slot);
             world.end_assignment(m, partition, true);
         }
     }

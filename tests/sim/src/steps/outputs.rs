@@ -3,7 +3,7 @@
 //! Outputs count as written when they are acknowledged, so their record is finished only then. Within a lane they are
 //! sent one record at a time, as the engine's writer does.
 
-use keyway_core::{Sending, Sent, TaskRef, Timestamp};
+use keyway_core::{Acknowledged, Sending, TaskRef, Timestamp};
 
 use super::Step;
 use super::actions::execute_actions;
@@ -117,20 +117,21 @@ pub(super) fn acknowledge(world: &mut World, m: usize, index: usize) -> Check {
     let sending = remove_send(world, m, index);
     write(world, m, &sending)?;
     world.coverage.hit(Event::OutputsAcknowledged);
-    let Sending {
-        at, update, bytes, ..
-    } = sending;
+    let at = sending.at;
     let member = &mut world.members[m];
     if let Some(assignment) = member.current(at.slot, at.epoch) {
         let offset = at.offset.get();
-        if update.is_some() {
+        if sending.update.is_some() {
             assignment.rider_state.add(offset);
         }
         assignment.finish(offset);
         assignment.complete(offset);
     }
-    let sent = Sent { at, update, bytes };
-    member.core.outputs_acknowledged(sent, now);
+    let ack = Acknowledged {
+        sending,
+        is_overtaken: false,
+    };
+    member.core.outputs_written([ack], now);
     execute_actions(world, m)
 }
 

@@ -108,7 +108,7 @@ pub(super) fn deliver_report(
     let was_stopped = member.circuits[route.index()] != CircuitState::Closed;
     let done = take_done_prefix(&mut report);
     member.core.take_tallies().for_each(drop);
-    member.core.reported(done, report, now);
+    member.core.reported(report, done, now);
     let tallies = member.core.take_tallies();
     let spared = tallies
         .map(|(slot, tally)| (slot, tally.forgiven))

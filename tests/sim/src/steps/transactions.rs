@@ -1,6 +1,8 @@
 //! The steps of transactions. A transaction is atomic, and its result is never ambiguous.
 
-use keyway_core::{Carried, CommitAnswer, CommitFinished, CommitPlan, Staged};
+use keyway_core::{
+    Carried, CommitAnswer, CommitFinished, CommitPlan, Speed, Staged, TransactionEnd,
+};
 use keyway_offsets::{HoleMap, Offset};
 
 use super::actions::execute_actions;
@@ -191,7 +193,12 @@ pub(super) fn respond(
         }
     }
     let member = &mut world.members[m];
-    member.core.transaction_finished(finished, carried, now);
+    let mut end = TransactionEnd {
+        finished: finished.clone(),
+        staged: carried,
+        speed: Speed::Usual,
+    };
+    member.core.transaction_ended(&mut end, now);
     execute_actions(world, m)
 }
 

@@ -27,8 +27,8 @@ pub(crate) use self::keep_alive::{KeepAliveJob, Resend};
 pub(crate) use self::plain::{CommitJob, Committer};
 pub(crate) use self::read_back::ReadBack;
 pub(crate) use self::transactions::{
-    RejectedRecord, Speed, Transacted, TransactionJob, Transactor, TransactorState,
-    dead_letter_record, in_writing_order, reject_staged,
+    RejectedRecord, Transacted, TransactionJob, Transactor, TransactorState, dead_letter_record,
+    in_writing_order, reject_staged,
 };
 use crate::api::observer::Observer;
 use crate::base::metrics;

@@ -34,10 +34,10 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use keyway_core::{
     CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, Staged, TaskRef, Transaction,
+    TransactionEnd,
 };
 
 use self::attempt::TransactionPartition;
-pub(crate) use self::speed::Speed;
 use self::staged::StagedWrites;
 pub(crate) use self::staged::{dead_letter_record, in_writing_order, reject_staged};
 use super::{CommitBuilder, CommitWork, KeepAliveJob, ReadBack, classify};
@@ -83,14 +83,11 @@ type Jobs = Receiver<CommitWork<TransactionJob>>;
 /// The result of a transaction.
 #[derive(Debug)]
 pub(crate) struct Transacted {
-    pub(crate) finished: CommitFinished,
-    /// The staged records of each partition of the plan.
-    pub(crate) staged: Vec<Vec<Staged<Message>>>,
+    pub(crate) end: TransactionEnd<Message>,
     /// The messages that brokers rejected.
     pub(crate) rejections: Vec<RejectedRecord>,
     /// Topics that had rejected messages and accept them again.
     pub(crate) recovered: Vec<String>,
-    pub(crate) speed: Speed,
     /// True if the transaction failed for lack of a response rather than with a broker error.
     pub(crate) got_no_response: bool,
     pub(crate) ends: OutputEnds,
@@ -99,9 +96,7 @@ pub(crate) struct Transacted {
 impl Transacted {
     fn not_begun(plan: &CommitPlan, staged: Vec<Vec<Staged<Message>>>) -> Self {
         Self {
-            finished: CommitFinished::aborted(plan),
-            staged,
-            speed: Speed::Usual,
+            end: TransactionEnd::aborted(plan, staged),
             got_no_response: true,
             rejections: Vec::new(),
             recovered: Vec::new(),
@@ -260,19 +255,21 @@ impl Transactor {
             self.state.failing_topics.record_missing(failure);
         }
         Transacted {
-            speed: self.speed(duration, is_stored),
             got_no_response: !is_stored
                 && self
                     .state
                     .failure
                     .as_ref()
                     .is_some_and(is_client_side_error),
-            finished: CommitFinished {
-                plan: plan.id,
-                partitions: partition_results(&plan, &encoded, results, max_metadata_chars),
-                took: started.elapsed(),
+            end: TransactionEnd {
+                speed: self.speed(duration, is_stored),
+                finished: CommitFinished {
+                    plan: plan.id,
+                    partitions: partition_results(&plan, &encoded, results, max_metadata_chars),
+                    took: started.elapsed(),
+                },
+                staged: writes.into_staged(),
             },
-            staged: writes.into_staged(),
             rejections,
             recovered,
             ends: std::mem::take(&mut self.state.ends),

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use keyway_core::Speed;
+
 use super::Transactor;
 use super::staged::{StagedWrites, topics_of};
 use crate::kafka::{ClientError, NotWritten};
@@ -23,24 +25,13 @@ const THROTTLED_TIMEOUT_DIVISOR: u32 = 3;
 /// transaction does not show that throttling has ended.
 const GROWTH_PAUSE_AFTER_THROTTLE: Duration = Duration::from_secs(60);
 
-/// How long a transaction took, relative to its timeout.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Speed {
-    /// The transaction timed out, or its batches must become so small that it would, or throttling used up much of its
-    /// timeout.
-    TooSlow,
-    Usual,
-    /// The transaction was committed with much time to spare.
-    Quick,
-}
-
-impl Speed {
-    fn of(duration: Duration, timeout: Duration, is_stored: bool) -> Self {
-        match is_stored {
-            true if duration <= timeout / QUICK_TIMEOUT_DIVISOR => Self::Quick,
-            false if duration >= timeout => Self::TooSlow,
-            _ => Self::Usual,
-        }
+fn by_duration(duration: Duration, timeout: Duration, is_stored: bool) -> Speed {
+    if is_stored && duration <= timeout / QUICK_TIMEOUT_DIVISOR {
+        Speed::Quick
+    } else if !is_stored && duration >= timeout {
+        Speed::TooSlow
+    } else {
+        Speed::Usual
     }
 }
 
@@ -65,7 +56,7 @@ impl Transactor {
             return Speed::TooSlow;
         }
         let throttled_until = self.producers.throttled_until();
-        match Speed::of(duration, self.transaction_timeout, is_stored) {
+        match by_duration(duration, self.transaction_timeout, is_stored) {
             Speed::Quick
                 if throttled_until
                     .is_some_and(|until| until.elapsed() < GROWTH_PAUSE_AFTER_THROTTLE) =>
@@ -130,7 +121,7 @@ mod tests {
     #[test]
     fn speed_depends_on_duration_and_outcome() {
         let timeout = Duration::from_secs(8);
-        let of = |seconds, is_stored| Speed::of(Duration::from_secs(seconds), timeout, is_stored);
+        let of = |seconds, is_stored| by_duration(Duration::from_secs(seconds), timeout, is_stored);
         assert_eq!([of(8, false), of(7, false)], [Speed::TooSlow, Speed::Usual]);
         assert_eq!([of(2, true), of(3, true)], [Speed::Quick, Speed::Usual]);
         assert_eq!([of(9, true), of(0, false)], [Speed::Usual; 2]);
