@@ -9,10 +9,11 @@ use std::hint::black_box;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use keyway_core::internal::{Action, Config, RouteSettings, WorkerReport};
 use keyway_core::{
-    Action, Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished, Config, Core,
-    LaneId, LaneNames, Leases, Lens, OpenGate, Ordering, PartitionAnswer, PartitionSlot, Restored,
-    RouteId, RouteSettings, Running, Shape, TaskRef, Timestamp, Work, WorkerIndex, WorkerReport,
+    Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished, Core, LaneId, LaneNames,
+    Leases, Lens, OpenGate, Ordering, PartitionAnswer, PartitionSlot, Restored, RouteId, Running,
+    Shape, TaskRef, Timestamp, Work, WorkerIndex,
 };
 use keyway_offsets::{Limits, Offset};
 

@@ -42,50 +42,49 @@ mod shared;
 mod state;
 mod steps;
 
-#[cfg(feature = "mutants")]
-pub use base::mutate;
-#[doc(hidden)]
-pub use base::{
-    Acknowledged, Action, Assignment, BatchLimit, CommitOverflow, CrashEvent, CrashLoop,
-    FailureCause, Filter, KeyDeferral, MergeSettings, Mutant, OverloadHooks, OverloadPolicy, Plan,
-    Pushback, RouteSettings, Speed, Symptom, TaskResult, TenantFn, TenantHealth, TenantStatus,
-    TransactionEnd, WaitReason, Waits, WorkerReport, mutated,
-};
 pub use base::{
     Adaptive, Admission, Arrival, BatchConfig, BufferConfig, Carried, CircuitPolicy, CircuitState,
     CommitAnswer, CommitConfig, CommitFinished, CommitPlan, CommitReason, Counters, DeadLetter,
     DeferredStatus, Epoch, Exhausted, Gate, IsComplete, KeepAlive, LaneId, LaneIndex, LetterBound,
-    LimitReason, MergePlace, Missing, OpenGate, PartitionAnswer, PartitionPlan, PartitionSlot,
-    PartitionStatus, PlanId, PlannedRider, Restored, RetryPolicy, RiderSource, RouteId,
-    RouteStatus, SLOW_ATTEMPT, Sending, Shape, Staged, Status, StopCause, Task, TaskRef, Timestamp,
-    Transaction, Verdict, Work, WorkerIndex,
+    LimitReason, Missing, OpenGate, PartitionAnswer, PartitionPlan, PartitionSlot, PartitionStatus,
+    PlanId, PlannedRider, Restored, RetryPolicy, RiderSource, RouteId, RouteStatus, SLOW_ATTEMPT,
+    Sending, Shape, Staged, Status, StopCause, Task, TaskRef, Timestamp, Transaction, Verdict,
+    Work, WorkerIndex,
 };
 pub use core::Core;
 pub use core::released::*;
-#[doc(hidden)]
-pub use core::{Config, LedgerSetup, Pipelining, check_invariants};
-#[doc(hidden)]
-pub use parts::catch_up::CatchUp;
 pub use parts::flow_control::rate_limit::{Pace, Turn, Whose};
 pub use parts::ordering::{LaneNames, Ordering};
 pub use parts::stats::histogram::Durations;
 pub use parts::stats::{AttemptError, ErrorKind, Lens, Tally};
-#[doc(hidden)]
-pub use resilience::MAX_TENANTS_IN_TROUBLE;
 pub use shared::leases::{Leases, MAX_SLOTS};
-#[doc(hidden)]
-pub use shared::ready_queue::{Next, Prefetch, QueueWorker, ReadyQueue, Staffing, TimedResult};
 pub use shared::running::{Running, RunningCall};
 pub use shared::work_queue::{Item, WorkQueue};
-pub use state::partition::sequence::UpstreamBarrier;
-pub use state::route::merge::MAX_MERGE_WAIT;
 pub use steps::commits::CommitMark;
-#[doc(hidden)]
-pub use steps::deferral::KeyHashFn;
-#[doc(hidden)]
-pub use steps::deferral::reads::DeletedRecords;
 pub use steps::failures::dead_letter::LETTER_RETRY;
 pub use steps::failures::intervention::GivenUp;
-#[doc(hidden)]
-pub use steps::lane_scan::LaneScan;
 pub use steps::lane_snapshot::{FailingLane, LongLane, NextAttempt, PartitionSurvey, Survey};
+
+/// What only Keyway's own crates use. It is not promised, and neither are the hidden methods of [`Core`].
+#[doc(hidden)]
+pub mod internal {
+    #[cfg(feature = "mutants")]
+    pub use crate::base::mutate;
+    pub use crate::base::{
+        Acknowledged, Action, Assignment, BatchLimit, CommitOverflow, CrashEvent, CrashLoop,
+        FailureCause, Filter, KeyDeferral, MergePlace, MergeSettings, Mutant, OverloadHooks,
+        OverloadPolicy, Plan, Pushback, RouteSettings, Speed, Symptom, TaskResult, TenantFn,
+        TenantHealth, TenantStatus, TransactionEnd, WaitReason, Waits, WorkerReport, mutated,
+    };
+    pub use crate::core::{Config, LedgerSetup, Pipelining, check_invariants};
+    pub use crate::parts::catch_up::CatchUp;
+    pub use crate::resilience::MAX_TENANTS_IN_TROUBLE;
+    pub use crate::shared::ready_queue::{
+        Next, Prefetch, QueueWorker, ReadyQueue, Staffing, TimedResult,
+    };
+    pub use crate::state::partition::sequence::UpstreamBarrier;
+    pub use crate::state::route::merge::MAX_MERGE_WAIT;
+    pub use crate::steps::deferral::KeyHashFn;
+    pub use crate::steps::deferral::reads::DeletedRecords;
+    pub use crate::steps::lane_scan::LaneScan;
+}

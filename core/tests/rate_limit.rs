@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::support::{Fixture, batches, pinned, pool};
+use keyway_core::internal::Config;
 use keyway_core::{
-    BatchConfig, CommitAnswer, Config, Pace, PartitionSlot, Shape, TaskRef, Timestamp, Turn, Whose,
+    BatchConfig, CommitAnswer, Pace, PartitionSlot, Shape, TaskRef, Timestamp, Turn, Whose,
 };
 
 const SECOND: Duration = Duration::from_secs(1);

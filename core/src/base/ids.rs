@@ -118,7 +118,6 @@ pub struct PlanId(pub u64);
 
 /// The place of a partition in a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct MergePlace {
     /// The partition number, which co-partitioned partitions share.
     pub partition: i32,

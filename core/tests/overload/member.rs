@@ -3,12 +3,14 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
+use keyway_core::internal::{
+    Action as CoreAction, Config, FailureCause, KeyDeferral, Next, OverloadPolicy, Pushback,
+    QueueWorker, ReadyQueue, RouteSettings, Symptom, TaskResult, TimedResult, WorkerReport,
+};
 use keyway_core::{
-    Action as CoreAction, Adaptive, Arrival, BatchConfig, BufferConfig, CircuitPolicy,
-    CommitConfig, Config, Core, Epoch, FailureCause, KeyDeferral, LaneNames, Next, OverloadPolicy,
-    PartitionSlot, Pushback, QueueWorker, ReadyQueue, Restored, RetryPolicy, RouteId,
-    RouteSettings, RouteStatus, Shape, Symptom, Task, TaskResult, TimedResult, Timestamp, Verdict,
-    Work, WorkerIndex, WorkerReport,
+    Adaptive, Arrival, BatchConfig, BufferConfig, CircuitPolicy, CommitConfig, Core, Epoch,
+    LaneNames, PartitionSlot, Restored, RetryPolicy, RouteId, RouteStatus, Shape, Task, Timestamp,
+    Verdict, Work, WorkerIndex,
 };
 use keyway_offsets::{KeySelector, Limits, Offset, ThresholdRatio};
 use keyway_rider::Rider;

@@ -5,7 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{Config, Core, Exhausted, Filter, OpenGate, Pace, TaskRef, Timestamp, Turn};
+use keyway_core::internal::{Config, Filter};
+use keyway_core::{Core, Exhausted, OpenGate, Pace, TaskRef, Timestamp, Turn};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Change {

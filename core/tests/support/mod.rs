@@ -13,11 +13,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keyway_core::internal::{Action, Assignment, Config, CrashEvent, MergePlace, Plan};
 use keyway_core::{
-    Action, Arrival, Assignment, CircuitState, CommitPlan, Config, Core, CrashEvent, DeadLetter,
-    Epoch, Gate, KeepAlive, LaneIndex, LaneNames, Leases, MergePlace, OpenGate, Ordering,
-    PartitionSlot, Plan, Restored, RouteId, Sending, Staged, StopCause, Task, Timestamp, Work,
-    WorkerIndex,
+    Arrival, CircuitState, CommitPlan, Core, DeadLetter, Epoch, Gate, KeepAlive, LaneIndex,
+    LaneNames, Leases, OpenGate, Ordering, PartitionSlot, Restored, RouteId, Sending, Staged,
+    StopCause, Task, Timestamp, Work, WorkerIndex,
 };
 use keyway_offsets::{HoleMap, Offset, OffsetRange};
 use keyway_rider::ledger::Ledger;

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::fmt::{self, Display};
 use std::time::Duration;
 
-use keyway_core::Symptom;
+use keyway_core::internal::Symptom;
 
 use crate::api::decode::Undecodable;
 use crate::api::last_formatted;

@@ -5,7 +5,8 @@ use std::cell::Cell;
 use std::fmt;
 use std::time::Duration;
 
-use keyway_core::{ErrorKind, Symptom};
+use keyway_core::ErrorKind;
+use keyway_core::internal::Symptom;
 use keyway_rider::Update;
 
 use crate::api::decode::Undecodable;

@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{MAX_MERGE_WAIT, Timestamp};
+use keyway_core::Timestamp;
+use keyway_core::internal::MAX_MERGE_WAIT;
 use keyway_offsets::{DEFAULT_MAX_WINDOW, HoleMap, Offset};
 
 use crate::config::sequencing::UpstreamGroup;

@@ -1,8 +1,9 @@
 //! Executes the core's actions. This is the engine's only match on them.
 
+use keyway_core::internal::{Action, CommitOverflow, Plan, TransactionEnd};
 use keyway_core::{
-    Action, CommitOverflow, CommitPlan, DeadLetter, PartitionSlot, Plan, RouteId, Sending, Staged,
-    Timestamp, Transaction, TransactionEnd, WorkerIndex,
+    CommitPlan, DeadLetter, PartitionSlot, RouteId, Sending, Staged, Timestamp, Transaction,
+    WorkerIndex,
 };
 
 use super::context::warn_on_error;

@@ -8,7 +8,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::slice;
 use std::sync::Arc;
 
-use keyway_core::{Task, TaskRef, TaskResult};
+use keyway_core::internal::TaskResult;
+use keyway_core::{Task, TaskRef};
 
 use super::attempt_result::{AttemptResult, done_verdict};
 use crate::api::context::Shared;

@@ -5,7 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{Task, TaskRef, TaskResult, Verdict};
+use keyway_core::internal::TaskResult;
+use keyway_core::{Task, TaskRef, Verdict};
 
 use super::attempt::{RetainedRecord, notify_started};
 use super::attempt_result::{AttemptResult, CANCELLED, rerunnable_verdict};

@@ -13,8 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Select, Sender};
+use keyway_core::internal::{ReadyQueue, TaskResult, WorkerReport};
 use keyway_core::{PartitionSlot, RouteId, Timestamp, WorkerIndex};
-use keyway_core::{ReadyQueue, SLOW_ATTEMPT, Task, TaskResult, Verdict, WorkerReport};
+use keyway_core::{SLOW_ATTEMPT, Task, Verdict};
 
 use super::batch::BatchResult;
 use super::timings::{Timing, Timings};

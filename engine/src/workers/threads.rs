@@ -10,9 +10,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use foldhash::HashMap;
+use keyway_core::internal::TaskResult;
 use keyway_core::{Epoch, LaneIndex, Timestamp, WorkerIndex};
 use keyway_core::{Item, SLOW_ATTEMPT, WorkQueue};
-use keyway_core::{RunningCall, Task, TaskRef, TaskResult, Work};
+use keyway_core::{RunningCall, Task, TaskRef, Work};
 
 use super::RouteContext;
 use super::attempt::run_each;

@@ -1,6 +1,7 @@
 use std::time::Instant;
 
-use keyway_core::{Verdict, WorkerReport};
+use keyway_core::Verdict;
+use keyway_core::internal::WorkerReport;
 
 use super::*;
 use crate::api::context::Fence;

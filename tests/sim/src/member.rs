@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use keyway_core::internal::{Action, Config, MergeSettings};
 use keyway_core::{
-    Action, Admission, CircuitState, CommitPlan, Config, Core, DeadLetter, Gate, LaneNames, Leases,
-    MergeSettings, PartitionSlot, RouteId, Sending, Shape, Staged, TaskRef, Timestamp, WorkerIndex,
+    Admission, CircuitState, CommitPlan, Core, DeadLetter, Gate, LaneNames, Leases, PartitionSlot,
+    RouteId, Sending, Shape, Staged, TaskRef, Timestamp, WorkerIndex,
 };
 use keyway_offsets::Offset;
 

@@ -56,7 +56,6 @@ impl SequenceState {
 /// The proof that a partition has, below `end`, everything that the upstream stages make of the records that they had to
 /// read at `began`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct UpstreamBarrier {
     /// When the wait for the upstream stages began.
     pub began: Timestamp,

@@ -28,7 +28,6 @@ use crate::state::partition::sequence::{MergeInput, UpstreamBarrier};
 
 /// The max wait for an input that delivers nothing although it is not at its log end. It outlasts a leader election and
 /// the default session timeout.
-#[doc(hidden)]
 pub const MAX_MERGE_WAIT: Duration = Duration::from_secs(60);
 
 /// How often a merge that waits for others is checked. They may move on without a result, which would cause a dispatch.

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use keyway_core::{AttemptError, ErrorKind, Lens, OverloadHooks, Prefetch};
+use keyway_core::internal::{OverloadHooks, Prefetch};
+use keyway_core::{AttemptError, ErrorKind, Lens};
 use keyway_offsets::KeySelector;
 
 use crate::api::context::Shared;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use keyway_core::{Adaptive, BatchConfig, Exhausted, Ordering, OverloadPolicy};
+use keyway_core::internal::OverloadPolicy;
+use keyway_core::{Adaptive, BatchConfig, Exhausted, Ordering};
 
 use super::{
     DEFAULT_CONCURRENCY, DEFAULT_REPLACE_STUCK, DEFAULT_STUCK_AFTER, HandlerRequirements, LaneRule,

@@ -31,9 +31,10 @@ mod waits;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keyway_core::internal::LaneScan;
 use keyway_core::{
-    CircuitState, CommitAnswer, CommitFinished, Durations, LaneScan, PartitionAnswer,
-    PartitionSlot, RouteId, Survey, Timestamp,
+    CircuitState, CommitAnswer, CommitFinished, Durations, PartitionAnswer, PartitionSlot, RouteId,
+    Survey, Timestamp,
 };
 
 use self::batch_limits::BatchLimitLog;

@@ -1,6 +1,7 @@
 //! The status of tenants, and the problems of those whose circuit breaker is open.
 
-use keyway_core::{TenantHealth, Timestamp};
+use keyway_core::Timestamp;
+use keyway_core::internal::TenantHealth;
 
 use crate::api::record::shown_key;
 use crate::base::error_text::shown_error;
@@ -9,7 +10,7 @@ use crate::status::snapshot::{TenantStatus, Trouble, TroubleKind};
 
 /// Converts the core's status of a tenant. Its name is kept only if keys are shown.
 pub(super) fn tenant_status(
-    tenant: &keyway_core::TenantStatus,
+    tenant: &keyway_core::internal::TenantStatus,
     cx: &Context,
     now: Timestamp,
 ) -> TenantStatus {

@@ -6,7 +6,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use keyway_core::{Ordering, PartitionSlot, PartitionSurvey, Survey, Timestamp, WaitReason, Waits};
+use keyway_core::internal::{WaitReason, Waits};
+use keyway_core::{Ordering, PartitionSlot, PartitionSurvey, Survey, Timestamp};
 
 use crate::base::error_text::shown_error;
 use crate::config::key_isolation::Deferral;

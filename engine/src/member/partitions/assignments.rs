@@ -15,7 +15,8 @@
 //! handlers.
 
 use keyway_causal::sections_of;
-use keyway_core::{Assignment, CommitFinished, Epoch, PartitionSlot, Restored, Timestamp};
+use keyway_core::internal::Assignment;
+use keyway_core::{CommitFinished, Epoch, PartitionSlot, Restored, Timestamp};
 use keyway_offsets::Offset;
 use keyway_rider::Rider;
 

@@ -1,6 +1,7 @@
 //! Connects the core's merge by timestamp to the cluster: its barriers, and the waits that time out.
 
-use keyway_core::{MAX_MERGE_WAIT, MergePlace, Timestamp, UpstreamBarrier};
+use keyway_core::Timestamp;
+use keyway_core::internal::{MAX_MERGE_WAIT, MergePlace, UpstreamBarrier};
 use keyway_offsets::Offset;
 
 use super::Partitions;

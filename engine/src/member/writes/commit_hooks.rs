@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use std::slice;
 use std::sync::Arc;
 
+use keyway_core::internal::Plan;
 use keyway_core::{
-    Carried, CommitAnswer, CommitFinished, CommitPlan, PartitionPlan, PartitionSlot, Plan, Staged,
+    Carried, CommitAnswer, CommitFinished, CommitPlan, PartitionPlan, PartitionSlot, Staged,
 };
 use keyway_offsets::{HoleMap, Progress};
 

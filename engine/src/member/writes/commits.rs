@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use crossbeam_channel::Sender;
+use keyway_core::internal::Plan;
 use keyway_core::{
-    Carried, CommitFinished, CommitMark, CommitPlan, PartitionSlot, Plan, Staged, Timestamp,
-    Transaction,
+    Carried, CommitFinished, CommitMark, CommitPlan, PartitionSlot, Staged, Timestamp, Transaction,
 };
 use keyway_offsets::Offset;
 

@@ -4,7 +4,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{Counters, Timestamp, WaitReason};
+use keyway_core::internal::WaitReason;
+use keyway_core::{Counters, Timestamp};
 
 use super::topics::TopicMetrics;
 use crate::api::causal_status::CausalStatus;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::TenantHealth;
+use keyway_core::internal::TenantHealth;
 
-/// A tenant that is in trouble, or among the largest. See [`keyway_core::TenantStatus`].
+/// A tenant that is in trouble, or among the largest. See [`keyway_core::internal::TenantStatus`].
 #[derive(Clone, Debug)]
 pub(crate) struct TenantStatus {
     /// The topic of its route; `None` for the default route.

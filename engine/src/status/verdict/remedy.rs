@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use keyway_core::{RouteId, WaitReason};
+use keyway_core::RouteId;
+use keyway_core::internal::WaitReason;
 
 use super::EVIDENCE_GRACE;
 use super::wording::time;

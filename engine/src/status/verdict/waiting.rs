@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use keyway_core::{LimitReason, WaitReason};
+use keyway_core::LimitReason;
+use keyway_core::internal::WaitReason;
 
 use super::remedy::remedy;
 use super::wording::{count, rate};

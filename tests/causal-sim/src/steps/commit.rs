@@ -3,10 +3,8 @@
 
 use std::time::Duration;
 
-use keyway_core::{
-    CommitAnswer, CommitFinished, CommitPlan, Epoch, PartitionAnswer, PlannedRider, Speed,
-    TransactionEnd,
-};
+use keyway_core::internal::{Speed, TransactionEnd};
+use keyway_core::{CommitAnswer, CommitFinished, CommitPlan, Epoch, PartitionAnswer, PlannedRider};
 use keyway_offsets::Offset;
 use keyway_rider::{CommitMap, Offer, RiderBytes};
 

@@ -2,7 +2,8 @@
 //! acknowledged.
 
 use keyway_causal::{Lineage, Position};
-use keyway_core::{Acknowledged, Sending};
+use keyway_core::Sending;
+use keyway_core::internal::Acknowledged;
 
 use super::Step;
 use super::actions::execute_actions;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use keyway_core::{Task, TaskRef, TaskResult, Verdict, WorkerReport};
+use keyway_core::internal::{TaskResult, WorkerReport};
+use keyway_core::{Task, TaskRef, Verdict};
 
 use super::Step;
 use super::actions::execute_actions;

@@ -11,12 +11,14 @@ use keyway_causal::{
     CarriesCauses, CausalConfig, CausalGate, CausalStop, Causes, Channel, GroupPartition, HEADER,
     HeaderValue, LineageValue, Position, StampError, TopicId, find_value,
 };
+use keyway_core::internal::{
+    Acknowledged, Action, Config, RouteSettings, Speed, TaskResult, TransactionEnd, WorkerReport,
+};
 use keyway_core::{
-    Acknowledged, Action, Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished,
-    CommitPlan, CommitReason, Config, Core, Epoch, LaneId, Leases, PartitionAnswer, PartitionPlan,
-    PartitionSlot, PlanId, PlannedRider, Restored, RetryPolicy, RiderSource, RouteId,
-    RouteSettings, Sending, Shape, Speed, Staged, StopCause, Task, TaskResult, Timestamp,
-    TransactionEnd, Verdict, WorkerReport,
+    Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished, CommitPlan, CommitReason,
+    Core, Epoch, LaneId, Leases, PartitionAnswer, PartitionPlan, PartitionSlot, PlanId,
+    PlannedRider, Restored, RetryPolicy, RiderSource, RouteId, Sending, Shape, Staged, StopCause,
+    Task, Timestamp, Verdict,
 };
 use keyway_offsets::{HoleMap, Limits, Offset};
 use keyway_rider::{CommitMap, CommitText, Offer, Rider, RiderBytes};

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use keyway_core::internal::{Plan, Speed, TransactionEnd};
 use keyway_core::{
     Carried, CommitAnswer, CommitFinished, CommitPlan, PartitionAnswer, PartitionPlan,
-    PartitionSlot, Plan, Speed, Staged, TransactionEnd,
+    PartitionSlot, Staged,
 };
 use keyway_rider::{CommitMap, CommitText, MapFormat, Offer, read_progress};
 

@@ -46,7 +46,7 @@ impl World {
         self.trace(|_| format!("       {:?} starts from {progress:?}", self.member.kind));
         self.restore_attempts(slot);
         let core = &mut self.member.core;
-        let start = keyway_core::Assignment {
+        let start = keyway_core::internal::Assignment {
             progress: Some(&progress),
             ..(&restored).into()
         };

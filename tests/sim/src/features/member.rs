@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keyway_core::internal::{CatchUp, Config, KeyDeferral, LedgerSetup, Pipelining, RouteSettings};
 use keyway_core::{
-    AttemptError, CatchUp, Config, Core, DeadLetter, Epoch, ErrorKind, KeyDeferral, LaneNames,
-    Leases, LedgerSetup, Lens, PartitionSlot, Pipelining, RouteSettings, Shape, Timestamp,
+    AttemptError, Core, DeadLetter, Epoch, ErrorKind, LaneNames, Leases, Lens, PartitionSlot,
+    Shape, Timestamp,
 };
 
 use super::commits::Request;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use keyway_core::internal::{Config, OverloadPolicy, RouteSettings};
 use keyway_core::{
-    BatchConfig, BufferConfig, CircuitPolicy, CommitConfig, Config, Exhausted, OverloadPolicy,
-    PartitionSlot, RetryPolicy, RiderSource, RouteSettings, Shape,
+    BatchConfig, BufferConfig, CircuitPolicy, CommitConfig, Exhausted, PartitionSlot, RetryPolicy,
+    RiderSource, Shape,
 };
 use keyway_offsets::{KeySelector, Limits, ThresholdRatio};
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use keyway_core::{LimitReason, WaitReason};
+use keyway_core::LimitReason;
+use keyway_core::internal::WaitReason;
 
 use super::world::World;
 use crate::driver::{Check, ensure};

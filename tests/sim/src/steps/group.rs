@@ -1,6 +1,7 @@
 //! The steps of the group: assignments, revokes, lost partitions, crashes, restarts, drains and stops.
 
-use keyway_core::{CommitReason, MergePlace, PartitionSlot, Restored, RiderSource};
+use keyway_core::internal::MergePlace;
+use keyway_core::{CommitReason, PartitionSlot, Restored, RiderSource};
 use keyway_rider::StateCell;
 
 use super::Step;
@@ -172,7 +173,7 @@ pub(super) fn assign(world: &mut World, partition: usize) -> Check {
     member.confirm_membership(now, now);
     let rider_state = RiderChecksum::restored(&restored.rider);
     let has_state = world.scenario.core.riders == RiderSource::State;
-    let assignment = keyway_core::Assignment {
+    let assignment = keyway_core::internal::Assignment {
         state: has_state.then(|| StateCell::new(rider_state.clone())),
         merge: Some(MergePlace {
             partition: 0,

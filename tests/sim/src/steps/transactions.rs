@@ -1,8 +1,7 @@
 //! The steps of transactions. A transaction is atomic, and its result is never ambiguous.
 
-use keyway_core::{
-    Carried, CommitAnswer, CommitFinished, CommitPlan, Speed, Staged, TransactionEnd,
-};
+use keyway_core::internal::{Speed, TransactionEnd};
+use keyway_core::{Carried, CommitAnswer, CommitFinished, CommitPlan, Staged};
 use keyway_offsets::{HoleMap, Offset};
 
 use super::actions::execute_actions;

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use keyway_core::{Acknowledged, DeadLetter, ErrorKind, Sending, TaskRef};
+use keyway_core::internal::Acknowledged;
+use keyway_core::{DeadLetter, ErrorKind, Sending, TaskRef};
 
 use super::Unsent;
 use crate::api::context::Shared;
