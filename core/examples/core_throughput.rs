@@ -9,11 +9,11 @@ use std::hint::black_box;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keyway_core::internal::{Action, Config, RouteSettings, WorkerReport};
+use keyway_core::internal::{Action, Config, PayloadAccessors, RouteSettings, WorkerReport};
 use keyway_core::{
     Arrival, BufferConfig, CommitAnswer, CommitConfig, CommitFinished, Core, LaneId, LaneNames,
-    Leases, Lens, OpenGate, Ordering, PartitionAnswer, PartitionSlot, Restored, RouteId, Running,
-    Shape, TaskRef, Timestamp, Work, WorkerIndex,
+    Leases, OpenGate, Ordering, PartitionAnswer, PartitionSlot, Restored, RouteId, Running, Shape,
+    TaskRef, Timestamp, Work, WorkerIndex,
 };
 use keyway_offsets::{Limits, Offset};
 
@@ -48,7 +48,7 @@ impl Bench {
             buffers: BufferConfig::default(),
             commit: CommitConfig::default(),
             // In this benchmark, each payload is the record's timestamp.
-            lens: Lens {
+            accessors: PayloadAccessors {
                 timestamp: |millis| Some(*millis as i64),
                 error: |_| None,
                 key: |_| None,
@@ -268,14 +268,14 @@ fn snapshot_times() -> [Duration; 2] {
     };
     [
         min_time(&|| drop(black_box(bench.core.status()))),
-        min_time(&|| drop(black_box(bench.core.survey(&[].into(), 100, now)))),
+        min_time(&|| drop(black_box(bench.core.lane_snapshot(&[].into(), 100, now)))),
     ]
 }
 
 fn main() {
-    let [status, survey] = snapshot_times();
+    let [status, lane_snapshot] = snapshot_times();
     println!(
-        "{status:.1?} per status and {survey:.1?} per lane snapshot of 100,000 keys in 1,000 partitions"
+        "{status:.1?} per status and {lane_snapshot:.1?} per lane snapshot of 100,000 keys in 1,000 partitions"
     );
     println!(
         "{:.1} ns per call to publish a worker's current record",

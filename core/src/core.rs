@@ -187,7 +187,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             last_epoch: 0,
         };
         core.commits.set_format(config.map_format);
-        core.stats.set_lens(config.lens);
+        core.stats.set_accessors(config.accessors);
         if let Some(interval) = config.keep_alive_interval {
             core.keep_alives.enable(interval);
         }

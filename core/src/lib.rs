@@ -53,17 +53,16 @@ pub use base::{
 };
 pub use core::Core;
 pub use core::released::*;
-pub use parts::flow_control::rate_limit::{Pace, Turn, Whose};
 pub use parts::ordering::{LaneNames, Ordering};
 pub use parts::stats::histogram::Durations;
-pub use parts::stats::{AttemptError, ErrorKind, Lens, Tally};
+pub use parts::stats::{AttemptError, ErrorKind};
 pub use shared::leases::{Leases, MAX_SLOTS};
 pub use shared::running::{Running, RunningCall};
 pub use shared::work_queue::{Item, WorkQueue};
 pub use steps::commits::CommitMark;
 pub use steps::failures::dead_letter::LETTER_RETRY;
 pub use steps::failures::intervention::GivenUp;
-pub use steps::lane_snapshot::{FailingLane, LongLane, NextAttempt, PartitionSurvey, Survey};
+pub use steps::lane_snapshot::{FailingLane, LongLane, NextAttempt, PartitionSurvey};
 
 /// What only Keyway's own crates use. It is not promised, and neither are the hidden methods of [`Core`].
 #[doc(hidden)]
@@ -78,6 +77,10 @@ pub mod internal {
     };
     pub use crate::core::{Config, LedgerSetup, Pipelining, check_invariants};
     pub use crate::parts::catch_up::CatchUp;
+    pub use crate::parts::flow_control::rate_limit::{
+        RateLimitDecision, RateLimitPolicy, RateLimitScope,
+    };
+    pub use crate::parts::stats::{PartitionStats, PayloadAccessors};
     pub use crate::resilience::MAX_TENANTS_IN_TROUBLE;
     pub use crate::shared::ready_queue::{
         Next, Prefetch, QueueWorker, ReadyQueue, Staffing, TimedResult,
@@ -87,4 +90,5 @@ pub mod internal {
     pub use crate::steps::deferral::KeyHashFn;
     pub use crate::steps::deferral::reads::DeletedRecords;
     pub use crate::steps::lane_scan::LaneScan;
+    pub use crate::steps::lane_snapshot::LaneSnapshot;
 }

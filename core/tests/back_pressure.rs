@@ -297,7 +297,7 @@ fn queued_records_linger_from_second_visit() {
     let mut fixture = Fixture::new(pool(1));
     let lingering = |fixture: &mut Fixture| {
         let mut count = 0;
-        fixture.core.visit_lingering(|_| count += 1);
+        fixture.core.for_each_long_lived(|_| count += 1);
         count
     };
     fixture.arrive(&[(0, "a"), (1, "b"), (2, "c")]);

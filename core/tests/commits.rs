@@ -195,7 +195,7 @@ fn revoke_retries_denied_commit_once() {
 fn commit_again_forces_a_commit() {
     let mut fixture = Fixture::new(pinned(1));
     fixture.commit_first_record();
-    fixture.with(|core, now| core.commit_again(now));
+    fixture.with(|core, now| core.force_commit(now));
     fixture.advance_clock(Duration::ZERO);
     assert_eq!(fixture.planned_map(), &map(1, 0, &[]));
     fixture.respond(CommitAnswer::Stored);

@@ -8,7 +8,7 @@ use keyway_core::{RouteId, WorkerIndex};
 const ROUTE: RouteId = RouteId(0);
 
 fn set_extra_concurrency(fixture: &mut Fixture, calls: u32) {
-    fixture.with(|core, now| core.set_surplus(ROUTE, calls, now));
+    fixture.with(|core, now| core.set_extra_concurrency(ROUTE, calls, now));
 }
 
 /// Returns a fixture whose only worker hangs in record 0 of key `a`.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use keyway_core::{Pace, RouteId, TaskRef, Timestamp, Turn};
+use keyway_core::internal::{RateLimitDecision, RateLimitPolicy};
+use keyway_core::{RouteId, TaskRef, Timestamp};
 
 use crate::support::{Fixture, pool, pool_with_ready_queue};
 
@@ -61,13 +62,13 @@ fn no_lookahead_without_a_ready_queue() {
 fn no_lookahead_under_a_rate_limit() {
     #[derive(Debug)]
     struct Generous;
-    impl Pace<u64> for Generous {
-        fn turn(&mut self, _: &TaskRef, _: &u64, _: u8, _: Timestamp) -> Turn {
-            Turn::Start
+    impl RateLimitPolicy<u64> for Generous {
+        fn turn(&mut self, _: &TaskRef, _: &u64, _: u8, _: Timestamp) -> RateLimitDecision {
+            RateLimitDecision::Start
         }
     }
     let mut fixture = warm_pool(Duration::from_millis(1));
-    fixture.core.set_pace(Some(Box::new(Generous)));
+    fixture.core.set_rate_limiter(Some(Box::new(Generous)));
     assert_eq!(dispatched_of_backlog(&mut fixture), 4);
 }
 

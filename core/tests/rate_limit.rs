@@ -5,10 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::support::{Fixture, batches, pinned, pool};
-use keyway_core::internal::Config;
-use keyway_core::{
-    BatchConfig, CommitAnswer, Pace, PartitionSlot, Shape, TaskRef, Timestamp, Turn, Whose,
-};
+use keyway_core::internal::{Config, RateLimitDecision, RateLimitPolicy, RateLimitScope};
+use keyway_core::{BatchConfig, CommitAnswer, PartitionSlot, Shape, TaskRef, Timestamp};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -51,19 +49,29 @@ impl IntervalLimiter {
     }
 }
 
-impl Pace<u64> for IntervalLimiter {
-    fn turn(&mut self, at: &TaskRef, offset: &u64, passed: u8, now: Timestamp) -> Turn {
+impl RateLimitPolicy<u64> for IntervalLimiter {
+    fn turn(
+        &mut self,
+        at: &TaskRef,
+        offset: &u64,
+        passed: u8,
+        now: Timestamp,
+    ) -> RateLimitDecision {
         let limits = [
-            (self.key, self.key_of(*offset), Whose::Lane),
-            (self.partition, u64::from(at.slot.0), Whose::Partition),
-            (self.member, 0, Whose::Member),
+            (self.key, self.key_of(*offset), RateLimitScope::Lane),
+            (
+                self.partition,
+                u64::from(at.slot.0),
+                RateLimitScope::Partition,
+            ),
+            (self.member, 0, RateLimitScope::Member),
         ];
         for (number, (each, of, whose)) in (0..).zip(limits) {
             if number < passed {
                 continue;
             }
             if let Some(until) = self.blocked_until(number, of, each, now) {
-                return Turn::Wait {
+                return RateLimitDecision::Wait {
                     until,
                     whose,
                     passed: number,
@@ -72,7 +80,7 @@ impl Pace<u64> for IntervalLimiter {
         }
         let who = (at.slot.0, at.offset.get(), at.attempt);
         self.admitted.lock().expect("no panic").push(who);
-        Turn::Start
+        RateLimitDecision::Start
     }
 }
 
@@ -87,7 +95,7 @@ fn execution_models() -> [Config<u64>; 3] {
 
 fn with_rate_limiter(config: Config<u64>, partitions: u32, limiter: IntervalLimiter) -> Fixture {
     let mut fixture = Fixture::with_partitions(config, partitions);
-    fixture.core.set_pace(Some(Box::new(limiter)));
+    fixture.core.set_rate_limiter(Some(Box::new(limiter)));
     fixture
 }
 
@@ -364,7 +372,7 @@ fn removing_limiter_keeps_current_delays() {
     let mut fixture = with_rate_limiter(pinned(4), 1, per_key_limit("aaabb"));
     fixture.arrive(&[(0, "a"), (1, "a"), (2, "a")]);
     fixture.done(&[0]);
-    fixture.core.set_pace(None);
+    fixture.core.set_rate_limiter(None);
     fixture.arrive(&[(3, "b"), (4, "b")]);
     assert_eq!(fixture.running(), [3, 4]);
     fixture.advance_clock(SECOND);

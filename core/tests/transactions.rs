@@ -392,7 +392,7 @@ fn check_disabled_writes(bytes: u32) {
     fixture.done(&[3]);
     fixture.advance_clock(COMMIT_INTERVAL);
     assert_eq!(fixture.offsets_in_transaction(), [1, 2, 3]);
-    fixture.with(|core, _| core.nothing_may_be_written());
+    fixture.with(|core, _| core.disable_writes());
     fixture.respond(CommitAnswer::Repeat);
     fixture.advance_clock(COMMIT_BACKOFF);
     assert_eq!(

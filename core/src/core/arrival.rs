@@ -290,7 +290,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             if self.handle_gaps(slot, before, now) || is_merged {
                 self.dispatch_ready(route, now);
             }
-            self.pass_gate(now);
+            self.poll_gate(now);
         }
     }
 
@@ -323,8 +323,8 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Calls `visit` with the payload of each long-lived record: a record that waits in the core and had already
     /// arrived at the previous call.
-    #[doc(alias = "long-lived records")]
-    pub fn visit_lingering(&mut self, mut visit: impl FnMut(&mut P)) {
+    #[doc(hidden)]
+    pub fn for_each_long_lived(&mut self, mut visit: impl FnMut(&mut P)) {
         self.lanes.for_each(|lane| {
             for waiting in lane.returned.iter_mut().chain(&mut lane.waiting) {
                 let task = &mut waiting.task;

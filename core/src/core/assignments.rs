@@ -133,7 +133,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         if self.gate.take_news() | self.partitions[slot.index()].owes_rider() {
             self.commits.mark_changed();
         }
-        self.pass_gate(now);
+        self.poll_gate(now);
         epoch
     }
 

@@ -52,8 +52,8 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns how many records to fetch so that they fit without a pause.
-    #[doc(alias = "capacity")]
-    pub fn room_for_records(&self) -> usize {
+    #[doc(hidden)]
+    pub fn max_records_to_fetch(&self) -> usize {
         self.buffers.max_records_to_fetch()
     }
 

@@ -111,8 +111,8 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Forces a redundant commit of one partition, to test whether the broker accepts commits. Does nothing if a
     /// partition has something to commit anyway.
-    #[doc(alias = "force commit")]
-    pub fn commit_again(&mut self, now: Timestamp) {
+    #[doc(hidden)]
+    pub fn force_commit(&mut self, now: Timestamp) {
         if self.partitions.iter().any(Partition::is_dirty) {
             return;
         }
@@ -184,7 +184,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
         }
         // A partition's first commit releases records of a co-partitioned group.
-        self.pass_gate(now);
+        self.poll_gate(now);
         self.dispatch_all(now);
         self.plan_if_due(now);
     }

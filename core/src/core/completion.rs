@@ -194,7 +194,7 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Starts the records that results have made ready, and plans a commit if one is due.
     pub(super) fn after_results(&mut self, route: RouteId, now: Timestamp) {
-        self.pass_gate(now);
+        self.poll_gate(now);
         if self.crash_guard.is_some() {
             // A failure changes the ledger.
             self.commits.mark_changed();

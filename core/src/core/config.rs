@@ -9,7 +9,7 @@ use crate::base::{
     BufferConfig, CommitConfig, Filter, OverloadHooks, RiderSource, RouteSettings, TenantFn,
 };
 use crate::parts::ordering::LaneNames;
-use crate::parts::stats::Lens;
+use crate::parts::stats::PayloadAccessors;
 use crate::steps::deferral::KeyHashFn;
 
 /// Everything that is fixed for the life of a [`Core`](super::Core). A new setting goes here, or in [`RouteSettings`].
@@ -46,7 +46,7 @@ pub struct Config<P> {
     /// Without it, every record is for the handler.
     pub filter: Option<Filter<P>>,
     /// Without them, status reports have no record ages or error texts.
-    pub lens: Lens<P>,
+    pub accessors: PayloadAccessors<P>,
     /// Without them, no record supersedes another.
     pub hooks: OverloadHooks<P>,
     /// The lane names that arriving records have. Routes with [`RouteSettings::keys`] need them.
@@ -74,7 +74,7 @@ impl<P> Default for Config<P> {
             pipelining: None,
             ledger: None,
             filter: None,
-            lens: Lens::empty(),
+            accessors: PayloadAccessors::empty(),
             hooks: OverloadHooks::default(),
             lane_names: LaneNames::new(0),
             hash_key: |_, _| None,

@@ -205,7 +205,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         let exhausted = self.failure_handler().retry_policy(&at).exhausted;
         self.give_up(exhausted, at, payload, now);
         self.advance_lane(route, index, now);
-        self.pass_gate(now);
+        self.poll_gate(now);
     }
 
     /// Gives a lane's first record a lone call, if it is blamed.

@@ -24,7 +24,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         &self.gate
     }
 
-    /// Returns the causal gate, for updates from outside the core. Call [`Core::pass_gate`] afterwards to start the
+    /// Returns the causal gate, for updates from outside the core. Call [`Core::poll_gate`] afterwards to start the
     /// records that the updates unblock.
     pub fn gate_mut(&mut self) -> &mut G {
         &mut self.gate
@@ -37,8 +37,8 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Releases the records that the gate has unblocked.
-    #[doc(alias = "poll_gate")]
-    pub fn pass_gate(&mut self, now: Timestamp) {
+    #[doc(hidden)]
+    pub fn poll_gate(&mut self, now: Timestamp) {
         if self.release_unblocked(now) {
             self.dispatch_all(now);
         }
@@ -51,13 +51,13 @@ impl<P, G: Gate<P>> Core<P, G> {
             // The gate's rider must be committed even if the fetched records take long to process.
             self.commits.mark_changed();
         }
-        self.pass_gate(now);
+        self.poll_gate(now);
         if has_grown_rider {
             self.dispatch_all(now);
         }
     }
 
-    /// Like [`Self::pass_gate`], without a dispatch. Returns true if a record was released.
+    /// Like [`Self::poll_gate`], without a dispatch. Returns true if a record was released.
     pub(super) fn release_unblocked(&mut self, now: Timestamp) -> bool {
         let mut freed = self.measure_maps_beside_grown_riders(now);
         self.gate

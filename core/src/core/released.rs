@@ -3,7 +3,9 @@
 mod commands;
 mod config;
 mod events;
+mod renamed;
 
 pub use self::commands::Command;
 pub use self::config::{CoreConfig, RouteConfig};
 pub use self::events::{Finished, Report, Sent};
+pub use self::renamed::{Lens, Pace, Survey, Tally, Turn, Whose};

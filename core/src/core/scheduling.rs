@@ -6,7 +6,7 @@ use crate::base::{
     mutated,
 };
 use crate::parts::crashes::guard::Wave;
-use crate::parts::flow_control::rate_limit::{ADMITTED, Pace};
+use crate::parts::flow_control::rate_limit::{ADMITTED, RateLimitPolicy};
 use crate::state::lanes::Awaits;
 
 impl<P, G: Gate<P>> Core<P, G> {
@@ -127,8 +127,8 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Sets the number of a route's hanging calls. That many extra calls are allowed beyond its concurrency.
-    #[doc(alias = "extra concurrency")]
-    pub fn set_surplus(&mut self, route: RouteId, calls: u32, now: Timestamp) {
+    #[doc(hidden)]
+    pub fn set_extra_concurrency(&mut self, route: RouteId, calls: u32, now: Timestamp) {
         self.routes[route.index()].set_extra_concurrency(calls);
         self.resize(route, now);
     }
@@ -139,10 +139,10 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Sets the rate limiter; `None` for no limit. Delays in progress are kept.
-    #[doc(alias = "set_rate_limiter")]
-    pub fn set_pace(&mut self, pace: Option<Box<dyn Pace<P> + Send>>) {
-        let is_new = pace.is_some() && !self.rate_limiter.is_enabled();
-        self.rate_limiter.replace(pace);
+    #[doc(hidden)]
+    pub fn set_rate_limiter(&mut self, limiter: Option<Box<dyn RateLimitPolicy<P> + Send>>) {
+        let is_new = limiter.is_some() && !self.rate_limiter.is_enabled();
+        self.rate_limiter.replace(limiter);
         // Limits passed under the old rate limiter don't count for the new one.
         self.lanes.for_each(
             |lane| match lane.waiting.front_mut().map(|front| &mut front.awaits) {

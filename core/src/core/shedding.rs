@@ -75,7 +75,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             }
         }
         if has_shed {
-            // The caller's loop dispatches their effects. `pass_gate` would recurse along a chain of filtered records.
+            // The caller's loop dispatches their effects. `poll_gate` would recurse along a chain of filtered records.
             self.release_unblocked(now);
         }
         has_shed

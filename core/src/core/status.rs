@@ -10,10 +10,10 @@ use crate::base::{
     WorkerIndex,
 };
 use crate::parts::deferred_keys::max_keys;
-use crate::parts::stats::Tally;
+use crate::parts::stats::PartitionStats;
 use crate::state::partition::{Partition, Phase};
 use crate::steps::lane_scan::{LaneScan, Scanner};
-use crate::steps::lane_snapshot::{LaneScanner, Survey};
+use crate::steps::lane_snapshot::{LaneScanner, LaneSnapshot};
 use crate::steps::status::LaneCounts;
 use crate::steps::wait_snapshot::WaitScanner;
 
@@ -143,8 +143,8 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns a worker that has records queued behind a slow attempt, as decided by `is_slow`.
-    #[doc(alias = "backlogged worker")]
-    pub fn next_laden(
+    #[doc(hidden)]
+    pub fn find_backlogged_worker(
         &self,
         is_slow: impl Fn(RouteId, WorkerIndex) -> bool,
     ) -> Option<(RouteId, WorkerIndex)> {
@@ -153,8 +153,8 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Returns true if some worker has records queued behind the running one.
-    #[doc(alias = "backlog")]
-    pub fn is_laden(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_backlogged_worker(&self) -> bool {
         self.backlogged_workers().next().is_some()
     }
 
@@ -180,7 +180,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         found.map(|waiting| waiting.task.at.attempt)
     }
 
-    /// Returns the key of a failed record, as read by the [`Lens`].
+    /// Returns the key of a failed record, as read by the [`PayloadAccessors`].
     pub fn failed_key(&self, at: &TaskRef) -> Option<&str> {
         let lane = Some(self.lanes.get(at.lane)).filter(|lane| lane.slot == at.slot)?;
         lane.failed_key(at.offset)
@@ -199,8 +199,10 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Takes the non-empty statistics of each partition slot. Also call this before [`Core::free_slots`], or the
     /// statistics are attributed to the slot's next partition.
-    #[doc(alias = "take_statistics")]
-    pub fn take_tallies(&mut self) -> impl Iterator<Item = (PartitionSlot, Tally)> + '_ {
+    #[doc(hidden)]
+    pub fn take_partition_stats(
+        &mut self,
+    ) -> impl Iterator<Item = (PartitionSlot, PartitionStats)> + '_ {
         self.stats.take_partition_stats()
     }
 
@@ -208,17 +210,17 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// handler calls hang.
     ///
     /// The cost grows with the lanes and the records at workers, and not with the records that wait.
-    #[doc(alias = "lane snapshot")]
-    pub fn survey(
+    #[doc(hidden)]
+    pub fn lane_snapshot(
         &self,
         hanging: &BTreeSet<(PartitionSlot, Offset)>,
         max_failing: usize,
         now: Timestamp,
-    ) -> Survey {
+    ) -> LaneSnapshot {
         self.scanner(hanging, max_failing).scan_all(now).0
     }
 
-    /// Returns [`Core::status`] and [`Core::survey`] for bounded work. With very many lanes, what they say about lanes is
+    /// Returns [`Core::status`] and [`Core::lane_snapshot`] for bounded work. With very many lanes, the lane figures are
     /// from the last complete `scan`.
     #[doc(hidden)]
     pub fn periodic_status(
@@ -227,9 +229,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         hanging: &BTreeSet<(PartitionSlot, Offset)>,
         max_failing: usize,
         now: Timestamp,
-    ) -> (Status, Survey) {
-        let (survey, counts) = self.scanner(hanging, max_failing).scan_slice(scan, now);
-        (self.status_with(&counts), survey)
+    ) -> (Status, LaneSnapshot) {
+        let (lane_snapshot, counts) = self.scanner(hanging, max_failing).scan_slice(scan, now);
+        (self.status_with(&counts), lane_snapshot)
     }
 
     fn scanner<'a>(
@@ -243,7 +245,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 partitions: &self.partitions,
                 routes: &self.routes,
                 wall: self.stats.wall(),
-                lens: self.stats.lens(),
+                accessors: self.stats.accessors(),
                 hanging,
                 max_failing,
             },
@@ -251,7 +253,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 partitions: &self.partitions,
                 routes: &self.routes,
                 leases: &self.leases,
-                lens: self.stats.lens(),
+                accessors: self.stats.accessors(),
                 is_rate_limited: self.rate_limiter.delays_all(),
                 are_outputs_full: self.outputs.are_full(),
             },

@@ -87,8 +87,8 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Event: writes are permanently disabled for this member. Finished records without outputs are still committed, up
     /// to the first record with outputs. [`Core::is_settled`] is true for a partition when only uncommittable records
     /// remain.
-    #[doc(alias = "disable_writes")]
-    pub fn nothing_may_be_written(&mut self) {
+    #[doc(hidden)]
+    pub fn disable_writes(&mut self) {
         self.staging.disable_writes();
     }
 

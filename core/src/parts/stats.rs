@@ -15,7 +15,7 @@ use crate::base::{Counters, PartitionSlot, TaskRef, Timestamp};
 /// Accessors with which the core reads a payload's timestamp, error and key for status reports.
 #[derive(Clone, Debug)]
 #[doc(alias = "payload accessors")]
-pub struct Lens<P> {
+pub struct PayloadAccessors<P> {
     /// Returns the record's timestamp in milliseconds since 1970. Called once for each record.
     pub timestamp: fn(&P) -> Option<i64>,
     /// Returns the error of the record's last attempt.
@@ -24,7 +24,7 @@ pub struct Lens<P> {
     pub key: fn(&P) -> Option<Arc<str>>,
 }
 
-impl<P> Lens<P> {
+impl<P> PayloadAccessors<P> {
     /// Returns accessors that find nothing.
     pub(crate) fn empty() -> Self {
         Self {
@@ -95,17 +95,17 @@ impl WallClock {
 #[derive(Debug)]
 pub(crate) struct Stats<P> {
     pub(crate) counters: Counters,
-    lens: Lens<P>,
+    accessors: PayloadAccessors<P>,
     wall: WallClock,
     /// Statistics per slot. They outlive assignments, so that a partition's last counts are not lost.
-    per_partition: Vec<Tally>,
+    per_partition: Vec<PartitionStats>,
 }
 
 impl<P> Default for Stats<P> {
     fn default() -> Self {
         Self {
             counters: Counters::default(),
-            lens: Lens::empty(),
+            accessors: PayloadAccessors::empty(),
             wall: WallClock::default(),
             per_partition: Vec::new(),
         }
@@ -113,12 +113,12 @@ impl<P> Default for Stats<P> {
 }
 
 impl<P> Stats<P> {
-    pub(crate) fn lens(&self) -> &Lens<P> {
-        &self.lens
+    pub(crate) fn accessors(&self) -> &PayloadAccessors<P> {
+        &self.accessors
     }
 
-    pub(crate) fn set_lens(&mut self, lens: Lens<P>) {
-        self.lens = lens;
+    pub(crate) fn set_accessors(&mut self, accessors: PayloadAccessors<P>) {
+        self.accessors = accessors;
     }
 
     pub(crate) fn wall(&self) -> WallClock {
@@ -132,24 +132,24 @@ impl<P> Stats<P> {
     }
 
     pub(crate) fn timestamp_of(&self, payload: &P) -> Option<i64> {
-        (self.lens.timestamp)(payload)
+        (self.accessors.timestamp)(payload)
     }
 
     pub(crate) fn add_slot(&mut self) {
-        self.per_partition.push(Tally::default());
+        self.per_partition.push(PartitionStats::default());
     }
 
     /// Takes the non-empty statistics of each slot.
     pub(crate) fn take_partition_stats(
         &mut self,
-    ) -> impl Iterator<Item = (PartitionSlot, Tally)> + '_ {
+    ) -> impl Iterator<Item = (PartitionSlot, PartitionStats)> + '_ {
         let per_partition = (0..).map(PartitionSlot).zip(&mut self.per_partition);
         per_partition
-            .filter(|(_, stats)| **stats != Tally::default())
+            .filter(|(_, stats)| **stats != PartitionStats::default())
             .map(|(slot, stats)| (slot, std::mem::take(stats)))
     }
 
-    pub(crate) fn partition_stats(&mut self, at: &TaskRef) -> &mut Tally {
+    pub(crate) fn partition_stats(&mut self, at: &TaskRef) -> &mut PartitionStats {
         &mut self.per_partition[at.slot.index()]
     }
 
@@ -162,7 +162,7 @@ impl<P> Stats<P> {
         payload: &P,
         now: Timestamp,
     ) {
-        timestamps.add(offset, (self.lens.timestamp)(payload), || {
+        timestamps.add(offset, (self.accessors.timestamp)(payload), || {
             self.wall.millis(now)
         });
     }
@@ -232,7 +232,7 @@ impl<P> Stats<P> {
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 #[doc(alias("statistics", "counters"))]
-pub struct Tally {
+pub struct PartitionStats {
     /// Records completed, whatever their outcome.
     pub completed: u64,
     /// Records completed by the acknowledgement of their outputs.
@@ -266,7 +266,7 @@ pub struct Tally {
     pub ages: Durations,
 }
 
-impl Tally {
+impl PartitionStats {
     /// Adds the counts of `other`.
     pub fn merge(&mut self, other: &Self) {
         self.completed += other.completed;

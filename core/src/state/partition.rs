@@ -70,7 +70,7 @@ pub(crate) struct Partition<P> {
     pub(crate) sequence: SequenceState,
     /// Records received and not complete.
     pub(crate) buffered: Buffered,
-    /// The next expected offset at the last call of `visit_lingering`.
+    /// The next expected offset at the last call of `for_each_long_lived`.
     pub(crate) long_lived_below: Offset,
     /// The number of records dispatched to workers.
     pub(crate) in_flight: usize,

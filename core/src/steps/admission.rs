@@ -4,7 +4,7 @@
 //! Limits on a route's *calls* are not a record's own. They are in [`route_blocker`].
 
 use crate::base::{Mutant, TaskRef, Timestamp, WaitReason, mutated};
-use crate::parts::flow_control::rate_limit::{RateLimiter, Turn};
+use crate::parts::flow_control::rate_limit::{RateLimitDecision, RateLimiter};
 use crate::parts::flow_control::start_limit::StartLimit;
 use crate::parts::stats::Stats;
 use crate::state::lanes::{Awaits, Blocker, Lane, LaneState, UNSPLIT, Waiting};
@@ -143,8 +143,8 @@ pub(crate) fn blocker<P>(
         return None;
     };
     match limits.rate_limiter.admit(task, passed_limits, now) {
-        Turn::Start => None,
-        Turn::Wait { until, whose, .. } => Some(Blocker::RateLimit(until, whose)),
+        RateLimitDecision::Start => None,
+        RateLimitDecision::Wait { until, whose, .. } => Some(Blocker::RateLimit(until, whose)),
     }
 }
 

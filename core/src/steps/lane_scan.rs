@@ -4,7 +4,7 @@
 //! A backlog of many tenants has a lane for nearly each record, and workers idle while the member scans. So a large table is
 //! scanned one [slice](crate::state::lanes::LaneTable::next_slice) per status, which meanwhile repeats the previous result.
 
-use super::lane_snapshot::{LaneScanner, LaneSums, Survey};
+use super::lane_snapshot::{LaneScanner, LaneSnapshot, LaneSums};
 use super::status::LaneCounts;
 use super::tenant_snapshot::TenantSums;
 use super::wait_snapshot::WaitScanner;
@@ -21,7 +21,7 @@ pub struct LaneScan {
     sums: Option<Sums>,
     /// The assignments that `sums` and `previous` belong to.
     assignments: Vec<(Epoch, Phase)>,
-    previous: (Survey, LaneCounts),
+    previous: (LaneSnapshot, LaneCounts),
 }
 
 #[derive(Debug)]
@@ -52,7 +52,7 @@ pub(crate) struct Scanner<'a, P> {
 
 impl<'a, P> Scanner<'a, P> {
     /// Scans all lanes at once.
-    pub(crate) fn scan_all(&self, now: Timestamp) -> (Survey, LaneCounts) {
+    pub(crate) fn scan_all(&self, now: Timestamp) -> (LaneSnapshot, LaneCounts) {
         let mut sums = Sums::new(self.lanes.partitions.len());
         self.add(self.lanes.lanes.with_records(), &mut sums);
         self.finish(sums, now)
@@ -60,7 +60,11 @@ impl<'a, P> Scanner<'a, P> {
 
     /// Scans the next slice, and returns the result of the last complete scan. After a rebalance it scans all lanes, since no
     /// earlier result fits the partitions.
-    pub(crate) fn scan_slice(&self, scan: &mut LaneScan, now: Timestamp) -> (Survey, LaneCounts) {
+    pub(crate) fn scan_slice(
+        &self,
+        scan: &mut LaneScan,
+        now: Timestamp,
+    ) -> (LaneSnapshot, LaneCounts) {
         let LaneScanner {
             lanes, partitions, ..
         } = self.lanes;
@@ -94,18 +98,18 @@ impl<'a, P> Scanner<'a, P> {
             sums.counts.add(lane, partition);
             self.lanes.add_lane(index, lane, &mut sums.lanes);
             if partition.phase == Phase::Assigned {
-                let found = &mut sums.lanes.survey.partitions[slot];
+                let found = &mut sums.lanes.lane_snapshot.partitions[slot];
                 sums.in_log[slot] += self.waits.add_lane(lane, turns[slot], found);
                 self.lanes.add_to_tenant(index, lane, &mut sums.tenants);
             }
         }
     }
 
-    fn finish(&self, sums: Sums, now: Timestamp) -> (Survey, LaneCounts) {
-        let mut survey = self.lanes.finish(sums.lanes, now);
-        survey.tenants = self.lanes.tenants(sums.tenants, now);
+    fn finish(&self, sums: Sums, now: Timestamp) -> (LaneSnapshot, LaneCounts) {
+        let mut lane_snapshot = self.lanes.finish(sums.lanes, now);
+        lane_snapshot.tenants = self.lanes.tenants(sums.tenants, now);
         self.waits
-            .add_partitions(&sums.in_log, &mut survey.partitions);
-        (survey, sums.counts)
+            .add_partitions(&sums.in_log, &mut lane_snapshot.partitions);
+        (lane_snapshot, sums.counts)
     }
 }

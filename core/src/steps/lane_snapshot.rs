@@ -10,23 +10,23 @@ use keyway_offsets::Offset;
 use crate::base::{
     LaneIndex, PartitionSlot, Pushback, RetryPolicy, Shape, TaskRef, TenantStatus, Timestamp, Waits,
 };
-use crate::parts::stats::{Lens, WallClock};
+use crate::parts::stats::{PayloadAccessors, WallClock};
 use crate::state::lanes::failures::Failure;
 use crate::state::lanes::{Blocker, Lane, LaneState, LaneTable};
 use crate::state::partition::{Partition, Phase};
 use crate::state::route::Route;
 
-/// The max number of lanes in [`Survey::longest`].
+/// The max number of lanes in [`LaneSnapshot::longest`].
 const MAX_LONG_LANES: usize = 5;
 
-/// The min number of records of a lane in [`Survey::longest`]. Shorter lanes come and go between two snapshots.
+/// The min number of records of a lane in [`LaneSnapshot::longest`]. Shorter lanes come and go between two snapshots.
 const MIN_LONG_LANE_RECORDS: usize = 10;
 
 /// A snapshot of all lanes.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 #[doc(alias = "lane snapshot")]
-pub struct Survey {
+pub struct LaneSnapshot {
     /// One snapshot per partition, indexed by partition slot.
     pub partitions: Vec<PartitionSurvey>,
     /// Lanes whose first record has failed: those on hold first, then the oldest first. Excludes lanes that wait for a
@@ -160,11 +160,11 @@ fn keep_smallest<T: Ord>(heap: &mut BinaryHeap<T>, entry: T, max: usize) {
 /// What a scan has found in the lanes so far.
 #[derive(Debug, Default)]
 pub(super) struct LaneSums {
-    pub(super) survey: Survey,
+    pub(super) lane_snapshot: LaneSnapshot,
     /// The lanes of hanging calls.
     hung: BTreeSet<LaneIndex>,
     failing: Vec<LaneIndex>,
-    /// The lanes for [`Survey::failing`] and [`Survey::longest`].
+    /// The lanes for [`LaneSnapshot::failing`] and [`LaneSnapshot::longest`].
     worst: BinaryHeap<(bool, Timestamp, LaneIndex)>,
     longest: BinaryHeap<(Reverse<usize>, LaneIndex)>,
     /// The oldest candidate for `worst` that is not on hold.
@@ -176,9 +176,9 @@ pub(super) struct LaneSums {
 impl LaneSums {
     pub(super) fn new(partitions: usize) -> Self {
         Self {
-            survey: Survey {
+            lane_snapshot: LaneSnapshot {
                 partitions: vec![PartitionSurvey::default(); partitions],
-                ..Survey::default()
+                ..LaneSnapshot::default()
             },
             has_delayed: vec![false; partitions],
             ..Self::default()
@@ -192,10 +192,10 @@ pub(crate) struct LaneScanner<'a, P> {
     pub(crate) partitions: &'a [Partition<P>],
     pub(crate) routes: &'a [Route<P>],
     pub(crate) wall: WallClock,
-    pub(crate) lens: &'a Lens<P>,
+    pub(crate) accessors: &'a PayloadAccessors<P>,
     /// The records whose handler calls hang.
     pub(crate) hanging: &'a BTreeSet<(PartitionSlot, Offset)>,
-    /// The max number of lanes in [`Survey::failing`].
+    /// The max number of lanes in [`LaneSnapshot::failing`].
     pub(crate) max_failing: usize,
 }
 
@@ -212,7 +212,7 @@ impl<P> LaneScanner<'_, P> {
         if self.hanging.contains(&record) {
             sums.hung.insert(index);
             let behind = self.records_behind_first(self.lanes.get(index));
-            sums.survey.behind_hanging.insert(record, behind);
+            sums.lane_snapshot.behind_hanging.insert(record, behind);
         }
     }
 
@@ -222,7 +222,7 @@ impl<P> LaneScanner<'_, P> {
         }
         let partition = &self.partitions[lane.slot.index()];
         let route = &self.routes[partition.route.index()];
-        let found = &mut sums.survey.partitions[lane.slot.index()];
+        let found = &mut sums.lane_snapshot.partitions[lane.slot.index()];
         if partition.phase != Phase::Assigned {
             return;
         }
@@ -250,7 +250,7 @@ impl<P> LaneScanner<'_, P> {
             let awaits_breaker = route.resilience.is_breaker_tripped()
                 || route.resilience.is_tenant_tripped(lane.tenant);
             if !(will_retry && (failure.is_dead_letter || awaits_breaker)) {
-                sums.survey.more_failing += 1;
+                sums.lane_snapshot.more_failing += 1;
                 let entry = (will_retry, failure.first_failed_at, index);
                 keep_smallest(&mut sums.worst, entry, self.max_failing);
                 if will_retry && sums.oldest_retried.is_none_or(|oldest| entry < oldest) {
@@ -270,9 +270,9 @@ impl<P> LaneScanner<'_, P> {
     }
 
     /// Completes the snapshot after all lanes were added.
-    pub(super) fn finish(&self, sums: LaneSums, now: Timestamp) -> Survey {
+    pub(super) fn finish(&self, sums: LaneSums, now: Timestamp) -> LaneSnapshot {
         let LaneSums {
-            mut survey,
+            mut lane_snapshot,
             hung,
             failing,
             worst,
@@ -280,8 +280,8 @@ impl<P> LaneScanner<'_, P> {
             oldest_retried,
             has_delayed,
         } = sums;
-        self.scan_workers(&hung, &mut survey);
-        for ((found, partition), has_delayed) in survey
+        self.scan_workers(&hung, &mut lane_snapshot);
+        for ((found, partition), has_delayed) in lane_snapshot
             .partitions
             .iter_mut()
             .zip(self.partitions)
@@ -307,29 +307,30 @@ impl<P> LaneScanner<'_, P> {
             found.age =
                 timestamp.map(|timestamp| self.wall.age(timestamp, now).saturating_sub(intended));
         }
-        survey.more_failing -= worst.len();
+        lane_snapshot.more_failing -= worst.len();
         let mut worst = worst.into_sorted_vec();
         if let ([_, .., last], Some(retried)) = (worst.as_mut_slice(), oldest_retried) {
             // `retried` sorts after `last` only if it is not listed.
             *last = retried.max(*last);
         }
-        survey.failing = worst
+        lane_snapshot.failing = worst
             .into_iter()
             .filter_map(|(_, _, index)| self.failing_lane(index))
             .collect();
-        self.count_similar(&failing, &mut survey.failing);
+        self.count_similar(&failing, &mut lane_snapshot.failing);
         let longest = longest.into_sorted_vec().into_iter();
-        survey.longest = longest
+        lane_snapshot.longest = longest
             .map(|(Reverse(records), index)| self.long_lane(index, records))
             .collect();
-        survey
+        lane_snapshot
     }
 
     /// Returns the error of the lane's next record, if that waits for an unavailable dependency.
     fn unavailable_error(&self, lane: &Lane<P>) -> Option<Arc<str>> {
         let payload = &lane.waiting.front()?.task.payload;
         let pushback = lane.front_pushback()?;
-        let error = (self.lens.error)(payload).filter(|_| pushback == Pushback::Unavailable)?;
+        let error =
+            (self.accessors.error)(payload).filter(|_| pushback == Pushback::Unavailable)?;
         Some(error.text)
     }
 
@@ -339,7 +340,7 @@ impl<P> LaneScanner<'_, P> {
         LongLane {
             slot: lane.slot,
             offset: next.map(|task| task.at.offset),
-            key: next.and_then(|task| (self.lens.key)(&task.payload)),
+            key: next.and_then(|task| (self.accessors.key)(&task.payload)),
             records,
         }
     }
@@ -397,9 +398,9 @@ impl<P> LaneScanner<'_, P> {
         records.filter(|at| self.partitions[at.slot.index()].epoch == at.epoch)
     }
 
-    fn scan_workers(&self, hung: &BTreeSet<LaneIndex>, survey: &mut Survey) {
+    fn scan_workers(&self, hung: &BTreeSet<LaneIndex>, lane_snapshot: &mut LaneSnapshot) {
         for at in self.at_workers() {
-            let found = &mut survey.partitions[at.slot.index()];
+            let found = &mut lane_snapshot.partitions[at.slot.index()];
             let partition = &self.partitions[at.slot.index()];
             if found.first_moving.is_none_or(|first| at.offset < first)
                 && !hung.contains(&at.lane)

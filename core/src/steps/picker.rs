@@ -25,7 +25,7 @@ pub(crate) mod sequence;
 use super::admission::{Candidate, TurnLimits, blocker};
 use super::queue::LaneQueue;
 use crate::base::{LaneIndex, PartitionSlot, RouteId, Task, TaskRef, Timestamp};
-use crate::parts::flow_control::rate_limit::Whose;
+use crate::parts::flow_control::rate_limit::RateLimitScope;
 use crate::parts::timers::Retries;
 use crate::shared::leases::Leases;
 use crate::state::lanes::{Awaits, Blocker, LaneTable, Shed, Waiting};
@@ -129,11 +129,11 @@ impl<P> Picker<'_, P> {
                 self.queue().unqueue_front(slot);
                 self.queue().enqueue(index, now);
             }
-            Blocker::RateLimit(until, Whose::Partition) => {
+            Blocker::RateLimit(until, RateLimitScope::Partition) => {
                 self.queue().delay_partition(slot, until);
                 self.limits.rate_limiter.delay_partition(slot, until);
             }
-            Blocker::RateLimit(until, Whose::Member) => {
+            Blocker::RateLimit(until, RateLimitScope::Member) => {
                 self.limits.rate_limiter.delay_member(until);
                 self.limits
                     .rate_limiter

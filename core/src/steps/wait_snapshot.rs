@@ -6,7 +6,7 @@
 use super::admission::route_blocker;
 use super::lane_snapshot::PartitionSurvey;
 use crate::base::{Pushback, Timestamp, WaitReason};
-use crate::parts::stats::Lens;
+use crate::parts::stats::PayloadAccessors;
 use crate::resilience::WaitList;
 use crate::shared::leases::Leases;
 use crate::state::lanes::{Blocker, Lane, LaneState, Waiting};
@@ -18,7 +18,7 @@ pub(crate) struct WaitScanner<'a, P> {
     pub(crate) partitions: &'a [Partition<P>],
     pub(crate) routes: &'a [Route<P>],
     pub(crate) leases: &'a Leases,
-    pub(crate) lens: &'a Lens<P>,
+    pub(crate) accessors: &'a PayloadAccessors<P>,
     pub(crate) is_rate_limited: bool,
     pub(crate) are_outputs_full: bool,
 }
@@ -51,7 +51,7 @@ impl<P> WaitScanner<'_, P> {
             let error = lane
                 .waiting
                 .front()
-                .and_then(|front| (self.lens.error)(&front.task.payload));
+                .and_then(|front| (self.accessors.error)(&front.task.payload));
             found.overloaded = error.map(|error| error.text);
         }
         in_log

@@ -307,7 +307,7 @@ impl<'s> Member<'s> {
         let max = match self.core.is_full() {
             true if self.now < self.polled_at + MAX_SLEEP => return 0,
             true => 1,
-            false => self.core.room_for_records().min(MAX_POLL_RECORDS),
+            false => self.core.max_records_to_fetch().min(MAX_POLL_RECORDS),
         };
         self.polled_at = self.now;
         let mut polled = 0;

@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::{Config, Filter};
-use keyway_core::{Core, Exhausted, OpenGate, Pace, TaskRef, Timestamp, Turn};
+use keyway_core::internal::{Config, Filter, RateLimitDecision, RateLimitPolicy};
+use keyway_core::{Core, Exhausted, OpenGate, TaskRef, Timestamp};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Change {
@@ -27,9 +27,9 @@ pub(crate) enum Change {
 #[derive(Debug)]
 struct NoLimit;
 
-impl<P> Pace<P> for NoLimit {
-    fn turn(&mut self, _: &TaskRef, _: &P, _: u8, _: Timestamp) -> Turn {
-        Turn::Start
+impl<P> RateLimitPolicy<P> for NoLimit {
+    fn turn(&mut self, _: &TaskRef, _: &P, _: u8, _: Timestamp) -> RateLimitDecision {
+        RateLimitDecision::Start
     }
 }
 
@@ -45,7 +45,7 @@ pub(crate) fn changed_core<P>(change: Option<Change>, mut config: Config<P>) -> 
     }
     let mut core = Core::with_config(config, Arc::default(), OpenGate, Timestamp::ZERO);
     if change == Some(Change::Rate) {
-        core.set_pace(Some(Box::new(NoLimit)));
+        core.set_rate_limiter(Some(Box::new(NoLimit)));
     }
     core
 }

@@ -195,7 +195,7 @@ impl<C: Cluster> Member<C> {
             false => Some(None),
         };
         let Some(stamp) = stamp else {
-            self.core.nothing_may_be_written();
+            self.core.disable_writes();
             return self.abort_transaction(&plan.commit, staged, now);
         };
         match self.writes.add_hook_outputs(&self.cx, &plan, &staged) {
@@ -215,7 +215,7 @@ impl<C: Cluster> Member<C> {
             Err(reason) => {
                 match reason {
                     StopReason::KeylessQuery { .. } => self.core.end_commits(),
-                    _ => self.core.nothing_may_be_written(),
+                    _ => self.core.disable_writes(),
                 }
                 self.stop_with(reason, now);
                 self.abort_transaction(&plan.commit, staged, now);

@@ -57,7 +57,7 @@ pub(super) fn core_config<C: Cluster>(
             mark_blamed: Message::with_crashes,
         }),
         filter: settings.filter.for_core(),
-        lens: Message::lens(settings.log_keys),
+        accessors: Message::accessors(settings.log_keys),
         hooks: Message::overload_hooks(),
         lane_names: LaneNames::new(seed),
         hash_key: Message::ordering_hash,

@@ -445,7 +445,7 @@ impl<C: Cluster> Member<C> {
             surplus = extra,
             "adjusting the number of extra workers that replace stuck handler calls"
         );
-        self.core.set_surplus(route, extra, now);
+        self.core.set_extra_concurrency(route, extra, now);
         self.execute_actions(now);
     }
 

@@ -251,7 +251,7 @@ impl<C: Cluster> Member<C> {
                     self.on_start_offsets(response, now);
                 }
                 // The group's commits may release records even if no partition starts.
-                self.core.pass_gate(now);
+                self.core.poll_gate(now);
             }
             CausalUpdate::Other => {}
         }

@@ -231,7 +231,7 @@ impl Member {
         let permits = self.permits.insert(Permits::default()).clone();
         self.expect_recall(|_| true);
         let limiter = FixedRateLimiter::new(scenario.rate_limits, permits);
-        self.core.set_pace(Some(Box::new(limiter)));
+        self.core.set_rate_limiter(Some(Box::new(limiter)));
     }
 
     /// Records that the dispatched records of these partitions must not start in a pool any more.
@@ -456,7 +456,7 @@ fn core_config(scenario: &Scenario, seed: u64) -> Config<Payload> {
             idle_wait,
             with_upstream: Vec::new(),
         });
-        config.lens.timestamp = |record| Some(timestamp_of(record.partition, record.offset));
+        config.accessors.timestamp = |record| Some(timestamp_of(record.partition, record.offset));
     }
     config
 }

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use keyway_core::{Pace, PartitionSlot, TaskRef, Timestamp, Turn, Whose};
+use keyway_core::internal::{RateLimitDecision, RateLimitPolicy, RateLimitScope};
+use keyway_core::{PartitionSlot, TaskRef, Timestamp};
 
 /// The minimum interval between two starts under each limit; `None` if that limit is not set.
 #[derive(Clone, Copy, Debug, Default)]
@@ -73,27 +74,27 @@ impl FixedRateLimiter {
     }
 }
 
-impl<P> Pace<P> for FixedRateLimiter {
-    fn turn(&mut self, at: &TaskRef, _: &P, passed: u8, now: Timestamp) -> Turn {
+impl<P> RateLimitPolicy<P> for FixedRateLimiter {
+    fn turn(&mut self, at: &TaskRef, _: &P, passed: u8, now: Timestamp) -> RateLimitDecision {
         let (partition, every_third_record) = (at.slot.index(), at.offset.get() % 3);
         let limits = [
             (
                 self.intervals.every_third_record,
                 (0, partition, every_third_record),
-                Whose::Lane,
+                RateLimitScope::Lane,
             ),
             (
                 self.intervals.partition,
                 (1, partition, 0),
-                Whose::Partition,
+                RateLimitScope::Partition,
             ),
-            (self.intervals.member, (2, 0, 0), Whose::Member),
+            (self.intervals.member, (2, 0, 0), RateLimitScope::Member),
         ];
         for (number, (interval, of, whose)) in (0..).zip(limits).skip(usize::from(passed)) {
             let Some(interval) = interval else { continue };
             let next_free = self.next_free.entry(of).or_insert(Timestamp::ZERO);
             if *next_free > now {
-                return Turn::Wait {
+                return RateLimitDecision::Wait {
                     until: *next_free,
                     whose,
                     passed: number,
@@ -105,6 +106,6 @@ impl<P> Pace<P> for FixedRateLimiter {
             self.permits.grant(at) || !self.grants_once,
             "{at:?} got two permits"
         );
-        Turn::Start
+        RateLimitDecision::Start
     }
 }

@@ -7,11 +7,11 @@ use keyway_offsets::Limits;
 use keyway_rider::MapFormat;
 
 use super::super::{Config, Core};
+use super::Lens;
 use crate::base::{
     BatchConfig, BufferConfig, CircuitPolicy, CommitConfig, Gate, LetterBound, OpenGate,
     RetryPolicy, RiderSource, RouteId, RouteSettings, Shape, Timestamp,
 };
-use crate::parts::stats::Lens;
 use crate::shared::leases::Leases;
 
 /// How the records of one route are processed.
@@ -102,7 +102,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Sets the payload accessors. Without them, status reports have no record ages or error texts.
     #[doc(alias = "payload accessors")]
     pub fn set_lens(&mut self, lens: Lens<P>) {
-        self.stats.set_lens(lens);
+        self.stats.set_accessors(lens);
     }
 
     /// Limits the first transaction to `bytes` of outputs. Each commit that reaches the limit raises it by half,

@@ -1,13 +1,13 @@
 //! Rate limiting: delays a record that is ready and for which a worker has capacity.
 //!
-//! The rate limiter, a [`Pace`], is consulted just before a record is dispatched. A delayed record stays queued without
+//! The rate limiter, a [`RateLimitPolicy`], is consulted just before a record is dispatched. A delayed record stays queued without
 //! occupying a worker. The scope of the delay decides what waits with it:
 //!
 //! ```text
 //!   scope               what waits                          how
-//!   Whose::Lane         the record and its lane             on a timer, like a retry
-//!   Whose::Partition    all ready lanes of its partition    the partition leaves its route's queue
-//!   Whose::Member       everything                          no route dispatches anything
+//!   RateLimitScope::Lane         the record and its lane             on a timer, like a retry
+//!   RateLimitScope::Partition    all ready lanes of its partition    the partition leaves its route's queue
+//!   RateLimitScope::Member       everything                          no route dispatches anything
 //! ```
 //!
 //! The limiter is consulted for every attempt, since a retry loads the protected service as much as a first attempt. It
@@ -22,7 +22,7 @@ use crate::base::{Mutant, PartitionSlot, RouteId, Task, TaskRef, Timestamp, muta
 /// The scope of a rate-limit delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(alias = "rate limit scope")]
-pub enum Whose {
+pub enum RateLimitScope {
     /// The delay applies to the record and its lane.
     Lane,
     /// The delay applies to all records of the record's partition.
@@ -34,7 +34,7 @@ pub enum Whose {
 /// The rate limiter's decision for a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(alias = "rate limit decision")]
-pub enum Turn {
+pub enum RateLimitDecision {
     /// The record starts now. The permit is kept even if a pause or the end of the assignment comes first.
     Start,
     /// The record is delayed.
@@ -42,7 +42,7 @@ pub enum Turn {
         /// The end of the delay, later than now. The rate limiter is consulted again then.
         until: Timestamp,
         /// The records that are delayed.
-        whose: Whose,
+        whose: RateLimitScope,
         /// An opaque value that is passed back in the next call for this attempt. It identifies the limits that have
         /// already admitted the record and must not count it twice.
         passed: u8,
@@ -51,10 +51,10 @@ pub enum Turn {
 
 /// A rate limiter: decides when records start.
 #[doc(alias = "rate limiter")]
-pub trait Pace<P>: fmt::Debug {
-    /// Admits or delays a record that would start now. `passed` comes from the last [`Turn::Wait`] for this attempt; it
+pub trait RateLimitPolicy<P>: fmt::Debug {
+    /// Admits or delays a record that would start now. `passed` comes from the last [`RateLimitDecision::Wait`] for this attempt; it
     /// is 0 at first.
-    fn turn(&mut self, at: &TaskRef, payload: &P, passed: u8, now: Timestamp) -> Turn;
+    fn turn(&mut self, at: &TaskRef, payload: &P, passed: u8, now: Timestamp) -> RateLimitDecision;
 }
 
 /// The value of `passed` for a record that the rate limiter has admitted.
@@ -63,7 +63,7 @@ pub(crate) const ADMITTED: u8 = u8::MAX;
 /// The rate limiter, if any, and the partitions that it delays. Delayed lanes use the retry timers.
 #[derive(Debug)]
 pub(crate) struct RateLimiter<P> {
-    limiter: Option<Box<dyn Pace<P> + Send>>,
+    limiter: Option<Box<dyn RateLimitPolicy<P> + Send>>,
     /// The end of a member-wide rate-limit delay: no record starts before this time.
     member_until: Option<Timestamp>,
     /// Delayed partitions, ordered by the end of their delay, then FIFO. So partitions under one limit are served
@@ -121,20 +121,25 @@ impl<P> RateLimiter<P> {
         (0..count).map(move |index| RouteId(((first + index) % count) as u16))
     }
 
-    pub(crate) fn replace(&mut self, limiter: Option<Box<dyn Pace<P> + Send>>) {
+    pub(crate) fn replace(&mut self, limiter: Option<Box<dyn RateLimitPolicy<P> + Send>>) {
         self.limiter = limiter;
     }
 
     /// Checks the rate limit for a record that has `passed` some limits, unless it was already admitted.
-    pub(crate) fn admit(&mut self, task: &Task<P>, passed: &mut u8, now: Timestamp) -> Turn {
+    pub(crate) fn admit(
+        &mut self,
+        task: &Task<P>,
+        passed: &mut u8,
+        now: Timestamp,
+    ) -> RateLimitDecision {
         let needs_permit = *passed != ADMITTED && !mutated(Mutant::PaceIgnored);
         let Some(limiter) = self.limiter.as_mut().filter(|_| needs_permit) else {
-            return Turn::Start;
+            return RateLimitDecision::Start;
         };
         let turn = limiter.turn(&task.at, &task.payload, *passed, now);
         *passed = match turn {
-            Turn::Start => ADMITTED,
-            Turn::Wait { passed, .. } => passed,
+            RateLimitDecision::Start => ADMITTED,
+            RateLimitDecision::Wait { passed, .. } => passed,
         };
         turn
     }

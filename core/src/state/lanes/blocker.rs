@@ -1,7 +1,7 @@
 //! Why a lane's first record is not at a worker.
 
 use crate::base::Timestamp;
-use crate::parts::flow_control::rate_limit::Whose;
+use crate::parts::flow_control::rate_limit::RateLimitScope;
 use crate::resilience::WaitList;
 
 /// The reason why a lane's first waiting record is not at a worker.
@@ -57,7 +57,7 @@ pub(crate) enum Blocker {
     /// Its tenant's circuit breaker is open, and it is not the probe. It is checked again at this time.
     TenantOutage(Timestamp),
     /// The rate limiter delays it, and the others in this scope.
-    RateLimit(Timestamp, Whose),
+    RateLimit(Timestamp, RateLimitScope),
 }
 
 impl Blocker {

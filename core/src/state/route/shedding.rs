@@ -65,7 +65,8 @@ impl<P> Shedding<P> {
 
     /// Returns when a record's delay ends, unless it has.
     fn delayed_until(&self, payload: &P, stats: &Stats<P>, now: Timestamp) -> Option<Timestamp> {
-        let ahead = (stats.lens().timestamp)(payload)?.saturating_sub(stats.wall().millis(now));
+        let ahead =
+            (stats.accessors().timestamp)(payload)?.saturating_sub(stats.wall().millis(now));
         if self.policy.delay.is_zero() || ahead > MAX_CLOCK_SKEW_MILLIS {
             return None;
         }
@@ -113,7 +114,7 @@ impl<P> Shedding<P> {
         let (max_age, then) = self.policy.expiry?;
         let age = stats
             .wall()
-            .plausible_age((stats.lens().timestamp)(payload)?, now)?;
+            .plausible_age((stats.accessors().timestamp)(payload)?, now)?;
         let is_dead_letter = then == Exhausted::DeadLetter;
         (age > max_age).then_some(Shed::Expired { is_dead_letter })
     }

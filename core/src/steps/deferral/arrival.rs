@@ -140,7 +140,7 @@ impl<P> DeferralHandler<'_, P> {
             .front()
             .is_some_and(|oldest| !key.owns(oldest.at.offset));
         self.buffers.receive(&mut partition.buffered, bytes);
-        let timestamp = (self.stats.lens().timestamp)(&payload);
+        let timestamp = (self.stats.accessors().timestamp)(&payload);
         partition.timestamps.add_out_of_order(offset, timestamp);
         let epoch = partition.epoch;
         if may_overtake && !mutated(Mutant::DeferredKeyOvertakesBacklog) {

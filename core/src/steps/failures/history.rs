@@ -35,7 +35,7 @@ impl<P> FailureHandler<'_, P> {
 
     /// Records the failure of the attempt `at`, and returns its kind.
     fn record_failure(&mut self, at: &TaskRef, payload: &P, now: Timestamp) -> ErrorKind {
-        let error = (self.stats.lens().error)(payload);
+        let error = (self.stats.accessors().error)(payload);
         let route = &self.routes[self.partitions[at.slot.index()].route.index()];
         let successes = route.resilience.successes();
         let lane = self.lanes.get_mut(at.lane);
@@ -72,7 +72,7 @@ impl<P> FailureHandler<'_, P> {
                 .reserve_exact(usize::from(lane.failures.is_empty()));
             lane.failures.insert(found_at, failure);
         }
-        let key = self.stats.lens().key;
+        let key = self.stats.accessors().key;
         let kind = error.as_ref().map_or(ErrorKind::Failed, |error| error.kind);
         lane.update_failure(at.offset, |failure| {
             failure.attempt = at.attempt;

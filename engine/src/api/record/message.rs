@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use keyway_core::internal::{OverloadHooks, Prefetch};
-use keyway_core::{AttemptError, ErrorKind, Lens};
+use keyway_core::internal::{OverloadHooks, PayloadAccessors, Prefetch};
+use keyway_core::{AttemptError, ErrorKind};
 use keyway_offsets::KeySelector;
 
 use crate::api::context::Shared;
@@ -72,8 +72,8 @@ const CRASHED: &str = "the process crashed each time this record ran alone";
 
 impl Message {
     /// Returns the accessors through which the core reads a message's timestamp, error and key for the status.
-    pub(crate) fn lens(shows_keys: bool) -> Lens<Self> {
-        Lens {
+    pub(crate) fn accessors(shows_keys: bool) -> PayloadAccessors<Self> {
+        PayloadAccessors {
             timestamp: |message| message.native().timestamp().map(Timestamp::millis),
             error: |message| {
                 let FailureSummary {

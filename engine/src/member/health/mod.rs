@@ -31,10 +31,10 @@ mod waits;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::LaneScan;
+use keyway_core::internal::{LaneScan, LaneSnapshot};
 use keyway_core::{
     CircuitState, CommitAnswer, CommitFinished, Durations, PartitionAnswer, PartitionSlot, RouteId,
-    Survey, Timestamp,
+    Timestamp,
 };
 
 use self::batch_limits::BatchLimitLog;
@@ -315,7 +315,7 @@ impl HealthMonitor {
         now: Timestamp,
     ) {
         let topic_and_route = |slot| (&cx.slots.partition(slot).topic, cx.slots.route(slot));
-        for (slot, counters) in core.take_tallies() {
+        for (slot, counters) in core.take_partition_stats() {
             let (topic, route) = topic_and_route(slot);
             self.unhandled_shares.add(topic, &counters, now);
             self.metrics
@@ -411,7 +411,13 @@ impl HealthMonitor {
     }
 
     /// Adds a snapshot to the history, and fills in the fields that depend on earlier snapshots.
-    fn add_sample(&mut self, status: &mut Status, lanes: &Survey, queued: usize, now: Timestamp) {
+    fn add_sample(
+        &mut self,
+        status: &mut Status,
+        lanes: &LaneSnapshot,
+        queued: usize,
+        now: Timestamp,
+    ) {
         // A circuit breaker only opens after records have run, so the member was ready, perhaps between two snapshots.
         let mut reasons = status.health.not_ready.iter();
         self.was_ready |= reasons.all(|reason| matches!(reason, NotReady::CircuitOpen { .. }));

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{Survey, Timestamp};
+use keyway_core::Timestamp;
+use keyway_core::internal::LaneSnapshot;
 
 use crate::base::error_text::shown_error;
 use crate::status::snapshot::{Status, Trouble, TroubleKind};
@@ -26,7 +27,7 @@ impl Outages {
     pub(super) fn troubles(
         &mut self,
         status: &Status,
-        lanes: &Survey,
+        lanes: &LaneSnapshot,
         now: Timestamp,
     ) -> Vec<Trouble> {
         for part in &status.partitions {

@@ -10,7 +10,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{PartitionSurvey, Survey, Timestamp};
+use keyway_core::internal::LaneSnapshot;
+use keyway_core::{PartitionSurvey, Timestamp};
 
 use crate::base::runbook;
 use crate::cluster::Cluster;
@@ -121,7 +122,7 @@ impl RetentionWatch {
     pub(super) fn check(
         &mut self,
         status: &mut Status,
-        lanes: &Survey,
+        lanes: &LaneSnapshot,
         cx: &mut Context,
         now: Timestamp,
     ) -> Vec<Trouble> {

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use keyway_core::{PartitionSlot, Survey, Timestamp};
+use keyway_core::internal::LaneSnapshot;
+use keyway_core::{PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
 
 use super::MemberView;
@@ -30,7 +31,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
     pub(super) fn build(
         &self,
         core: keyway_core::Status,
-        lane_snapshot: &mut Survey,
+        lane_snapshot: &mut LaneSnapshot,
         stuck: BTreeSet<(PartitionSlot, Offset)>,
     ) -> Status {
         let mut status = self.member_status(core, lane_snapshot);
@@ -68,7 +69,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
     fn partition_status(
         &self,
         part: keyway_core::PartitionStatus,
-        lane_snapshot: &mut Survey,
+        lane_snapshot: &mut LaneSnapshot,
     ) -> PartitionStatus {
         let now = self.now;
         let partition = self.cx.slots.partition(part.slot);
@@ -147,7 +148,7 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
         }
     }
 
-    fn member_status(&self, core: keyway_core::Status, lane_snapshot: &mut Survey) -> Status {
+    fn member_status(&self, core: keyway_core::Status, lane_snapshot: &mut LaneSnapshot) -> Status {
         let Self { view, cx, now, .. } = *self;
         let calls = view.records.calls();
         let counters = core.counters;

@@ -4,7 +4,8 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use keyway_core::{Exhausted, FailingLane, NextAttempt, RouteId, Survey, Timestamp};
+use keyway_core::internal::LaneSnapshot;
+use keyway_core::{Exhausted, FailingLane, NextAttempt, RouteId, Timestamp};
 use keyway_offsets::Offset;
 
 use super::causes::BlockingCauses;
@@ -43,7 +44,7 @@ impl TroubleFinder {
         status: &mut Status,
         slots: &Slots,
         writes: &Writes,
-        lanes: &Survey,
+        lanes: &LaneSnapshot,
         of_topics: Vec<Trouble>,
         now: Timestamp,
     ) {
@@ -127,7 +128,7 @@ impl TroubleFinder {
         &mut self,
         route: RouteId,
         status: &Status,
-        lanes: &Survey,
+        lanes: &LaneSnapshot,
         now: Timestamp,
     ) -> Option<Trouble> {
         let state = &status.routes[route.index()];
@@ -188,7 +189,7 @@ fn catch_up_trouble(part: &PartitionStatus) -> Option<Trouble> {
     })
 }
 
-fn stuck_call_trouble(slots: &Slots, call: &Stuck, lanes: &Survey) -> Trouble {
+fn stuck_call_trouble(slots: &Slots, call: &Stuck, lanes: &LaneSnapshot) -> Trouble {
     let record = slots.find(&call.partition).zip(Offset::new(call.offset));
     let behind = record.and_then(|record| lanes.behind_hanging.get(&record));
     Trouble {

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{Tally, Timestamp};
+use keyway_core::Timestamp;
+use keyway_core::internal::PartitionStats;
 
 use crate::base::error_text::shown_error;
 use crate::member::slots::Slots;
@@ -69,7 +70,7 @@ impl Window {
 
 impl UnhandledShares {
     /// Adds a partition's counters since the previous snapshot.
-    pub(super) fn add(&mut self, topic: &Arc<str>, counters: &Tally, now: Timestamp) {
+    pub(super) fn add(&mut self, topic: &Arc<str>, counters: &PartitionStats, now: Timestamp) {
         // Filtered records would hide that all others fail. With transactions they are counted before they complete.
         let pending = self.filtered.remove(topic).unwrap_or(0) + counters.filtered;
         let completed = counters.completed.saturating_sub(pending);

@@ -6,8 +6,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use keyway_core::internal::{WaitReason, Waits};
-use keyway_core::{Ordering, PartitionSlot, PartitionSurvey, Survey, Timestamp};
+use keyway_core::internal::{LaneSnapshot, WaitReason, Waits};
+use keyway_core::{Ordering, PartitionSlot, PartitionSurvey, Timestamp};
 
 use crate::base::error_text::shown_error;
 use crate::config::key_isolation::Deferral;
@@ -73,7 +73,7 @@ impl WaitWatch {
     pub(super) fn reclassify_gathered(
         &mut self,
         status: &Status,
-        lanes: &mut Survey,
+        lanes: &mut LaneSnapshot,
         now: Timestamp,
     ) {
         let Some(max_interval) = self.max_flush_interval else {
@@ -108,7 +108,7 @@ impl WaitWatch {
     pub(super) fn update(
         &mut self,
         status: &mut Status,
-        lanes: &Survey,
+        lanes: &LaneSnapshot,
         queued: usize,
         throughput: f64,
         now: Timestamp,
@@ -207,7 +207,7 @@ impl WaitWatch {
     }
 
     /// A snapshot misses the rejected records that are in a call again, so the error is kept for a while.
-    fn overload_error(&mut self, lanes: &Survey, now: Timestamp) -> Option<String> {
+    fn overload_error(&mut self, lanes: &LaneSnapshot, now: Timestamp) -> Option<String> {
         if let Some(error) = lanes
             .partitions
             .iter()

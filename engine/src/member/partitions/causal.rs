@@ -316,7 +316,7 @@ impl CausalRequests {
                     self.next_poll_at = self.next_poll_at.min(next_poll_at);
                 }
                 self.last_error = failure;
-                core.pass_gate(now);
+                core.poll_gate(now);
             }
         }
         CausalUpdate::Other
@@ -515,7 +515,7 @@ impl CausalRequests {
                 self.retry_group_at = Some(now);
             }
         }
-        core.pass_gate(now);
+        core.poll_gate(now);
     }
 }
 

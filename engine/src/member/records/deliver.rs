@@ -94,7 +94,7 @@ impl Delivery {
         self.bytes_since_detach += total_bytes(arrivals.iter());
         if self.bytes_since_detach >= self.detach_interval_bytes {
             self.bytes_since_detach = 0;
-            core.visit_lingering(Message::detach);
+            core.for_each_long_lived(Message::detach);
         }
     }
 

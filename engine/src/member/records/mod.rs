@@ -232,7 +232,7 @@ impl Records {
         core: &EngineCore,
         now: Timestamp,
     ) -> Option<(RouteId, WorkerIndex)> {
-        core.next_laden(|route, worker| self.pools[route.index()].is_slow(worker, now))
+        core.find_backlogged_worker(|route, worker| self.pools[route.index()].is_slow(worker, now))
     }
 
     /// Moves the records that a worker has not started back to the core.

@@ -26,7 +26,8 @@ use governor::middleware::NoOpMiddleware;
 use governor::nanos::Nanos;
 use governor::state::{InMemoryState, NotKeyed};
 use governor::{NotUntil, RateLimiter};
-use keyway_core::{Epoch, LaneNames, Pace, TaskRef, Timestamp, Turn, Whose};
+use keyway_core::internal::{RateLimitDecision, RateLimitPolicy, RateLimitScope};
+use keyway_core::{Epoch, LaneNames, TaskRef, Timestamp};
 
 use self::keyed::{KeyLimiter, TenantLimiter};
 use crate::api::record::Message;
@@ -179,7 +180,13 @@ impl Limiters {
         index
     }
 
-    fn check(&mut self, at: &TaskRef, message: &Message, passed: u8, now: Timestamp) -> Turn {
+    fn check(
+        &mut self,
+        at: &TaskRef,
+        message: &Message,
+        passed: u8,
+        now: Timestamp,
+    ) -> RateLimitDecision {
         self.clock.set(now);
         let index = self.topic_index_of_record(at, message);
         let topic = &mut self.topics[index];
@@ -192,41 +199,41 @@ impl Limiters {
                 .as_ref()
                 .map_or(Ok(()), |its| its.check().map_err(|until| earliest(&until)))
         };
-        let wait = |until: Timestamp, whose, passed| Turn::Wait {
+        let wait = |until: Timestamp, whose, passed| RateLimitDecision::Wait {
             until: until.max(now.after(MIN_DELAY)),
             whose,
             passed,
         };
         if passed < 1 {
             if let Err(until) = check_key(topic) {
-                return wait(until, Whose::Lane, 0);
+                return wait(until, RateLimitScope::Lane, 0);
             }
         }
         let tenants = topic.route.and_then(|route| self.tenants[route].as_mut());
         let tenants = tenants.filter(|_| passed < 1);
         if let Some(until) = tenants.and_then(|tenants| tenants.reserve(message, now)) {
-            return wait(until, Whose::Lane, 1);
+            return wait(until, RateLimitScope::Lane, 1);
         }
         if passed < 2 {
             if let Err(until) = check_direct(&topic.topic_limiter) {
-                return wait(until, Whose::Partition, 1);
+                return wait(until, RateLimitScope::Partition, 1);
             }
         }
         if passed < 3 {
             if let Err(until) = check_direct(&self.engine_limiter) {
-                return wait(until, Whose::Member, 2);
+                return wait(until, RateLimitScope::Member, 2);
             }
         }
         if self.group_rate.is_some() && self.group_limiter.is_none() {
-            return Turn::Wait {
+            return RateLimitDecision::Wait {
                 until: now.after(SHARE_POLL_INTERVAL),
-                whose: Whose::Member,
+                whose: RateLimitScope::Member,
                 passed: 3,
             };
         }
         match check_direct(&self.group_limiter) {
-            Ok(()) => Turn::Start,
-            Err(until) => wait(until, Whose::Member, 3),
+            Ok(()) => RateLimitDecision::Start,
+            Err(until) => wait(until, RateLimitScope::Member, 3),
         }
     }
 }
@@ -268,7 +275,7 @@ impl RateLimits {
     /// Installs the limiters in the core, which then checks each record. Removes them while no rate is set.
     pub(super) fn apply_to(&self, core: &mut EngineCore) {
         let handle = LimiterHandle(Arc::clone(&self.0));
-        core.set_pace((!lock(&self.0).is_unlimited()).then(|| Box::new(handle) as _));
+        core.set_rate_limiter((!lock(&self.0).is_unlimited()).then(|| Box::new(handle) as _));
     }
 
     /// Sets this member's share of the group's rate, from 0 to 1.
@@ -312,8 +319,14 @@ fn lock(limiters: &Mutex<Limiters>) -> MutexGuard<'_, Limiters> {
 /// Adapts the limiters to the core's rate limiting trait.
 struct LimiterHandle(Arc<Mutex<Limiters>>);
 
-impl Pace<Message> for LimiterHandle {
-    fn turn(&mut self, at: &TaskRef, message: &Message, passed: u8, now: Timestamp) -> Turn {
+impl RateLimitPolicy<Message> for LimiterHandle {
+    fn turn(
+        &mut self,
+        at: &TaskRef,
+        message: &Message,
+        passed: u8,
+        now: Timestamp,
+    ) -> RateLimitDecision {
         lock(&self.0).check(at, message, passed, now)
     }
 }

@@ -64,7 +64,7 @@ impl Records {
         let may_sleep = (!needs_reports || self.reports.may_sleep()) && inbox.may_sleep();
         let timeout = if may_sleep { timeout } else { Duration::ZERO };
         cluster.poll(
-            MAX_POLL_RECORDS.min(core.room_for_records()),
+            MAX_POLL_RECORDS.min(core.max_records_to_fetch()),
             timeout,
             &mut batch,
         );
@@ -119,7 +119,7 @@ impl Records {
             .min(next_read)
             .min(wake_at);
         let mut sleep = deadline.since(now).min(MAX_SLEEP);
-        if core.is_laden() {
+        if core.has_backlogged_worker() {
             sleep = sleep.min(WORKER_CHECK_INTERVAL);
         }
         if self.pools_need_polling() {

@@ -54,7 +54,7 @@ impl MetadataLoss {
             return Ok(());
         };
         // The outputs of every further transaction would be duplicated after the next start.
-        core.nothing_may_be_written();
+        core.disable_writes();
         Err(StopReason::MetadataNotStored {
             partition,
             needed_by,

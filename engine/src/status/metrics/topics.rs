@@ -5,7 +5,8 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::{Durations, RouteId, Tally, Timestamp};
+use keyway_core::internal::PartitionStats;
+use keyway_core::{Durations, RouteId, Timestamp};
 
 use crate::base::metrics::names::*;
 use crate::base::metrics::registry::{remove, series};
@@ -28,7 +29,7 @@ pub(crate) struct TopicEntry {
     /// When this member last owned a partition of the topic. A topic subscribed by name never expires.
     last_owned_at: Timestamp,
     /// Counters since the start, and the record ages that are not published yet.
-    pub(crate) record_stats: Tally,
+    pub(crate) record_stats: PartitionStats,
     /// Call durations that are not published yet.
     pub(crate) calls: Durations,
     sums: PartitionSums,
@@ -86,7 +87,7 @@ impl TopicSeries {
         }
     }
 
-    fn publish_counters(&self, record_stats: &Tally) {
+    fn publish_counters(&self, record_stats: &PartitionStats) {
         let done = record_stats
             .completed
             .saturating_sub(record_stats.dead_letters + record_stats.passed_over);
@@ -164,7 +165,7 @@ impl TopicMetrics {
             .or_insert_with(|| TopicEntry {
                 route,
                 last_owned_at,
-                record_stats: Tally::default(),
+                record_stats: PartitionStats::default(),
                 calls: Durations::default(),
                 sums: PartitionSums::default(),
                 series: None,

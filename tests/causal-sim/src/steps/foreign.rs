@@ -54,7 +54,7 @@ fn fetch_committed(
             .gate_mut()
             .foreign_committed(channel, committed, reading);
     }
-    member.core.pass_gate(now);
+    member.core.poll_gate(now);
     let by_offsets = member.core.gate().counters().freed;
     if by_offsets > freed {
         world.coverage.hit(Event::ForeignFreed);
@@ -62,7 +62,7 @@ fn fetch_committed(
     for (channel, map) in maps {
         member.core.gate_mut().foreign_map(channel, map);
     }
-    member.core.pass_gate(now);
+    member.core.poll_gate(now);
     if member.core.gate().counters().freed > by_offsets {
         world.coverage.hit(Event::ForeignMapFreed);
     }

@@ -349,7 +349,7 @@ impl Bench {
     pub(crate) fn report_foreign_commit(&mut self, channel: Channel, committed: Option<i64>) {
         let gate = self.core.gate_mut();
         gate.foreign_committed(channel, committed.map(at), keyway_causal::Reading::First);
-        self.core.pass_gate(self.now);
+        self.core.poll_gate(self.now);
         self.execute_actions();
     }
 

@@ -77,7 +77,7 @@ fn c25_deleted_topic_releases_waiters() {
     bench.deliver(A0, &[(0, &[(b0(), 4), (x0(), 2)])]);
     assert!(!bench.is_running(A0, 0));
     bench.core.gate_mut().topic_deleted(id(2));
-    bench.core.pass_gate(Default::default());
+    bench.core.poll_gate(Default::default());
     bench.execute_actions();
     assert!(bench.is_running(A0, 0));
     let stamp = bench.stamp();

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyway_core::internal::{CatchUp, Config, KeyDeferral, LedgerSetup, Pipelining, RouteSettings};
+use keyway_core::internal::{
+    CatchUp, Config, KeyDeferral, LedgerSetup, PayloadAccessors, Pipelining, RouteSettings,
+};
 use keyway_core::{
-    AttemptError, Core, DeadLetter, Epoch, ErrorKind, LaneNames, Leases, Lens, PartitionSlot,
-    Shape, Timestamp,
+    AttemptError, Core, DeadLetter, Epoch, ErrorKind, LaneNames, Leases, PartitionSlot, Shape,
+    Timestamp,
 };
 
 use super::commits::Request;
@@ -74,7 +76,7 @@ impl Member {
         if scenario.rate_limits.is_set() {
             let mut limiter = FixedRateLimiter::new(scenario.rate_limits, permits.clone());
             limiter.grants_once = false;
-            core.set_pace(Some(Box::new(limiter)));
+            core.set_rate_limiter(Some(Box::new(limiter)));
         }
         for _ in scenario.slots() {
             core.add_partition(ROUTE);
@@ -115,7 +117,7 @@ impl Member {
 }
 
 fn core_config(scenario: &Scenario, kind: Kind, seed: u64) -> Config<Record> {
-    let lens = Lens {
+    let accessors = PayloadAccessors {
         timestamp: |record: &Record| Some(record.timestamp),
         error: |record| {
             let (text, kind) = ("failed".into(), ErrorKind::Failed);
@@ -160,7 +162,7 @@ fn core_config(scenario: &Scenario, kind: Kind, seed: u64) -> Config<Record> {
             process: seed as u32,
             mark_blamed: |record, _| record,
         }),
-        lens,
+        accessors,
         hooks: super::overload::HOOKS,
         lane_names: LaneNames::new(seed),
         hash_key: |selector, record| record.hash(selector),

@@ -209,7 +209,7 @@ impl World {
             let tenants = self
                 .member
                 .core
-                .survey(&BTreeSet::new(), 0, self.now)
+                .lane_snapshot(&BTreeSet::new(), 0, self.now)
                 .tenants;
             let is_down = tenants.iter().any(|its| its.health == TenantHealth::Outage);
             self.coverage.hit_many(Event::TenantOutage, is_down.into());

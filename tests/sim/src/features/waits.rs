@@ -12,10 +12,13 @@ impl World {
     /// `is_stalled` means that no step is enabled, so that only time can let a record start.
     pub(super) fn check_waits(&self, is_stalled: bool) -> Check {
         let core = &self.member.core;
-        let (status, survey) = (core.status(), core.survey(&BTreeSet::new(), 0, self.now));
+        let (status, lane_snapshot) = (
+            core.status(),
+            core.lane_snapshot(&BTreeSet::new(), 0, self.now),
+        );
         let limit_reason = status.routes[0].limit_reason;
         for part in status.partitions.iter().filter(|part| !part.revoking) {
-            let waits = survey.partitions[part.slot.index()].waits;
+            let waits = lane_snapshot.partitions[part.slot.index()].waits;
             let counted: u64 = waits.iter().map(|(_, records)| records).sum();
             let unread = part.deferred.as_ref().map_or(0, |keys| keys.unread);
             // The records of a transaction in flight are in no partition's list.

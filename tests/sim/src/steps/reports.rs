@@ -106,12 +106,10 @@ pub(super) fn deliver_report(
     let opened = member.core.counters().circuits_opened;
     let was_stopped = member.circuits[route.index()] != CircuitState::Closed;
     let done = take_done_prefix(&mut report);
-    member.core.take_tallies().for_each(drop);
+    member.core.take_partition_stats().for_each(drop);
     member.core.reported(report, done, now);
-    let tallies = member.core.take_tallies();
-    let spared = tallies
-        .map(|(slot, tally)| (slot, tally.forgiven))
-        .collect();
+    let stats = member.core.take_partition_stats();
+    let spared = stats.map(|(slot, stats)| (slot, stats.forgiven)).collect();
     let opens = member.core.counters().circuits_opened > opened;
     if opens {
         world.refund_waiting_attempts(m, route);

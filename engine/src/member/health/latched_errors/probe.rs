@@ -61,7 +61,7 @@ impl Probe {
             warn_on_error(cluster.refetch(&self.refetch));
         }
         if self.commit {
-            core.commit_again(now);
+            core.force_commit(now);
         }
     }
 }
