@@ -1,4 +1,7 @@
-//! What exists only for programs that were written against a release. Neither the engine nor a simulator uses it.
+//! What exists only for programs that were written against a release. Neither the engine nor a simulator uses it:
+//! `clippy.toml` forbids that. `compat/src/bin/core_driver` runs every method.
+
+#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod commands;
 mod config;

@@ -136,3 +136,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.keep_alives.take_planned()
     }
 }
+
+// Each dispatch moves one through the queue.
+const _: () = assert!(size_of::<Action<usize>>() <= size_of::<Command<usize>>());
