@@ -1,11 +1,5 @@
 //! The state machine: events in by method, actions out by [`Core::next_action`].
 //!
-//! ```text
-//!   assigned, records, completed,         +------+   Dispatch, Reopen, Commit,
-//!   commit_finished, revoking, revoked, ->| Core |-> Pause, Resume, Stop
-//!   lost, tick                            +------+
-//! ```
-//!
 //! One thread owns the core. It has no clock, randomness or I/O: methods take the time as an argument, and the same
 //! events produce the same actions.
 //!

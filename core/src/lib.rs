@@ -1,18 +1,42 @@
 //! Keyway's sans-IO state machine. It decides which record runs when, and what each commit contains. It has no I/O,
 //! clock, randomness or threads: the engine provides these, as does the simulator that tests it.
 //!
+//! A *driver* builds one [`Core`] from a `Config`. It calls one method for each event, and then executes what
+//! `next_action` returns, until that is `None`. Most actions end in another event:
+//!
 //! ```text
-//!                 events                                 actions
-//!   assigned, records, completed, ...  --> Core<P> -->  Dispatch, Commit, Pause, ...
-//!                                            |
-//!        partition: Tracker, commit state, map pressure      (keyway-offsets)
-//!                   the rider stored with the hole map       (keyway-rider)
-//!        lanes:     records that run one after another
-//!        routes:    workers and their capacity
+//!            event                 +------+        next_action
+//!   driver ----------------------> | Core | ----------------------> driver
+//!     assigned_with, records,      +------+   Dispatch, Send, Commit,
+//!     reported, tick, ...                     Pause, Stop, ...
 //! ```
 //!
+//! # From fetch to commit
+//!
+//! | event | in `src/core/` | what happens to a plain record | action |
+//! |---|---|---|---|
+//! | `records` | `arrival.rs` | it enters its partition's tracker and its lane, and starts if a worker has capacity | `Dispatch` |
+//! | `reported` | `completion.rs` | the tracker marks it complete, and the next record of its lane starts | `Dispatch` |
+//! | `tick`, or the report | `commits.rs` | once the commit interval has passed, a plan takes the tracker's base and hole map | `Commit` |
+//! | `commit_finished` | `commits.rs` | it is committed, or else it is part of the next plan | |
+//!
+//! A record with outputs completes at `outputs_written` instead (`Send`, `writes.rs`). With transactions it is staged
+//! until `transaction_ended` (`Transact`, `transactions.rs`).
+//!
+//! # Three kinds of names
+//!
+//! | kind | where | used by |
+//! |---|---|---|
+//! | internal: `Config`, `Action`, and the hidden methods of [`Core`] | the hidden module `internal` | Keyway's own drivers; not promised |
+//! | released only: [`CoreConfig`], [`Command`], [`Core::new`], the setters | `src/core/released/` | programs written against a release |
+//! | shared: the rest | the crate root | both |
+//!
+//! A new kind of action is a variant of `Action` in `src/base/action.rs`. The step that decides on it pushes it to the
+//! core's queue `actions`, and the compiler lists the drivers that must execute it. [`Command`] gains no variant.
+//!
 //! The crate also has the structures that the engine's threads share: [`WorkQueue`] between the poll thread and a
-//! pinned worker, a ready queue for the workers of a pool, and [`Leases`], which let a worker check that a partition is still assigned to this member.
+//! pinned worker, a ready queue for the workers of a pool, and [`Leases`], which let a worker check that a partition is
+//! still assigned to this member.
 //!
 //! # Terms
 //!
@@ -22,6 +46,7 @@
 //! | slot | a partition's index in the member's tables |
 //! | lane | a queue of records that run sequentially, usually those of one key |
 //! | route | a handler with its workers |
+//! | tracker | which offsets of a partition were received, and which are complete |
 //! | base | the offset to commit: every record below it is complete |
 //! | hole map | which records above the base are complete; stored in the commit's offset metadata |
 //! | rider | application bytes stored with the hole map |
@@ -32,6 +57,7 @@
 //! | tenant | a failure domain whose keys share a fixed number of lanes |
 //! | ledger | the crashes and failed attempts of a partition; a section of its rider |
 //! | wave | in a crash loop, records that start together once the ledger lists them |
+//! | gate | holds a record until its causes are done; open without causal delivery |
 //! | cause | with causal delivery, a record that another record must wait for |
 
 mod base;
