@@ -4,9 +4,9 @@ use keyway_causal::{CausalClock, Causes, CausesView, HEADER, MAX_PARTITION};
 
 use crate::common::{at, causes, channel, topic};
 
-/// Merging keeps the higher offset of a partition (rule C8).
+/// Merging keeps the higher offset of a partition.
 #[test]
-fn c8_merge_keeps_higher_position() {
+fn merge_keeps_higher_position() {
     let mut set = Causes::new();
     assert!(set.merge(channel(1, 0), at(7)));
     assert!(!set.merge(channel(1, 0), at(7)));
@@ -17,7 +17,7 @@ fn c8_merge_keeps_higher_position() {
 }
 
 #[test]
-fn c8_merge_takes_max_per_channel() {
+fn merge_takes_max_per_channel() {
     let own = causes(&[(1, 0, 5), (1, 1, 5), (3, 7, 5)]);
     for (other, expected) in [
         (causes(&[]), own.clone()),
@@ -125,7 +125,7 @@ fn iteration_is_sorted_by_channel() {
 
 /// Checks the reference sizes: 26 bytes for a topic's first partition, and 9 for each further one.
 #[test]
-fn c9_encoded_len_matches_encoding() {
+fn encoded_len_matches_encoding() {
     let mut set = Causes::new();
     let mut expected = 2;
     assert_eq!(set.encoded_len(), expected);
@@ -178,7 +178,7 @@ fn clock_stamps_records_and_their_causes() {
 /// The clock must not observe a record with an undecodable header, since outgoing headers would omit that record's
 /// causes.
 #[test]
-fn c2_undecodable_header_leaves_clock_unchanged() {
+fn undecodable_header_leaves_clock_unchanged() {
     let mut clock = CausalClock::default();
     for value in [
         None,

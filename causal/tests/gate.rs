@@ -76,13 +76,13 @@ fn outgoing_causes(gate: &mut CausalGate) -> Causes {
 }
 
 #[test]
-fn c38_no_stamp_before_group_is_read() {
+fn no_stamp_before_group_is_read() {
     let mut gate = CausalGate::default();
     assert_eq!(gate.stamp(), Err(StampError::NotRead));
 }
 
 #[test]
-fn c38_missing_shard_marks_next_shards_lossy() {
+fn missing_shard_marks_next_shards_lossy() {
     let mut gate = gate(CausalConfig::default(), &[committed(1, 5, Rider::None)]);
     assign_partition(&mut gate, None, Rider::None);
     let lost = StampError::FrontierLost {
@@ -111,7 +111,7 @@ fn rebuilt_offset_of_own_partition_is_committed() {
 }
 
 #[test]
-fn c38_rebuild_clears_the_loss() {
+fn rebuild_clears_the_loss() {
     let mut gate = gate(CausalConfig::default(), &[committed(0, 5, Rider::None)]);
     gate.rebuilt(&causes(&[(1, 0, 4), (9, 0, 33)]));
     assign_partition(&mut gate, Some(5), Rider::None);
@@ -131,7 +131,7 @@ fn c38_rebuild_clears_the_loss() {
 }
 
 #[test]
-fn c38_foreign_lossy_shard_blocks_stamps() {
+fn foreign_lossy_shard_blocks_stamps() {
     let mut gate = gate(
         CausalConfig::default(),
         &[committed(1, 5, shard(Causes::default(), true))],
@@ -142,7 +142,7 @@ fn c38_foreign_lossy_shard_blocks_stamps() {
 }
 
 #[test]
-fn c36_shard_omits_positions_stored_elsewhere() {
+fn shard_omits_positions_stored_elsewhere() {
     let foreign_shard = shard(causes(&[(9, 0, 33)]), false);
     let mut gate = gate(CausalConfig::default(), &[committed(1, 5, foreign_shard)]);
     assign_partition(&mut gate, None, Rider::None);
@@ -159,7 +159,7 @@ fn c36_shard_omits_positions_stored_elsewhere() {
 }
 
 #[test]
-fn c36_shard_is_inherited_whole() {
+fn shard_is_inherited_whole() {
     let inherited = shard(causes(&[(9, 0, 33)]), false);
     let mut gate = gate(
         CausalConfig::default(),
@@ -178,7 +178,7 @@ fn c36_shard_is_inherited_whole() {
 }
 
 #[test]
-fn c37_shard_stays_dirty_until_acked() {
+fn shard_stays_dirty_until_acked() {
     let mut gate = gate(CausalConfig::default(), &[]);
     assign_partition(&mut gate, None, Rider::None);
     let owes = |gate: &CausalGate| Gate::<StampedRecord>::owes_rider(gate, SLOT);
@@ -198,7 +198,7 @@ fn c37_shard_stays_dirty_until_acked() {
 }
 
 #[test]
-fn c39_oversized_shard_is_flagged_as_lost() {
+fn oversized_shard_is_flagged_as_lost() {
     let mut gate = gate(CausalConfig::default(), &[]);
     assign_partition(&mut gate, None, Rider::None);
     let many: Vec<_> = (0..200).map(|n| (9, n, i64::from(n) << 40)).collect();
@@ -261,7 +261,7 @@ fn forgotten_topic_is_dropped_unless_consumed() {
 }
 
 #[test]
-fn c9_headers_and_stamps_have_size_limit() {
+fn headers_and_stamps_have_size_limit() {
     let small = || CausalConfig {
         causes_budget: 60,
         ..CausalConfig::default()
@@ -290,7 +290,7 @@ fn c9_headers_and_stamps_have_size_limit() {
 }
 
 #[test]
-fn c33_decreased_commit_is_refetched() {
+fn decreased_commit_is_refetched() {
     let mut gate = gate(CausalConfig::default(), &[]);
     assign_partition(&mut gate, None, Rider::None);
     let other = channel(1, 1);
@@ -313,7 +313,7 @@ fn c33_decreased_commit_is_refetched() {
 }
 
 #[test]
-fn c44_recreated_topic_is_rejected() {
+fn recreated_topic_is_rejected() {
     let mut gate = gate(CausalConfig::default(), &[]);
     gate.add_topic("one", topic(7), 2);
     assert!(matches!(
@@ -336,7 +336,7 @@ fn c44_recreated_topic_is_rejected() {
 }
 
 #[test]
-fn c41_unsubscribed_topic_shard_is_kept() {
+fn unsubscribed_topic_shard_is_kept() {
     let of_other = Shard {
         topic: topic(5),
         baseline: offset(0),
@@ -361,7 +361,7 @@ fn c41_unsubscribed_topic_shard_is_kept() {
 }
 
 #[test]
-fn c25_deleted_topic_releases_waiters() {
+fn deleted_topic_releases_waiters() {
     let mut gate = gate(CausalConfig::default(), &[]);
     gate.add_topic("two", topic(2), 1);
     assign_partition(&mut gate, None, Rider::None);

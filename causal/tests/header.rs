@@ -18,7 +18,7 @@ fn find<'a>(headers: &Headers<'a>) -> Result<Option<CausesView<'a>>, CausesError
 const EMPTY: &[u8] = &[1, 0];
 
 #[test]
-fn c1_missing_header_means_no_causes() {
+fn missing_header_means_no_causes() {
     assert_eq!(find(&[]), Ok(None));
     for name in [
         "",
@@ -37,7 +37,7 @@ fn c1_missing_header_means_no_causes() {
 }
 
 #[test]
-fn c2_undecodable_header_is_not_absent() {
+fn undecodable_header_is_not_absent() {
     let null = find(&[("a", Some(EMPTY)), (HEADER, None)]).unwrap_err();
     assert_eq!((null, null.name()), (CausesError::NullValue, "null_value"));
     let empty = find(&[(HEADER, Some(b""))]).unwrap_err();
@@ -47,7 +47,7 @@ fn c2_undecodable_header_is_not_absent() {
 
 /// Two headers are rejected even if they are equal, or if one of them is undecodable.
 #[test]
-fn c2_duplicate_header_is_rejected() {
+fn duplicate_header_is_rejected() {
     for second in [Some(EMPTY), Some(&b"nonsense"[..]), None] {
         for headers in [
             [(HEADER, Some(EMPTY)), (HEADER, second)],
@@ -72,7 +72,7 @@ fn names_may_be_bytes() {
 }
 
 #[test]
-fn c3_empty_causes_still_have_a_header() {
+fn empty_causes_still_have_a_header() {
     assert_eq!(Causes::default().encode(), EMPTY);
     assert_eq!(CausalClock::new().stamp(), EMPTY);
     let view = find(&[(HEADER, Some(EMPTY))]).unwrap().unwrap();
@@ -80,7 +80,7 @@ fn c3_empty_causes_still_have_a_header() {
 }
 
 #[test]
-fn c3_stamp_rejects_existing_stamp() {
+fn stamp_rejects_existing_stamp() {
     let mut clock = CausalClock::new();
     clock
         .observe(crate::common::channel(1, 0), at(7), [("a", None)])
@@ -95,7 +95,7 @@ fn c3_stamp_rejects_existing_stamp() {
 }
 
 #[test]
-fn c4_whole_prefix_is_reserved() {
+fn whole_prefix_is_reserved() {
     for name in [
         HEADER,
         RESERVED_PREFIX,
@@ -122,7 +122,7 @@ fn c4_whole_prefix_is_reserved() {
 }
 
 #[test]
-fn c5_encoding_ignores_merge_order() {
+fn encoding_ignores_merge_order() {
     let entries = [(2, 9, 4), (1, 300, 1), (1, 0, 7), (2, 0, 0), (255, 7, 7)];
     let expected = causes(&entries).encode();
     for rotation in 0..entries.len() {
@@ -144,7 +144,7 @@ fn c5_encoding_ignores_merge_order() {
 }
 
 #[test]
-fn c6_unknown_version_is_rejected() {
+fn unknown_version_is_rejected() {
     for version in (0..=u8::MAX).filter(|&version| version != 1) {
         let value = [version, 0];
         let error = CausesView::parse(&value).unwrap_err();

@@ -150,7 +150,7 @@ fn assert_all_occurred(outcomes: &BTreeMap<&str, u64>, names: &[&str]) {
     }
 }
 
-/// Rules C2 and C5: decoding never panics, and accepts only canonical values.
+/// Decoding never panics, and accepts only canonical values.
 #[test]
 fn corrupt_headers_decode_or_fail_cleanly() {
     let sample_cause_sets = sample_cause_sets(&mut Rng::with_seed(1));
@@ -190,9 +190,9 @@ fn corrupt_headers_decode_or_fail_cleanly() {
     );
 }
 
-/// Rule C40: decoding never panics, and accepts only canonical shards.
+/// Decoding never panics, and accepts only canonical shards.
 #[test]
-fn c40_corrupt_shards_decode_or_fail_cleanly() {
+fn corrupt_shards_decode_or_fail_cleanly() {
     let mut random = Rng::with_seed(2);
     let sample_cause_sets = sample_cause_sets(&mut random);
     let riders: Vec<_> = sample_cause_sets

@@ -1,4 +1,4 @@
-//! Tests that the shard encoding is lossless, canonical and compact (rule C40).
+//! Tests that the shard encoding is lossless, canonical and compact.
 
 use fastrand::Rng;
 use keyway_causal::{Causes, Channel, MAX_PARTITION, Part, Shard, ShardError, TopicId};
@@ -68,7 +68,7 @@ fn assert_round_trip(shard: &Shard) {
     assert_eq!(Shard::decode(&rider).as_ref(), Ok(shard));
 }
 
-/// 130 partitions fit in the guaranteed rider capacity (rule C40), for any start offset and highest completed offset,
+/// 130 partitions fit in the guaranteed rider capacity, for any start offset and highest completed offset,
 /// and for offsets that differ by up to 2^32 within a topic.
 #[test]
 fn c40_130_channels_fit_guaranteed_rider() {
@@ -108,7 +108,7 @@ fn c40_130_sparse_channels_fit() {
 
 /// Checks the numbers in the README.
 #[test]
-fn c40_shard_is_denser_than_header() {
+fn shard_is_denser_than_header() {
     let header = (1..200).take_while(|&n| learned(n, 32, |n| n).encoded_len() <= GUARANTEED_BYTES);
     assert_eq!(header.last(), Some(77));
     let capacities = [
@@ -127,7 +127,7 @@ fn c40_shard_is_denser_than_header() {
 
 /// One offset far from the others, as caused by a hot key or a new partition, must not widen every entry.
 #[test]
-fn c40_outlier_costs_one_bit_per_entry() {
+fn outlier_costs_one_bit_per_entry() {
     let even = max_size_shard(learned(PARTITIONS, 20, |n| n));
     let mut uneven = even.clone();
     for topic in topics() {
@@ -141,9 +141,9 @@ fn c40_outlier_costs_one_bit_per_entry() {
     assert_round_trip(&uneven);
 }
 
-/// A partition with no frontier entries to store still commits its topic id and start offset (rule C38).
+/// A partition with no frontier entries to store still commits its topic id and start offset.
 #[test]
-fn c38_empty_shard_has_topic_and_baseline() {
+fn empty_shard_has_topic_and_baseline() {
     let shard = shard(causes(&[]));
     let expected = bytes(&format!("ca05 01 {} 00 00 00", shard.topic));
     assert_eq!(shard.encode(), expected);
@@ -184,7 +184,7 @@ fn rider(topics: &str) -> Vec<u8> {
 }
 
 #[test]
-fn c40_non_canonical_shards_are_rejected() {
+fn non_canonical_shards_are_rejected() {
     let one = topic(1);
     let two = topic(2);
     for (topics, case) in [
@@ -365,7 +365,7 @@ fn declared_counts_are_not_allocated() {
 
 /// Lost frontier entries are flagged in the version byte, so the flag takes no extra space.
 #[test]
-fn c38_lossy_flag_round_trips() {
+fn lossy_flag_round_trips() {
     let whole = max_size_shard(learned(PARTITIONS, 32, |n| n));
     let lossy = Shard {
         is_lossy: true,

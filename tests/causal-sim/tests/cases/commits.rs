@@ -25,7 +25,7 @@ fn is_consistent_cut(committed: &Committed) -> bool {
 }
 
 #[test]
-fn c30_commit_of_effect_includes_its_cause() {
+fn commit_of_effect_includes_its_cause() {
     case(&[Mutant::SplitCut], || {
         let mut committed = Committed::default();
         let mut bench = cause_and_effect_done(&mut committed);
@@ -37,7 +37,7 @@ fn c30_commit_of_effect_includes_its_cause() {
 }
 
 #[test]
-fn c30_backoff_of_one_partition_delays_all() {
+fn backoff_of_one_partition_delays_all() {
     case(&[Mutant::SplitCut], || {
         let mut committed = Committed::default();
         let mut bench = cause_and_effect_done(&mut committed);
@@ -52,7 +52,7 @@ fn c30_backoff_of_one_partition_delays_all() {
 }
 
 #[test]
-fn c30_torn_commit_is_resent_immediately() {
+fn torn_commit_is_resent_immediately() {
     case(&[Mutant::TornCutStays], || {
         let mut committed = Committed::default();
         let mut bench = cause_and_effect_done(&mut committed);
@@ -76,7 +76,7 @@ fn c30_torn_commit_is_resent_immediately() {
 }
 
 #[test]
-fn c30_unrepairable_torn_commit_stops_member() {
+fn unrepairable_torn_commit_stops_member() {
     case(&[Mutant::TornCutStays], || {
         for answer in [
             CommitAnswer::Superseded,
@@ -99,7 +99,7 @@ fn c30_unrepairable_torn_commit_stops_member() {
 }
 
 #[test]
-fn c31_failed_revoke_commit_restores_the_rest() {
+fn failed_revoke_commit_restores_the_rest() {
     case(&[Mutant::NoDemotion], || {
         let mut committed = Committed::default();
         let mut bench = cause_and_effect_done(&mut committed);
@@ -123,7 +123,7 @@ fn c31_failed_revoke_commit_restores_the_rest() {
 }
 
 #[test]
-fn c31_successful_revoke_commit_keeps_the_rest() {
+fn successful_revoke_commit_keeps_the_rest() {
     let mut committed = Committed::default();
     let mut bench = cause_and_effect_done(&mut committed);
     bench.core.revoking(keyway_core::PartitionSlot(A0));
@@ -168,7 +168,7 @@ fn late_commit_overwriting_newer_is_repaired() {
 }
 
 #[test]
-fn c33_confirmed_offset_decrease_stops_member() {
+fn confirmed_offset_decrease_stops_member() {
     let mut bench = Bench::new();
     bench.assign(B0, &Committed::default());
     bench.report_foreign_commit(a0(), Some(9));
@@ -189,7 +189,7 @@ fn c33_confirmed_offset_decrease_stops_member() {
 }
 
 #[test]
-fn c33_stale_response_does_not_stop_member() {
+fn stale_response_does_not_stop_member() {
     let mut bench = Bench::new();
     bench.assign(B0, &Committed::default());
     bench.report_foreign_commit(a0(), Some(9));

@@ -11,7 +11,7 @@ fn malformed() -> Payload {
 }
 
 #[test]
-fn c45_undecodable_header_stops_member() {
+fn undecodable_header_stops_member() {
     case(&[Mutant::UndecodableIsNone], || {
         for value in [&b""[..], b"\x01\xff", b"\x02\x00", b"\x01\x00\x00"] {
             let mut bench = Bench::owning_all();
@@ -28,7 +28,7 @@ fn c45_undecodable_header_stops_member() {
 }
 
 #[test]
-fn c10_duplicate_header_stops_member() {
+fn duplicate_header_stops_member() {
     case(&[Mutant::UndecodableIsNone], || {
         let mut bench = Bench::owning_all();
         let twice = Payload(vec![causes(&[]), causes(&[(x0(), 3)])], None);
@@ -49,7 +49,7 @@ fn setup_accepting_bad_header() -> Setup {
 }
 
 #[test]
-fn c45_accepted_record_runs_but_blocks_sends() {
+fn accepted_record_runs_but_blocks_sends() {
     let mut bench = Bench::with(setup_accepting_bad_header());
     bench.assign(A0, &Committed::default());
     assert!(bench.try_stamp().is_ok());
@@ -62,7 +62,7 @@ fn c45_accepted_record_runs_but_blocks_sends() {
 }
 
 #[test]
-fn c45_sends_stay_blocked_after_assignment() {
+fn sends_stay_blocked_after_assignment() {
     let none = Committed::default();
     let mut bench = Bench::with(setup_accepting_bad_header());
     bench.assign(A0, &none);
@@ -72,7 +72,7 @@ fn c45_sends_stay_blocked_after_assignment() {
 }
 
 #[test]
-fn c45_sends_stay_blocked_for_next_owner() {
+fn sends_stay_blocked_for_next_owner() {
     let mut committed = Committed::default();
     let mut bench = Bench::with(setup_accepting_bad_header());
     bench.assign(A0, &committed);
@@ -85,7 +85,7 @@ fn c45_sends_stay_blocked_for_next_owner() {
 }
 
 #[test]
-fn c9_oversized_header_stops_member() {
+fn oversized_header_stops_member() {
     let mut setup = Setup::default();
     setup.config.causes_budget = 40;
     let mut bench = Bench::with(setup);
@@ -102,7 +102,7 @@ fn c9_oversized_header_stops_member() {
 }
 
 #[test]
-fn c9_oversized_frontier_stops_member() {
+fn oversized_frontier_stops_member() {
     let mut setup = Setup::default();
     setup.config.causes_budget = 60;
     let mut bench = Bench::with(setup);
@@ -123,7 +123,7 @@ fn c9_oversized_frontier_stops_member() {
 }
 
 #[test]
-fn c39_oversized_shard_blocks_only_sends() {
+fn oversized_shard_blocks_only_sends() {
     let mut bench = Bench::with(Setup {
         cap_chars: 80,
         ..Setup::default()

@@ -6,7 +6,7 @@ use crate::bench::{A0, A1, B0, Bench, Committed, Payload, a0, a1, b0};
 use crate::case;
 
 #[test]
-fn c17_waits_for_all_offsets_up_to_cause() {
+fn waits_for_all_offsets_up_to_cause() {
     case(&[Mutant::GateByMembership], || {
         let mut bench = Bench::owning_all();
         bench.deliver(A0, &[(5, &[]), (8, &[])]);
@@ -22,7 +22,7 @@ fn c17_waits_for_all_offsets_up_to_cause() {
 }
 
 #[test]
-fn c17_waits_for_cause_in_own_partition() {
+fn waits_for_cause_in_own_partition() {
     case(&[Mutant::OwnChannelIgnored], || {
         let mut bench = Bench::owning_all();
         bench.deliver(A0, &[(0, &[]), (1, &[(a0(), 0)])]);
@@ -33,14 +33,14 @@ fn c17_waits_for_cause_in_own_partition() {
 }
 
 #[test]
-fn c17_ignores_own_partition_at_or_above_self() {
+fn ignores_own_partition_at_or_above_self() {
     let mut bench = Bench::owning_all();
     bench.deliver(A0, &[(0, &[(a0(), 7)]), (1, &[])]);
     assert!(bench.is_running(A0, 0));
 }
 
 #[test]
-fn c18_started_cause_is_not_complete() {
+fn started_cause_is_not_complete() {
     case(&[Mutant::GateOnStarted], || {
         let mut bench = Bench::owning_all();
         bench.deliver(A0, &[(0, &[])]);
@@ -50,7 +50,7 @@ fn c18_started_cause_is_not_complete() {
 }
 
 #[test]
-fn c18_cause_with_unacked_output_is_incomplete() {
+fn cause_with_unacked_output_is_incomplete() {
     case(&[Mutant::GateOnStarted, Mutant::OutputsNotAwaited], || {
         let mut bench = Bench::owning_all();
         bench.deliver(A0, &[(0, &[])]);
@@ -63,7 +63,7 @@ fn c18_cause_with_unacked_output_is_incomplete() {
 }
 
 #[test]
-fn c20_waits_for_channel_without_commit() {
+fn waits_for_channel_without_commit() {
     case(&[Mutant::UnknownIsSettled, Mutant::ForeignIgnored], || {
         let mut bench = Bench::new();
         bench.assign(B0, &Committed::default());
@@ -74,21 +74,21 @@ fn c20_waits_for_channel_without_commit() {
 }
 
 #[test]
-fn c20_waits_for_nonexistent_partition() {
+fn waits_for_nonexistent_partition() {
     let mut bench = Bench::owning_all();
     bench.deliver(B0, &[(0, &[(crate::bench::channel(1, 6), 0)])]);
     assert!(!bench.is_running(B0, 0));
 }
 
 #[test]
-fn c19_ignores_unconsumed_channel() {
+fn ignores_unconsumed_channel() {
     let mut bench = Bench::owning_all();
     bench.deliver(B0, &[(0, &[(crate::bench::x0(), 1_000)])]);
     assert!(bench.is_running(B0, 0));
 }
 
 #[test]
-fn c29_foreign_cause_counts_once_committed() {
+fn foreign_cause_counts_once_committed() {
     case(&[Mutant::ForeignIgnored], || {
         let mut committed = Committed::default();
         let mut other = Bench::new();
@@ -111,7 +111,7 @@ fn c29_foreign_cause_counts_once_committed() {
 }
 
 #[test]
-fn c29_uncommitted_cause_reruns_after_crash() {
+fn uncommitted_cause_reruns_after_crash() {
     case(&[Mutant::ForeignIgnored], || {
         let mut committed = Committed::default();
         let mut crashed = Bench::new();
@@ -133,7 +133,7 @@ fn c29_uncommitted_cause_reruns_after_crash() {
 }
 
 #[test]
-fn c23_offset_gaps_are_settled() {
+fn offset_gaps_are_settled() {
     // Markers, aborted batches and compacted ranges are never received.
     let mut bench = Bench::owning_all();
     bench.deliver(B0, &[(0, &[(a0(), 7)])]);
@@ -148,7 +148,7 @@ fn c23_offset_gaps_are_settled() {
 }
 
 #[test]
-fn c26_position_does_not_settle_running_records() {
+fn position_does_not_settle_running_records() {
     let mut bench = Bench::owning_all();
     bench.deliver(A0, &[(0, &[]), (3, &[])]);
     bench.deliver(B0, &[(0, &[(a0(), 5)])]);
@@ -160,7 +160,7 @@ fn c26_position_does_not_settle_running_records() {
 }
 
 #[test]
-fn c27_status_shows_cause_beyond_log_end() {
+fn status_shows_cause_beyond_log_end() {
     let mut bench = Bench::owning_all();
     bench.deliver(A0, &[(0, &[])]);
     bench.deliver(B0, &[(0, &[(a0(), 4)])]);
@@ -176,7 +176,7 @@ fn c27_status_shows_cause_beyond_log_end() {
 }
 
 #[test]
-fn c24_offsets_below_group_start_are_settled() {
+fn offsets_below_group_start_are_settled() {
     let none = Committed::default();
     let mut bench = Bench::new();
     bench.assign_at(A0, &none, 10);
@@ -186,7 +186,7 @@ fn c24_offsets_below_group_start_are_settled() {
 }
 
 #[test]
-fn c21_held_records_never_time_out() {
+fn held_records_never_time_out() {
     let mut bench = Bench::owning_all();
     bench.deliver(B0, &[(0, &[(a0(), 0)])]);
     bench.wait(std::time::Duration::from_secs(1_000_000));
@@ -194,7 +194,7 @@ fn c21_held_records_never_time_out() {
 }
 
 #[test]
-fn c1_record_without_header_starts_at_once() {
+fn record_without_header_starts_at_once() {
     let mut bench = Bench::owning_all();
     bench.deliver_payloads(B0, vec![(0, Payload::default())]);
     assert!(bench.is_running(B0, 0));

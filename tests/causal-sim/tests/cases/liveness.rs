@@ -19,7 +19,7 @@ fn minimal_bench() -> Bench {
 }
 
 #[test]
-fn c48_no_deadlock_with_one_buffer_and_worker() {
+fn no_deadlock_with_one_buffer_and_worker() {
     case(&[Mutant::NoReservedPlace, Mutant::HeldTakesWorker], || {
         let mut bench = minimal_bench();
         // The causal chain, from effect to cause: b0@1, a1@1, a0@1, b0@0, a1@0, a0@0. In each round the effects arrive
@@ -38,7 +38,7 @@ fn c48_no_deadlock_with_one_buffer_and_worker() {
 }
 
 #[test]
-fn c22_held_record_takes_no_worker() {
+fn held_record_takes_no_worker() {
     case(&[Mutant::HeldTakesWorker], || {
         let mut bench = Bench::with(Setup {
             concurrency: 1,
@@ -77,7 +77,7 @@ fn records_complete_above_held_base() {
 }
 
 #[test]
-fn c46_failing_cause_holds_only_its_effects() {
+fn failing_cause_holds_only_its_effects() {
     let mut bench = Bench::owning_all();
     bench.deliver(A0, &[(0, &[])]);
     bench.deliver(B0, &[(0, &[(a0(), 0)])]);

@@ -28,7 +28,7 @@ fn stored_frontier_entries(committed: &Committed) -> Vec<(u32, Causes)> {
 }
 
 #[test]
-fn c35_new_owner_stamps_group_frontier() {
+fn new_owner_stamps_group_frontier() {
     case(
         &[
             Mutant::OwnHighestLeftOut,
@@ -50,7 +50,7 @@ fn c35_new_owner_stamps_group_frontier() {
 }
 
 #[test]
-fn c34_new_owner_stamp_needs_no_map() {
+fn new_owner_stamp_needs_no_map() {
     case(&[Mutant::OwnHighestLeftOut], || {
         let mut committed = commits_of_previous_owner();
         committed.strip_maps();
@@ -62,7 +62,7 @@ fn c34_new_owner_stamp_needs_no_map() {
 }
 
 #[test]
-fn c36_new_owner_keeps_inherited_shard() {
+fn new_owner_keeps_inherited_shard() {
     case(&[Mutant::NoCustody, Mutant::LearnedNotWritten], || {
         let mut committed = commits_of_previous_owner();
         // Each partition gets its own new owner, which sees no new causes and commits.
@@ -81,7 +81,7 @@ fn c36_new_owner_keeps_inherited_shard() {
 }
 
 #[test]
-fn c36_position_is_stored_in_one_shard_only() {
+fn position_is_stored_in_one_shard_only() {
     let mut committed = commits_of_previous_owner();
     let shards_with_position = |committed: &Committed| {
         let all = stored_frontier_entries(committed).into_iter();
@@ -105,7 +105,7 @@ fn c36_position_is_stored_in_one_shard_only() {
 }
 
 #[test]
-fn c37_shard_is_committed_without_progress() {
+fn shard_is_committed_without_progress() {
     case(&[Mutant::LearnedNotWritten], || {
         let mut committed = Committed::default();
         let mut bench = Bench::owning_all();
@@ -121,7 +121,7 @@ fn c37_shard_is_committed_without_progress() {
 }
 
 #[test]
-fn c38_empty_commit_carries_shard() {
+fn empty_commit_carries_shard() {
     let mut committed = Committed::default();
     Bench::owning_all().commit(&mut committed);
     for (slot, (base, text)) in &committed.0 {
@@ -133,7 +133,7 @@ fn c38_empty_commit_carries_shard() {
 }
 
 #[test]
-fn c38_missing_or_bad_rider_is_a_loss() {
+fn missing_or_bad_rider_is_a_loss() {
     case(&[Mutant::LostIsEmpty], || {
         let dropped = "ygUA";
         for text in ["", dropped, "!", "AAAA"] {
@@ -157,7 +157,7 @@ fn c38_missing_or_bad_rider_is_a_loss() {
 }
 
 #[test]
-fn c38_loss_persists_until_accepted() {
+fn loss_persists_until_accepted() {
     let mut committed = commits_of_previous_owner();
     committed.replace(B0, "");
     let mut bench = Bench::new();

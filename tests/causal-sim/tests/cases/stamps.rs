@@ -11,7 +11,7 @@ fn offset_in(stamp: &Causes, channel: keyway_causal::Channel) -> Option<i64> {
 }
 
 #[test]
-fn c11_stamp_includes_running_records() {
+fn stamp_includes_running_records() {
     case(
         &[Mutant::StampWithoutRunning, Mutant::StampByWatermark],
         || {
@@ -25,7 +25,7 @@ fn c11_stamp_includes_running_records() {
 }
 
 #[test]
-fn c12_stamp_uses_highest_started_offset() {
+fn stamp_uses_highest_started_offset() {
     case(&[Mutant::StampByWatermark], || {
         let mut bench = Bench::owning_all();
         bench.deliver(A0, &[(0, &[]), (1, &[])]);
@@ -35,7 +35,7 @@ fn c12_stamp_uses_highest_started_offset() {
 }
 
 #[test]
-fn c11_stamp_includes_causes_of_held_records() {
+fn stamp_includes_causes_of_held_records() {
     case(&[Mutant::NoMergeOnReceipt], || {
         let mut bench = Bench::owning_all();
         bench.deliver(B0, &[(0, &[(a0(), 4), (x0(), 9)])]);
@@ -54,7 +54,7 @@ fn c11_stamp_includes_causes_of_held_records() {
 }
 
 #[test]
-fn c8_later_lower_position_is_ignored() {
+fn later_lower_position_is_ignored() {
     case(&[Mutant::MergeTakesLatest], || {
         let mut bench = Bench::owning_all();
         bench.deliver(B0, &[(0, &[(x0(), 9)]), (1, &[(x0(), 2)])]);
@@ -63,7 +63,7 @@ fn c8_later_lower_position_is_ignored() {
 }
 
 #[test]
-fn c28a_header_of_skipped_record_is_merged() {
+fn header_of_skipped_record_is_merged() {
     case(&[Mutant::SkippedNotMerged], || {
         let mut committed = Committed::default();
         let mut first = Bench::owning_all();
@@ -81,7 +81,7 @@ fn c28a_header_of_skipped_record_is_merged() {
 }
 
 #[test]
-fn c13_send_is_not_a_cause_of_next_send() {
+fn send_is_not_a_cause_of_next_send() {
     let mut bench = Bench::owning_all();
     bench.deliver(A0, &[(0, &[])]);
     bench.finish_with_output(A0, 0);
@@ -91,7 +91,7 @@ fn c13_send_is_not_a_cause_of_next_send() {
 }
 
 #[test]
-fn c14_stamp_omits_undelivered_offsets() {
+fn stamp_omits_undelivered_offsets() {
     let mut committed = Committed::default();
     let mut bench = Bench::new();
     bench.assign_at(A0, &committed, 50);
@@ -107,7 +107,7 @@ fn c14_stamp_omits_undelivered_offsets() {
 }
 
 #[test]
-fn c15_unconsumed_channel_is_propagated() {
+fn unconsumed_channel_is_propagated() {
     let mut bench = Bench::owning_all();
     bench.deliver(B0, &[(0, &[(x0(), 7)])]);
     bench.finish_with_output(B0, 0);

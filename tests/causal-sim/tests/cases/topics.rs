@@ -20,7 +20,7 @@ fn commits_before_subscribing() -> Committed {
 }
 
 #[test]
-fn c42_subscribing_after_effects_is_rejected() {
+fn subscribing_after_effects_is_rejected() {
     let mut bench = Bench::new();
     bench.assign(A0, &commits_before_subscribing());
     let joined = CausalStop::ChannelJoined {
@@ -31,7 +31,7 @@ fn c42_subscribing_after_effects_is_rejected() {
 }
 
 #[test]
-fn c41_unsubscribed_channel_stays_in_stamp() {
+fn unsubscribed_channel_stays_in_stamp() {
     let mut committed = Committed::default();
     let mut bench = Bench::owning_all();
     bench.deliver(B0, &[(3, &[])]);
@@ -55,7 +55,7 @@ fn c41_unsubscribed_channel_stays_in_stamp() {
 }
 
 #[test]
-fn c44_recreated_topic_stops_member() {
+fn recreated_topic_stops_member() {
     let mut committed = Committed::default();
     Bench::owning_all().commit(&mut committed);
     let mut bench = Bench::with(Setup {
@@ -72,7 +72,7 @@ fn c44_recreated_topic_stops_member() {
 }
 
 #[test]
-fn c25_deleted_topic_releases_waiters() {
+fn deleted_topic_releases_waiters() {
     let mut bench = Bench::owning_all();
     bench.deliver(A0, &[(0, &[(b0(), 4), (x0(), 2)])]);
     assert!(!bench.is_running(A0, 0));
@@ -86,7 +86,7 @@ fn c25_deleted_topic_releases_waiters() {
 }
 
 #[test]
-fn c25_inaccessible_topic_is_not_deleted() {
+fn inaccessible_topic_is_not_deleted() {
     // Without access to the topic's metadata the gate gets no deletion event, so the entry stays.
     let mut committed = Committed::default();
     let secret = channel(8, 3);
@@ -103,7 +103,7 @@ fn c25_inaccessible_topic_is_not_deleted() {
 }
 
 #[test]
-fn c7_cause_with_old_topic_id_is_ignored() {
+fn cause_with_old_topic_id_is_ignored() {
     let mut bench = Bench::owning_all();
     // Topic `a` was recreated; its old topic id was 6.
     bench.deliver(B0, &[(0, &[(channel(6, 0), 100)])]);
