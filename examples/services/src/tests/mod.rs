@@ -3,7 +3,6 @@
 #[path = "../../../../tests/src/count.rs"]
 #[allow(dead_code, unreachable_pub, reason = "shared with other test programs")]
 mod count;
-mod lengths;
 mod plain;
 mod services;
 

@@ -1,4 +1,4 @@
-//! Tests that the `StreamConsumer` versions work too; otherwise comparing their lengths would be meaningless.
+//! Tests that the `StreamConsumer` versions work too; otherwise the comparison would be meaningless.
 
 use super::*;
 use crate::plain::{configured, decisions, exactly_once, http, observed, sqlite, totals};
