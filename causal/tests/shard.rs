@@ -71,7 +71,7 @@ fn assert_round_trip(shard: &Shard) {
 /// 130 partitions fit in the guaranteed rider capacity, for any start offset and highest completed offset,
 /// and for offsets that differ by up to 2^32 within a topic.
 #[test]
-fn c40_130_channels_fit_guaranteed_rider() {
+fn many_channels_fit_guaranteed_rider() {
     for bits in [0, 1, 16, 24, 32] {
         let shard = max_size_shard(learned(PARTITIONS, bits, |n| n));
         assert!(
@@ -85,7 +85,7 @@ fn c40_130_channels_fit_guaranteed_rider() {
 
 /// A member sees only every second or third partition if other members own the rest.
 #[test]
-fn c40_130_sparse_channels_fit() {
+fn many_sparse_channels_fit() {
     let mut random = Rng::with_seed(3);
     let mut some: Vec<u32> = (0..100).collect();
     random.shuffle(&mut some);
