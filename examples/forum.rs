@@ -76,9 +76,12 @@ pub(crate) fn moderating(client: ClientConfig, topics: &Topics) -> Builder {
         .start_at(StartAt::Earliest)
         .commit_interval(COMMIT_INTERVAL)
         .causal(Causal::default())
-        .handler(move |post: &Record| match post.topic() == &*answers {
-            true => reply(post, &to, "it stays"),
-            false => None,
+        .handler(move |post: &Record| {
+            if post.topic() == &*answers {
+                reply(post, &to, "it stays")
+            } else {
+                None
+            }
         })
 }
 
@@ -198,10 +201,10 @@ impl fmt::Display for Post {
             Kind::Moderation => ("    ", "verdict", "answer"),
         };
         write!(f, "{indent}{label} {}", self.thread)?;
-        match self.is_early {
-            true => write!(f, "  <- which {missing}?"),
-            false => Ok(()),
+        if !self.is_early {
+            return Ok(());
         }
+        write!(f, "  <- which {missing}?")
     }
 }
 

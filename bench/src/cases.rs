@@ -251,9 +251,10 @@ fn waiting_case(millis: u64, at_once: u32, partitions: i32, records: u64) -> Cas
         contenders = vec![Contender::Stream, Contender::Key, Contender::Partition];
     }
     // With fewer keys than calls, key order and not the consumer would limit the rate.
-    let keys = match u64::from(at_once) < FEW_KEYS {
-        true => FEW_KEYS,
-        false => MANY_KEYS,
+    let keys = if u64::from(at_once) < FEW_KEYS {
+        FEW_KEYS
+    } else {
+        MANY_KEYS
     };
     // The number of records that take a second or so, if `records` is a million. A timer is up to 1 ms late.
     let per_second = u64::from(at_once) * records / 1_000 / (millis + 1);

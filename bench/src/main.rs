@@ -140,9 +140,10 @@ fn measure(arguments: &Arguments) -> Result<(), String> {
         .java_rounds
         .map_or(rounds, |java| rounds.min(java as usize));
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
-    let beside = match arguments.beside_last_release {
-        true => Some(released::LAST.bench()),
-        false => arguments.beside.clone(),
+    let beside = if arguments.beside_last_release {
+        Some(released::LAST.bench())
+    } else {
+        arguments.beside.clone()
     };
     let cluster = Cluster::start();
     let environment = machine::describe(cluster);
@@ -192,10 +193,10 @@ fn selected_cases(arguments: &Arguments) -> Result<Vec<Case>, String> {
         case.contenders.retain(is_wanted);
     }
     cases.retain(|case| !case.contenders.is_empty());
-    match cases.is_empty() {
-        true => Err("no benchmark case matches: --list prints the case names".to_owned()),
-        false => Ok(cases),
+    if cases.is_empty() {
+        return Err("no benchmark case matches: --list prints the case names".to_owned());
     }
+    Ok(cases)
 }
 
 fn write(folder: &Path, name: &str, text: &str) -> Result<(), String> {

@@ -22,8 +22,8 @@ pub fn check_cpu(compared: &[CaseResults], max_ratio: f64) -> Result<(), String>
     let lines = Vec::from_iter(ratios.iter().map(|(case, title, ratio)| {
         format!("{case}: {title}: {ratio:.2} times the CPU time, above the limit of {max_ratio}")
     }));
-    match lines.is_empty() {
-        true => Ok(()),
-        false => Err(lines.join("\n")),
+    if lines.is_empty() {
+        return Ok(());
     }
+    Err(lines.join("\n"))
 }

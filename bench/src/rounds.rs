@@ -109,9 +109,12 @@ fn entrants(case: &Case, program: &Path, beside: Option<&Path>) -> Vec<Entrant> 
 pub fn order(entrants: usize, round: usize) -> impl Iterator<Item = usize> {
     let is_mirrored = (round / entrants) % 2 == 1;
     // The sequence 0, 1, -1, 2, -2, .. forms a balanced Latin square, since its successive differences are distinct.
-    let step = move |position: usize| match (position % 2 == 1) != is_mirrored {
-        true => position.div_ceil(2),
-        false => entrants - position.div_ceil(2),
+    let step = move |position: usize| {
+        if (position % 2 == 1) != is_mirrored {
+            position.div_ceil(2)
+        } else {
+            entrants - position.div_ceil(2)
+        }
     };
     (0..entrants).map(move |position| (step(position) + round) % entrants)
 }

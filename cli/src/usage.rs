@@ -43,9 +43,10 @@ pub(crate) fn without_secrets(mut error: Error) -> Error {
     if is_unexpected_positional(&error)
         && env::args_os().any(|word| CLUSTER_COMMANDS.iter().any(|it| word == *it))
     {
-        let tip = match names_file {
-            true => "pass a configuration file with --file",
-            false => "pass a group with --group, and a topic with --topic",
+        let tip = if names_file {
+            "pass a configuration file with --file"
+        } else {
+            "pass a group with --group, and a topic with --topic"
         };
         error.insert(
             ContextKind::Suggested,

@@ -404,9 +404,10 @@ fn thousand_concurrent_requests() {
         let (count, _) = all
             .wait_timeout_while(count, timeout, |count| *count < REQUESTS)
             .unwrap();
-        match *count < REQUESTS {
-            true => "500 Too Few".to_owned(),
-            false => OK.to_owned(),
+        if *count < REQUESTS {
+            "500 Too Few".to_owned()
+        } else {
+            OK.to_owned()
         }
     });
     let mut command = Command::new("sh");

@@ -118,9 +118,10 @@ impl Consumer {
             counter.fetch_add(1, Ordering::Relaxed);
             let request = client.post(format!("http://{address}/"));
             async move {
-                match has_constructors {
-                    true => send(request).await,
-                    false => Ok(request.send().await?.error_for_status().map(drop)?),
+                if has_constructors {
+                    send(request).await
+                } else {
+                    Ok(request.send().await?.error_for_status().map(drop)?)
                 }
             }
         };

@@ -36,9 +36,10 @@ fn crashing_record_is_the_only_dead_letter() {
             if *down_until <= Instant::now() && request.header("keyway-key") == "key-3" {
                 *down_until = Instant::now() + Duration::from_millis(1_500);
             }
-            match Instant::now() < *down_until {
-                true => response.to_owned(),
-                false => OK.to_owned(),
+            if Instant::now() < *down_until {
+                response.to_owned()
+            } else {
+                OK.to_owned()
             }
         });
         // One call at a time, so that no other is in flight at a crash.

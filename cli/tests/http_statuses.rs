@@ -57,9 +57,12 @@ fn outage_with_404_opens_circuit_breaker() {
     let is_up = Arc::new(AtomicBool::new(false));
     let server = Server::start({
         let is_up = Arc::clone(&is_up);
-        move |_| match is_up.load(Ordering::Relaxed) {
-            true => OK.to_owned(),
-            false => "404 Not Found".to_owned(),
+        move |_| {
+            if is_up.load(Ordering::Relaxed) {
+                OK.to_owned()
+            } else {
+                "404 Not Found".to_owned()
+            }
         }
     });
     let mut command = keyway("run --generate 200,200,1 --dead-letter dead --handler");
@@ -74,9 +77,12 @@ fn outage_with_404_opens_circuit_breaker() {
 fn retry_after_may_be_a_date() {
     const BUSY: &str = "503 Down\r\ndate: Wed, 21 Oct 2026 07:28:00 GMT\r\nretry-after: Wed, 21 Oct 2026 07:28:02 GMT";
     let is_first = AtomicBool::new(true);
-    let server = Server::start(move |_| match is_first.swap(false, Ordering::Relaxed) {
-        true => BUSY.to_owned(),
-        false => OK.to_owned(),
+    let server = Server::start(move |_| {
+        if is_first.swap(false, Ordering::Relaxed) {
+            BUSY.to_owned()
+        } else {
+            OK.to_owned()
+        }
     });
     let (_, events) = server
         .run(&format!("{OPTIONS} --generate 1,1,1 --records 1"))

@@ -85,9 +85,10 @@ fn rejects_invalid_broker_addresses() {
         (",", "missing"),
         ("", "missing"),
     ] {
-        let more: &[&str] = match brokers.contains("invalid") {
-            true => &["-X", "test.mock.num.brokers=1"],
-            false => &[],
+        let more: &[&str] = if brokers.contains("invalid") {
+            &["-X", "test.mock.num.brokers=1"]
+        } else {
+            &[]
         };
         for command in [
             "run --topic t",

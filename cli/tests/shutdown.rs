@@ -103,9 +103,10 @@ fn grace_period_bounds_shutdown() {
             let mut command = keyway("");
             command.env("RUST_LOG", "off,keyway=info");
             command.stderr(log.reopen().unwrap());
-            let timeout = match handler.starts_with("exec:") {
-                true => "--handler-timeout 1h",
-                false => "",
+            let timeout = if handler.starts_with("exec:") {
+                "--handler-timeout 1h"
+            } else {
+                ""
             };
             let arguments = format!("--grace 1s --generate 50,50,10 {timeout} {more}");
             let mut run = Run::from_command(&mut command, &words, &arguments);

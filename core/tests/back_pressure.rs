@@ -232,9 +232,10 @@ fn stuck_partitions_never_starve_others() {
         for by_bytes in [false, true] {
             let mut config = pool(100_000);
             // Records have ten bytes each.
-            match by_bytes {
-                true => config.buffers.total_bytes = 20_000,
-                false => config.buffers.total_records = 2_000,
+            if by_bytes {
+                config.buffers.total_bytes = 20_000;
+            } else {
+                config.buffers.total_records = 2_000;
             }
             let mut fixture = Fixture::with_partitions(config, partitions);
             let mut next = vec![0; partitions as usize];

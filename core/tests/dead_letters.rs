@@ -274,9 +274,10 @@ fn stale_dead_letter_response_is_dropped() {
             "the lane's dead letter is still in flight"
         );
         assert_eq!(fixture.core.status().partitions[0].stale_lanes, 1);
-        match is_written {
-            true => fixture.ack_dead_letter(0),
-            false => fixture.fail_dead_letter(0),
+        if is_written {
+            fixture.ack_dead_letter(0);
+        } else {
+            fixture.fail_dead_letter(0);
         }
         assert_eq!(fixture.core.counters().late_results, 1);
         assert_eq!(fixture.core.counters().dead_letters, 0);

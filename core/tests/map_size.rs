@@ -122,12 +122,15 @@ fn fail_stuck_key_only(fixture: &mut Fixture, stuck: impl Fn(i64) -> bool) {
         by_worker.entry(*worker).or_default().push(*offset);
     }
     for offsets in by_worker.into_values() {
-        fixture.report(0, &offsets, false, |offset| match stuck(offset as i64) {
-            true => Verdict::Failed {
-                payload: offset,
-                after: Some(std::time::Duration::from_secs(3_600)),
-            },
-            false => Verdict::Done,
+        fixture.report(0, &offsets, false, |offset| {
+            if stuck(offset as i64) {
+                Verdict::Failed {
+                    payload: offset,
+                    after: Some(std::time::Duration::from_secs(3_600)),
+                }
+            } else {
+                Verdict::Done
+            }
         });
     }
 }
@@ -135,9 +138,10 @@ fn fail_stuck_key_only(fixture: &mut Fixture, stuck: impl Fn(i64) -> bool) {
 /// Returns whether the record has the stuck key, and its key. The keys are pseudo-random, so no encoding of the map is
 /// short.
 fn key_of(offset: i64) -> (bool, String) {
-    match pseudo_random(offset) % 8 < 3 {
-        true => (true, "stuck".to_owned()),
-        false => (false, (offset % 100).to_string()),
+    if pseudo_random(offset) % 8 < 3 {
+        (true, "stuck".to_owned())
+    } else {
+        (false, (offset % 100).to_string())
     }
 }
 

@@ -234,9 +234,10 @@ fn stale_output_response_is_dropped() {
         fixture.arrive(&[(0, "a"), (1, "b")]);
         assert_eq!(fixture.running(), [1], "the lane's outputs are in flight");
         assert_eq!(fixture.core.status().partitions[0].stale_lanes, 1);
-        match is_sent {
-            true => fixture.ack_outputs(0),
-            false => fixture.fail_outputs(0),
+        if is_sent {
+            fixture.ack_outputs(0);
+        } else {
+            fixture.fail_outputs(0);
         }
         assert_eq!(fixture.core.counters().late_results, 1);
         assert_eq!(fixture.core.counters().sent, 0);

@@ -68,9 +68,10 @@ fn rewrite_link(label: &str, link: &str) -> String {
             Some(outside) => outside.to_owned(),
             None => format!("{PAGES}/{file}"),
         };
-        match label.trim_matches('`') == path {
-            true => format!("`{path}`"),
-            false => format!("{label} (`{path}`)"),
+        if label.trim_matches('`') == path {
+            format!("`{path}`")
+        } else {
+            format!("{label} (`{path}`)")
         }
     }
 }

@@ -41,13 +41,14 @@ impl Progress {
         keys.sort_unstable_by_key(|key| (key.offset, key.hash));
         let mut hashes = BTreeSet::new();
         keys.retain(|key| key.offset.position() < map.end() && hashes.insert(key.hash));
-        match keys.is_empty() {
-            true => map.into(),
-            false => Self {
+        if keys.is_empty() {
+            map.into()
+        } else {
+            Self {
                 map,
                 selector,
                 keys,
-            },
+            }
         }
     }
 
@@ -86,9 +87,10 @@ impl Progress {
     /// [`Progress::is_complete`].
     pub fn deferring(&self, offset: Offset, key: Option<&[u8]>) -> Option<&KeyOffset> {
         let lowest = self.keys.first().filter(|key| key.offset <= offset)?;
-        match self.selector.has_tenants() {
-            true => Some(lowest),
-            false => self.deferring_record(offset, key, |_| None),
+        if self.selector.has_tenants() {
+            Some(lowest)
+        } else {
+            self.deferring_record(offset, key, |_| None)
         }
     }
 
@@ -116,9 +118,10 @@ impl Progress {
 
     /// Like [`Progress::clipped`], without a copy of a map that may have a million holes.
     pub(crate) fn into_clipped(self) -> HoleMap {
-        match self.keys.is_empty() {
-            true => self.map,
-            false => self.clipped(),
+        if self.keys.is_empty() {
+            self.map
+        } else {
+            self.clipped()
         }
     }
 
@@ -139,9 +142,10 @@ impl Progress {
     #[must_use]
     pub fn with_complete(&self, range: OffsetRange) -> Self {
         self.with(self.map.with_complete(range), |key| {
-            match range.contains(key) {
-                true => range.last.next(),
-                false => key,
+            if range.contains(key) {
+                range.last.next()
+            } else {
+                key
             }
         })
     }

@@ -49,9 +49,10 @@ fn random_progress(random: &mut Random) -> Progress {
     let base = 100 + random.below(50) as i64;
     let holes = (base..190).filter(|at| *at == base || random.chance(0.1));
     let holes: Vec<_> = holes.map(|at| (at, at)).collect();
-    let map = match random.chance(0.3) {
-        true => HoleMap::caught_up(offset(base)),
-        false => map(base, 199, &holes),
+    let map = if random.chance(0.3) {
+        HoleMap::caught_up(offset(base))
+    } else {
+        map(base, 199, &holes)
     };
     let keys =
         (0..random.below(6)).map(|n| key(&(n % 4).to_string(), 100 + random.below(110) as i64));

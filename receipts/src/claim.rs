@@ -189,8 +189,8 @@ async fn insert_receipts(
 }
 
 fn outcome_of(outputs: Vec<Output>) -> Outcome {
-    match outputs.is_empty() {
-        true => Outcome::Done,
-        false => Outcome::Send(outputs),
+    if outputs.is_empty() {
+        return Outcome::Done;
     }
+    Outcome::Send(outputs)
 }

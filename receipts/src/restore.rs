@@ -75,13 +75,13 @@ impl Receipts {
                 .map_or(0, |at| at.elapsed().as_millis())
                 .to_string(),
         );
-        match call(tx, "is_restored", arguments).await? == ["false"] {
-            true => Ok(()),
-            false => Err(Failure::unavailable(format!(
-                "waiting for the database: {}",
-                self.restore_remedy()
-            ))),
+        if call(tx, "is_restored", arguments).await? == ["false"] {
+            return Ok(());
         }
+        Err(Failure::unavailable(format!(
+            "waiting for the database: {}",
+            self.restore_remedy()
+        )))
     }
 
     fn latest_range(&self) -> SeenRange {

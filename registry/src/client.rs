@@ -304,10 +304,11 @@ impl Client {
 
 /// Returns the error for a schema that the registry lacks, when unknown ids have `lasted` this long.
 fn unknown(error: String, lasted: Duration) -> Reason {
-    match lasted < GRACE_PERIOD {
-        true => Reason::unavailable(format_args!(
+    if lasted < GRACE_PERIOD {
+        Reason::unavailable(format_args!(
             "{error}. Waiting up to {GRACE_PERIOD:?}, in case the registry lags"
-        )),
-        false => error.into(),
+        ))
+    } else {
+        error.into()
     }
 }

@@ -42,13 +42,13 @@ fn is_of_literal(byte: &u8) -> bool {
 fn skip_string(text: &mut &[u8]) -> usize {
     let mut length = 0;
     while let Some(byte) = text.split_off_first().filter(|byte| **byte != b'"') {
-        length += match *byte == b'\\' && text.split_off_first() == Some(&b'u') {
+        length += if *byte == b'\\' && text.split_off_first() == Some(&b'u') {
             // Each surrogate is half of four bytes.
-            true => text
-                .split_off(..4)
+            text.split_off(..4)
                 .and_then(character)
-                .map_or(2, char::len_utf8),
-            false => 1,
+                .map_or(2, char::len_utf8)
+        } else {
+            1
         };
     }
     length

@@ -334,12 +334,13 @@ fn check_key_matches(
 fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, IdentityError> {
     let text = read_pem(path, &keystore_to_pem()).map_err(TlsError::Key)?;
     PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| {
-        match ENCRYPTED_KEY_MARKERS.iter().any(|marker| text.contains(marker)) {
-            true => IdentityError::UnsupportedKey(
-                "must name a PEM file with an unencrypted private key: decrypt it with `openssl pkey`",
-            ),
-            false => TlsError::Key("must name a PEM file with an unencrypted private key".to_owned()).into(),
-        }
+        if ENCRYPTED_KEY_MARKERS.iter().any(|marker| text.contains(marker)) {
+                IdentityError::UnsupportedKey(
+                                "must name a PEM file with an unencrypted private key: decrypt it with `openssl pkey`",
+                            )
+                } else {
+                TlsError::Key("must name a PEM file with an unencrypted private key".to_owned()).into()
+                }
     })
 }
 

@@ -16,14 +16,20 @@ fn expected(inner: usize, offer: Option<usize>) -> (Rung, usize) {
     let map_fits = inner <= 3_072;
     let inner = if map_fits { inner } else { 0 };
     let (rung, bytes) = match offer {
-        Some(rider) if rider > 0 && 3 + rider + inner <= 3_072 => match map_fits {
-            true => (Rung::RiderAndMap, 3 + rider + inner),
-            false => (Rung::RiderOnly, 3 + rider),
-        },
-        Some(_) if 3 + inner <= 3_072 => match map_fits {
-            true => (Rung::MarkerAndMap, 3 + inner),
-            false => (Rung::MarkerOnly, 3),
-        },
+        Some(rider) if rider > 0 && 3 + rider + inner <= 3_072 => {
+            if map_fits {
+                (Rung::RiderAndMap, 3 + rider + inner)
+            } else {
+                (Rung::RiderOnly, 3 + rider)
+            }
+        }
+        Some(_) if 3 + inner <= 3_072 => {
+            if map_fits {
+                (Rung::MarkerAndMap, 3 + inner)
+            } else {
+                (Rung::MarkerOnly, 3)
+            }
+        }
         _ if map_fits => (Rung::Map, inner),
         _ => (Rung::None, 0),
     };

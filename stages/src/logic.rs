@@ -93,14 +93,17 @@ impl<K: Codec, V: Codec, C: Codec<Output: Default>> FoldLogic for TypedFold<K, V
     ) -> Result<EncodedStep, LogicError> {
         let read =
             || before.map_or_else(|| Ok(Default::default()), |entry| self.state.read(&entry));
-        let state = catch_panic(read).map_err(|reason| match reason.is_unavailable() {
-            true => LogicError::Record(reason),
-            false => Fault::UnreadableState {
-                changelog: self.state.name,
-                record: record.id(),
-                reason,
+        let state = catch_panic(read).map_err(|reason| {
+            if reason.is_unavailable() {
+                LogicError::Record(reason)
+            } else {
+                Fault::UnreadableState {
+                    changelog: self.state.name,
+                    record: record.id(),
+                    reason,
+                }
+                .into()
             }
-            .into(),
         })?;
         let step = match woken.zip(self.on_wake.as_ref()) {
             Some((millis, on_wake)) => {

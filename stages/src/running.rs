@@ -139,9 +139,10 @@ impl Running {
                     .filter(|(_, answer)| answer.status != 200)
                     .map(|(name, answer)| format!("{name}: {}", answer.body))
                     .collect();
-                match failed.is_empty() {
-                    true => Answer::text(200, first),
-                    false => Answer::text(503, failed),
+                if failed.is_empty() {
+                    Answer::text(200, first)
+                } else {
+                    Answer::text(503, failed)
                 }
             }
             _ => {

@@ -38,10 +38,10 @@ fn run_child(case: &str, world: &World<'_>) -> Result<(), String> {
         .output()
         .expect("the child starts");
     let stdout = String::from_utf8_lossy(&output.stdout);
-    match output.status.success() && stdout.contains("1 passed") {
-        true => Ok(()),
-        false => Err(format!("{case}: {}: {stdout}", output.status)),
+    if output.status.success() && stdout.contains("1 passed") {
+        return Ok(());
     }
+    Err(format!("{case}: {}: {stdout}", output.status))
 }
 
 // check: consumer-protocol

@@ -140,9 +140,10 @@ fn size_fits_the_records_at_the_group_position() {
         let builder = builder(cluster, &proxy, &[&topic]);
         let builder = builder.group(&group).start_at(start);
         let bytes = fetch_bytes(with_sample_timeout(builder, TIMEOUT));
-        let expected = match reads_compressed {
-            true => 0..=1 << 20,
-            false => 4 << 20..=4 << 20,
+        let expected = if reads_compressed {
+            0..=1 << 20
+        } else {
+            4 << 20..=4 << 20
         };
         assert!(
             expected.contains(&bytes),

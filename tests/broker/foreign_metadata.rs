@@ -32,9 +32,12 @@ fn base64(bytes: &[u8]) -> Vec<u8> {
             .iter()
             .fold(0_u32, |bits, &byte| bits << 8 | u32::from(byte))
             << (8 * (3 - three.len()));
-        let digit = |at: usize| match at <= three.len() {
-            true => ALPHABET[(bits >> (18 - 6 * at) & 63) as usize],
-            false => b'=',
+        let digit = |at: usize| {
+            if at <= three.len() {
+                ALPHABET[(bits >> (18 - 6 * at) & 63) as usize]
+            } else {
+                b'='
+            }
         };
         [0, 1, 2, 3].map(digit)
     };

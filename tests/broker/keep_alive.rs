@@ -77,9 +77,10 @@ fn quiet_commit_outlives_offset_retention() {
             let world = World::on(&cluster, 1, &[]);
             world.fill(20, 20);
             world.fail(|_, offset| offset == 5);
-            let first = match crashes {
-                true => world.member("first").short_session(),
-                false => world.member("first"),
+            let first = if crashes {
+                world.member("first").short_session()
+            } else {
+                world.member("first")
             };
             members.push((start(first, protocol, mode), crashes));
             cases.push((world, protocol, mode));
@@ -98,9 +99,10 @@ fn quiet_commit_outlives_offset_retention() {
     canaries.until_next_expiry();
 
     for (member, crashes) in members {
-        match crashes {
-            true => member.kill(),
-            false => drop(member.end()),
+        if crashes {
+            member.kill();
+        } else {
+            member.end();
         }
     }
     // The broker only expires offsets of topics that no member subscribes to.

@@ -32,9 +32,10 @@ fn assert_sums_match_replay(mode: CommitMode) {
         let offset = record.offset();
         *sum += offset;
         std::thread::sleep(Duration::from_millis(1));
-        let value = match is_rejected(offset, record.attempt()) {
-            true => "x".repeat(LIMIT_BYTES),
-            false => format!("{offset:04}: {sum}"),
+        let value = if is_rejected(offset, record.attempt()) {
+            "x".repeat(LIMIT_BYTES)
+        } else {
+            format!("{offset:04}: {sum}")
         };
         has_output(offset).then(|| Output::to(&*to).key_of(record).value(value))
     };

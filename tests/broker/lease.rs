@@ -33,9 +33,10 @@ fn assert_disconnected_member_starts_nothing(mode: CommitMode) {
     let proxy = Proxy::start(world.cluster);
     let first = world.member("first").short_session().with(move |builder| {
         let builder = builder.concurrency(2).commit_mode(mode);
-        match Protocol::consumer_is_default() {
-            true => builder.lease(LEASE),
-            false => builder,
+        if Protocol::consumer_is_default() {
+            builder.lease(LEASE)
+        } else {
+            builder
         }
     });
     let first = first
@@ -103,9 +104,10 @@ fn suspended_process_starts_nothing() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let events = folder.path().join("events");
     std::fs::write(&events, "").expect("a file");
-    let timing = match Protocol::consumer_is_default() {
-        true => "--lease 4s",
-        false => "-X session.timeout.ms=6000 -X heartbeat.interval.ms=300",
+    let timing = if Protocol::consumer_is_default() {
+        "--lease 4s"
+    } else {
+        "-X session.timeout.ms=6000 -X heartbeat.interval.ms=300"
     };
     let line = format!(
         "run --brokers {} --group {} --topic {} --handler sleep:3s --concurrency {CONCURRENCY} {timing} --events",

@@ -144,9 +144,12 @@ fn invalid_output_fails_only_its_record() {
         let (report, sent, dead, _) = run_pipeline(
             mode,
             &[("cleanup.policy", "compact")],
-            move |record, output| match is_bad(record) {
-                true => output,
-                false => output.key(record.key().unwrap_or_default()),
+            move |record, output| {
+                if is_bad(record) {
+                    output
+                } else {
+                    output.key(record.key().unwrap_or_default())
+                }
             },
         );
         assert_eq!(

@@ -21,9 +21,12 @@ fn fill(world: &World<'_>, records: usize, keys: usize) {
 
 /// Starts the command against a service that calls `respond` for each request with a bad record.
 fn run(world: &World<'_>, respond: fn() -> &'static str, more: &[&str]) -> HttpProcess {
-    let url = http_service::start(move |request| match request.body.contains("bad") {
-        true => respond(),
-        false => "200 OK",
+    let url = http_service::start(move |request| {
+        if request.body.contains("bad") {
+            respond()
+        } else {
+            "200 OK"
+        }
     });
     let (group, topic) = (&*world.group, &*world.topic);
     let own = ["--group", group, "--topic", topic, "--handler", &url];

@@ -59,9 +59,10 @@ fn command_isolates_a_failing_tenant() {
         (None, Some(format!("{tenant}/{n}")), tenant.repeat(2_000))
     }));
     let url = http_service::start(|request| {
-        match request.body.contains("bad") && !IS_HEALED.load(Relaxed) {
-            true => "500 Down",
-            false => "200 OK",
+        if request.body.contains("bad") && !IS_HEALED.load(Relaxed) {
+            "500 Down"
+        } else {
+            "200 OK"
         }
     });
     let dead = retry_topic(&world, &[]);

@@ -62,9 +62,10 @@ fn run_without(world: &World<'_>, node: usize) -> bool {
     let [coordinator, leader] = [OFFSET_COMMIT, FETCH].map(|key| busiest_node(&proxy, key));
 
     proxy.disconnect_only([node]);
-    match node == coordinator {
-        true => member.until("the lease expires", is_lease_expired),
-        false => until_kept_alive(&member, &proxy),
+    if node == coordinator {
+        member.until("the lease expires", is_lease_expired);
+    } else {
+        until_kept_alive(&member, &proxy);
     }
     world.fill(1, 1);
     let is_unrelated = node != coordinator && node != leader;

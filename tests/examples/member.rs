@@ -261,9 +261,10 @@ fn start(arguments: &Arguments, handling: &Arc<HandlerState>) -> Engine {
     Protocol::apply_default(&mut client);
     let handling = Arc::clone(handling);
     let interval = Duration::from_millis(arguments.number("interval", 1_000));
-    let mode = match arguments.0.contains_key("transactional") {
-        true => CommitMode::Transactional(interval),
-        false => CommitMode::Periodic(interval),
+    let mode = if arguments.0.contains_key("transactional") {
+        CommitMode::Transactional(interval)
+    } else {
+        CommitMode::Periodic(interval)
     };
     let mut builder = Keyway::builder(client)
         .group(arguments.text("group"))

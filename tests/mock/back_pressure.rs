@@ -182,9 +182,10 @@ fn stuck_large_backlogs_block_no_other_partition() {
                 .memory_budget(16 << 20)
                 .retry_delay(Duration::from_millis(50))
                 .handler(move |record: &Record| {
-                    match record.key() == Some(b"stuck") && !recovered_flag.load(Atomic::Relaxed) {
-                        true => Outcome::Retry { after: None },
-                        false => Outcome::Done,
+                    if record.key() == Some(b"stuck") && !recovered_flag.load(Atomic::Relaxed) {
+                        Outcome::Retry { after: None }
+                    } else {
+                        Outcome::Done
                     }
                 })
         })
@@ -252,9 +253,10 @@ fn stuck_key_blocks_others_at_map_limit() {
     world.produce_to(
         "t",
         (0..RECORDS).map(|n| {
-            let key = match hash(n) % 8 < 3 {
-                true => "stuck".to_owned(),
-                false => (n % 100).to_string(),
+            let key = if hash(n) % 8 < 3 {
+                "stuck".to_owned()
+            } else {
+                (n % 100).to_string()
             };
             (0, Some(key), n.to_string())
         }),
@@ -267,9 +269,10 @@ fn stuck_key_blocks_others_at_map_limit() {
             .retry_delay(Duration::from_millis(50))
             // The handler returns at once, so that workers are sent thousands of records at a time.
             .handler(move |record: &Record| {
-                match record.key() == Some(b"stuck") && !recovered_flag.load(Atomic::Relaxed) {
-                    true => Outcome::Retry { after: None },
-                    false => Outcome::Done,
+                if record.key() == Some(b"stuck") && !recovered_flag.load(Atomic::Relaxed) {
+                    Outcome::Retry { after: None }
+                } else {
+                    Outcome::Done
                 }
             })
     });

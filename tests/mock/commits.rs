@@ -230,11 +230,12 @@ fn learns_broker_metadata_limit() {
             .map_format(keyway::MapFormat::Java)
             .handler(|record: &Record| {
                 // Pseudo-random holes, so that the hole map is long.
-                match (record.offset() * 7_919 % 97) < 40 {
-                    true => Outcome::Retry {
+                if (record.offset() * 7_919 % 97) < 40 {
+                    Outcome::Retry {
                         after: Some(Duration::from_secs(3600)),
-                    },
-                    false => Outcome::Done,
+                    }
+                } else {
+                    Outcome::Done
                 }
             })
     });

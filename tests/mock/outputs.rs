@@ -375,9 +375,10 @@ fn allowed_output_loop_runs() {
     let run = world.start(|builder| {
         builder.allow_output_loops().handler(|record: &Record| {
             let again = Output::copy_of(record, "t").expect("readable headers");
-            match record.offset() < 4 {
-                true => vec![again],
-                false => vec![],
+            if record.offset() < 4 {
+                vec![again]
+            } else {
+                vec![]
             }
         })
     });

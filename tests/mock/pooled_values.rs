@@ -33,13 +33,14 @@ fn backlog_passes_a_broken_value() {
         let run = world.start(|builder| {
             let retry = Retry::every(CALL_TIME).attempts(2, Exhausted::Skip);
             let builder = builder.concurrency(concurrency).retry(retry);
-            match is_batch {
-                true => builder
+            if is_batch {
+                builder
                     .batch_handler_with(init, |value, _| call(*value))
-                    .batch_max(3),
-                false => builder
+                    .batch_max(3)
+            } else {
+                builder
                     .handler_with(init, |value, _| call(*value))
-                    .circuit(Circuit::default()),
+                    .circuit(Circuit::default())
             }
         });
         run.until_status("all are complete", |status| {

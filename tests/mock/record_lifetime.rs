@@ -18,9 +18,10 @@ fn record_is_valid_across_awaits() {
             .async_handler(|record: Record| async move {
                 let before = (record.offset(), record.value().map(<[u8]>::to_vec));
                 tokio::time::sleep(Duration::from_millis(20)).await;
-                match (record.offset(), record.value().map(<[u8]>::to_vec)) == before {
-                    true => Ok(()),
-                    false => Err("it changed"),
+                if (record.offset(), record.value().map(<[u8]>::to_vec)) == before {
+                    Ok(())
+                } else {
+                    Err("it changed")
                 }
             })
     });

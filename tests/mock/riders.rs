@@ -133,9 +133,12 @@ fn commits_reach_every_budget_step() {
         let (chars, bytes, rider, has_map, length) = cases[case];
         let case_name = format!("a rider of {bytes} bytes in {chars} characters");
         run.until_done(1);
-        let text = until_commit(&run, 0, &case_name, |_, text| match has_map {
-            true => text.len() >= 140 && decode_metadata(0, text).0 == after,
-            false => true,
+        let text = until_commit(&run, 0, &case_name, |_, text| {
+            if has_map {
+                text.len() >= 140 && decode_metadata(0, text).0 == after
+            } else {
+                true
+            }
         });
         let expected = match rider {
             None => Rider::None,

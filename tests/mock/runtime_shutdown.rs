@@ -99,9 +99,10 @@ fn dropped_acks_stay_incomplete() {
         let (world, runtime) = (filled(), runtime());
         let (builder, records) = skipping(&world).stream();
         runtime.spawn(spawn_each(records));
-        let run = match shares_runtime {
-            true => start_on(&runtime, builder),
-            false => Run::of(builder),
+        let run = if shares_runtime {
+            start_on(&runtime, builder)
+        } else {
+            Run::of(builder)
         };
         drop_runtime_during_calls(&world, runtime, &run);
     }

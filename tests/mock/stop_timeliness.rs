@@ -125,9 +125,10 @@ fn shutdown_meets_deadline_without_broker() {
         run.until_done(20);
         world.broker.set_round_trip(1, AN_HOUR).expect("a broker");
         let within = Duration::from_secs(4);
-        match drains {
-            true => run.engine.drain(within),
-            false => run.engine.stop(within),
+        if drains {
+            run.engine.drain(within);
+        } else {
+            run.engine.stop(within);
         }
         let report = run.end().expect("a requested stop");
         assert!(!report.all_committed);

@@ -99,9 +99,10 @@ fn ended_engine_holds_nothing() {
         wait::until("the gauges", WAIT_TIMEOUT, || {
             (gauges() == [1.0, 5.0, 5.0].map(Some)).then_some(())
         });
-        match is_abandoned {
-            true => run.engine.abandon(),
-            false => run.engine.stop(WAIT_TIMEOUT),
+        if is_abandoned {
+            run.engine.abandon();
+        } else {
+            run.engine.stop(WAIT_TIMEOUT);
         }
         assert_eq!(run.end().is_err(), is_abandoned);
         assert_eq!(gauges(), [Some(0.0); 3], "{name}");

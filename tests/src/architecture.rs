@@ -104,9 +104,10 @@ fn ends_item(token: &TokenTree) -> bool {
 fn without_tests(stream: TokenStream) -> Vec<TokenTree> {
     let (mut tokens, mut kept) = (stream.into_iter(), Vec::new());
     while let Some(token) = tokens.next() {
-        match ["[cfg(test)]", "[cfg(doc)]"].contains(&token.to_string().replace(' ', "").as_str()) {
-            true => drop(tokens.find(ends_item)),
-            false => kept.push(token),
+        if ["[cfg(test)]", "[cfg(doc)]"].contains(&token.to_string().replace(' ', "").as_str()) {
+            tokens.find(ends_item);
+        } else {
+            kept.push(token);
         }
     }
     kept

@@ -45,9 +45,10 @@ fn start_driver(program: &str, files: &Path) -> (Child, String) {
             let port = text
                 .split_once("successfully on port ")
                 .and_then(|(_, rest)| rest.split_once('.'));
-            match text.contains("exited with status") {
-                true => Some(None),
-                false => port.map(|(port, _)| Some(port.to_owned())),
+            if text.contains("exited with status") {
+                Some(None)
+            } else {
+                port.map(|(port, _)| Some(port.to_owned()))
             }
         });
         if let Some(port) = port.flatten() {

@@ -65,9 +65,10 @@ pub fn with_service(
 
 /// Returns the command that runs a script, in Python or Node.js according to its name.
 pub fn script(name: &str) -> Command {
-    let mut command = match name.ends_with(".py") {
-        true => Command::new(packages().join("python/bin/python")),
-        false => Command::new("node"),
+    let mut command = if name.ends_with(".py") {
+        Command::new(packages().join("python/bin/python"))
+    } else {
+        Command::new("node")
     };
     command
         .arg(sources().join(name))

@@ -46,9 +46,10 @@ pub(super) fn run(task: &Task) -> Measurement {
     let consumer: BaseConsumer = consumer.expect("failed to create the consumer");
     let is_transactional = task.contender == Contender::TransactionLoop;
     let producer = producer(task, is_transactional);
-    let interval = match is_transactional {
-        true => TRANSACTION_INTERVAL,
-        false => COMMIT_INTERVAL,
+    let interval = if is_transactional {
+        TRANSACTION_INTERVAL
+    } else {
+        COMMIT_INTERVAL
     };
     loops::subscribe(&consumer, task);
     let topic = task.output.as_deref().expect("--output");
@@ -76,9 +77,10 @@ pub(super) fn run(task: &Task) -> Measurement {
         }
         let is_due = |began: &mut Instant| remaining == 0 || began.elapsed() >= interval;
         if began.take_if(is_due).is_some() {
-            match is_transactional {
-                true => commit_transaction(&consumer, &producer),
-                false => commit(&consumer, &producer),
+            if is_transactional {
+                commit_transaction(&consumer, &producer);
+            } else {
+                commit(&consumer, &producer);
             }
         }
     }

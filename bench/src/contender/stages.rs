@@ -18,9 +18,10 @@ fn application(task: &Task) -> Application {
     let sends = task.contender == Contender::Fold;
     let keep = move |_: Vec<u8>, message: Message<Vec<u8>, Vec<u8>>| {
         meter::count_handled();
-        match sends {
-            true => Step::to(message.value.clone()).send(SINK.send(message.key, message.value)),
-            false => Step::to(message.value),
+        if sends {
+            Step::to(message.value.clone()).send(SINK.send(message.key, message.value))
+        } else {
+            Step::to(message.value)
         }
     };
     let stage = Stage::named(STAGE).fold(SOURCE, STATE, keep);

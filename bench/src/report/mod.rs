@@ -52,9 +52,10 @@ impl Report {
     pub fn run(&self) -> Result<(), String> {
         let path = checkout().join(RESULTS);
         if !self.render {
-            let mut results = match self.only.is_empty() {
-                true => Results::default(),
-                false => Results::load(&path)?,
+            let mut results = if self.only.is_empty() {
+                Results::default()
+            } else {
+                Results::load(&path)?
             };
             results.merge(self.measure().map_err(|error| error.to_string())?);
             results.save(&path)?;
@@ -77,9 +78,10 @@ impl Report {
         });
         // First, so that no compiler runs beside a measurement.
         suites.iter().try_for_each(|suite| (suite.build)())?;
-        let results = match self.resume {
-            true => Results::load(&checkpoint)?,
-            false => Results::starting_on(machine::describe(Cluster::start())),
+        let results = if self.resume {
+            Results::load(&checkpoint)?
+        } else {
+            Results::starting_on(machine::describe(Cluster::start()))
         };
         run_missing(&suites, results, &checkpoint)
     }
@@ -115,12 +117,13 @@ pub fn run_missing(
             Err(error) => failures.push(format!("{name}: {error}")),
         }
     }
-    match failures.is_empty() {
-        true => Ok(results),
-        false => Err(format!(
+    if failures.is_empty() {
+        Ok(results)
+    } else {
+        Err(format!(
             "{}\nfix the cause, then run the same command with --resume",
             failures.join("\n")
         )
-        .into()),
+        .into())
     }
 }

@@ -68,10 +68,10 @@ impl Scheduling {
                 Err(error) => failures.push(format!("{}: {error}", row.name)),
             }
         }
-        match failures.is_empty() {
-            true => Ok(all),
-            false => Err(failures.join("; ")),
+        if !failures.is_empty() {
+            return Err(failures.join("; "));
         }
+        Ok(all)
     }
 
     fn selected_rows(&self) -> Result<Vec<Row>, String> {

@@ -223,9 +223,10 @@ impl Running {
             return String::new();
         };
         let quoted = Vec::from_iter(remedy.split('`').skip(1).step_by(2));
-        match quoted.is_empty() {
-            true => ", the status names no setting".to_owned(),
-            false => format!(", the status names `{}`", quoted.join("` and `")),
+        if quoted.is_empty() {
+            ", the status names no setting".to_owned()
+        } else {
+            format!(", the status names `{}`", quoted.join("` and `"))
         }
     }
 }

@@ -59,10 +59,10 @@ impl CausalGate {
             dependencies =
                 self.apply_lineage(at, dependencies, &causes, payload.lineage(), is_complete);
         }
-        match self.channels.hold(record, dependencies) {
-            true => Admission::Held,
-            false => Admission::Ready,
+        if self.channels.hold(record, dependencies) {
+            return Admission::Held;
         }
+        Admission::Ready
     }
 
     /// Parses a record's causes header. Returns `None` if all its causes were seen before and are known to be complete.

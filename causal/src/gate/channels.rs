@@ -258,9 +258,10 @@ impl Channels {
                         continue;
                     }
                 }
-                let needs = match is_out_of_scope {
-                    true => Needs::FirstCommit,
-                    false => Needs::Prefix,
+                let needs = if is_out_of_scope {
+                    Needs::FirstCommit
+                } else {
+                    Needs::Prefix
                 };
                 dependencies.push(Dependency {
                     channel,
@@ -398,9 +399,10 @@ impl Channels {
     /// Moves a record on to its other dependencies. Those on ancestors are checked later, against the core's trackers.
     fn on_dependency_met(&mut self, record: Record) {
         let needs_trackers = |dependency: &Dependency| dependency.ancestor().is_some();
-        match self.has_narrowed && self.waiting.dependencies(record).iter().any(needs_trackers) {
-            true => self.due.push(record),
-            false => self.requeue_or_release(record, &|_, _| false),
+        if self.has_narrowed && self.waiting.dependencies(record).iter().any(needs_trackers) {
+            self.due.push(record);
+        } else {
+            self.requeue_or_release(record, &|_, _| false);
         }
     }
 
@@ -511,10 +513,10 @@ impl ChannelState {
 
     /// See [`GatedTopic::fast_path_below`].
     fn fast_path_below(&self) -> Offset {
-        match mutated(Mutant::MergeTakesLatest) {
-            true => Offset::ZERO,
-            false => self.settled_below.min(self.seen_below),
+        if mutated(Mutant::MergeTakesLatest) {
+            return Offset::ZERO;
         }
+        self.settled_below.min(self.seen_below)
     }
 }
 
@@ -553,9 +555,10 @@ impl GatedTopic {
     }
 
     fn state(&mut self, partition: u32) -> &mut ChannelState {
-        match (partition as usize) < self.partitions.len() {
-            true => &mut self.partitions[partition as usize],
-            false => self.unknown_partitions.entry(partition).or_default(),
+        if (partition as usize) < self.partitions.len() {
+            &mut self.partitions[partition as usize]
+        } else {
+            self.unknown_partitions.entry(partition).or_default()
         }
     }
 }

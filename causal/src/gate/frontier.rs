@@ -379,17 +379,16 @@ impl Frontier {
         let owned = self.owned_mut(slot)?;
         owned.in_flight_version = Some(owned.version);
         owned.shard.is_lossy = is_lossy;
-        Some(match mutated(Mutant::OwnHighestLeftOut) {
-            false => owned.shard.encode(),
-            true => {
-                let shard = owned.shard.clone();
-                let highest_complete = None;
-                Shard {
-                    highest_complete,
-                    ..shard
-                }
-                .encode()
+        Some(if mutated(Mutant::OwnHighestLeftOut) {
+            let shard = owned.shard.clone();
+            let highest_complete = None;
+            Shard {
+                highest_complete,
+                ..shard
             }
+            .encode()
+        } else {
+            owned.shard.encode()
         })
     }
 

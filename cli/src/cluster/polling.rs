@@ -14,9 +14,10 @@ pub(crate) fn interval(text: &str) -> Result<Duration, String> {
         Ok(seconds) => parse::duration(&format!("{seconds}s"))?,
         Err(_) => parse::duration(text)?,
     };
-    match (Duration::from_millis(100)..=Duration::from_secs(3_600)).contains(&every) {
-        true => Ok(every),
-        false => Err("must be between 100ms and 1h".to_owned()),
+    if (Duration::from_millis(100)..=Duration::from_secs(3_600)).contains(&every) {
+        Ok(every)
+    } else {
+        Err("must be between 100ms and 1h".to_owned())
     }
 }
 

@@ -41,9 +41,10 @@ pub(crate) fn fetch_positions(
     group: &Group,
     topics: &[String],
 ) -> Result<Vec<PartitionPosition>, GroupError> {
-    let topics = match topics.is_empty() {
-        true => BTreeSet::from_iter(group.topics()?),
-        false => topics.iter().cloned().collect(),
+    let topics = if topics.is_empty() {
+        BTreeSet::from_iter(group.topics()?)
+    } else {
+        topics.iter().cloned().collect()
     };
     let mut partitions = Vec::new();
     for topic in &topics {

@@ -90,9 +90,10 @@ pub(super) fn execute(args: &CheckArgs, json: bool) -> Result<ExitCode, CommandE
     for warning in resolved.warnings.iter().chain(&fetch_warning(&keyway)) {
         checks.add("configuration", CheckResult::Unsure, warning);
     }
-    match json {
-        true => output::print_json(&checks)?,
-        false => output::print_text(&checks.checks.iter().map(line).collect::<String>())?,
+    if json {
+        output::print_json(&checks)?;
+    } else {
+        output::print_text(&checks.checks.iter().map(line).collect::<String>())?;
     }
     Ok(if checks.ok {
         exit::SUCCESS

@@ -111,13 +111,15 @@ pub(super) fn list(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
     report
         .others
         .sort_by_key(|other| (other.partition, other.offset));
-    match json {
-        true => print_json(&report)?,
-        false => print_text(&report.to_text())?,
+    if json {
+        print_json(&report)?;
+    } else {
+        print_text(&report.to_text())?;
     }
-    Ok(match report.hidden.is_empty() {
-        true => exit::SUCCESS,
-        false => exit::negative(),
+    Ok(if report.hidden.is_empty() {
+        exit::SUCCESS
+    } else {
+        exit::negative()
     })
 }
 
@@ -202,9 +204,10 @@ impl Report<'_> {
             ));
         }
         text.push_str(&pluralize(self.letters.len(), "dead letter"));
-        text.push_str(match self.more {
-            true => ", and more: see --limit\n",
-            false => "\n",
+        text.push_str(if self.more {
+            ", and more: see --limit\n"
+        } else {
+            "\n"
         });
         text
     }

@@ -201,9 +201,10 @@ pub(super) fn show(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
         }
         None => return Err(no_such_record(format!("there is no record in {position}"))),
     };
-    match json {
-        true => print_json(&report)?,
-        false => print_text(&report.text)?,
+    if json {
+        print_json(&report)?;
+    } else {
+        print_text(&report.text)?;
     }
     Ok(exit::SUCCESS)
 }

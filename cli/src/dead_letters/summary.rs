@@ -98,9 +98,10 @@ pub(super) fn summary(
         not_letters,
         hidden,
     };
-    match json {
-        true => print_json(&report)?,
-        false => print_text(&report.to_text())?,
+    if json {
+        print_json(&report)?;
+    } else {
+        print_text(&report.to_text())?;
     }
     Ok(exit::of(report.hidden.is_empty()))
 }

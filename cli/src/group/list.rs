@@ -50,9 +50,10 @@ pub(super) fn list(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
     let mut groups = query_each(&names, |name| GroupSummary::of(&admin_clients, name));
     groups.sort_by(|entry, other| entry.group.cmp(&other.group));
     let report = Report { groups };
-    match json {
-        true => print_json(&report)?,
-        false => print_text(&report.to_text())?,
+    if json {
+        print_json(&report)?;
+    } else {
+        print_text(&report.to_text())?;
     }
     Ok(exit::of(
         report.groups.iter().all(|entry| entry.error.is_none()),

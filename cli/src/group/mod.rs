@@ -77,15 +77,16 @@ pub(crate) fn execute(command: &Command, json: bool) -> ExitCode {
 
 /// Returns the summary line of a command that rewrites commits.
 fn summary_line(dry_run: bool, changed: usize, planned: usize) -> String {
-    match dry_run {
-        true => format!(
+    if dry_run {
+        format!(
             "A dry run: nothing was changed. With --yes {} would be rewritten.\n",
             pluralize(planned, "partition")
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "{} of {planned} rewritten and read back.\n",
             pluralize(changed, "partition")
-        ),
+        )
     }
 }
 

@@ -120,9 +120,10 @@ pub(super) fn park(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
         warnings: warnings.filter(|_| !planned.is_empty()).collect(),
         partitions: planned.into_values().collect(),
     };
-    match json {
-        true => print_json(&report)?,
-        false => print_text(&report.to_text())?,
+    if json {
+        print_json(&report)?;
+    } else {
+        print_text(&report.to_text())?;
     }
     Ok(exit::SUCCESS)
 }
@@ -314,14 +315,15 @@ impl Report<'_> {
             );
         }
         let rows: Vec<Row> = self.partitions.iter().map(Partition::row).collect();
-        let end = match self.dry_run {
-            true => format!(
+        let end = if self.dry_run {
+            format!(
                 "A dry run: nothing was changed. With --yes the records in the holes would be copied to {to}."
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "{} copied to {to}, and the offsets committed.",
                 pluralize(self.parked as usize, "record")
-            ),
+            )
         };
         format!(
             "group {group}\n\n{}\n{}\n{end}\n",

@@ -28,10 +28,10 @@ impl<'r> Batch<'r> {
             outcomes.push(converted.err());
         }
         array.push(b']');
-        match records.is_empty() {
-            true => Err(BatchOutcome::Each(outcomes.into_iter().flatten().collect())),
-            false => Ok((Self { records, outcomes }, array)),
+        if records.is_empty() {
+            return Err(BatchOutcome::Each(outcomes.into_iter().flatten().collect()));
         }
+        Ok((Self { records, outcomes }, array))
     }
 
     /// Combines the outcome of the sent records with those of the others.

@@ -271,9 +271,10 @@ pub(crate) fn route(
         HandlerKind::Fail(probability) => {
             let bernoulli = Bernoulli::new(*probability);
             blocking_route(settings.batch, admission, move |record| {
-                match bernoulli.sample() {
-                    true => Outcome::Failed("simulated by --handler fail:P".into()),
-                    false => on_success.of(record),
+                if bernoulli.sample() {
+                    Outcome::Failed("simulated by --handler fail:P".into())
+                } else {
+                    on_success.of(record)
                 }
             })
         }

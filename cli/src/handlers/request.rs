@@ -225,11 +225,12 @@ impl Requests {
         };
         let has_framed_key = || record.key().is_some_and(looks_framed) || has_key_id_header(record);
         Ok(DecodedParts {
-            key: match self.decodes_keys && has_framed_key() {
-                true => decode(Part::Key)
+            key: if self.decodes_keys && has_framed_key() {
+                decode(Part::Key)
                     .await?
-                    .inspect(|_| self.key_schemas.check(record, true)),
-                false => None,
+                    .inspect(|_| self.key_schemas.check(record, true))
+            } else {
+                None
             },
             value: decode(Part::Value).await?,
         })
@@ -265,9 +266,10 @@ impl Requests {
 
 pub(super) fn undecodable(part: Part, error: Reason) -> Outcome {
     let error = error.context(format_args!("the {part} can't be decoded"));
-    match error.is_unavailable() {
-        true => Outcome::Unavailable(error),
-        false => Outcome::GiveUp(error),
+    if error.is_unavailable() {
+        Outcome::Unavailable(error)
+    } else {
+        Outcome::GiveUp(error)
     }
 }
 

@@ -98,9 +98,12 @@ impl Properties {
             required(self.client_id, CLIENT_ID)?,
             required(self.client_secret, CLIENT_SECRET)?,
         ];
-        let credentials = credentials.map(|text| match self.encodes_credentials {
-            true => form_urlencoded::byte_serialize(text.as_bytes()).collect(),
-            false => text,
+        let credentials = credentials.map(|text| {
+            if self.encodes_credentials {
+                form_urlencoded::byte_serialize(text.as_bytes()).collect()
+            } else {
+                text
+            }
         });
         let mut form = form_urlencoded::Serializer::new(String::new());
         form.append_pair("grant_type", "client_credentials")

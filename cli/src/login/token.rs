@@ -14,9 +14,10 @@ const DEFAULT_LIFETIME_MILLIS: i64 = 60_000;
 /// token that would outlive the credentials that signed it.
 pub(super) fn parse(text: &str, now: i64) -> Result<OauthToken, String> {
     let text = text.trim();
-    let response = match text.starts_with('{') {
-        true => serde_json::from_str(text).map_err(|_| "its JSON is malformed")?,
-        false => Value::Null,
+    let response = if text.starts_with('{') {
+        serde_json::from_str(text).map_err(|_| "its JSON is malformed")?
+    } else {
+        Value::Null
     };
     let value = match &response {
         Value::Null => text.strip_prefix("Bearer ").unwrap_or(text),

@@ -333,9 +333,10 @@ impl Args {
 
 /// Parses `--lease`. Zero turns it off.
 fn lease(text: &str) -> Result<Duration, String> {
-    match is_off(text) || text.trim() == "0" {
-        true => Ok(Duration::ZERO),
-        false => parse::duration(text),
+    if is_off(text) || text.trim() == "0" {
+        Ok(Duration::ZERO)
+    } else {
+        parse::duration(text)
     }
 }
 

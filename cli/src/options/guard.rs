@@ -67,9 +67,10 @@ fn parse_circuit(text: &str) -> Result<Switch<(f64, u32)>, String> {
     let share = share.trim().strip_suffix('%').ok_or(EXPECTED)?;
     let share: f64 = share.trim().parse().map_err(|_| EXPECTED)?;
     let attempts: u32 = parse::count(attempts).map_err(|_| EXPECTED)?;
-    match share > 0.0 && share <= 100.0 && (1..=10_000).contains(&attempts) {
-        true => Ok(Switch::On((share / 100.0, attempts))),
-        false => Err("a share above 0% and at most 100%, of 1 to 10000 attempts".to_owned()),
+    if share > 0.0 && share <= 100.0 && (1..=10_000).contains(&attempts) {
+        Ok(Switch::On((share / 100.0, attempts)))
+    } else {
+        Err("a share above 0% and at most 100%, of 1 to 10000 attempts".to_owned())
     }
 }
 
@@ -87,9 +88,10 @@ fn parse_dead_letter_limit(text: &str) -> Result<Switch<u32>, String> {
 }
 
 fn parse_streak_limit(text: &str) -> Result<Switch<u32>, String> {
-    match is_off(text) {
-        true => Ok(Switch::Off),
-        false => parse::count(text).map(Switch::On),
+    if is_off(text) {
+        Ok(Switch::Off)
+    } else {
+        parse::count(text).map(Switch::On)
     }
 }
 

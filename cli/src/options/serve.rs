@@ -27,9 +27,10 @@ pub(crate) struct Serve {
 }
 
 fn address(text: &str) -> Result<Switch<http::ListenAddress>, String> {
-    match is_off(text) {
-        true => Ok(Switch::Off),
-        false => http::address(text).map(Switch::On),
+    if is_off(text) {
+        Ok(Switch::Off)
+    } else {
+        http::address(text).map(Switch::On)
     }
 }
 

@@ -76,12 +76,13 @@ impl Traces {
     }
 
     pub(crate) fn apply(self, builder: Builder) -> Result<Builder, CliError> {
-        match self.trace_parent || self.trace_keys {
-            true => Err(CliError::BadInput(
+        if self.trace_parent || self.trace_keys {
+            Err(CliError::BadInput(
                 "--trace-parent and --trace-keys need a command that is built with --features otel"
                     .to_owned(),
-            )),
-            false => Ok(builder),
+            ))
+        } else {
+            Ok(builder)
         }
     }
 

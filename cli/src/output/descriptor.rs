@@ -60,9 +60,10 @@ impl DescriptorJson {
             count => format!("{count} gated topic(s) in epoch {}", it.epoch),
         });
         let parts = Vec::from_iter(gated.chain(self.fold.as_ref().map(FoldJson::to_text)));
-        match parts.is_empty() {
-            true => format!("the state descriptor is {}", self.state),
-            false => format!("the state descriptor has {}", parts.join(", and ")),
+        if parts.is_empty() {
+            format!("the state descriptor is {}", self.state)
+        } else {
+            format!("the state descriptor has {}", parts.join(", and "))
         }
     }
 }

@@ -26,9 +26,10 @@ fn escape(text: &str, is_escaped: fn(char) -> bool) -> Cow<'_, str> {
     }
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
-        match is_escaped(character) {
-            true => escaped.extend(character.escape_default()),
-            false => escaped.push(character),
+        if is_escaped(character) {
+            escaped.extend(character.escape_default());
+        } else {
+            escaped.push(character);
         }
     }
     Cow::Owned(escaped)

@@ -8,9 +8,10 @@ use super::number;
 pub(crate) fn offsets(text: &str) -> Result<OffsetRange, String> {
     let offset = |text: &str| {
         // Reject commas: "5,700" could be one offset with a thousands separator, or two offsets.
-        let number = match text.contains(',') {
-            true => None,
-            false => number(text).ok(),
+        let number = if text.contains(',') {
+            None
+        } else {
+            number(text).ok()
         };
         let offset = number.and_then(|number| i64::try_from(number).ok());
         offset

@@ -74,9 +74,10 @@ pub(crate) fn canonical_name(name: &str) -> &str {
 /// Trims the whitespace that a secret or a template often adds to a value. From a password, only trailing newlines are
 /// trimmed.
 pub(crate) fn trimmed<'v>(name: &str, value: &'v str) -> &'v str {
-    match name.ends_with("password") || name.ends_with("secret") {
-        true => without_line_end(value),
-        false => value.trim(),
+    if name.ends_with("password") || name.ends_with("secret") {
+        without_line_end(value)
+    } else {
+        value.trim()
     }
 }
 

@@ -116,11 +116,10 @@ impl Admin {
             .routes
             .iter()
             .any(|route| route.circuit.is_some_and(|circuit| circuit.holds()));
-        let effect = match is_held || status.partitions.iter().any(|part| part.paused_by_user) {
-            true => {
-                "queued: no retry starts while its circuit breaker is open or its partition is paused"
-            }
-            false => "tried again now",
+        let effect = if is_held || status.partitions.iter().any(|part| part.paused_by_user) {
+            "queued: no retry starts while its circuit breaker is open or its partition is paused"
+        } else {
+            "tried again now"
         };
         Ok(format!("{}: {effect}", pluralize(count, "failing record")))
     }

@@ -214,9 +214,10 @@ impl Observer for EventLog {
 /// Removes the last bytes written, unless another member shares the file and has appended to it since.
 fn remove_last(file: &mut File, bytes: u64) -> io::Result<()> {
     let end = file.stream_position()?;
-    match file.metadata()?.len() == end {
-        true => file.set_len(end.saturating_sub(bytes)),
-        false => Ok(()),
+    if file.metadata()?.len() == end {
+        file.set_len(end.saturating_sub(bytes))
+    } else {
+        Ok(())
     }
 }
 

@@ -150,9 +150,10 @@ fn run(command_line: CommandLine, json: bool) -> Result<ExitCode, CliError> {
         let contradiction = || children.fatal_error().get().cloned();
         // If a child has contradicted its own response, shut down gracefully: the other children's last lines may
         // identify more affected records.
-        match end.left_running() && contradiction().is_none() {
-            true => children.kill(),
-            false => children.end(),
+        if end.left_running() && contradiction().is_none() {
+            children.kill();
+        } else {
+            children.end();
         }
         children.finish_stderr();
         end.fatal_error = end.fatal_error.or_else(contradiction);

@@ -188,16 +188,18 @@ impl Supervisor<'_> {
         let timeout = match (signal, signals) {
             (Signal::Shutdown | Signal::Stop, 1) => {
                 (self.on_signal)();
-                let finish = match drain {
-                    true => "buffered records",
-                    false => "in-flight records",
+                let finish = if drain {
+                    "buffered records"
+                } else {
+                    "in-flight records"
                 };
                 tracing::info!(
                     "signalled: finishing {finish}, within {grace:?}; a second signal abandons them"
                 );
-                match drain {
-                    true => self.engine.drain(grace),
-                    false => self.engine.stop(grace),
+                if drain {
+                    self.engine.drain(grace);
+                } else {
+                    self.engine.stop(grace);
                 }
                 grace
             }

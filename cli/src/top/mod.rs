@@ -94,9 +94,12 @@ struct Top {
 
 pub(crate) fn execute(args: &Args, json: bool) -> ExitCode {
     let is_watched = io::stdin().is_terminal() && io::stdout().is_terminal();
-    let done = Top::start(args).and_then(|top| match is_watched && !json && !args.once {
-        true => top.watch(Controls::new(args.http_admin.is_some())),
-        false => top.print(json),
+    let done = Top::start(args).and_then(|top| {
+        if is_watched && !json && !args.once {
+            top.watch(Controls::new(args.http_admin.is_some()))
+        } else {
+            top.print(json)
+        }
     });
     finish_command(done, json)
 }
@@ -157,9 +160,10 @@ impl Top {
                 sources[index].update(status);
             }
         }
-        match json {
-            true => print_json(&json!({ "sources": sources }))?,
-            false => print_text(&screen::plain(&sources))?,
+        if json {
+            print_json(&json!({ "sources": sources }))?;
+        } else {
+            print_text(&screen::plain(&sources))?;
         }
         Ok(exit::of(
             sources.iter().all(|source| source.error.is_none()),

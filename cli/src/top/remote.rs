@@ -92,9 +92,10 @@ impl Remote {
                 .into_parts();
             let body = Limited::new(body, MAX_BYTES).collect().await;
             let body = body.map_err(|error| error.to_string())?.to_bytes();
-            match head.status.is_success() {
-                true => Ok(body),
-                false => Err(format!("{}: {}", head.status, first_line(&body))),
+            if head.status.is_success() {
+                Ok(body)
+            } else {
+                Err(format!("{}: {}", head.status, first_line(&body)))
             }
         };
         self.runtime

@@ -204,10 +204,10 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Returns when the riders of idle partitions are next refreshed.
     pub(super) fn refresh_deadline(&self) -> Timestamp {
-        match self.may_plan_idle_commit() {
-            true => self.rider_refresh.deadline(),
-            false => Timestamp::NEVER,
+        if !self.may_plan_idle_commit() {
+            return Timestamp::NEVER;
         }
+        self.rider_refresh.deadline()
     }
 
     /// Event: the rider supplier has succeeded or failed for one partition of the plan in flight. After a failure it is
@@ -249,10 +249,10 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Returns when [`Core::tick`] is next needed for a keep-alive.
     pub(super) fn keep_alive_deadline(&self) -> Timestamp {
-        match self.may_plan_idle_commit() {
-            true => self.keep_alives.deadline(self.lease.renewal_due_at()),
-            false => Timestamp::NEVER,
+        if !self.may_plan_idle_commit() {
+            return Timestamp::NEVER;
         }
+        self.keep_alives.deadline(self.lease.renewal_due_at())
     }
 
     /// Plans the final keep-alive at shutdown, so that offset retention counts from now. Call it when nothing is left
@@ -293,9 +293,10 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Returns the offset that a commit of the partition would carry.
     pub fn base(&self, slot: PartitionSlot) -> Offset {
         let partition = &self.partitions[slot.index()];
-        match partition.deferred.is_empty() {
-            true => partition.tracker.base(),
-            false => partition.progress().committed(),
+        if partition.deferred.is_empty() {
+            partition.tracker.base()
+        } else {
+            partition.progress().committed()
         }
     }
 

@@ -148,9 +148,10 @@ impl<P, G: Gate<P>> Core<P, G> {
         let may_group = !self.routes[route.index()].resilience.needs_each_result();
         let mut failures = calls.iter().filter(|call| call.kind.is_retried());
         for result in report.finished.drain(..) {
-            let rest = match may_group {
-                true => self.gather_success(result, successes),
-                false => Some(result),
+            let rest = if may_group {
+                self.gather_success(result, successes)
+            } else {
+                Some(result)
             };
             let Some(result) = rest else { continue };
             self.apply_successes(route, successes, now);
@@ -263,9 +264,10 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.buffers.take_back(run.len());
         if self.is_result_current(first) {
             self.partitions[first.slot.index()].in_flight -= run.len();
-            match self.is_transactional() {
-                true => self.after_staging(run, now),
-                false => self.complete(run, now),
+            if self.is_transactional() {
+                self.after_staging(run, now);
+            } else {
+                self.complete(run, now);
             }
         } else {
             run.iter().for_each(|at| self.discard_late_result(at));

@@ -33,10 +33,10 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// before the next call.
     #[doc(hidden)]
     pub fn next_catch_up(&mut self, now: Timestamp) -> Option<CatchUp<P>> {
-        match self.draining || self.leases.is_halted() {
-            true => None,
-            false => self.deferral_handler().plan_read(now),
+        if self.draining || self.leases.is_halted() {
+            return None;
         }
+        self.deferral_handler().plan_read(now)
     }
 
     /// Event: a catch-up read has ended, however far it came. One without progress is retried after a backoff.

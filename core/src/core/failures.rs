@@ -140,9 +140,10 @@ impl<P, G: Gate<P>> Core<P, G> {
         if self.must_rerun(&at, Ending::GiveUp) {
             return self.rerun(at, payload, now);
         }
-        match self.lanes.get(at.lane).pipelined() > 0 && !mutated(Mutant::GiveUpPassesPipeline) {
-            true => self.give_up_in_order(exhausted, at, payload),
-            false => self.give_up_now(exhausted, at, payload, now),
+        if self.lanes.get(at.lane).pipelined() > 0 && !mutated(Mutant::GiveUpPassesPipeline) {
+            self.give_up_in_order(exhausted, at, payload);
+        } else {
+            self.give_up_now(exhausted, at, payload, now);
         }
     }
 

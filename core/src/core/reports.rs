@@ -58,9 +58,12 @@ impl<P, G: Gate<P>> Core<P, G> {
             return calls;
         }
         let done = done.iter().map(|at| (*at, (ResultKind::Succeeded, None)));
-        let finished = finished.map(|its| match is_pipelined_skip(its) {
-            true => (its.at, (ResultKind::Skipped, None)),
-            false => (its.at, route.resilience.classify(its, now)),
+        let finished = finished.map(|its| {
+            if is_pipelined_skip(its) {
+                (its.at, (ResultKind::Skipped, None))
+            } else {
+                (its.at, route.resilience.classify(its, now))
+            }
         });
         let call = |(at, (kind, symptom)): (TaskRef, _)| {
             let is_current = self.partitions[at.slot.index()].is_current(at.epoch);

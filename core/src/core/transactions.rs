@@ -31,9 +31,10 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.staging.has_writes_of(self.lanes.get(at.lane).id)
                 && !mutated(Mutant::SuccessPassesWrite)
         };
-        let carried = match bytes > 0 || follows_write() {
-            true => Carried::Outputs(payload),
-            false => Carried::Nothing,
+        let carried = if bytes > 0 || follows_write() {
+            Carried::Outputs(payload)
+        } else {
+            Carried::Nothing
         };
         self.outputs.add(bytes);
         self.stage(at, carried, update, bytes);

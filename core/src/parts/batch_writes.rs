@@ -41,9 +41,10 @@ impl<P> BatchWrites<P> {
     #[inline]
     pub(crate) fn pop_success(&mut self, lane: LaneIndex) -> Option<Sending<P>> {
         let (&key, entry) = self.0.range((lane, Offset::ZERO)..).next()?;
-        match key.0 == lane && entry.is_some() {
-            true => self.0.remove(&key)?,
-            false => None,
+        if key.0 == lane && entry.is_some() {
+            self.0.remove(&key)?
+        } else {
+            None
         }
     }
 }

@@ -120,9 +120,10 @@ impl<P> StagedRecords<P> {
         let (mut max, mut too_many) = (0, all);
         while too_many - max > 1 {
             let middle = max + (too_many - max) / 2;
-            match budget.fits(&self.progress_covering(finished, middle)) {
-                true => max = middle,
-                false => too_many = middle,
+            if budget.fits(&self.progress_covering(finished, middle)) {
+                max = middle;
+            } else {
+                too_many = middle;
             }
         }
         (max > 0).then_some(max)
@@ -162,16 +163,15 @@ impl<P> StagedRecords<P> {
         let rest = self.0[covered..]
             .iter()
             .map(|staged| (staged.lane, staged.at.offset));
-        let map = match covered == self.0.len() {
-            true => tracker.snapshot(),
-            false => {
-                let mut tracker = tracker.clone();
-                let tracked = rest
-                    .clone()
-                    .filter(|(lane, offset)| !deferred.owns(*lane, *offset));
-                tracker.reopen(tracked.map(|(_, offset)| offset));
-                tracker.snapshot()
-            }
+        let map = if covered == self.0.len() {
+            tracker.snapshot()
+        } else {
+            let mut tracker = tracker.clone();
+            let tracked = rest
+                .clone()
+                .filter(|(lane, offset)| !deferred.owns(*lane, *offset));
+            tracker.reopen(tracked.map(|(_, offset)| offset));
+            tracker.snapshot()
         };
         deferred.progress(map, tracker.next(), rest)
     }

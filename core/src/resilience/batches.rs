@@ -48,10 +48,7 @@ impl Splits {
         let retries = split.map_or(0, |split| split.whole_retries);
         let allowed = self.noise.div_ceil(2).max(split.is_none().into());
         self.noise = self.noise.saturating_sub((retries > 0).into());
-        match retries < allowed {
-            true => retries + 1,
-            false => 0,
-        }
+        if retries < allowed { retries + 1 } else { 0 }
     }
 
     /// Returns true if the other parts of the streak are to be merged.

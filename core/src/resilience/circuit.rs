@@ -278,9 +278,10 @@ impl Circuit {
     /// Schedules the next early probe after `pause`, if the budget allows one.
     pub(crate) fn schedule_early_probe(&mut self, pause: Duration, now: Timestamp) {
         if let Some(early_probes) = &mut self.early_probes {
-            early_probes.due = match early_probes.remaining_probes > 0 {
-                true => now.after(pause),
-                false => Timestamp::NEVER,
+            early_probes.due = if early_probes.remaining_probes > 0 {
+                now.after(pause)
+            } else {
+                Timestamp::NEVER
             };
         }
     }
@@ -469,9 +470,10 @@ impl Circuit {
         self.state = State::Open { until };
         // While first failures are still tolerated, the dependency was recently up. So probe fast enough to keep up
         // with arriving bad records.
-        match self.detector.has_tolerance(now) {
-            true => self.schedule_early_probe(MIN_OPEN_TIME, now),
-            false => self.schedule_early_probe(EARLY_PROBE_INTERVAL, now),
+        if self.detector.has_tolerance(now) {
+            self.schedule_early_probe(MIN_OPEN_TIME, now);
+        } else {
+            self.schedule_early_probe(EARLY_PROBE_INTERVAL, now);
         }
     }
 

@@ -190,10 +190,10 @@ impl DegradedLanes {
 
     /// Returns when a rejected lane may start without another event.
     pub(crate) fn deadline(&self) -> Timestamp {
-        match self.list(WaitList::Rejected).is_empty() {
-            true => Timestamp::NEVER,
-            false => self.bulkhead.budget_deadline(),
+        if self.list(WaitList::Rejected).is_empty() {
+            return Timestamp::NEVER;
         }
+        self.bulkhead.budget_deadline()
     }
 
     /// Returns the wait list whose first lane starts next; `None` if it is the ready queue's turn.

@@ -128,9 +128,10 @@ impl Streak {
 
     /// Returns true if it is too long for the dependency to have stayed up.
     fn is_long(&self, until: Timestamp) -> bool {
-        let min = match self.has_symptoms {
-            true => MIN_OUTAGE.0,
-            false => MIN_OUTAGE.1,
+        let min = if self.has_symptoms {
+            MIN_OUTAGE.0
+        } else {
+            MIN_OUTAGE.1
         };
         until.since(self.since) >= min
     }
@@ -266,9 +267,10 @@ impl Onsets {
                 let others = others.filter(|strikes| *strikes >= SUSPECT_STRIKES);
                 let (count, max) =
                     others.fold((0, own), |(count, max), its| (count + 1, max.max(its)));
-                let allowed = match max + 1 >= self.last_strike {
-                    true => 1,
-                    false => (self.suspects / 2).max(1),
+                let allowed = if max + 1 >= self.last_strike {
+                    1
+                } else {
+                    (self.suspects / 2).max(1)
                 };
                 count >= allowed
             }
@@ -440,10 +442,10 @@ impl Onsets {
         let is_victim = streak.may_be_restart(now)
             && (now.since(failing_since) < MAX_RESTART || mutated(Mutant::SparedInEachStreak))
             && (streak.is_long(now) || (is_last && may_be_healthy));
-        match is_victim {
-            true => Attribution::Other,
-            false => Attribution::Unknown,
+        if is_victim {
+            return Attribution::Other;
         }
+        Attribution::Unknown
     }
 
     fn strike_onset(&mut self, streak: &mut Streak) {

@@ -55,9 +55,10 @@ impl Outage {
             failures: 0,
             rejections: None,
             accepted_at: self.accepted_at.max(began),
-            longest_gap: match began.since(end) > end.since(start).min(MAX_HANG) {
-                true => self.accepted_at..began,
-                false => start..end,
+            longest_gap: if began.since(end) > end.since(start).min(MAX_HANG) {
+                self.accepted_at..began
+            } else {
+                start..end
             },
             ration: None,
         };
@@ -70,11 +71,10 @@ impl Outage {
         failed_at: Timestamp,
         now: Timestamp,
     ) -> bool {
-        match self.accepted_at > failed_at {
-            true => {
-                failed_at < self.longest_gap.start || call.dispatched_at >= self.longest_gap.end
-            }
-            false => self.ration.as_mut().is_none_or(|its| its.request(now)),
+        if self.accepted_at > failed_at {
+            failed_at < self.longest_gap.start || call.dispatched_at >= self.longest_gap.end
+        } else {
+            self.ration.as_mut().is_none_or(|its| its.request(now))
         }
     }
 

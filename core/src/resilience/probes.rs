@@ -47,9 +47,10 @@ impl Resilience {
         let has_record = self.choose_among(ProbeCandidates::NeverFailed, &mut promote)
             || (may_be_retry && self.choose_among(ProbeCandidates::WithoutStrikes, &mut promote));
         let circuit = self.circuit.as_mut()?;
-        match has_record {
-            true => circuit.begin_early_probe(now),
-            false => circuit.schedule_early_probe(EARLY_PROBE_INTERVAL, now),
+        if has_record {
+            circuit.begin_early_probe(now);
+        } else {
+            circuit.schedule_early_probe(EARLY_PROBE_INTERVAL, now);
         }
         has_record.then(|| circuit.state())
     }

@@ -13,13 +13,14 @@ impl Resilience {
             .circuit
             .as_ref()
             .map_or(u32::MAX, Circuit::allowed_calls);
-        match self.limit.is_in_force() {
-            true => by_breaker.min(
+        if self.limit.is_in_force() {
+            by_breaker.min(
                 self.limit
                     .allows(calls(), concurrency, self.is_breaker_tripped())
                     .into(),
-            ),
-            false => by_breaker,
+            )
+        } else {
+            by_breaker
         }
     }
 

@@ -195,23 +195,23 @@ impl Tenants {
         tenants.retain(|tenant| !is_trouble || self.track(*tenant, route));
         let is_shared = results.iter().any(|other| other.tenant != first.tenant);
         let is_known = |tenant: &TenantId| {
-            self.in_trouble
-                .get(tenant)
-                .is_some_and(|state| match is_failure {
-                    true => state.is_failing(),
-                    false => state.is_batched_apart(now),
-                })
+            self.in_trouble.get(tenant).is_some_and(|state| {
+                if is_failure {
+                    state.is_failing()
+                } else {
+                    state.is_batched_apart(now)
+                }
+            })
         };
         if let Some(tenant) = tenants.first().filter(|_| is_trouble) {
             // One tenant that is known to be in trouble explains a whole batch.
             let is_onset = !tenants.iter().any(is_known);
-            match is_failure {
-                true => self
-                    .failures
-                    .record_failure(*tenant, is_onset, first.started_at, now),
-                false => self
-                    .rejections
-                    .record_rejection(*tenant, (is_onset, !is_shared), now),
+            if is_failure {
+                self.failures
+                    .record_failure(*tenant, is_onset, first.started_at, now);
+            } else {
+                self.rejections
+                    .record_rejection(*tenant, (is_onset, !is_shared), now);
             }
         }
         // Under true overload, smaller batches would add calls.

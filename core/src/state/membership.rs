@@ -64,9 +64,10 @@ impl MembershipLease {
     /// Extends the lease after a proof of membership. Returns the new deadline, or `None` if it does not move.
     pub(crate) fn extend(&mut self, sent_at: Timestamp, now: Timestamp) -> Option<Timestamp> {
         let length = self.length?;
-        let until = match mutated(Mutant::LeaseFromResponse) {
-            true => now.after(length),
-            false => sent_at.after(length),
+        let until = if mutated(Mutant::LeaseFromResponse) {
+            now.after(length)
+        } else {
+            sent_at.after(length)
         };
         if until <= self.until.max(now) {
             return None;

@@ -139,13 +139,13 @@ impl<P> Route<P> {
 
     /// Returns the number of calls in flight.
     pub(crate) fn calls(&self) -> u32 {
-        match self.is_pinned() {
-            true => self
-                .workers
+        if self.is_pinned() {
+            self.workers
                 .iter()
                 .filter(|worker| !worker.in_flight.is_empty())
-                .count() as u32,
-            false => self.pool.runs.min(self.concurrency()),
+                .count() as u32
+        } else {
+            self.pool.runs.min(self.concurrency())
         }
     }
 

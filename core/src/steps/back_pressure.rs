@@ -55,9 +55,10 @@ impl<P> BackPressure<'_, P> {
 
     /// Handles new records of which none is due before `due`.
     pub(crate) fn on_delayed(&mut self, slot: PartitionSlot, due: Timestamp, now: Timestamp) {
-        match due.since(now) > MAX_EARLY_FETCH {
-            true => self.pause(slot, Pause::Delayed(due.before(MAX_EARLY_FETCH / 4))),
-            false => self.partitions[slot.index()].fetch.due_at = due,
+        if due.since(now) > MAX_EARLY_FETCH {
+            self.pause(slot, Pause::Delayed(due.before(MAX_EARLY_FETCH / 4)));
+        } else {
+            self.partitions[slot.index()].fetch.due_at = due;
         }
     }
 
@@ -107,13 +108,15 @@ impl<P> BackPressure<'_, P> {
         }
         let is_urgent =
             self.reviews.is_short_of_work(partition.route) || !self.is_behind(partition);
-        let is_due = match self.buffers.state.is_draining() {
-            true => is_urgent && !self.is_supplied(partition, now),
-            false => is_urgent || partition.is_paused_as_full(),
+        let is_due = if self.buffers.state.is_draining() {
+            is_urgent && !self.is_supplied(partition, now)
+        } else {
+            is_urgent || partition.is_paused_as_full()
         };
-        match is_due {
-            true => self.resume(slot),
-            false => self.partitions[slot.index()].fetch.pause = Some(Pause::AwaitsRefill),
+        if is_due {
+            self.resume(slot);
+        } else {
+            self.partitions[slot.index()].fetch.pause = Some(Pause::AwaitsRefill);
         }
     }
 

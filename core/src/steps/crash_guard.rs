@@ -208,9 +208,10 @@ impl<P> CrashHandler<'_, P> {
                 .any(|ledger| ledger.listed().next().is_some())
             {
                 self.guard.probe_at = None;
-                self.guard.wave = match self.has_barrier() {
-                    true => Wave::Storing,
-                    false => Wave::Running { busy_until: None },
+                self.guard.wave = if self.has_barrier() {
+                    Wave::Storing
+                } else {
+                    Wave::Running { busy_until: None }
                 };
                 return true;
             }

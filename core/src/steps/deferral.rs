@@ -110,9 +110,10 @@ impl<P> Deferral<P> {
     /// Returns when the next review is due.
     pub(crate) fn deadline(&self, counters: &Counters) -> Timestamp {
         let may_defer = |route: &KeyedRoute| route.rule != DeferralRule::Never;
-        match !self.slots.is_empty() || self.routes.iter().any(may_defer) {
-            true => self.schedule.deadline(counters),
-            false => Timestamp::NEVER,
+        if !self.slots.is_empty() || self.routes.iter().any(may_defer) {
+            self.schedule.deadline(counters)
+        } else {
+            Timestamp::NEVER
         }
     }
 

@@ -154,9 +154,10 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
     /// Returns a pinned worker for this many records. Without capacity for their outputs, it is an idle one.
     #[inline]
     pub(super) fn choose_worker(&mut self, route: RouteId, records: usize) -> Option<WorkerIndex> {
-        match self.may_queue_outputs() {
-            true => self.route(route).choose_worker_for(records),
-            false => self.route(route).idle_unless_queued(),
+        if self.may_queue_outputs() {
+            self.route(route).choose_worker_for(records)
+        } else {
+            self.route(route).idle_unless_queued()
         }
     }
 

@@ -300,9 +300,10 @@ impl<P> LaneScanner<'_, P> {
                 None => partition.timestamps.last(),
             };
             // An intended wait is no lag.
-            let intended = match has_delayed && found.first_moving.is_none() {
-                true => Duration::MAX,
-                false => self.routes[partition.route.index()].shedding.policy().delay,
+            let intended = if has_delayed && found.first_moving.is_none() {
+                Duration::MAX
+            } else {
+                self.routes[partition.route.index()].shedding.policy().delay
             };
             found.age =
                 timestamp.map(|timestamp| self.wall.age(timestamp, now).saturating_sub(intended));
@@ -385,9 +386,10 @@ impl<P> LaneScanner<'_, P> {
         }
         let shape = self.routes[partition.route.index()].config.shape;
         let is_in_pool = lane.in_flight > 0 && matches!(shape, Shape::Pool { .. });
-        match lane.in_flight_epoch == partition.epoch && (is_in_pool || lane.writes > 0) {
-            true => Some(lane.first_in_flight),
-            false => lane.front(),
+        if lane.in_flight_epoch == partition.epoch && (is_in_pool || lane.writes > 0) {
+            Some(lane.first_in_flight)
+        } else {
+            lane.front()
         }
     }
 

@@ -325,9 +325,10 @@ impl<P> LaneQueue<'_, P> {
         let partition = &mut self.partitions[lane.slot.index()];
         let slot = lane.slot;
         lane.state = LaneState::Ready;
-        match state.is_sequential() {
-            true => insert_by_offset(&mut partition.queue.ready, index, self.lanes),
-            false => partition.queue.ready.push_front(index),
+        if state.is_sequential() {
+            insert_by_offset(&mut partition.queue.ready, index, self.lanes);
+        } else {
+            partition.queue.ready.push_front(index);
         }
         if partition.may_start() {
             partition.queue.in_route_queue = true;

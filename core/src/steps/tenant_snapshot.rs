@@ -50,9 +50,10 @@ impl<P> LaneScanner<'_, P> {
         let ranked = all.iter().filter_map(|(&(route, tenant), sums)| {
             let resilience = &self.routes[route.index()].resilience;
             let own = resilience.tenant_health(tenant, now);
-            let health = own.unwrap_or(match sums.failing.is_empty() {
-                true => TenantHealth::Healthy,
-                false => TenantHealth::Failing,
+            let health = own.unwrap_or(if sums.failing.is_empty() {
+                TenantHealth::Healthy
+            } else {
+                TenantHealth::Failing
             });
             (health != TenantHealth::Healthy || sums.records >= MIN_LISTED_RECORDS).then_some((
                 health,

@@ -96,11 +96,12 @@ fn offset(index: usize) -> Offset {
 fn config(scenario: &Scenario) -> Config<Record> {
     let workers = scenario.workers as u32;
     let route = RouteSettings {
-        shape: match scenario.is_pinned {
-            true => Shape::Pinned { workers },
-            false => Shape::Pool {
+        shape: if scenario.is_pinned {
+            Shape::Pinned { workers }
+        } else {
+            Shape::Pool {
                 concurrency: workers,
-            },
+            }
         },
         batch: (scenario.batch > 1).then(|| BatchConfig {
             max_records: scenario.batch,
@@ -461,16 +462,19 @@ impl<'s> Member<'s> {
         }
         self.completed_at = self.now;
         let busy = Duration::from_nanos(tasks[0].payload.call_time);
-        let mut finished = tasks.iter().map(|&Task { at, payload }| match is_rejected {
-            true => TaskResult {
-                at,
-                verdict: Verdict::Failed {
-                    payload,
-                    after: None,
-                },
-                cause: FailureCause::Pushback(Pushback::Overloaded),
-            },
-            false => TaskResult::new(at, Verdict::Done),
+        let mut finished = tasks.iter().map(|&Task { at, payload }| {
+            if is_rejected {
+                TaskResult {
+                    at,
+                    verdict: Verdict::Failed {
+                        payload,
+                        after: None,
+                    },
+                    cause: FailureCause::Pushback(Pushback::Overloaded),
+                }
+            } else {
+                TaskResult::new(at, Verdict::Done)
+            }
         });
         match runner {
             Runner::Queue(worker) => self.take_next(route, worker, finished.next().zip(Some(busy))),

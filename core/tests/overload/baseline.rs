@@ -108,9 +108,10 @@ impl Results {
             }
         }
         for (record, at) in &model.given_up {
-            match record.is_bad {
-                true => ended_at[record.id as usize] = *at,
-                false => self.healthy_given_up += 1.0,
+            if record.is_bad {
+                ended_at[record.id as usize] = *at;
+            } else {
+                self.healthy_given_up += 1.0;
             }
         }
         let until_end =

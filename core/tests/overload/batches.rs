@@ -173,9 +173,10 @@ fn noise_and_tenants_cost_few_calls() {
             );
             model.script(stored(30_000, None));
             model.faults.noise = Some((noise, Response::Error));
-            match is_plain {
-                true => model.join_plain(4),
-                false => model.join(4, Off),
+            if is_plain {
+                model.join_plain(4)
+            } else {
+                model.join(4, Off)
             };
             successes(model.run_until(60), 0..60).1
         });

@@ -302,11 +302,12 @@ fn unsent_requests_use_no_attempt() {
         model.join(16, Off).run_until(220);
         let calls = model.calls(0..220);
         let done = calls.filter(|call| call.record.response == Response::Done && call.attempt == 1);
-        match has_breaker {
-            true => assert_eq!(done.count(), model.arrived.len(), "{topic:?}"),
-            false => assert!(
+        if has_breaker {
+            assert_eq!(done.count(), model.arrived.len(), "{topic:?}");
+        } else {
+            assert!(
                 Vec::from_iter(model.given_up.iter().map(|(record, _)| record.calls)) == [3; 3]
-            ),
+            );
         }
     }
 }

@@ -74,9 +74,10 @@ impl Blockage {
             (at, lane, round == 2 && lane < self.blocked)
         };
         model.script((0..10 * self.lanes).map(record).collect());
-        match is_plain {
-            true => model.join_plain(self.concurrency),
-            false => model.join(self.concurrency, Off),
+        if is_plain {
+            model.join_plain(self.concurrency)
+        } else {
+            model.join(self.concurrency, Off)
         };
         model.run_until(FOR_EVER);
         model

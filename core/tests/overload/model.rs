@@ -288,15 +288,16 @@ impl Model {
             Traffic::Backlog => return self.next_arrival = Timestamp::NEVER,
             Traffic::Scripted => return self.arrive_scripted(),
             Traffic::Live(rate) => (rate, key, self.is_bad(key)),
-            Traffic::Tenants(quiet, noisy) => match self.draw() * (quiet + noisy) <= noisy {
-                true => (quiet + noisy, key, true),
-                // Nine quiet tenants, each with as many keys as the noisy one.
-                false => {
+            Traffic::Tenants(quiet, noisy) => {
+                if self.draw() * (quiet + noisy) <= noisy {
+                    (quiet + noisy, key, true)
+                } else {
+                    // Nine quiet tenants, each with as many keys as the noisy one.
                     let tenant = 1 + (self.draw() * 8.999) as u32;
                     let key = key.wrapping_add(tenant.wrapping_mul(self.keys));
                     (quiet + noisy, key, false)
                 }
-            },
+            }
         };
         self.arrive(member, &[(key, is_bad)]);
         let gap = Duration::from_secs_f64(self.draw().ln().abs() / rate);

@@ -23,9 +23,10 @@ fn of_plain(faults: &Faults, (keys, load, millis): (u32, f64, u64), seed: u64) -
         let count = (SECOND * SECONDS).div_duration_f64(gap) as u32;
         let record = |index| (Timestamp::ZERO.after(gap * index), index % keys, false);
         model.script((0..count).map(record).collect());
-        match is_plain {
-            true => model.join_plain(16),
-            false => model.join(16, Off),
+        if is_plain {
+            model.join_plain(16)
+        } else {
+            model.join(16, Off)
         };
         Results::of(model.run_until(SECONDS), SECONDS).completed
     });

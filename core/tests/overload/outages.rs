@@ -38,9 +38,10 @@ pub(super) fn max_latency(model: &Model, end: u32) -> f64 {
         .calls(0..end)
         .filter(|call| call.record.response == Response::Done);
     let times = Vec::from_iter(done.map(|call| call.ends_at.since(call.record.arrived_at)));
-    match times.len() == model.arrived.iter().filter(|its| !its.is_bad).count() {
-        true => times.iter().max().map_or(0.0, Duration::as_secs_f64),
-        false => f64::INFINITY,
+    if times.len() == model.arrived.iter().filter(|its| !its.is_bad).count() {
+        times.iter().max().map_or(0.0, Duration::as_secs_f64)
+    } else {
+        f64::INFINITY
     }
 }
 
@@ -59,9 +60,10 @@ fn short_outage_leaves_no_limit() {
                     model.faults.downtimes = downtimes((10.0, 30.0, 2), seconds, 1.0);
                     (model.faults.proxy, model.faults.is_graceful) = (Proxy::RespondsWith503, true);
                     model.faults.has_untimed_calls = seed % 2 == 0;
-                    match is_plain {
-                        true => model.join_plain(concurrency),
-                        false => model.join(concurrency, Off),
+                    if is_plain {
+                        model.join_plain(concurrency)
+                    } else {
+                        model.join(concurrency, Off)
                     };
                     Results::of(model.run_until(65), 65).p99_seconds
                 });

@@ -309,12 +309,13 @@ fn catch_up_time(model: &Model, end: u32) -> f64 {
             call.record.response == Response::Done && is_early(call.record.arrived_at)
         }));
     let arrived = model.arrived.iter();
-    match done.len() == arrived.filter(|record| is_early(record.arrived_at)).count() {
-        true => done[done.len() - 1]
+    if done.len() == arrived.filter(|record| is_early(record.arrived_at)).count() {
+        done[done.len() - 1]
             .ends_at
             .since(at_second(end))
-            .as_secs_f64(),
-        false => f64::INFINITY,
+            .as_secs_f64()
+    } else {
+        f64::INFINITY
     }
 }
 

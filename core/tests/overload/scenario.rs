@@ -323,9 +323,10 @@ impl Scenario {
         }
         model.script(Vec::new());
         for _ in 0..self.members {
-            match is_plain {
-                true => model.join_plain(self.concurrency),
-                false => model.join(self.concurrency, Off),
+            if is_plain {
+                model.join_plain(self.concurrency)
+            } else {
+                model.join(self.concurrency, Off)
             };
         }
         if self.start() > 0 {
@@ -407,9 +408,10 @@ impl Scenario {
         let (mut second, keys) = (f64::from(self.start()), f64::from(self.keys));
         let mut records = Vec::from_iter((0..count as usize).map(|_| {
             second += gap * dice.fraction().ln().abs();
-            let key = match self.is_zipf {
-                true => (keys + 1.0).powf(dice.fraction()) - 1.0,
-                false => keys * dice.fraction(),
+            let key = if self.is_zipf {
+                (keys + 1.0).powf(dice.fraction()) - 1.0
+            } else {
+                keys * dice.fraction()
             };
             (
                 Timestamp::ZERO.after(SECOND.mul_f64(second)),

@@ -67,9 +67,10 @@ impl Group {
             }
             if let Some((error, since)) = self.admin.auth_error(scope == GROUP) {
                 let is_new = since.elapsed() < AUTH_ERROR_GRACE;
-                let is_final = match error.is_group_denied() {
-                    true => is_new || started.elapsed() >= AUTH_ERROR_GRACE,
-                    false => !is_new && started.elapsed() >= AUTH_ERROR_GRACE,
+                let is_final = if error.is_group_denied() {
+                    is_new || started.elapsed() >= AUTH_ERROR_GRACE
+                } else {
+                    !is_new && started.elapsed() >= AUTH_ERROR_GRACE
                 };
                 if is_final {
                     return Err(GroupError::Refused { about, error });

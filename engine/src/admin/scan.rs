@@ -78,12 +78,13 @@ impl Group {
             Err(error) => error,
         };
         let is_transient = matches!(error, GroupError::NoAnswer { .. });
-        match is_transient && !self.partitions_of(&partition.topic)?.contains(partition) {
-            true => Err(self.error_for(
+        if is_transient && !self.partitions_of(&partition.topic)?.contains(partition) {
+            Err(self.error_for(
                 RECORDS_SUBJECT,
                 ClientError::missing_topic(&partition.topic),
-            )),
-            false => Err(error),
+            ))
+        } else {
+            Err(error)
         }
     }
 

@@ -113,12 +113,13 @@ pub(crate) fn looks_framed(bytes: &[u8]) -> bool {
 
 /// Adds a hint to the error of a text codec, if the bytes seem to come from a schema registry's serializer.
 fn with_framing_hint(error: impl fmt::Display, bytes: &[u8]) -> Reason {
-    match looks_framed(bytes) {
-        true => format!(
-            "{error}. It starts with a zero byte, like Avro, Protobuf or JSON Schema from a schema registry's \
-             serializer: decode it with the crate keyway-registry"
-        ).into(),
-        false => Reason::of(error),
+    if looks_framed(bytes) {
+        format!(
+                        "{error}. It starts with a zero byte, like Avro, Protobuf or JSON Schema from a schema registry's \
+                         serializer: decode it with the crate keyway-registry"
+                    ).into()
+    } else {
+        Reason::of(error)
     }
 }
 

@@ -152,9 +152,10 @@ impl Failure {
     /// ```
     #[doc(alias("ConnectionRefused", "ConnectionReset", "is_connect"))]
     pub fn connection(is_refused: bool, error: impl Into<Failure>) -> Self {
-        error.into().with_symptom(match is_refused {
-            true => Symptom::NotSent,
-            false => Symptom::CutOff,
+        error.into().with_symptom(if is_refused {
+            Symptom::NotSent
+        } else {
+            Symptom::CutOff
         })
     }
 

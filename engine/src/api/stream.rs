@@ -119,10 +119,10 @@ impl Stream for RecordStream {
             state.reader = Some(context.waker().clone());
         }
         self.queue.unlock_and_signal(state);
-        match is_ready {
-            true => Poll::Ready(next),
-            false => Poll::Pending,
+        if !is_ready {
+            return Poll::Pending;
         }
+        Poll::Ready(next)
     }
 }
 
@@ -212,10 +212,10 @@ pub(crate) enum DroppedBy {
 impl DroppedBy {
     /// Call it from a destructor.
     fn current() -> Self {
-        match runtime::is_shutting_down() {
-            true => Self::Runtime,
-            false => Self::Application,
+        if runtime::is_shutting_down() {
+            return Self::Runtime;
         }
+        Self::Application
     }
 }
 
@@ -305,9 +305,10 @@ impl StreamSender {
                 let state = queue.lock();
                 // Report `NotTaken` where the application is not to blame: a failure could use up the last attempt, and
                 // skip a record that it never saw.
-                match record.cancelled() || state.dropped_by.is_some() || state.has_ended {
-                    true => Outcome::NotTaken,
-                    false => Outcome::Failed(ACK_DROPPED.into()),
+                if record.cancelled() || state.dropped_by.is_some() || state.has_ended {
+                    Outcome::NotTaken
+                } else {
+                    Outcome::Failed(ACK_DROPPED.into())
                 }
             })
         }

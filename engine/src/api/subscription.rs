@@ -62,9 +62,10 @@ impl Pattern {
         }
         // Compile without the enclosing group first, so that an error quotes the pattern as written.
         let written = Regex::new(text).map_err(|error| invalid(error.to_string()))?;
-        let regex = match is_plain_prefix(text) {
-            true => written,
-            false => Regex::new(&format!("^(?:{text})$")).map_err(|e| invalid(e.to_string()))?,
+        let regex = if is_plain_prefix(text) {
+            written
+        } else {
+            Regex::new(&format!("^(?:{text})$")).map_err(|e| invalid(e.to_string()))?
         };
         Ok(Self {
             text: text.to_owned(),
@@ -91,9 +92,10 @@ impl Pattern {
         let first = topics.iter().find(is_excluded)?;
         let wider = widen_to_prefix(&self.text);
         let matches_first = Self::new(&wider).is_ok_and(|wider| wider.matches(first));
-        let to_read = match matches_first {
-            true => format!(": write `{wider}` to read them"),
-            false => String::new(),
+        let to_read = if matches_first {
+            format!(": write `{wider}` to read them")
+        } else {
+            String::new()
         };
         Some(format!(
             "a pattern has to match the whole name, and topics such as `{first}` match in part only{to_read}; end \
@@ -158,10 +160,10 @@ impl Subscription {
                 all.names.push(topic.into());
             }
         }
-        match all.names.is_empty() && all.patterns.is_empty() {
-            true => Err(BuildError::NoTopic),
-            false => Ok(all),
+        if all.names.is_empty() && all.patterns.is_empty() {
+            return Err(BuildError::NoTopic);
         }
+        Ok(all)
     }
 
     /// The topics that are given by name.
@@ -204,9 +206,10 @@ impl Subscription {
             let found = topics.iter().filter(|topic| pattern.matches(topic));
             let mut found: Vec<Arc<str>> = found.map(|topic| topic.as_str().into()).collect();
             found.sort_unstable();
-            match found.is_empty() {
-                true => Match::Nothing(pattern.no_match_hint(topics)),
-                false => Match::Topics(found),
+            if found.is_empty() {
+                Match::Nothing(pattern.no_match_hint(topics))
+            } else {
+                Match::Topics(found)
             }
         };
         self.patterns.iter().map(of_pattern).collect()

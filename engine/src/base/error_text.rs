@@ -38,9 +38,10 @@ fn escaped(text: &str, max_bytes: usize) -> String {
     // The last boundary between two characters or escapes at which the truncation marker still fits.
     let mut truncate_at = 0;
     for c in text.chars() {
-        match is_unsafe(c) {
-            true => shown.extend(c.escape_default()),
-            false => shown.push(c),
+        if is_unsafe(c) {
+            shown.extend(c.escape_default());
+        } else {
+            shown.push(c);
         }
         if shown.len() > max_bytes {
             shown.truncate(truncate_at);

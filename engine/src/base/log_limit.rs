@@ -22,10 +22,11 @@ use crate::base::runbook;
 /// Logs at the given level if the rate limit allows it, else at DEBUG.
 macro_rules! log {
     ($should_log:expr, $level:ident, $($line:tt)+) => {
-        match $should_log {
-            true => tracing::$level!($($line)+),
-            false => tracing::debug!($($line)+),
-        }
+        if $should_log {
+                tracing::$level!($($line)+)
+                } else {
+                tracing::debug!($($line)+)
+                }
     };
 }
 pub(crate) use log;

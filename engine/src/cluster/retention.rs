@@ -31,9 +31,12 @@ impl Retention {
     /// Interprets a topic's configs.
     pub(crate) fn of(configs: &HashMap<String, String>) -> Option<Self> {
         let policies = configs.get("cleanup.policy")?;
-        let limit = |policy, name| match policies.contains(policy) {
-            true => Some(u64::try_from(configs.get(name)?.trim().parse::<i64>().ok()?).ok()),
-            false => Some(None),
+        let limit = |policy, name| {
+            if policies.contains(policy) {
+                Some(u64::try_from(configs.get(name)?.trim().parse::<i64>().ok()?).ok())
+            } else {
+                Some(None)
+            }
         };
         Some(Self {
             time: limit("delete", "retention.ms")?.map(Duration::from_millis),

@@ -202,10 +202,11 @@ impl FetchSizing {
 
     /// Returns the size at which a fetch's round trip and its list of partitions cost little.
     fn efficient_bytes(self, topology: Topology) -> u64 {
-        let per_partition = match self.is_causal {
+        let per_partition = if self.is_causal {
             // One fetch should cover all partitions, or those that it includes wait for the others.
-            true => MAX_CAUSAL_PARTITION_BYTES,
-            false => BYTES_PER_PARTITION,
+            MAX_CAUSAL_PARTITION_BYTES
+        } else {
+            BYTES_PER_PARTITION
         };
         let by_distance =
             BYTES_PER_ROUND_TRIP_MS.saturating_mul(topology.round_trip.as_millis() as u64);
@@ -216,14 +217,15 @@ impl FetchSizing {
     fn prefetch_of(self, bytes: u64, partitions_per_leader: u64) -> Prefetch {
         let bytes = bytes.clamp(MIN_FETCH_BYTES, MAX_FETCH_BYTES);
         let defaults = Prefetch::default();
-        let (partitions, max_partition_bytes, fetch_wait_max_ms) = match self.is_causal {
-            true => (
+        let (partitions, max_partition_bytes, fetch_wait_max_ms) = if self.is_causal {
+            (
                 partitions_per_leader.max(MIN_CAUSAL_PARTITIONS_PER_FETCH),
                 MAX_CAUSAL_PARTITION_BYTES,
                 CAUSAL_FETCH_WAIT_MS,
-            ),
+            )
+        } else {
             // A broker cuts a partition's part in the middle of a batch, which is then downloaded again. So there are few parts.
-            false => (1, MAX_PARTITION_BYTES, defaults.fetch_wait_max_ms),
+            (1, MAX_PARTITION_BYTES, defaults.fetch_wait_max_ms)
         };
         Prefetch {
             max_kbytes: self.budget.prefetch_kib(),

@@ -101,9 +101,10 @@ impl KeyIsolation {
         has_state_hooks: bool,
     ) -> KeyOffsetSupport {
         use KeyOffsetSupport::{Batched, None, Ordered, Unordered};
-        let keyed = match route.handler.is_batch() && route.batch.same_lane {
-            true => Batched,
-            false => Ordered,
+        let keyed = if route.handler.is_batch() && route.batch.same_lane {
+            Batched
+        } else {
+            Ordered
         };
         match route.lane_rule() {
             _ if is_causal => None("uses causal delivery"),

@@ -58,9 +58,10 @@ impl TransactionalId {
         let plain = format!("{group}-{instance}");
         let is_unambiguous = !instance.contains(['-', '/']);
         // The new id starts with the legacy one, so that a prefixed ACL still covers it.
-        let (name, former) = match is_unambiguous {
-            true => (plain, None),
-            false => (format!("{plain}/{}", group.len()), Some(plain)),
+        let (name, former) = if is_unambiguous {
+            (plain, None)
+        } else {
+            (format!("{plain}/{}", group.len()), Some(plain))
         };
         Self {
             name,

@@ -47,9 +47,10 @@ pub(crate) fn wait(
         return end.wait();
     };
     let has_one_thread = runtime.runtime_flavor() == RuntimeFlavor::CurrentThread;
-    let timeout = match has_one_thread {
-        true => PROBE_TIMEOUT,
-        false => MULTI_THREAD_PROBE_TIMEOUT,
+    let timeout = if has_one_thread {
+        PROBE_TIMEOUT
+    } else {
+        MULTI_THREAD_PROBE_TIMEOUT
     };
     let probe = Probe::spawn(&runtime, end);
     let deadline = Instant::now() + timeout;

@@ -120,15 +120,14 @@ impl Advice {
 
     /// Appends the property that made the session timeout too short for the broker, if that is the error.
     pub(super) fn with_session_hint(&self, code: i32, text: String) -> String {
-        match Rd::RD_KAFKA_RESP_ERR_INVALID_SESSION_TIMEOUT as i32 == code {
-            true if self.is_session_lowered => {
-                format!(
-                    "{text}. The session timeout was lowered to match `max.poll.interval.ms`: raise \
-                     `max.poll.interval.ms`"
-                )
-            }
-            _ => text,
+        if code != Rd::RD_KAFKA_RESP_ERR_INVALID_SESSION_TIMEOUT as i32 || !self.is_session_lowered
+        {
+            return text;
         }
+        format!(
+            "{text}. The session timeout was lowered to match `max.poll.interval.ms`: raise \
+             `max.poll.interval.ms`"
+        )
     }
 }
 

@@ -270,16 +270,15 @@ impl Positions {
 
     /// Returns the partitions that need a seek.
     pub(super) fn pending_seeks(&self) -> Vec<Start> {
-        match self.has_ignored {
-            true => self
-                .partitions
-                .values()
-                .map(|&index| &self.slots[index])
-                .filter(|slot| slot.needs_seek)
-                .map(PartitionPosition::start)
-                .collect(),
-            false => Vec::new(),
+        if !self.has_ignored {
+            return Vec::new();
         }
+        self.partitions
+            .values()
+            .map(|&index| &self.slots[index])
+            .filter(|slot| slot.needs_seek)
+            .map(PartitionPosition::start)
+            .collect()
     }
 
     /// Records that librdkafka has completed these seeks.

@@ -61,10 +61,10 @@ impl Rebalance {
     /// rejoins first, only another revoke replaces that half. Without one it considers itself rebalancing for good, and
     /// ignores the group's rebalances and its own eviction.
     pub(super) fn check_usable(&self) -> Result<(), ClientError> {
-        match self.has_skipped_revoke {
-            true => Err(ClientError::stuck_in_rebalance()),
-            false => Ok(()),
+        if self.has_skipped_revoke {
+            return Err(ClientError::stuck_in_rebalance());
         }
+        Ok(())
     }
 
     /// Returns true if librdkafka awaits a response.

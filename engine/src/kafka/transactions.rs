@@ -231,9 +231,10 @@ impl Producer {
         sent.map_err(|(at, failure)| {
             let is_too_large = group.is_too_large(requests[at], &ErrorCode::of(failure.code));
             StepError {
-                kind: match is_too_large {
-                    true => StepErrorKind::RequestTooLarge,
-                    false => StepErrorKind::Client,
+                kind: if is_too_large {
+                    StepErrorKind::RequestTooLarge
+                } else {
+                    StepErrorKind::Client
                 },
                 ..StepError::of(step, failure)
             }

@@ -50,7 +50,7 @@ impl<C: Cluster> Member<C> {
                     }
                 }
                 Action::Reopen(route, worker, lane) => {
-                    self.records.pool_mut(route).reopen(worker, lane)
+                    self.records.pool_mut(route).reopen(worker, lane);
                 }
                 Action::TakeBack(route, worker) => batched.reclaim.push((route, worker)),
                 Action::Retire(route, worker) => self.records.pool_mut(route).retire(worker),
@@ -63,14 +63,14 @@ impl<C: Cluster> Member<C> {
                 Action::Transact(plan, staged) => self.start_transaction(*plan, staged, now),
                 Action::KeepAlive(plan) => {
                     self.partitions
-                        .send_keep_alive(&mut self.cluster, &self.cx, plan, now)
+                        .send_keep_alive(&mut self.cluster, &self.cx, plan, now);
                 }
                 Action::BeginBarrier(topic) => {
                     self.partitions
-                        .begin_barrier(&mut self.cluster, &self.cx, topic, now)
+                        .begin_barrier(&mut self.cluster, &self.cx, topic, now);
                 }
                 Action::MergeTimedOut(place) => {
-                    self.partitions.report_merge_timeout(&mut self.cx, place)
+                    self.partitions.report_merge_timeout(&mut self.cx, place);
                 }
                 Action::Crash(event) => health::log_crash_event(&self.core, &mut self.cx, event),
                 Action::CommitOverflow(CommitOverflow { slot, chars, limit }) => {
@@ -190,9 +190,10 @@ impl<C: Cluster> Member<C> {
     }
 
     fn start_transaction(&mut self, plan: Plan, staged: Vec<Vec<Staged<Message>>>, now: Timestamp) {
-        let stamp = match staged.iter().flatten().any(Staged::has_writes) {
-            true => self.causal_stamp(now),
-            false => Some(None),
+        let stamp = if staged.iter().flatten().any(Staged::has_writes) {
+            self.causal_stamp(now)
+        } else {
+            Some(None)
         };
         let Some(stamp) = stamp else {
             self.core.disable_writes();

@@ -27,9 +27,10 @@ impl<C: Cluster> Member<C> {
     /// Ends the member after its last loop iteration.
     pub(crate) fn finish(self) -> Result<Report, StopReason> {
         let shared = self.cx.shared.clone();
-        let result = match self.shutdown.is_abandoned() {
-            true => self.simulate_crash(),
-            false => self.leave_group(),
+        let result = if self.shutdown.is_abandoned() {
+            self.simulate_crash()
+        } else {
+            self.leave_group()
         };
         shared.log_limiter().flush_all(shared.clock().now());
         result

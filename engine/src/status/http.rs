@@ -93,9 +93,10 @@ impl SharedStatus {
             "ready" => {
                 let is_strict =
                     !matches!(query_parameter(query, "strict"), None | Some("false" | "0"));
-                match is_ready(&health, status.was_ready && !is_strict) {
-                    true => Answer::text(200, "ready"),
-                    false => not_ready_response(&health),
+                if is_ready(&health, status.was_ready && !is_strict) {
+                    Answer::text(200, "ready")
+                } else {
+                    not_ready_response(&health)
                 }
             }
             "metrics" => Answer::metrics(self.metrics.text()),
@@ -140,16 +141,17 @@ fn find_assigned_partition(status: &Status, name: &str) -> Result<TopicPartition
             "name a partition by its topic and number: ?partition=orders-4",
         )
     })?;
-    match status
+    if status
         .partitions
         .iter()
         .any(|part| part.partition == partition)
     {
-        true => Ok(partition),
-        false => Err(Answer::text(
+        Ok(partition)
+    } else {
+        Err(Answer::text(
             404,
             "that partition is not assigned to this member: /status lists those that are",
-        )),
+        ))
     }
 }
 

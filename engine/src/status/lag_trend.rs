@@ -99,17 +99,18 @@ impl PartitionTrend {
             (lag.backlog as f64 - previous.backlog as f64) / (now - previous_at).as_secs_f64();
         let is_after_burst =
             (before as f64) < threshold && lag.backlog as f64 >= threshold && last_step < 0.0;
-        self.trend = Some(match is_after_burst {
-            true => Trend {
+        self.trend = Some(if is_after_burst {
+            Trend {
                 backlog: lag.backlog,
                 throughput,
                 growth: Some(last_step),
-            },
-            false => Trend {
+            }
+        } else {
+            Trend {
                 backlog,
                 throughput,
                 growth,
-            },
+            }
         });
 
         let is_late = lag.time_lag.is_none_or(|time_lag| time_lag > MIN_TIME_LAG);

@@ -373,9 +373,10 @@ fn failing_keys(seen: &Observation<'_>) -> Option<Verdict> {
             cause,
         ));
     }
-    let (level, urgency) = match first.ends_by_itself() {
-        true => (Level::Warn, "Its key continues after the last attempt."),
-        false => (Level::of(first), "It needs you unless an attempt succeeds."),
+    let (level, urgency) = if first.ends_by_itself() {
+        (Level::Warn, "Its key continues after the last attempt.")
+    } else {
+        (Level::of(first), "It needs you unless an attempt succeeds.")
     };
     let headline = format!("One key is stuck. {others}");
     Some(Verdict::new(

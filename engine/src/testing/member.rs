@@ -150,10 +150,10 @@ impl TestMember {
             return StepResult::Ended;
         }
         let moved = self.inner.cluster_mut().take_progress();
-        match may_work && self.step() || moved {
-            true => StepResult::Progressed,
-            false => StepResult::Idle,
+        if may_work && self.step() || moved {
+            return StepResult::Progressed;
         }
+        StepResult::Idle
     }
 
     /// Runs one step of each route's workers. Returns false if none made progress.

@@ -249,9 +249,10 @@ impl MemoryCluster {
 
     fn poll_barriers(&mut self) {
         for mut barrier in std::mem::take(&mut self.barriers) {
-            match barrier.poll(&mut self.log.records, self.shared.clock().now()) {
-                true => self.reply(Response::Barrier(Box::new(barrier))),
-                false => self.barriers.push(barrier),
+            if barrier.poll(&mut self.log.records, self.shared.clock().now()) {
+                self.reply(Response::Barrier(Box::new(barrier)));
+            } else {
+                self.barriers.push(barrier);
             }
         }
     }

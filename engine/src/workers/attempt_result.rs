@@ -363,17 +363,18 @@ fn outputs_verdict(
     let is_staged =
         shared.stages_outputs() && shared.output_topics().cached_rejection(&outputs).is_none();
     let payload = payload.with_outputs(outputs);
-    match is_staged || shared.pipelines_outputs() {
-        true => Verdict::Staged {
+    if is_staged || shared.pipelines_outputs() {
+        Verdict::Staged {
             payload,
             update,
             bytes,
-        },
-        false => Verdict::Outputs {
+        }
+    } else {
+        Verdict::Outputs {
             payload,
             update,
             bytes,
-        },
+        }
     }
 }
 

@@ -352,9 +352,10 @@ impl Worker {
         self.close_lane_if_failed(&finished);
         self.outbox.lock().push(finished);
         state.untimed_calls += 1;
-        match state.untimed_calls < state.attempts_per_reading {
-            true => state,
-            false => self.time_attempts(state),
+        if state.untimed_calls < state.attempts_per_reading {
+            state
+        } else {
+            self.time_attempts(state)
         }
     }
 
@@ -409,9 +410,10 @@ impl Worker {
         let slow = add(&mut buffer, took);
         state.report_timer.send_if_due(end, slow, &mut buffer);
         drop(buffer);
-        state.attempts_per_reading = match took < SHORT_ATTEMPT * state.untimed_calls {
-            true => SHORT_ATTEMPTS_PER_READING,
-            false => 1,
+        state.attempts_per_reading = if took < SHORT_ATTEMPT * state.untimed_calls {
+            SHORT_ATTEMPTS_PER_READING
+        } else {
+            1
         };
         state.untimed_calls = 0;
         state.now = end;

@@ -19,9 +19,10 @@ fn periodic_commit_includes_hole_map() {
     let is_healthy = Arc::new(AtomicBool::new(false));
     let healthy = Arc::clone(&is_healthy);
     let mut engine = with_handler(move |record: &Record| {
-        match record.offset() == 1 && !healthy.load(Atomic::Relaxed) {
-            true => Outcome::retry_after(SECOND, "not yet"),
-            false => Outcome::Done,
+        if record.offset() == 1 && !healthy.load(Atomic::Relaxed) {
+            Outcome::retry_after(SECOND, "not yet")
+        } else {
+            Outcome::Done
         }
     });
     engine.feed_all("t", 0, [("a", ""), ("b", ""), ("c", ""), ("d", "")]);
@@ -60,9 +61,10 @@ fn oversized_hole_map_blocks_later_records() {
         .metadata_limit(24)
         .concurrency(1);
     let mut engine = engine(builder.either_handler(move |record: &Record| {
-        match record.offset() % 2 == 0 && recovered_flag.load(Atomic::Relaxed) == 0 {
-            true => Err("records at even offsets are stuck"),
-            false => Ok(()),
+        if record.offset() % 2 == 0 && recovered_flag.load(Atomic::Relaxed) == 0 {
+            Err("records at even offsets are stuck")
+        } else {
+            Ok(())
         }
     }));
     engine.feed_all("t", 0, (0..4000).map(|_| ("k", "v")));

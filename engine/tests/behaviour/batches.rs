@@ -167,9 +167,10 @@ fn retry_reruns_later_records_of_its_lane() {
                 let is_first = calls.is_empty();
                 calls.push(records.iter().map(Record::offset).collect());
                 Vec::from_iter(records.iter().map(|record| {
-                    match is_first && record.offset() == bad {
-                        true => outcome.clone(),
-                        false => Outcome::Done,
+                    if is_first && record.offset() == bad {
+                        outcome.clone()
+                    } else {
+                        Outcome::Done
                     }
                 }))
             };

@@ -56,9 +56,10 @@ impl Traffic {
             let answer = TestRecord::new("answers", answer).key(&key);
             engine
                 .feed("questions", question, &key, "v")
-                .feed_record(match self.is_stamped {
-                    true => answer.header(HEADER, stamp),
-                    false => answer,
+                .feed_record(if self.is_stamped {
+                    answer.header(HEADER, stamp)
+                } else {
+                    answer
                 });
             if number % 10 == 0 {
                 engine.advance(SECOND);

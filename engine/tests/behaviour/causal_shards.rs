@@ -32,9 +32,10 @@ fn builder(format: MapFormat, is_healed: &Arc<AtomicBool>) -> Builder {
         .defer_keys(false)
         .retry(Retry::every(MINUTE))
         .handler(move |record: &Record| {
-            match record.key() == Some(b"stuck") && !is_healed.load(Ordering::Relaxed) {
-                true => Err("not yet"),
-                false => Ok(()),
+            if record.key() == Some(b"stuck") && !is_healed.load(Ordering::Relaxed) {
+                Err("not yet")
+            } else {
+                Ok(())
             }
         })
 }

@@ -33,9 +33,12 @@ impl Dependency {
 
     fn route_without_circuit(&self) -> Route {
         let down = Arc::clone(&self.0);
-        Route::handler(move |_: &Record| match down.load(Ordering::Relaxed) {
-            true => Outcome::Failed("down".into()),
-            false => Outcome::Done,
+        Route::handler(move |_: &Record| {
+            if down.load(Ordering::Relaxed) {
+                Outcome::Failed("down".into())
+            } else {
+                Outcome::Done
+            }
         })
         .retry(Retry::every(SECOND).attempts(3, Exhausted::Skip))
     }
@@ -192,9 +195,10 @@ fn shutdown_completes_while_breaker_is_open() {
         dependency.go_down();
         engine.advance(SECOND);
         let started_at = engine.now();
-        let report = match is_drain {
-            true => engine.drain(3 * SECOND),
-            false => engine.stop(3 * SECOND),
+        let report = if is_drain {
+            engine.drain(3 * SECOND)
+        } else {
+            engine.stop(3 * SECOND)
         };
         let report = report.expect("a graceful shutdown");
         assert_eq!((report.records, report.left_open), (0, 100));
@@ -251,9 +255,12 @@ fn invalid_breaker_settings_are_rejected() {
 fn dead_letter_limit_caps_mass_rejection() {
     let is_wrong = Arc::new(AtomicBool::new(true));
     let wrong = Arc::clone(&is_wrong);
-    let route = Route::handler(move |_: &Record| match wrong.load(Ordering::Relaxed) {
-        true => Outcome::GiveUp("404".into()),
-        false => Outcome::Done,
+    let route = Route::handler(move |_: &Record| {
+        if wrong.load(Ordering::Relaxed) {
+            Outcome::GiveUp("404".into())
+        } else {
+            Outcome::Done
+        }
     })
     .retry(Retry::every(SECOND).attempts(3, Exhausted::DeadLetter))
     .dead_letters(DeadLetters::headers(topic("t.dead")).at_most(10, 60 * SECOND));

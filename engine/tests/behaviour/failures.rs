@@ -135,9 +135,10 @@ fn failed_batch_is_split_to_isolate_bad_record() {
             .ordering(Ordering::Unordered)
             .batch_max(8)
             .batch_handler(|records: Vec<Record>| {
-                match records.iter().any(|record| record.offset() == 5) {
-                    true => Err("five is among them"),
-                    false => Ok(()),
+                if records.iter().any(|record| record.offset() == 5) {
+                    Err("five is among them")
+                } else {
+                    Ok(())
                 }
             }),
     );

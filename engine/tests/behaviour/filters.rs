@@ -57,11 +57,12 @@ fn breaker_stays_open_in_an_outage() {
             let is_up = Arc::new(AtomicBool::new(false));
             let service = Arc::clone(&is_up);
             let call = move || service.load(Relaxed).then_some(()).ok_or("down");
-            let builder = match has_batches {
-                true => base_builder()
+            let builder = if has_batches {
+                base_builder()
                     .async_batch_handler(move |_: Vec<Record>| std::future::ready(call()))
-                    .batch_max(4),
-                false => base_builder().async_handler(move |_: Record| std::future::ready(call())),
+                    .batch_max(4)
+            } else {
+                base_builder().async_handler(move |_: Record| std::future::ready(call()))
             };
             let mut engine = skipping_tombstones(with_breaker(configure(builder)));
             let case = format!("mode {mode}, {keys} keys, batches: {has_batches}");

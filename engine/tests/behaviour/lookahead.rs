@@ -20,9 +20,10 @@ fn busy_engine(keys: usize, configure: fn(Builder) -> Builder) -> (TestEngine, A
         let is_down = Arc::clone(&is_down);
         async move {
             tokio::time::sleep(CALL).await;
-            match is_down.load(Ordering::Relaxed) {
-                true => Err("down"),
-                false => Ok(()),
+            if is_down.load(Ordering::Relaxed) {
+                Err("down")
+            } else {
+                Ok(())
             }
         }
     });

@@ -20,9 +20,12 @@ fn builder(mode: CommitMode) -> Builder {
 
 /// Runs `records` records and returns the resulting commit. Records whose offset matches `is_stuck` keep failing.
 fn commit_after_run(builder: Builder, records: usize, is_stuck: fn(i64) -> bool) -> Commit {
-    let builder = builder.handler(move |record: &Record| match is_stuck(record.offset()) {
-        true => Outcome::retry_after(3_600 * SECOND, "stuck"),
-        false => Outcome::Done,
+    let builder = builder.handler(move |record: &Record| {
+        if is_stuck(record.offset()) {
+            Outcome::retry_after(3_600 * SECOND, "stuck")
+        } else {
+            Outcome::Done
+        }
     });
     let mut engine = TestEngine::new(builder).expect("valid settings");
     engine.feed_all("t", 0, (0..records).map(|_| ("k", "v")));

@@ -14,17 +14,17 @@ use super::world::{EitherHandler, SECOND, base_builder, engine};
 
 fn one_second_calls() -> Builder {
     let builder = base_builder().concurrency(100);
-    match super::IS_ASYNC {
-        true => builder.async_handler(|_: Record| tokio::time::sleep(SECOND)),
-        false => {
-            let seen = Mutex::new(HashSet::new());
-            builder.handler(move |record: &Record| {
-                match seen.lock().expect("no panic").insert(record.id()) {
-                    true => Outcome::Postpone(SECOND),
-                    false => Outcome::Done,
-                }
-            })
-        }
+    if super::IS_ASYNC {
+        builder.async_handler(|_: Record| tokio::time::sleep(SECOND))
+    } else {
+        let seen = Mutex::new(HashSet::new());
+        builder.handler(move |record: &Record| {
+            if seen.lock().expect("no panic").insert(record.id()) {
+                Outcome::Postpone(SECOND)
+            } else {
+                Outcome::Done
+            }
+        })
     }
 }
 

@@ -133,9 +133,10 @@ fn error_after_a_rejection_counts() {
 fn postponed_record_is_no_failure_and_no_lag() {
     let is_first = AtomicBool::new(true);
     let mut engine = engine(one_attempt(base_builder().handler(move |_: &Record| {
-        match is_first.swap(false, Relaxed) {
-            true => Outcome::Postpone(10 * MINUTE),
-            false => Outcome::Done,
+        if is_first.swap(false, Relaxed) {
+            Outcome::Postpone(10 * MINUTE)
+        } else {
+            Outcome::Done
         }
     })));
     let status = engine
@@ -361,9 +362,12 @@ fn settings_set_the_policies() {
 fn outage_after_overload_opens_the_breaker() {
     let is_down = Arc::new(AtomicBool::new(false));
     let down = Arc::clone(&is_down);
-    let handler = move |_: &Record| match down.load(Relaxed) {
-        true => Outcome::Failed("down".into()),
-        false => Outcome::Overloaded(None, "busy".into()),
+    let handler = move |_: &Record| {
+        if down.load(Relaxed) {
+            Outcome::Failed("down".into())
+        } else {
+            Outcome::Overloaded(None, "busy".into())
+        }
     };
     let mut engine = engine(base_builder().handler(handler).circuit(Circuit::default()));
     assert!(
@@ -404,12 +408,12 @@ fn hanging_keys_wait_as_suspects() {
 #[test]
 fn lone_rejected_batch_is_split_to_its_bad_keys() {
     for bad in [&[3][..], &[1, 14], &[0, 5, 10, 15]] {
-        let handler = move |records: Vec<Record>| match records
-            .iter()
-            .any(|record| bad.contains(&record.offset()))
-        {
-            true => Err(Failure::overloaded("busy")),
-            false => Ok(()),
+        let handler = move |records: Vec<Record>| {
+            if records.iter().any(|record| bad.contains(&record.offset())) {
+                Err(Failure::overloaded("busy"))
+            } else {
+                Ok(())
+            }
         };
         let mut engine = engine(base_builder().batch_handler(handler).batch_max(16));
         let status = feed_keys(&mut engine, 16).advance(3 * MINUTE).status();
@@ -448,11 +452,13 @@ fn delayed_backlogs_await_their_refill() {
 #[test]
 fn rejected_batch_of_one_lane_is_halved() {
     for max in [1, 7, 50] {
-        let builder =
-            base_builder().batch_handler(move |records: Vec<Record>| match records.len() > max {
-                true => Err(Failure::overloaded("too many")),
-                false => Ok(()),
-            });
+        let builder = base_builder().batch_handler(move |records: Vec<Record>| {
+            if records.len() > max {
+                Err(Failure::overloaded("too many"))
+            } else {
+                Ok(())
+            }
+        });
         let mut engine = engine(
             one_attempt(builder)
                 .batch_same_lane(true)

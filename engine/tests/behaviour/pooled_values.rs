@@ -24,11 +24,12 @@ fn pooled(
     let builder = base_builder()
         .retry(Retry::every(SECOND).attempts(2, Exhausted::DeadLetter))
         .dead_letters(DeadLetters::headers("dead"));
-    match is_batch {
-        true => builder.batch_handler_with(init, move |value, records| {
+    if is_batch {
+        builder.batch_handler_with(init, move |value, records| {
             records.iter().try_for_each(|record| call(value.0, record))
-        }),
-        false => builder.handler_with(init, move |value, record| call(value.0, record)),
+        })
+    } else {
+        builder.handler_with(init, move |value, record| call(value.0, record))
     }
 }
 

@@ -75,9 +75,12 @@ fn quiet_outage_gives_up_three() {
     for (keys, value) in [(1, ""), (12, ""), (4, "bad"), (4, "503")] {
         // One tenant is down, beside another that succeeds.
         let has_tenants = !value.is_empty();
-        let (mut engine, is_down) = start(|builder| match has_tenants {
-            true => builder.tenants(Tenants::by(KeySelector::KeyPrefix("/".into()))),
-            false => builder,
+        let (mut engine, is_down) = start(|builder| {
+            if has_tenants {
+                builder.tenants(Tenants::by(KeySelector::KeyPrefix("/".into())))
+            } else {
+                builder
+            }
         });
         is_down.store(!has_tenants, Relaxed);
         for number in 0..12 {

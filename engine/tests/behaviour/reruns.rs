@@ -17,13 +17,14 @@ fn in_each_mode(configure: fn(Builder) -> Builder, test: impl Fn(&mut TestEngine
     for mode in ["plain", "pipelined", "transactional"] {
         for has_batches in [false, true] {
             let builder = configure(base_builder().retry(Retry::every(2 * SECOND)));
-            let builder = match has_batches {
-                true => builder
+            let builder = if has_batches {
+                builder
                     .batch_handler(|records: Vec<Record>| {
                         Vec::from_iter(records.iter().map(handle))
                     })
-                    .batch_same_lane(true),
-                false => builder.either_handler(handle),
+                    .batch_same_lane(true)
+            } else {
+                builder.either_handler(handle)
             };
             let builder = match mode {
                 "pipelined" => builder.pipeline_outputs(),

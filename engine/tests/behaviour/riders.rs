@@ -274,11 +274,12 @@ fn state_counts_each_record_once() {
     let builder = base_builder()
         .rider_state(restored)
         .handler(move |record: &Record| {
-            match record.offset() == 0 && !recovered.load(std::sync::atomic::Ordering::Relaxed) {
-                true => Outcome::Retry {
+            if record.offset() == 0 && !recovered.load(std::sync::atomic::Ordering::Relaxed) {
+                Outcome::Retry {
                     after: Some(3_600 * SECOND),
-                },
-                false => Outcome::done_with(1_u64 << record.offset()),
+                }
+            } else {
+                Outcome::done_with(1_u64 << record.offset())
             }
         });
     let mut engine = engine(builder);

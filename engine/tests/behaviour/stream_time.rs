@@ -74,9 +74,10 @@ fn time_stops_at_the_first_incomplete_record() {
         let first_stuck = Arc::new(AtomicI64::new(0));
         let from = Arc::clone(&first_stuck);
         let builder = service().commit_mode(mode).handler(move |record: &Record| {
-            match record.offset() % 700 == 3 && record.offset() >= from.load(Relaxed) {
-                true => Outcome::retry_after(SECOND, "not yet"),
-                false => Outcome::Done,
+            if record.offset() % 700 == 3 && record.offset() >= from.load(Relaxed) {
+                Outcome::retry_after(SECOND, "not yet")
+            } else {
+                Outcome::Done
             }
         });
         let mut engine = engine(builder);

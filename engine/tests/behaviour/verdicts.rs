@@ -346,13 +346,13 @@ fn delayed_records_are_not_late() {
 fn probe_works_while_every_call_is_rejected() {
     let is_on = Arc::new(AtomicBool::new(true));
     let flag = Arc::clone(&is_on);
-    let mut engine =
-        engine(
-            base_builder().handler(move |record: &Record| match flag.load(Ordering::Relaxed) {
-                true => Outcome::Overloaded(Some(SECOND * (40 + record.attempt())), "429".into()),
-                false => Outcome::Done,
-            }),
-        );
+    let mut engine = engine(base_builder().handler(move |record: &Record| {
+        if flag.load(Ordering::Relaxed) {
+            Outcome::Overloaded(Some(SECOND * (40 + record.attempt())), "429".into())
+        } else {
+            Outcome::Done
+        }
+    }));
     (0..12).for_each(|key| feed(&mut engine, &key.to_string(), 0, &[]));
     let status = json_of(engine.advance(200 * SECOND), "/status");
     assert_json_contains(

@@ -30,11 +30,12 @@ impl EitherHandler for Builder {
         self,
         handler: impl Fn(&Record) -> O + Send + Sync + 'static,
     ) -> Self {
-        match super::IS_ASYNC {
-            true => self.async_handler_with(Arc::new(handler), |handler, record| async move {
+        if super::IS_ASYNC {
+            self.async_handler_with(Arc::new(handler), |handler, record| async move {
                 Into::<Outcome>::into(handler(&record))
-            }),
-            false => self.handler(handler),
+            })
+        } else {
+            self.handler(handler)
         }
     }
 }

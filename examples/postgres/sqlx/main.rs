@@ -46,9 +46,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .timeout(Duration::from_secs(30))
         .circuit(Circuit::default());
 
-    let builder = match env::args().any(|argument| argument == "--batches") {
-        true => builder.async_batch_handler_with(app, book_batch),
-        false => builder.async_handler_with(app, book),
+    let builder = if env::args().any(|argument| argument == "--batches") {
+        builder.async_batch_handler_with(app, book_batch)
+    } else {
+        builder.async_handler_with(app, book)
     };
 
     let engine = builder.build()?.start()?;

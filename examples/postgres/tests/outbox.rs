@@ -30,12 +30,13 @@ fn verify(scenario: fn(&mut Ledger<'_>)) {
             scenario(&mut ledger);
             let expected = Vec::from_iter((1..=ledger.payments).map(|it| it.to_string()));
             assert_eq!(ledger.schema.query("TABLE journal ORDER BY 1"), expected);
-            match stores_outputs {
-                true => assert_eq!(events(&ledger), Vec::from_iter(1..=ledger.payments)),
-                false => assert!(
+            if stores_outputs {
+                assert_eq!(events(&ledger), Vec::from_iter(1..=ledger.payments));
+            } else {
+                assert!(
                     events(&ledger).len() < expected.len(),
                     "the fault lost no event"
-                ),
+                );
             }
         });
     }

@@ -18,9 +18,10 @@ fn transaction_pooling() {
             let mut ledger = Ledger::new(Postgres::shared(), handler);
             let pooler = PgBouncer::start(Postgres::shared(), &ledger.schema.name, settings);
             ledger.pooler = Some(pooler.port);
-            match pooler.has_prepared_statements {
-                true => frozen_member_times_out(&mut ledger),
-                false => works_or_names_the_cause(&mut ledger),
+            if pooler.has_prepared_statements {
+                frozen_member_times_out(&mut ledger);
+            } else {
+                works_or_names_the_cause(&mut ledger);
             }
             assert_eq!(ledger.errors(), BTreeMap::new());
         });

@@ -154,11 +154,10 @@ fn ranges_match_a_model() {
             let low = random.usize(..OFFSETS);
             let high = OFFSETS.min(low + random.usize(..8));
             applied[low..high].fill(true);
-            schema.query(&match random.bool() {
-                true => format!("SELECT prune_receipts('{seed}', {low}, {high})"),
-                false => format!(
-                    "SELECT claim('{seed}', n) FROM generate_series({low}, {high} - 1) AS n"
-                ),
+            schema.query(&if random.bool() {
+                format!("SELECT prune_receipts('{seed}', {low}, {high})")
+            } else {
+                format!("SELECT claim('{seed}', n) FROM generate_series({low}, {high} - 1) AS n")
             });
             let claims = format!(
                 "BEGIN; SELECT claim('{seed}', n) FROM generate_series(0, {OFFSETS} - 1) AS n; ROLLBACK"

@@ -117,9 +117,10 @@ pub(super) fn read(
     let progress = Progress::new(map.finish()?, selector, keys.clone());
     // Construction sorts the entries, and drops duplicates and those beyond the map.
     let is_canonical = count > 0 && progress.key_offsets() == keys;
-    match is_canonical && progress.committed() == committed {
-        true => Ok(progress),
-        false => Err(INVALID),
+    if is_canonical && progress.committed() == committed {
+        Ok(progress)
+    } else {
+        Err(INVALID)
     }
 }
 

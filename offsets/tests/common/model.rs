@@ -50,9 +50,10 @@ impl Model {
     }
 
     pub fn complete(&mut self, at: i64) -> bool {
-        self.highest = match self.in_flight.contains(&at) {
-            true => self.highest.max(at),
-            false => self.highest,
+        self.highest = if self.in_flight.contains(&at) {
+            self.highest.max(at)
+        } else {
+            self.highest
         };
         self.in_flight.remove(&at) && self.complete.insert(at)
     }

@@ -46,9 +46,10 @@ impl Fold {
         let Some(assigned) = self.partition(partition) else {
             let cell = self.partition_cell(partition);
             return Err(
-                match cell.is_some_and(|cell| ignore_poison(cell.restore.lock()).is_some()) {
-                    true => QueryError::Restoring { partition },
-                    false => QueryError::NotAssigned { partition },
+                if cell.is_some_and(|cell| ignore_poison(cell.restore.lock()).is_some()) {
+                    QueryError::Restoring { partition }
+                } else {
+                    QueryError::NotAssigned { partition }
                 },
             );
         };

@@ -195,9 +195,10 @@ fn simulate(seed: u64) -> usize {
                 .metadata_limit(limit)
                 .concurrency(concurrency)
         });
-    let mut application = match random.bool() {
-        true => application_of(stage),
-        false => application_of(stage).stores(crate::stores::DurableMemory::default()),
+    let mut application = if random.bool() {
+        application_of(stage)
+    } else {
+        application_of(stage).stores(crate::stores::DurableMemory::default())
     };
     // The smaller metadata limit is too small for causal riders.
     if limit > 24 && random.bool() {

@@ -98,9 +98,12 @@ fn other_keys_keep_their_order_while_a_stuck_key_is_deferred() {
 #[test]
 fn stage_without_defer_keys_honours_key_offsets() {
     static DEFERS: AtomicBool = AtomicBool::new(true);
-    let stage = rekeying().configure(|engine| match DEFERS.load(Relaxed) {
-        true => engine.defer_keys(true).partition_buffer(100),
-        false => engine,
+    let stage = rekeying().configure(|engine| {
+        if DEFERS.load(Relaxed) {
+            engine.defer_keys(true).partition_buffer(100)
+        } else {
+            engine
+        }
     });
     let mut test = application_of(stage).test();
     for _ in 0..300 {

@@ -134,9 +134,10 @@ fn effect_waits_for_other_members_commit() {
     let answering = world.seen(|seen| {
         held(seen.events(), "one").contains(&(forum.answer_topic.clone(), ANSWER_PARTITION))
     });
-    let (answering, asking) = match answering {
-        true => (&one, &two),
-        false => (&two, &one),
+    let (answering, asking) = if answering {
+        (&one, &two)
+    } else {
+        (&two, &one)
     };
     answering.until("the answer waits", |status| has_waiting_records(status, 1));
     assert_eq!(causal_status(&asking.status()).held, 0);

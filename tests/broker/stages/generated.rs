@@ -74,16 +74,15 @@ fn values_by_key(
     let mut content = BTreeMap::<_, Vec<_>>::new();
     for (partition, key, value) in records {
         let values = content.entry((partition, key)).or_default();
-        match CHANGELOGS.contains(&name) {
-            true => {
-                *values = vec![value.map(|value| {
-                    Entry::read(&value)
-                        .expect("a valid changelog entry")
-                        .state
-                        .to_vec()
-                })];
-            }
-            false => values.push(value),
+        if CHANGELOGS.contains(&name) {
+            *values = vec![value.map(|value| {
+                Entry::read(&value)
+                    .expect("a valid changelog entry")
+                    .state
+                    .to_vec()
+            })];
+        } else {
+            values.push(value);
         }
     }
     content

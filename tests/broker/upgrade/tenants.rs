@@ -124,9 +124,12 @@ fn release_0_1_6_shares_rider_ledger_and_tenants() {
 fn assert_takeovers_keep_state(previous: &Path) {
     let current = command::keyway();
     let world = World::new(1);
-    let url = http_service::start(|request| match request.body.contains("bad") {
-        true => "500 Down",
-        false => "200 OK",
+    let url = http_service::start(|request| {
+        if request.body.contains("bad") {
+            "500 Down"
+        } else {
+            "200 OK"
+        }
     });
     let (mut logs, mut before) = (Vec::new(), BTreeMap::new());
 

@@ -142,9 +142,10 @@ pub(crate) struct Member {
 impl Member {
     pub(crate) fn start(scenario: &Scenario, slots: usize, config: CausalConfig) -> Self {
         let leases = Arc::new(Leases::default());
-        let gate = match scenario.is_copartitioned {
-            true => CausalGate::new(config).copartitioned(),
-            false => CausalGate::new(config),
+        let gate = if scenario.is_copartitioned {
+            CausalGate::new(config).copartitioned()
+        } else {
+            CausalGate::new(config)
         };
         let gate = if scenario.has_lineages {
             gate.follow_lineage()

@@ -29,9 +29,9 @@ impl Producer {
     }
 
     pub(crate) fn headers(&self, may_be_missing: bool) -> Headers {
-        match may_be_missing && self.causes.is_empty() {
-            true => Headers::default(),
-            false => Headers::stamped(self.stamp()),
+        if may_be_missing && self.causes.is_empty() {
+            return Headers::default();
         }
+        Headers::stamped(self.stamp())
     }
 }

@@ -80,10 +80,10 @@ pub(crate) fn check(observed: &Observations<'_>) -> Result<RoundStats, String> {
     checker.check_event_logs();
     checker.check_snapshots();
     checker.check_outputs();
-    match checker.violations.is_empty() {
-        true => Ok(checker.counts),
-        false => Err(checker.violations.join("\n")),
+    if !checker.violations.is_empty() {
+        return Err(checker.violations.join("\n"));
     }
+    Ok(checker.counts)
 }
 
 struct Checker<'a> {

@@ -33,9 +33,10 @@ fn killed_at_each_point_with_state_in_memory() {
 #[test]
 #[ignore = "faults"]
 fn killed_at_each_point_with_state_in_fjall() {
-    let protocol = match Protocol::consumer_is_default() {
-        true => Protocol::Consumer,
-        false => Protocol::Cooperative,
+    let protocol = if Protocol::consumer_is_default() {
+        Protocol::Consumer
+    } else {
+        Protocol::Cooperative
     };
     run_small(killed_at_each_point, protocol, StoreKind::Fjall);
 }

@@ -13,10 +13,10 @@ use crate::{bad_keys, crash};
 /// Recurses until the stack overflows.
 fn overflow(depth: u64) -> u64 {
     let frame = black_box([depth; 64]);
-    match black_box(true) {
-        true => overflow(depth + 1) + frame[7],
-        false => 0,
+    if !black_box(true) {
+        return 0;
     }
+    overflow(depth + 1) + frame[7]
 }
 
 /// Applies the arguments `poison=abort|overflow|kill`, `dead=TOPIC`, and `with=` a list of `batches`, `transactions`,
@@ -57,10 +57,11 @@ pub(crate) fn configure(
     if has("rider") {
         builder = builder.rider(|commit| Some(commit.offset.to_be_bytes().to_vec()));
     }
-    match has("batches") {
-        true => builder
+    if has("batches") {
+        builder
             .batch_handler(move |records: Vec<Record>| records.iter().for_each(&handle))
-            .batch_max(5),
-        false => builder.handler(handle),
+            .batch_max(5)
+    } else {
+        builder.handler(handle)
     }
 }

@@ -51,9 +51,10 @@ impl<'c> Case<'c> {
                 let builder = builder
                     .revoke_wait(REVOKE_WAIT)
                     .handler(move |record: &Record| Output::copy_of(record, topic.as_str()));
-                match is_pipelined {
-                    true => builder.pipeline_outputs(),
-                    false => builder,
+                if is_pipelined {
+                    builder.pipeline_outputs()
+                } else {
+                    builder
                 }
             })
     }

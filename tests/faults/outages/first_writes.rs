@@ -69,9 +69,10 @@ fn assert_all_written(mode: Mode, rejected: usize) {
         let of_key = outputs.iter().filter(|output| digit(&output.key) == key);
         let versions = Vec::from_iter(of_key.map(|output| digit(&output.value)));
         // In a pipeline, the records behind a resent one run again.
-        let is_right = match mode == Mode::Pipelined && rejected > 0 {
-            true => versions.last() == all.last() && all.iter().all(|it| versions.contains(it)),
-            false => versions == all,
+        let is_right = if mode == Mode::Pipelined && rejected > 0 {
+            versions.last() == all.last() && all.iter().all(|it| versions.contains(it))
+        } else {
+            versions == all
         };
         assert!(
             is_right,

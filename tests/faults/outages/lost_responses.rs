@@ -37,10 +37,10 @@ struct Case {
 }
 
 fn small_topic_value(is_oversized: &AtomicBool) -> String {
-    match is_oversized.swap(false, Ordering::Relaxed) {
-        true => "x".repeat(2 * SMALL_TOPIC_BYTES),
-        false => String::new(),
+    if !is_oversized.swap(false, Ordering::Relaxed) {
+        return String::new();
     }
+    "x".repeat(2 * SMALL_TOPIC_BYTES)
 }
 
 impl Case {
@@ -141,9 +141,12 @@ fn handler_loses_no_output() {
     let case = Case::new();
     let (out, small) = (case.topic("out"), case.topic("small"));
     let is_oversized = Arc::clone(&case.is_oversized);
-    let handler = move |record: &Record| match record.key() == Some(REJECTED_KEY.as_bytes()) {
-        true => Ok(Output::to(small.as_str()).value(small_topic_value(&is_oversized))),
-        false => Output::copy_of(record, out.as_str()),
+    let handler = move |record: &Record| {
+        if record.key() == Some(REJECTED_KEY.as_bytes()) {
+            Ok(Output::to(small.as_str()).value(small_topic_value(&is_oversized)))
+        } else {
+            Output::copy_of(record, out.as_str())
+        }
     };
     let member = case
         .world

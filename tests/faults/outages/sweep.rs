@@ -50,12 +50,13 @@ impl Scenario {
             let millis = SESSION_TIMEOUT.as_millis().to_string();
             member = member.property("session.timeout.ms", &millis);
         }
-        match self.sets_message_timeout {
-            true => member.property(
+        if self.sets_message_timeout {
+            member.property(
                 "message.timeout.ms",
                 &MESSAGE_TIMEOUT.as_millis().to_string(),
-            ),
-            false => member,
+            )
+        } else {
+            member
         }
     }
 

@@ -246,9 +246,10 @@ impl Assignment {
     pub(crate) fn map_covering(&self, covered: &BTreeSet<i64>) -> HoleMap {
         let staged = self.staged.keys().copied();
         let open: BTreeSet<i64> = staged.filter(|at| !covered.contains(at)).collect();
-        match open.is_empty() {
-            true => self.map(),
-            false => self.map_of(&open, self.highest_without(&open)),
+        if open.is_empty() {
+            self.map()
+        } else {
+            self.map_of(&open, self.highest_without(&open))
         }
     }
 

@@ -94,9 +94,10 @@ pub(crate) fn find_double_counted_offset(plan: &PartitionPlan, text: &CommitText
     if !text.rung.has_rider() {
         return None;
     }
-    let map = match text.rung.has_map() {
-        true => plan.map.clone(),
-        false => HoleMap::caught_up(plan.map.base()),
+    let map = if text.rung.has_map() {
+        plan.map.clone()
+    } else {
+        HoleMap::caught_up(plan.map.base())
     };
     let offsets = state.encode(ENCODE_ALL_OFFSETS).unwrap_or_default();
     let mut offsets = offsets.chunks_exact(8).filter_map(|bytes| {

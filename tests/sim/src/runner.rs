@@ -142,9 +142,10 @@ impl<P: Prefetch> Runner<P> {
             .into_iter()
             .partition(|task| self.admits(task, leases) && is_member);
         rejected.into_iter().for_each(|task| self.return_task(task));
-        match admitted.is_empty() {
-            true => self.send(),
-            false => self.start(number, admitted, true),
+        if admitted.is_empty() {
+            self.send();
+        } else {
+            self.start(number, admitted, true);
         }
     }
 

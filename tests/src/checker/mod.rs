@@ -321,10 +321,10 @@ pub fn verify(evidence: &Evidence, rules: &Rules) -> Result<RunStats, Violations
     checks
         .iter_mut()
         .for_each(|check| check.end(&evidence.after, &mut violations));
-    match violations.is_empty() {
-        true => Ok(run_stats(&evidence.log)),
-        false => Err(Violations { violations }),
+    if !violations.is_empty() {
+        return Err(Violations { violations });
     }
+    Ok(run_stats(&evidence.log))
 }
 
 fn run_stats(log: &EventLog) -> RunStats {

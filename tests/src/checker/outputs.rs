@@ -224,9 +224,10 @@ impl<'o> OutputChecker<'o> {
         let found = without.map(|&at| Violation {
             kind: ViolationKind::Missing,
             at,
-            detail: match covered.has(at) {
-                true => "the input record has no output, although a commit covers it".to_owned(),
-                false => "the input record has no output and is not committed".to_owned(),
+            detail: if covered.has(at) {
+                "the input record has no output, although a commit covers it".to_owned()
+            } else {
+                "the input record has no output and is not committed".to_owned()
             },
         });
         self.violations.extend(found);

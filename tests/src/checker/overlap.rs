@@ -49,9 +49,12 @@ impl NoOverlap {
         };
         let state = self.lanes.entry(lane).or_default();
         state.is_batch_starting |= state.running.is_empty();
-        let is_allowed = |other: &Attempt| match other.member == event.member {
-            true => self.batches && state.is_batch_starting && other.offset != offset,
-            false => other.lost || !self.across_members,
+        let is_allowed = |other: &Attempt| {
+            if other.member == event.member {
+                self.batches && state.is_batch_starting && other.offset != offset
+            } else {
+                other.lost || !self.across_members
+            }
         };
         if let Some(other) = state.running.iter().find(|other| !is_allowed(other)) {
             let detail = format!(

@@ -224,8 +224,8 @@ fn try_docker(arguments: &[impl AsRef<str>]) -> Result<Output, String> {
         .stdin(Stdio::null())
         .output()
         .expect("docker is installed");
-    match output.status.success() {
-        true => Ok(output),
-        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    if !output.status.success() {
+        return Err(String::from_utf8_lossy(&output.stderr).into_owned());
     }
+    Ok(output)
 }

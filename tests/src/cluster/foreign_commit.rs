@@ -35,12 +35,11 @@ pub(super) fn entries(list: &TopicPartitionList) -> Vec<Committed> {
 }
 
 fn read(entry: &rd_kafka_topic_partition_t) -> Committed {
-    let metadata = match entry.metadata.is_null() {
-        true => Vec::new(),
+    let metadata = if entry.metadata.is_null() {
+        Vec::new()
+    } else {
         // SAFETY: not null, so it points to `metadata_size` bytes that live as long as the list.
-        false => unsafe {
-            slice::from_raw_parts(entry.metadata.cast::<u8>(), entry.metadata_size).to_vec()
-        },
+        unsafe { slice::from_raw_parts(entry.metadata.cast::<u8>(), entry.metadata_size).to_vec() }
     };
     // SAFETY: the entry is alive, and the call only reads it.
     let epoch = unsafe { rd_kafka_topic_partition_get_leader_epoch(entry) };

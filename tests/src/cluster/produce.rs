@@ -91,9 +91,10 @@ impl Cluster {
             .begin_transaction()
             .expect("the producer is initialised");
         let positions = send(&producer, topic, records);
-        let ended = match commit {
-            true => producer.commit_transaction(WAIT_TIMEOUT),
-            false => producer.abort_transaction(WAIT_TIMEOUT),
+        let ended = if commit {
+            producer.commit_transaction(WAIT_TIMEOUT)
+        } else {
+            producer.abort_transaction(WAIT_TIMEOUT)
         };
         ended.unwrap_or_else(|error| {
             panic!("committing or aborting the transaction on {topic} failed: {error}")

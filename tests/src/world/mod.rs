@@ -83,9 +83,10 @@ impl HandlerBehaviour {
     }
 
     fn outcome(&self, record: &Received) -> Outcome {
-        match self.failing.selects(record.partition(), record.offset()) {
-            true => Outcome::Failed("told to fail by the test".into()),
-            false => Outcome::Done,
+        if self.failing.selects(record.partition(), record.offset()) {
+            Outcome::Failed("told to fail by the test".into())
+        } else {
+            Outcome::Done
         }
     }
 

@@ -113,16 +113,17 @@ impl GroupMonitor {
         if self.topics.is_empty() {
             self.left_topics.remove_from(&mut positions, &state);
         }
-        let snapshot = match !has_commits && self.has_explicit_topics {
-            true => Status::failed(
+        let snapshot = if !has_commits && self.has_explicit_topics {
+            Status::failed(
                 &"the group has no commit in a topic that exists: check the group and topic names",
-            ),
-            false => self.compare(
+            )
+        } else {
+            self.compare(
                 &positions,
                 &self.due_ends(group, &positions)?,
                 state.members,
                 self.started.elapsed(),
-            ),
+            )
         };
         Ok(Status {
             is_gone: state.liveness() == Liveness::Absent,

@@ -71,13 +71,14 @@ impl<'a> Replay<'a> {
             .topic_args
             .target
             .open_named(&pass.group(group), OpenTransactions::LookPast)?;
-        let progress = match args.no_commit {
-            true => None,
-            false => Some(ProgressCommits::open(
+        let progress = if args.no_commit {
+            None
+        } else {
+            Some(ProgressCommits::open(
                 &group,
                 &args.topic_args.topic,
                 selection,
-            )?),
+            )?)
         };
         Ok(Self {
             args,

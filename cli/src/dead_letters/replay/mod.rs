@@ -159,13 +159,15 @@ pub(super) fn replay(args: &Args, json: bool) -> Result<ExitCode, CommandError> 
         true => send(args, plan, json, &mut report)?,
         false => true,
     };
-    match json {
-        true => print_json(&report)?,
-        false => print_text(&report.to_text())?,
+    if json {
+        print_json(&report)?;
+    } else {
+        print_text(&report.to_text())?;
     }
-    Ok(match is_finished && report.hidden.is_empty() {
-        true => exit::SUCCESS,
-        false => exit::negative(),
+    Ok(if is_finished && report.hidden.is_empty() {
+        exit::SUCCESS
+    } else {
+        exit::negative()
     })
 }
 
@@ -204,9 +206,10 @@ fn plan_replay(args: &Args, group: &Group) -> Result<(ReplayPlan, Report), Comma
         let again = target.open_named(&again, OpenTransactions::WaitFor)?;
         committed(&again, &partitions)
     };
-    let again = match args.again {
-        true => sent_again()?,
-        false => BTreeMap::new(),
+    let again = if args.again {
+        sent_again()?
+    } else {
+        BTreeMap::new()
     };
     let mut skipped = Vec::new();
     let mut report = Report {
@@ -346,12 +349,13 @@ fn send_pass(
         // This replaces the service's `error`, with which expired dead letters would stop each replay.
         .property(START, "earliest")
         .observer(SentCounter(Arc::clone(&replayed)))
-        .handler(
-            move |dlq_record: &Record| match handler_plan.in_scope(dlq_record) {
-                true => replay_record(dlq_record, pass, &outputs),
-                false => defer(),
-            },
-        )
+        .handler(move |dlq_record: &Record| {
+            if handler_plan.in_scope(dlq_record) {
+                replay_record(dlq_record, pass, &outputs)
+            } else {
+                defer()
+            }
+        })
         .lane_by(move |dlq_record| match dlq_record.key() {
             _ if !lane_plan.in_scope(dlq_record) => Lane::AfterStart,
             Some(key) => Lane::Key(key.to_vec()),

@@ -47,20 +47,22 @@ impl Report {
             ));
         }
         if self.dry_run && self.letters > 0 {
-            text.push_str(match self.keep_identity {
-                true => "The records keep their idempotency keys, also in later replays. If the service remembers rejections by that key, omit --keep-identity\n",
-                false => "The records get new idempotency keys, unless an earlier replay kept them. If a failed attempt may have taken effect, as after a timeout, add --keep-identity\n",
-            });
+            text.push_str(if self.keep_identity {
+                    "The records keep their idempotency keys, also in later replays. If the service remembers rejections by that key, omit --keep-identity\n"
+                    } else {
+                    "The records get new idempotency keys, unless an earlier replay kept them. If a failed attempt may have taken effect, as after a timeout, add --keep-identity\n"
+                    });
         }
-        match self.dry_run {
-            true => text.push_str(&format!(
+        if self.dry_run {
+            text.push_str(&format!(
                 "{} to replay as group {}. This is a dry run: --yes sends them\n",
                 self.letters, self.group
-            )),
-            false => text.push_str(&format!(
+            ));
+        } else {
+            text.push_str(&format!(
                 "{} replayed as group {}\n",
                 self.replayed, self.group
-            )),
+            ));
         }
         text
     }

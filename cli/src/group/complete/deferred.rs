@@ -44,16 +44,16 @@ pub(super) fn advance_keys(
     if hashes.is_empty() {
         return Ok(None);
     }
-    let keys = progress
-        .key_offsets()
-        .iter()
-        .map(|key| match hashes.contains(&key.hash) {
-            true => KeyOffset {
+    let keys = progress.key_offsets().iter().map(|key| {
+        if hashes.contains(&key.hash) {
+            KeyOffset {
                 offset: key.offset.max(range.first),
                 ..*key
-            },
-            false => *key,
-        });
+            }
+        } else {
+            *key
+        }
+    });
     let advanced = Progress::new(
         progress.map().clone(),
         progress.selector().clone(),

@@ -208,9 +208,10 @@ impl ShardJson {
 
     fn to_text(&self) -> String {
         let channels: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
-        let lossy = match self.lossy {
-            true => "; part of the frontier was lost, and nothing is sent until that is accepted",
-            false => "",
+        let lossy = if self.lossy {
+            "; part of the frontier was lost, and nothing is sent until that is accepted"
+        } else {
+            ""
         };
         format!(
             "causal: topic {}, started at {}, {channels} channel(s) of {} other topic(s) learned{lossy}",

@@ -97,9 +97,10 @@ pub(super) fn reset(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
             ": for a new group, name its topics with --topic",
         ));
     }
-    match positions.iter().all(PartitionPosition::is_uncommitted) {
-        true => group.ensure_stopped_or_new()?,
-        false => group.ensure_stopped()?,
+    if positions.iter().all(PartitionPosition::is_uncommitted) {
+        group.ensure_stopped_or_new()?;
+    } else {
+        group.ensure_stopped()?;
     }
     let offsets = args.reset_target.offsets(&group, &positions)?;
     let nonce = RandomState::new().hash_one(group.id()) as u32;
@@ -117,9 +118,10 @@ pub(super) fn reset(args: &Args, json: bool) -> Result<ExitCode, CommandError> {
     if args.yes {
         report.write(&group)?;
     }
-    match json {
-        true => print_json(&report)?,
-        false => print_text(&report.to_text())?,
+    if json {
+        print_json(&report)?;
+    } else {
+        print_text(&report.to_text())?;
     }
     Ok(exit::of(
         report.partitions.iter().all(|entry| entry.error.is_none()),

@@ -71,9 +71,10 @@ impl Streak {
     /// Returns true if the child should get a new record. A child that is rarely needed may see nothing but the retries of bad records,
     /// so it also gets one then, which can end its streak.
     fn needs_trial(&self) -> bool {
-        match self.evidence.is_set() {
-            true => self.trial_calls < TRIAL_CALLS,
-            false => self.calls > 1 && !self.has_several_new_records(),
+        if self.evidence.is_set() {
+            self.trial_calls < TRIAL_CALLS
+        } else {
+            self.calls > 1 && !self.has_several_new_records()
         }
     }
 

@@ -91,9 +91,10 @@ const MAX_QUOTED_CHARS: usize = 80;
 pub(super) fn quote_start(response: &[u8]) -> String {
     let text = String::from_utf8_lossy(&response[..response.len().min(4 * MAX_QUOTED_CHARS)]);
     let shown: String = text.chars().take(MAX_QUOTED_CHARS).collect();
-    match shown.len() < response.len() {
-        true => format!("a response that begins with {shown:?}"),
-        false => format!("the response {shown:?}"),
+    if shown.len() < response.len() {
+        format!("a response that begins with {shown:?}")
+    } else {
+        format!("the response {shown:?}")
     }
 }
 
@@ -277,20 +278,21 @@ impl Response {
     fn refers_to(&self, request_id: &RequestId) -> Result<(), String> {
         let about = RequestId {
             // The response's `topic` could contain record data, so the error does not quote it.
-            topic: match self.topic.as_ref().is_none_or(|it| *it == request_id.topic) {
-                true => request_id.topic.clone(),
-                false => "another topic".to_owned(),
+            topic: if self.topic.as_ref().is_none_or(|it| *it == request_id.topic) {
+                request_id.topic.clone()
+            } else {
+                "another topic".to_owned()
             },
             partition: self.partition.unwrap_or(request_id.partition),
             offset: self.offset.unwrap_or(request_id.offset),
             attempt: self.attempt.unwrap_or(request_id.attempt),
         };
-        match about == *request_id {
-            true => Ok(()),
-            false => Err(format!(
-                "it refers to {about}, but the request was for {request_id}"
-            )),
+        if about == *request_id {
+            return Ok(());
         }
+        Err(format!(
+            "it refers to {about}, but the request was for {request_id}"
+        ))
     }
 
     fn class(&self) -> Result<OutcomeClass, String> {

@@ -354,9 +354,10 @@ impl ChildPool {
             Err(reason) => {
                 child.audit.reject(ids);
                 self.report_contradiction(child.audit.check(response));
-                Err(match self.quote_responses {
-                    true => format!("{}: {reason}", line::quote_start(response)),
-                    false => format!("a response of {} bytes: {reason}", response.len()),
+                Err(if self.quote_responses {
+                    format!("{}: {reason}", line::quote_start(response))
+                } else {
+                    format!("a response of {} bytes: {reason}", response.len())
                 })
             }
         }
@@ -368,11 +369,12 @@ impl ChildPool {
         ids: &[RequestId],
         sends_offsets: &mut bool,
     ) -> Result<Vec<Outcome>, String> {
-        let responses = match self.is_batch {
-            false => vec![response],
-            true => line::split_batch(response).filter(|responses| responses.len() == ids.len()).ok_or_else(|| {
-                format!(r#"expected a JSON array with one response for each of the {} records, like ["ok","retry"]"#, ids.len())
-            })?,
+        let responses = if self.is_batch {
+            line::split_batch(response).filter(|responses| responses.len() == ids.len()).ok_or_else(|| {
+                                format!(r#"expected a JSON array with one response for each of the {} records, like ["ok","retry"]"#, ids.len())
+                            })?
+        } else {
+            vec![response]
         };
         let parse = |(response, id)| {
             line::outcome(response, id, sends_offsets, self.on_success.output.as_ref())

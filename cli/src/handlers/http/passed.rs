@@ -125,12 +125,13 @@ impl PassedHeaders {
             let Some(value) = header.value() else {
                 continue;
             };
-            let (name, value) = match normalized.starts_with(CLOUD_EVENTS) {
-                true => (
+            let (name, value) = if normalized.starts_with(CLOUD_EVENTS) {
+                (
                     normalized.as_bytes(),
                     HeaderValue::try_from(percent_encode(value, ENCODED).to_string()),
-                ),
-                false => (header.name_bytes(), HeaderValue::from_bytes(value)),
+                )
+            } else {
+                (header.name_bytes(), HeaderValue::from_bytes(value))
             };
             let (Ok(name), Ok(value)) = (HeaderName::from_bytes(name), value) else {
                 return Err(format!(

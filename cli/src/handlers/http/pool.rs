@@ -260,9 +260,12 @@ impl Connection {
         // Relaxed is enough: hyper's channels order this with the connection's task.
         self.has_response.store(false, Ordering::Relaxed);
         let response = self.sender.send_request(request).await;
-        response.map_err(|error| match self.has_response.load(Ordering::Relaxed) {
-            true => PostError::of(&error),
-            false => PostError::of(&error).of_connection(false),
+        response.map_err(|error| {
+            if self.has_response.load(Ordering::Relaxed) {
+                PostError::of(&error)
+            } else {
+                PostError::of(&error).of_connection(false)
+            }
         })
     }
 }

@@ -40,9 +40,10 @@ pub(super) fn normalize_value(name: &str, value: &str) -> String {
     }
     let value = unquoted(without_comment(value));
     // Keep a trailing backslash in a path, where it ends a Windows directory name. In other values it means nothing.
-    let value = match is_path {
-        true => value,
-        false => value.trim_end_matches('\\').trim_end(),
+    let value = if is_path {
+        value
+    } else {
+        value.trim_end_matches('\\').trim_end()
     };
     unescaped(value, "\\:=#! ")
 }

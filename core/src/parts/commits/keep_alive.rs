@@ -58,11 +58,13 @@ impl KeepAliveState {
 
     pub(crate) fn due_at(&self, interval: Duration) -> Timestamp {
         // The first keep-alive needs no topic id: the restore has just read this commit from the broker.
-        self.refreshed_at
-            .map_or(Timestamp::ZERO, |at| match self.has_topic_id {
-                true => at.after(interval),
-                false => at.after(INTERVAL_WITHOUT_TOPIC_ID),
-            })
+        self.refreshed_at.map_or(Timestamp::ZERO, |at| {
+            if self.has_topic_id {
+                at.after(interval)
+            } else {
+                at.after(INTERVAL_WITHOUT_TOPIC_ID)
+            }
+        })
     }
 }
 

@@ -113,9 +113,10 @@ impl PartitionRider {
     /// Records whether the supplier has failed for a plan, and the plan's response.
     pub(crate) fn record_supplier_result(&mut self, has_failed: bool, response: CommitAnswer) {
         let is_stored = matches!(response, CommitAnswer::Stored | CommitAnswer::Unchanged);
-        self.supplier_failures = match has_failed || (self.supplier_failures > 0 && !is_stored) {
-            true => self.supplier_failures.saturating_add(1),
-            false => 0,
+        self.supplier_failures = if has_failed || (self.supplier_failures > 0 && !is_stored) {
+            self.supplier_failures.saturating_add(1)
+        } else {
+            0
         };
     }
 

@@ -89,9 +89,10 @@ impl Commits {
     /// Returns when a commit is due: [`Timestamp::NEVER`] while nothing has changed or a plan is in flight.
     pub(crate) fn deadline(&self) -> Timestamp {
         let free = self.in_flight.is_none() || mutated(Mutant::TwoPlans);
-        match self.may_have_changes && free {
-            true => self.next_commit_at,
-            false => Timestamp::NEVER,
+        if self.may_have_changes && free {
+            self.next_commit_at
+        } else {
+            Timestamp::NEVER
         }
     }
 
@@ -168,9 +169,10 @@ impl Commits {
             return false;
         }
         // If a rider made the metadata too long, the hole map's threshold stays unchanged.
-        self.limits = match response.chars > response.inner_chars {
-            true => self.limits.capped_at(cap),
-            false => self.limits.lowered_to(cap),
+        self.limits = if response.chars > response.inner_chars {
+            self.limits.capped_at(cap)
+        } else {
+            self.limits.lowered_to(cap)
         };
         if self
             .rejected_compact_chars

@@ -212,9 +212,10 @@ impl Buffers {
     /// Switches to equal shares when more than half of the records wait for causal dependencies, and back when fewer
     /// than a quarter do.
     pub(crate) fn update_share_mode(&mut self, awaiting_causes: usize) {
-        let limit = match self.equal_shares {
-            true => self.totals.records / 4,
-            false => self.totals.records / 2,
+        let limit = if self.equal_shares {
+            self.totals.records / 4
+        } else {
+            self.totals.records / 2
         };
         self.equal_shares = awaiting_causes > limit;
     }
@@ -304,9 +305,10 @@ impl Buffers {
 
     /// Returns the current limits of one partition. An empty partition is always within them.
     fn partition_limits(&self) -> Buffered {
-        let free = |total: usize, all: usize| match self.equal_shares {
-            true => self.equal_share_limit(total),
-            false => {
+        let free = |total: usize, all: usize| {
+            if self.equal_shares {
+                self.equal_share_limit(total)
+            } else {
                 let dynamic_limit =
                     FREE_CAPACITY_MULTIPLIER * shared_capacity(total).saturating_sub(all);
                 dynamic_limit.max(self.guaranteed_capacity(total)).max(1)

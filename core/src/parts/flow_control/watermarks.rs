@@ -67,9 +67,10 @@ impl Observation {
 
     /// The low watermark is a third of the high one, not counting the records that don't drain.
     fn is_low(self) -> bool {
-        match self.is_refill_awaited {
-            true => self.allows_refill() && 2.0 * self.draining <= 1.0 - self.fill,
-            false => 3.0 * self.fill <= 1.0,
+        if self.is_refill_awaited {
+            self.allows_refill() && 2.0 * self.draining <= 1.0 - self.fill
+        } else {
+            3.0 * self.fill <= 1.0
         }
     }
 }

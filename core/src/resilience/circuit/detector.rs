@@ -49,9 +49,10 @@ impl SuccessCounters {
     }
 
     pub(crate) fn add(&mut self, count: usize, had_failed: bool) {
-        match had_failed {
-            true => self.after_failure += count as u64,
-            false => self.without_failure += count as u64,
+        if had_failed {
+            self.after_failure += count as u64;
+        } else {
+            self.without_failure += count as u64;
         }
     }
 

@@ -34,9 +34,9 @@ impl ProbeSampler {
 
     /// Returns the candidates for a scheduled probe when early probes are off: every third samples all lanes.
     pub(crate) fn scheduled_candidates(&self) -> ProbeCandidates {
-        match self.never_failed / 2 > self.all {
-            true => ProbeCandidates::All,
-            false => ProbeCandidates::NeverFailed,
+        if self.never_failed / 2 > self.all {
+            return ProbeCandidates::All;
         }
+        ProbeCandidates::NeverFailed
     }
 }

@@ -33,9 +33,10 @@ impl Window {
         self.attempts += 1;
         self.failed += u32::from(failed);
         while let Some(oldest) = self.buckets.front_mut() {
-            let evicted = match now.since(oldest.at) > policy.window {
-                true => oldest.attempts,
-                false => (self.attempts.saturating_sub(policy.of_last)).min(oldest.attempts),
+            let evicted = if now.since(oldest.at) > policy.window {
+                oldest.attempts
+            } else {
+                (self.attempts.saturating_sub(policy.of_last)).min(oldest.attempts)
             };
             oldest.attempts -= evicted;
             self.attempts -= evicted;

@@ -151,11 +151,12 @@ impl Attribution {
             || self.recovered.is_significant()
             || self.batches.is_significant();
         let is_batch = of.batch_size.is_some();
-        let is_load = match is_batch {
+        let is_load = if is_batch {
             // A few bad records keep their batches coming back, halved, after all others are done.
-            true => successes == 0 || others_are_ready,
+            successes == 0 || others_are_ready
+        } else {
             // A single key without other traffic must not lower the limit.
-            false => rejections > 0,
+            rejections > 0
         };
         match successes > SUCCESSES_PER_REJECTION * rejections {
             true if is_batch => Cause::Unknown,
@@ -186,9 +187,9 @@ impl Attribution {
         self.allowance = (self.allowance + SLACK * own / self.fresh_calls).min(MAX_ALLOWANCE);
         let is_tolerated = is_rejection && self.allowance >= 1.0;
         self.allowance -= f64::from(is_tolerated);
-        match is_rejection && !is_tolerated {
-            true => Cause::Route,
-            false => Cause::Unknown,
+        if is_rejection && !is_tolerated {
+            return Cause::Route;
         }
+        Cause::Unknown
     }
 }

@@ -93,9 +93,10 @@ impl BatchTest {
             self.begin_pair(now);
             return false;
         }
-        self.pause = match self.is_significant() {
-            true => PAUSE.0,
-            false => (2 * self.pause).clamp(PAUSE.0, PAUSE.1),
+        self.pause = if self.is_significant() {
+            PAUSE.0
+        } else {
+            (2 * self.pause).clamp(PAUSE.0, PAUSE.1)
         };
         self.next_series_at = now.after(self.pause);
         self.is_significant() && !was_significant

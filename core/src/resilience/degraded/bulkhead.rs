@@ -144,9 +144,10 @@ impl Bulkhead {
         } else if result == CallResult::Success {
             self.refill(RETRY_BUDGET.0);
             self.are_recovering |= was_slow;
-            self.raised_cap = match was_slow {
-                true => self.raised_cap.max(self.slow_calls + 1),
-                false => self.raised_cap * u32::from(self.are_recovering),
+            self.raised_cap = if was_slow {
+                self.raised_cap.max(self.slow_calls + 1)
+            } else {
+                self.raised_cap * u32::from(self.are_recovering)
             };
         }
         if let Some(rate) = list.map(|list| &mut self.start_rates[list as usize]) {

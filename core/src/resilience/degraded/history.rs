@@ -201,9 +201,10 @@ impl History {
                     Cause::Unknown => self.own_rejections.min(OWN_REJECTIONS_PER_ATTEMPT - 1),
                     Cause::Route => 0,
                 },
-                slow_failures: match is_slow && self.rejections > 0 {
-                    true => count(self.slow_failures),
-                    false => 0,
+                slow_failures: if is_slow && self.rejections > 0 {
+                    count(self.slow_failures)
+                } else {
+                    0
                 },
                 batching: match (batch_size, self.batching) {
                     (None, _) => Batching::Any,

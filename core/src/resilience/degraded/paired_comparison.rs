@@ -131,9 +131,10 @@ impl SignTest {
     }
 
     fn update_significance(&mut self) {
-        let deviations = match self.is_significant {
-            true => SIGNIFICANCE.1,
-            false => SIGNIFICANCE.0,
+        let deviations = if self.is_significant {
+            SIGNIFICANCE.1
+        } else {
+            SIGNIFICANCE.0
         };
         self.is_significant =
             self.worse - self.better > deviations * (self.worse + self.better).sqrt();
@@ -159,9 +160,10 @@ impl SignTest {
 
     /// Estimates how many of the class's calls were rejected because of their key.
     pub(super) fn own_rejections(&self) -> f64 {
-        match self.is_significant {
-            true => self.calls * (self.worse - self.better) / (self.worse + self.neither),
-            false => 0.0,
+        if self.is_significant {
+            self.calls * (self.worse - self.better) / (self.worse + self.neither)
+        } else {
+            0.0
         }
     }
 }

@@ -204,9 +204,10 @@ impl LatencyLimit {
         let used = self.limit.min(self.peak.max(1).into());
         self.review_baseline(used, median);
         let ratio = latency / self.baseline;
-        let factor = match ratio <= FAST_GROWTH.0 {
-            true => FAST_GROWTH.1,
-            false => (TARGET_RATIO / ratio).sqrt().max(0.5),
+        let factor = if ratio <= FAST_GROWTH.0 {
+            FAST_GROWTH.1
+        } else {
+            (TARGET_RATIO / ratio).sqrt().max(0.5)
         };
         match self.was_binding {
             true => factor * self.limit + ADDED_CALLS,

@@ -227,9 +227,10 @@ impl RejectionLimit {
     }
 
     fn slots(&self) -> u32 {
-        match self.is_paced() {
-            true => self.limit.ceil() as u32,
-            false => self.limit.round() as u32,
+        if self.is_paced() {
+            self.limit.ceil() as u32
+        } else {
+            self.limit.round() as u32
         }
     }
 
@@ -276,9 +277,10 @@ impl RejectionLimit {
             .filter(|_| !self.keeps_place)
             .unwrap_or_default();
         let recent_successes = self.round.successes.saturating_add(self.previous.successes);
-        match self.is_overloaded() && self.round.rejections > recent_successes {
-            true => self.held += 1,
-            false => self.resting.push_back(now.after(self.latency())),
+        if self.is_overloaded() && self.round.rejections > recent_successes {
+            self.held += 1;
+        } else {
+            self.resting.push_back(now.after(self.latency()));
         }
     }
 
@@ -393,9 +395,10 @@ impl RejectionLimit {
     }
 
     fn decrease(&mut self, calls: u32, recent: &RecentSuccesses) {
-        let used = match self.is_paced() {
-            true => self.limit,
-            false => self.slots().min(self.round.peak.max(1)).into(),
+        let used = if self.is_paced() {
+            self.limit
+        } else {
+            self.slots().min(self.round.peak.max(1)).into()
         };
         let successes = f64::from(self.round.successes);
         // Little's law.
@@ -454,9 +457,10 @@ impl RejectionLimit {
         if self.growth_rounds == DOUBLING_AFTER && self.retry_after.is_zero() {
             self.limit = self.limit.max(0.5);
         }
-        let first_step = match self.is_paced() {
-            true => FIRST_STEP * self.limit,
-            false => (FIRST_STEP * self.limit).max(MIN_FIRST_STEP),
+        let first_step = if self.is_paced() {
+            FIRST_STEP * self.limit
+        } else {
+            (FIRST_STEP * self.limit).max(MIN_FIRST_STEP)
         };
         // A rate limit's window hides an excess until it ends, so it is approached more slowly.
         let base: f64 = if self.window().is_zero() { 2.0 } else { 1.5 };

@@ -263,12 +263,12 @@ impl Lowered {
         let completed_in_time =
             (f64::from(round.calls) * (timeout / 2).div_duration_f64(elapsed)) as u32;
         self.min_latency = latency.min(LATENCY_DRIFT * self.min_latency);
-        self.step = match latency <= FLAT_RATIO * self.min_latency {
-            true => self
-                .step
+        self.step = if latency <= FLAT_RATIO * self.min_latency {
+            self.step
                 .saturating_mul(2)
-                .clamp(self.limit.div_ceil(4), self.limit),
-            false => 0,
+                .clamp(self.limit.div_ceil(4), self.limit)
+        } else {
+            0
         };
         self.limit = completed_in_time.max(self.limit.saturating_add(self.step));
         (self.round, self.changed_at) = (Round::default(), now);

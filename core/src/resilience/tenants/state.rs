@@ -162,9 +162,10 @@ impl TenantState {
 
     /// Returns true if there is nothing to remember for a tenant without records.
     pub(super) fn is_outdated(&self, now: Timestamp) -> bool {
-        let memory = match self.circuit.has_dead_letter_streak() || self.outage.ration.is_some() {
-            true => STREAK_MEMORY,
-            false => MEMORY,
+        let memory = if self.circuit.has_dead_letter_streak() || self.outage.ration.is_some() {
+            STREAK_MEMORY
+        } else {
+            MEMORY
         };
         now.since(self.troubled_at) >= memory && !self.circuit.is_in_dead_letter_period(now)
     }
@@ -281,9 +282,10 @@ impl TenantState {
         for result in results {
             if result.is_rejection {
                 self.rejected_lanes.add(result.lane, now);
-                match result.is_ambiguous {
-                    true => self.was_in_failed_batch = true,
-                    false => self.over_quota_at = Some(now),
+                if result.is_ambiguous {
+                    self.was_in_failed_batch = true;
+                } else {
+                    self.over_quota_at = Some(now);
                 }
                 self.troubled_at = now;
             } else if let Attempt::Failed { is_last, .. } = result.attempt {
@@ -292,10 +294,11 @@ impl TenantState {
                 self.hang_time = if is_slow { result.took } else { Duration::ZERO };
                 // Waiting for more failures would cost a dead letter, or the other tenants their workers.
                 has_failed = true;
-                is_urgent = match is_batch {
+                is_urgent = if is_batch {
                     // One record can make a batch hang.
-                    true => is_slow && self.is_failing(),
-                    false => is_slow || is_last,
+                    is_slow && self.is_failing()
+                } else {
+                    is_slow || is_last
                 };
                 self.troubled_at = now;
             }

@@ -84,9 +84,10 @@ impl<P> Runs<P> {
         {
             rest.extend(queue.pop_front());
         }
-        match queue.is_empty() {
-            true => queue.shrink_to(KEPT_CAPACITY / slots),
-            false => self.order.push_back(slot),
+        if queue.is_empty() {
+            queue.shrink_to(KEPT_CAPACITY / slots);
+        } else {
+            self.order.push_back(slot);
         }
         self.runs -= 1;
         self.records -= 1 + rest.len();

@@ -96,12 +96,12 @@ impl<P> Pipeline<P> {
     /// Returns the position of a record that is being sent.
     #[inline]
     pub(crate) fn position_of(&self, offset: Offset) -> Option<usize> {
-        match self.first()?.offset == offset {
-            true => Some(0),
-            false => self
-                .entries
+        if self.first()?.offset == offset {
+            Some(0)
+        } else {
+            self.entries
                 .binary_search_by_key(&offset, |(at, _)| at.offset)
-                .ok(),
+                .ok()
         }
     }
 

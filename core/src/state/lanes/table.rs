@@ -143,9 +143,10 @@ impl<P> LaneTable<P> {
     /// Returns the lanes in use with their indices. A dense table is scanned in memory order, which is several times
     /// faster than hash order.
     pub(crate) fn with_records(&self) -> impl Iterator<Item = (LaneIndex, &Lane<P>)> {
-        let (in_order, by_name) = match self.len() >= self.lanes.len() / 4 {
-            true => (self.lanes.len() as u32, 0),
-            false => (0, self.len()),
+        let (in_order, by_name) = if self.len() >= self.lanes.len() / 4 {
+            (self.lanes.len() as u32, 0)
+        } else {
+            (0, self.len())
         };
         let by_name = self.by_id.iter().take(by_name).map(|(_, index)| *index);
         let indices = (0..in_order).map(LaneIndex).chain(by_name);

@@ -171,9 +171,10 @@ impl<P> Partition<P> {
             let expects_more = self.in_flight + self.outputs_in_flight > 0
                 || self.queue.has_runnable_lanes()
                 || next_of_lane().is_some_and(|next| self.hole_map_allows(next));
-            match expects_more {
-                true => MEASUREMENT_INTERVAL_WHILE_BLOCKING.max(wide).max(coding),
-                false => 1,
+            if expects_more {
+                MEASUREMENT_INTERVAL_WHILE_BLOCKING.max(wide).max(coding)
+            } else {
+                1
             }
         } else {
             let wide = self.tracker.span() / OFFSETS_PER_COMPLETION;

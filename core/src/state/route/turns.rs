@@ -59,9 +59,10 @@ impl TenantTurns {
             slots.push_back(slot);
             LaneList::default()
         });
-        match is_retry {
-            true => insert_retry(&mut list.lanes, &mut list.retry_position, index),
-            false => list.lanes.push_back(index),
+        if is_retry {
+            insert_retry(&mut list.lanes, &mut list.retry_position, index);
+        } else {
+            list.lanes.push_back(index);
         }
         self.len += 1;
     }

@@ -37,13 +37,15 @@ pub(crate) struct Reviews {
 
 impl Reviews {
     pub(crate) fn deadline(&self, state: FlowState) -> Timestamp {
-        let interval = match self.completed_at >= self.reviewed_at {
-            true => REVIEW_INTERVAL,
-            false => TURNOVER_TIME,
+        let interval = if self.completed_at >= self.reviewed_at {
+            REVIEW_INTERVAL
+        } else {
+            TURNOVER_TIME
         };
-        match self.any_paused || state.is_draining() {
-            true => self.reviewed_at.after(interval).min(state.deadline()),
-            false => state.deadline(),
+        if self.any_paused || state.is_draining() {
+            self.reviewed_at.after(interval).min(state.deadline())
+        } else {
+            state.deadline()
         }
     }
 
@@ -156,10 +158,11 @@ impl<P> BackPressure<'_, P> {
 
     /// Returns true if librdkafka has skipped a partition for too long, as it does with the last of its list while its queue is full.
     fn is_starving(&self, partition: &Partition<P>, now: Timestamp) -> bool {
-        let max_wait = match self.is_behind(partition) && !partition.fetch.was_caught_up {
+        let max_wait = if self.is_behind(partition) && !partition.fetch.was_caught_up {
             // Backlogs take turns, so each waits for all others.
-            true => MAX_LIVE_WAIT * self.partitions.len() as u32,
-            false => MAX_LIVE_WAIT,
+            MAX_LIVE_WAIT * self.partitions.len() as u32
+        } else {
+            MAX_LIVE_WAIT
         };
         partition.phase == Phase::Assigned
             && !partition.is_paused()

@@ -104,9 +104,10 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             gate: self.gate,
         };
         let size_bound = bounds.size_bound(request.slots, now);
-        let bound = match self.config.transactional && keeps_cut {
-            true => bounds.causal_bound(size_bound),
-            false => size_bound,
+        let bound = if self.config.transactional && keeps_cut {
+            bounds.causal_bound(size_bound)
+        } else {
+            size_bound
         };
         let (mut partitions, mut staged) = (Vec::new(), Vec::new());
         let (mut left_dirty, mut stays_staged) = (false, false);
@@ -198,22 +199,21 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         now: Timestamp,
     ) -> Option<StagedSelection<P>> {
         let partition = &mut self.partitions[slot.index()];
-        let cover = match self.config.transactional {
-            true => {
-                let budget = HoleMapBudget::new(self.commits, self.gate.rider_chars(slot));
-                let finished = (&partition.tracker, &partition.deferred);
-                let staged = &mut partition.staged_records;
-                // The record that would shorten the map may wait for the ledger.
-                let is_awaited = partition.ledger.is_awaited();
-                staged
-                    .select_for_commit(finished, &budget, bound)
-                    .or_else(|| staged.select_none(finished, &budget).filter(|_| is_awaited))
-            }
-            false => Some(StagedSelection {
+        let cover = if self.config.transactional {
+            let budget = HoleMapBudget::new(self.commits, self.gate.rider_chars(slot));
+            let finished = (&partition.tracker, &partition.deferred);
+            let staged = &mut partition.staged_records;
+            // The record that would shorten the map may wait for the ledger.
+            let is_awaited = partition.ledger.is_awaited();
+            staged
+                .select_for_commit(finished, &budget, bound)
+                .or_else(|| staged.select_none(finished, &budget).filter(|_| is_awaited))
+        } else {
+            Some(StagedSelection {
                 progress: partition.progress(),
                 staged: Vec::new(),
                 includes_all_staged: true,
-            }),
+            })
         };
         // Once writes are disabled, the remaining staged records can never be committed.
         let writes_disabled = self.staging.writes_disabled();
@@ -315,9 +315,10 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             beside_gate: BTreeMap::new(),
             ledgers: BTreeMap::new(),
         });
-        self.actions.push_back(match self.config.transactional {
-            true => Action::Transact(plan, staged),
-            false => Action::Commit(plan),
+        self.actions.push_back(if self.config.transactional {
+            Action::Transact(plan, staged)
+        } else {
+            Action::Commit(plan)
         });
         Some(id)
     }

@@ -22,11 +22,12 @@ const LOOKAHEAD_TIME: Duration = Duration::from_millis(100);
 fn watermarks<P>(route: &Route<P>, slices: &TimeSlices) -> (usize, usize) {
     let running = route.max_running_records();
     // A new process underestimates its call time, and lone calls correct that slowly. It would fill the ledger with quarantined records.
-    let calls = match route.service.is_measured() && !slices.delays_quarantined() {
-        true => route
+    let calls = if route.service.is_measured() && !slices.delays_quarantined() {
+        route
             .service
-            .attempts_within(LOOKAHEAD_TIME * route.concurrency()),
-        false => 0,
+            .attempts_within(LOOKAHEAD_TIME * route.concurrency())
+    } else {
+        0
     };
     let lookahead = (calls as usize).max(running.div_ceil(2));
     (
@@ -131,9 +132,10 @@ impl<P> CrashHandler<'_, P> {
         for slot in slots {
             let Partition { ledger, queue, .. } = &self.partitions[slot.index()];
             // A sequence's next record may be in the same lane.
-            let places = match state.is_sequential() {
-                true => usize::from(ledger.listed().next().is_none()),
-                false => ledger.free_places(),
+            let places = if state.is_sequential() {
+                usize::from(ledger.listed().next().is_none())
+            } else {
+                ledger.free_places()
             };
             let waiting = queue
                 .awaiting_wave

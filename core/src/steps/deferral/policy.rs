@@ -108,9 +108,10 @@ fn activity(counters: &Counters) -> u64 {
 
 impl ReviewSchedule {
     pub(super) fn deadline(&self, counters: &Counters) -> Timestamp {
-        match self.remaining > 0 || self.activity != activity(counters) {
-            true => self.next_at,
-            false => Timestamp::NEVER,
+        if self.remaining > 0 || self.activity != activity(counters) {
+            self.next_at
+        } else {
+            Timestamp::NEVER
         }
     }
 
@@ -525,9 +526,10 @@ impl<P> DeferralHandler<'_, P> {
         let slow = keys
             .iter()
             .filter(|key| self.failing(key.lane, now).is_none());
-        let max_slow = match keys.selector.has_tenants() {
-            true => max_keys - RESERVED_FOR_FAILING_LANES.min(max_keys / 2),
-            false => max_keys / 2,
+        let max_slow = if keys.selector.has_tenants() {
+            max_keys - RESERVED_FOR_FAILING_LANES.min(max_keys / 2)
+        } else {
+            max_keys / 2
         };
         let mut slow_entries = max_slow.saturating_sub(slow.count());
         candidates

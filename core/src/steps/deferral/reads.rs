@@ -92,9 +92,10 @@ impl<P> DeferralHandler<'_, P> {
             return;
         }
         let reads = &mut partition.deferred.reads;
-        reads.backoff = match read.position > read.from {
-            true => Duration::ZERO,
-            false => (2 * reads.backoff).clamp(BACKOFF.0, BACKOFF.1),
+        reads.backoff = if read.position > read.from {
+            Duration::ZERO
+        } else {
+            (2 * reads.backoff).clamp(BACKOFF.0, BACKOFF.1)
         };
         reads.not_before = now.after(reads.backoff);
         let mut capacity = self.buffers.capacity_for(partition.buffered);

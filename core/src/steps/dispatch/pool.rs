@@ -114,10 +114,11 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let concurrency = state.concurrency();
         let calls_within = |time| state.service.attempts_within(time).min(MAX_LOOKAHEAD);
         Allowance {
-            records: match self.picker.has_critical_lane(route) {
-                false => concurrency.saturating_add(calls_within(LOOKAHEAD_TIME * concurrency)),
+            records: if self.picker.has_critical_lane(route) {
                 // That lane would wait behind the lookahead after each run.
-                true => 0,
+                0
+            } else {
+                concurrency.saturating_add(calls_within(LOOKAHEAD_TIME * concurrency))
             },
             run_length: calls_within(MAX_RUN_TIME).clamp(1, state.run_length.max()),
         }
@@ -139,9 +140,10 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         tasks: &mut Vec<Task<P>>,
         now: Timestamp,
     ) {
-        let length = match self.may_queue_outputs() {
-            true => length.min(self.route(route).allowed_calls()),
-            false => 1,
+        let length = if self.may_queue_outputs() {
+            length.min(self.route(route).allowed_calls())
+        } else {
+            1
         };
         for _ in 0..length {
             let Some(waiting) = self.picker.take_next(index, now) else {

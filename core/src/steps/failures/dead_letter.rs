@@ -54,9 +54,10 @@ impl<P> FailureHandler<'_, P> {
             attempt: tries,
             ..at
         });
-        let due = match is_transactional {
-            true => round_up_to_interval(now.after(delay)),
-            false => now.after(delay),
+        let due = if is_transactional {
+            round_up_to_interval(now.after(delay))
+        } else {
+            now.after(delay)
         };
         self.lanes.get_mut(at.lane).back_off(due);
         let partition = &mut self.partitions[at.slot.index()];

@@ -56,9 +56,12 @@ impl<P> FailureHandler<'_, P> {
             (0, false) => GivenUp::Skipped,
             _ => GivenUp::AfterAttempt,
         };
-        lane.update_failure(offset, |failure| match failure.is_dead_letter {
-            true => outcome = GivenUp::DeadLetter,
-            false => failure.is_given_up = true,
+        lane.update_failure(offset, |failure| {
+            if failure.is_dead_letter {
+                outcome = GivenUp::DeadLetter;
+            } else {
+                failure.is_given_up = true;
+            }
         });
         outcome
     }

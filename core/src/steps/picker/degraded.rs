@@ -145,9 +145,10 @@ impl<P> Picker<'_, P> {
                 .is_some_and(|its| its.batch_limit == limit)
                 && !runs_alone(policy, next)
         };
-        let partner = match policy.separates_degraded() {
-            true => policy.batch_partner(self.lanes.get(first).id, now)?,
-            false => BatchPartner::Ready,
+        let partner = if policy.separates_degraded() {
+            policy.batch_partner(self.lanes.get(first).id, now)?
+        } else {
+            BatchPartner::Ready
         };
         let wanted = match partner {
             BatchPartner::Ready if limit == UNSPLIT => None,

@@ -178,9 +178,10 @@ impl<P> Picker<'_, P> {
         if state.queue.passed() >= max_passed && !mutated(Mutant::PriorityStarvesQueue) {
             return None;
         }
-        let order = match now.since(state.priorities.live_since) < MAX_LIVE_WAIT {
-            true => [Self::next_hot_lane, Self::next_live_lane],
-            false => [Self::next_live_lane, Self::next_hot_lane],
+        let order = if now.since(state.priorities.live_since) < MAX_LIVE_WAIT {
+            [Self::next_hot_lane, Self::next_live_lane]
+        } else {
+            [Self::next_live_lane, Self::next_hot_lane]
         };
         let index = order
             .into_iter()

@@ -88,9 +88,10 @@ impl Message {
                     first_at,
                 })
             },
-            key: match shows_keys {
-                true => |message| message.key_text().map(Into::into),
-                false => |_| None,
+            key: if shows_keys {
+                |message| message.key_text().map(Into::into)
+            } else {
+                |_| None
             },
         }
     }
@@ -208,9 +209,10 @@ impl Message {
     /// Records a failed attempt, for the status and the record's dead letter.
     pub(crate) fn with_failure(self, error: &str, kind: ErrorKind, member: &Shared) -> Self {
         let at = member.clock().wall_millis();
-        let error = match member.keeps_long_errors() {
-            true => stored_error(error).into(),
-            false => shown_error(error).into(),
+        let error = if member.keeps_long_errors() {
+            stored_error(error).into()
+        } else {
+            shown_error(error).into()
         };
         self.with_failure_at(error, kind, at)
     }
@@ -353,9 +355,10 @@ pub(crate) fn shown_key(key: &[u8]) -> String {
     let mut text = String::new();
     for chunk in key[..key.len().min(MAX_SHOWN_KEY_BYTES)].utf8_chunks() {
         for c in chunk.valid().chars() {
-            match c.is_control() {
-                true => text.extend(c.escape_debug()),
-                false => text.push(c),
+            if c.is_control() {
+                text.extend(c.escape_debug());
+            } else {
+                text.push(c);
             }
         }
         text.extend(chunk.invalid().escape_ascii().map(char::from));

@@ -100,9 +100,10 @@ impl Tracer {
     /// Starts the span for sending an output. If the attempt's span is disabled, so is this one.
     pub(super) fn send(self: &Arc<Self>, attempt: &Span, output: &Output) -> OpenSpan {
         let message = output.outgoing(&[]);
-        let span = match attempt.is_disabled() {
-            true => Span::none(),
-            false => operation_span!(
+        let span = if attempt.is_disabled() {
+            Span::none()
+        } else {
+            operation_span!(
                 self,
                 attempt,
                 Level::INFO,
@@ -113,7 +114,7 @@ impl Tracer {
                 messaging.destination.name = message.topic,
                 messaging.destination.partition.id = message.partition.map(field::display),
                 messaging.kafka.message.tombstone = message.value.is_none(),
-            ),
+            )
         };
         let topic = Some(Arc::clone(output.topic()));
         OpenSpan::new(self, span, OperationKind::Send, topic, 1)

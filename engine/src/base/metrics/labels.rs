@@ -53,13 +53,13 @@ impl Labels {
             .iter()
             .map(|name| (*name).to_owned())
             .zip(values.iter().cloned());
-        let given = self
-            .0
-            .iter()
-            .map(|(name, value)| match names.contains(&name.as_str()) {
-                true => (format!("exported_{name}"), value.clone()),
-                false => (name.clone(), value.clone()),
-            });
+        let given = self.0.iter().map(|(name, value)| {
+            if names.contains(&name.as_str()) {
+                (format!("exported_{name}"), value.clone())
+            } else {
+                (name.clone(), value.clone())
+            }
+        });
         own.chain(given).collect()
     }
 }

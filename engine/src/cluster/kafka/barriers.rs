@@ -42,9 +42,10 @@ impl BarrierPoller {
                 Err(TryRecvError::Empty) => {
                     for mut barrier in std::mem::take(&mut pending) {
                         let now = self.clock.now();
-                        match barrier.poll(&mut self, now) {
-                            true => drop(self.replies.send(barrier)),
-                            false => pending.push(barrier),
+                        if barrier.poll(&mut self, now) {
+                            self.replies.send(barrier);
+                        } else {
+                            pending.push(barrier);
                         }
                     }
                     std::thread::sleep(POLL_INTERVAL);

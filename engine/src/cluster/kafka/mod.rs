@@ -311,10 +311,11 @@ impl KafkaThreads<'_> {
         )
         .watching_topic_ids(self.topic_id_source());
         // With transactions, the commit thread writes the dead letters.
-        let writer = match settings.has_dead_letters() && !settings.commit.transactional {
-            true => writer.opened()?,
+        let writer = if settings.has_dead_letters() && !settings.commit.transactional {
+            writer.opened()?
+        } else {
             // Create the producer lazily, since handlers may never return an output.
-            false => writer,
+            writer
         };
         self.start_thread("keyway-writer", move |jobs| writer.run(jobs))
     }

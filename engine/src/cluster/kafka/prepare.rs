@@ -99,9 +99,9 @@ impl LogReader for Group {
         offsets: Range<i64>,
         visit: Visit<'_>,
     ) -> Result<(), GroupError> {
-        match offsets.is_empty() {
-            true => Ok(()),
-            false => self.scan(slice::from_ref(&(partition.clone(), offsets)), visit),
+        if offsets.is_empty() {
+            return Ok(());
         }
+        self.scan(slice::from_ref(&(partition.clone(), offsets)), visit)
     }
 }

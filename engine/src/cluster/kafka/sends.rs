@@ -48,9 +48,10 @@ impl Sends {
     /// Runs the thread until the job sender is dropped.
     pub(crate) fn run(mut self, jobs: &Receiver<SendJob>) {
         loop {
-            let wait = match self.in_flight.is_empty() {
-                true => IDLE_POLL_INTERVAL,
-                false => REPORT_POLL_INTERVAL,
+            let wait = if self.in_flight.is_empty() {
+                IDLE_POLL_INTERVAL
+            } else {
+                REPORT_POLL_INTERVAL
             };
             match jobs.recv_timeout(wait) {
                 Ok(job) => self.write(job),

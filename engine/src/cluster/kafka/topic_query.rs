@@ -181,9 +181,10 @@ impl TopicFetcher {
                         self.group.cross_check_metadata(topic);
                     }
                     let result = self.audit(&subscribed).unwrap_or_else(|error| {
-                        match error.is_transient() {
-                            true => AuditResult::Unsettled(error.to_string()),
-                            false => AuditResult::Failed(error.to_string()),
+                        if error.is_transient() {
+                            AuditResult::Unsettled(error.to_string())
+                        } else {
+                            AuditResult::Failed(error.to_string())
                         }
                     });
                     Response::Audited(round, result)
@@ -263,9 +264,10 @@ impl TopicFetcher {
         let reachable = with_stable.iter().filter(|it| ends.contains_key(it));
         let stable = self.offsets(&Vec::from_iter(reachable.cloned()), OffsetSpec::LastStable);
         let complete = |(partition, high_watermark)| {
-            let last_stable = match with_stable.contains(&partition) {
-                true => Some(*stable.get(&partition)?),
-                false => None,
+            let last_stable = if with_stable.contains(&partition) {
+                Some(*stable.get(&partition)?)
+            } else {
+                None
             };
             Some((
                 partition,
@@ -348,9 +350,10 @@ impl TopicFetcher {
         } else {
             self.timeout()
         };
-        let client = match self.subscription.has_patterns() {
-            true => self.lister().ok()?,
-            false => self.group.clone(),
+        let client = if self.subscription.has_patterns() {
+            self.lister().ok()?
+        } else {
+            self.group.clone()
         };
         let partitions = subscribed_partitions(&client, &self.subscription, timeout);
         Some(partitions.ok()?.len())

@@ -76,9 +76,10 @@ impl<'a> RiderCapacity<'a> {
             self.shard.map(<[u8]>::len),
             self.ledger.map(|(_, marks)| marks),
         ];
-        match self.is_shared() {
-            true => Sections::max_section_bytes(rider_bytes, others.into_iter().flatten()),
-            false => rider_bytes,
+        if self.is_shared() {
+            Sections::max_section_bytes(rider_bytes, others.into_iter().flatten())
+        } else {
+            rider_bytes
         }
     }
 

@@ -188,10 +188,10 @@ impl Limits {
     }
 
     fn send(&self, change: Change) -> Result<(), LimitError> {
-        match (self.send)(change) {
-            true => Ok(()),
-            false => Err(LimitError::Ended),
+        if (self.send)(change) {
+            return Ok(());
         }
+        Err(LimitError::Ended)
     }
 }
 

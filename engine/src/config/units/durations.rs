@@ -17,9 +17,10 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         .to_duration(SpanRelativeTo::days_are_24_hours())
         .map_err(|_| long)?;
     let length = Duration::try_from(length).map_err(|_| "must not be negative")?;
-    match length <= MAX_DURATION {
-        true => Ok(length),
-        false => Err(long.to_owned()),
+    if length <= MAX_DURATION {
+        Ok(length)
+    } else {
+        Err(long.to_owned())
     }
 }
 

@@ -30,9 +30,10 @@ pub fn number(text: &str) -> Result<u64, String> {
     let number: f64 = number * factor;
     // 2^53: a float represents every integer up to this exactly.
     const MAX_EXACT_INTEGER: f64 = 9_007_199_254_740_992.0;
-    match number.fract() == 0.0 && (0.0..=MAX_EXACT_INTEGER).contains(&number) {
-        true => Ok(number as u64),
-        false => Err(EXPECTED.to_owned()),
+    if number.fract() == 0.0 && (0.0..=MAX_EXACT_INTEGER).contains(&number) {
+        Ok(number as u64)
+    } else {
+        Err(EXPECTED.to_owned())
     }
 }
 

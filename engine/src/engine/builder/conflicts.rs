@@ -22,12 +22,13 @@ fn check_ledger(settings: &Settings) -> Result<(), BuildError> {
         .sequencing
         .as_ref()
         .is_some_and(Sequencing::has_merge);
-    match settings.remembers_failures && has_merge {
-        true => Err(BuildError::Conflict {
+    if settings.remembers_failures && has_merge {
+        Err(BuildError::Conflict {
             setting: "remember_failures",
             why: "after a crash it would start a join's records out of timestamp order: leave it off for this stage",
-        }),
-        false => Ok(()),
+        })
+    } else {
+        Ok(())
     }
 }
 

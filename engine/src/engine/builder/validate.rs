@@ -211,10 +211,11 @@ impl Builder {
         if self.hooks.commit_outputs.is_some() && routes.iter().any(skips) {
             return Err(BuildError::SkipWithCommitOutputs);
         }
-        let bad_metadata = self.bad_metadata.unwrap_or(match transactional {
+        let bad_metadata = self.bad_metadata.unwrap_or(if transactional {
             // Ignoring the hole map would duplicate outputs that were already written.
-            true => BadMetadata::Fail,
-            false => BadMetadata::Ignore,
+            BadMetadata::Fail
+        } else {
+            BadMetadata::Ignore
         });
         let causal = self.causal.map(|causal| CausalSettings {
             causal,

@@ -57,9 +57,10 @@ fn compare(member: &ClientConfig, in_use: &str, is_java: bool) -> Option<Assigno
     if offered.contains(&in_use) {
         return None;
     }
-    let remedy = match in_use == COOPERATIVE || LIBRDKAFKA_DEFAULT.contains(&in_use) {
-        true => format!("set `{CLASSIC_ASSIGNOR}={in_use}`"),
-        false => "add this member's assignor to theirs".to_owned(),
+    let remedy = if in_use == COOPERATIVE || LIBRDKAFKA_DEFAULT.contains(&in_use) {
+        format!("set `{CLASSIC_ASSIGNOR}={in_use}`")
+    } else {
+        "add this member's assignor to theirs".to_owned()
     };
     let detail = format!(
         "the group's members use the assignor {in_use:?}, and reject one with {:?} unless they all offer that too: {remedy}, or stop all members first",

@@ -51,13 +51,14 @@ pub(crate) fn check_brokers(config: &mut ClientConfig) -> Result<(), ConfigError
         }
     }
     if addresses.is_empty() {
-        return match has_mock {
-            true => Ok(()),
-            false => Err(missing(
+        return if has_mock {
+            Ok(())
+        } else {
+            Err(missing(
                 config,
                 SERVERS,
                 "it locates the cluster, as `host:port` of one or more of its brokers",
-            )),
+            ))
         };
     }
     let parsed: Vec<_> = addresses.iter().map(|address| parse(address)).collect();
@@ -109,9 +110,10 @@ const DEFAULT_PROTOCOL: &str = "plaintext";
 /// only if it is a known protocol, since it may be any text.
 fn protocol_conflict(named: &str, effective: &str) -> String {
     let is_known = SCHEMES.iter().any(|(_, known)| *known == Some(effective));
-    let effective = match is_known {
-        true => format!("is `{effective}`"),
-        false => "names a different protocol".to_owned(),
+    let effective = if is_known {
+        format!("is `{effective}`")
+    } else {
+        "names a different protocol".to_owned()
     };
     let named = named.to_ascii_uppercase();
     format!("begins with `{named}://`, and `{PROTOCOL}` {effective}: change one of them")

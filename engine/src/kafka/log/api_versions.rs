@@ -62,9 +62,10 @@ impl ApiVersions {
     /// Returns whether the brokers fence transactions by group generation; `None` until one has listed `TxnOffsetCommit`.
     /// One old broker is enough for `false`, since it can become the coordinator.
     pub(in crate::kafka) fn supports_fencing(&self) -> Option<bool> {
-        match self.saw_no_fencing.load(Ordering::Relaxed) {
-            true => Some(false),
-            false => self.saw_fencing.load(Ordering::Relaxed).then_some(true),
+        if self.saw_no_fencing.load(Ordering::Relaxed) {
+            Some(false)
+        } else {
+            self.saw_fencing.load(Ordering::Relaxed).then_some(true)
         }
     }
 }

@@ -469,9 +469,10 @@ unsafe extern "C" fn on_log(
     // SAFETY: two C strings that live during the call, and a client with the pointer from `install_log`; the client is
     // null for lines logged before it exists.
     let (facility, text, callbacks) = unsafe {
-        let opaque = match rk.is_null() {
-            true => ptr::null_mut(),
-            false => sys::rd_kafka_opaque(rk),
+        let opaque = if rk.is_null() {
+            ptr::null_mut()
+        } else {
+            sys::rd_kafka_opaque(rk)
         };
         (
             raw::owned(facility),

@@ -152,9 +152,10 @@ impl Source {
                 let partitions = self.topics.partitions(&partitions);
                 self.rebalance
                     .revoke_announced(protocol, partitions.clone());
-                match lost {
-                    true => SourceEvent::Lost(partitions),
-                    false => SourceEvent::Revoke(partitions),
+                if lost {
+                    SourceEvent::Lost(partitions)
+                } else {
+                    SourceEvent::Revoke(partitions)
                 }
             }
             CallbackEvent::Error { code, text } => self.client_event(code, text),

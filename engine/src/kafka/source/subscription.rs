@@ -23,10 +23,10 @@ impl Source {
         topics: impl Iterator<Item = &'t str>,
     ) -> Result<(), ClientError> {
         self.subscription.topics = topics.map(str::to_owned).collect();
-        match self.subscription.is_suspended {
-            true => Ok(()),
-            false => self.apply_subscription(),
+        if self.subscription.is_suspended {
+            return Ok(());
         }
+        self.apply_subscription()
     }
 
     fn apply_subscription(&self) -> Result<(), ClientError> {

@@ -94,9 +94,10 @@ fn header_size_is_known_without_parsing() {
             key: "name",
             value: Some("1234"),
         };
-        let record = match has_header {
-            true => record.headers(OwnedHeaders::new().insert(header)),
-            false => record,
+        let record = if has_header {
+            record.headers(OwnedHeaders::new().insert(header))
+        } else {
+            record
         };
         producer
             .send(record)

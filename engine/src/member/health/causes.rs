@@ -110,8 +110,9 @@ fn root_cause(head: &HeldHead, heads: &BTreeMap<&TopicPartition, &HeldHead>) -> 
 
 /// Returns the offset of the first incomplete record among those that `cause` stands for.
 fn blocking_offset(cause: &Cause) -> i64 {
-    match cause.is_exact {
-        true => cause.needed,
-        false => cause.settled + 1,
+    if cause.is_exact {
+        cause.needed
+    } else {
+        cause.settled + 1
     }
 }

@@ -281,9 +281,10 @@ impl Evidence {
             self.confirm(now);
         }
         self.has_early_eof = part.caught_up && end > Some(next);
-        let at_end = match self.has_early_eof {
-            true => self.classify_early_eof(next),
-            false => part.caught_up.then_some(FetchState::CaughtUp),
+        let at_end = if self.has_early_eof {
+            self.classify_early_eof(next)
+        } else {
+            part.caught_up.then_some(FetchState::CaughtUp)
         };
         let state = match at_end {
             _ if self.missed_probes >= MAX_MISSED_PROBES && !part.paused_by_user => {

@@ -128,9 +128,10 @@ impl<C: Cluster> SnapshotBuilder<'_, C> {
             commit_denied: part.commit_denied,
             stale_lanes: part.stale_lanes,
             committed,
-            late: match lanes.first_moving.is_some() || has_unfetched {
-                true => lanes.age,
-                false => Some(Duration::ZERO),
+            late: if lanes.first_moving.is_some() || has_unfetched {
+                lanes.age
+            } else {
+                Some(Duration::ZERO)
             },
             calls: running.len(),
             keys_failing: lanes.failing.len(),

@@ -145,9 +145,10 @@ impl TroubleFinder {
             .filter_map(|part| lanes.partitions[part.slot.index()].newest_error.as_ref());
         Some(Trouble {
             topic: state.topic.as_deref().map(Into::into),
-            error: match state.is_fully_rejected {
-                true => status.waiting.overload_error.clone(),
-                false => errors.max().map(|(_, error)| shown_error(error)),
+            error: if state.is_fully_rejected {
+                status.waiting.overload_error.clone()
+            } else {
+                errors.max().map(|(_, error)| shown_error(error))
             },
             behind: Some(parts.filter_map(|part| part.lag()).sum()),
             next_attempt,

@@ -219,10 +219,11 @@ impl Audit {
                 let is_lost = self.delivery.on_audit(&missing, now);
                 if !missing.is_empty() {
                     (self.ownership, self.failing_since) = (Ownership::Incomplete, None);
-                    self.schedule = Schedule::DueAt(match is_lost {
+                    self.schedule = Schedule::DueAt(if is_lost {
                         // An empty assignment after the rejoin has no event, so only an audit finds it.
-                        true => now.after(SETTLE_DELAY),
-                        false => self.delivery.deadline().min(now.after(self.interval())),
+                        now.after(SETTLE_DELAY)
+                    } else {
+                        self.delivery.deadline().min(now.after(self.interval()))
                     });
                     return is_lost.then_some((Repair::Rejoin, missing));
                 }

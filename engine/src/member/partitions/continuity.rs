@@ -66,9 +66,10 @@ impl Partitions {
             stored: stored.fold,
             accepted_losses: self.fold_settings.accepted_losses.clone(),
         };
-        let fold = match self.fold_settings.changelogs.contains_key(&partition.topic) {
-            true => Fold::Unchecked(check),
-            false => Fold::Absent(check.decide(None)?),
+        let fold = if self.fold_settings.changelogs.contains_key(&partition.topic) {
+            Fold::Unchecked(check)
+        } else {
+            Fold::Absent(check.decide(None)?)
         };
         let assigned = Assigned {
             partition: partition.clone(),

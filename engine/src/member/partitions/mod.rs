@@ -333,9 +333,10 @@ impl Partitions {
         }
         let assigned = cx.slots.assigned();
         for (slot, partition) in assigned.filter(|(slot, _)| !self.preparations.contains(*slot)) {
-            match self.pauses.contains(partition) {
-                true => core.pause_by_user(slot),
-                false => core.resume_by_user(slot, now),
+            if self.pauses.contains(partition) {
+                core.pause_by_user(slot);
+            } else {
+                core.resume_by_user(slot, now);
             }
         }
     }

@@ -29,9 +29,10 @@ impl Pauses {
             }
             PauseTarget::Some(partitions) => {
                 for partition in partitions {
-                    match paused == self.is_all_paused {
-                        true => drop(self.exceptions.remove(partition)),
-                        false => drop(self.exceptions.insert(partition.clone())),
+                    if paused == self.is_all_paused {
+                        self.exceptions.remove(partition);
+                    } else {
+                        self.exceptions.insert(partition.clone());
                     }
                 }
             }

@@ -58,10 +58,10 @@ impl Partitions {
         if !is_fetched && (self.is_rebalancing() || !expects_fetch(status, partition)) {
             return Ok(());
         }
-        match self.first_fetches.on_probe(partition, id, is_fetched) {
-            true => Err(ClientError::stale_leader_epoch(&partition.topic)),
-            false => Ok(()),
+        if self.first_fetches.on_probe(partition, id, is_fetched) {
+            return Err(ClientError::stale_leader_epoch(&partition.topic));
         }
+        Ok(())
     }
 }
 

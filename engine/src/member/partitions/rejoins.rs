@@ -33,9 +33,10 @@ impl Rejoins {
         if let Some(due_at) = self.due_at {
             return due_at.since(now);
         }
-        self.backoff = match now < self.resets_at {
-            true => MAX_BACKOFF.min(self.backoff * 2),
-            false => INITIAL_BACKOFF,
+        self.backoff = if now < self.resets_at {
+            MAX_BACKOFF.min(self.backoff * 2)
+        } else {
+            INITIAL_BACKOFF
         };
         self.due_at = Some(now.after(self.backoff));
         self.resets_at = now.after(self.backoff + RESET_AFTER);

@@ -367,12 +367,11 @@ impl Topics {
         }
         let is_new = !topics.is_subset(&self.subscribed);
         let is_forced = std::mem::take(&mut self.is_resubscription_forced);
-        let has_changed = match self.has_consumer_protocol {
-            true => topics != self.subscribed,
+        let has_changed = if self.has_consumer_protocol {
+            topics != self.subscribed
+        } else {
             // librdkafka rejects an empty subscription.
-            false => {
-                !topics.is_empty() && (is_forced || found.partition_counts != self.partition_counts)
-            }
+            !topics.is_empty() && (is_forced || found.partition_counts != self.partition_counts)
         };
         (is_new || has_changed).then_some(topics)
     }

@@ -188,9 +188,12 @@ pub(crate) fn notify_causal_holds(core: &mut EngineCore, cx: &Context) {
     for event in core.gate_mut().take_hold_events() {
         let partition = cx.slots.partition(event.slot);
         let (offset, key) = (event.offset.get(), event.key.as_deref());
-        cx.notify(|observer| match event.is_released {
-            true => observer.released(partition, offset, key),
-            false => observer.held(partition, offset, key),
+        cx.notify(|observer| {
+            if event.is_released {
+                observer.released(partition, offset, key);
+            } else {
+                observer.held(partition, offset, key);
+            }
         });
     }
 }

@@ -77,10 +77,10 @@ fn retry_effect(core: &EngineCore, cx: &Context, slot: PartitionSlot) -> Interve
         .partitions
         .iter()
         .any(|part| part.slot == slot && part.paused_by_user);
-    match is_paused || circuit.is_some_and(|state| state != CircuitState::Closed) {
-        true => Intervention::Queued,
-        false => Intervention::Retried,
+    if is_paused || circuit.is_some_and(|state| state != CircuitState::Closed) {
+        return Intervention::Queued;
     }
+    Intervention::Retried
 }
 
 fn to_intervention(outcome: GivenUp) -> Intervention {
@@ -113,9 +113,10 @@ pub(crate) fn report_skipped(cx: &Context, at: &TaskRef, payload: Message) {
 
 /// Logs that a record is put on hold after its last attempt.
 pub(crate) fn log_on_hold(cx: &Context, at: &TaskRef, key: Option<&str>, without_topic: bool) {
-    let why = match without_topic {
-        true => "it should become a dead letter, but its route has no dead letter topic",
-        false => "its last attempt has failed",
+    let why = if without_topic {
+        "it should become a dead letter, but its route has no dead letter topic"
+    } else {
+        "its last attempt has failed"
     };
     let partition = cx.slots.partition(at.slot);
     log!(

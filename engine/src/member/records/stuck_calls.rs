@@ -171,9 +171,10 @@ impl StuckCallDetector {
             }
         });
         let stuck = scan.stuck.len() - stuck_before;
-        let extra = match pool.can_grow() {
-            true => state.max_extra_workers.min(stuck as u32),
-            false => 0,
+        let extra = if pool.can_grow() {
+            state.max_extra_workers.min(stuck as u32)
+        } else {
+            0
         };
         scan.unreplaced += stuck - extra as usize;
         (std::mem::replace(&mut state.extra_workers, extra) != extra).then_some(extra)

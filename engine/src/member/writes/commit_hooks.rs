@@ -124,9 +124,10 @@ impl CommitHooks {
             let Some(planned) = self.hole_maps.remove(&part.slot).filter(|_| is_stored) else {
                 continue;
             };
-            let records = &match part.stripped {
-                true => Completeness::new(HoleMap::caught_up(planned.map.base()), None),
-                false => planned,
+            let records = &if part.stripped {
+                Completeness::new(HoleMap::caught_up(planned.map.base()), None)
+            } else {
+                planned
             };
             let partition = cx.slots.partition(part.slot);
             cx.notify(|observer| {

@@ -129,9 +129,10 @@ impl Writes {
         self.commit_hooks
             .remove_outputs(&response.end.finished, &mut response.end.staged);
         self.output_errors.clear_topics(&response.recovered);
-        let keys = match response.rejections.is_empty() {
-            true => HashMap::new(),
-            false => rejected_keys(cx, &response.end.staged),
+        let keys = if response.rejections.is_empty() {
+            HashMap::new()
+        } else {
+            rejected_keys(cx, &response.end.staged)
         };
         for RejectedRecord {
             at,
@@ -140,16 +141,17 @@ impl Writes {
         } in response.rejections.drain(..)
         {
             let key = keys.get(&(at.slot, at.offset)).map(String::as_str);
-            match is_dead_letter {
-                true => self.dead_letter_errors.on_write_error(
+            if is_dead_letter {
+                self.dead_letter_errors.on_write_error(
                     cx,
                     &at,
                     key,
                     &failure.topic,
                     failure.error,
                     now,
-                ),
-                false => self.output_errors.on_rejected(cx, &at, key, failure, now),
+                );
+            } else {
+                self.output_errors.on_rejected(cx, &at, key, failure, now);
             }
         }
         for staged in stored_records(&response.end.finished, &response.end.staged) {

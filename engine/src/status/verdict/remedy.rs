@@ -51,9 +51,10 @@ pub(in crate::status) fn remedy(status: &Status, reason: WaitReason) -> String {
         }
         _ => status.waiting.remedy(reason).to_owned(),
     };
-    match status.is_runtime_blocked && (awaits_calls || may_follow_timeouts) {
-        true => format!("{remedy} {BLOCKED_RUNTIME}"),
-        false => remedy,
+    if status.is_runtime_blocked && (awaits_calls || may_follow_timeouts) {
+        format!("{remedy} {BLOCKED_RUNTIME}")
+    } else {
+        remedy
     }
 }
 
@@ -68,13 +69,13 @@ fn if_records_are_bad(status: &Status) -> String {
         ))
     });
     let places = Vec::from_iter(places.take(MAX_NAMED_RECORDS));
-    match places.is_empty() {
-        true => String::new(),
-        false => format!(
-            " If it works, bad records block all keys: give them up, beginning with {}.",
-            places.join(", ")
-        ),
+    if places.is_empty() {
+        return String::new();
     }
+    format!(
+        " If it works, bad records block all keys: give them up, beginning with {}.",
+        places.join(", ")
+    )
 }
 
 fn is_blocked(status: &Status, age: Duration) -> bool {

@@ -79,9 +79,10 @@ pub(super) fn trend_sentence(trend: Option<Trend>) -> String {
             time(catch_up)
         );
     }
-    let change = match growth > 0.0 {
-        true => format!("grows by {}", rate(growth)),
-        false => "does not shrink".to_owned(),
+    let change = if growth > 0.0 {
+        format!("grows by {}", rate(growth))
+    } else {
+        "does not shrink".to_owned()
     };
     let work = Duration::try_from_secs_f64(trend.backlog as f64 / trend.throughput).ok();
     let work = work.map(|work| format!(" Without new records it would take {}.", time(work)));

@@ -252,9 +252,10 @@ fn unless_interrupted<T: From<Outcome>>(
     outcome: Result<T, Reason>,
     is_failure: fn(&T) -> bool,
 ) -> Result<T, Reason> {
-    match outcome.as_ref().map_or(true, is_failure) && runtime::is_shutting_down() {
-        true => Ok(interrupted().into()),
-        false => outcome,
+    if outcome.as_ref().map_or(true, is_failure) && runtime::is_shutting_down() {
+        Ok(interrupted().into())
+    } else {
+        outcome
     }
 }
 

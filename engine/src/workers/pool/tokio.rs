@@ -43,9 +43,10 @@ impl TokioExecutor {
                 (runtime.handle().clone(), Some(runtime))
             }
         };
-        let threads = match single_task {
-            true => 1,
-            false => handle.metrics().num_workers(),
+        let threads = if single_task {
+            1
+        } else {
+            handle.metrics().num_workers()
         };
         let single_task = single_task.then(|| {
             let (sender, workers) = mpsc::unbounded_channel();
@@ -107,9 +108,10 @@ async fn poll_together(mut new_workers: UnboundedReceiver<Vec<AsyncWorker>>) {
             }
         };
         while let Poll::Ready(Some(())) = workers.poll_next_unpin(cx) {}
-        match is_open || !workers.is_empty() {
-            true => Poll::Pending,
-            false => Poll::Ready(()),
+        if is_open || !workers.is_empty() {
+            Poll::Pending
+        } else {
+            Poll::Ready(())
         }
     })
     .await;

@@ -314,12 +314,12 @@ fn pending_batch_returns_rejects_early() {
             .expect("a report arrives")
     };
     let first = next();
-    assert!(first.early);
+    assert!(first.report.is_partial);
     let results: Vec<_> = first.report.finished.iter().map(describe_result).collect();
     assert_eq!(results, ["1 returned"]);
     gate.add_permits(1);
     let last = next();
-    assert!(!last.early);
+    assert!(!last.report.is_partial);
     let results: Vec<_> = last.report.finished.iter().map(describe_result).collect();
     assert_eq!(results, ["2 done", "3 done"]);
     assert_eq!(pool.join(LONG_TIMEOUT), 0);

@@ -68,9 +68,10 @@ impl Service {
     fn start(&self, builder: Builder, setup: Setup) -> TestEngine {
         self.state().downtime = SECOND * setup.downtime;
         let service = self.clone();
-        let builder = match setup.has_breaker {
-            true => builder.circuit(Circuit::default()),
-            false => builder,
+        let builder = if setup.has_breaker {
+            builder.circuit(Circuit::default())
+        } else {
+            builder
         };
         engine(match setup.batch {
             None => builder.async_handler(move |record| service.clone().call(vec![record])),

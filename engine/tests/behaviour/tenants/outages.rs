@@ -236,11 +236,13 @@ fn dead_letter_limits_apply_to_each_tenant() {
         letters.at_most_in_a_row(5),
     ] {
         let service = Service::default();
-        let reject =
-            |record: &Record| match record.key().is_some_and(|key| key.starts_with(b"quiet")) {
-                true => Ok(()),
-                false => Err(Failure::dead_letter("invalid")),
-            };
+        let reject = |record: &Record| {
+            if record.key().is_some_and(|key| key.starts_with(b"quiet")) {
+                Ok(())
+            } else {
+                Err(Failure::dead_letter("invalid"))
+            }
+        };
         let mut engine = engine(service.builder(None).handler(reject).dead_letters(letters));
         service.play(&mut engine, &["big1", "big2"], 100);
         let status = engine.advance(SECOND).status();

@@ -151,10 +151,10 @@ pub(super) fn unseal<'p>(
     };
     let is_checked = partition.is_some() || bound == Bound::Offset;
     let checksum = checksum(magic, partition, committed, body);
-    match is_checked && checksum.is_none_or(|checksum| checksum != head[1..]) {
-        true => Err(DecodeError::BadCheck { bound }),
-        false => Ok(body),
+    if is_checked && checksum.is_none_or(|checksum| checksum != head[1..]) {
+        return Err(DecodeError::BadCheck { bound });
     }
+    Ok(body)
 }
 
 /// Returns the compact bytes of `map`, for a text of [`Alphabet::Dense`](crate::text::Alphabet::Dense). Equal maps of

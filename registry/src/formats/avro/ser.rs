@@ -75,9 +75,10 @@ impl<'w> Writer<'w> {
         let mut values = Vec::from_iter(record.members.iter().map(|_| None));
         for (position, (key, value)) in entries.into_iter().enumerate() {
             let is_named = |field: &Field| key.text().is_some_and(|name| name == field.name);
-            let index = match record.members.get(position).is_some_and(is_named) {
-                true => Some(position),
-                false => record.members.iter().position(is_named),
+            let index = if record.members.get(position).is_some_and(is_named) {
+                Some(position)
+            } else {
+                record.members.iter().position(is_named)
             };
             // A map's key may be data.
             let index =

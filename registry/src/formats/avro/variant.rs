@@ -59,9 +59,10 @@ pub(super) fn select<'a>(
     let by_type = find(&|name| name == kind.variant_name())
         .or_else(|| find(&|name| has_short_name(kind, name) && !is_of_other_branch(name)));
     if let Some(name) = by_type {
-        return match is_symbol_too(name, kind, variants) {
-            true => Selector::Value,
-            false => Selector::Type(name),
+        return if is_symbol_too(name, kind, variants) {
+            Selector::Value
+        } else {
+            Selector::Type(name)
         };
     }
     // In a union of several types, text and numbers are data. A field that only became nullable reads as before.
@@ -77,10 +78,10 @@ pub(super) fn select<'a>(
         }
         _ => false,
     };
-    match by_value {
-        true => Selector::Value,
-        false => Selector::Type(kind.variant_name()),
+    if by_value {
+        return Selector::Value;
     }
+    Selector::Type(kind.variant_name())
 }
 
 /// Returns true if an Avro enum is named like one of its symbols, and the variants have another of them too.

@@ -94,11 +94,13 @@ fn parse(name: &str, text: &str) -> Result<(FileDescriptorProto, bool), Reason> 
             .strip_prefix("edition")
             .is_some_and(|rest| rest.trim_start().starts_with('='))
     };
-    let parsed =
-        File::from_source(name, text).map_err(|error| match text.lines().any(is_edition) {
-            true => NO_EDITIONS.into(),
-            false => Reason::of(error),
-        })?;
+    let parsed = File::from_source(name, text).map_err(|error| {
+        if text.lines().any(is_edition) {
+            NO_EDITIONS.into()
+        } else {
+            Reason::of(error)
+        }
+    })?;
     let mut file = FileDescriptorProto {
         options: None,
         service: Vec::new(),

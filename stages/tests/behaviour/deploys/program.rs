@@ -163,9 +163,10 @@ impl Program {
     }
 
     pub(super) fn toggle(&mut self, topic: &'static str) {
-        match self.topics.contains(&topic) {
-            true => self.topics.retain(|other| *other != topic),
-            false => self.topics.push(topic),
+        if self.topics.contains(&topic) {
+            self.topics.retain(|other| *other != topic);
+        } else {
+            self.topics.push(topic);
         }
     }
 

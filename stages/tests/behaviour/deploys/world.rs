@@ -303,9 +303,12 @@ impl World {
             .filter(|(name, _)| name == HEADER.as_bytes())
             .map(|(_, value)| Causes::decode(value.as_ref().unwrap()).unwrap())
             .next();
-        let error = result.err().map(|reason| match program.is_stage {
-            true => self.test.try_run().unwrap_err().to_string(),
-            false => reason.to_string(),
+        let error = result.err().map(|reason| {
+            if program.is_stage {
+                self.test.try_run().unwrap_err().to_string()
+            } else {
+                reason.to_string()
+            }
         });
         let journal = std::mem::take(&mut *journal.lock().unwrap());
         Life {
@@ -329,9 +332,10 @@ impl World {
                 .engine(GROUP)
                 .lose(topic, 0);
         }
-        match program.is_stage {
-            true => _ = self.test.redeploy(program.application(journal)),
-            false => _ = self.test.cluster().start(program.engine(journal)).unwrap(),
+        if program.is_stage {
+            _ = self.test.redeploy(program.application(journal));
+        } else {
+            _ = self.test.cluster().start(program.engine(journal)).unwrap();
         }
         let cluster = self.test.cluster();
         if self.shape.has_long_logs {

@@ -11,9 +11,10 @@ pub(crate) fn may_send(world: &World, m: usize) -> Check {
     let may = member.core.gate().may_stamp();
     let is_blocked = matches!(may, Err(StampError::FrontierLost { .. }));
     let expected = member.must_not_send && !member.core.gate().config().accept_lost_frontier;
-    ensure(is_blocked == expected, "lost", || match expected {
-        true => format!("member {m} is allowed to send although the group's causal state is lost"),
-        false => {
+    ensure(is_blocked == expected, "lost", || {
+        if expected {
+            format!("member {m} is allowed to send although the group's causal state is lost")
+        } else {
             format!("member {m} is blocked from sending although no causal state is lost: {may:?}")
         }
     })

@@ -20,9 +20,10 @@ use crate::world::World;
 const OVERSIZED_RIDER_BYTES: usize = 1 << 20;
 
 pub(super) fn enabled(world: &World, into: &mut Vec<(Step, u32)>) {
-    let weight = match world.faults_stopped {
-        true => 30,
-        false => world.scenario.weights.commit,
+    let weight = if world.faults_stopped {
+        30
+    } else {
+        world.scenario.weights.commit
     };
     for (m, member) in world.members.iter().enumerate() {
         match &member.request {
@@ -116,9 +117,10 @@ pub(super) fn apply(world: &mut World, m: usize) -> Check {
 fn store_request(world: &mut World, m: usize, sent: &Sent) -> Vec<CommitAnswer> {
     let is_old = sent.generation != world.broker.generation;
     let is_evicted = world.members[m].is_evicted;
-    let rate = match world.faults_stopped {
-        true => 0,
-        false => world.scenario.rates.commit_retriable,
+    let rate = if world.faults_stopped {
+        0
+    } else {
+        world.scenario.rates.commit_retriable
     };
     let all_rejected = world.rng.chance(rate / 2) || transactions::reject_output(world, m);
     // A transaction is atomic.
@@ -265,10 +267,10 @@ pub(super) fn respond(world: &mut World, m: usize) -> Check {
         None => world.members[m].core.commit_finished(&finished, now),
     }
     execute_actions(world, m)?;
-    match is_torn {
-        true => torn::check_rest_is_resent(m, &world.members[m]),
-        false => Ok(()),
+    if !is_torn {
+        return Ok(());
     }
+    torn::check_rest_is_resent(m, &world.members[m])
 }
 
 /// Stores a delayed commit, if at most one newer commit of the partition was stored since, and its sender is running

@@ -16,9 +16,10 @@ pub(super) fn next_request(world: &mut World, producer: usize) -> (Headers, True
     let readable = (0..world.records.len()).rev();
     let readable = readable.filter(|at| world.is_in_log(*at) && !world.records[*at].is_malformed);
     let recent: Vec<_> = readable.take(span).collect();
-    let inputs: Vec<_> = match count < recent.len() {
-        true => (0..count).map(|_| world.rng.pick(&recent)).collect(),
-        false => recent,
+    let inputs: Vec<_> = if count < recent.len() {
+        (0..count).map(|_| world.rng.pick(&recent)).collect()
+    } else {
+        recent
     };
     let mut clock = CausalClock::new().with_lineage();
     let mut causes = TrueCauses::default();

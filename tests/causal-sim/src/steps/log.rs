@@ -66,20 +66,20 @@ pub(super) fn observe(world: &mut World, producer: usize) -> Check {
 }
 
 pub(super) fn produce(world: &mut World, producer: usize) -> Check {
-    let chan = match world.rng.chance(800) {
-        true => world.rng.below(world.broker.consumed_partitions),
-        false => world.rng.below(world.broker.channels.len()),
+    let chan = if world.rng.chance(800) {
+        world.rng.below(world.broker.consumed_partitions)
+    } else {
+        world.rng.below(world.broker.channels.len())
     };
     let may_be_missing = world.rng.chance(world.scenario.rates.no_header);
-    let (headers, causes) = match world.scenario.has_lineages && world.rng.chance(900) {
-        true => super::lineages::next_request(world, producer),
-        false => {
-            let producer = &world.producers[producer];
-            (
-                producer.headers(may_be_missing),
-                TrueCauses::all_of(&producer.dependencies),
-            )
-        }
+    let (headers, causes) = if world.scenario.has_lineages && world.rng.chance(900) {
+        super::lineages::next_request(world, producer)
+    } else {
+        let producer = &world.producers[producer];
+        (
+            producer.headers(may_be_missing),
+            TrueCauses::all_of(&producer.dependencies),
+        )
     };
     world.append(chan, headers, causes);
     world.produced += 1;

@@ -42,12 +42,13 @@ pub(super) fn prepare(
         world.broker.consumed_partitions,
         world.broker.channels.len(),
     );
-    let to = match world
+    let to = if world
         .rng
         .chance(world.scenario.rates.output_to_consumed_topic)
     {
-        true => world.rng.below(consumed),
-        false => consumed + world.rng.below(all - consumed),
+        world.rng.below(consumed)
+    } else {
+        consumed + world.rng.below(all - consumed)
     };
     stamp::check_header(world, m, &stamp, to)?;
     let mut causes = TrueCauses::all_of(&world.members[m].dependencies);
@@ -117,9 +118,10 @@ pub(super) fn send(world: &mut World, m: usize, sending: Sending<Payload>) -> Ch
         if to < world.broker.consumed_partitions {
             world.coverage.hit(Event::SentToConsumedTopic);
         }
-        world.coverage.hit(match fails {
-            true => Event::SendAmbiguous,
-            false => Event::Sent,
+        world.coverage.hit(if fails {
+            Event::SendAmbiguous
+        } else {
+            Event::Sent
         });
         world.append(to, headers, causes);
     }

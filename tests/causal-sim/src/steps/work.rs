@@ -89,24 +89,26 @@ pub(super) fn finish(world: &mut World, m: usize, r: usize) -> Check {
         }
     } else if world.rng.chance(rates.outputs) && world.records.len() < MAX_RECORDS {
         let (update, bytes) = (None, 1);
-        match world.scenario.core.commit.transactional {
-            true => Verdict::Staged {
+        if world.scenario.core.commit.transactional {
+            Verdict::Staged {
                 payload,
                 update,
                 bytes,
-            },
-            false => Verdict::Outputs {
+            }
+        } else {
+            Verdict::Outputs {
                 payload,
                 update,
                 bytes,
-            },
+            }
         }
     } else {
         Verdict::Done
     };
-    match verdict.closes_lane() {
-        true => return_task(world, m, r, vec![TaskResult::new(at, verdict)]),
-        false => report(world, m, r, vec![TaskResult::new(at, verdict)]),
+    if verdict.closes_lane() {
+        return_task(world, m, r, vec![TaskResult::new(at, verdict)])
+    } else {
+        report(world, m, r, vec![TaskResult::new(at, verdict)])
     }
 }
 

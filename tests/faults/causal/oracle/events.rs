@@ -212,9 +212,10 @@ impl Checker<'_> {
             for cause in self.causes_of(effect) {
                 let tp = self.partition_of_record(cause);
                 let owned = state.owned.get(&process);
-                let until = match owned.is_some_and(|owned| owned.contains(&tp)) {
-                    true => end_of_request(events) + 1,
-                    false => event.ns + MAX_EVENT_DELAY,
+                let until = if owned.is_some_and(|owned| owned.contains(&tp)) {
+                    end_of_request(events) + 1
+                } else {
+                    event.ns + MAX_EVENT_DELAY
                 };
                 if !state.is_complete(tp, cause) {
                     state.awaited_commits.push((until, effect, cause));

@@ -147,16 +147,15 @@ impl World {
                 .collect(),
             took: Duration::ZERO,
         };
-        match self.scenario.is_transactional() {
-            true => {
-                let mut end = TransactionEnd {
-                    finished,
-                    staged: request.staged,
-                    speed: Speed::Usual,
-                };
-                self.member.core.transaction_ended(&mut end, self.now);
-            }
-            false => self.member.core.commit_finished(&finished, self.now),
+        if self.scenario.is_transactional() {
+            let mut end = TransactionEnd {
+                finished,
+                staged: request.staged,
+                speed: Speed::Usual,
+            };
+            self.member.core.transaction_ended(&mut end, self.now);
+        } else {
+            self.member.core.commit_finished(&finished, self.now);
         }
         Ok(())
     }
@@ -195,9 +194,10 @@ impl World {
             let Partition { judge, log, .. } = &mut self.partitions[part.slot.index()];
             judge.commit_transaction(&part.commit, log, &part.ids, &Vec::from_iter(outputs))?;
         }
-        match !self.scenario.is_transactional() && self.has_faults && self.rng.chance(100) {
-            true => Ok(CommitAnswer::Unknown),
-            false => Ok(CommitAnswer::Stored),
+        if !self.scenario.is_transactional() && self.has_faults && self.rng.chance(100) {
+            Ok(CommitAnswer::Unknown)
+        } else {
+            Ok(CommitAnswer::Stored)
         }
     }
 }

@@ -268,9 +268,10 @@ impl World {
             u64::from(deferred.keys == deferred.max_keys),
         );
         let is_only_slow = self.scenario.is_only_slow && self.has_faults;
-        let max = match is_only_slow {
-            true => deferred.max_keys / 2,
-            false => deferred.max_keys,
+        let max = if is_only_slow {
+            deferred.max_keys / 2
+        } else {
+            deferred.max_keys
         };
         ensure(deferred.keys <= max, "key limit", || {
             format!("{deferred:?} exceeds {max} keys")
@@ -402,9 +403,10 @@ impl World {
             log.end - lost
         });
         (0..self.rng.below(10)).for_each(|_| self.append(slot, None));
-        match races && !self.member.assignment(slot).is_revoking {
-            true => self.fetch(slot),
-            false => Ok(()),
+        if races && !self.member.assignment(slot).is_revoking {
+            self.fetch(slot)
+        } else {
+            Ok(())
         }
     }
 }

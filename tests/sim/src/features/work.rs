@@ -230,9 +230,10 @@ impl World {
         if batch_failed {
             return (failed(None), FailureCause::Unknown);
         }
-        let cause = match self.has_faults && self.rng.chance(300) {
-            true => FailureCause::Symptom(self.rng.pick(&symptoms)),
-            false => FailureCause::Unknown,
+        let cause = if self.has_faults && self.rng.chance(300) {
+            FailureCause::Symptom(self.rng.pick(&symptoms))
+        } else {
+            FailureCause::Unknown
         };
         match self.pushback(is_rejected) {
             Some((pushback, after)) => (failed(after), FailureCause::Pushback(pushback)),
@@ -244,13 +245,16 @@ impl World {
         let is_transactional = self.scenario.is_transactional();
         let (update, bytes) = (None, 10);
         let is_pipelined = self.scenario.pipelines_outputs;
-        let without_outputs = |verdict| match is_pipelined {
-            true => Verdict::Staged {
-                payload,
-                update: None,
-                bytes: 0,
-            },
-            false => verdict,
+        let without_outputs = |verdict| {
+            if is_pipelined {
+                Verdict::Staged {
+                    payload,
+                    update: None,
+                    bytes: 0,
+                }
+            } else {
+                verdict
+            }
         };
         if self.fails_in_handler(&payload) {
             return Verdict::Failed {

@@ -115,11 +115,12 @@ impl World {
             }
             self.coverage
                 .hit_many(Event::OutputOvertaken, is_overtaken.into());
-            match self.scenario.pipelines_outputs {
-                true => self.partitions[sending.at.slot.index()]
+            if self.scenario.pipelines_outputs {
+                self.partitions[sending.at.slot.index()]
                     .judge
-                    .write_pipelined(&sending.payload),
-                false => self.written(&sending.at, &sending.payload),
+                    .write_pipelined(&sending.payload);
+            } else {
+                self.written(&sending.at, &sending.payload);
             }
             acks.push(Acknowledged {
                 sending,

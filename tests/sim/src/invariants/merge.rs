@@ -54,16 +54,17 @@ pub(crate) fn check_dispatch(
                 &format!("has the older offset {next}"),
             )?;
         } else if assignment.waiting().next().is_none() {
-            match assignment
+            if assignment
                 .sequence
                 .log_end
                 .is_some_and(|end| end >= assignment.next)
             {
-                true => require(
+                require(
                     now >= arrived_at.after(idle_wait),
                     "is within the idle wait",
-                )?,
-                false => require(has_timed_out, "has unfetched records")?,
+                )?;
+            } else {
+                require(has_timed_out, "has unfetched records")?;
             }
         }
     }

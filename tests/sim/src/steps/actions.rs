@@ -38,7 +38,7 @@ pub(super) fn execute_actions(world: &mut World, index: usize) -> Check {
             Action::Commit(plan) => accept_plan(world, index, plan.commit, Vec::new())?,
             Action::Transact(plan, staged) => accept_plan(world, index, plan.commit, staged)?,
             Action::KeepAlive(keep_alive) => {
-                super::membership::send_keep_alive(world, index, keep_alive)?
+                super::membership::send_keep_alive(world, index, keep_alive)?;
             }
             Action::MergeTimedOut(_) => has_merge_timeout = true,
             Action::CommitOverflow(_) => {

@@ -182,11 +182,11 @@ pub(super) fn finished<'a>(
         .partitions
         .iter()
         .map(|partition| {
-            let (result, entry) =
-                result_of(partition.epoch).unwrap_or(match partition.rider_only {
-                    true => (CommitAnswer::Unchanged, None),
-                    false => (CommitAnswer::Superseded, None),
-                });
+            let (result, entry) = result_of(partition.epoch).unwrap_or(if partition.rider_only {
+                (CommitAnswer::Unchanged, None)
+            } else {
+                (CommitAnswer::Superseded, None)
+            });
             PartitionAnswer {
                 slot: partition.slot,
                 epoch: partition.epoch,

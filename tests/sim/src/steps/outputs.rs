@@ -153,9 +153,10 @@ pub(super) fn fail(world: &mut World, m: usize, index: usize) -> Check {
     let past = &mut world.history.partitions[partition];
     let member = &mut world.members[m];
     if let Some(assignment) = member.current(at.slot, at.epoch) {
-        let due = match policy.is_last(at.attempt) {
-            true => give_up(policy.exhausted, at.offset.get(), assignment, past, false),
-            false => now.after(policy.delay(&at)),
+        let due = if policy.is_last(at.attempt) {
+            give_up(policy.exhausted, at.offset.get(), assignment, past, false)
+        } else {
+            now.after(policy.delay(&at))
         };
         schedule_retry(assignment, at.offset.get(), due);
     }

@@ -38,9 +38,10 @@ pub(super) fn apply(
     reject_random_writes(world, &mut carried);
     let results = commit_or_abort(world, m, &plan, &carried, entries, generation)?;
     let is_stored = results.contains(&CommitAnswer::Stored);
-    world.coverage.hit(match is_stored {
-        true => Event::TransactionCommitted,
-        false => Event::TransactionAborted,
+    world.coverage.hit(if is_stored {
+        Event::TransactionCommitted
+    } else {
+        Event::TransactionAborted
     });
     set_response(world, m, &plan, carried, entries, &results);
     Ok(())
@@ -64,9 +65,10 @@ pub(super) fn resolve_unknown(
     if !is_stored {
         results.fill(CommitAnswer::Repeat);
     }
-    world.coverage.hit(match is_stored {
-        true => Event::TransactionFoundCommitted,
-        false => Event::TransactionFoundAborted,
+    world.coverage.hit(if is_stored {
+        Event::TransactionFoundCommitted
+    } else {
+        Event::TransactionFoundAborted
     });
     set_response(world, m, &plan, carried, entries, &results);
     Ok(())
@@ -239,9 +241,10 @@ fn apply_result_to_model(
             assignment.maybe_staged_dead_letters.insert(offset);
         }
         Carried::Outputs(_) => {
-            let due = match policy.is_last(at.attempt) {
-                true => give_up(policy.exhausted, offset, assignment, past, true),
-                false => now.after(policy.delay(&at)),
+            let due = if policy.is_last(at.attempt) {
+                give_up(policy.exhausted, offset, assignment, past, true)
+            } else {
+                now.after(policy.delay(&at))
             };
             schedule_retry(assignment, offset, due);
             revoke_permit(member, &at);
@@ -277,9 +280,10 @@ pub(crate) fn sync_staged_dead_letters(world: &mut World) {
                 continue;
             };
             for offset in std::mem::take(&mut assignment.maybe_staged_dead_letters) {
-                match Offset::new(offset).is_some_and(|at| status.map.is_complete(at)) {
-                    true => assignment.stage(offset, false, 0),
-                    false => drop(assignment.maybe_staged_dead_letters.insert(offset)),
+                if Offset::new(offset).is_some_and(|at| status.map.is_complete(at)) {
+                    assignment.stage(offset, false, 0);
+                } else {
+                    assignment.maybe_staged_dead_letters.insert(offset);
                 }
             }
         }

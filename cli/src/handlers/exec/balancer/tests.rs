@@ -80,9 +80,12 @@ fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> T
                     }
                 };
             assert!(idle.len() + load.calls <= concurrency as usize);
-            let outcomes = Vec::from_iter(ids.iter().map(|id| match fails(child, id.0, time) {
-                true => Outcome::Retry { after: None },
-                false => Outcome::Done,
+            let outcomes = Vec::from_iter(ids.iter().map(|id| {
+                if fails(child, id.0, time) {
+                    Outcome::Retry { after: None }
+                } else {
+                    Outcome::Done
+                }
             }));
             let duration = if outcomes.iter().all(is_retryable_failure) {
                 2
@@ -96,15 +99,16 @@ fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> T
             return totals;
         };
         time = end;
-        match balancer.record(
+        if balancer.record(
             &mut streak,
             &ids,
             &outcomes,
             load,
             epoch + Duration::from_millis(time),
         ) {
-            true => totals.replaced.push(child),
-            false => idle.push((child, streak)),
+            totals.replaced.push(child);
+        } else {
+            idle.push((child, streak));
         }
         for (id, _) in ids
             .iter()

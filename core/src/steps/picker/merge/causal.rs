@@ -32,9 +32,12 @@ impl<P> Picker<'_, P> {
                 self.await_result(&inputs);
                 return None;
             }
-            let precedes = |(held_offset, held_at): &(Offset, Option<i64>)| match other == slot {
-                true => *held_offset < offset,
-                false => (*held_at, input.place.topic) < (timestamp, place.topic),
+            let precedes = |(held_offset, held_at): &(Offset, Option<i64>)| {
+                if other == slot {
+                    *held_offset < offset
+                } else {
+                    (*held_at, input.place.topic) < (timestamp, place.topic)
+                }
             };
             let Some((_, held_at)) = input.held.first_awaited().filter(precedes) else {
                 continue;

@@ -92,9 +92,10 @@ pub(crate) fn topic_changes(
         .iter()
         .filter(|(_, it)| it.topics.digest() != digest && it.writer != query.writer);
     let others = BTreeSet::from_iter(others.map(|(_, it)| it.writer));
-    let members = match others.is_empty() {
-        true => Vec::new(),
-        false => cluster.member_ids()?,
+    let members = if others.is_empty() {
+        Vec::new()
+    } else {
+        cluster.member_ids()?
     };
     let members = BTreeSet::from_iter(members.iter().map(|id| fingerprint(id.as_bytes())));
     let is_mixed = !others.is_disjoint(&members);

@@ -148,18 +148,20 @@ impl Committer {
             return CommitFinished::aborted(&job.plan).partitions;
         };
         let changed = Vec::from_iter((0..encoded.len()).filter(|at| !encoded[*at].is_unchanged));
-        let outcomes = match is_causal(&job.plan) {
-            true => self.send_causal(job, &mut encoded, &changed),
-            false => self.send_parts(job, &encoded, &changed),
+        let outcomes = if is_causal(&job.plan) {
+            self.send_causal(job, &mut encoded, &changed)
+        } else {
+            self.send_parts(job, &encoded, &changed)
         };
         let mut outcomes = BTreeMap::from_iter(outcomes);
         let parts = job.plan.partitions.iter().zip(&job.names).zip(&encoded);
         let results = parts.enumerate().map(|(at, ((part, name), encoded))| {
-            let (result, error) = match encoded.is_unchanged {
-                true => (CommitAnswer::Unchanged, None),
-                false => outcomes
+            let (result, error) = if encoded.is_unchanged {
+                (CommitAnswer::Unchanged, None)
+            } else {
+                outcomes
                     .remove(&at)
-                    .unwrap_or((CommitAnswer::Unknown, None)),
+                    .unwrap_or((CommitAnswer::Unknown, None))
             };
             let offset = encoded.offset(part, name);
             if result == CommitAnswer::Stored {

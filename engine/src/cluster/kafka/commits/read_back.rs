@@ -70,12 +70,11 @@ impl ReadBack {
             thread::sleep(POLL_INTERVAL);
         }
         // After a rebalance the metadata may be another member's.
-        match differs && group.membership() == member {
-            true => {
-                self.due_at = None;
-                self.mismatches.send(stored.tp.clone());
-            }
-            false => self.postpone(),
+        if differs && group.membership() == member {
+            self.due_at = None;
+            self.mismatches.send(stored.tp.clone());
+        } else {
+            self.postpone();
         }
     }
 }

@@ -124,9 +124,10 @@ pub(super) fn resolve(offsets: &PartitionOffsets, policy: &RestorePolicy) -> Res
         .map(|progress| progress.map().highest());
     let reach = highest.map_or(committed.get(), |highest| committed.get().max(highest + 1));
     let exceeds_log_end = reach > offsets.range.end && offsets.truncated_at.is_none();
-    let truncated_at = match exceeds_log_end && offsets.has_newer_leader() {
-        true => Some(offsets.range.end),
-        false => offsets.truncated_at,
+    let truncated_at = if exceeds_log_end && offsets.has_newer_leader() {
+        Some(offsets.range.end)
+    } else {
+        offsets.truncated_at
     };
     if committed.get() > offsets.range.end && truncated_at.is_none() {
         return Resolution {

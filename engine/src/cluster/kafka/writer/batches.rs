@@ -189,25 +189,23 @@ impl Batches {
         limit.accepted = 0;
         limit.draining = true;
         let rejected = Some((limit.max_bytes, now));
-        match is_too_large {
-            true => limit.too_large = rejected,
-            false => limit.bisecting = rejected,
+        if is_too_large {
+            limit.too_large = rejected;
+        } else {
+            limit.bisecting = rejected;
         }
         let bytes = limit.max_bytes;
-        match is_too_large {
-            true => {
-                tracing::warn!(
-                    topic,
-                    bytes,
-                    %error,
-                    runbook = runbook::OUTPUTS_REFUSED,
-                    "the broker rejected a batch as too large: sending smaller ones"
-                );
-            }
+        if is_too_large {
+            tracing::warn!(
+                topic,
+                bytes,
+                %error,
+                runbook = runbook::OUTPUTS_REFUSED,
+                "the broker rejected a batch as too large: sending smaller ones"
+            );
+        } else {
             // Only a debug line: the bad message is reported with its record once it is isolated.
-            false => {
-                tracing::debug!(topic, bytes, %error, "the broker rejected a batch: sending smaller ones to isolate the bad message");
-            }
+            tracing::debug!(topic, bytes, %error, "the broker rejected a batch: sending smaller ones to isolate the bad message");
         }
     }
 }

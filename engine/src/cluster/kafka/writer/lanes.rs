@@ -29,9 +29,10 @@ pub(super) struct NewestJobs {
 
 impl SendLanes {
     pub(super) fn new(is_pipelined: bool) -> Self {
-        match is_pipelined {
-            true => Self::Pipelined(Vec::new()),
-            false => Self::Serial(HashMap::default()),
+        if is_pipelined {
+            Self::Pipelined(Vec::new())
+        } else {
+            Self::Serial(HashMap::default())
         }
     }
 

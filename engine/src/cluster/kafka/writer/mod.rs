@@ -165,9 +165,10 @@ impl Writer {
         observer: Option<Arc<dyn Observer>>,
         replies: Replies<WriterReply>,
     ) -> Self {
-        let (config, overdue_after) = match shared.pipelines_outputs() {
-            true => pipelined_config(&config),
-            false => (config, None),
+        let (config, overdue_after) = if shared.pipelines_outputs() {
+            pipelined_config(&config)
+        } else {
+            (config, None)
         };
         Self {
             producers: Producers::new(ProducerKind::Plain, config, provider, runtime),
@@ -222,9 +223,10 @@ impl Writer {
             let is_throttled = until.is_some_and(|until| until.elapsed() < THROTTLE_GRACE);
             let in_flight = self.batches.in_flight_bytes();
             self.window.update(in_flight, is_throttled, Instant::now());
-            let timeout = match self.batches.is_empty() {
-                true => Duration::ZERO,
-                false => REPORT_POLL_INTERVAL,
+            let timeout = if self.batches.is_empty() {
+                Duration::ZERO
+            } else {
+                REPORT_POLL_INTERVAL
             };
             let mut reports = self.producers.poll(timeout).into_iter();
             while let Some(DeliveryReport { number, result }) = reports.next() {
@@ -269,9 +271,10 @@ impl Writer {
             return Some(PURGE_INTERVAL);
         }
         // A revoke waits for the jobs in backoff to be cancelled.
-        let max = match self.jobs.is_empty() {
-            true => IDLE_POLL_INTERVAL,
-            false => PURGE_INTERVAL,
+        let max = if self.jobs.is_empty() {
+            IDLE_POLL_INTERVAL
+        } else {
+            PURGE_INTERVAL
         };
         let idle = self
             .queues

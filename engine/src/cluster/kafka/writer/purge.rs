@@ -95,9 +95,10 @@ impl Writer {
             .queues
             .take_if(|id| !self.owned.may_write(self.jobs[id.key].at()));
         for job in std::mem::take(&mut self.new_jobs) {
-            match self.owned.may_write(job.at()) {
-                true => self.new_jobs.push_back(job),
-                false => cancelled.push(self.begin(job)),
+            if self.owned.may_write(job.at()) {
+                self.new_jobs.push_back(job);
+            } else {
+                cancelled.push(self.begin(job));
             }
         }
         for id in cancelled {

@@ -103,9 +103,10 @@ pub(super) fn instead(name: &str) -> Option<String> {
     let exact_match = |name: &str| {
         // Some properties have no effect in Keyway, although librdkafka knows them.
         let is_without_effect = FOREIGN_PROPERTIES.iter().any(|(listed, _)| *listed == name);
-        match known_names().contains(name) && !is_without_effect {
-            true => Some(use_it(name)),
-            false => listed(name).map(|(_, treatment)| advice(treatment)),
+        if known_names().contains(name) && !is_without_effect {
+            Some(use_it(name))
+        } else {
+            listed(name).map(|(_, treatment)| advice(treatment))
         }
     };
     if let Some(advice) = exact_match(&normalized) {

@@ -82,9 +82,10 @@ impl AnyBroker {
             // SAFETY: a live client, and a field of the metadata while that lives.
             let responder = unsafe {
                 let read = |metadata: *const rd_kafka_metadata| (*metadata).orig_broker_id;
-                match self.is_member {
-                    true => read_topic_metadata(client, topic, remaining(), read),
-                    false => self.read_brokers(client, remaining(), read),
+                if self.is_member {
+                    read_topic_metadata(client, topic, remaining(), read)
+                } else {
+                    self.read_brokers(client, remaining(), read)
                 }
             };
             // A bootstrap connection has no id. librdkafka closes it once it knows the brokers, so the next response has one.

@@ -81,9 +81,10 @@ impl Client {
         let (code, text) = unsafe {
             let result = sys::rd_kafka_event_CreateTopics_result(event.0.as_ptr());
             let mut count = 0;
-            let topics = match result.is_null() {
-                true => ptr::null_mut(),
-                false => sys::rd_kafka_CreateTopics_result_topics(result, &mut count),
+            let topics = if result.is_null() {
+                ptr::null_mut()
+            } else {
+                sys::rd_kafka_CreateTopics_result_topics(result, &mut count)
             };
             let Some(&topic) = array(topics.cast_const(), count).first() else {
                 return Err(Failure::of_code(

@@ -100,9 +100,10 @@ impl Client {
         unsafe {
             let result = sys::rd_kafka_event_ListConsumerGroupOffsets_result(event.0.as_ptr());
             let mut count = 0;
-            let groups = match result.is_null() {
-                true => ptr::null_mut(),
-                false => sys::rd_kafka_ListConsumerGroupOffsets_result_groups(result, &mut count),
+            let groups = if result.is_null() {
+                ptr::null_mut()
+            } else {
+                sys::rd_kafka_ListConsumerGroupOffsets_result_groups(result, &mut count)
             };
             for &group in array(groups.cast_const(), count) {
                 raw::peek_error(sys::rd_kafka_group_result_error(group))?;
@@ -157,9 +158,10 @@ fn read(event: &Event) -> Result<Description, Failure> {
     unsafe {
         let result = sys::rd_kafka_event_DescribeConsumerGroups_result(event.0.as_ptr());
         let mut count = 0;
-        let groups = match result.is_null() {
-            true => ptr::null_mut(),
-            false => sys::rd_kafka_DescribeConsumerGroups_result_groups(result, &mut count),
+        let groups = if result.is_null() {
+            ptr::null_mut()
+        } else {
+            sys::rd_kafka_DescribeConsumerGroups_result_groups(result, &mut count)
         };
         let Some(&group) = array(groups.cast_const(), count).first() else {
             let code = sys::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR__BAD_MSG;
@@ -193,9 +195,10 @@ unsafe fn read_member(member: *const sys::rd_kafka_MemberDescription_t) -> Membe
     // SAFETY: alive, as the caller guarantees; its strings and its assignment belong to it, and are copied.
     unsafe {
         let assignment = sys::rd_kafka_MemberDescription_assignment(member);
-        let partitions = match assignment.is_null() {
-            true => ptr::null(),
-            false => sys::rd_kafka_MemberAssignment_partitions(assignment),
+        let partitions = if assignment.is_null() {
+            ptr::null()
+        } else {
+            sys::rd_kafka_MemberAssignment_partitions(assignment)
         };
         let host = raw::owned(sys::rd_kafka_MemberDescription_host(member)).unwrap_or_default();
         MemberAssignment {

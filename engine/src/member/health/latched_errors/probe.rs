@@ -89,9 +89,10 @@ impl LatchedErrors {
     ) -> Option<Probe> {
         let latched = |wanted: &Scope| self.errors.iter().any(|known| known.scope == *wanted);
         let brokers_down = latched(&Scope::Brokers);
-        let wait = match brokers_down {
-            true => BROKER_PROBE_INTERVAL,
-            false => PROBE_INTERVAL,
+        let wait = if brokers_down {
+            BROKER_PROBE_INTERVAL
+        } else {
+            PROBE_INTERVAL
         };
         if self.errors.is_empty() || now.since(self.probed_at) < wait {
             return None;

@@ -48,9 +48,10 @@ impl Gap {
         match (self.rebalances.unwrap_or(0), self.repairs) {
             (0, 0) => Some(Repair::Resubscribe),
             (count @ ..MAX_REBALANCES, ..=MAX_REBALANCES) => {
-                Some(match count + rejoin_cost <= MAX_REBALANCES {
-                    true => Repair::Rejoin,
-                    false => Repair::Resubscribe,
+                Some(if count + rejoin_cost <= MAX_REBALANCES {
+                    Repair::Rejoin
+                } else {
+                    Repair::Resubscribe
                 })
             }
             _ => None,

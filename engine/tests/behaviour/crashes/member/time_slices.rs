@@ -16,9 +16,10 @@ use crate::world::{SECOND, base_builder, engine};
 /// Feeds records with unique keys. Those with the numbers in `poison` crash the process.
 fn feed_unique(engine: &mut TestEngine, partitions: usize, records: usize, poison: &[usize]) {
     for number in 0..records {
-        let value = match poison.contains(&number) {
-            true => format!("poison {number}"),
-            false => format!("good {number}"),
+        let value = if poison.contains(&number) {
+            format!("poison {number}")
+        } else {
+            format!("good {number}")
         };
         engine.feed("t", (number % partitions) as i32, number.to_string(), value);
     }

@@ -69,17 +69,17 @@ impl Transactor {
         let results = parts.iter().zip(committed).map(|(part, stored)| {
             let is_plan = stored.offset == Some(part.offset.offset)
                 && stored.metadata == part.offset.metadata.as_bytes();
-            match is_plan {
-                true => CommitAnswer::Stored,
-                false => CommitAnswer::Repeat,
+            if is_plan {
+                CommitAnswer::Stored
+            } else {
+                CommitAnswer::Repeat
             }
         });
         let results: Vec<_> = results.collect();
-        match results.contains(&CommitAnswer::Stored) {
-            true => tracing::info!("the in-doubt transaction was committed"),
-            false => {
-                tracing::info!("the in-doubt transaction was not committed: retrying it");
-            }
+        if results.contains(&CommitAnswer::Stored) {
+            tracing::info!("the in-doubt transaction was committed");
+        } else {
+            tracing::info!("the in-doubt transaction was not committed: retrying it");
         }
         Some(results)
     }

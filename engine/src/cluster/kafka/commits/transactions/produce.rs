@@ -55,9 +55,10 @@ impl Transactor {
         // One message to an unauthorized topic would fail the whole transaction, so topics that were rejected before
         // are checked first.
         let output_topics = self.shared.output_topics();
-        let suspects = match output_topics.any_rejects() {
-            true => writes.topics(|topic| output_topics.is_rejecting(topic)),
-            false => BTreeSet::new(),
+        let suspects = if output_topics.any_rejects() {
+            writes.topics(|topic| output_topics.is_rejecting(topic))
+        } else {
+            BTreeSet::new()
         };
         self.reject_unauthorized(&mut progress, &suspects, writes);
         self.reject_missing(&mut progress, writes);
@@ -316,11 +317,10 @@ impl ProduceProgress {
 
     fn record_failure(&mut self, number: u64, failure: NotWritten, batches: &mut Batches) {
         batches.record_delivery_failure(&failure.topic, &failure);
-        match failure.is_message_error() {
-            true => self.rejected.push((number, failure)),
-            false => {
-                self.abort_error.get_or_insert(failure.error);
-            }
+        if failure.is_message_error() {
+            self.rejected.push((number, failure));
+        } else {
+            self.abort_error.get_or_insert(failure.error);
         }
     }
 }

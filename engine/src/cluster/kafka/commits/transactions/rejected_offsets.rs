@@ -51,12 +51,13 @@ impl Transactor {
         let names: Vec<_> = parts.iter().map(|part| part.offset.tp.clone()).collect();
         self.recheck_unknown_topics(&names);
         let unknown = &self.state.unknown_topics;
-        let results = parts
-            .iter()
-            .map(|part| match unknown.contains(&part.offset.tp.topic) {
-                true => CommitAnswer::Denied,
-                false => CommitAnswer::Repeat,
-            });
+        let results = parts.iter().map(|part| {
+            if unknown.contains(&part.offset.tp.topic) {
+                CommitAnswer::Denied
+            } else {
+                CommitAnswer::Repeat
+            }
+        });
         results.collect()
     }
 

@@ -82,11 +82,12 @@ impl Transactor {
 
     /// Ends a transaction whose offsets failed with this error.
     pub(super) fn end_after_error(&mut self, error: &StepError) {
-        match error.is_hung() || error.is_in_doubt() {
+        if error.is_hung() || error.is_in_doubt() {
             // Offsets that arrive late would overwrite those of this producer's next transaction. A new producer has a
             // new epoch, so its transactions are safe.
-            true => self.discard_producer(),
-            false => self.abort(),
+            self.discard_producer();
+        } else {
+            self.abort();
         }
     }
 
