@@ -175,7 +175,9 @@ impl Resilience {
 
     /// Returns true if no call has succeeded since the latest failure.
     pub(crate) fn is_failing(&self) -> bool {
-        self.onsets.as_ref().is_some_and(|its| its.has_streak())
+        self.onsets
+            .as_ref()
+            .is_some_and(|onsets| onsets.has_streak())
     }
 
     /// Returns true if every call has been rejected for long.
@@ -195,10 +197,11 @@ impl Resilience {
 
     pub(crate) fn status(&self, concurrency: u32) -> PolicyStatus {
         let (limit, limit_reason) = self.limit.in_force(concurrency);
-        let outage = self
-            .limit
-            .as_breaker(&self.outage)
-            .filter(|_| !self.is_breaker_tripped());
+        let outage = if self.is_breaker_tripped() {
+            None
+        } else {
+            self.limit.as_breaker(&self.outage)
+        };
         PolicyStatus {
             limit,
             limit_reason,
@@ -210,16 +213,16 @@ impl Resilience {
                     || self
                         .tenants
                         .as_ref()
-                        .is_some_and(|its| its.is_any_rationed())),
+                        .is_some_and(|tenants| tenants.is_any_rationed())),
             degraded: self.degraded.waiting_degraded(),
-            tenants_in_trouble: self.tenants.as_ref().map(|its| its.states().len()),
+            tenants_in_trouble: self.tenants.as_ref().map(|tenants| tenants.states().len()),
         }
     }
 
     /// Forgets records that are complete.
     #[inline]
     pub(crate) fn forget(&mut self, records: &[TaskRef]) {
-        if let Some(onsets) = self.onsets.as_mut().filter(|its| its.is_active()) {
+        if let Some(onsets) = self.onsets.as_mut().filter(|onsets| onsets.is_active()) {
             records
                 .iter()
                 .for_each(|at| onsets.forget((at.slot, at.offset)));

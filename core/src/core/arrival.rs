@@ -165,9 +165,10 @@ impl<P, G: Gate<P>> Core<P, G> {
         let route = self.partitions[slot.index()].route;
         if awaiting_causes {
             self.awaiting_causes.insert((slot, task.at.offset), index);
-            let held = self.partitions[slot.index()].held_mut();
-            if let Some(held) = held.filter(|_| self.routes[route.index()].has_causal_merge()) {
-                held.insert(task.at.offset, self.stats.timestamp_of(&task.payload));
+            if self.routes[route.index()].has_causal_merge() {
+                if let Some(held) = self.partitions[slot.index()].held_mut() {
+                    held.insert(task.at.offset, self.stats.timestamp_of(&task.payload));
+                }
             }
         }
         if !awaiting_causes && fast_path {

@@ -257,8 +257,10 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Returns when the membership lease expired, if it is expired and partitions are assigned.
     pub fn lease_expired_at(&self) -> Option<Timestamp> {
-        let expired_at = self.lease.expired_at();
-        expired_at.filter(|_| self.buffers.have_assignments())
+        if !self.buffers.have_assignments() {
+            return None;
+        }
+        self.lease.expired_at()
     }
 
     /// Expires the lease if its deadline has passed or a worker has marked it as expired.

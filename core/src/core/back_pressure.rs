@@ -112,8 +112,10 @@ impl<P, G: Gate<P>> Core<P, G> {
             && !route.is_throttled(now)
             && route.shedding.policy().delay.is_zero()
             && !self.outputs.are_full();
-        let per_worker =
-            route.service.attempts_within(RESUME_TIME) as usize * usize::from(is_unlimited);
+        if !is_unlimited {
+            return Consumption::Running { min_records: 0 };
+        }
+        let per_worker = route.service.attempts_within(RESUME_TIME) as usize;
         Consumption::Running {
             min_records: per_worker.saturating_mul(route.concurrency() as usize),
         }

@@ -22,13 +22,14 @@ impl<P, G: Gate<P>> Core<P, G> {
         route.config.batch?;
         let finished = report.finished.iter();
         // Only the policy knows whether a bare 503 is a rejection, which splits no batch.
-        let is_rejection = |its| route.resilience.classify(its, now).0.is_rejection();
+        let is_rejection = |result| route.resilience.classify(result, now).0.is_rejection();
         report.batch_failed = report.batch_failed && !finished.clone().any(is_rejection);
-        let mut started = finished.filter(|its| !matches!(its.verdict, Verdict::Returned { .. }));
+        let mut started =
+            finished.filter(|result| !matches!(result.verdict, Verdict::Returned { .. }));
         let first = done
             .first()
             .copied()
-            .or(started.clone().next().map(|its| its.at))?;
+            .or(started.clone().next().map(|result| result.at))?;
         let failed_size = report.batch_failed.then(|| started.clone().count() as u32);
         let mut batch = EndedBatch {
             first,
@@ -40,7 +41,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         if report.batch_failed
             || !done.is_empty()
-            || started.clone().any(|its| its.verdict.is_success())
+            || started.clone().any(|result| result.verdict.is_success())
         {
             let split = self.lanes.get(first.lane).split;
             if let Some(streak) = route.resilience.on_batch_end(&mut batch, split) {
@@ -57,7 +58,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 }
             )
         };
-        if report.batch_failed && started.any(|its| is_bad(&its.verdict)) {
+        if report.batch_failed && started.any(|result| is_bad(&result.verdict)) {
             batch.whole_retries = 0;
         }
         Some(batch)

@@ -39,9 +39,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             .committed
             .filter(|offset| *offset <= restored.start);
         let ledger = self.stored_ledger(slot, restored);
-        let ledger = ledger.filter(|_| committed.is_some());
-        let (marks, attempts) = ledger
-            .map(|its| (its.marks, its.attempts))
+        let (marks, attempts) = committed
+            .and(ledger)
+            .map(|ledger| (ledger.marks, ledger.attempts))
             .unwrap_or_default();
         let (commit, wall) = (
             committed.map(|offset| (offset, restored.leader_epoch)),
@@ -55,14 +55,19 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
         let partition = &mut self.partitions[slot.index()];
         partition.forget_complete_failures(map);
-        partition.epoch_of_failures = restored.leader_epoch.filter(|_| partition.has_failures());
+        partition.epoch_of_failures = if partition.has_failures() {
+            restored.leader_epoch
+        } else {
+            None
+        };
         self.apply_ledgers(now);
     }
 
     fn stored_ledger(&mut self, slot: PartitionSlot, restored: &Restored) -> Option<Ledger> {
         let guard = self.crash_guard.as_mut()?;
         let bytes = Sections::decode(restored.rider.bytes()?)?.ledger?;
-        let ledger = Ledger::decode(&bytes).filter(|its| Some(its.committed) == restored.committed);
+        let ledger =
+            Ledger::decode(&bytes).filter(|ledger| Some(ledger.committed) == restored.committed);
         guard
             .events
             .extend(ledger.is_none().then_some(CrashEvent::LedgerIgnored(slot)));
@@ -249,8 +254,9 @@ impl<P, G: Gate<P>> Core<P, G> {
     #[doc(hidden)]
     pub fn crash_loops(&self) -> Vec<CrashLoop> {
         let partitions = PartitionSlot::range(self.partitions.len()).zip(&self.partitions);
-        let affected = partitions
-            .filter(|(_, its)| its.phase == Phase::Assigned && its.ledger.is_in_crash_loop());
+        let affected = partitions.filter(|(_, partition)| {
+            partition.phase == Phase::Assigned && partition.ledger.is_in_crash_loop()
+        });
         let loops = affected.map(|(slot, partition)| {
             let quarantined = partition.ledger.open_quarantined();
             let worst = quarantined.max_by_key(|(_, record)| record.crashes);
@@ -258,7 +264,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 slot,
                 crashes: partition.ledger.marks.crashes,
                 suspect: worst
-                    .filter(|(_, its)| its.crashes > 0)
+                    .filter(|(_, record)| record.crashes > 0)
                     .map(|(offset, _)| offset),
             }
         });

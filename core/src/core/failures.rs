@@ -70,7 +70,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             let is_call = lane
                 .waiting
                 .front()
-                .is_some_and(|its| !its.is_dead_letter());
+                .is_some_and(|first| !first.is_dead_letter());
             if is_call && matches!(lane.state, LaneState::Blocked(Blocker::Backoff(_))) {
                 lane.end_backoff();
                 if due_at > now {
@@ -98,7 +98,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         retry_size: Option<u32>,
         now: Timestamp,
     ) {
-        self.refund_starts(u64::from(at.attempt == 1), now);
+        self.refund_first_attempt(&at, now);
         let lane = self.lanes.get_mut(at.lane);
         lane.update_failure(at.offset, |failure| failure.is_refundable = false);
         self.failure_handler()
@@ -117,7 +117,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         if mutated(Mutant::PushbackCompletes) {
             return self.complete_or_stage(at, None, now);
         }
-        self.refund_starts(u64::from(at.attempt == 1), now);
+        self.refund_first_attempt(&at, now);
         self.failure_handler()
             .repeat_attempt(at, payload, delay, batch_size, now);
         let lane = self.lanes.get_mut(at.lane);
@@ -270,15 +270,15 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Ends the retry delay of one lane that was rejected, since the route may have no other to probe with.
     fn resume_rejected_lane(&mut self, route: RouteId, now: Timestamp) {
+        if self.leases.is_stopping() {
+            return;
+        }
         let rejected = self.lanes.with_records().find(|(_, lane)| {
             lane.in_flight == 0
                 && lane.has_pushed_back_front()
                 && self.partitions[lane.slot.index()].route == route
         });
-        if let Some(index) = rejected
-            .map(|(index, _)| index)
-            .filter(|_| !self.leases.is_stopping())
-        {
+        if let Some(index) = rejected.map(|(index, _)| index) {
             self.resume_lane_now(index, now);
         }
     }

@@ -89,7 +89,10 @@ pub fn check_invariants<P, G>(core: &Core<P, G>) {
     }
     for (route, at_workers) in core.routes.iter().zip(&by_route) {
         let counted = match route.is_pinned() {
-            true => route.workers().map(|(_, its)| its.record_count()).sum(),
+            true => route
+                .workers()
+                .map(|(_, worker)| worker.record_count())
+                .sum(),
             false if route.has_runs() => route.pool.records,
             false => continue,
         };
@@ -207,7 +210,7 @@ fn check_lane<P>(lane: &Lane<P>) {
         "an unused lane is not removed"
     );
     assert_eq!(
-        lane.pipeline().is_some_and(|its| its.has_sends()),
+        lane.pipeline().is_some_and(|pipeline| pipeline.has_sends()),
         lane.pipelined() > 0,
         "a pipeline awaits a response"
     );
@@ -235,7 +238,7 @@ impl Recount {
         }
         if lane
             .pipeline()
-            .and_then(|its| its.first())
+            .and_then(|pipeline| pipeline.first())
             .is_some_and(|at| partition.phase != Phase::Vacant && at.epoch == partition.epoch)
         {
             self.writes += lane.pipelined();
@@ -247,11 +250,18 @@ impl Recount {
             .iter()
             .filter(|failure| failure.is_on_hold)
             .count();
-        self.ready_lanes += usize::from(lane.state == LaneState::Ready);
-        self.lanes_behind_map += usize::from(lane.state == LaneState::Blocked(Blocker::HoleMap));
-        self.lanes_awaiting_wave += usize::from(lane.state == LaneState::Blocked(Blocker::Wave));
-        self.lanes_awaiting_turn +=
-            usize::from(lane.state == LaneState::Blocked(Blocker::TenantTurn));
+        if lane.state == LaneState::Ready {
+            self.ready_lanes += 1;
+        }
+        if lane.state == LaneState::Blocked(Blocker::HoleMap) {
+            self.lanes_behind_map += 1;
+        }
+        if lane.state == LaneState::Blocked(Blocker::Wave) {
+            self.lanes_awaiting_wave += 1;
+        }
+        if lane.state == LaneState::Blocked(Blocker::TenantTurn) {
+            self.lanes_awaiting_turn += 1;
+        }
     }
 
     fn check<P>(&self, partition: &Partition<P>) {

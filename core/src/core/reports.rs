@@ -33,9 +33,12 @@ impl<P, G: Gate<P>> Core<P, G> {
             wall_millis: self.stats.wall().millis(now),
             now,
         };
-        let is_guarded = self.crash_guard.as_ref().is_some_and(|its| its.is_active);
+        let is_guarded = self
+            .crash_guard
+            .as_ref()
+            .is_some_and(|guard| guard.is_active);
         let finished = report.finished.iter();
-        let mut all = done.iter().chain(finished.clone().map(|its| &its.at));
+        let mut all = done.iter().chain(finished.clone().map(|result| &result.at));
         let has_retries = || all.any(|at| !self.lanes.get(at.lane).failures.is_empty());
         let records = done.len() + finished.len();
         let is_pipelined_skip = |result: &TaskResult<P>| match (&result.verdict, self.pipelining) {
@@ -43,14 +46,14 @@ impl<P, G: Gate<P>> Core<P, G> {
                 Verdict::Staged {
                     payload, bytes: 0, ..
                 },
-                Some(its),
-            ) => (its.is_skipped)(payload),
+                Some(pipelining),
+            ) => (pipelining.is_skipped)(payload),
             _ => false,
         };
         if !is_guarded
             && finished
                 .clone()
-                .all(|its| its.verdict.is_success() && !is_pipelined_skip(its))
+                .all(|result| result.verdict.is_success() && !is_pipelined_skip(result))
             && route
                 .resilience
                 .on_successes(records, &summary, has_retries)
@@ -58,11 +61,11 @@ impl<P, G: Gate<P>> Core<P, G> {
             return calls;
         }
         let done = done.iter().map(|at| (*at, (ResultKind::Succeeded, None)));
-        let finished = finished.map(|its| {
-            if is_pipelined_skip(its) {
-                (its.at, (ResultKind::Skipped, None))
+        let finished = finished.map(|result| {
+            if is_pipelined_skip(result) {
+                (result.at, (ResultKind::Skipped, None))
             } else {
-                (its.at, route.resilience.classify(its, now))
+                (result.at, route.resilience.classify(result, now))
             }
         });
         let call = |(at, (kind, symptom)): (TaskRef, _)| {
@@ -75,7 +78,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         summary.each = &calls;
         if calls.iter().any(|call| call.kind == ResultKind::Failed) {
             // Only a pool's runs still count after their report.
-            summary.in_flight = route.calls() + u32::from(!route.has_runs());
+            summary.in_flight = route.calls() + if route.has_runs() { 0 } else { 1 };
         }
         let effects = {
             let mut tenants = self.lanes.iter().filter_map(|lane| lane.tenant);

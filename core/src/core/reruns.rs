@@ -41,8 +41,8 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub(super) fn must_rerun(&self, at: &TaskRef, ending: Ending) -> bool {
         let lane = self.lanes.get(at.lane);
         let has_failed = lane.failed_at().is_some_and(|failed| failed < at.offset);
-        let runs_again = lane.returned.iter().any(|its| its.task.at.offset < at.offset)
-            || lane.pipeline().is_some_and(|its| its.is_rewinding())
+        let runs_again = lane.returned.iter().any(|waiting| waiting.task.at.offset < at.offset)
+            || lane.pipeline().is_some_and(|pipeline| pipeline.is_rewinding())
             // During a revoke, failed records are left to the next owner instead of returning to their lane.
             || (has_failed && self.partitions[at.slot.index()].phase != Phase::Assigned);
         if !(has_failed || runs_again) || mutated(Mutant::OutputsBeforeEarlierOnes) {
@@ -75,7 +75,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         let is_skipped = !has_outputs
             && self
                 .pipelining
-                .is_some_and(|its| (its.take_skipped)(&success.payload));
+                .is_some_and(|pipelining| (pipelining.take_skipped)(&success.payload));
         if self.must_rerun(&at, Ending::Success { has_outputs }) {
             self.discard_success(success, now);
         } else if self.pipelining.is_some() {
@@ -168,7 +168,7 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Returns a record to its lane. The retry policy is bypassed, and no attempt is used.
     pub(super) fn rerun(&mut self, at: TaskRef, payload: P, now: Timestamp) {
-        self.refund_starts(u64::from(at.attempt == 1), now);
+        self.refund_first_attempt(&at, now);
         self.failure_handler()
             .repeat_attempt(at, payload, Duration::ZERO, None, now);
     }

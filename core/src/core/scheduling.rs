@@ -199,6 +199,13 @@ impl<P, G: Gate<P>> Core<P, G> {
         }
     }
 
+    /// Refunds the start of a record whose attempt does not count. Retries were never counted.
+    pub(super) fn refund_first_attempt(&mut self, at: &TaskRef, now: Timestamp) {
+        if at.attempt == 1 {
+            self.refund_starts(1, now);
+        }
+    }
+
     /// Requeues the lanes blocked by the start limit, after it was raised.
     fn requeue_start_limited(&mut self, now: Timestamp) {
         for slot in 0..self.partitions.len() {

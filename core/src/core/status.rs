@@ -82,10 +82,12 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub fn ready_offsets(&self, slot: PartitionSlot) -> impl Iterator<Item = Offset> {
         let partition = &self.partitions[slot.index()];
         let ready = partition
-            .queue
-            .ready_lanes()
-            .filter(|_| partition.wants_turn());
-        ready.filter_map(|index| self.lanes.get(index).front())
+            .wants_turn()
+            .then(|| partition.queue.ready_lanes());
+        ready
+            .into_iter()
+            .flatten()
+            .filter_map(|index| self.lanes.get(index).front())
     }
 
     /// Returns the first records of each tenant's lanes that wait only for its turn, beginning with the next one.

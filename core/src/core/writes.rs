@@ -150,7 +150,9 @@ impl<P, G: Gate<P>> Core<P, G> {
             return;
         }
         if let Some(position) = self.position_in_pipeline(&at) {
-            self.stats.counters.sends_failed += u64::from(self.is_result_current(&at));
+            if self.is_result_current(&at) {
+                self.stats.counters.sends_failed += 1;
+            }
             return self.fail_in_pipeline((at, position), bytes, Stage::Rejected(payload), now);
         }
         if self.write_handler().end_send(&at, bytes) {

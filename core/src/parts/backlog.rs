@@ -107,7 +107,9 @@ impl<P> Backlog<P> {
     }
 
     fn uncount(&mut self, lane: LaneId) {
-        if let Some(Entry::Occupied(mut count)) = self.counts.as_mut().map(|its| its.entry(lane)) {
+        if let Some(Entry::Occupied(mut count)) =
+            self.counts.as_mut().map(|counts| counts.entry(lane))
+        {
             count.get_mut().0 -= 1;
             if count.get().0 == 0 {
                 count.remove();

@@ -105,7 +105,7 @@ impl<P> CatchUp<P> {
             return true;
         }
         if !key.capacity.accepts() {
-            key.overflow = Some(offset).filter(|_| !mutated(Mutant::OverflowForgotten));
+            key.overflow = (!mutated(Mutant::OverflowForgotten)).then_some(offset);
             return true;
         }
         let arrival = wrap(key.lane);

@@ -178,8 +178,10 @@ impl DeferredKeys {
         match keys {
             0 => 0,
             _ => {
-                let selector = self.selector.argument().map_or(0, str::len)
-                    + usize::from(self.selector.has_tenants()) * TENANT_SELECTOR_BYTES;
+                let mut selector = self.selector.argument().map_or(0, str::len);
+                if self.selector.has_tenants() {
+                    selector += TENANT_SELECTOR_BYTES;
+                }
                 HEADER_BYTES + selector + keys * ENTRY_BYTES
             }
         }
@@ -227,10 +229,10 @@ impl DeferredKeys {
             .map(|key| (key.lane, entry(key, key.offset(position))))
             .collect();
         for (lane, offset) in uncovered.filter(|(lane, offset)| self.owns(*lane, *offset)) {
-            if let Some(entry) = entries
-                .get_mut(&lane)
-                .filter(|_| !mutated(Mutant::StagedCountsAsCommitted))
-            {
+            if mutated(Mutant::StagedCountsAsCommitted) {
+                break;
+            }
+            if let Some(entry) = entries.get_mut(&lane) {
                 entry.offset = entry.offset.min(offset);
             }
         }

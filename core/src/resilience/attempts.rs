@@ -83,7 +83,7 @@ impl Resilience {
         }
         *split = self.next_split(*split, batch, after);
         let (attempt, mut max_steps) = (call.at.attempt, u32::MAX);
-        if batch.is_some_and(|its| its.failed_size > Some(1)) {
+        if batch.is_some_and(|batch| batch.failed_size > Some(1)) {
             // A record keeps two attempts of its own, so that one random failure does not give it up.
             if charge.uses_attempt() && retry.is_last(attempt.saturating_add(1)) {
                 charge = Charge::Batch;
@@ -107,7 +107,7 @@ impl Resilience {
         if is_rationed {
             charge = Charge::Victim;
         }
-        let first = batch.map_or(call.at, |its| its.first);
+        let first = batch.map_or(call.at, |batch| batch.first);
         let backoff = |steps: u32| {
             let attempt = steps.min(max_steps);
             after.unwrap_or_else(|| retry.delay(&TaskRef { attempt, ..first }))
@@ -115,7 +115,9 @@ impl Resilience {
         let (usual, mut delay) = (backoff(attempt), Duration::ZERO);
         if charge == Charge::Victim {
             delay = backoff(call.unspared_attempt()).min(MAX_VICTIM_BACKOFF);
-            delay = delay.max(MIN_RATIONED_BACKOFF * u32::from(is_rationed));
+            if is_rationed {
+                delay = delay.max(MIN_RATIONED_BACKOFF);
+            }
             self.victims_due_at = self.victims_due_at.max(now.after(delay));
         }
         NextCall {
@@ -143,20 +145,25 @@ impl Resilience {
             && self.config.retry.exhausted != Exhausted::Stop
             && (call.kind == ResultKind::Failed || call.is_ambiguous())
             && call.at.attempt > 1;
-        let Some(last) = call.last_failure.filter(|_| is_rationed) else {
+        if !is_rationed {
+            return true;
+        }
+        let Some(last) = call.last_failure else {
             return true;
         };
         let of_tenant = self
             .tenants
             .as_mut()
-            .and_then(|its| its.outage_mut(call.tenant?));
+            .and_then(|tenants| tenants.outage_mut(call.tenant?));
         let mut outages = [Some(&mut self.outage), of_tenant];
         let is_admitted = outages
             .iter_mut()
             .flatten()
-            .all(|its| its.allows_give_up(call, last.first_failed_at, now));
-        for outage in outages.into_iter().flatten().filter(|_| is_admitted) {
-            outage.record_give_up(last.first_failed_at, now);
+            .all(|outage| outage.allows_give_up(call, last.first_failed_at, now));
+        if is_admitted {
+            for outage in outages.into_iter().flatten() {
+                outage.record_give_up(last.first_failed_at, now);
+            }
         }
         is_admitted
     }
@@ -249,16 +256,16 @@ impl Resilience {
             charge: Charge::Pushback(pushback),
             count: self.counter.count_before(call),
             extra_delay: Duration::ZERO,
-            delay: history.map_or(after.unwrap_or_default(), |its| {
-                its.backoff(&call.at, after)
+            delay: history.map_or(after.unwrap_or_default(), |history| {
+                history.backoff(&call.at, after)
             }),
-            batch_size: history.and_then(|its| Some(its.split_batch_size()?.div_ceil(2))),
+            batch_size: history.and_then(|history| Some(history.split_batch_size()?.div_ceil(2))),
         }
     }
 
     /// Returns the counters that a failure keeps for [`Call::last_failure`].
     pub(crate) fn successes(&self) -> SuccessCounters {
         let circuit = self.circuit.as_ref();
-        circuit.map(|its| its.successes).unwrap_or_default()
+        circuit.map(|circuit| circuit.successes).unwrap_or_default()
     }
 }

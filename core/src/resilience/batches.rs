@@ -46,14 +46,19 @@ impl Splits {
             return 0;
         }
         let retries = split.map_or(0, |split| split.whole_retries);
-        let allowed = self.noise.div_ceil(2).max(split.is_none().into());
-        self.noise = self.noise.saturating_sub((retries > 0).into());
+        let min_allowed = if split.is_none() { 1 } else { 0 };
+        let allowed = self.noise.div_ceil(2).max(min_allowed);
+        if retries > 0 {
+            self.noise = self.noise.saturating_sub(1);
+        }
         if retries < allowed { retries + 1 } else { 0 }
     }
 
     /// Returns true if the other parts of the streak are to be merged.
     fn record_success(&mut self, split: Split) -> bool {
-        self.noise = MAX_NOISE.min(self.noise + u8::from(split.whole_retries > 0));
+        if split.whole_retries > 0 {
+            self.noise = MAX_NOISE.min(self.noise + 1);
+        }
         if self.recovered.len() >= MAX_COUNTED_STREAKS {
             self.recovered.pop_first();
         }
@@ -87,7 +92,7 @@ impl Resilience {
         batch: Option<EndedBatch>,
         after: Option<Duration>,
     ) -> Option<Split> {
-        let Some(batch) = batch.filter(|its| its.failed_size.is_some()) else {
+        let Some(batch) = batch.filter(|batch| batch.failed_size.is_some()) else {
             // A merge ends only the backoff of a failed batch.
             return split.map(|split| Split {
                 keeps_delay: true,

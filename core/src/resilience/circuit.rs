@@ -160,9 +160,9 @@ impl Circuit {
     pub(crate) fn for_tenant(route: Option<&Self>) -> Self {
         Self {
             opens_on_failures: false,
-            dead_letter_limiter: route.and_then(|its| Some(its.dead_letter_limiter?.unused())),
-            dead_letter_streak: route.and_then(|its| Some(its.dead_letter_streak?.unused())),
-            ..Self::new(route.map(|its| its.policy).unwrap_or_default())
+            dead_letter_limiter: route.and_then(|route| Some(route.dead_letter_limiter?.unused())),
+            dead_letter_streak: route.and_then(|route| Some(route.dead_letter_streak?.unused())),
+            ..Self::new(route.map(|route| route.policy).unwrap_or_default())
         }
     }
 
@@ -288,7 +288,7 @@ impl Circuit {
 
     /// Allows an early probe for each key that was deferred, since each uncovers records that may be healthy.
     pub(crate) fn record_deferred(&mut self, keys: usize, now: Timestamp) {
-        if let Some(early_probes) = self.early_probes.as_mut().filter(|_| keys > 0) {
+        if let (Some(early_probes), 1..) = (&mut self.early_probes, keys) {
             early_probes.remaining_probes += keys as u32;
             early_probes.due = early_probes.due.min(now.after(EARLY_PROBE_INTERVAL));
         }

@@ -194,7 +194,7 @@ impl ConcurrencyLimit {
         self.forget_at = Some(forget_at);
         if retry_after.is_none() {
             let limit = self.by_rejections.as_ref();
-            let is_unlimited = limit.is_none_or(|its| its.limit() >= ceiling.into());
+            let is_unlimited = limit.is_none_or(|limit| limit.limit() >= ceiling.into());
             self.gap = Some(Gap {
                 first: self.gap.map_or(now, |gap| gap.first),
                 last: now,

@@ -219,7 +219,7 @@ impl Onsets {
             || self
                 .last_outage
                 .as_ref()
-                .is_some_and(|its| !its.unconfirmed.is_empty())
+                .is_some_and(|outage| !outage.unconfirmed.is_empty())
     }
 
     #[inline]
@@ -254,7 +254,11 @@ impl Onsets {
         let mut others = calls
             .filter(|(_, since)| now.since(**since) < self.max_call_time)
             .map(|(other, _)| self.strikes(*other));
-        let is_blocked = match self.streak.as_ref().filter(|its| its.may_be_restart(now)) {
+        let is_blocked = match self
+            .streak
+            .as_ref()
+            .filter(|streak| streak.may_be_restart(now))
+        {
             // The first call after a restart must be able to succeed before the next crash. So the records with the
             // fewest strikes go first, and those with any run one at a time.
             Some(streak) => {
@@ -266,7 +270,7 @@ impl Onsets {
             None => {
                 let others = others.filter(|strikes| *strikes >= SUSPECT_STRIKES);
                 let (count, max) =
-                    others.fold((0, own), |(count, max), its| (count + 1, max.max(its)));
+                    others.fold((0, own), |(count, max), other| (count + 1, max.max(other)));
                 let allowed = if max + 1 >= self.last_strike {
                     1
                 } else {
@@ -293,19 +297,18 @@ impl Onsets {
         let began = call.dispatched_at;
         // A handler may finish long after its response, and so after a crash. If its success ended that streak, the record that
         // caused the crash would count as merely bad, and only its victims would get strikes.
-        let is_over = |its: &mut Streak| {
-            began >= its.since || (!its.may_be_crash && now.since(its.since) > REPORT_SKEW)
+        let is_over = |streak: &mut Streak| {
+            began >= streak.since || (!streak.may_be_crash && now.since(streak.since) > REPORT_SKEW)
         };
         let ended = self.streak.take_if(is_over);
-        let was_long = ended.as_ref().is_some_and(|its| its.is_long(began));
+        let was_long = ended.as_ref().is_some_and(|streak| streak.is_long(began));
         self.streaks_without_recovery = match call.last_failure {
             Some(_) => {
                 self.recovered_at = now;
                 0
             }
-            None => self
-                .streaks_without_recovery
-                .saturating_add(was_long.into()),
+            None if was_long => self.streaks_without_recovery.saturating_add(1),
+            None => self.streaks_without_recovery,
         };
         match ended {
             Some(streak) if !was_long => {
@@ -351,10 +354,10 @@ impl Onsets {
     /// Records a failure. At most `max_running` records can have been running at once.
     pub(super) fn record_failure(&mut self, call: &Call, max_running: usize, now: Timestamp) {
         // A call that is cut off after others could not be sent has found the dependency up again.
-        let has_restarted = |its: &mut Streak| {
-            its.is_unreachable
+        let has_restarted = |streak: &mut Streak| {
+            streak.is_unreachable
                 && call.symptom == Some(Symptom::CutOff)
-                && its.is_long(call.dispatched_at)
+                && streak.is_long(call.dispatched_at)
         };
         if let Some(streak) = self.streak.take_if(has_restarted) {
             self.end_outage(streak, now);
@@ -371,7 +374,9 @@ impl Onsets {
                 self.strike(record);
             }
         } else {
-            streak.victims += usize::from(call.last_failure.is_none());
+            if call.last_failure.is_none() {
+                streak.victims += 1;
+            }
         }
         let max_restart = self.max_restart(call, now);
         if max_restart.is_some() || (streak.has_victims() && streak.is_long(now)) {
@@ -391,7 +396,8 @@ impl Onsets {
     /// Returns how long the dependency may take to restart, if there is evidence that this failure is due to an outage.
     fn max_restart(&self, call: &Call, now: Timestamp) -> Option<Duration> {
         let last = self.last_outage.as_ref();
-        let last = last.filter(|its| its.is_confirmed() && now.since(its.at) < MAX_RESTART);
+        let last =
+            last.filter(|outage| outage.is_confirmed() && now.since(outage.at) < MAX_RESTART);
         match (call.symptom, last) {
             // A route without a circuit breaker is meant to use its attempts in a single outage.
             (Some(_), _) if self.has_breaker || last.is_some() => Some(MAX_RESTART),
@@ -406,8 +412,7 @@ impl Onsets {
 
     /// Returns whose fault a failure of the latest report is. `is_last` is true for its record's last attempt.
     pub(super) fn attribution(&self, call: &Call, is_last: bool, now: Timestamp) -> Attribution {
-        let streak = self.streak.as_ref();
-        let Some(streak) = streak.filter(|_| self.max_restart(call, now).is_some()) else {
+        let (Some(streak), Some(_)) = (&self.streak, self.max_restart(call, now)) else {
             return Attribution::Unknown;
         };
         let (record, strikes) = (call.record(), self.strikes(call.record()));
@@ -457,7 +462,9 @@ impl Onsets {
     fn strike(&mut self, record: RecordId) {
         if !self.known_bad.contains(&record) {
             let strikes = self.strikes.entry(record).or_default();
-            self.suspects += usize::from(*strikes + 1 == SUSPECT_STRIKES);
+            if *strikes + 1 == SUSPECT_STRIKES {
+                self.suspects += 1;
+            }
             *strikes = MAX_STRIKES.min(*strikes + 1);
         }
     }
@@ -488,8 +495,11 @@ impl Onsets {
     /// Forgets the records of a partition whose assignment has ended.
     pub(super) fn forget_partition(&mut self, slot: PartitionSlot) {
         let of_streak = self.streak.iter();
-        let of_streak = of_streak.flat_map(|its| its.failing.iter().chain(&its.onset));
-        let of_outage = self.last_outage.iter().flat_map(|its| &its.unconfirmed);
+        let of_streak = of_streak.flat_map(|streak| streak.failing.iter().chain(&streak.onset));
+        let of_outage = self
+            .last_outage
+            .iter()
+            .flat_map(|outage| &outage.unconfirmed);
         let all = of_streak
             .chain(of_outage)
             .chain(&self.known_bad)

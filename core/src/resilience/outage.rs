@@ -74,7 +74,9 @@ impl Outage {
         if self.accepted_at > failed_at {
             failed_at < self.longest_gap.start || call.dispatched_at >= self.longest_gap.end
         } else {
-            self.ration.as_mut().is_none_or(|its| its.request(now))
+            self.ration
+                .as_mut()
+                .is_none_or(|ration| ration.request(now))
         }
     }
 
@@ -88,7 +90,9 @@ impl Outage {
     }
 
     pub(super) fn is_rationing(&self) -> bool {
-        self.ration.as_ref().is_some_and(|its| its.is_binding())
+        self.ration
+            .as_ref()
+            .is_some_and(|ration| ration.is_binding())
     }
 
     pub(super) fn record_failure(&mut self) {
@@ -98,7 +102,7 @@ impl Outage {
     pub(super) fn record_rejection(&mut self, now: Timestamp) {
         let (first, calls) = self
             .rejections
-            .map_or((now, 0), |its| (its.first, its.calls));
+            .map_or((now, 0), |run| (run.first, run.calls));
         self.rejections = Some(Rejections {
             first,
             last: now,
@@ -134,6 +138,6 @@ impl Outage {
     pub(super) fn is_fully_rejected(&self) -> bool {
         let (calls, time) = FULLY_REJECTED;
         self.rejections
-            .is_some_and(|its| its.calls >= calls && its.last.since(its.first) >= time)
+            .is_some_and(|run| run.calls >= calls && run.last.since(run.first) >= time)
     }
 }

@@ -20,13 +20,16 @@ pub(crate) struct ProbeQuery<'a> {
 impl ProbeQuery<'_> {
     /// Returns in the onsets of how many outages a record was. Each makes it a worse probe.
     pub(crate) fn strikes(&self, slot: PartitionSlot, offset: Offset) -> u8 {
-        self.onsets.map_or(0, |its| its.strikes((slot, offset)))
+        self.onsets
+            .map_or(0, |onsets| onsets.strikes((slot, offset)))
     }
 }
 
 impl Resilience {
     pub(crate) fn is_probe_due(&self, now: Timestamp) -> bool {
-        self.circuit.as_ref().is_some_and(|its| its.next() <= now)
+        self.circuit
+            .as_ref()
+            .is_some_and(|circuit| circuit.next() <= now)
     }
 
     /// Half-opens the breaker if a probe is due. Returns its new state if that is an early probe.
@@ -36,7 +39,10 @@ impl Resilience {
         mut promote: impl FnMut(&ProbeQuery<'_>) -> Option<LaneId>,
         now: Timestamp,
     ) -> Option<CircuitState> {
-        let circuit = self.circuit.as_mut().filter(|its| its.next() <= now)?;
+        let circuit = self
+            .circuit
+            .as_mut()
+            .filter(|circuit| circuit.next() <= now)?;
         if circuit.next_scheduled_probe() <= now {
             circuit.begin_scheduled_probes(now);
             return None;
@@ -61,7 +67,10 @@ impl Resilience {
         &mut self,
         mut promote: impl FnMut(&ProbeQuery<'_>) -> Option<LaneId>,
     ) {
-        let candidates = self.circuit.as_ref().and_then(|its| its.probe_candidates());
+        let candidates = self
+            .circuit
+            .as_ref()
+            .and_then(|circuit| circuit.probe_candidates());
         if candidates.is_some_and(|candidates| !self.choose_among(candidates, &mut promote)) {
             self.choose_among(ProbeCandidates::All, &mut promote);
         }
@@ -114,7 +123,7 @@ impl Resilience {
 
     /// Allows an early probe for each key that was deferred, since each uncovers records that may be healthy.
     pub(crate) fn on_keys_deferred(&mut self, keys: usize, now: Timestamp) {
-        if let Some(circuit) = self.circuit.as_mut().filter(|its| !its.is_closed()) {
+        if let Some(circuit) = self.circuit.as_mut().filter(|circuit| !circuit.is_closed()) {
             circuit.record_deferred(keys, now);
         }
     }
@@ -125,15 +134,15 @@ impl Resilience {
         let mut is_open = self
             .circuit
             .as_mut()
-            .is_some_and(|its| its.expedite_probe(now));
+            .is_some_and(|circuit| circuit.expedite_probe(now));
         if !is_open && self.is_fully_rejected() {
             self.limit.end_pause(now);
             is_open = true;
         }
-        usize::from(is_open)
-            + self
-                .tenants
-                .as_mut()
-                .map_or(0, |its| its.expedite_probes(now))
+        let of_tenants = self
+            .tenants
+            .as_mut()
+            .map_or(0, |tenants| tenants.expedite_probes(now));
+        if is_open { of_tenants + 1 } else { of_tenants }
     }
 }

@@ -87,7 +87,9 @@ impl Ration {
     /// that this opened would never close.
     pub(super) fn absorbs_failure(&mut self, now: Timestamp) -> bool {
         let was_delayed = self.delayed_failures > 0;
-        self.delayed_failures -= u32::from(was_delayed);
+        if was_delayed {
+            self.delayed_failures -= 1;
+        }
         was_delayed && now >= self.ends_at
     }
 }

@@ -94,7 +94,10 @@ impl Resilience {
         let is_quiet = self.tenants.is_none()
             && calls.now >= self.victims_due_at
             && !self.degraded.is_active()
-            && !self.onsets.as_ref().is_some_and(|its| its.is_active())
+            && !self
+                .onsets
+                .as_ref()
+                .is_some_and(|onsets| onsets.is_active())
             && !self.is_breaker_tripped()
             && (ignores_retries || !has_retries());
         if is_quiet {
@@ -154,8 +157,10 @@ impl Resilience {
         if let Some((tenants, tenant)) = self.tenants.as_mut().zip(call.tenant) {
             tenants.update(tenant, |state| state.record_not_started(&call.at));
         }
-        if let Some(onsets) = self.onsets.as_mut().filter(|_| call.is_current) {
-            onsets.record_return(call.record());
+        if call.is_current {
+            if let Some(onsets) = &mut self.onsets {
+                onsets.record_return(call.record());
+            }
         }
         if is_lane_idle {
             let result = LaneResult::single(call.lane, CallResult::NoCall);
@@ -171,7 +176,7 @@ impl Resilience {
         now: Timestamp,
     ) -> (Option<Duration>, Option<BreakerChange>) {
         let circuit = self.circuit.as_mut();
-        let Some(circuit) = circuit.filter(|its| its.limits_dead_letters()) else {
+        let Some(circuit) = circuit.filter(|circuit| circuit.limits_dead_letters()) else {
             return (None, None);
         };
         if let Some((tenants, tenant)) = self.tenants.as_mut().zip(tenant) {
@@ -216,7 +221,7 @@ impl Resilience {
         };
         let result = |call: &Call| {
             let state = tenants.state(call.tenant);
-            let succeeded_at = state.and_then(|its| its.succeeded_at());
+            let succeeded_at = state.and_then(|state| state.succeeded_at());
             let kind = match call.last_failure {
                 None => FailureKind::First,
                 Some(last) if succeeded_at >= Some(last.first_failed_at) => FailureKind::Isolated,
@@ -237,7 +242,9 @@ impl Resilience {
         let mut lanes_per_call = 1;
         if is_whole_batch {
             // Records that did not start may come first, and must not speak for the call.
-            each.sort_by_key(|its| its.attempt == Attempt::NotStarted && !its.is_rejection);
+            each.sort_by_key(|result| {
+                result.attempt == Attempt::NotStarted && !result.is_rejection
+            });
             lanes_per_call = each.len();
         }
         let is_noisy = |call: &Call| {
@@ -260,7 +267,10 @@ impl Resilience {
             if self.config.batch.is_some() {
                 tenants.record_successful_batch(call[0].tenant, calls.now);
             }
-            for result in call.iter().filter(|its| its.attempt == Attempt::Succeeded) {
+            for result in call
+                .iter()
+                .filter(|result| result.attempt == Attempt::Succeeded)
+            {
                 tenants.record_success(result, calls.now);
             }
         }
@@ -346,8 +356,8 @@ impl Resilience {
         for call in calls.of_kind(ResultKind::Failed).take(max_calls) {
             let (began, took) = (call.dispatched_at, calls.duration(call));
             if calls.may_be_timeout(call)
-                && self.tenants.as_ref().is_none_or(|its| {
-                    its.is_failure_routes(call.tenant) || its.may_be_route_outage()
+                && self.tenants.as_ref().is_none_or(|tenants| {
+                    tenants.is_failure_routes(call.tenant) || tenants.may_be_route_outage()
                 })
             {
                 self.limit.by_timeouts.record_failure(
@@ -364,7 +374,12 @@ impl Resilience {
         let Some(onsets) = &mut self.onsets else {
             return;
         };
-        if has_tenant_tripped && !self.tenants.as_ref().is_some_and(|its| its.is_route_down()) {
+        if has_tenant_tripped
+            && !self
+                .tenants
+                .as_ref()
+                .is_some_and(|tenants| tenants.is_route_down())
+        {
             onsets.discard_streak();
         }
         for call in calls.of_kind(ResultKind::Succeeded) {
@@ -374,7 +389,7 @@ impl Resilience {
             onsets.record_return(call.record());
             // A tenant's outage is none of the route.
             let tenants = self.tenants.as_ref();
-            let is_routes = || tenants.is_none_or(|its| !its.is_tripped(call.tenant));
+            let is_routes = || tenants.is_none_or(|tenants| !tenants.is_tripped(call.tenant));
             if (call.kind == ResultKind::Failed || call.is_ambiguous()) && is_routes() {
                 onsets.record_failure(call, calls.max_running, calls.now);
             }
@@ -390,15 +405,19 @@ impl Resilience {
         }
         let (before, successes, now) = (circuit.state(), circuit.successes, calls.now);
         // Probes count whatever their tenant.
-        let tenants = self.tenants.as_ref().filter(|_| circuit.is_closed());
+        let tenants = if circuit.is_closed() {
+            self.tenants.as_ref()
+        } else {
+            None
+        };
         let mut is_delayed = || {
             self.outage
                 .ration
                 .as_mut()
-                .is_some_and(|its| before == CircuitState::Closed && its.absorbs_failure(now))
+                .is_some_and(|ration| before == CircuitState::Closed && ration.absorbs_failure(now))
         };
         let attempts = calls.each.iter().map(|call| {
-            let is_routes = tenants.is_none_or(|its| its.is_failure_routes(call.tenant));
+            let is_routes = tenants.is_none_or(|tenants| tenants.is_failure_routes(call.tenant));
             // Otherwise two bad records could open the breaker, which would then spare them for ever.
             let is_extra = before == CircuitState::Closed && call.is_extra_retry(&self.config);
             match call.attempt(&self.config, call.failure_kind(successes)) {
@@ -415,7 +434,7 @@ impl Resilience {
         } else {
             circuit.record_attempts(attempts, now)
         };
-        if self.config.circuit.is_some() && tenants.is_some_and(|its| its.is_route_down()) {
+        if self.config.circuit.is_some() && tenants.is_some_and(|tenants| tenants.is_route_down()) {
             circuit.trip_if_closed(now);
         }
         self.was_tripped_in_report = effect != FailureEffect::Counts || !circuit.is_closed();

@@ -27,7 +27,9 @@ impl Resilience {
     /// Returns true if the circuit breaker lets a call start by `until`.
     pub(crate) fn allows_call_by(&self, until: Timestamp) -> bool {
         let circuit = self.circuit.as_ref();
-        circuit.is_none_or(|its| its.allowed_calls() > 0 || its.next_scheduled_probe() <= until)
+        circuit.is_none_or(|circuit| {
+            circuit.allowed_calls() > 0 || circuit.next_scheduled_probe() <= until
+        })
     }
 
     /// Returns true while rejections, timeouts or latency limit the concurrency.
@@ -41,14 +43,17 @@ impl Resilience {
     pub(crate) fn is_metered(&self) -> bool {
         self.is_breaker_tripped()
             || self.limit.is_in_force()
-            || self.tenants.as_ref().is_some_and(|its| its.tripped() > 0)
+            || self
+                .tenants
+                .as_ref()
+                .is_some_and(|tenants| tenants.tripped() > 0)
     }
 
     /// Returns until when a record must wait because it may crash the dependency. Probes start one at a time anyway.
     #[inline]
     pub(crate) fn crash_wait(&self, at: &TaskRef, now: Timestamp) -> Option<Timestamp> {
         let onsets = self.onsets.as_ref();
-        let onsets = onsets.filter(|its| its.has_strikes() && !self.is_breaker_tripped())?;
+        let onsets = onsets.filter(|onsets| onsets.has_strikes() && !self.is_breaker_tripped())?;
         onsets.blocked_until((at.slot, at.offset), now)
     }
 
@@ -74,7 +79,7 @@ impl Resilience {
         if let Some((tenant, tenants)) = tenant.zip(self.tenants.as_mut()) {
             tenants.update(tenant, |state| state.record_start(at, lane, now));
         }
-        if let Some(onsets) = self.onsets.as_mut().filter(|its| its.has_strikes()) {
+        if let Some(onsets) = self.onsets.as_mut().filter(|onsets| onsets.has_strikes()) {
             onsets.record_start((at.slot, at.offset), now);
         }
     }
@@ -118,7 +123,11 @@ impl Resilience {
             let outage = self.limit.take_breaker_change(&self.outage);
             changes = (
                 self.limit.update_force(concurrency),
-                outage.filter(|_| !self.is_breaker_tripped()),
+                if self.is_breaker_tripped() {
+                    None
+                } else {
+                    outage
+                },
             );
         }
         if self.degraded.is_active() {
@@ -135,9 +144,11 @@ impl Resilience {
 
     /// Returns when a probe, a change of the limit or the end of a wait is next due.
     pub(crate) fn deadline(&self, has_waiting: impl FnOnce() -> bool) -> Timestamp {
-        let circuit = self.circuit.as_ref().filter(|_| has_waiting());
-        circuit
-            .map_or(Timestamp::NEVER, Circuit::next)
+        let probe_at = match &self.circuit {
+            Some(circuit) if has_waiting() => circuit.next(),
+            _ => Timestamp::NEVER,
+        };
+        probe_at
             .min(self.limit.deadline())
             .min(self.degraded.deadline())
     }

@@ -109,9 +109,13 @@ impl Tenants {
         change: impl FnOnce(&mut TenantState) -> T,
     ) -> Option<T> {
         let state = self.in_trouble.get_mut(&tenant)?;
-        self.tripped -= usize::from(state.is_tripped());
+        if state.is_tripped() {
+            self.tripped -= 1;
+        }
         let result = change(state);
-        self.tripped += usize::from(state.is_tripped());
+        if state.is_tripped() {
+            self.tripped += 1;
+        }
         Some(result)
     }
 
@@ -134,7 +138,7 @@ impl Tenants {
     ) -> bool {
         let is_apart = |tenant| {
             self.state(tenant)
-                .is_some_and(|its| its.is_batched_apart(now))
+                .is_some_and(|state| state.is_batched_apart(now))
         };
         one == other || !(is_apart(one) || is_apart(other))
     }
@@ -160,7 +164,7 @@ impl Tenants {
         }
         self.failures.record_success(result.started_at);
         let state = self.state(result.tenant);
-        let was_rejected = state.is_some_and(|its| its.is_rejected(now));
+        let was_rejected = state.is_some_and(|state| state.is_rejected(now));
         self.rejections
             .record_success(result.tenant, was_rejected, now);
         let Some(tenant) = result.tenant else {
@@ -191,7 +195,7 @@ impl Tenants {
         };
         let is_failure = matches!(first.attempt, Attempt::Failed { .. });
         let is_trouble = is_failure || first.is_rejection;
-        let mut tenants = BTreeSet::from_iter(results.iter().filter_map(|its| its.tenant));
+        let mut tenants = BTreeSet::from_iter(results.iter().filter_map(|result| result.tenant));
         tenants.retain(|tenant| !is_trouble || self.track(*tenant, route));
         let is_shared = results.iter().any(|other| other.tenant != first.tenant);
         let is_known = |tenant: &TenantId| {
@@ -203,7 +207,8 @@ impl Tenants {
                 }
             })
         };
-        if let Some(tenant) = tenants.first().filter(|_| is_trouble) {
+        let troubled = if is_trouble { tenants.first() } else { None };
+        if let Some(tenant) = troubled {
             // One tenant that is known to be in trouble explains a whole batch.
             let is_onset = !tenants.iter().any(is_known);
             if is_failure {
@@ -218,7 +223,9 @@ impl Tenants {
         let is_overload = first.is_rejection && self.rejections.is_route_wide();
         let has_breakers = self.has_breakers;
         tenants.retain(|tenant| {
-            let own = results.iter().filter(|its| its.tenant == Some(*tenant));
+            let own = results
+                .iter()
+                .filter(|result| result.tenant == Some(*tenant));
             let opens = self.update(*tenant, |state| {
                 match is_shared && is_trouble {
                     true if is_overload => {}
@@ -283,7 +290,7 @@ impl Tenants {
         let in_use = BTreeSet::from_iter(in_use);
         self.in_trouble
             .retain(|tenant, state| in_use.contains(tenant) || !state.is_outdated(now));
-        self.tripped = self.states().filter(|its| its.is_tripped()).count();
+        self.tripped = self.states().filter(|state| state.is_tripped()).count();
         self.swept_at = now;
     }
 }

@@ -106,13 +106,13 @@ impl Resilience {
     ) -> bool {
         self.tenants
             .as_ref()
-            .is_none_or(|its| its.may_share_batch(tenants, now))
+            .is_none_or(|all| all.may_share_batch(tenants, now))
     }
 
     /// Returns true if a record may have crashed the dependency, and so shares a batch only with others like it.
     pub(crate) fn is_crash_suspect(&self, record: (PartitionSlot, Offset)) -> bool {
         self.onsets
             .as_ref()
-            .is_some_and(|its| its.is_suspect(record))
+            .is_some_and(|onsets| onsets.is_suspect(record))
     }
 }

@@ -187,7 +187,9 @@ impl<P> ReadyQueue<P> {
     /// the results, when the run's current call has ended.
     pub fn recall(&self, into: &mut Vec<Task<P>>) {
         let mut state = self.lock();
-        state.recalls += u64::from(!mutated(Mutant::RecallMissesRunsInProgress));
+        if !mutated(Mutant::RecallMissesRunsInProgress) {
+            state.recalls += 1;
+        }
         state.runs.drain(into);
     }
 
@@ -341,7 +343,9 @@ impl<P> State<P> {
     }
 
     fn activate(&mut self, worker: &mut QueueWorker<P>) {
-        self.starting -= u32::from(worker.phase == Phase::Starting);
+        if worker.phase == Phase::Starting {
+            self.starting -= 1;
+        }
         worker.phase = Phase::Active;
     }
 

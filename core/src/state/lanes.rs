@@ -161,7 +161,7 @@ impl<P> Lane<P> {
     #[inline]
     pub(crate) fn is_pipeline_full(&self) -> bool {
         self.pipeline()
-            .is_some_and(|its| its.is_full(self.in_flight))
+            .is_some_and(|pipeline| pipeline.is_full(self.in_flight))
     }
 
     /// Lets the lane's split records join a batch of any size.

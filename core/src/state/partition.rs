@@ -140,7 +140,11 @@ impl<P> Partition<P> {
         let map_ends_at_start = map.base() == restored.start && map.span() == 0;
         let is_above = |committed| restored.start > committed && map_ends_at_start;
         let is_unknown = restored.committed.is_some_and(is_above);
-        let leader_epoch = restored.leader_epoch.filter(|_| !is_unknown);
+        let leader_epoch = if is_unknown {
+            None
+        } else {
+            restored.leader_epoch
+        };
         self.leader_epochs = LeaderEpochs::with_initial(leader_epoch);
         // The partition starts with nothing to commit, unless the group has no commit yet or the log start offset has
         // moved above the committed offset.

@@ -205,7 +205,12 @@ impl<P> Route<P> {
     ) {
         let is_sequential = self.is_sequential();
         let lane = |policy: &Resilience| {
-            lane().map(|its| (its.id, policy.wait_list(its.id, its.tenant, is_sequential)))
+            lane().map(|lane| {
+                (
+                    lane.id,
+                    policy.wait_list(lane.id, lane.tenant, is_sequential),
+                )
+            })
         };
         self.resilience
             .on_call(tasks.iter().map(|task| &task.at), lane, now);

@@ -43,11 +43,9 @@ pub(crate) fn blocker<P>(
             if front.awaits == Awaits::Causes {
                 return Some(Blocker::Causes);
             }
-            if let Some(blocker) = lane
-                .retry_blocker(*now)
-                .filter(|_| !mutated(Mutant::RetryNotDue))
-            {
-                return Some(blocker);
+            let retry = lane.retry_blocker(*now);
+            if retry.is_some() && !mutated(Mutant::RetryNotDue) {
+                return retry;
             }
             // A retry may end in a give-up, which must not pass the pipeline.
             if lane.is_pipeline_full() || (lane.pipelined() > 0 && lane.has_failed_front()) {

@@ -124,9 +124,10 @@ impl<P> BackPressure<'_, P> {
     fn give_turns(&mut self, count: usize) {
         for _ in 0..count {
             let all = PartitionSlot::range(self.partitions.len()).zip(&*self.partitions);
-            let waiting = all.filter(|(_, its)| !its.paused_by_user && self.may_resume(its));
-            let Some((slot, _)) =
-                waiting.min_by_key(|(_, its)| (its.fetch.served_at, its.unfetched()))
+            let waiting = all
+                .filter(|(_, partition)| !partition.paused_by_user && self.may_resume(partition));
+            let Some((slot, _)) = waiting
+                .min_by_key(|(_, partition)| (partition.fetch.served_at, partition.unfetched()))
             else {
                 return;
             };

@@ -59,7 +59,9 @@ impl<P> BreakerHandler<'_, P> {
                     let partition = &mut partitions[lane.slot.index()];
                     partition.attempts.refund(failure.offset);
                     partition.record_attempts_changed();
-                    unstarted += u64::from(retry.task.at.attempt == 1);
+                    if retry.task.at.attempt == 1 {
+                        unstarted += 1;
+                    }
                 }
             }
         });

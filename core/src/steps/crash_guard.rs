@@ -322,8 +322,9 @@ impl<P> CrashHandler<'_, P> {
         can_start: impl Fn(&Route<P>) -> bool,
     ) -> Option<(PartitionSlot, Offset, u8)> {
         let partitions = PartitionSlot::range(self.partitions.len()).zip(&*self.partitions);
-        let candidates = partitions
-            .filter(|(_, its)| its.may_start() && can_start(&self.routes[its.route.index()]));
+        let candidates = partitions.filter(|(_, partition)| {
+            partition.may_start() && can_start(&self.routes[partition.route.index()])
+        });
         let waiting = candidates.flat_map(|(slot, partition)| {
             let quarantined = partition.ledger.open_quarantined();
             quarantined

@@ -42,7 +42,11 @@ impl<P> FailureHandler<'_, P> {
         retry_size: Option<u32>,
         now: Timestamp,
     ) {
-        let retry_size = retry_size.filter(|_| !mutated(Mutant::BatchNotSplit));
+        let retry_size = if mutated(Mutant::BatchNotSplit) {
+            None
+        } else {
+            retry_size
+        };
         let batch_limit = retry_size.unwrap_or(UNSPLIT);
         let lane = self.lanes.get_mut(at.lane);
         lane.mark_failed(at.offset);
@@ -52,12 +56,14 @@ impl<P> FailureHandler<'_, P> {
             .config
             .max_call_time
             .is_some();
-        if let Some(position) = lane.failure_index(at.offset).ok().filter(|_| is_tracked) {
-            let clock = (self.stats.wall(), now);
-            partition
-                .attempts
-                .record(&lane.failures[position], at.attempt, delay, clock);
-            partition.record_attempts_changed();
+        if is_tracked {
+            if let Ok(position) = lane.failure_index(at.offset) {
+                let clock = (self.stats.wall(), now);
+                partition
+                    .attempts
+                    .record(&lane.failures[position], at.attempt, delay, clock);
+                partition.record_attempts_changed();
+            }
         }
         let at = TaskRef {
             attempt: at.attempt.saturating_add(1),
@@ -111,7 +117,9 @@ impl<P> FailureHandler<'_, P> {
         lane.end_backoff();
         for failure in &mut lane.failures {
             let was_on_hold = std::mem::take(&mut failure.is_on_hold);
-            self.partitions[lane.slot.index()].on_hold -= usize::from(was_on_hold);
+            if was_on_hold {
+                self.partitions[lane.slot.index()].on_hold -= 1;
+            }
         }
         // Otherwise a drain would wait for the timer.
         self.retries.remove(index);

@@ -46,12 +46,16 @@ impl<P> KeepAliveHandler<'_, P> {
         let chosen: Vec<_> = if first.is_some_and(|first| first <= now) {
             // Include the partitions that are due soon, so that they stay batched instead of needing one request each.
             let soon = now.after(interval / 2);
-            let due = candidates.into_iter().filter(|it| due_at(it) <= soon);
+            let due = candidates
+                .into_iter()
+                .filter(|candidate| due_at(candidate) <= soon);
             due.collect()
         } else if now >= renewal_due_at {
             // A commit of any one partition proves the membership. Rotate through the partitions, in case the broker
             // rejects one of them.
-            let identified = candidates.into_iter().filter(|(_, it)| it.has_topic_id);
+            let identified = candidates
+                .into_iter()
+                .filter(|(_, state)| state.has_topic_id);
             identified.min_by_key(due_at).into_iter().collect()
         } else {
             Vec::new()
@@ -74,7 +78,7 @@ impl<P> KeepAliveHandler<'_, P> {
         self.keep_alives.is_final_planned = true;
         let just_now = now.before(interval / RETRIES_PER_INTERVAL);
         let mut stale = self.keep_alive_candidates();
-        stale.retain(|(_, it)| it.has_topic_id && it.refreshed_at < Some(just_now));
+        stale.retain(|(_, state)| state.has_topic_id && state.refreshed_at < Some(just_now));
         self.plan_keep_alive(&stale, now);
     }
 

@@ -68,7 +68,11 @@ impl<'a, P> Scanner<'a, P> {
         let LaneScanner {
             lanes, partitions, ..
         } = self.lanes;
-        let assignments = || partitions.iter().map(|its| (its.epoch, its.phase));
+        let assignments = || {
+            partitions
+                .iter()
+                .map(|partition| (partition.epoch, partition.phase))
+        };
         if lanes.len() <= MAX_SCANNED_LANES || !assignments().eq(scan.assignments.iter().copied()) {
             *scan = LaneScan {
                 assignments: assignments().collect(),

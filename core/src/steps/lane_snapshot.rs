@@ -329,10 +329,10 @@ impl<P> LaneScanner<'_, P> {
     /// Returns the error of the lane's next record, if that waits for an unavailable dependency.
     fn unavailable_error(&self, lane: &Lane<P>) -> Option<Arc<str>> {
         let payload = &lane.waiting.front()?.task.payload;
-        let pushback = lane.front_pushback()?;
-        let error =
-            (self.accessors.error)(payload).filter(|_| pushback == Pushback::Unavailable)?;
-        Some(error.text)
+        if lane.front_pushback()? != Pushback::Unavailable {
+            return None;
+        }
+        Some((self.accessors.error)(payload)?.text)
     }
 
     fn long_lane(&self, index: LaneIndex, records: usize) -> LongLane {
@@ -379,7 +379,7 @@ impl<P> LaneScanner<'_, P> {
     fn lowest_offset(&self, lane: &Lane<P>, partition: &Partition<P>) -> Option<Offset> {
         if let Some(first) = lane
             .pipeline()
-            .and_then(|its| its.first())
+            .and_then(|pipeline| pipeline.first())
             .filter(|at| at.epoch == partition.epoch)
         {
             return Some(first.offset);

@@ -60,7 +60,7 @@ impl<P> LaneQueue<'_, P> {
         }
         let partition = &mut self.partitions[slot.index()];
         let route = &mut self.routes[partition.route.index()];
-        if let Some(tenants) = route.tenants.as_ref().filter(|_| lane.tenant.is_none()) {
+        if let (Some(tenants), None) = (&route.tenants, lane.tenant) {
             lane.tenant = tenants.id_of(&lane.waiting[0].task.payload);
         }
         partition.attempts.apply(lane);
@@ -175,8 +175,9 @@ impl<P> LaneQueue<'_, P> {
             self.assign_lanes(slot, 1);
             let partition = &mut self.partitions[slot.index()];
             let is_paused = partition.paused_by_user && !mutated(Mutant::PauseIgnored);
-            if let Some(index) = partition.queue.ready.front().filter(|_| !is_paused) {
-                return Some((slot, *index));
+            match partition.queue.ready.front() {
+                Some(index) if !is_paused => return Some((slot, *index)),
+                _ => {}
             }
             partition.queue.in_route_queue = false;
             self.routes[route.index()].queue.slots.pop_front();
@@ -222,8 +223,10 @@ impl<P> LaneQueue<'_, P> {
     /// and may be behind a whole backlog.
     pub(crate) fn set_split_lanes_apart(&mut self, route: RouteId) {
         let state = &mut self.routes[route.index()];
-        let slots = state.queue.slots().filter(|_| state.config.batch.is_some());
-        for slot in Vec::from_iter(slots) {
+        if state.config.batch.is_none() {
+            return;
+        }
+        for slot in Vec::from_iter(state.queue.slots()) {
             self.partitions[slot.index()].queue.ready.retain(|index| {
                 let lane = self.lanes.get_mut(*index);
                 let is_split = lane
@@ -231,9 +234,11 @@ impl<P> LaneQueue<'_, P> {
                     .front()
                     .is_some_and(|first| first.batch_limit != UNSPLIT);
                 // A degraded lane looks for the rest of its batch only in its wait list.
-                let list = state
-                    .wait_list(lane)
-                    .filter(|_| state.resilience.separates_degraded());
+                let list = if state.resilience.separates_degraded() {
+                    state.wait_list(lane)
+                } else {
+                    None
+                };
                 if is_split {
                     lane.state = LaneState::Blocked(list.map_or(Blocker::Split, Blocker::Degraded));
                     match list {

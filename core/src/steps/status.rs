@@ -36,7 +36,9 @@ impl LaneCounts {
             LaneState::Blocked(Blocker::Postponed(_) | Blocker::Delay(_)) => self.delayed += 1,
             LaneState::Ready
             | LaneState::Blocked(Blocker::Degraded(_) | Blocker::Split | Blocker::TenantTurn) => {
-                self.retries_due += usize::from(lane.waiting.front().is_some_and(is_retry));
+                if lane.waiting.front().is_some_and(is_retry) {
+                    self.retries_due += 1;
+                }
             }
             _ => {}
         }

@@ -63,7 +63,7 @@ impl<P> LaneScanner<'_, P> {
             ))
         });
         let (healthy, troubled): (Vec<_>, _) =
-            ranked.partition(|its| its.0 == TenantHealth::Healthy);
+            ranked.partition(|tenant| tenant.0 == TenantHealth::Healthy);
         let listed =
             [(troubled, MAX_LISTED.0), (healthy, MAX_LISTED.1)].map(|(mut ranked, max)| {
                 if ranked.len() > max {
@@ -114,7 +114,9 @@ impl<P> LaneScanner<'_, P> {
         let failing = sums.failing.iter().filter_map(own);
         let failures =
             failing.filter_map(|lane| self.partitions[lane.slot.index()].first_failure(lane));
-        let newest = failures.clone().max_by_key(|its| its.first_failed_at);
+        let newest = failures
+            .clone()
+            .max_by_key(|failure| failure.first_failed_at);
         TenantStatus {
             route,
             hash: tenant.hash(),
@@ -124,8 +126,8 @@ impl<P> LaneScanner<'_, P> {
             lanes: sums.lanes,
             deferred_lanes: sums.deferred_lanes,
             failing_lanes: sums.failing.len(),
-            failing_since: failures.map(|its| its.first_failed_at).min(),
-            error: newest.and_then(|its| its.error.clone()),
+            failing_since: failures.map(|failure| failure.first_failed_at).min(),
+            error: newest.and_then(|failure| failure.error.clone()),
         }
     }
 }

@@ -75,7 +75,7 @@ impl KeepAlives {
     }
 
     pub(crate) fn enable(&mut self, interval: Duration) {
-        self.interval = Some(interval).filter(|_| !mutated(Mutant::NoKeepAlive));
+        self.interval = (!mutated(Mutant::NoKeepAlive)).then_some(interval);
     }
 
     pub(crate) fn take_planned(&mut self) -> Option<KeepAlive> {

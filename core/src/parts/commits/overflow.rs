@@ -40,6 +40,8 @@ impl OverflowWatch {
     }
 
     pub(crate) fn record_rollback(&mut self) {
-        self.rollbacks += u32::from(self.is_overflowing);
+        if self.is_overflowing {
+            self.rollbacks += 1;
+        }
     }
 }

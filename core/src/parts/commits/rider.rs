@@ -212,8 +212,9 @@ impl PartitionRider {
 
     /// Adopts the transaction's rider state if the transaction was committed, and otherwise drops that state.
     pub(crate) fn end_transaction(&mut self, is_stored: bool) {
-        if let Some(state) = self.staged.take().filter(|_| is_stored) {
-            self.state = Some(state);
+        let staged = self.staged.take();
+        if is_stored && staged.is_some() {
+            self.state = staged;
         }
     }
 }

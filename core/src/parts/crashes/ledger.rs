@@ -78,7 +78,9 @@ impl PartitionLedger {
             .is_some_and(|other| other != process);
         let (running, was_alone) = (std::mem::take(&mut marks.running), marks.is_alone);
         marks.is_alone = false;
-        marks.crashes = marks.crashes.saturating_add(has_crashed.into());
+        if has_crashed {
+            marks.crashes = marks.crashes.saturating_add(1);
+        }
         let is_quarantined = has_crashed && !mutated(Mutant::WaveNotQuarantined);
         // Until a call has succeeded, a crash may have nothing to do with its record.
         let max_crashes = if marks.awaits_success {
@@ -86,11 +88,14 @@ impl PartitionLedger {
         } else {
             CRASHES_OF_CULPRIT
         };
-        for offset in running.into_iter().filter(|_| is_quarantined) {
-            if was_alone || marks.suspects.len() < MAX_SUSPECTS {
-                let record = marks.suspects.entry(offset).or_default();
-                let crashes = max_crashes.min(record.crashes + u8::from(was_alone));
-                record.crashes = record.crashes.max(crashes);
+        if is_quarantined {
+            for offset in running {
+                if was_alone || marks.suspects.len() < MAX_SUSPECTS {
+                    let record = marks.suspects.entry(offset).or_default();
+                    if was_alone && record.crashes < max_crashes {
+                        record.crashes += 1;
+                    }
+                }
             }
         }
         (self.marks, self.takeover_end) = (marks, None);
@@ -117,7 +122,7 @@ impl PartitionLedger {
             Admits::Wave => self
                 .running
                 .get(&offset)
-                .is_some_and(|its| its.is_stored || mutated(Mutant::WaveNotAwaited)),
+                .is_some_and(|running| running.is_stored || mutated(Mutant::WaveNotAwaited)),
             Admits::None => false,
         }
     }
@@ -125,7 +130,7 @@ impl PartitionLedger {
     /// Returns the quarantined records that are not blamed.
     pub(crate) fn open_quarantined(&self) -> impl Iterator<Item = (Offset, Suspect)> {
         let quarantined = self.marks.suspects.iter();
-        quarantined.filter_map(|(offset, its)| (!its.is_blamed).then_some((*offset, *its)))
+        quarantined.filter_map(|(offset, record)| (!record.is_blamed).then_some((*offset, *record)))
     }
 
     pub(crate) fn is_in_crash_loop(&self) -> bool {
@@ -141,7 +146,7 @@ impl PartitionLedger {
     pub(crate) fn listed(&self) -> impl Iterator<Item = (Offset, LaneId)> {
         self.running
             .iter()
-            .filter_map(|(offset, its)| Some((*offset, its.lane?)))
+            .filter_map(|(offset, running)| Some((*offset, running.lane?)))
     }
 
     /// Returns true if the record is neither in the wave nor quarantined.
@@ -295,11 +300,14 @@ impl PartitionLedger {
     pub(crate) fn apply_response(&mut self, response: CommitAnswer, is_final: bool) {
         let is_stored = matches!(response, CommitAnswer::Stored | CommitAnswer::Unchanged);
         let is_settled = (is_stored && is_final) || response == CommitAnswer::Denied;
-        if let Some((version, ledger)) = self.planned.take().filter(|_| is_settled) {
-            for (offset, running) in &mut self.running {
-                running.is_stored |= ledger.marks.running.contains(offset);
+        let planned = self.planned.take();
+        if is_settled {
+            if let Some((version, ledger)) = planned {
+                for (offset, running) in &mut self.running {
+                    running.is_stored |= ledger.marks.running.contains(offset);
+                }
+                (self.stored_version, self.is_opening) = (version, false);
             }
-            (self.stored_version, self.is_opening) = (version, false);
         }
     }
 }

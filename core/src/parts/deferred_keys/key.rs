@@ -139,10 +139,8 @@ impl DeferredKey {
             _ if mutated(Mutant::KeyOffsetStands) => self.start,
             Some(first) if mutated(Mutant::KeyOffsetIsReadPosition) => unread.unwrap_or(first),
             Some(first) => first,
-            None => {
-                let unread = unread.filter(|_| !mutated(Mutant::EmptyLaneIsCaughtUp));
-                unread.unwrap_or(self.start.max(position))
-            }
+            None if mutated(Mutant::EmptyLaneIsCaughtUp) => self.start.max(position),
+            None => unread.unwrap_or(self.start.max(position)),
         }
     }
 
@@ -206,8 +204,12 @@ impl DeferredKey {
     /// Leaves a record of the group consumer in the log. `is_new` is false if the restored estimate includes it.
     #[inline]
     pub(crate) fn leave_unread(&mut self, offset: Offset, is_new: bool) {
-        self.unread_records += u64::from(is_new || self.unread.is_none());
-        self.unloaded += u64::from(is_new);
+        if is_new || self.unread.is_none() {
+            self.unread_records += 1;
+        }
+        if is_new {
+            self.unloaded += 1;
+        }
         match &mut self.unread {
             Some(_) if mutated(Mutant::LastUnreadNotExtended) => {}
             Some(unread) => unread.last = offset,
@@ -231,9 +233,11 @@ impl DeferredKey {
 
     /// Records that some of the key's records were deleted. Returns how many to report now: one, the first time.
     pub(crate) fn mark_deletion(&mut self) -> u64 {
-        let reported = u64::from(!std::mem::replace(&mut self.has_deletions, true));
-        self.count_loaded(reported);
-        reported
+        if std::mem::replace(&mut self.has_deletions, true) {
+            return 0;
+        }
+        self.count_loaded(1);
+        1
     }
 
     /// Returns the deleted records that were not reported yet. Their number is known once the key has loaded all others.
@@ -242,7 +246,11 @@ impl DeferredKey {
             return 0;
         }
         let missing = std::mem::take(&mut self.unloaded);
-        missing * u64::from(std::mem::take(&mut self.has_deletions))
+        if std::mem::take(&mut self.has_deletions) {
+            missing
+        } else {
+            0
+        }
     }
 
     /// Removes a finished record, or keeps it as staged until [`Self::commit`].

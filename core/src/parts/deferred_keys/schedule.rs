@@ -39,7 +39,7 @@ impl DeferredKeys {
     /// Returns the first unread offset of a key that needs more records.
     fn wanted_by(&self, key: &DeferredKey) -> Option<Offset> {
         let asks = key.has_free(ASKING_PART, self.share) || mutated(Mutant::FullKeyCausesReads);
-        key.unread().filter(|_| asks).map(|unread| unread.first)
+        asks.then_some(key.unread()?.first)
     }
 
     /// Returns where a read for this key begins, if it needs one now.

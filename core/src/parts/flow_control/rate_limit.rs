@@ -132,8 +132,10 @@ impl<P> RateLimiter<P> {
         passed: &mut u8,
         now: Timestamp,
     ) -> RateLimitDecision {
-        let needs_permit = *passed != ADMITTED && !mutated(Mutant::PaceIgnored);
-        let Some(limiter) = self.limiter.as_mut().filter(|_| needs_permit) else {
+        if *passed == ADMITTED || mutated(Mutant::PaceIgnored) {
+            return RateLimitDecision::Start;
+        }
+        let Some(limiter) = &mut self.limiter else {
             return RateLimitDecision::Start;
         };
         let turn = limiter.turn(&task.at, &task.payload, *passed, now);

@@ -152,7 +152,11 @@ impl OutageDetector {
 
     /// Takes one first failure from the tolerance budget. Returns false if the budget is used up or has expired.
     pub(super) fn use_tolerance(&mut self, policy: &CircuitPolicy, now: Timestamp) -> bool {
-        let valid = self.tolerance.filter(|_| self.has_tolerance(now));
+        let valid = if self.has_tolerance(now) {
+            self.tolerance
+        } else {
+            None
+        };
         self.tolerance = valid.map(|(left, _)| (left - 1, now.after(policy.window)));
         valid.is_some()
     }

@@ -135,8 +135,12 @@ impl Attribution {
         let is_routes = cause == Cause::Route && of.scope.route_limit;
         // A tenant's first rejections may turn out to be the beginning of an overload.
         let is_counted = is_routes || (cause == Cause::Route && history.rejections == 0);
-        self.totals.successes += u64::from(!is_rejection && of.is_calls);
-        self.totals.rejections += u64::from(is_counted && of.is_calls);
+        if !is_rejection && of.is_calls {
+            self.totals.successes += 1;
+        }
+        if is_counted && of.is_calls {
+            self.totals.rejections += 1;
+        }
         match cause {
             Cause::Route if !is_routes => Cause::Unknown,
             Cause::Key if !of.scope.attempts => Cause::Unknown,
@@ -186,7 +190,9 @@ impl Attribution {
             .max(self.recovered.own_rejections());
         self.allowance = (self.allowance + SLACK * own / self.fresh_calls).min(MAX_ALLOWANCE);
         let is_tolerated = is_rejection && self.allowance >= 1.0;
-        self.allowance -= f64::from(is_tolerated);
+        if is_tolerated {
+            self.allowance -= 1.0;
+        }
         if is_rejection && !is_tolerated {
             return Cause::Route;
         }

@@ -78,7 +78,7 @@ impl Bulkhead {
     /// Returns when a used-up retry budget allows another call.
     pub(super) fn budget_deadline(&self) -> Timestamp {
         let wait = Duration::try_from_secs_f64(self.overdraft() / RETRY_BUDGET.1).ok();
-        let wait = wait.filter(|_| self.overdraft() > 0.0);
+        let wait = if self.overdraft() > 0.0 { wait } else { None };
         // The extra millisecond covers rounding.
         wait.map_or(Timestamp::NEVER, |wait| {
             self.refilled_at.after(wait + Duration::from_millis(1))
@@ -139,7 +139,11 @@ impl Bulkhead {
         }
         if result.wasted_time().is_some() {
             // In an outage there may be no healthy lane to keep more than one worker for.
-            self.raised_cap = u32::from(is_outage) * self.workers.saturating_sub(1);
+            self.raised_cap = if is_outage {
+                self.workers.saturating_sub(1)
+            } else {
+                0
+            };
             self.are_recovering = false;
         } else if result == CallResult::Success {
             self.refill(RETRY_BUDGET.0);
@@ -156,7 +160,9 @@ impl Bulkhead {
                 None => *rate = StartRate::default(),
             }
         }
-        self.slow_calls -= u32::from(was_slow);
+        if was_slow {
+            self.slow_calls -= 1;
+        }
     }
 }
 

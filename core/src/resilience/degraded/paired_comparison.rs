@@ -123,9 +123,15 @@ impl SignTest {
             _ => PairResult::Other,
         };
         self.were_both_rejected = result == PairResult::BothRejected;
-        self.worse += f64::from(result == PairResult::Worse);
-        self.better += f64::from(result == PairResult::Better);
-        self.neither += f64::from((tested, control) == (CallResult::Success, CallResult::Success));
+        if result == PairResult::Worse {
+            self.worse += 1.0;
+        }
+        if result == PairResult::Better {
+            self.better += 1.0;
+        }
+        if (tested, control) == (CallResult::Success, CallResult::Success) {
+            self.neither += 1.0;
+        }
         self.update_significance();
         Some(result)
     }

@@ -56,7 +56,9 @@ impl Canary {
 
     /// Takes the lane that `sample` returns for the number of misses so far.
     pub(crate) fn choose(&mut self, sample: impl FnOnce(u32) -> Option<LaneId>, now: Timestamp) {
-        self.misses = self.misses.wrapping_add(self.lane.is_some().into());
+        if self.lane.is_some() {
+            self.misses = self.misses.wrapping_add(1);
+        }
         (self.lane, self.chosen_at) = (sample(self.misses), now);
     }
 

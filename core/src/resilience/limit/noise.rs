@@ -49,7 +49,9 @@ impl Noise {
             self.count(1, 0);
         }
         let is_ignored = self.has_budget();
-        self.debt += f64::from(is_ignored);
+        if is_ignored {
+            self.debt += 1.0;
+        }
         is_ignored
     }
 

@@ -273,9 +273,10 @@ impl RejectionLimit {
 
     pub(super) fn record_rejection(&mut self, retry_after: Option<Duration>, now: Timestamp) {
         self.round.rejections += 1;
-        self.retry_after = retry_after
-            .filter(|_| !self.keeps_place)
-            .unwrap_or_default();
+        self.retry_after = match retry_after {
+            Some(delay) if !self.keeps_place => delay,
+            _ => Duration::ZERO,
+        };
         let recent_successes = self.round.successes.saturating_add(self.previous.successes);
         if self.is_overloaded() && self.round.rejections > recent_successes {
             self.held += 1;

@@ -175,8 +175,11 @@ impl TimeoutLimit {
             // A probe that bypasses the queue must not lower it.
             self.full_queue = Some((now, latency.max(self.queue_latency(now))));
         }
-        let overtaker = self.newest_success.filter(|its| its.began > call.began);
-        let has_no_queue = overtaker.is_some_and(|its| its.took < call.took / QUICK_DIVISOR);
+        let overtaker = self
+            .newest_success
+            .filter(|success| success.began > call.began);
+        let has_no_queue =
+            overtaker.is_some_and(|success| success.took < call.took / QUICK_DIVISOR);
         let is_futile = self
             .futile_since
             .is_some_and(|since| now.since(since) >= MAX_FUTILE_TIME);
@@ -185,7 +188,7 @@ impl TimeoutLimit {
         }
         let is_no_timeout = self
             .newest_success
-            .is_some_and(|its| its.outlasts(call.took));
+            .is_some_and(|success| success.outlasts(call.took));
         if call.began < self.cut_at || overtaker.is_some() || is_no_timeout {
             return;
         }
@@ -210,7 +213,7 @@ impl TimeoutLimit {
         if self.excess >= MIN_CALLS && (used >= MIN_CALLS || self.lowered.is_some()) {
             let was_quick = self
                 .newest_success
-                .is_some_and(|its| its.took < self.timeout / 2);
+                .is_some_and(|success| success.took < self.timeout / 2);
             self.lowered = Some(Lowered {
                 limit: MIN_LIMIT.max(used / if was_quick { 2 } else { QUEUE_DIVISOR }),
                 changed_at: now,
@@ -235,7 +238,10 @@ impl TimeoutLimit {
         (self.excess, self.futile_since) = (self.excess.saturating_sub(calls), None);
         self.last_latency = mean.took;
         self.min_latency = Some(self.min_latency.map_or(mean.took, |min| min.min(mean.took)));
-        if self.newest_success.is_none_or(|its| its.began < mean.began) {
+        if self
+            .newest_success
+            .is_none_or(|newest| newest.began < mean.began)
+        {
             self.newest_success = Some(mean);
         }
         self.lowered.take_if(|lowered| {

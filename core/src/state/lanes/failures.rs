@@ -67,17 +67,21 @@ impl<P> Lane<P> {
 
     /// Records how a record's latest call has ended, for [`Self::front_pushback`].
     pub(crate) fn set_latest_pushback(&mut self, offset: Offset, latest: Option<Pushback>) {
-        if let Some(pushbacks) = self.pushbacks.as_mut().filter(|its| its.offset == offset) {
+        if let Some(pushbacks) = self
+            .pushbacks
+            .as_mut()
+            .filter(|pushbacks| pushbacks.offset == offset)
+        {
             pushbacks.latest = latest;
         }
     }
 
     /// Returns the pushback of the latest call of the lane's first waiting record.
     pub(crate) fn front_pushback(&self) -> Option<Pushback> {
-        self.pushbacks
-            .as_ref()
-            .filter(|_| self.has_pushed_back_front())?
-            .latest
+        if !self.has_pushed_back_front() {
+            return None;
+        }
+        self.pushbacks.as_ref()?.latest
     }
 
     pub(crate) fn failure_index(&self, offset: Offset) -> Result<usize, usize> {
@@ -98,13 +102,13 @@ impl<P> Lane<P> {
             && self
                 .failures
                 .iter()
-                .any(|its| its.is_on_hold && Some(its.offset) == self.front())
+                .any(|failure| failure.is_on_hold && Some(failure.offset) == self.front())
     }
 
     /// Returns true if a call of the lane's first record was rejected or found the dependency unavailable.
     pub(crate) fn has_pushed_back_front(&self) -> bool {
         let pushbacks = self.pushbacks.as_ref();
-        pushbacks.is_some_and(|its| self.front() == Some(its.offset))
+        pushbacks.is_some_and(|pushbacks| self.front() == Some(pushbacks.offset))
     }
 
     /// Describes the call of one of the lane's records for the failure policy.
@@ -130,7 +134,9 @@ impl<P> Lane<P> {
 
     /// Forgets that the lane's records were victims of an outage. Returns the usual end of a backoff that this has lengthened.
     pub(crate) fn forget_outage(&mut self) -> Option<Timestamp> {
-        self.failures.iter_mut().for_each(|its| its.spared = 0);
+        self.failures
+            .iter_mut()
+            .for_each(|failure| failure.spared = 0);
         let first = self.failure_index(self.front()?).ok()?;
         self.failures[first].usual_retry_at.take()
     }

@@ -89,7 +89,9 @@ impl<P> Pipeline<P> {
 
     #[inline]
     pub(crate) fn push(&mut self, at: TaskRef, stage: Stage<P>) {
-        self.sends += u32::from(matches!(stage, Stage::Sending));
+        if matches!(stage, Stage::Sending) {
+            self.sends += 1;
+        }
         self.entries.push_back((at, stage));
     }
 

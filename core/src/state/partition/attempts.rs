@@ -156,9 +156,10 @@ impl Attempts {
     fn apply_restored<P>(&mut self, lane: &mut Lane<P>) {
         let offset = lane.front().filter(|offset| self.restored.remove(offset));
         let used = offset.and_then(|offset| self.by_offset.get(&offset));
-        let Some(used) = used.filter(|_| !mutated(Mutant::AttemptsNotRestored)) else {
+        let Some(used) = used else { return };
+        if mutated(Mutant::AttemptsNotRestored) {
             return;
-        };
+        }
         if let Err(position) = lane.failure_index(used.failure.offset) {
             lane.failures.insert(position, used.failure.clone());
             lane.waiting[0].task.at.attempt = used.count.saturating_add(1);

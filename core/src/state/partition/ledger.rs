@@ -31,7 +31,10 @@ impl<P> Partition<P> {
         let Some(known) = self.epoch_of_failures else {
             return;
         };
-        if let Some(newer) = arrivals.iter().find(|its| its.leader_epoch > Some(known)) {
+        if let Some(newer) = arrivals
+            .iter()
+            .find(|arrival| arrival.leader_epoch > Some(known))
+        {
             self.epoch_of_failures = None;
             let is_ignored = mutated(Mutant::LedgerSurvivesTruncation);
             self.retain_failures(|offset| offset < newer.offset || is_ignored);

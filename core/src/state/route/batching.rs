@@ -47,9 +47,10 @@ impl Batching {
     }
 
     pub(crate) fn deadline(&self) -> Timestamp {
-        self.due
-            .filter(|_| self.is_lingering())
-            .unwrap_or(Timestamp::NEVER)
+        match self.due {
+            Some(due) if self.is_lingering() => due,
+            _ => Timestamp::NEVER,
+        }
     }
 
     /// Records that a lane has returned from a batch and is ready, with `records` that each need another.

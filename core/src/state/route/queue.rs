@@ -111,7 +111,9 @@ impl RouteQueue {
     /// Moves a partition that has just joined the queue to its head. Returns false if it is not the last one.
     pub(crate) fn promote_if_last(&mut self, slot: PartitionSlot) -> bool {
         let is_last = self.slots.back() == Some(&slot);
-        self.slots.rotate_right(usize::from(is_last));
+        if is_last {
+            self.slots.rotate_right(1);
+        }
         is_last
     }
 

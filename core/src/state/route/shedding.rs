@@ -60,7 +60,7 @@ impl<P> Shedding<P> {
     pub(crate) fn is_filtered(&self, payload: &P) -> bool {
         self.filter
             .as_ref()
-            .is_some_and(|its| its.excludes(payload))
+            .is_some_and(|filter| filter.excludes(payload))
     }
 
     /// Returns when a record's delay ends, unless it has.
@@ -127,11 +127,15 @@ impl<P> Shedding<P> {
         stats: &Stats<P>,
         now: Timestamp,
     ) -> Option<Timestamp> {
-        let mut records = lane.waiting.iter().map(|its| &its.task.payload);
-        let first = records.next().filter(|_| self.policy.latest_wins)?;
-        let would_run = |its: &&P| !self.is_filtered(its) && self.expiry(its, stats, now).is_none();
+        if !self.policy.latest_wins {
+            return None;
+        }
+        let mut records = lane.waiting.iter().map(|waiting| &waiting.task.payload);
+        let first = records.next()?;
+        let would_run =
+            |record: &&P| !self.is_filtered(record) && self.expiry(record, stats, now).is_none();
         records.clone().rev().take(newest).find(would_run)?;
-        let next = records.find(|its| !self.is_filtered(its))?;
+        let next = records.find(|record| !self.is_filtered(record))?;
         (hooks.same_key)(first, next).then(|| self.delayed_until(next, stats, now).unwrap_or(now))
     }
 

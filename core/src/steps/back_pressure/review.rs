@@ -113,7 +113,10 @@ impl<P> BackPressure<'_, P> {
     fn share(&self) -> Level {
         match self.buffers.level_to_share() {
             Some(capacity) => fair_share(
-                self.partitions.iter().map(|its| self.demand(its)).collect(),
+                self.partitions
+                    .iter()
+                    .map(|partition| self.demand(partition))
+                    .collect(),
                 capacity,
             ),
             None => Level::INFINITY,
@@ -145,14 +148,18 @@ impl<P> BackPressure<'_, P> {
             Consumption::Gated => true,
         };
         self.reviews.short_of_work = routes.iter().zip(waiting).map(is_short).collect();
-        let awaits_refill =
-            |its: &Partition<P>| self.may_resume(its) && !self.reviews.is_short_of_work(its.route);
+        let awaits_refill = |partition: &Partition<P>| {
+            self.may_resume(partition) && !self.reviews.is_short_of_work(partition.route)
+        };
         Observation {
             fill: self.buffers.fill(),
             draining: draining / HIGH_WATERMARK,
             is_refill_awaited: self.partitions.iter().any(awaits_refill),
             turnover: self.buffers.turnover(),
-            is_any_starving: self.partitions.iter().any(|its| self.is_starving(its, now)),
+            is_any_starving: self
+                .partitions
+                .iter()
+                .any(|partition| self.is_starving(partition, now)),
         }
     }
 

@@ -94,7 +94,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         let request = PlanRequest {
             reason,
             // A consistent cut must include the earlier completions of every partition, so `slots` is ignored.
-            slots: slots.filter(|_| !keeps_cut),
+            slots: if keeps_cut { None } else { slots },
             refreshes_riders,
         };
         let mut bounds = TransactionBound {
@@ -207,7 +207,7 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
             let is_awaited = partition.ledger.is_awaited();
             staged
                 .select_for_commit(finished, &budget, bound)
-                .or_else(|| staged.select_none(finished, &budget).filter(|_| is_awaited))
+                .or_else(|| is_awaited.then(|| staged.select_none(finished, &budget))?)
         } else {
             Some(StagedSelection {
                 progress: partition.progress(),
@@ -241,9 +241,11 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         let gives_up = partition
             .overflow
             .record_plan(chars.is_some(), is_active, version, now);
-        if let Some(chars) = chars.filter(|_| gives_up) {
-            let limit = self.commits.limits().cap_chars;
-            self.commits.overflow = Some(CommitOverflow { slot, chars, limit });
+        if gives_up {
+            if let Some(chars) = chars {
+                let limit = self.commits.limits().cap_chars;
+                self.commits.overflow = Some(CommitOverflow { slot, chars, limit });
+            }
         }
     }
 

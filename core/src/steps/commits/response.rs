@@ -24,7 +24,9 @@ impl<P, G: Gate<P>> CommitHandler<'_, P, G> {
         partition.rider.apply_response(response.answer);
         self.record_stored(response);
         let is_stored = response.answer == CommitAnswer::Stored;
-        self.counters.maps_stripped += u64::from(is_stored && response.stripped);
+        if is_stored && response.stripped {
+            self.counters.maps_stripped += 1;
+        }
         let is_too_large = response.answer == CommitAnswer::TooLarge;
         let cap_learned = is_too_large && self.commits.lower_metadata_limit(response);
         self.counters.caps_learned += u64::from(cap_learned);

@@ -59,12 +59,14 @@ impl<P> CrashHandler<'_, P> {
         for (route, _) in (0..)
             .map(RouteId)
             .zip(self.routes)
-            .filter(|(_, its)| include(its))
+            .filter(|(_, partition)| include(partition))
         {
             has_listed |= self.list_first_records(route);
             has_listed |= self.list_later_records(route);
         }
-        self.guard.waves += usize::from(has_listed);
+        if has_listed {
+            self.guard.waves += 1;
+        }
         has_listed
     }
 
@@ -89,8 +91,10 @@ impl<P> CrashHandler<'_, P> {
     /// Returns the route's partitions whose records could start. A different one comes first each time.
     fn slots_of(&self, route: RouteId) -> Vec<PartitionSlot> {
         let partitions = PartitionSlot::range(self.partitions.len()).zip(&*self.partitions);
-        let own = partitions.filter(|(_, its)| {
-            its.route == route && its.may_start() && !self.yields_to_quarantined(its)
+        let own = partitions.filter(|(_, partition)| {
+            partition.route == route
+                && partition.may_start()
+                && !self.yields_to_quarantined(partition)
         });
         let mut slots = Vec::from_iter(own.map(|(slot, _)| slot));
         let first = self.guard.waves % slots.len().max(1);
@@ -108,7 +112,7 @@ impl<P> CrashHandler<'_, P> {
                 || (is_sequential && ledger.open_quarantined().next().is_some());
         }
         // A route under a rate limit is quiet between its calls, and would never drain if it were refilled then.
-        let is_own = |its: &Route<P>| std::ptr::eq(its, &self.routes[partition.route.index()]);
+        let is_own = |other: &Route<P>| std::ptr::eq(other, &self.routes[partition.route.index()]);
         slices.delays_quarantined() && self.next_quarantined(false, is_own).is_some()
     }
 

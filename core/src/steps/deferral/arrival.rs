@@ -88,8 +88,10 @@ impl<P> DeferralHandler<'_, P> {
         let is_restored = offset.get() < keys.restored.end;
         let is_restored_complete = is_restored && partition.tracker.is_complete(offset);
         let share = keys.share;
-        let key = keys.get_mut(lane).filter(|key| key.owns(offset));
-        let Some(key) = key.filter(|_| !(is_restored_complete && mutated(Mutant::RestoredMapWins)))
+        let map_wins = is_restored_complete && mutated(Mutant::RestoredMapWins);
+        let Some(key) = keys
+            .get_mut(lane)
+            .filter(|key| key.owns(offset) && !map_wins)
         else {
             if is_restored && keys.watches_restored_map {
                 // Only a lane with a hole needs a floor, so there are no more entries than holes.
@@ -106,7 +108,9 @@ impl<P> DeferralHandler<'_, P> {
         partition.tracker.complete_below(offset.next());
         let is_next = key.unread().is_none() || mutated(Mutant::GroupConsumerOvertakesUnread);
         if is_next && key.capacity(share).accepts() {
-            key.count_loaded(is_restored.into());
+            if is_restored {
+                key.count_loaded(1);
+            }
             partition.leader_epochs.observe(arrival.leader_epoch);
             arrival.lane = lane;
             self.load(slot, arrival);

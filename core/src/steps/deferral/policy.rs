@@ -169,10 +169,13 @@ impl<P> DeferralHandler<'_, P> {
         }
         let failure = partition.first_failure(lane);
         let pushbacks = lane.pushbacks.as_ref();
-        let pushbacks =
-            pushbacks.filter(|its| its.is_repeated && !partition.is_finished(lane.id, its.offset));
+        let pushbacks = pushbacks.filter(|pushbacks| {
+            pushbacks.is_repeated && !partition.is_finished(lane.id, pushbacks.offset)
+        });
         let failed_at = failure.map(|failure| failure.first_failed_at).into_iter();
-        let since = failed_at.chain(pushbacks.map(|its| its.since)).min()?;
+        let since = failed_at
+            .chain(pushbacks.map(|pushbacks| pushbacks.since))
+            .min()?;
         Some(failure.is_some_and(|failure| failure.is_on_hold) || now.since(since) >= STUCK_AFTER)
     }
 
@@ -249,8 +252,8 @@ impl<P> DeferralHandler<'_, P> {
         let idle_lane = self
             .lanes
             .find(lane)
-            .filter(|index| self.lanes.get(*index).in_flight == 0);
-        if let Some(index) = idle_lane.filter(|_| self.may_defer_in(slot)) {
+            .filter(|index| self.lanes.get(*index).in_flight == 0 && self.may_defer_in(slot));
+        if let Some(index) = idle_lane {
             self.take_over_waiting(index);
         }
         let is_stuck = self.failing(lane, now).map(|(_, is_stuck)| is_stuck);
@@ -428,8 +431,11 @@ impl<P> DeferralHandler<'_, P> {
     ) {
         for lane in lanes.iter().map(|index| self.lanes.get(*index)) {
             let deferred = &self.partitions[lane.slot.index()].deferred;
-            let tenant = lane.tenant.filter(|_| !deferred.contains(lane.id));
-            if let Some((pressure, tenant)) = pressures[lane.slot.index()].as_mut().zip(tenant) {
+            if deferred.contains(lane.id) {
+                continue;
+            }
+            if let Some((pressure, tenant)) = pressures[lane.slot.index()].as_mut().zip(lane.tenant)
+            {
                 *pressure.tenant_records.entry(tenant).or_default() += lane.waiting.len();
             }
         }
@@ -449,7 +455,7 @@ impl<P> DeferralHandler<'_, P> {
         let is_early = matches!(lane.state, LaneState::Blocked(Blocker::Delay(_)));
         let of_tenant = lane
             .tenant
-            .and_then(|its| pressure.tenant_records.get(&its));
+            .and_then(|tenant| pressure.tenant_records.get(&tenant));
         let is_large_tenants = of_tenant.is_some_and(|records| {
             RECORDS_PER_LARGE_TENANTS_RECORD * records > partition.buffered.records()
         }) && (pressure.is_buffer_half_full || pressure.min_holes.is_some());

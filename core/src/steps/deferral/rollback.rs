@@ -112,7 +112,9 @@ impl<P> DeferralHandler<'_, P> {
         let mut dropped = Vec::new();
         for waiting in lane.returned.iter().chain(&lane.waiting) {
             if is_dropped(waiting.task.at.offset) {
-                partition.dead_letters_waiting -= usize::from(waiting.is_dead_letter());
+                if waiting.is_dead_letter() {
+                    partition.dead_letters_waiting -= 1;
+                }
                 dropped.push(waiting.task.at);
             }
         }
@@ -124,7 +126,9 @@ impl<P> DeferralHandler<'_, P> {
             .failures
             .partition_point(|failure| !is_dropped(failure.offset));
         for failure in lane.failures.split_off(kept) {
-            partition.on_hold -= usize::from(failure.is_on_hold);
+            if failure.is_on_hold {
+                partition.on_hold -= 1;
+            }
             lane.end_backoff();
         }
         dropped

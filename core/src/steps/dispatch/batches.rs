@@ -130,7 +130,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
             is_behind_map |= lane.front().is_some_and(|next| {
                 !self.picker.partitions[lane.slot.index()].hole_map_allows(next)
             });
-            let first = first.filter(|_| !space.is_full());
+            let first = if space.is_full() { None } else { first };
             next = first.and_then(|first| {
                 self.picker
                     .pass_other_tenants(route, first, &mut passed, now);
@@ -185,7 +185,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let found = limits
             .into_iter()
             .find_map(|(limit, applies)| applies.then_some(limit));
-        found.filter(|_| !space.is_full())
+        if space.is_full() { None } else { found }
     }
 }
 

@@ -69,7 +69,7 @@ impl<P, G: Gate<P>> Dispatcher<'_, P, G> {
         let mut ready = Capacity::default();
         for partition in slots
             .map(|slot| &self.picker.partitions[slot.index()])
-            .filter(|its| its.may_start())
+            .filter(|partition| partition.may_start())
         {
             ready = ready.plus(partition.queue.ready_load);
             if is_held_up_by_ready(partition)

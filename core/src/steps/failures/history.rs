@@ -22,7 +22,9 @@ impl<P> FailureHandler<'_, P> {
         let lane = self.lanes.get_mut(at.lane);
         lane.update_failure(at.offset, |failure| {
             failure.is_refundable = is_refundable;
-            failure.spared += u32::from(charge == Charge::Victim);
+            if charge == Charge::Victim {
+                failure.spared += 1;
+            }
         });
     }
 
@@ -68,8 +70,9 @@ impl<P> FailureHandler<'_, P> {
                 usual_retry_at: None,
             };
             // Reserve exactly one entry: several records of a lane fail together only in a batch.
-            lane.failures
-                .reserve_exact(usize::from(lane.failures.is_empty()));
+            if lane.failures.is_empty() {
+                lane.failures.reserve_exact(1);
+            }
             lane.failures.insert(found_at, failure);
         }
         let key = self.stats.accessors().key;

@@ -142,7 +142,7 @@ impl<P> Picker<'_, P> {
             let next = self.lanes.get(*index);
             next.waiting
                 .front()
-                .is_some_and(|its| its.batch_limit == limit)
+                .is_some_and(|first| first.batch_limit == limit)
                 && !runs_alone(policy, next)
         };
         let partner = if policy.separates_degraded() {

@@ -121,7 +121,10 @@ impl<P> Picker<'_, P> {
                 ..Input::default()
             };
         }
-        let (timestamp, offset, slot, next) = oldest.filter(|_| !is_paused)?;
+        if is_paused {
+            return None;
+        }
+        let (timestamp, offset, slot, next) = oldest?;
         let merge = self.routes[route.index()].merge_mut()?;
         unfetched.retain(|place| merge.must_await(*place, now));
         if !unfetched.is_empty() && !mutated(Mutant::MergeIgnoresUnfetched) {

@@ -70,7 +70,7 @@ impl<P> Picker<'_, P> {
             &mut self.routes[route.index()],
         );
         let queue = &mut partition.queue;
-        let sharing = state.queue.len() + usize::from(!queue.in_route_queue);
+        let sharing = state.queue.len() + if queue.in_route_queue { 0 } else { 1 };
         let rate = f64::from(state.concurrency()) / state.service.mean().as_secs_f64();
         if queue.fair_share.charge(records, rate / sharing as f64, now) {
             let waiting = partition

@@ -89,11 +89,10 @@ impl<P> Picker<'_, P> {
             .ready_lanes()
             .next()
             .and_then(|lane| Some((self.lanes.get(lane).front()?, Next::ReadyLane(lane))));
-        let backlog = partition
-            .backlog
-            .front()
-            .filter(|_| partition.may_advance_backlog());
-        let backlog = backlog.map(|task| (task.at.offset, Next::Backlog));
+        let backlog = match partition.backlog.front() {
+            Some(task) if partition.may_advance_backlog() => Some((task.at.offset, Next::Backlog)),
+            _ => None,
+        };
         let lowest = [in_flight, ready, backlog]
             .into_iter()
             .flatten()

@@ -66,6 +66,8 @@ impl HeldRecords {
     }
 
     pub(crate) fn record_pass(&mut self) {
-        self.passes = self.passes.saturating_add(self.has_overtaken().into());
+        if self.has_overtaken() {
+            self.passes = self.passes.saturating_add(1);
+        }
     }
 }
