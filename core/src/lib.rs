@@ -1,8 +1,8 @@
 //! Keyway's sans-IO state machine. It decides which record runs when, and what each commit contains. It has no I/O,
 //! clock, randomness or threads: the engine provides these, as does the simulator that tests it.
 //!
-//! A *driver* builds one [`Core`] from a `Config`. It calls one method for each event, and then executes what
-//! `next_action` returns, until that is `None`. Most actions end in another event:
+//! A *driver* builds one [`Core`] from a `Config`, which has all its settings. It calls one method for each event, and
+//! then executes what `next_action` returns, until that is `None`. Most actions end in another event:
 //!
 //! ```text
 //!            event                 +------+        next_action
@@ -15,9 +15,9 @@
 //!
 //! | event | in `src/core/` | what happens to a plain record | action |
 //! |---|---|---|---|
-//! | `records` | `arrival.rs` | it enters its partition's tracker and its lane, and starts if a worker has capacity | `Dispatch` |
-//! | `reported` | `completion.rs` | the tracker marks it complete, and the next record of its lane starts | `Dispatch` |
-//! | `tick`, or the report | `commits.rs` | once the commit interval has passed, a plan takes the tracker's base and hole map | `Commit` |
+//! | `records` | `arrival.rs` | it enters its partition's tracker, then its lane (under load, by way of the backlog), and starts when a worker has capacity | `Dispatch` |
+//! | `reported` | `completion.rs` | the tracker marks it complete, and the records that are now ready start | `Dispatch` |
+//! | `tick`, or a later event | `commits.rs` | once the commit interval has passed, a plan takes the tracker's base and hole map | `Commit` |
 //! | `commit_finished` | `commits.rs` | it is committed, or else it is part of the next plan | |
 //!
 //! A record with outputs completes at `outputs_written` instead (`Send`, `writes.rs`). With transactions it is staged
@@ -28,11 +28,13 @@
 //! | kind | where | used by |
 //! |---|---|---|
 //! | internal: `Config`, `Action`, and the hidden methods of [`Core`] | the hidden module `internal` | Keyway's own drivers; not promised |
-//! | released only: [`CoreConfig`], [`Command`], [`Core::new`], the setters | `src/core/released/` | programs written against a release |
+//! | compatibility only: [`CoreConfig`], [`Command`], [`Core::new`], the setters | `src/core/released/` | programs written against a release |
 //! | shared: the rest | the crate root | both |
 //!
-//! A new kind of action is a variant of `Action` in `src/base/action.rs`. The step that decides on it pushes it to the
-//! core's queue `actions`, and the compiler lists the drivers that must execute it. [`Command`] gains no variant.
+//! A new kind of action is a variant of `Action` in `src/base/action.rs`, with a large payload in a `Box`. The step
+//! that decides on it pushes it to the core's queue `actions`. If time triggers it, `tick` calls that step, and
+//! `next_deadline` includes its deadline. The compiler then lists the drivers that must execute it; the engine's is
+//! `member/actions.rs`. [`Command`] gains no variant, so released programs never get it.
 //!
 //! The crate also has the structures that the engine's threads share: [`WorkQueue`] between the poll thread and a
 //! pinned worker, a ready queue for the workers of a pool, and [`Leases`], which let a worker check that a partition is
@@ -44,8 +46,11 @@
 //! |---|---|
 //! | member | this process's consumer in the group |
 //! | slot | a partition's index in the member's tables |
+//! | epoch | one assignment of a partition; not Kafka's leader epoch |
 //! | lane | a queue of records that run sequentially, usually those of one key |
-//! | route | a handler with its workers |
+//! | backlog | a partition's fetched records that are not in their lanes yet |
+//! | route | a handler with its workers. Each *pinned* worker has its own queue; those of a *pool* share one |
+//! | merge | runs the records of several topics in timestamp order |
 //! | tracker | which offsets of a partition were received, and which are complete |
 //! | base | the offset to commit: every record below it is complete |
 //! | hole map | which records above the base are complete; stored in the commit's offset metadata |
@@ -53,7 +58,7 @@
 //! | plan | the offsets, hole maps and riders of one commit |
 //! | staged | finished, and waiting for its transaction |
 //! | pipeline | the finished records of a lane that wait for acknowledgements while the lane continues |
-//! | deferred key | a key whose backlog stays in the log, with its own committed offset |
+//! | deferred key | a key whose waiting records stay in the log, with its own committed offset |
 //! | tenant | a failure domain whose keys share a fixed number of lanes |
 //! | ledger | the crashes and failed attempts of a partition; a section of its rider |
 //! | wave | in a crash loop, records that start together once the ledger lists them |
@@ -78,7 +83,10 @@ pub use base::{
     Work, WorkerIndex,
 };
 pub use core::Core;
-pub use core::released::*;
+pub use core::released::{
+    Command, CoreConfig, Finished, Lens, Pace, Report, RouteConfig, Sent, Survey, Tally, Turn,
+    Whose,
+};
 pub use parts::ordering::{LaneNames, Ordering};
 pub use parts::stats::histogram::Durations;
 pub use parts::stats::{AttemptError, ErrorKind};

@@ -14,8 +14,8 @@ use super::rider::PlannedRider;
 use super::work::{TaskRef, Work};
 use super::writes::{DeadLetter, Sending, Staged};
 
-/// The core's only output. Execute actions in order, and match them without a wildcard, so that each driver decides
-/// about a new one. The methods named here are those of [`Core`](crate::Core).
+/// The core's only output. Execute actions in order; only `Pause`, `Resume` and `TakeBack` may wait for the others.
+/// Match them without a wildcard, so that each driver decides about a new one. The methods named here are `Core`'s.
 #[derive(Debug)]
 pub enum Action<P> {
     /// Give work to a pinned worker, or else to the route's pool. Respond with `reported`.

@@ -40,8 +40,8 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Event: records of one partition arrived, in offset order.
     ///
     /// Records left in `arrivals` did not fit into the buffers and were not received: fetch again from the first of
-    /// them, and don't report a consumer position beyond that offset. Records of an ended assignment, and records that
-    /// are already complete, are dropped.
+    /// them, and don't report a consumer position beyond that offset. Duplicates, records that are already
+    /// complete, and those of a revoked assignment are dropped.
     pub fn records(
         &mut self,
         slot: PartitionSlot,
@@ -49,26 +49,26 @@ impl<P, G: Gate<P>> Core<P, G> {
         arrivals: &mut Vec<Arrival<P>>,
         now: Timestamp,
     ) {
-        let Some(mut fetch) = self.begin_fetch(slot, epoch) else {
+        let Some(mut fetch) = self.fetch_if_assigned(slot, epoch) else {
             return arrivals.clear();
         };
-        // Every record needs the steps without a comment. The others name their feature.
-        self.forget_truncated_failures(slot, arrivals); // ledger
-        self.update_share_mode(); // gate, merge
+        // A comment names the feature that a step serves. The other steps are for every record.
+        self.forget_truncated_failures(slot, arrivals); // failure ledger
+        self.update_buffer_shares(); // gate, merge
         self.record_merge_arrival(slot, arrivals, now); // merge
-        let first_due = self.first_due(fetch.route, arrivals, now); // delay
+        let delayed_until = self.delayed_until(fetch.route, arrivals, now); // delay
 
-        self.accept_fitting(&mut fetch, arrivals, now);
+        self.accept_records(&mut fetch, arrivals, now);
         self.dispatch_accepted(&fetch, now);
 
         self.poll_gate_after_fetch(fetch.has_grown_rider, now); // gate
-        self.update_back_pressure(slot, first_due, now);
-        self.dispatch_if_paused(slot, now); // batches, merge
+        self.update_back_pressure(slot, delayed_until, now);
+        self.stop_waiting_if_paused(slot, now); // batches, merge
     }
 
     /// Returns `None` if the records are of an assignment that is ending or has ended.
     #[inline]
-    fn begin_fetch(&self, slot: PartitionSlot, epoch: Epoch) -> Option<Fetch> {
+    fn fetch_if_assigned(&self, slot: PartitionSlot, epoch: Epoch) -> Option<Fetch> {
         let partition = &self.partitions[slot.index()];
         let is_stale = partition.epoch != epoch && !mutated(Mutant::OldRecordsAccepted);
         (!is_stale && partition.phase == Phase::Assigned).then(|| Fetch {
@@ -83,7 +83,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Moves the records that fit into the buffers out of `arrivals`: to a worker, or else to their lanes.
-    fn accept_fitting(
+    fn accept_records(
         &mut self,
         fetch: &mut Fetch,
         arrivals: &mut Vec<Arrival<P>>,

@@ -272,7 +272,11 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Keeps the calls that an expired lease has cancelled from counting as failed attempts.
     #[inline]
-    pub(super) fn discount_expired_lease(&mut self, report: &mut WorkerReport<P>, now: Timestamp) {
+    pub(super) fn ignore_lease_cancellations(
+        &mut self,
+        report: &mut WorkerReport<P>,
+        now: Timestamp,
+    ) {
         self.check_lease(now);
         self.lease.discount_cancelled(report, &mut self.lanes);
     }

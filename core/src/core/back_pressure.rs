@@ -40,9 +40,9 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Tells the buffers how many records wait for other partitions. In a merge, all of them may.
-    pub(super) fn update_share_mode(&mut self) {
+    pub(super) fn update_buffer_shares(&mut self) {
         let has_merge = self.routes.iter().any(|route| route.merge().is_some());
-        self.buffers.update_share_mode(if has_merge {
+        self.buffers.update_buffer_shares(if has_merge {
             usize::MAX
         } else {
             self.awaiting_causes
@@ -67,11 +67,11 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub(super) fn update_back_pressure(
         &mut self,
         slot: PartitionSlot,
-        first_due: Option<Timestamp>,
+        delayed_until: Option<Timestamp>,
         now: Timestamp,
     ) {
         self.back_pressure().on_records(slot, now);
-        if let Some(due) = first_due {
+        if let Some(due) = delayed_until {
             self.back_pressure().on_delayed(slot, due, now);
         }
         self.review_buffers_if_due(now);
@@ -79,7 +79,7 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// A partition that is paused as full delivers nothing more, so a partial batch or a merge stops waiting for it.
     #[inline]
-    pub(super) fn dispatch_if_paused(&mut self, slot: PartitionSlot, now: Timestamp) {
+    pub(super) fn stop_waiting_if_paused(&mut self, slot: PartitionSlot, now: Timestamp) {
         let partition = &self.partitions[slot.index()];
         let route = &self.routes[partition.route.index()];
         if partition.is_paused_as_full()
@@ -93,7 +93,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     pub(super) fn review_buffers_if_due(&mut self, now: Timestamp) {
         let has_filled = self.buffers.state.is_filling() && self.buffers.are_at_pause_threshold();
         if has_filled || now >= self.buffer_deadline() {
-            self.update_share_mode();
+            self.update_buffer_shares();
             let routes =
                 Vec::from_iter(self.routes.iter().map(|route| self.consumption(route, now)));
             self.back_pressure().review(&routes, now);

@@ -38,33 +38,36 @@ impl<P, G: Gate<P>> Core<P, G> {
         self.apply_report(report, done, now)
     }
 
+    /// The steps of [`Core::reported`]. `successes` are the records that only need to be marked complete.
     fn apply_report(
         &mut self,
         mut report: WorkerReport<P>,
         done: usize,
         now: Timestamp,
     ) -> Vec<TaskResult<P>> {
-        // Every record needs the steps without a comment. The others name their feature.
-        self.discount_expired_lease(&mut report, now); // lease
-        let mut successes = self.take_in_flight(&report, done);
+        // A comment names the feature or the kind of worker that a step serves.
+        self.ignore_lease_cancellations(&mut report, now); // membership lease
+        let mut successes = self.remove_in_flight(&report, done); // pinned workers
         let batch = self.end_batch(&mut report, &successes, now); // batches
-        let calls = self.report_to_policy(&report, &successes, batch, now); // failures
-        self.list_successes_if_needed(&mut report, &mut successes); // transactions, failures
-        self.measure_calls(&report, successes.len());
-        self.free_worker(&report, successes.len());
+        let classified = self.update_failure_policy(&report, &successes, batch, now);
+        self.expand_successes_if_needed(&mut report, &mut successes); // transactions, failures
+        self.update_call_estimates(&report, successes.len());
+        self.free_worker(&report, successes.len()); // pinned workers
 
         self.group_successes(&mut report, &mut successes, batch); // pools, batches
         self.apply_successes(report.route, &mut successes, now);
-        self.apply_listed_results(&mut report, &mut successes, &calls, batch, now);
-        (self.success_buffer, self.call_buffer) = (successes, calls);
+        // Failures, outputs, state updates and staged records.
+        self.apply_other_results(&mut report, &mut successes, &classified, batch, now);
+        self.dispatch_and_plan_commit(report.route, now);
 
-        self.after_results(report.route, now);
+        // The three vectors are reused.
+        (self.success_buffer, self.call_buffer) = (successes, classified);
         report.finished
     }
 
-    /// Takes the report's records off a pinned worker's list. Returns the first `done`, which have succeeded.
+    /// Takes the report's records off a pinned worker's list. Returns the successes: the first `done` of them.
     #[inline]
-    fn take_in_flight(&mut self, report: &WorkerReport<P>, done: usize) -> Vec<TaskRef> {
+    fn remove_in_flight(&mut self, report: &WorkerReport<P>, done: usize) -> Vec<TaskRef> {
         let mut successes = std::mem::take(&mut self.success_buffer);
         if let Some(worker) = report.worker {
             let in_flight = self.routes[report.route.index()].in_flight_mut(worker);
@@ -76,7 +79,11 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Moves the successes into the report's list if each must be staged, or seen by the failure policy.
     #[inline]
-    fn list_successes_if_needed(&self, report: &mut WorkerReport<P>, successes: &mut Vec<TaskRef>) {
+    fn expand_successes_if_needed(
+        &self,
+        report: &mut WorkerReport<P>,
+        successes: &mut Vec<TaskRef>,
+    ) {
         if self.is_transactional()
             || self.routes[report.route.index()]
                 .resilience
@@ -89,7 +96,7 @@ impl<P, G: Gate<P>> Core<P, G> {
 
     /// Updates the estimates that size the next dispatches: the time and the output bytes of a call.
     #[inline]
-    fn measure_calls(&mut self, report: &WorkerReport<P>, successes: usize) {
+    fn update_call_estimates(&mut self, report: &WorkerReport<P>, successes: usize) {
         let verdicts = || report.finished.iter().map(|result| &result.verdict);
         let started = verdicts().filter(|verdict| !matches!(verdict, Verdict::Returned { .. }));
         let with_outputs = verdicts().filter(|verdict| matches!(verdict, Verdict::Outputs { .. }));
@@ -136,7 +143,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Applies and removes the results that the report lists, in order. Consecutive successes are gathered in
     /// `successes` and applied together. `calls` classifies the failures.
     #[inline]
-    fn apply_listed_results(
+    fn apply_other_results(
         &mut self,
         report: &mut WorkerReport<P>,
         successes: &mut Vec<TaskRef>,
@@ -184,7 +191,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             let verdict = Verdict::Returned { payload };
             self.apply_result(route, TaskResult::new(at, verdict), None, None, now);
         }
-        self.after_results(route, now);
+        self.dispatch_and_plan_commit(route, now);
     }
 
     fn retire_if_empty(&mut self, route: RouteId, worker: WorkerIndex) {
@@ -194,7 +201,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Starts the records that results have made ready, and plans a commit if one is due.
-    pub(super) fn after_results(&mut self, route: RouteId, now: Timestamp) {
+    pub(super) fn dispatch_and_plan_commit(&mut self, route: RouteId, now: Timestamp) {
         self.poll_gate(now);
         if self.crash_guard.is_some() {
             // A failure changes the ledger.

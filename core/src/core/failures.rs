@@ -261,7 +261,7 @@ impl<P, G: Gate<P>> Core<P, G> {
                 self.resume_rejected_lane(route, now);
             }
             if breakers > 0 {
-                self.after_results(route, now);
+                self.dispatch_and_plan_commit(route, now);
             }
             count += breakers;
         }
@@ -306,7 +306,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.lane_queue().unqueue(index);
             self.give_up_if_requested(index, now);
             self.queue_lane(index, now);
-            self.after_results(route, now);
+            self.dispatch_and_plan_commit(route, now);
         }
     }
 

@@ -12,7 +12,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     /// Returns the classified results, or none if all are successes that need only be counted. `done` has the successes
     /// before those in `report`.
     #[inline]
-    pub(super) fn report_to_policy(
+    pub(super) fn update_failure_policy(
         &mut self,
         report: &WorkerReport<P>,
         done: &[TaskRef],

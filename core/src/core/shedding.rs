@@ -5,9 +5,9 @@ use crate::base::{Arrival, Gate, LaneIndex, Mutant, RouteId, Task, TaskRef, Time
 use crate::state::lanes::{LaneState, Shed};
 
 impl<P, G: Gate<P>> Core<P, G> {
-    /// Returns when the first of these records may start, if the route's delay keeps it waiting.
+    /// Returns when the earliest of these records may start, if the route's delay keeps it waiting.
     #[inline]
-    pub(super) fn first_due(
+    pub(super) fn delayed_until(
         &self,
         route: RouteId,
         arrivals: &[Arrival<P>],

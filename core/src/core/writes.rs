@@ -137,7 +137,7 @@ impl<P, G: Gate<P>> Core<P, G> {
             self.advance_pipeline(index, now);
         }
         for route in responses.routes {
-            self.after_results(route, now);
+            self.dispatch_and_plan_commit(route, now);
         }
     }
 
@@ -298,6 +298,6 @@ impl<P, G: Gate<P>> Core<P, G> {
         let route = self.partitions[at.slot.index()].route;
         self.release_successes(at.lane, now);
         self.advance_lane(route, at.lane, now);
-        self.after_results(route, now);
+        self.dispatch_and_plan_commit(route, now);
     }
 }

@@ -38,7 +38,7 @@ impl BatchedActions {
 }
 
 impl<C: Cluster> Member<C> {
-    /// Executes the core's pending actions in order.
+    /// Executes the core's pending actions: in order, except for the [batched](BatchedActions) ones.
     pub(super) fn execute_actions(&mut self, now: Timestamp) {
         records::notify_causal_holds(&mut self.core, &self.cx);
         let mut batched = BatchedActions::default();

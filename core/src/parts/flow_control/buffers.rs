@@ -211,7 +211,7 @@ impl Buffers {
 
     /// Switches to equal shares when more than half of the records wait for causal dependencies, and back when fewer
     /// than a quarter do.
-    pub(crate) fn update_share_mode(&mut self, awaiting_causes: usize) {
+    pub(crate) fn update_buffer_shares(&mut self, awaiting_causes: usize) {
         let limit = if self.equal_shares {
             self.totals.records / 4
         } else {
