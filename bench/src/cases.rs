@@ -1,9 +1,17 @@
 //! The benchmark cases: input records, handler workload and contenders.
 
+mod causal;
+mod outputs;
+
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use self::causal::{causal_case, coordinator_cases, requests_case, two_members_case};
+use self::outputs::{
+    backlog_case, distant_transactions_case, exactly_once_case, filter_case, fold_case,
+    output_cases, restore_case, sustained_transactions_case, transform_case,
+};
 use crate::contender::{Contender, Work};
 use crate::topics::{CauseKind, Load};
 
@@ -325,101 +333,6 @@ fn ledger_case(records: u64) -> Case {
     }
 }
 
-fn causal_case(name: &str, title: &str, causes: CauseKind, records: u64) -> Case {
-    Case {
-        name: name.to_owned(),
-        title: title.to_owned(),
-        section: Section::Causal,
-        load: Load::TwoTopics { causes, records },
-        work: Work::NoOp,
-        at_once: None,
-        round_trip: Duration::ZERO,
-        contenders: vec![Contender::Key, Contender::Causal],
-    }
-}
-
-fn two_members_case(records: u64) -> Case {
-    Case {
-        contenders: vec![
-            Contender::Causal,
-            Contender::CausalPair,
-            Contender::Copartitioned,
-            Contender::CopartitionedPair,
-        ],
-        ..causal_case(
-            "causal-two-members",
-            "the same causes, with one and two members",
-            CauseKind::Recent,
-            records,
-        )
-    }
-}
-
-/// Two members share `at_once` handlers.
-fn requests_case(shape: &str, steps: usize, at_once: u32, records: u64) -> Case {
-    let records = records - records % steps as u64;
-    Case {
-        name: format!("{shape}-{at_once}"),
-        title: format!("a {shape}, {at_once} at once"),
-        section: Section::Sagas,
-        load: Load::Requests { steps, records },
-        work: Work::Uneven,
-        at_once: Some(at_once / 2),
-        round_trip: Duration::ZERO,
-        contenders: vec![
-            Contender::KeyPair,
-            Contender::CausalPair,
-            Contender::LineagePair,
-        ],
-    }
-}
-
-/// Creates the cases that count requests. They have their own rows, since the proxy slows a fast consumer down.
-fn coordinator_cases(records: u64) -> [Case; 5] {
-    let counted = |name: &str, title: &str, case: Case| Case {
-        name: format!("coordinator-{name}"),
-        title: title.to_owned(),
-        section: Section::Coordinator,
-        contenders: vec![Contender::CausalPair],
-        ..case
-    };
-    let live = |is_stuck| Case {
-        load: Load::LiveCauses {
-            is_stuck,
-            records: u32::MAX.into(),
-        },
-        work: Work::Http(0),
-        ..two_members_case(records)
-    };
-    [
-        counted(
-            "backlog",
-            "a backlog of two topics that name each other",
-            two_members_case(records / 2),
-        ),
-        counted(
-            "chain",
-            "a backlog of chains, 24 at once",
-            requests_case("chain", 3, 24, records / 50),
-        ),
-        counted(
-            "saga",
-            "a backlog of sagas, 24 at once",
-            requests_case("saga", 4, 24, records / 50),
-        ),
-        counted(
-            "stuck",
-            "1,000 live records a second, of which half wait for a stuck cause",
-            live(true),
-        ),
-        counted(
-            "live",
-            "1,000 live records a second in two topics that name each other",
-            live(false),
-        ),
-    ]
-}
-
 fn sink_case(records: u64) -> Case {
     Case {
         title: "records of 1 kB, 50,000 or 30 s in a batch".to_owned(),
@@ -445,104 +358,6 @@ fn large_records_case(kilobytes: u64, records: u64) -> Case {
         },
         contenders: vec![Contender::Stream, Contender::Key],
         ..waiting_case(kilobytes / 10, 16, 8, records.max(1_000))
-    }
-}
-
-/// Creates a case for each shape of the keys, with this round trip.
-fn output_cases(millis: u64, records: u64) -> [Case; 3] {
-    let (suffix, distance) = match millis {
-        0 => (String::new(), String::new()),
-        _ => (
-            format!("-{millis}ms-away"),
-            format!(", {millis} ms round trip"),
-        ),
-    };
-    let shapes = [
-        ("even", "10,000 keys", keyed_load(8, FEW_KEYS, records)),
-        ("zipf", "10,000 Zipf keys", Load::Zipf { skew: 10, records }),
-        ("16-keys", "16 keys", keyed_load(8, 16, records)),
-    ];
-    shapes.map(|(name, title, load)| Case {
-        name: format!("outputs-{name}{suffix}"),
-        title: format!("{title}{distance}"),
-        section: Section::AtLeastOnce,
-        load,
-        work: Work::NoOp,
-        at_once: None,
-        round_trip: Duration::from_millis(millis),
-        contenders: vec![
-            Contender::OutputLoop,
-            Contender::AtLeastOnce,
-            Contender::Pipelined,
-        ],
-    })
-}
-
-fn exactly_once_case(records: u64) -> Case {
-    Case {
-        name: "exactly-once".to_owned(),
-        title: "an output for each record, a transaction every 100 ms, 256 at once".to_owned(),
-        section: Section::ExactlyOnce,
-        load: keyed_load(8, FEW_KEYS, records),
-        work: Work::NoOp,
-        at_once: Some(256),
-        round_trip: Duration::ZERO,
-        contenders: vec![Contender::TransactionLoop, Contender::Transactional],
-    }
-}
-
-/// Creates a case in which nothing fails and the handlers are the bottleneck, so that the buffers are full.
-fn backlog_case(records: u64) -> Case {
-    Case {
-        name: "exactly-once-backlog".to_owned(),
-        title: "a healthy backlog: 3,000 random keys in 2 partitions, 20 µs for each record"
-            .to_owned(),
-        load: Load::RandomKeys { records },
-        work: Work::Spin(Duration::from_micros(20)),
-        at_once: None,
-        ..exactly_once_case(records)
-    }
-}
-
-/// Creates a case in which the size of a transaction limits the rate.
-fn distant_transactions_case(records: u64) -> Case {
-    Case {
-        name: "exactly-once-50ms".to_owned(),
-        title: "an output for each record, 50 ms from the broker".to_owned(),
-        round_trip: Duration::from_millis(50),
-        ..exactly_once_case(records)
-    }
-}
-
-fn sustained_transactions_case(records: u64) -> Case {
-    Case {
-        name: "exactly-once-50ms-sustained".to_owned(),
-        section: Section::SustainedExactlyOnce,
-        ..distant_transactions_case(records)
-    }
-}
-
-fn transform_case(records: u64) -> Case {
-    Case {
-        name: "transform".to_owned(),
-        title: "a transform of 1 kB of JSON".to_owned(),
-        load: Load::Orders { records },
-        work: Work::Transform,
-        at_once: None,
-        ..exactly_once_case(records)
-    }
-}
-
-fn filter_case(records: u64) -> Case {
-    Case {
-        name: "filter".to_owned(),
-        title: "a filter that keeps 1 % of its records of 10 kB".to_owned(),
-        load: Load::Sized {
-            bytes: 10_000,
-            records,
-        },
-        work: Work::Filter,
-        ..transform_case(records)
     }
 }
 
@@ -626,36 +441,6 @@ fn quiet_partition_case(records: u64) -> Case {
         at_once: Some(64),
         round_trip: Duration::ZERO,
         contenders: vec![Contender::Stream, Contender::Key],
-    }
-}
-
-/// Creates a case with folds. The fold without outputs is only measured if no key repeats, since its changelog entries
-/// are counted.
-fn fold_case(name: &str, keys: u64, records: u64) -> Case {
-    let mut contenders = vec![Contender::Transactional, Contender::Fold];
-    contenders.extend((keys == records).then_some(Contender::StateOnly));
-    Case {
-        name: name.to_owned(),
-        title: format!("{} keys", with_separators(keys)),
-        section: Section::Stages,
-        load: keyed_load(8, keys, records),
-        work: Work::NoOp,
-        at_once: None,
-        round_trip: Duration::ZERO,
-        contenders,
-    }
-}
-
-fn restore_case(records: u64) -> Case {
-    Case {
-        name: "stages-restore".to_owned(),
-        title: "a changelog with one entry for each key".to_owned(),
-        section: Section::Stages,
-        load: Load::Changelog { records },
-        work: Work::NoOp,
-        at_once: None,
-        round_trip: Duration::ZERO,
-        contenders: vec![Contender::Poll, Contender::Restore, Contender::Restart],
     }
 }
 
