@@ -83,6 +83,7 @@ pub use base::{
     Work, WorkerIndex,
 };
 pub use core::Core;
+#[allow(clippy::disallowed_types)]
 pub use core::released::{
     Command, CoreConfig, Finished, Lens, Pace, Report, RouteConfig, Sent, Survey, Tally, Turn,
     Whose,

@@ -250,17 +250,12 @@ impl Recount {
             .iter()
             .filter(|failure| failure.is_on_hold)
             .count();
-        if lane.state == LaneState::Ready {
-            self.ready_lanes += 1;
-        }
-        if lane.state == LaneState::Blocked(Blocker::HoleMap) {
-            self.lanes_behind_map += 1;
-        }
-        if lane.state == LaneState::Blocked(Blocker::Wave) {
-            self.lanes_awaiting_wave += 1;
-        }
-        if lane.state == LaneState::Blocked(Blocker::TenantTurn) {
-            self.lanes_awaiting_turn += 1;
+        match lane.state {
+            LaneState::Ready => self.ready_lanes += 1,
+            LaneState::Blocked(Blocker::HoleMap) => self.lanes_behind_map += 1,
+            LaneState::Blocked(Blocker::Wave) => self.lanes_awaiting_wave += 1,
+            LaneState::Blocked(Blocker::TenantTurn) => self.lanes_awaiting_turn += 1,
+            _ => {}
         }
     }
 

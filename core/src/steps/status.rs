@@ -35,10 +35,10 @@ impl LaneCounts {
             ) => self.retries += 1,
             LaneState::Blocked(Blocker::Postponed(_) | Blocker::Delay(_)) => self.delayed += 1,
             LaneState::Ready
-            | LaneState::Blocked(Blocker::Degraded(_) | Blocker::Split | Blocker::TenantTurn) => {
-                if lane.waiting.front().is_some_and(is_retry) {
-                    self.retries_due += 1;
-                }
+            | LaneState::Blocked(Blocker::Degraded(_) | Blocker::Split | Blocker::TenantTurn)
+                if lane.waiting.front().is_some_and(is_retry) =>
+            {
+                self.retries_due += 1
             }
             _ => {}
         }
