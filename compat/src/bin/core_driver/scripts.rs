@@ -25,6 +25,7 @@ pub fn run_all() -> String {
         ("batches", batches()),
         ("outputs and state", outputs_and_state()),
         ("transaction sizes", transaction_sizes()),
+        ("an empty output", empty_output()),
         ("chained lanes", chained_lanes()),
         ("lease and keep-alives", lease_and_keep_alives()),
         ("giving up", giving_up()),
@@ -205,6 +206,18 @@ fn transaction_sizes() -> String {
     d.respond(CommitAnswer::Stored);
     d.core.nothing_may_be_written();
     d.respond(CommitAnswer::Stored);
+    d.advance(1_000);
+    d.log
+}
+
+/// An output may have neither key nor value. It is a write all the same.
+fn empty_output() -> String {
+    let mut d = start(transactional(), Core::nothing_may_be_written);
+    d.arrive(0, "abc");
+    d.finish(&[0], done);
+    d.respond(CommitAnswer::Stored);
+    d.finish(&[1], staged(0));
+    d.finish(&[2], done);
     d.advance(1_000);
     d.log
 }
