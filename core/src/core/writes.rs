@@ -200,7 +200,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Writes a dead letter and blocks the record's lane meanwhile. If that would exceed the rate limit
-    /// ([`Core::bound_letters`]), the record is retried in the limit's next period instead.
+    /// (`dead_letter_rate`), the record is retried in the limit's next period instead.
     pub(super) fn write_dead_letter(&mut self, letter: DeadLetter<P>, now: Timestamp) {
         let deferred = (letter.tries == 1).then(|| self.dead_letter_delay(&letter.at, now));
         if let Some(delay) = deferred.flatten() {

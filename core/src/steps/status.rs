@@ -38,7 +38,7 @@ impl LaneCounts {
             | LaneState::Blocked(Blocker::Degraded(_) | Blocker::Split | Blocker::TenantTurn)
                 if lane.waiting.front().is_some_and(is_retry) =>
             {
-                self.retries_due += 1
+                self.retries_due += 1;
             }
             _ => {}
         }

@@ -26,7 +26,7 @@ pub(crate) struct KeepAlives {
     /// The end of the backoff after the last keep-alive.
     pub(crate) not_before: Timestamp,
     pub(crate) planned_at: Timestamp,
-    /// The planned keep-alive, until the caller takes it with `Core::next_keep_alive`.
+    /// The planned keep-alive, until the driver takes it as an action.
     pub(crate) planned: Option<KeepAlive>,
     /// True once the final keep-alive at shutdown has been planned.
     pub(crate) is_final_planned: bool,
