@@ -272,7 +272,7 @@ fn live_traffic_is_not_accelerated() {
 
 #[test]
 fn slow_causes_are_no_backlog() {
-    for (call_seconds, records_per_slow_call) in [(7, 1), (7, 5), (12, 1)] {
+    for (call_seconds, records_per_slow_call) in [(7, 1), (7, 5), (12, 1), (65, 1)] {
         let mut pair = Pair::new(builder, 100);
         pair.start();
         for second in 0..4 * call_seconds {
@@ -281,8 +281,12 @@ fn slow_causes_are_no_backlog() {
                 pair.append(0, false, if is_slow { call_seconds * 1_000 } else { 0 });
                 pair.append(1, true, 0);
             });
-            // The first wait looks like that for a stuck cause.
-            assert!(second < 2 * call_seconds + 3 || !pair.is_accelerated());
+            // A first wait of over a minute looks like that for a stuck cause.
+            let is_first_long_wait = call_seconds > 60 && second < 2 * call_seconds + 3;
+            assert!(
+                is_first_long_wait || !pair.is_accelerated(),
+                "second {second}"
+            );
         }
         assert!(pair.members[1].attempts().len() as u32 > 25 * call_seconds);
     }
@@ -297,7 +301,7 @@ fn bursts_of_slow_causes_are_no_backlog() {
             pair.append(0, false, if second % 16 < 3 { 7_000 } else { 0 });
             pair.append(1, true, 0);
         });
-        assert!(second < 16 || !pair.is_accelerated(), "second {second}");
+        assert!(!pair.is_accelerated(), "second {second}");
     }
     assert!(pair.members[1].attempts().len() > 400);
 }
@@ -313,7 +317,7 @@ fn bursty_producer_with_slow_calls_is_no_backlog() {
                 pair.append(1, true, 0);
             }
         });
-        assert!(second < 16 || !pair.is_accelerated(), "second {second}");
+        assert!(!pair.is_accelerated(), "second {second}");
     }
     assert_eq!(pair.members[1].attempts().len(), 150);
 }
@@ -328,15 +332,19 @@ fn delay_is_no_backlog() {
 fn live_traffic_that_falls_behind_is_accelerated() {
     let mut pair = Pair::new(builder, 10);
     pair.start();
-    for _ in 0..16 {
+    // Returns how many records start in a second in which 40 arrive. Ordinary steps start under half of those.
+    let second = |pair: &mut Pair| {
+        let before = pair.started();
         pair.second_with(|pair, millis| {
             if millis % 50 == 0 {
                 pair.append_chain(2);
             }
         });
-    }
-    // Ordinary steps would start under half of the 40 records a second.
-    assert!(pair.started() >= 12 * 40, "{}", pair.started());
+        pair.started() - before
+    };
+    let catches_up_at = (0..200).find(|_| second(&mut pair) > 40);
+    assert!(catches_up_at >= Some(60), "{catches_up_at:?}");
+    assert!(pair.is_accelerated());
 }
 
 #[test]

@@ -17,8 +17,9 @@ use std::time::Duration;
 use keyway_core::{PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
 
-/// The min time lag at which live traffic becomes a backlog.
-const MIN_LAG_THRESHOLD: Duration = Duration::from_secs(5);
+/// The min time lag at which live traffic becomes a backlog. Bursts of slow calls make lags of many seconds in a group
+/// that keeps up, and each partition would take its first such lag for a backlog.
+const MIN_LAG_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// A lag that remains after a backlog may come from slow handlers. The next backlog needs this many times as much.
 const LAG_THRESHOLD_FACTOR: u32 = 2;
