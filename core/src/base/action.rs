@@ -75,7 +75,7 @@ pub struct Plan {
     pub ledgers: BTreeMap<PartitionSlot, Ledger>,
 }
 
-/// A request to recommit the stored offsets of these partitions. Respond with [`Core::keep_alive_finished`]; nothing
+/// A request to recommit the stored offsets of these partitions. Respond with [`Core::keep_alive_finished`](crate::Core::keep_alive_finished); nothing
 /// else is committed until then.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

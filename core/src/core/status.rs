@@ -182,7 +182,7 @@ impl<P, G: Gate<P>> Core<P, G> {
         found.map(|waiting| waiting.task.at.attempt)
     }
 
-    /// Returns the key of a failed record, as read by the [`PayloadAccessors`].
+    /// Returns the key of a failed record, as read by the payload accessors.
     pub fn failed_key(&self, at: &TaskRef) -> Option<&str> {
         let lane = Some(self.lanes.get(at.lane)).filter(|lane| lane.slot == at.slot)?;
         lane.failed_key(at.offset)

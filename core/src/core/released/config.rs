@@ -113,7 +113,7 @@ impl<P, G: Gate<P>> Core<P, G> {
     }
 
     /// Makes each record depend on the earlier ones of its lane, as for handlers that keep per-key state. Workers must
-    /// report every success as [`Verdict::Staged`]. No effect without transactions.
+    /// report every success as [`Verdict::Staged`](crate::Verdict::Staged). No effect without transactions.
     ///
     /// When a staged record is rolled back, every later result in its lane is invalid: outputs, failures, a hold, a
     /// dead letter. Those records rerun without using an attempt. Only a skipped record is not rerun, since its payload
