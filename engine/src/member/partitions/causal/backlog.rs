@@ -18,7 +18,7 @@ use keyway_core::{PartitionSlot, Timestamp};
 use keyway_offsets::Offset;
 
 /// The min time lag at which live traffic becomes a backlog. Bursts of slow calls make lags of many seconds in a group
-/// that keeps up, and each partition would take its first such lag for a backlog.
+/// that keeps up.
 const MIN_LAG_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// A lag that remains after a backlog may come from slow handlers. The next backlog needs this many times as much.
@@ -29,7 +29,10 @@ const THRESHOLD_HALF_LIFE: Duration = Duration::from_secs(600);
 
 /// The backlogs of a member's partitions.
 #[derive(Default)]
-pub(super) struct Backlogs(HashMap<PartitionSlot, Backlog>);
+pub(super) struct Backlogs {
+    partitions: HashMap<PartitionSlot, Backlog>,
+    threshold: LagThreshold,
+}
 
 struct Backlog {
     /// The records below this offset belong to the backlog.
@@ -37,9 +40,6 @@ struct Backlog {
     /// The lowest waiting offset at the last check.
     head: Option<Offset>,
     round: Round,
-    /// The time lag at which a backlog begins.
-    lag_threshold: Duration,
-    threshold_set_at: Timestamp,
 }
 
 struct Round {
@@ -59,16 +59,50 @@ impl Round {
     }
 }
 
+/// The time lag at which a backlog begins. Slow calls occur in any partition, so all partitions share it: otherwise each
+/// would take its first one for a backlog.
+struct LagThreshold {
+    lag: Duration,
+    set_at: Timestamp,
+    /// The longest lag of the rounds that have ended since then.
+    max_recent_lag: Duration,
+}
+
+impl Default for LagThreshold {
+    fn default() -> Self {
+        Self::new(MIN_LAG_THRESHOLD, Timestamp::ZERO)
+    }
+}
+
+impl LagThreshold {
+    fn new(lag: Duration, set_at: Timestamp) -> Self {
+        Self {
+            lag,
+            set_at,
+            max_recent_lag: Duration::ZERO,
+        }
+    }
+
+    fn on_round_ended(&mut self, lag: Duration, was_backlog: bool, now: Timestamp) {
+        self.max_recent_lag = self.max_recent_lag.max(lag);
+        // A threshold that rose with any lag would never be reached by a partition that falls behind slowly.
+        if was_backlog && lag * LAG_THRESHOLD_FACTOR > self.lag {
+            *self = Self::new(lag * LAG_THRESHOLD_FACTOR, now);
+        } else if now.since(self.set_at) >= THRESHOLD_HALF_LIFE {
+            let halved = (self.lag / 2).max(self.max_recent_lag * LAG_THRESHOLD_FACTOR);
+            *self = Self::new(halved.clamp(MIN_LAG_THRESHOLD, self.lag), now);
+        }
+    }
+}
+
 impl Backlogs {
     pub(super) fn on_assigned(&mut self, slot: PartitionSlot, log_end: Offset, now: Timestamp) {
         let backlog = Backlog {
             end: log_end,
             head: None,
             round: Round::new(log_end, now),
-            lag_threshold: MIN_LAG_THRESHOLD,
-            threshold_set_at: now,
         };
-        self.0.insert(slot, backlog);
+        self.partitions.insert(slot, backlog);
     }
 
     /// Takes the lowest waiting offset of each partition. Returns true if one has advanced within a backlog since the
@@ -81,8 +115,8 @@ impl Backlogs {
     ) -> bool {
         let mut has_advanced = false;
         for (slot, head) in heads {
-            if let Some(backlog) = self.0.get_mut(&slot) {
-                has_advanced |= backlog.check(head, || log_end(slot), now);
+            if let Some(backlog) = self.partitions.get_mut(&slot) {
+                has_advanced |= backlog.check(head, || log_end(slot), &mut self.threshold, now);
             }
         }
         has_advanced
@@ -90,29 +124,64 @@ impl Backlogs {
 }
 
 impl Backlog {
-    fn check(&mut self, head: Offset, log_end: impl Fn() -> Offset, now: Timestamp) -> bool {
+    fn check(
+        &mut self,
+        head: Offset,
+        log_end: impl Fn() -> Offset,
+        threshold: &mut LagThreshold,
+        now: Timestamp,
+    ) -> bool {
         if head >= self.round.log_end {
-            self.start_round(log_end(), now);
+            let ended = std::mem::replace(&mut self.round, Round::new(log_end(), now));
+            threshold.on_round_ended(ended.lag, ended.log_end <= self.end, now);
         }
         self.round.lag = now.since(self.round.started_at);
-        if self.round.lag >= self.lag_threshold {
+        if self.round.lag >= threshold.lag {
             self.end = log_end();
         }
         let has_moved = self.head.replace(head).is_some_and(|last| last < head);
         has_moved && head < self.end
     }
+}
 
-    fn start_round(&mut self, log_end: Offset, now: Timestamp) {
-        let ended = std::mem::replace(&mut self.round, Round::new(log_end, now));
-        let was_backlog = ended.log_end <= self.end;
-        let threshold = ended.lag * LAG_THRESHOLD_FACTOR;
-        // A threshold that rose with any lag would never be reached by a partition that falls behind slowly.
-        if was_backlog && threshold > self.lag_threshold {
-            (self.lag_threshold, self.threshold_set_at) = (threshold, now);
-        } else if now.since(self.threshold_set_at) >= THRESHOLD_HALF_LIFE {
-            let halved = (self.lag_threshold / 2).max(threshold);
-            self.lag_threshold = halved.clamp(MIN_LAG_THRESHOLD, self.lag_threshold);
-            self.threshold_set_at = now;
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PARTITIONS: u32 = 8;
+
+    /// Each partition gets a record a second, which waits for a second. `slow_cause` gives, for a second, the partition whose head
+    /// then waits for 70 s. Returns the seconds in which a backlog advanced.
+    fn advances(seconds: i64, slow_cause: impl Fn(i64) -> Option<u32>) -> Vec<i64> {
+        let offset = |it| Offset::new(it).expect("not negative");
+        let time = |it| Timestamp::ZERO.after(Duration::from_secs(it as u64));
+        let mut backlogs = Backlogs::default();
+        for partition in 0..PARTITIONS {
+            backlogs.on_assigned(PartitionSlot(partition), offset(0), time(0));
         }
+        let advances = |&now: &i64| {
+            let heads = (0..PARTITIONS).map(|partition| {
+                let stuck = (now - 70..now).find(|&it| slow_cause(it) == Some(partition));
+                // The records behind it start in two steps.
+                let is_draining = slow_cause(now - 71) == Some(partition);
+                let head = stuck.unwrap_or(if is_draining { now - 30 } else { now });
+                (PartitionSlot(partition), offset(head))
+            });
+            backlogs.check(heads, |_| offset(now + 1), time(now))
+        };
+        (0..seconds).filter(advances).collect()
+    }
+
+    #[test]
+    fn slow_causes_in_many_partitions_make_one_backlog() {
+        let slow_cause =
+            |at: i64| (at > 0 && at % 100 == 0).then_some(at as u32 / 100 % PARTITIONS);
+        assert_eq!(advances(3_600, slow_cause), [171]);
+    }
+
+    #[test]
+    fn threshold_falls_without_slow_causes() {
+        let slow_cause = |at: i64| [100, 2_000].contains(&at).then_some(0);
+        assert_eq!(advances(2_100, slow_cause), [171, 2_071]);
     }
 }
