@@ -14,7 +14,7 @@ fn until_committed(world: &World<'_>, offset: i64) {
     });
 }
 
-/// `Core::assigned` must schedule a commit of the start offset, 4. If the record at that offset counted as complete,
+/// The assignment must schedule a commit of the start offset, 4. If the record at that offset counted as complete,
 /// only 5 of 6 records would run.
 #[test]
 fn earliest_is_the_log_start_offset() {
@@ -31,7 +31,7 @@ fn earliest_is_the_log_start_offset() {
     world.verify(&CLEAN);
 }
 
-/// `Core::assigned` must schedule a commit of the start offset, 10.
+/// The assignment must schedule a commit of the start offset, 10.
 #[test]
 fn latest_is_fixed_at_first_assignment() {
     let world = World::new(1);
@@ -61,7 +61,7 @@ fn latest_is_fixed_at_first_assignment() {
     world.verify(&CLEAN);
 }
 
-/// `Core::assigned` must schedule a commit of the start offset, even if it is 0.
+/// The assignment must schedule a commit of the start offset, even if it is 0.
 #[test]
 fn timestamp_finds_first_record_at_or_after() {
     let base = World::new(1);

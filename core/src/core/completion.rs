@@ -313,9 +313,9 @@ impl<P, G: Gate<P>> Core<P, G> {
         let TaskResult { at, verdict, .. } = result;
         self.buffers.take_back(1);
         self.lanes.get_mut(at.lane).in_flight -= 1;
-        if at.attempt == 1 && matches!(verdict, Verdict::Returned { .. }) {
+        if matches!(verdict, Verdict::Returned { .. }) {
             // The record never started, so refund it to the start limit, even if its assignment has ended.
-            self.refund_starts(1, now);
+            self.refund_first_attempt(&at, now);
         }
         if self.is_result_current(&at) {
             self.partitions[at.slot.index()].in_flight -= 1;
