@@ -100,11 +100,34 @@ fn no_resend_after_a_timeout() {
 }
 
 #[test]
-fn retry_uses_a_new_connection() {
-    for status in ["502 Bad Gateway", "500 Internal Server Error"] {
+fn failures_lead_to_a_new_connection() {
+    for (status, connections) in [("502 Bad Gateway", 4), ("500 Internal Server Error", 2)] {
         let server = failing_second_record(move || status.to_owned());
         assert_eq!(attempts(&server, ""), [1, 2, 3, 4]);
-        assert_eq!(server.connections.load(Ordering::Relaxed), 4);
+        assert_eq!(server.connections.load(Ordering::Relaxed), connections);
+    }
+}
+
+/// Each connection reaches another replica, which fails once and then reconnects to its database.
+#[test]
+fn stale_replicas_cost_no_record() {
+    let runs = [(2, 1), (3, 2), (5, 1)].map(|(attempts, failures)| {
+        let server = Server::start(|_| {
+            if is_reused() {
+                OK
+            } else {
+                "500 Internal Server Error"
+            }
+            .to_owned()
+        });
+        let options =
+            format!("--generate 3,1,1 --records 3 --retry 1ms,1,1ms,{attempts} --dead-letter dead");
+        (server.run(&options), failures)
+    });
+    for (run, failures) in runs {
+        let (_, events) = run.success();
+        assert_eq!(count_events(&events, "done"), 3);
+        assert_eq!(count_events(&events, "start"), 3 + failures);
     }
 }
 

@@ -15,6 +15,7 @@ mod tombstones;
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -39,6 +40,7 @@ const MAX_THREADS_PER_CORE: u32 = 8;
 pub(crate) struct Settings<'a> {
     pub(crate) handler: &'a HandlerKind,
     pub(crate) concurrency: &'a Arc<Concurrency>,
+    pub(crate) max_attempts: Option<NonZeroU32>,
     pub(crate) batch: Option<usize>,
     pub(crate) output: Option<&'a str>,
     pub(crate) handler_timeout: Duration,

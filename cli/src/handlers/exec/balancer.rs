@@ -1,7 +1,7 @@
 //! Chooses the child for each call, and finds children that are broken but keep responding. It has no I/O and no clock.
 //!
 //! A broken child, a bad record and an outage give the same errors, and a restart may cost a child expensive state. So a child that has
-//! failed is only used last, until there is evidence against it:
+//! failed is only used last, unless the idle ones may be stale ([`prefers_failed_worker`]), until there is evidence against it:
 //!
 //! ```text
 //!   healthy --fails--> failing --a record that it failed succeeds on another--> on trial --fails 3 more calls--> replaced
@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use keyway::Outcome;
+use keyway::for_command::prefers_failed_worker;
 
 use crate::handlers::is_retryable_failure;
 use crate::handlers::record_map::{RecordId, RecordMap};
@@ -154,6 +155,7 @@ pub(super) struct Balancer {
     failed: RecordMap<Arc<FailedCall>>,
     replacements: TokenBucket,
     last_start: Option<SpeculativeStart>,
+    succeeded_at: Option<Instant>,
     retry_succeeded_at: Option<Instant>,
     start_failed_at: Option<Instant>,
 }
@@ -164,25 +166,32 @@ impl Balancer {
         &mut self,
         idle: impl Iterator<Item = (usize, Option<&'s mut Streak>)>,
         records: &[RecordId],
+        attempts_left: Option<u32>,
         load: Load,
         now: Instant,
     ) -> Choice {
         let failures = Vec::from_iter(records.iter().filter_map(|id| self.failed.get(*id)));
-        let (mut healthy, mut failing) = (None, Vec::new());
+        let (mut preferred, mut failing) = (None, Vec::new());
         for (index, streak) in idle {
             match streak {
-                None => healthy = Some(index),
+                None => preferred = Some(index),
                 // A trial may cost an attempt, so it takes records that have used none.
                 Some(streak) if streak.needs_trial() && failures.is_empty() => {
                     return Choice::Use(index);
                 }
                 Some(streak) => {
                     let failed_here = failures.iter().any(|failure| failure.belongs_to(streak));
+                    // A healthy child that comes earlier has been idle for longer.
+                    if preferred.is_some()
+                        && self.is_tried_again(streak, attempts_left.filter(|_| failed_here))
+                    {
+                        preferred = Some(index);
+                    }
                     failing.push((index, streak, failed_here));
                 }
             }
         }
-        if let Some(index) = healthy {
+        if let Some(index) = preferred {
             return Choice::Use(index);
         }
         let is_alone = failing.len() == 1;
@@ -215,6 +224,13 @@ impl Balancer {
         }
     }
 
+    /// Returns true if a failing child is a better choice than a healthy one that has been idle for longer.
+    fn is_tried_again(&self, streak: &Streak, attempts_left: Option<u32>) -> bool {
+        // After a success on another child, the idle ones are not all stale.
+        let attempts_left = attempts_left.filter(|_| self.succeeded_at <= Some(streak.first_at));
+        !streak.evidence.is_set() && prefers_failed_worker(streak.calls, attempts_left)
+    }
+
     /// Records the outcomes of a call in its child's streak. Returns true if the child is to be replaced.
     pub(super) fn record(
         &mut self,
@@ -238,6 +254,7 @@ impl Balancer {
         }
         if has_succeeded {
             *streak = None;
+            self.succeeded_at = Some(now);
         }
         if has_succeeded || failed.is_empty() {
             self.record_without_streak(&failed);

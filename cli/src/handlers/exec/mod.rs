@@ -20,12 +20,14 @@ mod line;
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal};
+use std::num::NonZeroU32;
 use std::process::Stdio;
 use std::slice;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use keyway::for_command::attempts_left;
 use keyway::{BatchOutcome, Outcome, Reason, Record};
 use tokio::sync::watch;
 
@@ -58,6 +60,7 @@ const AUDIT_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct ChildPool {
     command: String,
     timeout: Duration,
+    max_attempts: Option<NonZeroU32>,
     on_success: OnSuccess,
     requests: Requests,
     /// True if requests and responses are JSON arrays.
@@ -120,6 +123,7 @@ impl ChildPool {
         Self {
             command: command.to_owned(),
             timeout: settings.handler_timeout,
+            max_attempts: settings.max_attempts,
             on_success: OnSuccess::new(settings),
             quote_responses: settings.quote_responses,
             requests: Requests::new(settings),
@@ -238,7 +242,8 @@ impl ChildPool {
         request.push(b'\n');
         let _call = self.concurrency.enter();
         let ids = Vec::from_iter(records.iter().copied().map(RecordId::of));
-        let (mut slot, choice) = self.take_slot(&ids);
+        let attempts_left = attempts_left(self.max_attempts, records.iter().copied());
+        let (mut slot, choice) = self.take_slot(&ids, attempts_left);
         if let Choice::Replace(_) = choice {
             self.replace_child(&mut slot, "no working child is free")
                 .await;
@@ -270,12 +275,13 @@ impl ChildPool {
         result.map_err(|failure| self.check_contradiction().err().unwrap_or(failure))
     }
 
-    fn take_slot(&self, records: &[RecordId]) -> (WorkerSlot, Choice) {
+    fn take_slot(&self, records: &[RecordId], attempts_left: Option<u32>) -> (WorkerSlot, Choice) {
         let mut free_slots = lock(&self.free_slots);
         let slots = free_slots.iter_mut().enumerate();
         let idle =
             slots.filter_map(|(index, slot)| Some((index, slot.child.as_mut()?.streak.as_mut())));
-        let choice = lock(&self.balancer).choose(idle, records, self.load(), Instant::now());
+        let choice =
+            lock(&self.balancer).choose(idle, records, attempts_left, self.load(), Instant::now());
         let index = match choice {
             Choice::Use(index) | Choice::Replace(index) => Some(index),
             Choice::Start | Choice::Spare => {

@@ -21,6 +21,7 @@ mod template;
 mod tls;
 mod unanswered;
 
+use std::num::NonZeroU32;
 use std::sync::{Arc, Once};
 use std::time::{Duration, SystemTime};
 
@@ -28,6 +29,7 @@ use hyper::body::Incoming;
 use hyper::header::LOCATION;
 use hyper::http::response::Parts;
 use hyper::{HeaderMap, Response, StatusCode, Uri};
+use keyway::for_command::attempts_left;
 use keyway::{BatchOutcome, Failure, Outcome, Record};
 use tokio::time::Instant;
 
@@ -54,6 +56,7 @@ pub(super) struct HttpHandler {
     concurrency: Arc<Concurrency>,
     unanswered: Unanswered,
     timeout: Duration,
+    max_attempts: Option<NonZeroU32>,
     on_success: OnSuccess,
     requests: Requests,
     extra_headers: ExtraHeaders,
@@ -78,6 +81,7 @@ impl HttpHandler {
             concurrency: Arc::clone(settings.concurrency),
             unanswered: Unanswered::default(),
             timeout: settings.handler_timeout,
+            max_attempts: settings.max_attempts,
             on_success: OnSuccess::new(settings),
             requests: Requests::new(settings),
             extra_headers: ExtraHeaders::new(&settings.requests.header)?,
@@ -113,7 +117,7 @@ impl HttpHandler {
         };
         let posted = self.pool.post(headers, body.into(), deadline, resend).await;
         let (unavailable, error) = match posted {
-            Ok((response, connection)) => {
+            Ok((response, mut connection)) => {
                 // These come from a proxy whose upstream did not respond.
                 if matches!(
                     response.status(),
@@ -123,7 +127,9 @@ impl HttpHandler {
                 }
                 let result = self.classify(records, response, deadline).await;
                 let has_failed = result.as_ref().is_err_and(is_retryable_failure);
-                self.pool.release(connection, has_failed).await;
+                let attempts_left = attempts_left(self.max_attempts, records);
+                let is_avoided = connection.record_result(has_failed, attempts_left);
+                self.pool.release(connection, is_avoided).await;
                 if let Some(limit) = self.concurrency.lowered() {
                     let other_calls = self.concurrency.calls() - 1;
                     self.pool.shrink_to(limit.saturating_sub(other_calls));

@@ -2,7 +2,7 @@
 //! request was on a reused connection.
 //!
 //! Behind a TCP load balancer, a connection stays with its replica. One to a replica that fails fast is always idle, and would get
-//! most calls. So a failure closes its connection, at a limited rate.
+//! most calls. So failures close their connection, at a limited rate.
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -17,6 +17,7 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
+use keyway::for_command::prefers_failed_worker;
 use keyway::{Failure, Reason};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::io::InspectReader;
@@ -50,7 +51,7 @@ pub(super) struct Pool {
     request_timeout: Duration,
     concurrency: Arc<Concurrency>,
     closes: Mutex<TokenBucket>,
-    /// Calls take the last one, which is the most recently used. Those whose call has failed are at the front.
+    /// Calls take the last one, which is the most recently used. Those to avoid are at the front.
     idle: Mutex<VecDeque<Connection>>,
 }
 
@@ -67,6 +68,8 @@ pub(super) struct Connection {
     /// True once a byte of the current response has arrived.
     has_response: Arc<AtomicBool>,
     expires_at: Instant,
+    /// Consecutive failed calls.
+    failures: u32,
 }
 
 /// Why a request got no response, with the error message.
@@ -177,14 +180,14 @@ impl Pool {
     }
 
     /// Returns a connection to the pool, after its response has been read.
-    pub(super) async fn release(&self, mut connection: Connection, has_failed: bool) {
+    pub(super) async fn release(&self, mut connection: Connection, is_avoided: bool) {
         if let Ok(Ok(())) = timeout(RELEASE_TIMEOUT, connection.sender.ready()).await {
-            self.put_idle(connection, has_failed, Instant::now());
+            self.put_idle(connection, is_avoided, Instant::now());
         }
     }
 
-    fn put_idle(&self, connection: Connection, has_failed: bool, now: Instant) {
-        if !has_failed {
+    fn put_idle(&self, connection: Connection, is_avoided: bool, now: Instant) {
+        if !is_avoided {
             self.idle().push_back(connection);
         } else if !self.may_close(now) {
             self.idle().push_front(connection);
@@ -248,11 +251,28 @@ impl Pool {
             sender,
             has_response,
             expires_at,
+            failures: 0,
         })
     }
 }
 
 impl Connection {
+    /// Counts a call. Returns true if the next one should use another connection.
+    pub(super) fn record_result(&mut self, has_failed: bool, attempts_left: Option<u32>) -> bool {
+        self.failures = if has_failed {
+            self.failures.saturating_add(1)
+        } else {
+            0
+        };
+        let left_after_retry = attempts_left.and_then(|left| left.checked_sub(1));
+        match self.failures {
+            0 => false,
+            1 => !prefers_failed_worker(1, left_after_retry),
+            // Other records get this connection too, so it is not kept for a last attempt.
+            _ => true,
+        }
+    }
+
     async fn send(
         &mut self,
         request: Request<Full<Bytes>>,

@@ -1,6 +1,7 @@
 //! Factories for stateful handlers. One configuration can start many members, and each gets its own handler instance.
 
 use std::fmt;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use super::Route;
@@ -12,9 +13,16 @@ use crate::config::resolved::Settings;
 /// A handler, and the observer that it needs.
 type HandlerInstance = (Handler, Option<Arc<dyn Observer>>);
 
-/// Creates the handler of one member, given the route's concurrency.
+/// The settings of its route that a stateful handler needs.
+#[derive(Clone, Copy)]
+pub(super) struct RouteLimits {
+    pub(super) concurrency: u32,
+    pub(super) max_attempts: Option<NonZeroU32>,
+}
+
+/// Creates the handler of one member.
 #[derive(Clone)]
-pub(crate) struct HandlerFactory(Arc<dyn Fn(u32) -> HandlerInstance + Send + Sync>);
+pub(crate) struct HandlerFactory(Arc<dyn Fn(RouteLimits) -> HandlerInstance + Send + Sync>);
 
 impl fmt::Debug for HandlerFactory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -25,9 +33,13 @@ impl fmt::Debug for HandlerFactory {
 impl Route {
     /// Creates a route with a handler instance per member. The first instance only determines the handler's kind.
     pub(super) fn for_each_member(
-        make: impl Fn(u32) -> HandlerInstance + Send + Sync + 'static,
+        make: impl Fn(RouteLimits) -> HandlerInstance + Send + Sync + 'static,
     ) -> Self {
-        let mut route = Self::new(make(1).0);
+        let limits = RouteLimits {
+            concurrency: 1,
+            max_attempts: None,
+        };
+        let mut route = Self::new(make(limits).0);
         route.needs.factory = Some(HandlerFactory(Arc::new(make)));
         route
     }
@@ -38,7 +50,10 @@ impl Settings {
     pub(crate) fn of_new_member(mut self) -> Self {
         for route in &mut self.routes {
             if let Some(HandlerFactory(make)) = &route.needs.factory {
-                let (handler, observer) = make(route.concurrency);
+                let (handler, observer) = make(RouteLimits {
+                    concurrency: route.concurrency,
+                    max_attempts: route.retry.policy().attempts,
+                });
                 route.handler = handler;
                 self.observer = combine_observers(observer.into_iter().chain(self.observer));
             }

@@ -4,11 +4,12 @@
 //! it, and it only changes the order in which values are used. A call takes the first of these:
 //!
 //! ```text
-//!   1. an idle value that has not failed since its last success, the most recently used first
-//!   2. a new value, if there are more calls than values
-//!   3. the idle value that failed longest ago, unless the record failed on it or it is ejected
-//!   4. a spare: one value more than the peak number of calls, if the route's concurrency allows it
-//!   5. the next value that another call returns
+//!   1. a value that has just failed, if the next one may be stale: see `affinity`
+//!   2. an idle value that has not failed since its last success, the most recently used first
+//!   3. a new value, if there are more calls than values
+//!   4. the idle value that failed longest ago, unless the record failed on it or it is ejected
+//!   5. a spare: one value more than the peak number of calls, if the route's concurrency allows it
+//!   6. the next value that another call returns
 //! ```
 //!
 //! When all workers are busy, the only idle value is the one that has just failed, and it would fail the whole backlog. So an
@@ -22,6 +23,8 @@ use std::time::Duration;
 
 use keyway_core::{PartitionSlot, Timestamp};
 
+use super::affinity::{attempts_left, prefers_failed_worker};
+use super::factory::RouteLimits;
 use crate::api::failure::Failure;
 use crate::api::outcome::{BatchOutcome, Outcome};
 use crate::api::record::Record;
@@ -60,7 +63,7 @@ type Position = (PartitionSlot, i64);
 /// The values of one route in one member.
 pub(super) struct ResourcePool<S> {
     init: Init<S>,
-    concurrency: usize,
+    limits: RouteLimits,
     state: Mutex<State<S>>,
     returned: Condvar,
 }
@@ -80,6 +83,10 @@ struct State<S> {
     waiting_calls: usize,
     peak_calls: usize,
     last_id: u64,
+    /// Counts the returned values, as a logical clock.
+    ticks: u64,
+    /// The tick at which a value last began to fail.
+    last_streak_at: u64,
     next_spare_at: Timestamp,
     /// The id of the value that a call took after it had waited in vain. The other calls hang, so none waits until one returns.
     fallback: Option<u64>,
@@ -90,6 +97,8 @@ struct Entry<S> {
     id: u64,
     /// Failures since its last success.
     streak: u32,
+    /// The tick of its last success, or of the first failure after that.
+    since: u64,
     ejection: Option<Ejection>,
     /// True if it is failing, and one of its records has succeeded on another value.
     is_broken: bool,
@@ -143,7 +152,7 @@ impl Evidence {
 }
 
 impl<S> ResourcePool<S> {
-    pub(super) fn new(init: Init<S>, concurrency: u32) -> Self {
+    pub(super) fn new(init: Init<S>, limits: RouteLimits) -> Self {
         let state = State {
             healthy: Vec::new(),
             failed: VecDeque::new(),
@@ -154,12 +163,14 @@ impl<S> ResourcePool<S> {
             waiting_calls: 0,
             peak_calls: 0,
             last_id: 0,
+            ticks: 0,
+            last_streak_at: 0,
             next_spare_at: Timestamp::ZERO,
             fallback: None,
         };
         Self {
             init,
-            concurrency: concurrency as usize,
+            limits,
             state: Mutex::new(state),
             returned: Condvar::new(),
         }
@@ -204,7 +215,7 @@ impl<S> ResourcePool<S> {
     /// Returns a value for these records, or their outcome if there is none.
     #[inline]
     fn take(&self, records: &[Record], clock: &Clock) -> Result<Box<Entry<S>>, Outcome> {
-        let healthy = self.lock().healthy.pop();
+        let healthy = self.lock().take_recent();
         healthy.map_or_else(|| self.take_slow(records, clock), Ok)
     }
 
@@ -213,7 +224,7 @@ impl<S> ResourcePool<S> {
         let since = clock.now();
         let mut state = self.lock();
         loop {
-            match state.choose(records, self.concurrency, since, clock.now()) {
+            match state.choose(records, self.limits, since, clock.now()) {
                 Choice::Idle(entry) => return Ok(entry),
                 Choice::New => return self.create(state).map_err(Outcome::from),
                 Choice::Spare => {
@@ -250,6 +261,7 @@ impl<S> ResourcePool<S> {
             value,
             id,
             streak: 0,
+            since: 0,
             ejection: None,
             is_broken: false,
         }))
@@ -276,6 +288,10 @@ impl<S> ResourcePool<S> {
         clock: &Clock,
     ) {
         let mut state = self.lock();
+        state.ticks += 1;
+        if evidence == Evidence::Success {
+            entry.since = state.ticks;
+        }
         match evidence {
             Evidence::Success if entry.streak > 0 || state.failing_values > 0 => {
                 state.record_success(&mut entry, records);
@@ -310,15 +326,28 @@ impl<S> Entry<S> {
 }
 
 impl<S> State<S> {
+    /// Takes the most recently used healthy value, unless another has begun to fail since its success.
+    #[inline]
+    fn take_recent(&mut self) -> Option<Box<Entry<S>>> {
+        if self.healthy.last()?.since < self.last_streak_at {
+            return None;
+        }
+        self.healthy.pop()
+    }
+
     /// Follows the module's list, for a call that has waited `since` then.
     fn choose(
         &mut self,
         records: &[Record],
-        concurrency: usize,
+        limits: RouteLimits,
         since: Timestamp,
         now: Timestamp,
     ) -> Choice<S> {
-        if let Some(entry) = self.healthy.pop() {
+        let failed_on = |record: &Record| Some(self.failed_on.get(&record.position())?.value_id);
+        let avoided = Vec::from_iter(records.iter().filter_map(failed_on));
+        let attempts_left = attempts_left(limits.max_attempts, records);
+        let preferred = self.take_preferred(&avoided, attempts_left);
+        if let Some(entry) = preferred.or_else(|| self.healthy.pop()) {
             return Choice::Idle(entry);
         }
         let in_use = self.values - self.failed.len();
@@ -327,10 +356,8 @@ impl<S> State<S> {
         if calls > self.values {
             return Choice::New;
         }
-        let may_add_spare =
-            self.values < concurrency.min(self.peak_calls + 1) && now >= self.next_spare_at;
-        let failed_on = |record: &Record| Some(self.failed_on.get(&record.position())?.value_id);
-        let avoided = Vec::from_iter(records.iter().filter_map(failed_on));
+        let max_values = (limits.concurrency as usize).min(self.peak_calls + 1);
+        let may_add_spare = self.values < max_values && now >= self.next_spare_at;
         let is_other = |index: &usize| !avoided.contains(&self.failed[*index].id);
         let are_broken = self.failed.iter().all(|entry| entry.is_broken);
         let deadline = since.after(if are_broken { MAX_EJECTION } else { MAX_WAIT });
@@ -346,6 +373,22 @@ impl<S> State<S> {
             self.fallback = self.failed.get(index).map(|entry| entry.id);
         }
         self.failed.remove(index).map_or(Choice::New, Choice::Idle)
+    }
+
+    /// Takes a failed value that is a better choice than the next healthy one. The call's records failed last on the values `failed_on`.
+    fn take_preferred(
+        &mut self,
+        failed_on: &[u64],
+        attempts_left: Option<u32>,
+    ) -> Option<Box<Entry<S>>> {
+        let idle_since = self.healthy.last()?.since;
+        let index = self.failed.iter().rposition(|entry| {
+            let attempts_left = attempts_left.filter(|_| failed_on.contains(&entry.id));
+            entry.since > idle_since
+                && !entry.is_broken
+                && prefers_failed_worker(entry.streak, attempts_left)
+        })?;
+        self.failed.remove(index)
     }
 
     /// Returns the index of the first failed value that a call may use. Its records failed last on the values `avoided`.
@@ -396,6 +439,9 @@ impl<S> State<S> {
         records: impl IntoIterator<Item = Position>,
         now: Timestamp,
     ) {
+        if entry.streak == 0 {
+            (entry.since, self.last_streak_at) = (self.ticks, self.ticks);
+        }
         entry.streak = entry.streak.saturating_add(1);
         self.failing_values += usize::from(entry.streak == FAILING_STREAK);
         let length = entry

@@ -77,8 +77,8 @@ impl Route {
         handler: impl Fn(&mut S, &Record) -> O + Send + Sync + 'static,
     ) -> Self {
         let (init, handler) = (Arc::new(init), Arc::new(handler));
-        Self::for_each_member(move |concurrency| {
-            let pool = ResourcePool::new(init.clone(), concurrency);
+        Self::for_each_member(move |limits| {
+            let pool = ResourcePool::new(init.clone(), limits);
             let handler = Arc::clone(&handler);
             let each =
                 move |record: &Record| pool.call(record, |value| handler(value, record).into());
@@ -93,8 +93,8 @@ impl Route {
         handler: impl Fn(&mut S, Vec<Record>) -> O + Send + Sync + 'static,
     ) -> Self {
         let (init, handler) = (Arc::new(init), Arc::new(handler));
-        Self::for_each_member(move |concurrency| {
-            let pool = ResourcePool::new(init.clone(), concurrency);
+        Self::for_each_member(move |limits| {
+            let pool = ResourcePool::new(init.clone(), limits);
             let handler = Arc::clone(&handler);
             let batch = move |records| {
                 pool.call_batch(records, |value, records| handler(value, records).into())

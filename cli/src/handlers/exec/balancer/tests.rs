@@ -14,6 +14,8 @@ struct Traffic {
     records: u64,
     /// The time between two records; 0 for a backlog.
     gap: u64,
+    /// How many of the first records arrive at once.
+    burst: u64,
 }
 
 /// A backlog, and then traffic that gives up its last record within five minutes.
@@ -25,6 +27,7 @@ fn all_traffic() -> impl Iterator<Item = Traffic> {
             batch,
             records,
             gap,
+            burst: 0,
         })
     })
 }
@@ -35,6 +38,7 @@ fn steady(concurrency: u32, records: u64, gap: u64) -> Traffic {
         batch: 1,
         records,
         gap,
+        burst: 0,
     }
 }
 
@@ -49,8 +53,8 @@ struct Totals {
 fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> Totals {
     let (mut balancer, mut totals, epoch) =
         (Balancer::default(), Totals::default(), Instant::now());
-    let mut due =
-        BTreeSet::from_iter((0..traffic.records).map(|record| (record * traffic.gap, record)));
+    let arrival = |record: u64| record.saturating_sub(traffic.burst) * traffic.gap;
+    let mut due = BTreeSet::from_iter((0..traffic.records).map(|record| (arrival(record), record)));
     let mut idle: Vec<(u32, Option<Streak>)> = Vec::new();
     let (mut busy, mut attempts, mut time) = (BTreeMap::new(), BTreeMap::new(), 0);
     let concurrency = traffic.concurrency;
@@ -67,18 +71,25 @@ fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> T
             time = start;
             let count = due.range(..(time + 1, 0)).take(traffic.batch).count();
             let ids = Vec::from_iter((0..count).filter_map(|_| Some(RecordId(due.pop_first()?.1))));
+            let used = ids.iter().filter_map(|id| attempts.get(&id.0)).max();
+            let attempts_left = Some(4 - used.unwrap_or(&0));
             let streaks = idle.iter_mut().map(|child| child.1.as_mut()).enumerate();
-            let (child, streak) =
-                match balancer.choose(streaks, &ids, load, epoch + Duration::from_millis(time)) {
-                    Choice::Use(index) => idle.remove(index),
-                    choice => {
-                        if let Choice::Replace(index) = choice {
-                            totals.replaced.push(idle.remove(index).0);
-                        }
-                        totals.starts += 1;
-                        (totals.starts, None)
+            let (child, streak) = match balancer.choose(
+                streaks,
+                &ids,
+                attempts_left,
+                load,
+                epoch + Duration::from_millis(time),
+            ) {
+                Choice::Use(index) => idle.remove(index),
+                choice => {
+                    if let Choice::Replace(index) = choice {
+                        totals.replaced.push(idle.remove(index).0);
                     }
-                };
+                    totals.starts += 1;
+                    (totals.starts, None)
+                }
+            };
             assert!(idle.len() + load.calls <= concurrency as usize);
             let outcomes = Vec::from_iter(ids.iter().map(|id| {
                 if fails(child, id.0, time) {
@@ -147,6 +158,44 @@ fn broken_child_costs_no_record() {
     }
 }
 
+/// A burst starts 16 children, of which few are needed afterwards.
+fn after_a_burst(gap: u64) -> Traffic {
+    Traffic {
+        burst: 100,
+        ..steady(16, 200, gap)
+    }
+}
+
+/// Each child fails once after an outage that begins at 1 s, and then reconnects.
+#[test]
+fn stale_children_cost_no_record() {
+    for gap in [70, 1_000, 20_000] {
+        for outage in [0, 500, 2_000, 5_000, 14_000] {
+            let (mut reconnected, mut stale_calls) = (BTreeSet::new(), 0);
+            let begins_at = gap.max(1_000);
+            let totals = simulate(after_a_burst(gap), |child, _, time| {
+                let is_stale = time >= begins_at && reconnected.insert(child);
+                stale_calls += u32::from(is_stale);
+                is_stale || (begins_at..begins_at + outage).contains(&time)
+            });
+            assert_eq!(totals.given_up, 0, "gap {gap}, outage {outage}");
+            assert!(outage > 0 || stale_calls <= 3, "gap {gap}: {stale_calls}");
+        }
+    }
+}
+
+#[test]
+fn broken_child_among_idle_ones_costs_no_record() {
+    for gap in [70, 1_000, 20_000] {
+        let mut broken = None;
+        let totals = simulate(after_a_burst(gap), |child, record, _| {
+            broken = broken.or((record == 150).then_some(child));
+            broken == Some(child)
+        });
+        assert_eq!(totals.given_up, 0, "gap {gap}");
+    }
+}
+
 #[test]
 fn five_minute_outage_starts_few_children() {
     for traffic in all_traffic() {
@@ -200,7 +249,7 @@ fn recovery_replaces_no_child() {
     for (time, expected) in [(21, Choice::Use(0)), (22, Choice::Replace(0))] {
         let idle = [(0, second.as_mut())].into_iter();
         assert_eq!(
-            balancer.choose(idle, &[RecordId(2)], load, at(time)),
+            balancer.choose(idle, &[RecordId(2)], None, load, at(time)),
             expected
         );
         balancer.record(&mut second, &[RecordId(2)], &failure, load, at(time));
@@ -222,7 +271,7 @@ fn broken_child_is_replaced_while_its_spare_starts() {
         };
         balancer.record(&mut streak, &ids, &failure, load, now);
         let idle = [(0, streak.as_mut())].into_iter();
-        assert_eq!(balancer.choose(idle, &ids, load, now), expected);
+        assert_eq!(balancer.choose(idle, &ids, None, load, now), expected);
     }
 }
 
@@ -353,6 +402,9 @@ fn spare_that_did_not_respond_is_not_started_again() {
         (start + MAX_BACKOFF, Choice::Spare),
     ] {
         let idle = [(0, streak.as_mut())].into_iter();
-        assert_eq!(balancer.choose(idle, &[RecordId(1)], load, now), expected);
+        assert_eq!(
+            balancer.choose(idle, &[RecordId(1)], None, load, now),
+            expected
+        );
     }
 }

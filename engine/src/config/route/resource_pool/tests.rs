@@ -1,5 +1,7 @@
 //! Calls that overlap. `tests/behaviour/pooled_values.rs` has those that don't.
 
+use std::collections::HashSet;
+use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
@@ -28,7 +30,11 @@ impl Fixture {
             Clock::manual(Arc::clone(&nanos)),
         ));
         shared.leases().grant(PartitionSlot(0), Epoch(1));
-        let pool = ResourcePool::new(Arc::new(init), concurrency);
+        let limits = RouteLimits {
+            concurrency,
+            max_attempts: None,
+        };
+        let pool = ResourcePool::new(Arc::new(init), limits);
         let take = |_| pool.take(&[], shared.clock()).expect("a value");
         let mut in_use = VecDeque::from_iter((0..concurrency).map(take));
         let fixture = Self {
@@ -43,13 +49,17 @@ impl Fixture {
     }
 
     fn record(&self, offset: i64) -> Record {
+        self.attempt(offset, 1)
+    }
+
+    fn attempt(&self, offset: i64, attempt: u32) -> Record {
         let at = TaskRef {
             offset: Offset::new(offset).expect("not negative"),
             epoch: Epoch(1),
             slot: PartitionSlot(0),
             lane: LaneIndex(0),
             bytes: 0,
-            attempt: 1,
+            attempt,
         };
         let native = NativeRecord::synthetic(RecordParts::new(Arc::<str>::from("t"), 0, offset));
         Record::new(native.into(), &at, 0, Arc::clone(&self.shared))
@@ -68,10 +78,10 @@ impl Fixture {
     /// Fails the record on an idle value. Returns false if it would have to wait for one.
     fn try_fail(&self, offset: i64) -> bool {
         let (records, clock) = ([self.record(offset)], self.shared.clock());
-        let choice =
-            self.pool
-                .lock()
-                .choose(&records, self.pool.concurrency, clock.now(), clock.now());
+        let choice = self
+            .pool
+            .lock()
+            .choose(&records, self.pool.limits, clock.now(), clock.now());
         match choice {
             Choice::Idle(entry) => {
                 self.pool
@@ -147,7 +157,7 @@ fn only_a_broken_value_is_worth_a_long_wait() {
         let _in_use = pool.take(&[], clock);
         let choice = pool.lock().choose(
             &[fixture.record(0)],
-            2,
+            pool.limits,
             clock.now(),
             clock.now().after(waited),
         );
@@ -234,4 +244,55 @@ fn part_of_a_failed_batch_blames_no_value() {
         state.failed[0].is_broken
     });
     assert_eq!(is_broken, [false, true]);
+}
+
+/// Runs records one after the other on 16 idle values. Returns the attempt in which each succeeds. `fails` gets the value.
+fn quiet_topic(max_attempts: u32, mut fails: impl FnMut(u64) -> bool) -> [Option<u32>; 3] {
+    let (mut fixture, _) = Fixture::new(16, 16);
+    fixture.pool.limits.max_attempts = NonZeroU32::new(max_attempts);
+    [0, 1, 2].map(|offset| {
+        (1..=max_attempts).find(|&attempt| {
+            let call = |value: &mut u64| {
+                if fails(*value) {
+                    Outcome::Failed("closed".into())
+                } else {
+                    Outcome::Done
+                }
+            };
+            fixture
+                .pool
+                .call(&fixture.attempt(offset, attempt), call)
+                .is_done()
+        })
+    })
+}
+
+/// Each value fails once, and every call fails during the outage. Trying two other values can cost two attempts.
+#[test]
+fn stale_values_cost_no_record() {
+    for max_attempts in 2..=10 {
+        for outage_calls in 0..max_attempts {
+            let (mut reconnected, mut calls) = (HashSet::new(), 0);
+            let attempts = quiet_topic(max_attempts, |value| {
+                calls += 1;
+                reconnected.insert(value) || calls <= outage_calls
+            });
+            let expected = outage_calls.max(1) + 1;
+            assert!(
+                matches!(attempts, [Some(first), Some(1), Some(1)] if first <= expected + 2),
+                "{max_attempts} attempts, {outage_calls} in the outage: {attempts:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn broken_value_among_idle_ones_costs_no_record() {
+    for max_attempts in 3..=10 {
+        let attempts = quiet_topic(max_attempts, |value| value == 15);
+        assert!(
+            matches!(attempts, [Some(2 | 3), Some(1), Some(1)]),
+            "{max_attempts}: {attempts:?}"
+        );
+    }
 }
