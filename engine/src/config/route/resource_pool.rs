@@ -123,6 +123,8 @@ enum Choice<S> {
 enum Evidence {
     Nothing,
     Failure,
+    /// A failure after which the batch may be split.
+    BatchFailure,
     Success,
 }
 
@@ -145,8 +147,12 @@ impl Evidence {
                 outcomes.iter().map(Self::of).max().unwrap_or(Self::Nothing)
             }
             BatchOutcome::All(outcome) => Self::of(outcome),
-            BatchOutcome::Failed(_) => Self::Failure,
-            BatchOutcome::OneFailed(failure) => Self::of(&failure.clone().into()),
+            BatchOutcome::OneFailed(failure)
+                if Self::of(&failure.clone().into()) == Self::Nothing =>
+            {
+                Self::Nothing
+            }
+            BatchOutcome::Failed(_) | BatchOutcome::OneFailed(_) => Self::BatchFailure,
         }
     }
 }
@@ -296,7 +302,9 @@ impl<S> ResourcePool<S> {
             Evidence::Success if entry.streak > 0 || state.failing_values > 0 => {
                 state.record_success(&mut entry, records);
             }
-            Evidence::Failure => state.record_failure(&mut entry, records, clock.now()),
+            Evidence::Failure | Evidence::BatchFailure => {
+                state.record_failure(&mut entry, evidence, records, clock.now())
+            }
             Evidence::Success | Evidence::Nothing => {}
         }
         state.fallback.take_if(|id| *id != entry.id);
@@ -315,6 +323,8 @@ impl<S> ResourcePool<S> {
 
 struct FailedCall {
     value_id: u64,
+    /// A smaller call is a part of the split batch. It may use that value, or the search for a bad record would run on one worker.
+    min_retry_size: usize,
     /// The number of its records that have not succeeded since.
     remaining: AtomicUsize,
 }
@@ -343,8 +353,11 @@ impl<S> State<S> {
         since: Timestamp,
         now: Timestamp,
     ) -> Choice<S> {
-        let failed_on = |record: &Record| Some(self.failed_on.get(&record.position())?.value_id);
-        let avoided = Vec::from_iter(records.iter().filter_map(failed_on));
+        let calls = records
+            .iter()
+            .filter_map(|record| self.failed_on.get(&record.position()));
+        let retried = calls.filter(|call| records.len() >= call.min_retry_size);
+        let avoided = Vec::from_iter(retried.map(|call| call.value_id));
         let attempts_left = attempts_left(limits.max_attempts, records);
         let preferred = self.take_preferred(&avoided, attempts_left);
         if let Some(entry) = preferred.or_else(|| self.healthy.pop()) {
@@ -436,6 +449,7 @@ impl<S> State<S> {
     fn record_failure(
         &mut self,
         entry: &mut Entry<S>,
+        evidence: Evidence,
         records: impl IntoIterator<Item = Position>,
         now: Timestamp,
     ) {
@@ -452,12 +466,17 @@ impl<S> State<S> {
         if self.failed_on.len() >= MAX_FAILED_RECORDS {
             self.failed_on.clear();
         }
+        let records = Vec::from_iter(records);
         let call = Arc::new(FailedCall {
             value_id: entry.id,
-            remaining: AtomicUsize::new(0),
+            min_retry_size: if evidence == Evidence::BatchFailure {
+                records.len()
+            } else {
+                1
+            },
+            remaining: AtomicUsize::new(records.len()),
         });
         for record in records {
-            call.remaining.fetch_add(1, Ordering::Relaxed);
             self.failed_on.insert(record, Arc::clone(&call));
         }
     }

@@ -237,13 +237,37 @@ fn part_of_a_failed_batch_blames_no_value() {
     let batch = [7, 8].map(|offset| fixture.record(offset).position());
     let mut state = fixture.pool.lock();
     let mut failing = state.failed.pop_front().expect("a value");
-    state.record_failure(&mut failing, batch, fixture.shared.clock().now());
+    state.record_failure(
+        &mut failing,
+        Evidence::BatchFailure,
+        batch,
+        fixture.shared.clock().now(),
+    );
     state.failed.push_back(failing);
     let is_broken = batch.map(|record| {
         state.record_success(&mut in_use[0], [record]);
         state.failed[0].is_broken
     });
     assert_eq!(is_broken, [false, true]);
+}
+
+#[test]
+fn part_of_a_split_batch_does_not_wait() {
+    for (evidence, size, waits) in [
+        (Evidence::BatchFailure, 4, true),
+        (Evidence::BatchFailure, 2, false),
+        (Evidence::Failure, 2, true),
+    ] {
+        let (fixture, mut in_use) = Fixture::new(2, 0);
+        let (pool, clock) = (&fixture.pool, fixture.shared.clock());
+        let batch = [0, 1, 2, 3].map(|offset| fixture.record(offset));
+        let failed = in_use.pop_front().expect("a value");
+        pool.put(failed, evidence, batch.iter().map(Record::position), clock);
+        let choice = pool
+            .lock()
+            .choose(&batch[..size], pool.limits, clock.now(), clock.now());
+        assert_eq!(matches!(choice, Choice::Wait), waits, "{size}");
+    }
 }
 
 /// Runs records one after the other on 16 idle values. Returns the attempt in which each succeeds. `fails` gets the value.
