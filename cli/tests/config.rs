@@ -67,6 +67,12 @@ fn strict_reset_applies_beside_a_start() {
             start,
             [Some("earliest"), Some("error")],
         ),
+        (
+            "-X auto.offset.reset=error",
+            "start = 'latest'",
+            [None, Some("error")],
+        ),
+        ("--start latest", strict, [Some("latest"), Some("error")]),
         ("-X auto.offset.reset=latest", start, [None, Some("latest")]),
         (
             "-X auto.offset.reset=latest",

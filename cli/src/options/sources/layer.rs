@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use super::tables::RETRY;
 use crate::login::CredentialFile;
 use crate::parse::Retries;
+use crate::parse::start::Start;
 use crate::properties::{self, BROKERS, GROUP};
 
 /// Options that are equivalent to a client property. Within one layer the option wins.
@@ -138,6 +139,12 @@ impl Layer {
             if self.has_replaceable(property) {
                 self.properties.remove(property);
             }
+        }
+        // A stricter layer must not make a new group skip records, so it keeps only a start that reads all of them.
+        let is_strict = upper.properties.contains_key(properties::START);
+        let skips = |start: &Setting| !matches!(Start::parse(&start.text()), Ok(Start::Earliest));
+        if is_strict && self.options.get("start").is_some_and(skips) {
+            self.options.remove("start");
         }
         self.options.extend(upper.options);
         self.properties.extend(upper.properties);
