@@ -44,6 +44,7 @@ impl Receipts {
             engine,
             logs: HashMap::new(),
             latest_range: SeenRange::default(),
+            completed: 0,
             confirmed_history: String::new(),
             is_restored: false,
             has_old_schema: false,
@@ -83,6 +84,8 @@ struct Pruner<'p> {
     logs: HashMap<String, Progress>,
     /// Not that of `receipts`, which may have another pruner for another database.
     latest_range: SeenRange,
+    /// How many records the member had completed before that range was written.
+    completed: u64,
     /// As of the last response.
     confirmed_history: String,
     is_restored: bool,
@@ -143,7 +146,10 @@ impl Pruner<'_> {
         self.record_schema(owner.has_old_schema);
         let mut result = Ok(());
         for (log, partition) in assigned {
-            result = self.prune(pool, log, partition).await.and(result);
+            result = self
+                .prune(pool, log, partition, status.completed)
+                .await
+                .and(result);
         }
         // A member without partitions does not learn of a confirmation.
         let is_restored = self.is_restored && !status.partitions.is_empty();
@@ -159,6 +165,7 @@ impl Pruner<'_> {
         pool: &mut impl Executor,
         log: String,
         status: &PartitionStatus,
+        completed: u64,
     ) -> Result<(), Failure> {
         let (partition, committed) = (&status.partition, committed_range(status));
         let (progress, latest) = (
@@ -183,13 +190,25 @@ impl Pruner<'_> {
         arguments.extend(progress.range.arguments());
         arguments.extend(latest.arguments());
         arguments.push(progress.next_start().to_string());
+        let counter_log = format!("{log}.progress");
+        if completed != self.completed {
+            arguments.push(counter_log.clone());
+        }
         let result = timeout(QUERY_TIMEOUT, call(pool, "prune", arguments)).await??;
         let [state, history, numbers @ ..] = &result[..] else {
             return Err(unexpected_result());
         };
         let numbers = Vec::from_iter(numbers.iter().map_while(|it| it.parse::<i64>().ok()));
         (progress.pruned_at, progress.resume_at) = (Instant::now(), 0);
-        if let [start, end, confirmed_at, resume_at, is_new, ..] = numbers[..] {
+        if let [
+            start,
+            end,
+            confirmed_at,
+            resume_at,
+            is_new,
+            ref counter @ ..,
+        ] = numbers[..]
+        {
             let range = SeenRange {
                 log,
                 start,
@@ -197,9 +216,22 @@ impl Pruner<'_> {
                 confirmed_at,
                 seen_at: Some(std::time::Instant::now()),
             };
-            if !range.is_empty() && (is_new == 1 || latest.is_empty()) {
-                latest.clone_from(&range);
-                self.receipts.set_latest_range(range.clone());
+            let written = match *counter {
+                [end, ..] => SeenRange {
+                    log: counter_log,
+                    start: 0,
+                    end,
+                    ..range
+                },
+                [] => range.clone(),
+            };
+            let is_new = is_new == 1 || !counter.is_empty();
+            if !written.is_empty() && (is_new || latest.is_empty()) {
+                latest.clone_from(&written);
+                self.receipts.set_latest_range(written);
+                if is_new {
+                    self.completed = completed;
+                }
             }
             (progress.range, progress.resume_at) = (range, resume_at);
         }

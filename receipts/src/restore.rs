@@ -2,7 +2,7 @@
 //!
 //! The SQL function compares the server's identifiers and timeline, but a restored snapshot keeps those. So a member also sends the
 //! range that it has written last. A backup that lacks any of the member's ranges lacks that one, and since each prune checks it
-//! first, no prune can cover the loss up.
+//! first, no prune can cover the loss up. While no range grows, as behind a stuck key, a progress counter takes its place.
 
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;

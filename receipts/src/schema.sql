@@ -48,6 +48,8 @@ CREATE TABLE IF NOT EXISTS receipt_commits (
 );
 -- Microseconds since 1970. As a column of `receipt_names`, its upgrade would wait for a running dump, and block the members.
 CREATE TABLE IF NOT EXISTS receipt_confirmations (name text PRIMARY KEY, confirmed_at bigint NOT NULL);
+-- Behind a stuck key no range grows, so a counter named 'LOG.progress' shows that a backup lacks writes.
+CREATE TABLE IF NOT EXISTS receipt_progress (log text COLLATE "C" PRIMARY KEY, counter bigint NOT NULL);
 
 BEGIN
     PERFORM kafka_offset, floor FROM receipts JOIN floors USING (log) LIMIT 0;
@@ -56,7 +58,7 @@ EXCEPTION WHEN undefined_column THEN
 END;
 
 -- Members and operators must keep working, also if another role upgrades.
-new_tables := concat(CASE WHEN installed < 2 THEN 'receipt_outputs, receipt_ranges, receipt_names, receipt_commits, ' END, 'receipt_confirmations');
+new_tables := concat(CASE WHEN installed < 2 THEN 'receipt_outputs, receipt_ranges, receipt_names, receipt_commits, ' END, 'receipt_confirmations, receipt_progress');
 FOR role_id IN
     SELECT DISTINCT grantee FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
     WHERE oid IN ('floors'::regclass, 'receipt_names'::regclass) AND privilege_type = 'UPDATE'
@@ -139,11 +141,13 @@ $$ LANGUAGE sql;
 
 -- Returns true if a range is gone that a member has seen since the last confirmation. `seen` has its log, its start, its end, and the
 -- time of the last confirmation then. Ranges only grow, so the database was restored, even if its history is the same.
+-- A progress counter is passed as a range from 0.
 CREATE OR REPLACE FUNCTION is_receipt_range_lost(of_name text, seen text[]) RETURNS boolean AS $$
 BEGIN
     RETURN seen[2]::bigint < seen[3]::bigint
        AND NOT EXISTS (SELECT FROM floors WHERE log = seen[1] AND floor >= seen[3]::bigint)
        AND NOT EXISTS (SELECT FROM receipt_ranges WHERE log = seen[1] AND start_offset <= seen[2]::bigint AND end_offset >= seen[3]::bigint)
+       AND NOT EXISTS (SELECT FROM receipt_progress WHERE log = seen[1] AND counter >= seen[3]::bigint)
        AND NOT EXISTS (SELECT FROM receipt_confirmations WHERE name = of_name AND confirmed_at > seen[4]::bigint);
 END $$ LANGUAGE plpgsql STABLE;
 
@@ -278,6 +282,7 @@ DECLARE
     size int;
     setting text;
     pruned text[];
+    progress bigint;
 BEGIN
     -- Unlike a connection's options, these pass a pooler. An assignment is cheaper than PERFORM.
     IF current_setting('idle_in_transaction_session_timeout') = '0' THEN
@@ -337,6 +342,12 @@ BEGIN
         pruned := prune_committed_receipts(
             request[2], request[3], request[4], request[5]::bigint, request[6]::bigint, request[7]::bigint, request[10]::bigint, request[17]::bigint
         );
+        -- The member has completed records since its latest range, and this prune has added none.
+        IF request[18] <> '' AND pruned[5] = '0' THEN
+            INSERT INTO receipt_progress AS last VALUES (request[18], 1)
+            ON CONFLICT (log) DO UPDATE SET counter = last.counter + 1 RETURNING counter INTO progress;
+            pruned := pruned || progress::text;
+        END IF;
         RETURN ARRAY[CASE WHEN pruned IS NULL THEN 'restored' ELSE 'pruned' END, (register_receipts(request[2], NULL)).history] || pruned;
     END CASE;
 END $$ LANGUAGE plpgsql;

@@ -146,6 +146,38 @@ fn restore_is_seen_without_wal_functions() {
 }
 
 #[test]
+fn restore_is_seen_behind_a_stuck_key() {
+    let (cluster, schema) = set_up();
+    schema.query(
+        "CREATE FUNCTION reject() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''not yet''; END';
+         CREATE TRIGGER stuck BEFORE INSERT ON accounts FOR EACH ROW WHEN (NEW::text LIKE '(stuck,%') EXECUTE FUNCTION reject()",
+    );
+    with_member(
+        &cluster,
+        &schema,
+        ("g", &Receipts::new("n")),
+        |until_reported| {
+            pay_and_prune(&cluster, &schema, 1);
+            cluster.produce_all([("stuck", "1")]).unwrap();
+            schema.query("CREATE TABLE backup AS TABLE receipt_progress");
+            // Of two later counts, the member has received one.
+            for _ in 0..3 {
+                let counted =
+                    schema.query("SELECT coalesce(sum(counter), 0) FROM receipt_progress");
+                cluster.produce_all([("a", "1")]).unwrap();
+                schema.until(&format!(
+                    "(SELECT sum(counter) FROM receipt_progress) > {}",
+                    counted[0]
+                ));
+            }
+            until_reported(false);
+            schema.query("DELETE FROM receipt_progress; INSERT INTO receipt_progress TABLE backup");
+            until_reported(true);
+        },
+    );
+}
+
+#[test]
 fn lost_range_stops_the_pruning_of_other_logs() {
     let schema = Schema::create(Postgres::shared());
     let prune = "SELECT (keyway_receipts('{prune,n,b,t:1,0,9,0,\"\",b,0,0,0,a,3,5,0,0}'))[1]";
