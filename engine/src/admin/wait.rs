@@ -29,6 +29,9 @@ impl Group {
     /// beyond it. Behind a [deferred key](crate::Builder::defer_keys) this reads the record, to find its key. Without the ACL for
     /// that, it waits until the deferred key has passed the record.
     ///
+    /// With [external offsets](crate::Builder::external_offsets), a commit from before the member's seek proves nothing: check your
+    /// store instead.
+    ///
     /// Blocks, and checks at least once. A check that has begun can exceed `within` by the timeouts of its requests.
     ///
     /// # Errors

@@ -83,7 +83,7 @@ impl FoldCheck {
         } else if own.is_some() && self.committed.is_some() && self.stored.is_none() {
             tracing::info!(
                 %partition,
-                "the commit describes no fold, as after an upgrade or for a new fold: continuing with the changelog as it is"
+                "the commit describes no fold, as after an upgrade, another program's commit, or for a new fold: continuing with the changelog as it is"
             );
         }
         // The mark stays, so that the fold can't return to its outdated changelog unnoticed.

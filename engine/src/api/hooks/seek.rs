@@ -55,7 +55,8 @@ impl Preparation {
             if !(start..=end).contains(&offset) {
                 return Err(format!(
                     "offset {offset} is outside the log, which reaches from {start} to {end}: records were deleted, or the \
-                     store belongs to another log. Rebuild the store, or change its offset"
+                     store belongs to another log. Rebuild the store, or change its offset. If only transaction markers were deleted, seek \
+                     to the start"
                 ).into());
             }
         }
