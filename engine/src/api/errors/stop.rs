@@ -293,7 +293,7 @@ fn no_offset(partition: &TopicPartition, committed: Option<i64>) -> String {
         ),
         None => format!(
             "the group has no offset for {partition}, {remedy}, or for a new group with the whole topic. {} turns this check off, \
-             also for offsets that have expired. If the partition was just added while other members run, only restart this one",
+             also for offsets that have expired. Set it to the earliest offset for a partition that was just added",
             Setting("start_at")
         ),
     }
