@@ -108,15 +108,16 @@ fn failures_lead_to_a_new_connection() {
     }
 }
 
-/// Each connection reaches another replica, which fails once and then reconnects to its database.
+/// Each connection reaches another replica, which fails once or twice and then reconnects to its database.
 #[test]
 fn stale_replicas_cost_no_record() {
-    let runs = [(2, 1), (3, 2), (5, 1)].map(|(attempts, failures)| {
-        let server = Server::start(|_| {
-            if is_reused() {
-                OK
-            } else {
+    let runs = [(2, 1), (3, 1), (3, 2), (5, 1), (5, 2)].map(|(attempts, failures)| {
+        let server = Server::start(move |_| {
+            let is_stale = REQUESTS.replace(REQUESTS.get() + 1) < failures;
+            if is_stale {
                 "500 Internal Server Error"
+            } else {
+                OK
             }
             .to_owned()
         });

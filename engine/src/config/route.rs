@@ -1,6 +1,5 @@
 //! A route: a handler, and how its records run.
 
-pub(crate) mod affinity;
 mod factory;
 mod keyed;
 mod overload;

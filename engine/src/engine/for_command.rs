@@ -16,7 +16,6 @@ pub use crate::config::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
 use crate::config::filter::RecordFilter;
 use crate::config::limits::Rate;
 pub use crate::config::resolved::default_commit_interval;
-pub use crate::config::route::affinity::{attempts_left, prefers_failed_worker};
 pub use crate::config::units::durations::{duration, span, timeout};
 pub use crate::config::units::numbers::{count, number, rate};
 pub use crate::config::units::sizes::bytes_per_second;

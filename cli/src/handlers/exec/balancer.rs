@@ -1,7 +1,7 @@
 //! Chooses the child for each call, and finds children that are broken but keep responding. It has no I/O and no clock.
 //!
 //! A broken child, a bad record and an outage give the same errors, and a restart may cost a child expensive state. So a child that has
-//! failed is only used last, unless the idle ones may be stale ([`prefers_failed_worker`]), until there is evidence against it:
+//! failed is only used last, until there is evidence against it:
 //!
 //! ```text
 //!   healthy --fails--> failing --a record that it failed succeeds on another--> on trial --fails 3 more calls--> replaced
@@ -10,13 +10,15 @@
 //!
 //! There is no evidence without a working child. Then a *speculative start* tests whether a new child helps. With a concurrency of 1
 //! that would cost the only child its state at a bad record, so it is kept.
+//!
+//! A child that was long idle when the failures began is *dormant*, and does not count as working. Its connections may be stale, so
+//! that a call fails or hangs, while the child that has just failed may have reconnected.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use keyway::Outcome;
-use keyway::for_command::prefers_failed_worker;
 
 use crate::handlers::is_retryable_failure;
 use crate::handlers::record_map::{RecordId, RecordMap};
@@ -37,6 +39,9 @@ const LONG_STREAK_TIME: Duration = Duration::from_secs(3);
 const INITIAL_BACKOFF: Duration = Duration::from_secs(60);
 const BACKOFF_FACTOR: u32 = 4;
 const MAX_BACKOFF: Duration = Duration::from_secs(3_600);
+
+/// A child that was idle for this long before a failure is dormant. Those in regular use would fail with or without the retries.
+const DORMANT_AFTER: Duration = Duration::from_secs(1);
 
 /// A child's failed calls since its last success.
 #[derive(Debug)]
@@ -121,6 +126,12 @@ impl FailedCall {
     }
 }
 
+pub(super) struct IdleChild<'s> {
+    pub(super) index: usize,
+    pub(super) used_at: Instant,
+    pub(super) streak: Option<&'s mut Streak>,
+}
+
 /// The child that gets a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Choice {
@@ -128,6 +139,8 @@ pub(super) enum Choice {
     Use(usize),
     /// A new child, in place of the one at this index.
     Replace(usize),
+    /// The same, in place of a dormant one.
+    Evict(usize),
     /// An additional child.
     Start,
     /// The same, although a failing child is idle.
@@ -155,47 +168,49 @@ pub(super) struct Balancer {
     failed: RecordMap<Arc<FailedCall>>,
     replacements: TokenBucket,
     last_start: Option<SpeculativeStart>,
-    succeeded_at: Option<Instant>,
+    /// When the latest run of failures began.
+    failing_since: Option<Instant>,
+    /// True if a call has succeeded since then.
+    has_succeeded: bool,
     retry_succeeded_at: Option<Instant>,
     start_failed_at: Option<Instant>,
 }
 
 impl Balancer {
-    /// Chooses the child for these records. `idle` has the index and streak of each idle child, the least recently used first.
+    /// Chooses the child for these records. `idle` begins with the least recently used.
     pub(super) fn choose<'s>(
         &mut self,
-        idle: impl Iterator<Item = (usize, Option<&'s mut Streak>)>,
+        idle: impl Iterator<Item = IdleChild<'s>>,
         records: &[RecordId],
-        attempts_left: Option<u32>,
         load: Load,
         now: Instant,
     ) -> Choice {
         let failures = Vec::from_iter(records.iter().filter_map(|id| self.failed.get(*id)));
-        let (mut preferred, mut failing) = (None, Vec::new());
-        for (index, streak) in idle {
-            match streak {
-                None => preferred = Some(index),
+        let (mut healthy, mut failing, mut dormant) = (None, Vec::new(), Vec::new());
+        for child in idle {
+            let (index, is_dormant) = (child.index, self.is_dormant(&child));
+            match child.streak {
+                _ if is_dormant => dormant.push(index),
+                None => healthy = Some(index),
                 // A trial may cost an attempt, so it takes records that have used none.
                 Some(streak) if streak.needs_trial() && failures.is_empty() => {
                     return Choice::Use(index);
                 }
                 Some(streak) => {
                     let failed_here = failures.iter().any(|failure| failure.belongs_to(streak));
-                    // A healthy child that comes earlier has been idle for longer.
-                    if preferred.is_some()
-                        && self.is_tried_again(streak, attempts_left.filter(|_| failed_here))
-                    {
-                        preferred = Some(index);
-                    }
                     failing.push((index, streak, failed_here));
                 }
             }
         }
-        if let Some(index) = preferred {
+        let are_on_trial = failing
+            .iter()
+            .all(|(_, streak, _)| streak.evidence.is_set());
+        if let Some(index) = healthy.or(dormant.last().copied().filter(|_| are_on_trial)) {
             return Choice::Use(index);
         }
-        let is_alone = failing.len() == 1;
-        let has_capacity = failing.len() + load.calls <= load.concurrency as usize;
+        let idle_children = failing.len() + dormant.len();
+        let is_alone = idle_children == 1;
+        let has_capacity = idle_children + load.calls <= load.concurrency as usize;
         let Some((index, streak, failed_here)) = failing
             .into_iter()
             .min_by_key(|(.., failed_here)| *failed_here)
@@ -219,16 +234,17 @@ impl Balancer {
         match looks_broken && !may_have_recovered && self.may_speculate(streak, load, now) {
             // If several children fail, an outage is likelier, so they keep their state.
             true if has_capacity && can_start && !is_alone => Choice::Spare,
-            true => Choice::Replace(index),
+            true => dormant
+                .first()
+                .map_or(Choice::Replace(index), |oldest| Choice::Evict(*oldest)),
             false => Choice::Use(index),
         }
     }
 
-    /// Returns true if a failing child is a better choice than a healthy one that has been idle for longer.
-    fn is_tried_again(&self, streak: &Streak, attempts_left: Option<u32>) -> bool {
-        // After a success on another child, the idle ones are not all stale.
-        let attempts_left = attempts_left.filter(|_| self.succeeded_at <= Some(streak.first_at));
-        !streak.evidence.is_set() && prefers_failed_worker(streak.calls, attempts_left)
+    /// A child with evidence against it still gets its trial.
+    fn is_dormant(&self, child: &IdleChild<'_>) -> bool {
+        let is_on_trial = child.streak.as_ref().is_some_and(|it| it.evidence.is_set());
+        !is_on_trial && self.failing_since > Some(child.used_at + DORMANT_AFTER)
     }
 
     /// Records the outcomes of a call in its child's streak. Returns true if the child is to be replaced.
@@ -254,11 +270,14 @@ impl Balancer {
         }
         if has_succeeded {
             *streak = None;
-            self.succeeded_at = Some(now);
+            self.has_succeeded = true;
         }
         if has_succeeded || failed.is_empty() {
             self.record_without_streak(&failed);
             return false;
+        }
+        if std::mem::take(&mut self.has_succeeded) {
+            self.failing_since = Some(now);
         }
         let streak = streak.get_or_insert_with(|| Streak::new(now));
         self.extend(streak, &failed, now);

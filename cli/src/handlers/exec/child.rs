@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::process::Stdio;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::io::ioctl_fionread;
 use rustix::process::{
@@ -34,6 +34,8 @@ pub(super) struct ChildProcess {
     pub(super) sends_offsets: bool,
     pub(super) audit: Audits,
     pub(super) streak: Option<Streak>,
+    /// When its last call ended.
+    pub(super) used_at: Instant,
     /// The number of bytes that the child has written outside of its responses.
     extra_bytes: u64,
     /// The trailing extra bytes that don't form a complete line yet.
@@ -126,6 +128,7 @@ impl ChildProcess {
             sends_offsets: false,
             audit: Audits::default(),
             streak: None,
+            used_at: Instant::now(),
             extra_bytes: 0,
             partial_line: Vec::new(),
         })

@@ -20,14 +20,12 @@ mod line;
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal};
-use std::num::NonZeroU32;
 use std::process::Stdio;
 use std::slice;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use keyway::for_command::attempts_left;
 use keyway::{BatchOutcome, Outcome, Reason, Record};
 use tokio::sync::watch;
 
@@ -39,7 +37,7 @@ use super::{Concurrency, External, OnSuccess, Settings, json, tombstones};
 use crate::output::error::FatalError;
 use crate::output::stderr::Relay;
 use audit::OutcomeClass;
-use balancer::{Balancer, Choice, Load};
+use balancer::{Balancer, Choice, IdleChild, Load};
 use child::{ChildError, ChildProcess, NoResponse, ProcessGroup};
 use line::RequestId;
 
@@ -60,7 +58,6 @@ const AUDIT_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct ChildPool {
     command: String,
     timeout: Duration,
-    max_attempts: Option<NonZeroU32>,
     on_success: OnSuccess,
     requests: Requests,
     /// True if requests and responses are JSON arrays.
@@ -123,7 +120,6 @@ impl ChildPool {
         Self {
             command: command.to_owned(),
             timeout: settings.handler_timeout,
-            max_attempts: settings.max_attempts,
             on_success: OnSuccess::new(settings),
             quote_responses: settings.quote_responses,
             requests: Requests::new(settings),
@@ -242,11 +238,20 @@ impl ChildPool {
         request.push(b'\n');
         let _call = self.concurrency.enter();
         let ids = Vec::from_iter(records.iter().copied().map(RecordId::of));
-        let attempts_left = attempts_left(self.max_attempts, records.iter().copied());
-        let (mut slot, choice) = self.take_slot(&ids, attempts_left);
-        if let Choice::Replace(_) = choice {
-            self.replace_child(&mut slot, "no working child is free")
-                .await;
+        let (mut slot, choice) = self.take_slot(&ids);
+        match choice {
+            Choice::Replace(_) => {
+                self.replace_child(
+                    &mut slot,
+                    "a child that keeps failing: no working child is free",
+                )
+                .await
+            }
+            Choice::Evict(_) => {
+                self.replace_child(&mut slot, "an idle child, since another keeps failing")
+                    .await
+            }
+            Choice::Use(_) | Choice::Start | Choice::Spare => {}
         }
         let mut result = slot.send_request(self, records, &request).await;
         if choice == Choice::Spare && matches!(result, Err(CallFailure::Failed(_))) {
@@ -261,7 +266,7 @@ impl ChildPool {
         if self.record_result(&mut slot, &ids, &result) {
             self.replace_child(
                 &mut slot,
-                "a record that it failed has succeeded on another",
+                "a child that keeps failing: a record that it failed has succeeded on another",
             )
             .await;
         }
@@ -275,15 +280,20 @@ impl ChildPool {
         result.map_err(|failure| self.check_contradiction().err().unwrap_or(failure))
     }
 
-    fn take_slot(&self, records: &[RecordId], attempts_left: Option<u32>) -> (WorkerSlot, Choice) {
+    fn take_slot(&self, records: &[RecordId]) -> (WorkerSlot, Choice) {
         let mut free_slots = lock(&self.free_slots);
         let slots = free_slots.iter_mut().enumerate();
-        let idle =
-            slots.filter_map(|(index, slot)| Some((index, slot.child.as_mut()?.streak.as_mut())));
-        let choice =
-            lock(&self.balancer).choose(idle, records, attempts_left, self.load(), Instant::now());
+        let idle = slots.filter_map(|(index, slot)| {
+            let child = slot.child.as_mut()?;
+            Some(IdleChild {
+                index,
+                used_at: child.used_at,
+                streak: child.streak.as_mut(),
+            })
+        });
+        let choice = lock(&self.balancer).choose(idle, records, self.load(), Instant::now());
         let index = match choice {
-            Choice::Use(index) | Choice::Replace(index) => Some(index),
+            Choice::Use(index) | Choice::Replace(index) | Choice::Evict(index) => Some(index),
             Choice::Start | Choice::Spare => {
                 free_slots.iter().rposition(|slot| slot.child.is_none())
             }
@@ -304,12 +314,13 @@ impl ChildPool {
             balancer.record_without_streak(records);
             return false;
         };
+        child.used_at = Instant::now();
         balancer.record(
             &mut child.streak,
             records,
             outcomes,
             self.load(),
-            Instant::now(),
+            child.used_at,
         )
     }
 
@@ -320,14 +331,14 @@ impl ChildPool {
         }
     }
 
-    /// Ends a child that keeps failing. Its successor starts only afterwards, since it may need the same lock, port or memory.
-    async fn replace_child(&self, slot: &mut WorkerSlot, reason: &str) {
+    /// Ends a child. Its successor starts only afterwards, since it may need the same lock, port or memory.
+    async fn replace_child(&self, slot: &mut WorkerSlot, description: &str) {
         let Some(child) = slot.child.take_if(|_| !*self.shutting_down.borrow()) else {
             return;
         };
         tracing::warn!(
             runbook = crate::output::log::SETTINGS,
-            "exec: replacing a child that keeps failing: {reason}"
+            "exec: replacing {description}"
         );
         self.retire_child(child, SHUTDOWN_TIMEOUT).await;
         // As after a backoff, the call then checks whether its records were cancelled meanwhile.

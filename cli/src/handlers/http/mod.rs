@@ -17,6 +17,7 @@ mod pool;
 mod reserved;
 mod retry_after;
 mod statuses;
+mod streak;
 mod template;
 mod tls;
 mod unanswered;
@@ -29,7 +30,6 @@ use hyper::body::Incoming;
 use hyper::header::LOCATION;
 use hyper::http::response::Parts;
 use hyper::{HeaderMap, Response, StatusCode, Uri};
-use keyway::for_command::attempts_left;
 use keyway::{BatchOutcome, Failure, Outcome, Record};
 use tokio::time::Instant;
 
@@ -37,6 +37,7 @@ pub(super) use self::passed::HeaderPattern;
 use self::passed::PassedHeaders;
 use self::pool::{Pool, PostError, Resend};
 pub(crate) use self::statuses::Statuses;
+use self::streak::FailedAttempt;
 use self::template::ExtraHeaders;
 pub(super) use self::template::HeaderTemplate;
 pub(crate) use self::tls::TlsOptions;
@@ -117,7 +118,7 @@ impl HttpHandler {
         };
         let posted = self.pool.post(headers, body.into(), deadline, resend).await;
         let (unavailable, error) = match posted {
-            Ok((response, mut connection)) => {
+            Ok((response, connection)) => {
                 // These come from a proxy whose upstream did not respond.
                 if matches!(
                     response.status(),
@@ -127,9 +128,8 @@ impl HttpHandler {
                 }
                 let result = self.classify(records, response, deadline).await;
                 let has_failed = result.as_ref().is_err_and(is_retryable_failure);
-                let attempts_left = attempts_left(self.max_attempts, records);
-                let is_avoided = connection.record_result(has_failed, attempts_left);
-                self.pool.release(connection, is_avoided).await;
+                let failure = has_failed.then(|| FailedAttempt::of(records, self.max_attempts));
+                self.pool.release(connection, failure).await;
                 if let Some(limit) = self.concurrency.lowered() {
                     let other_calls = self.concurrency.calls() - 1;
                     self.pool.shrink_to(limit.saturating_sub(other_calls));

@@ -17,12 +17,12 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
-use keyway::for_command::prefers_failed_worker;
 use keyway::{Failure, Reason};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::io::InspectReader;
 use tower::ServiceExt;
 
+use super::streak::{FailedAttempt, Streak};
 use crate::handlers::exhaustion::{Exhaustion, errno};
 use crate::handlers::token_bucket::TokenBucket;
 use crate::handlers::{Concurrency, timeout_error};
@@ -51,6 +51,8 @@ pub(super) struct Pool {
     request_timeout: Duration,
     concurrency: Arc<Concurrency>,
     closes: Mutex<TokenBucket>,
+    /// When a call last got a response that was no failure.
+    succeeded_at: Mutex<Option<Instant>>,
     /// Calls take the last one, which is the most recently used. Those to avoid are at the front.
     idle: Mutex<VecDeque<Connection>>,
 }
@@ -68,8 +70,7 @@ pub(super) struct Connection {
     /// True once a byte of the current response has arrived.
     has_response: Arc<AtomicBool>,
     expires_at: Instant,
-    /// Consecutive failed calls.
-    failures: u32,
+    streak: Option<Streak>,
 }
 
 /// Why a request got no response, with the error message.
@@ -132,6 +133,7 @@ impl Pool {
             request_timeout,
             concurrency,
             closes: Mutex::default(),
+            succeeded_at: Mutex::default(),
             idle: Mutex::default(),
         })
     }
@@ -180,10 +182,30 @@ impl Pool {
     }
 
     /// Returns a connection to the pool, after its response has been read.
-    pub(super) async fn release(&self, mut connection: Connection, is_avoided: bool) {
+    pub(super) async fn release(&self, mut connection: Connection, failure: Option<FailedAttempt>) {
+        let is_avoided = self.record_result(&mut connection, failure, Instant::now());
         if let Ok(Ok(())) = timeout(RELEASE_TIMEOUT, connection.sender.ready()).await {
             self.put_idle(connection, is_avoided, Instant::now());
         }
+    }
+
+    /// Returns true if calls should use other connections.
+    fn record_result(
+        &self,
+        connection: &mut Connection,
+        failure: Option<FailedAttempt>,
+        now: Instant,
+    ) -> bool {
+        let mut succeeded_at = self
+            .succeeded_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let Some(attempt) = failure else {
+            (connection.streak, *succeeded_at) = (None, Some(now));
+            return false;
+        };
+        let streak = connection.streak.get_or_insert_with(|| Streak::new(now));
+        streak.extend(attempt, *succeeded_at)
     }
 
     fn put_idle(&self, connection: Connection, is_avoided: bool, now: Instant) {
@@ -251,28 +273,12 @@ impl Pool {
             sender,
             has_response,
             expires_at,
-            failures: 0,
+            streak: None,
         })
     }
 }
 
 impl Connection {
-    /// Counts a call. Returns true if the next one should use another connection.
-    pub(super) fn record_result(&mut self, has_failed: bool, attempts_left: Option<u32>) -> bool {
-        self.failures = if has_failed {
-            self.failures.saturating_add(1)
-        } else {
-            0
-        };
-        let left_after_retry = attempts_left.and_then(|left| left.checked_sub(1));
-        match self.failures {
-            0 => false,
-            1 => !prefers_failed_worker(1, left_after_retry),
-            // Other records get this connection too, so it is not kept for a last attempt.
-            _ => true,
-        }
-    }
-
     async fn send(
         &mut self,
         request: Request<Full<Bytes>>,

@@ -1,7 +1,6 @@
 //! Factories for stateful handlers. One configuration can start many members, and each gets its own handler instance.
 
 use std::fmt;
-use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use super::Route;
@@ -13,16 +12,9 @@ use crate::config::resolved::Settings;
 /// A handler, and the observer that it needs.
 type HandlerInstance = (Handler, Option<Arc<dyn Observer>>);
 
-/// The settings of its route that a stateful handler needs.
-#[derive(Clone, Copy)]
-pub(super) struct RouteLimits {
-    pub(super) concurrency: u32,
-    pub(super) max_attempts: Option<NonZeroU32>,
-}
-
-/// Creates the handler of one member.
+/// Creates the handler of one member, given the route's concurrency.
 #[derive(Clone)]
-pub(crate) struct HandlerFactory(Arc<dyn Fn(RouteLimits) -> HandlerInstance + Send + Sync>);
+pub(crate) struct HandlerFactory(Arc<dyn Fn(u32) -> HandlerInstance + Send + Sync>);
 
 impl fmt::Debug for HandlerFactory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -33,13 +25,9 @@ impl fmt::Debug for HandlerFactory {
 impl Route {
     /// Creates a route with a handler instance per member. The first instance only determines the handler's kind.
     pub(super) fn for_each_member(
-        make: impl Fn(RouteLimits) -> HandlerInstance + Send + Sync + 'static,
+        make: impl Fn(u32) -> HandlerInstance + Send + Sync + 'static,
     ) -> Self {
-        let limits = RouteLimits {
-            concurrency: 1,
-            max_attempts: None,
-        };
-        let mut route = Self::new(make(limits).0);
+        let mut route = Self::new(make(1).0);
         route.needs.factory = Some(HandlerFactory(Arc::new(make)));
         route
     }
@@ -50,10 +38,7 @@ impl Settings {
     pub(crate) fn of_new_member(mut self) -> Self {
         for route in &mut self.routes {
             if let Some(HandlerFactory(make)) = &route.needs.factory {
-                let (handler, observer) = make(RouteLimits {
-                    concurrency: route.concurrency,
-                    max_attempts: route.retry.policy().attempts,
-                });
+                let (handler, observer) = make(route.concurrency);
                 route.handler = handler;
                 self.observer = combine_observers(observer.into_iter().chain(self.observer));
             }

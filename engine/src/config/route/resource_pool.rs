@@ -1,19 +1,22 @@
 //! The pool of values behind `handler_with`, which keeps calls away from a broken one.
 //!
-//! A failed call does not show whether its value, its record or the dependency is at fault. So no value is dropped for
-//! it, and it only changes the order in which values are used. A call takes the first of these:
+//! A failed call does not show whether its value, its record or the dependency is at fault. So its value is kept,
+//! and it only changes the order in which values are used. A call takes the first of these:
 //!
 //! ```text
-//!   1. a value that has just failed, if the next one may be stale: see `affinity`
-//!   2. an idle value that has not failed since its last success, the most recently used first
-//!   3. a new value, if there are more calls than values
-//!   4. the idle value that failed longest ago, unless the record failed on it or it is ejected
-//!   5. a spare: one value more than the peak number of calls, if the route's concurrency allows it
-//!   6. the next value that another call returns
+//!   1. an idle value that has not failed since its last success, the most recently used first
+//!   2. a new value, if there are more calls than values
+//!   3. the idle value that failed longest ago, unless the record failed on it or it is ejected
+//!   4. a spare: one value more than the peak number of calls, if the route's concurrency allows it
+//!   5. the next value that another call returns
 //! ```
 //!
 //! When all workers are busy, the only idle value is the one that has just failed, and it would fail the whole backlog. So an
 //! outlier is *ejected*, as in a load balancer: only a first attempt tries it again, with exponential backoff.
+//!
+//! A value that was long idle when the failures began is *dormant*. Its connection may be stale, so that a call fails or hangs,
+//! while the value that has just failed may have reconnected. So a dormant value is used only in place of a new one, or of one that is known to be broken.
+//! A spare can replace it.
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -23,8 +26,6 @@ use std::time::Duration;
 
 use keyway_core::{PartitionSlot, Timestamp};
 
-use super::affinity::{attempts_left, prefers_failed_worker};
-use super::factory::RouteLimits;
 use crate::api::failure::Failure;
 use crate::api::outcome::{BatchOutcome, Outcome};
 use crate::api::record::Record;
@@ -52,6 +53,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The delay after `init` has failed to create the spare, so that an outage causes no storm of connections.
 const SPARE_BACKOFF: Duration = Duration::from_secs(1);
 
+/// A value that was idle for this long before a failure is dormant. Those in regular use would fail with or without the retries.
+const DORMANT_AFTER: Duration = Duration::from_secs(1);
+
+/// The min time between two replacements of dormant values, since each bad record on a quiet topic would call `init`.
+const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The max number of failed records that are remembered. One that is forgotten may fail on the same value once more.
 const MAX_FAILED_RECORDS: usize = 10_000;
 
@@ -63,7 +70,7 @@ type Position = (PartitionSlot, i64);
 /// The values of one route in one member.
 pub(super) struct ResourcePool<S> {
     init: Init<S>,
-    limits: RouteLimits,
+    concurrency: usize,
     state: Mutex<State<S>>,
     returned: Condvar,
 }
@@ -73,6 +80,8 @@ struct State<S> {
     healthy: Vec<Box<Entry<S>>>,
     /// The other idle values, the least recently used first.
     failed: VecDeque<Box<Entry<S>>>,
+    /// The least recently used first. They are in neither of the lists above.
+    dormant: VecDeque<Box<Entry<S>>>,
     /// Healthy values for the waiting calls. The worker that returns one would otherwise take it again first.
     reserved: Vec<Box<Entry<S>>>,
     /// The id of the value on which each record failed last.
@@ -83,11 +92,10 @@ struct State<S> {
     waiting_calls: usize,
     peak_calls: usize,
     last_id: u64,
-    /// Counts the returned values, as a logical clock.
-    ticks: u64,
-    /// The tick at which a value last began to fail.
-    last_streak_at: u64,
     next_spare_at: Timestamp,
+    next_replacement_at: Timestamp,
+    /// True if a call has succeeded since the last failure.
+    has_succeeded: bool,
     /// The id of the value that a call took after it had waited in vain. The other calls hang, so none waits until one returns.
     fallback: Option<u64>,
 }
@@ -95,10 +103,9 @@ struct State<S> {
 struct Entry<S> {
     value: S,
     id: u64,
+    used_at: Timestamp,
     /// Failures since its last success.
     streak: u32,
-    /// The tick of its last success, or of the first failure after that.
-    since: u64,
     ejection: Option<Ejection>,
     /// True if it is failing, and one of its records has succeeded on another value.
     is_broken: bool,
@@ -114,7 +121,8 @@ struct Ejection {
 enum Choice<S> {
     Idle(Box<Entry<S>>),
     New,
-    Spare,
+    /// With the dormant value that it replaces.
+    Spare(Option<Box<Entry<S>>>),
     Wait,
 }
 
@@ -158,10 +166,11 @@ impl Evidence {
 }
 
 impl<S> ResourcePool<S> {
-    pub(super) fn new(init: Init<S>, limits: RouteLimits) -> Self {
+    pub(super) fn new(init: Init<S>, concurrency: u32) -> Self {
         let state = State {
             healthy: Vec::new(),
             failed: VecDeque::new(),
+            dormant: VecDeque::new(),
             reserved: Vec::new(),
             failed_on: HashMap::new(),
             values: 0,
@@ -169,14 +178,14 @@ impl<S> ResourcePool<S> {
             waiting_calls: 0,
             peak_calls: 0,
             last_id: 0,
-            ticks: 0,
-            last_streak_at: 0,
             next_spare_at: Timestamp::ZERO,
+            next_replacement_at: Timestamp::ZERO,
+            has_succeeded: false,
             fallback: None,
         };
         Self {
             init,
-            limits,
+            concurrency: concurrency as usize,
             state: Mutex::new(state),
             returned: Condvar::new(),
         }
@@ -221,7 +230,7 @@ impl<S> ResourcePool<S> {
     /// Returns a value for these records, or their outcome if there is none.
     #[inline]
     fn take(&self, records: &[Record], clock: &Clock) -> Result<Box<Entry<S>>, Outcome> {
-        let healthy = self.lock().take_recent();
+        let healthy = self.lock().healthy.pop();
         healthy.map_or_else(|| self.take_slow(records, clock), Ok)
     }
 
@@ -230,12 +239,12 @@ impl<S> ResourcePool<S> {
         let since = clock.now();
         let mut state = self.lock();
         loop {
-            match state.choose(records, self.limits, since, clock.now()) {
+            match state.choose(records, self.concurrency, since, clock.now()) {
                 Choice::Idle(entry) => return Ok(entry),
-                Choice::New => return self.create(state).map_err(Outcome::from),
-                Choice::Spare => {
+                Choice::New => return self.create(state, None).map_err(Outcome::from),
+                Choice::Spare(replaced) => {
                     // The call can do without the spare, so a failure of `init` is not its outcome.
-                    if let Ok(Ok(entry)) = caught(|| self.create(state)) {
+                    if let Ok(Ok(entry)) = caught(|| self.create(state, replaced)) {
                         return Ok(entry);
                     }
                     state = self.lock();
@@ -256,18 +265,26 @@ impl<S> ResourcePool<S> {
         }
     }
 
-    fn create(&self, mut state: MutexGuard<'_, State<S>>) -> Result<Box<Entry<S>>, Failure> {
+    /// Drops `replaced` first, since `init` may need its connection or its lock.
+    fn create(
+        &self,
+        mut state: MutexGuard<'_, State<S>>,
+        replaced: Option<Box<Entry<S>>>,
+    ) -> Result<Box<Entry<S>>, Failure> {
         state.values += 1;
         state.last_id += 1;
         let id = state.last_id;
         drop(state);
-        let created = self.remove_on_panic(false, &*self.init);
+        let created = self.remove_on_panic(false, || {
+            drop(replaced);
+            (self.init)()
+        });
         let value = created.inspect_err(|_| self.lock().values -= 1)?;
         Ok(Box::new(Entry {
             value,
             id,
+            used_at: Timestamp::ZERO,
             streak: 0,
-            since: 0,
             ejection: None,
             is_broken: false,
         }))
@@ -293,17 +310,16 @@ impl<S> ResourcePool<S> {
         records: impl IntoIterator<Item = Position>,
         clock: &Clock,
     ) {
+        let now = clock.now();
+        entry.used_at = now;
         let mut state = self.lock();
-        state.ticks += 1;
-        if evidence == Evidence::Success {
-            entry.since = state.ticks;
-        }
+        state.has_succeeded |= evidence == Evidence::Success;
         match evidence {
             Evidence::Success if entry.streak > 0 || state.failing_values > 0 => {
                 state.record_success(&mut entry, records);
             }
             Evidence::Failure | Evidence::BatchFailure => {
-                state.record_failure(&mut entry, evidence, records, clock.now())
+                state.record_failure(&mut entry, evidence, records, now)
             }
             Evidence::Success | Evidence::Nothing => {}
         }
@@ -336,47 +352,40 @@ impl<S> Entry<S> {
 }
 
 impl<S> State<S> {
-    /// Takes the most recently used healthy value, unless another has begun to fail since its success.
-    #[inline]
-    fn take_recent(&mut self) -> Option<Box<Entry<S>>> {
-        if self.healthy.last()?.since < self.last_streak_at {
-            return None;
-        }
-        self.healthy.pop()
-    }
-
     /// Follows the module's list, for a call that has waited `since` then.
     fn choose(
         &mut self,
         records: &[Record],
-        limits: RouteLimits,
+        concurrency: usize,
         since: Timestamp,
         now: Timestamp,
     ) -> Choice<S> {
+        if let Some(entry) = self.healthy.pop() {
+            return Choice::Idle(entry);
+        }
+        let in_use = self.values - self.failed.len() - self.dormant.len();
+        let calls = in_use + self.waiting_calls - self.reserved.len() + 1;
+        self.peak_calls = self.peak_calls.max(calls);
+        if calls > self.values - self.dormant.len() {
+            return self.dormant.pop_back().map_or(Choice::New, Choice::Idle);
+        }
+        let are_broken = self.failed.iter().all(|entry| entry.is_broken);
+        if let Some(entry) = are_broken.then(|| self.dormant.pop_back()).flatten() {
+            return Choice::Idle(entry);
+        }
+        let may_add_spare =
+            self.values < concurrency.min(self.peak_calls + 1) && now >= self.next_spare_at;
         let calls = records
             .iter()
             .filter_map(|record| self.failed_on.get(&record.position()));
         let retried = calls.filter(|call| records.len() >= call.min_retry_size);
         let avoided = Vec::from_iter(retried.map(|call| call.value_id));
-        let attempts_left = attempts_left(limits.max_attempts, records);
-        let preferred = self.take_preferred(&avoided, attempts_left);
-        if let Some(entry) = preferred.or_else(|| self.healthy.pop()) {
-            return Choice::Idle(entry);
-        }
-        let in_use = self.values - self.failed.len();
-        let calls = in_use + self.waiting_calls - self.reserved.len() + 1;
-        self.peak_calls = self.peak_calls.max(calls);
-        if calls > self.values {
-            return Choice::New;
-        }
-        let max_values = (limits.concurrency as usize).min(self.peak_calls + 1);
-        let may_add_spare = self.values < max_values && now >= self.next_spare_at;
         let is_other = |index: &usize| !avoided.contains(&self.failed[*index].id);
-        let are_broken = self.failed.iter().all(|entry| entry.is_broken);
         let deadline = since.after(if are_broken { MAX_EJECTION } else { MAX_WAIT });
         let index = match self.first_usable(&avoided, now) {
             Some(index) if !self.failed[index].is_failing() => index,
-            _ if may_add_spare => return Choice::Spare,
+            _ if may_add_spare => return Choice::Spare(None),
+            _ if self.may_replace_dormant(now) => return Choice::Spare(self.remove_dormant(now)),
             Some(index) => index,
             None if in_use > 0 && now < deadline && self.fallback.is_none() => return Choice::Wait,
             // Bad records may have ejected a healthy value.
@@ -388,20 +397,34 @@ impl<S> State<S> {
         self.failed.remove(index).map_or(Choice::New, Choice::Idle)
     }
 
-    /// Takes a failed value that is a better choice than the next healthy one. The call's records failed last on the values `failed_on`.
-    fn take_preferred(
-        &mut self,
-        failed_on: &[u64],
-        attempts_left: Option<u32>,
-    ) -> Option<Box<Entry<S>>> {
-        let idle_since = self.healthy.last()?.since;
-        let index = self.failed.iter().rposition(|entry| {
-            let attempts_left = attempts_left.filter(|_| failed_on.contains(&entry.id));
-            entry.since > idle_since
-                && !entry.is_broken
-                && prefers_failed_worker(entry.streak, attempts_left)
-        })?;
-        self.failed.remove(index)
+    /// A single failure is most often transient, and not worth a new value.
+    fn may_replace_dormant(&self, now: Timestamp) -> bool {
+        !self.dormant.is_empty()
+            && now >= self.next_replacement_at
+            && self.failed.iter().all(|entry| entry.streak > 1)
+    }
+
+    fn remove_dormant(&mut self, now: Timestamp) -> Option<Box<Entry<S>>> {
+        let entry = self.dormant.pop_front()?;
+        self.values -= 1;
+        self.failing_values -= usize::from(entry.is_failing());
+        self.next_replacement_at = now.after(REPLACEMENT_INTERVAL);
+        Some(entry)
+    }
+
+    /// A broken value stays in `failed`, which keeps it ejected.
+    fn collect_dormant(&mut self, now: Timestamp) {
+        let is_dormant =
+            |entry: &Entry<S>| now.since(entry.used_at) > DORMANT_AFTER && !entry.is_broken;
+        let (dormant, failed) = self.failed.drain(..).partition(|entry| is_dormant(entry));
+        self.failed = failed;
+        self.dormant.extend::<VecDeque<_>>(dormant);
+        let count = self
+            .healthy
+            .iter()
+            .take_while(|entry| is_dormant(entry))
+            .count();
+        self.dormant.extend(self.healthy.drain(..count));
     }
 
     /// Returns the index of the first failed value that a call may use. Its records failed last on the values `avoided`.
@@ -453,8 +476,8 @@ impl<S> State<S> {
         records: impl IntoIterator<Item = Position>,
         now: Timestamp,
     ) {
-        if entry.streak == 0 {
-            (entry.since, self.last_streak_at) = (self.ticks, self.ticks);
+        if std::mem::take(&mut self.has_succeeded) {
+            self.collect_dormant(now);
         }
         entry.streak = entry.streak.saturating_add(1);
         self.failing_values += usize::from(entry.streak == FAILING_STREAK);

@@ -63,6 +63,9 @@ impl Route {
     /// the pool may grow by one spare value, but not beyond [`Route::concurrency`]. At that size, a call waits up to 1 s for
     /// another's value, or 30 s once records that the idle one failed have succeeded on others.
     ///
+    /// A retry does not go to a value that was idle for over a second, whose connection may be stale. After two failures the
+    /// pool drops such a value instead, at most once a minute, and calls `init` for another.
+    ///
     /// ```
     /// use std::io::Write;
     /// use std::net::TcpStream;
@@ -77,8 +80,8 @@ impl Route {
         handler: impl Fn(&mut S, &Record) -> O + Send + Sync + 'static,
     ) -> Self {
         let (init, handler) = (Arc::new(init), Arc::new(handler));
-        Self::for_each_member(move |limits| {
-            let pool = ResourcePool::new(init.clone(), limits);
+        Self::for_each_member(move |concurrency| {
+            let pool = ResourcePool::new(init.clone(), concurrency);
             let handler = Arc::clone(&handler);
             let each =
                 move |record: &Record| pool.call(record, |value| handler(value, record).into());
@@ -93,8 +96,8 @@ impl Route {
         handler: impl Fn(&mut S, Vec<Record>) -> O + Send + Sync + 'static,
     ) -> Self {
         let (init, handler) = (Arc::new(init), Arc::new(handler));
-        Self::for_each_member(move |limits| {
-            let pool = ResourcePool::new(init.clone(), limits);
+        Self::for_each_member(move |concurrency| {
+            let pool = ResourcePool::new(init.clone(), concurrency);
             let handler = Arc::clone(&handler);
             let batch = move |records| {
                 pool.call_batch(records, |value, records| handler(value, records).into())

@@ -55,7 +55,7 @@ fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> T
         (Balancer::default(), Totals::default(), Instant::now());
     let arrival = |record: u64| record.saturating_sub(traffic.burst) * traffic.gap;
     let mut due = BTreeSet::from_iter((0..traffic.records).map(|record| (arrival(record), record)));
-    let mut idle: Vec<(u32, Option<Streak>)> = Vec::new();
+    let mut idle: Vec<(u32, Option<Streak>, Instant)> = Vec::new();
     let (mut busy, mut attempts, mut time) = (BTreeMap::new(), BTreeMap::new(), 0);
     let concurrency = traffic.concurrency;
     loop {
@@ -71,25 +71,28 @@ fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> T
             time = start;
             let count = due.range(..(time + 1, 0)).take(traffic.batch).count();
             let ids = Vec::from_iter((0..count).filter_map(|_| Some(RecordId(due.pop_first()?.1))));
-            let used = ids.iter().filter_map(|id| attempts.get(&id.0)).max();
-            let attempts_left = Some(4 - used.unwrap_or(&0));
-            let streaks = idle.iter_mut().map(|child| child.1.as_mut()).enumerate();
-            let (child, streak) = match balancer.choose(
-                streaks,
-                &ids,
-                attempts_left,
-                load,
-                epoch + Duration::from_millis(time),
-            ) {
-                Choice::Use(index) => idle.remove(index),
-                choice => {
-                    if let Choice::Replace(index) = choice {
-                        totals.replaced.push(idle.remove(index).0);
+            let children = idle
+                .iter_mut()
+                .enumerate()
+                .map(|(index, (_, streak, used_at))| IdleChild {
+                    index,
+                    used_at: *used_at,
+                    streak: streak.as_mut(),
+                });
+            let (child, streak) =
+                match balancer.choose(children, &ids, load, epoch + Duration::from_millis(time)) {
+                    Choice::Use(index) => {
+                        let (child, streak, _) = idle.remove(index);
+                        (child, streak)
                     }
-                    totals.starts += 1;
-                    (totals.starts, None)
-                }
-            };
+                    choice => {
+                        if let Choice::Replace(index) | Choice::Evict(index) = choice {
+                            totals.replaced.push(idle.remove(index).0);
+                        }
+                        totals.starts += 1;
+                        (totals.starts, None)
+                    }
+                };
             assert!(idle.len() + load.calls <= concurrency as usize);
             let outcomes = Vec::from_iter(ids.iter().map(|id| {
                 if fails(child, id.0, time) {
@@ -119,7 +122,7 @@ fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> T
         ) {
             totals.replaced.push(child);
         } else {
-            idle.push((child, streak));
+            idle.push((child, streak, epoch + Duration::from_millis(time)));
         }
         for (id, _) in ids
             .iter()
@@ -135,6 +138,14 @@ fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> T
             }
         }
     }
+}
+
+fn only_idle(streak: &mut Option<Streak>, used_at: Instant) -> impl Iterator<Item = IdleChild<'_>> {
+    std::iter::once(IdleChild {
+        index: 0,
+        used_at,
+        streak: streak.as_mut(),
+    })
 }
 
 #[test]
@@ -166,22 +177,39 @@ fn after_a_burst(gap: u64) -> Traffic {
     }
 }
 
-/// Each child fails once after an outage that begins at 1 s, and then reconnects.
+/// After an outage, each child fails once or twice before it has reconnected.
 #[test]
 fn stale_children_cost_no_record() {
-    for gap in [70, 1_000, 20_000] {
+    for (gap, failures) in [(70, 1), (1_000, 1), (20_000, 1), (70, 2), (20_000, 2)] {
         for outage in [0, 500, 2_000, 5_000, 14_000] {
-            let (mut reconnected, mut stale_calls) = (BTreeSet::new(), 0);
-            let begins_at = gap.max(1_000);
+            let (mut calls, begins_at) = ([0; 17], gap.max(2_000));
             let totals = simulate(after_a_burst(gap), |child, _, time| {
-                let is_stale = time >= begins_at && reconnected.insert(child);
-                stale_calls += u32::from(is_stale);
+                let calls = calls.get_mut(child as usize).filter(|_| time >= begins_at);
+                let is_stale = calls.is_some_and(|calls| {
+                    *calls += 1;
+                    *calls <= failures
+                });
                 is_stale || (begins_at..begins_at + outage).contains(&time)
             });
-            assert_eq!(totals.given_up, 0, "gap {gap}, outage {outage}");
-            assert!(outage > 0 || stale_calls <= 3, "gap {gap}: {stale_calls}");
+            let used = calls.iter().filter(|calls| **calls > 0).count();
+            assert!(
+                totals.given_up == 0 && used <= 4,
+                "gap {gap}, outage {outage}: {totals:?}, {calls:?}"
+            );
         }
     }
+}
+
+#[test]
+fn bad_records_reach_no_dormant_child() {
+    let mut old_children = BTreeSet::new();
+    let totals = simulate(after_a_burst(20_000), |child, record, _| {
+        old_children.extend((record > 100 && child <= 16).then_some(child));
+        record > 100 && record % 4 > 0
+    });
+    assert_eq!(old_children.len(), 1);
+    // Once a minute, for 100 records.
+    assert!(totals.replaced.len() <= 34, "{totals:?}");
 }
 
 #[test]
@@ -247,9 +275,9 @@ fn recovery_replaces_no_child() {
     }
     balancer.record(&mut first, &[RecordId(1)], &[Outcome::Done], load, at(20));
     for (time, expected) in [(21, Choice::Use(0)), (22, Choice::Replace(0))] {
-        let idle = [(0, second.as_mut())].into_iter();
+        let idle = only_idle(&mut second, at(time));
         assert_eq!(
-            balancer.choose(idle, &[RecordId(2)], None, load, at(time)),
+            balancer.choose(idle, &[RecordId(2)], load, at(time)),
             expected
         );
         balancer.record(&mut second, &[RecordId(2)], &failure, load, at(time));
@@ -270,8 +298,8 @@ fn broken_child_is_replaced_while_its_spare_starts() {
             concurrency: 16,
         };
         balancer.record(&mut streak, &ids, &failure, load, now);
-        let idle = [(0, streak.as_mut())].into_iter();
-        assert_eq!(balancer.choose(idle, &ids, None, load, now), expected);
+        let idle = only_idle(&mut streak, now);
+        assert_eq!(balancer.choose(idle, &ids, load, now), expected);
     }
 }
 
@@ -401,10 +429,7 @@ fn spare_that_did_not_respond_is_not_started_again() {
         (start, Choice::Use(0)),
         (start + MAX_BACKOFF, Choice::Spare),
     ] {
-        let idle = [(0, streak.as_mut())].into_iter();
-        assert_eq!(
-            balancer.choose(idle, &[RecordId(1)], None, load, now),
-            expected
-        );
+        let idle = only_idle(&mut streak, now);
+        assert_eq!(balancer.choose(idle, &[RecordId(1)], load, now), expected);
     }
 }

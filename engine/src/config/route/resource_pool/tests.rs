@@ -1,7 +1,5 @@
 //! Calls that overlap. `tests/behaviour/pooled_values.rs` has those that don't.
 
-use std::collections::HashSet;
-use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
@@ -30,11 +28,7 @@ impl Fixture {
             Clock::manual(Arc::clone(&nanos)),
         ));
         shared.leases().grant(PartitionSlot(0), Epoch(1));
-        let limits = RouteLimits {
-            concurrency,
-            max_attempts: None,
-        };
-        let pool = ResourcePool::new(Arc::new(init), limits);
+        let pool = ResourcePool::new(Arc::new(init), concurrency);
         let take = |_| pool.take(&[], shared.clock()).expect("a value");
         let mut in_use = VecDeque::from_iter((0..concurrency).map(take));
         let fixture = Self {
@@ -49,17 +43,13 @@ impl Fixture {
     }
 
     fn record(&self, offset: i64) -> Record {
-        self.attempt(offset, 1)
-    }
-
-    fn attempt(&self, offset: i64, attempt: u32) -> Record {
         let at = TaskRef {
             offset: Offset::new(offset).expect("not negative"),
             epoch: Epoch(1),
             slot: PartitionSlot(0),
             lane: LaneIndex(0),
             bytes: 0,
-            attempt,
+            attempt: 1,
         };
         let native = NativeRecord::synthetic(RecordParts::new(Arc::<str>::from("t"), 0, offset));
         Record::new(native.into(), &at, 0, Arc::clone(&self.shared))
@@ -78,17 +68,17 @@ impl Fixture {
     /// Fails the record on an idle value. Returns false if it would have to wait for one.
     fn try_fail(&self, offset: i64) -> bool {
         let (records, clock) = ([self.record(offset)], self.shared.clock());
-        let choice = self
-            .pool
-            .lock()
-            .choose(&records, self.pool.limits, clock.now(), clock.now());
+        let choice =
+            self.pool
+                .lock()
+                .choose(&records, self.pool.concurrency, clock.now(), clock.now());
         match choice {
             Choice::Idle(entry) => {
                 self.pool
                     .put(entry, Evidence::Failure, [records[0].position()], clock);
             }
             Choice::Wait => return false,
-            Choice::New | Choice::Spare => panic!("more values than the concurrency"),
+            Choice::New | Choice::Spare(_) => panic!("more values than the concurrency"),
         }
         true
     }
@@ -157,7 +147,7 @@ fn only_a_broken_value_is_worth_a_long_wait() {
         let _in_use = pool.take(&[], clock);
         let choice = pool.lock().choose(
             &[fixture.record(0)],
-            pool.limits,
+            2,
             clock.now(),
             clock.now().after(waited),
         );
@@ -231,6 +221,25 @@ fn retry_prefers_an_ejected_value_to_its_own() {
 }
 
 #[test]
+fn part_of_a_split_batch_does_not_wait() {
+    for (evidence, size, waits) in [
+        (Evidence::BatchFailure, 4, true),
+        (Evidence::BatchFailure, 2, false),
+        (Evidence::Failure, 2, true),
+    ] {
+        let (fixture, mut in_use) = Fixture::new(2, 0);
+        let (pool, clock) = (&fixture.pool, fixture.shared.clock());
+        let batch = [0, 1, 2, 3].map(|offset| fixture.record(offset));
+        let failed = in_use.pop_front().expect("a value");
+        pool.put(failed, evidence, batch.iter().map(Record::position), clock);
+        let choice = pool
+            .lock()
+            .choose(&batch[..size], 2, clock.now(), clock.now());
+        assert_eq!(matches!(choice, Choice::Wait), waits, "{size}");
+    }
+}
+
+#[test]
 fn part_of_a_failed_batch_blames_no_value() {
     let (fixture, mut in_use) = Fixture::new(2, 1);
     assert!((0..2).all(|offset| fixture.try_fail(offset)));
@@ -251,72 +260,83 @@ fn part_of_a_failed_batch_blames_no_value() {
     assert_eq!(is_broken, [false, true]);
 }
 
-#[test]
-fn part_of_a_split_batch_does_not_wait() {
-    for (evidence, size, waits) in [
-        (Evidence::BatchFailure, 4, true),
-        (Evidence::BatchFailure, 2, false),
-        (Evidence::Failure, 2, true),
-    ] {
-        let (fixture, mut in_use) = Fixture::new(2, 0);
-        let (pool, clock) = (&fixture.pool, fixture.shared.clock());
-        let batch = [0, 1, 2, 3].map(|offset| fixture.record(offset));
-        let failed = in_use.pop_front().expect("a value");
-        pool.put(failed, evidence, batch.iter().map(Record::position), clock);
-        let choice = pool
-            .lock()
-            .choose(&batch[..size], pool.limits, clock.now(), clock.now());
-        assert_eq!(matches!(choice, Choice::Wait), waits, "{size}");
-    }
-}
-
-/// Runs records one after the other on 16 idle values. Returns the attempt in which each succeeds. `fails` gets the value.
-fn quiet_topic(max_attempts: u32, mut fails: impl FnMut(u64) -> bool) -> [Option<u32>; 3] {
-    let (mut fixture, _) = Fixture::new(16, 16);
-    fixture.pool.limits.max_attempts = NonZeroU32::new(max_attempts);
-    [0, 1, 2].map(|offset| {
-        (1..=max_attempts).find(|&attempt| {
-            let call = |value: &mut u64| {
-                if fails(*value) {
+/// A backlog has created the values 0 to 15, and 15 is used last. Then records arrive one at a time, with 2 s between calls.
+/// Returns the values of each record's calls. `fails` gets the record and the value.
+fn quiet_topic(
+    records: i64,
+    attempts: usize,
+    mut fails: impl FnMut(i64, u64) -> bool,
+) -> Vec<Vec<u64>> {
+    let (fixture, _) = Fixture::new(16, 16);
+    let run = |offset| {
+        let mut values = Vec::new();
+        while values.len() < attempts {
+            fixture.advance(2 * DORMANT_AFTER);
+            let outcome = fixture.pool.call(&fixture.record(offset), |value| {
+                values.push(*value);
+                if fails(offset, *value) {
                     Outcome::Failed("closed".into())
                 } else {
                     Outcome::Done
                 }
-            };
-            fixture
-                .pool
-                .call(&fixture.attempt(offset, attempt), call)
-                .is_done()
-        })
-    })
-}
-
-/// Each value fails once, and every call fails during the outage. Trying two other values can cost two attempts.
-#[test]
-fn stale_values_cost_no_record() {
-    for max_attempts in 2..=10 {
-        for outage_calls in 0..max_attempts {
-            let (mut reconnected, mut calls) = (HashSet::new(), 0);
-            let attempts = quiet_topic(max_attempts, |value| {
-                calls += 1;
-                reconnected.insert(value) || calls <= outage_calls
             });
-            let expected = outage_calls.max(1) + 1;
-            assert!(
-                matches!(attempts, [Some(first), Some(1), Some(1)] if first <= expected + 2),
-                "{max_attempts} attempts, {outage_calls} in the outage: {attempts:?}"
-            );
+            if outcome.is_done() {
+                break;
+            }
         }
-    }
+        assert_eq!(fixture.pool.lock().values, 16);
+        values
+    };
+    (0..records).map(run).collect()
 }
 
 #[test]
-fn broken_value_among_idle_ones_costs_no_record() {
-    for max_attempts in 3..=10 {
-        let attempts = quiet_topic(max_attempts, |value| value == 15);
-        assert!(
-            matches!(attempts, [Some(2 | 3), Some(1), Some(1)]),
-            "{max_attempts}: {attempts:?}"
+fn stale_values_cost_no_more_calls_than_one() {
+    for failures_to_reconnect in 1..=3 {
+        let mut calls = [0; 16];
+        let used = quiet_topic(3, 5, |_, value| {
+            calls.get_mut(value as usize).is_some_and(|calls| {
+                *calls += 1;
+                *calls <= failures_to_reconnect
+            })
+        });
+        assert_eq!(
+            Vec::from_iter(used.iter().map(Vec::len)),
+            [failures_to_reconnect.min(2) + 1, 1, 1]
         );
     }
+}
+
+#[test]
+fn bad_records_reach_no_dormant_value() {
+    for (attempts, bad, period) in [(1, 2, 3), (1, 10, 12), (5, 1, 4), (5, 3, 4), (10, 40, 40)] {
+        let used = quiet_topic(40, attempts, |offset, _| offset % period < bad).concat();
+        let minutes = used.len() as u64 / 30;
+        assert!(
+            used.iter().all(|value| (15..=16 + minutes).contains(value)),
+            "{attempts}, {bad}: {used:?}"
+        );
+    }
+}
+
+#[test]
+fn spare_takes_over_from_a_broken_value_after_a_backlog() {
+    assert_eq!(
+        quiet_topic(2, 3, |_, value| value == 15),
+        [vec![15, 15, 16], vec![16]]
+    );
+}
+
+#[test]
+fn overlapping_calls_use_dormant_values() {
+    let (fixture, _) = Fixture::new(3, 3);
+    fixture.advance(2 * DORMANT_AFTER);
+    assert!(fixture.try_fail(0));
+    let taken = [(); 3].map(|()| {
+        fixture
+            .pool
+            .take(&[], fixture.shared.clock())
+            .expect("a value")
+    });
+    assert_eq!(taken.map(|entry| entry.value), [2, 1, 0]);
 }
