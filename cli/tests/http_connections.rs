@@ -111,9 +111,17 @@ fn failures_lead_to_a_new_connection() {
 /// Each connection reaches another replica, which fails once or twice and then reconnects to its database.
 #[test]
 fn stale_replicas_cost_no_record() {
-    let runs = [(2, 1), (3, 1), (3, 2), (5, 1), (5, 2)].map(|(attempts, failures)| {
+    let runs = [
+        (2, 1, 1),
+        (3, 1, 1),
+        (3, 2, 2),
+        (5, 1, 1),
+        (5, 2, 4),
+        (9, 2, 2),
+    ]
+    .map(|(attempts, stale_calls, failures)| {
         let server = Server::start(move |_| {
-            let is_stale = REQUESTS.replace(REQUESTS.get() + 1) < failures;
+            let is_stale = REQUESTS.replace(REQUESTS.get() + 1) < stale_calls;
             if is_stale {
                 "500 Internal Server Error"
             } else {

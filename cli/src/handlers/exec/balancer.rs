@@ -11,7 +11,7 @@
 //! There is no evidence without a working child. Then a *speculative start* tests whether a new child helps. With a concurrency of 1
 //! that would cost the only child its state at a bad record, so it is kept.
 //!
-//! A child that was long idle when the failures began is *dormant*, and does not count as working. Its connections may be stale, so
+//! A child that has been idle since before a failure becomes *dormant*, and does not count as working. Its connections may be stale, so
 //! that a call fails or hangs, while the child that has just failed may have reconnected.
 
 use std::sync::Arc;
@@ -40,7 +40,7 @@ const INITIAL_BACKOFF: Duration = Duration::from_secs(60);
 const BACKOFF_FACTOR: u32 = 4;
 const MAX_BACKOFF: Duration = Duration::from_secs(3_600);
 
-/// A child that was idle for this long before a failure is dormant. Those in regular use would fail with or without the retries.
+/// The idle time after which a failure makes a child dormant. Under load, children are idle only for moments, and must not be passed over.
 const DORMANT_AFTER: Duration = Duration::from_secs(1);
 
 /// A child's failed calls since its last success.
@@ -110,6 +110,7 @@ impl Evidence {
 /// A failed call, which its records share. One bad record can fail a whole batch, so only the success of all is evidence.
 #[derive(Debug, Default)]
 struct FailedCall {
+    at: Option<Instant>,
     evidence: Evidence,
     remaining: AtomicUsize,
 }
@@ -168,10 +169,9 @@ pub(super) struct Balancer {
     failed: RecordMap<Arc<FailedCall>>,
     replacements: TokenBucket,
     last_start: Option<SpeculativeStart>,
-    /// When the latest run of failures began.
-    failing_since: Option<Instant>,
-    /// True if a call has succeeded since then.
-    has_succeeded: bool,
+    failed_at: Option<Instant>,
+    /// True if no call has succeeded since then.
+    is_failing: bool,
     retry_succeeded_at: Option<Instant>,
     start_failed_at: Option<Instant>,
 }
@@ -186,9 +186,11 @@ impl Balancer {
         now: Instant,
     ) -> Choice {
         let failures = Vec::from_iter(records.iter().filter_map(|id| self.failed.get(*id)));
+        let records_failed_at = failures.iter().filter_map(|call| call.at).max();
         let (mut healthy, mut failing, mut dormant) = (None, Vec::new(), Vec::new());
         for child in idle {
-            let (index, is_dormant) = (child.index, self.is_dormant(&child));
+            let (index, is_dormant) =
+                (child.index, self.is_dormant(&child, records_failed_at, now));
             match child.streak {
                 _ if is_dormant => dormant.push(index),
                 None => healthy = Some(index),
@@ -241,10 +243,23 @@ impl Balancer {
         }
     }
 
-    /// A child with evidence against it still gets its trial.
-    fn is_dormant(&self, child: &IdleChild<'_>) -> bool {
-        let is_on_trial = child.streak.as_ref().is_some_and(|it| it.evidence.is_set());
-        !is_on_trial && self.failing_since > Some(child.used_at + DORMANT_AFTER)
+    fn is_dormant(
+        &self,
+        child: &IdleChild<'_>,
+        records_failed_at: Option<Instant>,
+        now: Instant,
+    ) -> bool {
+        let Some(failed_at) = self.failed_at.filter(|at| *at > child.used_at) else {
+            return false;
+        };
+        let is_long_idle =
+            child.used_at + DORMANT_AFTER < if self.is_failing { now } else { failed_at };
+        match &child.streak {
+            // With a short backoff, a record would otherwise use up its attempts on children that were in use until a moment ago.
+            None => is_long_idle || (self.is_failing && Some(child.used_at) < records_failed_at),
+            // A child with evidence against it still gets its trial.
+            Some(streak) => is_long_idle && !streak.evidence.is_set(),
+        }
     }
 
     /// Records the outcomes of a call in its child's streak. Returns true if the child is to be replaced.
@@ -270,15 +285,13 @@ impl Balancer {
         }
         if has_succeeded {
             *streak = None;
-            self.has_succeeded = true;
+            self.is_failing = false;
         }
         if has_succeeded || failed.is_empty() {
             self.record_without_streak(&failed);
             return false;
         }
-        if std::mem::take(&mut self.has_succeeded) {
-            self.failing_since = Some(now);
-        }
+        (self.failed_at, self.is_failing) = (Some(now), true);
         let streak = streak.get_or_insert_with(|| Streak::new(now));
         self.extend(streak, &failed, now);
         streak.trial_calls >= TRIAL_CALLS && self.may_replace(load, now)
@@ -298,6 +311,7 @@ impl Balancer {
 
     fn extend(&mut self, streak: &mut Streak, failed: &[RecordId], now: Instant) {
         let call = Arc::new(FailedCall {
+            at: Some(now),
             evidence: streak.evidence.clone(),
             remaining: failed.len().into(),
         });

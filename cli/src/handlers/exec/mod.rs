@@ -239,19 +239,13 @@ impl ChildPool {
         let _call = self.concurrency.enter();
         let ids = Vec::from_iter(records.iter().copied().map(RecordId::of));
         let (mut slot, choice) = self.take_slot(&ids);
-        match choice {
-            Choice::Replace(_) => {
-                self.replace_child(
-                    &mut slot,
-                    "a child that keeps failing: no working child is free",
-                )
-                .await
-            }
-            Choice::Evict(_) => {
-                self.replace_child(&mut slot, "an idle child, since another keeps failing")
-                    .await
-            }
-            Choice::Use(_) | Choice::Start | Choice::Spare => {}
+        let replaced = match choice {
+            Choice::Replace(_) => Some("a child that keeps failing: no working child is free"),
+            Choice::Evict(_) => Some("an idle child, since another keeps failing"),
+            Choice::Use(_) | Choice::Start | Choice::Spare => None,
+        };
+        if let Some(description) = replaced {
+            self.replace_child(&mut slot, description).await;
         }
         let mut result = slot.send_request(self, records, &request).await;
         if choice == Choice::Spare && matches!(result, Err(CallFailure::Failed(_))) {

@@ -37,7 +37,7 @@ pub(super) use self::passed::HeaderPattern;
 use self::passed::PassedHeaders;
 use self::pool::{Pool, PostError, Resend};
 pub(crate) use self::statuses::Statuses;
-use self::streak::FailedAttempt;
+use self::streak::FailedRecord;
 use self::template::ExtraHeaders;
 pub(super) use self::template::HeaderTemplate;
 pub(crate) use self::tls::TlsOptions;
@@ -128,8 +128,10 @@ impl HttpHandler {
                 }
                 let result = self.classify(records, response, deadline).await;
                 let has_failed = result.as_ref().is_err_and(is_retryable_failure);
-                let failure = has_failed.then(|| FailedAttempt::of(records, self.max_attempts));
-                self.pool.release(connection, failure).await;
+                let failed = records.iter().filter(|_| has_failed);
+                let failed =
+                    Vec::from_iter(failed.map(|it| FailedRecord::new(it, self.max_attempts)));
+                self.pool.release(connection, &failed).await;
                 if let Some(limit) = self.concurrency.lowered() {
                     let other_calls = self.concurrency.calls() - 1;
                     self.pool.shrink_to(limit.saturating_sub(other_calls));

@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::io::InspectReader;
 use tower::ServiceExt;
 
-use super::streak::{FailedAttempt, Streak};
+use super::streak::{FailedRecord, Streak};
 use crate::handlers::exhaustion::{Exhaustion, errno};
 use crate::handlers::token_bucket::TokenBucket;
 use crate::handlers::{Concurrency, timeout_error};
@@ -182,8 +182,8 @@ impl Pool {
     }
 
     /// Returns a connection to the pool, after its response has been read.
-    pub(super) async fn release(&self, mut connection: Connection, failure: Option<FailedAttempt>) {
-        let is_avoided = self.record_result(&mut connection, failure, Instant::now());
+    pub(super) async fn release(&self, mut connection: Connection, failed: &[FailedRecord]) {
+        let is_avoided = self.record_result(&mut connection, failed, Instant::now());
         if let Ok(Ok(())) = timeout(RELEASE_TIMEOUT, connection.sender.ready()).await {
             self.put_idle(connection, is_avoided, Instant::now());
         }
@@ -193,19 +193,19 @@ impl Pool {
     fn record_result(
         &self,
         connection: &mut Connection,
-        failure: Option<FailedAttempt>,
+        failed: &[FailedRecord],
         now: Instant,
     ) -> bool {
         let mut succeeded_at = self
             .succeeded_at
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let Some(attempt) = failure else {
+        if failed.is_empty() {
             (connection.streak, *succeeded_at) = (None, Some(now));
             return false;
-        };
+        }
         let streak = connection.streak.get_or_insert_with(|| Streak::new(now));
-        streak.extend(attempt, *succeeded_at)
+        streak.extend(failed, *succeeded_at)
     }
 
     fn put_idle(&self, connection: Connection, is_avoided: bool, now: Instant) {

@@ -1,31 +1,32 @@
 //! Decides when failures close a connection.
 //!
 //! Its replica may be broken, so that only another can succeed. But after a database restart each replica may fail once or twice
-//! before it has reconnected, and a record that moves on each time uses up its attempts.
+//! before it has reconnected. So a record moves on only while it has the attempts for that.
 
+use std::collections::HashSet;
 use std::num::NonZeroU32;
 
 use keyway::Record;
 use tokio::time::Instant;
 
-/// Without a success elsewhere, a connection is closed after this many failures in a row.
-const MAX_FAILURES: u32 = 3;
+use crate::handlers::record_map::RecordId;
 
-/// Which of a record's attempts has failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FailedAttempt {
-    Earlier,
-    SecondToLast,
-    Last,
+/// The calls that a stale replica may need for a success.
+const CALLS_TO_RECONNECT: u32 = 3;
+
+/// A record whose attempt has failed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FailedRecord {
+    id: RecordId,
+    attempts_left: u32,
 }
 
-impl FailedAttempt {
-    pub(super) fn of(records: &[Record], max_attempts: Option<NonZeroU32>) -> Self {
-        let attempt = records.iter().map(Record::attempt).max().unwrap_or(1);
-        match max_attempts.map(|max| max.get().saturating_sub(attempt)) {
-            Some(0) => Self::Last,
-            Some(1) => Self::SecondToLast,
-            _ => Self::Earlier,
+impl FailedRecord {
+    pub(super) fn new(record: &Record, max_attempts: Option<NonZeroU32>) -> Self {
+        let max = max_attempts.map_or(u32::MAX, NonZeroU32::get);
+        Self {
+            id: RecordId::of(record),
+            attempts_left: max.saturating_sub(record.attempt()),
         }
     }
 }
@@ -35,8 +36,8 @@ impl FailedAttempt {
 pub(super) struct Streak {
     since: Instant,
     failures: u32,
-    /// How many of its records have yet to make their last attempt.
-    last_attempts: u32,
+    /// The records with too few attempts left for another replica.
+    pinned: HashSet<RecordId>,
 }
 
 impl Streak {
@@ -44,21 +45,28 @@ impl Streak {
         Self {
             since: now,
             failures: 0,
-            last_attempts: 0,
+            pinned: HashSet::new(),
         }
     }
 
-    /// Counts a failure. Returns true if calls should use other connections. `succeeded_at` is the last success on any.
-    pub(super) fn extend(&mut self, attempt: FailedAttempt, succeeded_at: Option<Instant>) -> bool {
+    /// Counts a failed call. Returns true if calls should use other connections. `succeeded_at` is the last success on any.
+    pub(super) fn extend(
+        &mut self,
+        records: &[FailedRecord],
+        succeeded_at: Option<Instant>,
+    ) -> bool {
         self.failures = self.failures.saturating_add(1);
-        self.last_attempts = match attempt {
-            FailedAttempt::Earlier => self.last_attempts,
-            FailedAttempt::SecondToLast => self.last_attempts.saturating_add(1),
-            FailedAttempt::Last => self.last_attempts.saturating_sub(1),
-        };
-        // A stale replica would cost a record in its last attempt.
-        succeeded_at > Some(self.since)
-            || (self.failures >= MAX_FAILURES && self.last_attempts == 0)
+        for record in records {
+            match record.attempts_left {
+                1..CALLS_TO_RECONNECT => self.pinned.insert(record.id),
+                _ => self.pinned.remove(&record.id),
+            };
+        }
+        let is_last_chance = records
+            .iter()
+            .any(|it| it.attempts_left == CALLS_TO_RECONNECT);
+        let is_long = self.failures >= CALLS_TO_RECONNECT || (is_last_chance && self.failures > 1);
+        succeeded_at > Some(self.since) || (is_long && self.pinned.is_empty())
     }
 }
 
@@ -66,23 +74,30 @@ impl Streak {
 mod tests {
     use std::time::Duration;
 
-    use super::FailedAttempt::{Earlier, Last, SecondToLast};
     use super::*;
 
     #[test]
-    fn connection_stays_for_last_attempts() {
+    fn record_moves_only_with_attempts_for_a_stale_replica() {
         let now = Instant::now();
-        let closed_after = |attempts: &[FailedAttempt], succeeded_at| {
+        // Each call has a record, and the attempts that it has left.
+        let closing_call = |calls: &[(u64, u32)], succeeded_at| {
             let mut streak = Streak::new(now);
-            attempts
-                .iter()
-                .position(|it| streak.extend(*it, succeeded_at))
+            calls.iter().position(|&(id, attempts_left)| {
+                streak.extend(
+                    &[FailedRecord {
+                        id: RecordId(id),
+                        attempts_left,
+                    }],
+                    succeeded_at,
+                )
+            })
         };
-        let two_records = [Earlier, SecondToLast, SecondToLast, Earlier, Last, Last];
-        assert_eq!(closed_after(&[Earlier; 5], Some(now)), Some(2));
-        assert_eq!(closed_after(&two_records, None), Some(5));
+        assert_eq!(closing_call(&[(0, 9), (0, 8), (0, 7)], Some(now)), Some(2));
+        assert_eq!(closing_call(&[(0, 4), (0, 3), (0, 2)], None), Some(1));
+        let two_records = [(0, 2), (1, 2), (2, 3), (0, 1), (1, 1), (0, 0), (1, 0)];
+        assert_eq!(closing_call(&two_records, None), Some(6));
         assert_eq!(
-            closed_after(&two_records, Some(now + Duration::from_millis(1))),
+            closing_call(&two_records, Some(now + Duration::from_millis(1))),
             Some(0)
         );
     }

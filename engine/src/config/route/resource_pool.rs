@@ -14,7 +14,7 @@
 //! When all workers are busy, the only idle value is the one that has just failed, and it would fail the whole backlog. So an
 //! outlier is *ejected*, as in a load balancer: only a first attempt tries it again, with exponential backoff.
 //!
-//! A value that was long idle when the failures began is *dormant*. Its connection may be stale, so that a call fails or hangs,
+//! A value that has been idle since before a failure becomes *dormant*. Its connection may be stale, so that a call fails or hangs,
 //! while the value that has just failed may have reconnected. So a dormant value is used only in place of a new one, or of one that is known to be broken.
 //! A spare can replace it.
 
@@ -53,7 +53,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The delay after `init` has failed to create the spare, so that an outage causes no storm of connections.
 const SPARE_BACKOFF: Duration = Duration::from_secs(1);
 
-/// A value that was idle for this long before a failure is dormant. Those in regular use would fail with or without the retries.
+/// The idle time after which a failure makes a value dormant. Under load, values are idle only for moments, and must not be passed over.
 const DORMANT_AFTER: Duration = Duration::from_secs(1);
 
 /// The min time between two replacements of dormant values, since each bad record on a quiet topic would call `init`.
@@ -94,8 +94,8 @@ struct State<S> {
     last_id: u64,
     next_spare_at: Timestamp,
     next_replacement_at: Timestamp,
-    /// True if a call has succeeded since the last failure.
-    has_succeeded: bool,
+    /// True if no call has succeeded since the last failure.
+    is_failing: bool,
     /// The id of the value that a call took after it had waited in vain. The other calls hang, so none waits until one returns.
     fallback: Option<u64>,
 }
@@ -180,7 +180,7 @@ impl<S> ResourcePool<S> {
             last_id: 0,
             next_spare_at: Timestamp::ZERO,
             next_replacement_at: Timestamp::ZERO,
-            has_succeeded: false,
+            is_failing: false,
             fallback: None,
         };
         Self {
@@ -230,7 +230,13 @@ impl<S> ResourcePool<S> {
     /// Returns a value for these records, or their outcome if there is none.
     #[inline]
     fn take(&self, records: &[Record], clock: &Clock) -> Result<Box<Entry<S>>, Outcome> {
-        let healthy = self.lock().healthy.pop();
+        let mut state = self.lock();
+        let healthy = if state.is_failing {
+            None
+        } else {
+            state.healthy.pop()
+        };
+        drop(state);
         healthy.map_or_else(|| self.take_slow(records, clock), Ok)
     }
 
@@ -313,13 +319,13 @@ impl<S> ResourcePool<S> {
         let now = clock.now();
         entry.used_at = now;
         let mut state = self.lock();
-        state.has_succeeded |= evidence == Evidence::Success;
+        state.is_failing &= evidence != Evidence::Success;
         match evidence {
             Evidence::Success if entry.streak > 0 || state.failing_values > 0 => {
                 state.record_success(&mut entry, records);
             }
             Evidence::Failure | Evidence::BatchFailure => {
-                state.record_failure(&mut entry, evidence, records, now)
+                state.record_failure(&mut entry, evidence, records, now);
             }
             Evidence::Success | Evidence::Nothing => {}
         }
@@ -330,6 +336,9 @@ impl<S> ResourcePool<S> {
             0 => state.healthy.push(entry),
             _ => state.failed.push_back(entry),
         }
+        if state.is_failing {
+            state.collect_dormant(None, now);
+        }
         drop(state);
         if is_awaited {
             self.returned.notify_one();
@@ -339,6 +348,7 @@ impl<S> ResourcePool<S> {
 
 struct FailedCall {
     value_id: u64,
+    at: Timestamp,
     /// A smaller call is a part of the split batch. It may use that value, or the search for a bad record would run on one worker.
     min_retry_size: usize,
     /// The number of its records that have not succeeded since.
@@ -360,6 +370,15 @@ impl<S> State<S> {
         since: Timestamp,
         now: Timestamp,
     ) -> Choice<S> {
+        let failures = records
+            .iter()
+            .filter_map(|record| self.failed_on.get(&record.position()));
+        let retried = failures.filter(|call| records.len() >= call.min_retry_size);
+        let failed_at = retried.clone().map(|call| call.at).max();
+        let avoided = Vec::from_iter(retried.map(|call| call.value_id));
+        if self.is_failing {
+            self.collect_dormant(failed_at, now);
+        }
         if let Some(entry) = self.healthy.pop() {
             return Choice::Idle(entry);
         }
@@ -375,11 +394,6 @@ impl<S> State<S> {
         }
         let may_add_spare =
             self.values < concurrency.min(self.peak_calls + 1) && now >= self.next_spare_at;
-        let calls = records
-            .iter()
-            .filter_map(|record| self.failed_on.get(&record.position()));
-        let retried = calls.filter(|call| records.len() >= call.min_retry_size);
-        let avoided = Vec::from_iter(retried.map(|call| call.value_id));
         let is_other = |index: &usize| !avoided.contains(&self.failed[*index].id);
         let deadline = since.after(if are_broken { MAX_EJECTION } else { MAX_WAIT });
         let index = match self.first_usable(&avoided, now) {
@@ -412,18 +426,23 @@ impl<S> State<S> {
         Some(entry)
     }
 
-    /// A broken value stays in `failed`, which keeps it ejected.
-    fn collect_dormant(&mut self, now: Timestamp) {
-        let is_dormant =
-            |entry: &Entry<S>| now.since(entry.used_at) > DORMANT_AFTER && !entry.is_broken;
-        let (dormant, failed) = self.failed.drain(..).partition(|entry| is_dormant(entry));
+    /// The value that has failed last stays, and so does a broken one, which is ejected there.
+    ///
+    /// With a short backoff, a retry could use up its attempts on values that were in use until a moment ago. So a healthy value
+    /// also becomes dormant if it has been idle since the record failed.
+    fn collect_dormant(&mut self, record_failed_at: Option<Timestamp>, now: Timestamp) {
+        let is_long_idle = |entry: &Entry<S>| now.since(entry.used_at) > DORMANT_AFTER;
+        let last = self.failed.pop_back();
+        let (dormant, failed): (VecDeque<_>, _) = self
+            .failed
+            .drain(..)
+            .partition(|entry| is_long_idle(entry) && !entry.is_broken);
         self.failed = failed;
-        self.dormant.extend::<VecDeque<_>>(dormant);
-        let count = self
-            .healthy
-            .iter()
-            .take_while(|entry| is_dormant(entry))
-            .count();
+        self.failed.extend(last);
+        self.dormant.extend(dormant);
+        let count = self.healthy.partition_point(|entry| {
+            is_long_idle(entry) || Some(entry.used_at) <= record_failed_at
+        });
         self.dormant.extend(self.healthy.drain(..count));
     }
 
@@ -476,9 +495,7 @@ impl<S> State<S> {
         records: impl IntoIterator<Item = Position>,
         now: Timestamp,
     ) {
-        if std::mem::take(&mut self.has_succeeded) {
-            self.collect_dormant(now);
-        }
+        self.is_failing = true;
         entry.streak = entry.streak.saturating_add(1);
         self.failing_values += usize::from(entry.streak == FAILING_STREAK);
         let length = entry
@@ -492,6 +509,7 @@ impl<S> State<S> {
         let records = Vec::from_iter(records);
         let call = Arc::new(FailedCall {
             value_id: entry.id,
+            at: now,
             min_retry_size: if evidence == Evidence::BatchFailure {
                 records.len()
             } else {

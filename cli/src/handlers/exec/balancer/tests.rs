@@ -177,10 +177,11 @@ fn after_a_burst(gap: u64) -> Traffic {
     }
 }
 
-/// After an outage, each child fails once or twice before it has reconnected.
+/// After an outage, each child fails once or twice before it has reconnected. No last attempt overlaps with several other calls, which
+/// would need an unused child under any policy.
 #[test]
 fn stale_children_cost_no_record() {
-    for (gap, failures) in [(70, 1), (1_000, 1), (20_000, 1), (70, 2), (20_000, 2)] {
+    for (gap, failures) in [(70, 1), (1_300, 1), (20_000, 1), (70, 2), (20_000, 2)] {
         for outage in [0, 500, 2_000, 5_000, 14_000] {
             let (mut calls, begins_at) = ([0; 17], gap.max(2_000));
             let totals = simulate(after_a_burst(gap), |child, _, time| {
@@ -197,6 +198,29 @@ fn stale_children_cost_no_record() {
                 "gap {gap}, outage {outage}: {totals:?}, {calls:?}"
             );
         }
+    }
+}
+
+/// The burst ends after 0.7 s, with a success or with a bad record. Then each of its children is stale.
+#[test]
+fn retry_stays_after_a_burst() {
+    for (gap, bad_record) in [(900, None), (900, Some(99)), (60_000, Some(99))] {
+        let (mut reconnected, mut failures) = (BTreeSet::new(), 0);
+        let traffic = Traffic {
+            records: 102,
+            ..after_a_burst(gap)
+        };
+        let totals = simulate(traffic, |child, record, _| {
+            let is_stale = record > 100 && child <= 16 && reconnected.insert(child);
+            failures += u32::from(is_stale);
+            is_stale || bad_record == Some(record)
+        });
+        assert_eq!(
+            totals.given_up,
+            u64::from(bad_record.is_some()),
+            "gap {gap}"
+        );
+        assert!(failures <= 2, "gap {gap}, {bad_record:?}: {failures}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Calls that overlap. `tests/behaviour/pooled_values.rs` has those that don't.
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
@@ -304,6 +305,42 @@ fn stale_values_cost_no_more_calls_than_one() {
             Vec::from_iter(used.iter().map(Vec::len)),
             [failures_to_reconnect.min(2) + 1, 1, 1]
         );
+    }
+}
+
+#[test]
+fn retry_stays_after_a_burst() {
+    let cases = [0, 500, 5_000]
+        .into_iter()
+        .flat_map(|idle| [(idle, false), (idle, true)]);
+    for (idle_millis, ends_with_a_failure) in cases {
+        for backoff_millis in [0, 100, 2_000] {
+            let (fixture, _) = Fixture::new(16, 16);
+            assert!(!ends_with_a_failure || fixture.try_fail(0));
+            fixture.advance(Duration::from_millis(idle_millis));
+            let mut reconnected = HashSet::new();
+            let succeeds = |_: &u32| {
+                let outcome = fixture.pool.call(&fixture.record(1), |value| {
+                    if *value < 16 && reconnected.insert(*value) {
+                        Outcome::Failed("closed".into())
+                    } else {
+                        Outcome::Done
+                    }
+                });
+                fixture.advance(Duration::from_millis(backoff_millis));
+                outcome.is_done()
+            };
+            // A value that has failed within the last second takes the retry, and needs a call to reconnect too.
+            let max = if ends_with_a_failure && idle_millis + backoff_millis <= 1_000 {
+                3
+            } else {
+                2
+            };
+            assert!(
+                (1..=max).find(succeeds).is_some(),
+                "{idle_millis}, {ends_with_a_failure}, {backoff_millis}"
+            );
+        }
     }
 }
 
