@@ -18,9 +18,11 @@
 //! while the value that has just failed may have reconnected. So a dormant value is used only in place of a new one, or of one that is known to be broken.
 //! A spare can replace it.
 
+mod selection;
+
 use std::collections::{HashMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -35,32 +37,11 @@ use crate::base::panics::caught;
 /// A value is failing from this many consecutive failures on.
 const FAILING_STREAK: u32 = 3;
 
-/// Failing values are outliers while at most one in this many fails. More suggest an outage, or bad records.
-const VALUES_PER_OUTLIER: usize = 4;
-
-/// The first ejection is short, so that a few bad records in a row cost nearly nothing.
-const MIN_EJECTION: Duration = Duration::from_millis(1);
-
-/// The max length of an ejection, and of a call's wait if the idle values are known to be broken.
-const MAX_EJECTION: Duration = Duration::from_secs(30);
-
-/// The max wait for another value otherwise. The records may be bad, and the wait takes a worker from healthy ones.
-const MAX_WAIT: Duration = Duration::from_secs(1);
-
 /// How often a waiting call checks for its cancellation, and for the end of an ejection.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The delay after `init` has failed to create the spare, so that an outage causes no storm of connections.
 const SPARE_BACKOFF: Duration = Duration::from_secs(1);
-
-/// The idle time after which a failure makes a value dormant. Under load, values are idle only for moments, and must not be passed over.
-const DORMANT_AFTER: Duration = Duration::from_secs(1);
-
-/// The min time between two replacements of dormant values, since each bad record on a quiet topic would call `init`.
-const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The max number of failed records that are remembered. One that is forgotten may fail on the same value once more.
-const MAX_FAILED_RECORDS: usize = 10_000;
 
 pub(super) type Init<S> = Arc<dyn Fn() -> Result<S, Failure> + Send + Sync>;
 
@@ -358,168 +339,6 @@ struct FailedCall {
 impl<S> Entry<S> {
     fn is_failing(&self) -> bool {
         self.streak >= FAILING_STREAK
-    }
-}
-
-impl<S> State<S> {
-    /// Follows the module's list, for a call that has waited `since` then.
-    fn choose(
-        &mut self,
-        records: &[Record],
-        concurrency: usize,
-        since: Timestamp,
-        now: Timestamp,
-    ) -> Choice<S> {
-        let failures = records
-            .iter()
-            .filter_map(|record| self.failed_on.get(&record.position()));
-        let retried = failures.filter(|call| records.len() >= call.min_retry_size);
-        let failed_at = retried.clone().map(|call| call.at).max();
-        let avoided = Vec::from_iter(retried.map(|call| call.value_id));
-        if self.is_failing {
-            self.collect_dormant(failed_at, now);
-        }
-        if let Some(entry) = self.healthy.pop() {
-            return Choice::Idle(entry);
-        }
-        let in_use = self.values - self.failed.len() - self.dormant.len();
-        let calls = in_use + self.waiting_calls - self.reserved.len() + 1;
-        self.peak_calls = self.peak_calls.max(calls);
-        if calls > self.values - self.dormant.len() {
-            return self.dormant.pop_back().map_or(Choice::New, Choice::Idle);
-        }
-        let are_broken = self.failed.iter().all(|entry| entry.is_broken);
-        if let Some(entry) = are_broken.then(|| self.dormant.pop_back()).flatten() {
-            return Choice::Idle(entry);
-        }
-        let may_add_spare =
-            self.values < concurrency.min(self.peak_calls + 1) && now >= self.next_spare_at;
-        let is_other = |index: &usize| !avoided.contains(&self.failed[*index].id);
-        let deadline = since.after(if are_broken { MAX_EJECTION } else { MAX_WAIT });
-        let index = match self.first_usable(&avoided, now) {
-            Some(index) if !self.failed[index].is_failing() => index,
-            _ if may_add_spare => return Choice::Spare(None),
-            _ if self.may_replace_dormant(now) => return Choice::Spare(self.remove_dormant(now)),
-            Some(index) => index,
-            None if in_use > 0 && now < deadline && self.fallback.is_none() => return Choice::Wait,
-            // Bad records may have ejected a healthy value.
-            None => (0..self.failed.len()).find(is_other).unwrap_or(0),
-        };
-        if now >= deadline {
-            self.fallback = self.failed.get(index).map(|entry| entry.id);
-        }
-        self.failed.remove(index).map_or(Choice::New, Choice::Idle)
-    }
-
-    /// A single failure is most often transient, and not worth a new value.
-    fn may_replace_dormant(&self, now: Timestamp) -> bool {
-        !self.dormant.is_empty()
-            && now >= self.next_replacement_at
-            && self.failed.iter().all(|entry| entry.streak > 1)
-    }
-
-    fn remove_dormant(&mut self, now: Timestamp) -> Option<Box<Entry<S>>> {
-        let entry = self.dormant.pop_front()?;
-        self.values -= 1;
-        self.failing_values -= usize::from(entry.is_failing());
-        self.next_replacement_at = now.after(REPLACEMENT_INTERVAL);
-        Some(entry)
-    }
-
-    /// The value that has failed last stays, and so does a broken one, which is ejected there.
-    ///
-    /// With a short backoff, a retry could use up its attempts on values that were in use until a moment ago. So a healthy value
-    /// also becomes dormant if it has been idle since the record failed.
-    fn collect_dormant(&mut self, record_failed_at: Option<Timestamp>, now: Timestamp) {
-        let is_long_idle = |entry: &Entry<S>| now.since(entry.used_at) > DORMANT_AFTER;
-        let last = self.failed.pop_back();
-        let (dormant, failed): (VecDeque<_>, _) = self
-            .failed
-            .drain(..)
-            .partition(|entry| is_long_idle(entry) && !entry.is_broken);
-        self.failed = failed;
-        self.failed.extend(last);
-        self.dormant.extend(dormant);
-        let count = self.healthy.partition_point(|entry| {
-            is_long_idle(entry) || Some(entry.used_at) <= record_failed_at
-        });
-        self.dormant.extend(self.healthy.drain(..count));
-    }
-
-    /// Returns the index of the first failed value that a call may use. Its records failed last on the values `avoided`.
-    fn first_usable(&self, avoided: &[u64], now: Timestamp) -> Option<usize> {
-        let is_retry = !avoided.is_empty();
-        self.failed.iter().position(|entry| {
-            match entry.ejection.filter(|_| self.has_few_failing()) {
-                Some(ejection) => !is_retry && now.since(ejection.since) >= ejection.length,
-                None => !avoided.contains(&entry.id),
-            }
-        })
-    }
-
-    fn has_few_failing(&self) -> bool {
-        self.values > 1 && self.failing_values <= self.values.div_ceil(VALUES_PER_OUTLIER)
-    }
-
-    #[cold]
-    fn record_success(
-        &mut self,
-        entry: &mut Entry<S>,
-        records: impl IntoIterator<Item = Position>,
-    ) {
-        self.failing_values -= usize::from(entry.is_failing());
-        (entry.streak, entry.ejection, entry.is_broken) = (0, None, false);
-        for call in records
-            .into_iter()
-            .filter_map(|record| self.failed_on.remove(&record))
-        {
-            // The healthy part of a split batch succeeds anywhere.
-            if call.remaining.fetch_sub(1, Ordering::Relaxed) > 1 {
-                continue;
-            }
-            if let Some(other) = self
-                .failed
-                .iter_mut()
-                .find(|other| other.id == call.value_id)
-            {
-                other.is_broken = other.is_failing();
-            }
-        }
-    }
-
-    #[cold]
-    fn record_failure(
-        &mut self,
-        entry: &mut Entry<S>,
-        evidence: Evidence,
-        records: impl IntoIterator<Item = Position>,
-        now: Timestamp,
-    ) {
-        self.is_failing = true;
-        entry.streak = entry.streak.saturating_add(1);
-        self.failing_values += usize::from(entry.streak == FAILING_STREAK);
-        let length = entry
-            .ejection
-            .map_or(MIN_EJECTION, |last| MAX_EJECTION.min(2 * last.length));
-        let is_outlier = entry.is_failing() && self.has_few_failing();
-        entry.ejection = is_outlier.then_some(Ejection { since: now, length });
-        if self.failed_on.len() >= MAX_FAILED_RECORDS {
-            self.failed_on.clear();
-        }
-        let records = Vec::from_iter(records);
-        let call = Arc::new(FailedCall {
-            value_id: entry.id,
-            at: now,
-            min_retry_size: if evidence == Evidence::BatchFailure {
-                records.len()
-            } else {
-                1
-            },
-            remaining: AtomicUsize::new(records.len()),
-        });
-        for record in records {
-            self.failed_on.insert(record, Arc::clone(&call));
-        }
     }
 }
 

@@ -7,6 +7,7 @@ use std::thread;
 use keyway_core::{Epoch, LaneIndex, TaskRef};
 use keyway_offsets::Offset;
 
+use super::selection::{DORMANT_AFTER, MAX_EJECTION, MAX_FAILED_RECORDS, MAX_WAIT, MIN_EJECTION};
 use super::*;
 use crate::api::context::Shared;
 use crate::kafka::{NativeRecord, RecordParts};
