@@ -100,28 +100,20 @@ fn no_resend_after_a_timeout() {
 }
 
 #[test]
-fn failures_lead_to_a_new_connection() {
-    for (status, connections) in [("502 Bad Gateway", 4), ("500 Internal Server Error", 2)] {
+fn only_an_unanswered_retry_uses_a_new_connection() {
+    for (status, connections) in [("502 Bad Gateway", 4), ("500 Internal Server Error", 1)] {
         let server = failing_second_record(move || status.to_owned());
         assert_eq!(attempts(&server, ""), [1, 2, 3, 4]);
         assert_eq!(server.connections.load(Ordering::Relaxed), connections);
     }
 }
 
-/// Each connection reaches another replica, which fails once or twice and then reconnects to its database.
+/// Each connection reaches another replica, which fails a few times and then reconnects to its database.
 #[test]
 fn stale_replicas_cost_no_record() {
-    let runs = [
-        (2, 1, 1),
-        (3, 1, 1),
-        (3, 2, 2),
-        (5, 1, 1),
-        (5, 2, 4),
-        (9, 2, 2),
-    ]
-    .map(|(attempts, stale_calls, failures)| {
+    let runs = [(2, 1), (3, 2), (5, 1), (5, 4), (9, 8)].map(|(attempts, failures)| {
         let server = Server::start(move |_| {
-            let is_stale = REQUESTS.replace(REQUESTS.get() + 1) < stale_calls;
+            let is_stale = REQUESTS.replace(REQUESTS.get() + 1) < failures;
             if is_stale {
                 "500 Internal Server Error"
             } else {
@@ -154,14 +146,15 @@ fn overload_and_rejection_keep_the_connection() {
 }
 
 #[test]
-fn bad_replica_costs_no_record() {
+fn bad_replica_is_left() {
+    // Until a call succeeds elsewhere, a record with few attempts looks bad.
     let runs = [
-        "--generate 40,1,1",
-        "--generate 40,40,1 --concurrency 1",
-        "--generate 40,40,1 --concurrency 8",
-        "--generate 40,40,1 --concurrency 2 --batch 4",
+        ("--generate 40,1,1", 5, 1),
+        ("--generate 40,40,1 --concurrency 1", 20, 0),
+        ("--generate 40,40,1 --concurrency 8", 20, 0),
+        ("--generate 40,40,1 --concurrency 2 --batch 4", 20, 0),
     ];
-    let runs = runs.map(|traffic| {
+    let runs = runs.map(|(traffic, attempts, dead)| {
         let connections = AtomicUsize::new(0);
         let server = Server::start(move |_| {
             let round_robin = || connections.fetch_add(1, Ordering::Relaxed) % 4;
@@ -170,13 +163,13 @@ fn bad_replica_costs_no_record() {
                 _ => OK.to_owned(),
             }
         });
-        server.run(&format!(
-            "{traffic} --records 40 --retry 1ms,1,1ms,5 --dead-letter dead"
-        ))
+        let options =
+            format!("{traffic} --records 40 --retry 1ms,1,1ms,{attempts} --dead-letter dead");
+        (server.run(&options), dead)
     });
-    for run in runs {
+    for (run, dead) in runs {
         let (_, events) = run.success();
-        assert_eq!(count_events(&events, "done"), 40);
+        assert_eq!(count_events(&events, "done"), 40 - dead);
         assert!(count_events(&events, "start") > 40);
     }
 }

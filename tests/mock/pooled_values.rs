@@ -48,7 +48,6 @@ fn backlog_passes_a_broken_value() {
         });
         run.seen.assert_each_done_once(records as usize);
         assert!(!run.seen.failures().is_empty());
-        // A pause before the value is known to be broken lets a new one replace an idle one.
-        assert!(created.load(Ordering::Relaxed) <= concurrency + 1);
+        assert!(created.load(Ordering::Relaxed) <= concurrency);
     }
 }

@@ -36,6 +36,9 @@ pub(crate) use request::RequestOptions;
 /// the rest of a large fetch waits in the buffers, and has left the CPU's cache when it runs.
 const MAX_THREADS_PER_CORE: u32 = 8;
 
+/// The calls that a child or a replica with a stale database connection may need for a success.
+const CALLS_TO_RECONNECT: u32 = 3;
+
 /// The options that choose and configure the handler.
 pub(crate) struct Settings<'a> {
     pub(crate) handler: &'a HandlerKind,

@@ -88,7 +88,7 @@ fn retry_avoids_its_value_among_bad_records() {
 }
 
 #[test]
-fn outage_adds_one_value_and_replaces_one_a_minute() {
+fn outage_adds_one_value_and_drops_none() {
     for (is_batch, concurrency, values) in
         [(false, 16, 2), (true, 16, 2), (false, 1, 1), (true, 1, 1)]
     {
@@ -99,8 +99,10 @@ fn outage_adds_one_value_and_replaces_one_a_minute() {
             .feed_all("t", 0, (0..10).map(|key| (key.to_string(), "")))
             .advance(40 * SECOND);
         assert!(engine.attempts().len() > 300);
-        assert_eq!(Arc::strong_count(&inits) - 1, values);
-        assert!(inits.load(Relaxed) <= values + usize::from(concurrency > 1));
+        assert_eq!(
+            (inits.load(Relaxed), Arc::strong_count(&inits) - 1),
+            (values, values)
+        );
     }
 }
 

@@ -20,9 +20,9 @@ use std::time::{Duration, Instant};
 
 use keyway::Outcome;
 
-use crate::handlers::is_retryable_failure;
 use crate::handlers::record_map::{RecordId, RecordMap};
 use crate::handlers::token_bucket::TokenBucket;
+use crate::handlers::{CALLS_TO_RECONNECT, is_retryable_failure};
 
 /// After an outage, too, records succeed on another child than the one that failed them. So a child has to fail this many further calls.
 const TRIAL_CALLS: u32 = 3;
@@ -140,8 +140,6 @@ pub(super) enum Choice {
     Use(usize),
     /// A new child, in place of the one at this index.
     Replace(usize),
-    /// The same, in place of a dormant one.
-    Evict(usize),
     /// An additional child.
     Start,
     /// The same, although a failing child is idle.
@@ -200,6 +198,11 @@ impl Balancer {
                 }
                 Some(streak) => {
                     let failed_here = failures.iter().any(|failure| failure.belongs_to(streak));
+                    // A child that has just failed may have reconnected, while those that were used before it have yet to.
+                    if healthy.is_some() && failures.is_empty() && streak.calls < CALLS_TO_RECONNECT
+                    {
+                        healthy = Some(index);
+                    }
                     failing.push((index, streak, failed_here));
                 }
             }
@@ -228,17 +231,18 @@ impl Balancer {
             streak.has_spare = true;
             return Choice::Spare;
         }
-        let looks_broken =
-            load.concurrency > 1 && ((failed_here && streak.has_repeat) || streak.is_long());
+        // A replacement may be unable to connect, so a single bad record must not cost a child of a full pool that has dormant ones.
+        let may_start = has_capacity || dormant.is_empty() || streak.has_several_new_records();
+        let looks_broken = load.concurrency > 1
+            && may_start
+            && ((failed_here && streak.has_repeat) || streak.is_long());
         // After an outage every child has a long streak, until its next call.
         let may_have_recovered =
             streak.trial_calls == 0 && self.retry_succeeded_at > Some(streak.last_at);
         match looks_broken && !may_have_recovered && self.may_speculate(streak, load, now) {
             // If several children fail, an outage is likelier, so they keep their state.
             true if has_capacity && can_start && !is_alone => Choice::Spare,
-            true => dormant
-                .first()
-                .map_or(Choice::Replace(index), |oldest| Choice::Evict(*oldest)),
+            true => Choice::Replace(index),
             false => Choice::Use(index),
         }
     }

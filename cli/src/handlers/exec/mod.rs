@@ -239,13 +239,9 @@ impl ChildPool {
         let _call = self.concurrency.enter();
         let ids = Vec::from_iter(records.iter().copied().map(RecordId::of));
         let (mut slot, choice) = self.take_slot(&ids);
-        let replaced = match choice {
-            Choice::Replace(_) => Some("a child that keeps failing: no working child is free"),
-            Choice::Evict(_) => Some("an idle child, since another keeps failing"),
-            Choice::Use(_) | Choice::Start | Choice::Spare => None,
-        };
-        if let Some(description) = replaced {
-            self.replace_child(&mut slot, description).await;
+        if let Choice::Replace(_) = choice {
+            self.replace_child(&mut slot, "no working child is free")
+                .await;
         }
         let mut result = slot.send_request(self, records, &request).await;
         if choice == Choice::Spare && matches!(result, Err(CallFailure::Failed(_))) {
@@ -260,7 +256,7 @@ impl ChildPool {
         if self.record_result(&mut slot, &ids, &result) {
             self.replace_child(
                 &mut slot,
-                "a child that keeps failing: a record that it failed has succeeded on another",
+                "a record that it failed has succeeded on another",
             )
             .await;
         }
@@ -287,7 +283,7 @@ impl ChildPool {
         });
         let choice = lock(&self.balancer).choose(idle, records, self.load(), Instant::now());
         let index = match choice {
-            Choice::Use(index) | Choice::Replace(index) | Choice::Evict(index) => Some(index),
+            Choice::Use(index) | Choice::Replace(index) => Some(index),
             Choice::Start | Choice::Spare => {
                 free_slots.iter().rposition(|slot| slot.child.is_none())
             }
@@ -325,14 +321,14 @@ impl ChildPool {
         }
     }
 
-    /// Ends a child. Its successor starts only afterwards, since it may need the same lock, port or memory.
-    async fn replace_child(&self, slot: &mut WorkerSlot, description: &str) {
+    /// Ends a child that keeps failing. Its successor starts only afterwards, since it may need the same lock, port or memory.
+    async fn replace_child(&self, slot: &mut WorkerSlot, reason: &str) {
         let Some(child) = slot.child.take_if(|_| !*self.shutting_down.borrow()) else {
             return;
         };
         tracing::warn!(
             runbook = crate::output::log::SETTINGS,
-            "exec: replacing {description}"
+            "exec: replacing a child that keeps failing: {reason}"
         );
         self.retire_child(child, SHUTDOWN_TIMEOUT).await;
         // As after a backoff, the call then checks whether its records were cancelled meanwhile.

@@ -1,7 +1,7 @@
 //! Decides when failures close a connection.
 //!
-//! Its replica may be broken, so that only another can succeed. But after a database restart each replica may fail once or twice
-//! before it has reconnected. So a record moves on only while it has the attempts for that.
+//! Its replica may be broken, so that only another can succeed. But after a database restart each replica may fail a few times
+//! before it has reconnected, and a record that moves on uses up its attempts.
 
 use std::collections::HashSet;
 use std::num::NonZeroU32;
@@ -9,10 +9,11 @@ use std::num::NonZeroU32;
 use keyway::Record;
 use tokio::time::Instant;
 
+use crate::handlers::CALLS_TO_RECONNECT;
 use crate::handlers::record_map::RecordId;
 
-/// The calls that a stale replica may need for a success.
-const CALLS_TO_RECONNECT: u32 = 3;
+/// Without a success elsewhere, a connection is closed after this many failures in a row, or once a record has used up its attempts.
+const MAX_FAILURES: u32 = 10;
 
 /// A record whose attempt has failed.
 #[derive(Clone, Copy, Debug)]
@@ -62,10 +63,9 @@ impl Streak {
                 _ => self.pinned.remove(&record.id),
             };
         }
-        let is_last_chance = records
-            .iter()
-            .any(|it| it.attempts_left == CALLS_TO_RECONNECT);
-        let is_long = self.failures >= CALLS_TO_RECONNECT || (is_last_chance && self.failures > 1);
+        let is_exhausted = records.iter().any(|it| it.attempts_left == 0);
+        let is_long =
+            self.failures >= MAX_FAILURES || (is_exhausted && self.failures >= CALLS_TO_RECONNECT);
         succeeded_at > Some(self.since) || (is_long && self.pinned.is_empty())
     }
 }
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn record_moves_only_with_attempts_for_a_stale_replica() {
+    fn records_stay_without_a_success_elsewhere() {
         let now = Instant::now();
         // Each call has a record, and the attempts that it has left.
         let closing_call = |calls: &[(u64, u32)], succeeded_at| {
@@ -92,8 +92,11 @@ mod tests {
                 )
             })
         };
-        assert_eq!(closing_call(&[(0, 9), (0, 8), (0, 7)], Some(now)), Some(2));
-        assert_eq!(closing_call(&[(0, 4), (0, 3), (0, 2)], None), Some(1));
+        assert_eq!(closing_call(&[(0, 99); 20], Some(now)), Some(9));
+        assert_eq!(
+            closing_call(&[4, 3, 2, 1, 0].map(|left| (0, left)), None),
+            Some(4)
+        );
         let two_records = [(0, 2), (1, 2), (2, 3), (0, 1), (1, 1), (0, 0), (1, 0)];
         assert_eq!(closing_call(&two_records, None), Some(6));
         assert_eq!(

@@ -1,7 +1,7 @@
 //! The pool of values behind `handler_with`, which keeps calls away from a broken one.
 //!
-//! A failed call does not show whether its value, its record or the dependency is at fault. So its value is kept,
-//! and it only changes the order in which values are used. A call takes the first of these:
+//! A failed call does not show whether its value, its record or the dependency is at fault. So no value is dropped for
+//! it, and it only changes the order in which values are used. A call takes the first of these:
 //!
 //! ```text
 //!   1. an idle value that has not failed since its last success, the most recently used first
@@ -15,8 +15,8 @@
 //! outlier is *ejected*, as in a load balancer: only a first attempt tries it again, with exponential backoff.
 //!
 //! A value that has been idle since before a failure becomes *dormant*. Its connection may be stale, so that a call fails or hangs,
-//! while the value that has just failed may have reconnected. So a dormant value is used only in place of a new one, or of one that is known to be broken.
-//! A spare can replace it.
+//! while the value that has just failed may have reconnected. So a dormant value is used only in place of a new one, or of one
+//! that is known to be broken or has failed for long.
 
 mod selection;
 
@@ -74,7 +74,7 @@ struct State<S> {
     peak_calls: usize,
     last_id: u64,
     next_spare_at: Timestamp,
-    next_replacement_at: Timestamp,
+    next_probe_at: Timestamp,
     /// True if no call has succeeded since the last failure.
     is_failing: bool,
     /// The id of the value that a call took after it had waited in vain. The other calls hang, so none waits until one returns.
@@ -102,8 +102,7 @@ struct Ejection {
 enum Choice<S> {
     Idle(Box<Entry<S>>),
     New,
-    /// With the dormant value that it replaces.
-    Spare(Option<Box<Entry<S>>>),
+    Spare,
     Wait,
 }
 
@@ -160,7 +159,7 @@ impl<S> ResourcePool<S> {
             peak_calls: 0,
             last_id: 0,
             next_spare_at: Timestamp::ZERO,
-            next_replacement_at: Timestamp::ZERO,
+            next_probe_at: Timestamp::ZERO,
             is_failing: false,
             fallback: None,
         };
@@ -228,10 +227,10 @@ impl<S> ResourcePool<S> {
         loop {
             match state.choose(records, self.concurrency, since, clock.now()) {
                 Choice::Idle(entry) => return Ok(entry),
-                Choice::New => return self.create(state, None).map_err(Outcome::from),
-                Choice::Spare(replaced) => {
+                Choice::New => return self.create(state).map_err(Outcome::from),
+                Choice::Spare => {
                     // The call can do without the spare, so a failure of `init` is not its outcome.
-                    if let Ok(Ok(entry)) = caught(|| self.create(state, replaced)) {
+                    if let Ok(Ok(entry)) = caught(|| self.create(state)) {
                         return Ok(entry);
                     }
                     state = self.lock();
@@ -252,20 +251,12 @@ impl<S> ResourcePool<S> {
         }
     }
 
-    /// Drops `replaced` first, since `init` may need its connection or its lock.
-    fn create(
-        &self,
-        mut state: MutexGuard<'_, State<S>>,
-        replaced: Option<Box<Entry<S>>>,
-    ) -> Result<Box<Entry<S>>, Failure> {
+    fn create(&self, mut state: MutexGuard<'_, State<S>>) -> Result<Box<Entry<S>>, Failure> {
         state.values += 1;
         state.last_id += 1;
         let id = state.last_id;
         drop(state);
-        let created = self.remove_on_panic(false, || {
-            drop(replaced);
-            (self.init)()
-        });
+        let created = self.remove_on_panic(false, &*self.init);
         let value = created.inspect_err(|_| self.lock().values -= 1)?;
         Ok(Box::new(Entry {
             value,

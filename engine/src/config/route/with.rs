@@ -63,8 +63,8 @@ impl Route {
     /// the pool may grow by one spare value, but not beyond [`Route::concurrency`]. At that size, a call waits up to 1 s for
     /// another's value, or 30 s once records that the idle one failed have succeeded on others.
     ///
-    /// A retry does not go to a value that has been idle since before the failure, whose connection may be stale. After two failures the
-    /// pool drops such a value instead, at most once a minute, and calls `init` for another.
+    /// A retry does not go to a value that has been idle since before the failure, whose connection may be stale. After ten failures in a
+    /// row, a new record tries such a value, at most once a minute.
     ///
     /// ```
     /// use std::io::Write;

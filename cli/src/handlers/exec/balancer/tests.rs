@@ -86,7 +86,7 @@ fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> T
                         (child, streak)
                     }
                     choice => {
-                        if let Choice::Replace(index) | Choice::Evict(index) = choice {
+                        if let Choice::Replace(index) = choice {
                             totals.replaced.push(idle.remove(index).0);
                         }
                         totals.starts += 1;
@@ -225,26 +225,39 @@ fn retry_stays_after_a_burst() {
 }
 
 #[test]
+fn new_records_stay_after_a_burst() {
+    let mut reconnected = BTreeSet::new();
+    let traffic = Traffic {
+        burst: 16,
+        ..steady(16, 30, 150)
+    };
+    simulate(traffic, |child, record, _| {
+        record > 16 && reconnected.insert(child)
+    });
+    assert!(reconnected.len() <= 2, "{reconnected:?}");
+}
+
+#[test]
 fn bad_records_reach_no_dormant_child() {
     let mut old_children = BTreeSet::new();
     let totals = simulate(after_a_burst(20_000), |child, record, _| {
         old_children.extend((record > 100 && child <= 16).then_some(child));
-        record > 100 && record % 4 > 0
+        record > 100 && record % 4 == 0
     });
     assert_eq!(old_children.len(), 1);
-    // Once a minute, for 100 records.
-    assert!(totals.replaced.len() <= 34, "{totals:?}");
+    assert_eq!((totals.starts, totals.given_up), (16, 24));
 }
 
 #[test]
-fn broken_child_among_idle_ones_costs_no_record() {
+fn broken_child_among_idle_ones_is_left() {
     for gap in [70, 1_000, 20_000] {
         let mut broken = None;
         let totals = simulate(after_a_burst(gap), |child, record, _| {
             broken = broken.or((record == 150).then_some(child));
             broken == Some(child)
         });
-        assert_eq!(totals.given_up, 0, "gap {gap}");
+        // The first record looks bad, until another fails too.
+        assert_eq!(totals.given_up, u64::from(gap > 15_000), "gap {gap}");
     }
 }
 

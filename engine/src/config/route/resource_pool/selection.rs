@@ -25,8 +25,11 @@ pub(super) const MAX_WAIT: Duration = Duration::from_secs(1);
 /// The idle time after which a failure makes a value dormant. Under load, values are idle only for moments, and must not be passed over.
 pub(super) const DORMANT_AFTER: Duration = Duration::from_secs(1);
 
-/// The min time between two replacements of dormant values, since each bad record on a quiet topic would call `init`.
-const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(60);
+/// From this many failures in a row on, a dormant value is probed. With five attempts, one bad record can't explain them.
+const PROBE_STREAK: u32 = 10;
+
+/// The min time between two probes, since each may cost an attempt.
+const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The max number of failed records that are remembered. One that is forgotten may fail on the same value once more.
 pub(super) const MAX_FAILED_RECORDS: usize = 10_000;
@@ -48,6 +51,13 @@ impl<S> State<S> {
         let avoided = Vec::from_iter(retried.map(|call| call.value_id));
         if self.is_failing {
             self.collect_dormant(failed_at, now);
+            // The value that has just failed may have reconnected, while the healthy ones have yet to.
+            let is_tried_again = avoided.is_empty()
+                && !self.healthy.is_empty()
+                && self.failed.back().is_some_and(|last| !last.is_failing());
+            if let Some(entry) = is_tried_again.then(|| self.failed.pop_back()).flatten() {
+                return Choice::Idle(entry);
+            }
         }
         if let Some(entry) = self.healthy.pop() {
             return Choice::Idle(entry);
@@ -59,7 +69,8 @@ impl<S> State<S> {
             return self.dormant.pop_back().map_or(Choice::New, Choice::Idle);
         }
         let are_broken = self.failed.iter().all(|entry| entry.is_broken);
-        if let Some(entry) = are_broken.then(|| self.dormant.pop_back()).flatten() {
+        let uses_dormant = are_broken || (avoided.is_empty() && self.begin_probe(now));
+        if let Some(entry) = uses_dormant.then(|| self.dormant.pop_back()).flatten() {
             return Choice::Idle(entry);
         }
         let may_add_spare =
@@ -68,8 +79,7 @@ impl<S> State<S> {
         let deadline = since.after(if are_broken { MAX_EJECTION } else { MAX_WAIT });
         let index = match self.first_usable(&avoided, now) {
             Some(index) if !self.failed[index].is_failing() => index,
-            _ if may_add_spare => return Choice::Spare(None),
-            _ if self.may_replace_dormant(now) => return Choice::Spare(self.remove_dormant(now)),
+            _ if may_add_spare => return Choice::Spare,
             Some(index) => index,
             None if in_use > 0 && now < deadline && self.fallback.is_none() => return Choice::Wait,
             // Bad records may have ejected a healthy value.
@@ -81,19 +91,15 @@ impl<S> State<S> {
         self.failed.remove(index).map_or(Choice::New, Choice::Idle)
     }
 
-    /// A single failure is most often transient, and not worth a new value.
-    fn may_replace_dormant(&self, now: Timestamp) -> bool {
-        !self.dormant.is_empty()
-            && now >= self.next_replacement_at
-            && self.failed.iter().all(|entry| entry.streak > 1)
-    }
-
-    fn remove_dormant(&mut self, now: Timestamp) -> Option<Box<Entry<S>>> {
-        let entry = self.dormant.pop_front()?;
-        self.values -= 1;
-        self.failing_values -= usize::from(entry.is_failing());
-        self.next_replacement_at = now.after(REPLACEMENT_INTERVAL);
-        Some(entry)
+    /// Returns true if a probe of a dormant value is due, and counts it.
+    fn begin_probe(&mut self, now: Timestamp) -> bool {
+        let is_due = !self.dormant.is_empty()
+            && now >= self.next_probe_at
+            && self.failed.iter().all(|entry| entry.streak >= PROBE_STREAK);
+        if is_due {
+            self.next_probe_at = now.after(PROBE_INTERVAL);
+        }
+        is_due
     }
 
     /// The value that has failed last stays, and so does a broken one, which is ejected there.

@@ -80,7 +80,7 @@ impl Fixture {
                     .put(entry, Evidence::Failure, [records[0].position()], clock);
             }
             Choice::Wait => return false,
-            Choice::New | Choice::Spare(_) => panic!("more values than the concurrency"),
+            Choice::New | Choice::Spare => panic!("more values than the concurrency"),
         }
         true
     }
@@ -297,14 +297,12 @@ fn stale_values_cost_no_more_calls_than_one() {
     for failures_to_reconnect in 1..=3 {
         let mut calls = [0; 16];
         let used = quiet_topic(3, 5, |_, value| {
-            calls.get_mut(value as usize).is_some_and(|calls| {
-                *calls += 1;
-                *calls <= failures_to_reconnect
-            })
+            calls[value as usize] += 1;
+            calls[value as usize] <= failures_to_reconnect
         });
         assert_eq!(
             Vec::from_iter(used.iter().map(Vec::len)),
-            [failures_to_reconnect.min(2) + 1, 1, 1]
+            [failures_to_reconnect + 1, 1, 1]
         );
     }
 }
@@ -322,7 +320,7 @@ fn retry_stays_after_a_burst() {
             let mut reconnected = HashSet::new();
             let succeeds = |_: &u32| {
                 let outcome = fixture.pool.call(&fixture.record(1), |value| {
-                    if *value < 16 && reconnected.insert(*value) {
+                    if reconnected.insert(*value) {
                         Outcome::Failed("closed".into())
                     } else {
                         Outcome::Done
@@ -347,22 +345,29 @@ fn retry_stays_after_a_burst() {
 
 #[test]
 fn bad_records_reach_no_dormant_value() {
-    for (attempts, bad, period) in [(1, 2, 3), (1, 10, 12), (5, 1, 4), (5, 3, 4), (10, 40, 40)] {
+    for (attempts, bad, period) in [(1, 2, 3), (1, 9, 12), (3, 3, 4), (5, 1, 4), (9, 1, 2)] {
         let used = quiet_topic(40, attempts, |offset, _| offset % period < bad).concat();
-        let minutes = used.len() as u64 / 30;
         assert!(
-            used.iter().all(|value| (15..=16 + minutes).contains(value)),
+            used.iter().all(|value| *value == 15),
             "{attempts}, {bad}: {used:?}"
         );
     }
 }
 
 #[test]
-fn spare_takes_over_from_a_broken_value_after_a_backlog() {
-    assert_eq!(
-        quiet_topic(2, 3, |_, value| value == 15),
-        [vec![15, 15, 16], vec![16]]
-    );
+fn dormant_value_takes_over_after_a_long_streak() {
+    let used = quiet_topic(4, 5, |_, value| value == 15);
+    assert_eq!(used, [vec![15; 5], vec![15; 5], vec![14], vec![14]]);
+}
+
+#[test]
+fn new_records_stay_after_a_burst() {
+    let (fixture, _) = Fixture::new(16, 16);
+    assert!(fixture.try_fail(0));
+    let taken = fixture
+        .pool
+        .take(&[fixture.record(1)], fixture.shared.clock());
+    assert_eq!(taken.map(|entry| entry.value), Ok(15));
 }
 
 #[test]
