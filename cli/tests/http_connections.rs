@@ -147,31 +147,24 @@ fn overload_and_rejection_keep_the_connection() {
 
 #[test]
 fn bad_replica_is_left() {
-    // Until a call succeeds elsewhere, a record with few attempts looks bad.
-    let runs = [
-        ("--generate 40,1,1", 5, 1),
-        ("--generate 40,40,1 --concurrency 1", 20, 0),
-        ("--generate 40,40,1 --concurrency 8", 20, 0),
-        ("--generate 40,40,1 --concurrency 2 --batch 4", 20, 0),
-    ];
-    let runs = runs.map(|(traffic, attempts, dead)| {
-        let connections = AtomicUsize::new(0);
-        let server = Server::start(move |_| {
-            let round_robin = || connections.fetch_add(1, Ordering::Relaxed) % 4;
-            match REPLICA.with(|replica| *replica.get_or_init(round_robin)) {
-                0 => "500 Internal Server Error".to_owned(),
-                _ => OK.to_owned(),
-            }
-        });
-        let options =
-            format!("{traffic} --records 40 --retry 1ms,1,1ms,{attempts} --dead-letter dead");
-        (server.run(&options), dead)
+    let (connections, both_open) = (AtomicUsize::new(0), Barrier::new(2));
+    let server = Server::start(move |_| {
+        let replica =
+            REPLICA.with(|it| *it.get_or_init(|| connections.fetch_add(1, Ordering::Relaxed)));
+        if replica < 2 && !is_reused() {
+            both_open.wait();
+        }
+        if replica > 0 {
+            return OK.to_owned();
+        }
+        "500 Internal Server Error".to_owned()
     });
-    for (run, dead) in runs {
-        let (_, events) = run.success();
-        assert_eq!(count_events(&events, "done"), 40 - dead);
-        assert!(count_events(&events, "start") > 40);
-    }
+    let run = server.run(
+        "--generate 400,400,1 --concurrency 2 --records 400 --retry 1ms,1,1ms,0 --circuit off",
+    );
+    assert_eq!(count_events(&run.success().1, "done"), 400);
+    // The backlog keeps two connections busy, so a third has replaced the bad one.
+    assert!(server.connections.load(Ordering::Relaxed) > 2);
 }
 
 #[test]

@@ -15,7 +15,6 @@ mod tombstones;
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
-use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -36,14 +35,10 @@ pub(crate) use request::RequestOptions;
 /// the rest of a large fetch waits in the buffers, and has left the CPU's cache when it runs.
 const MAX_THREADS_PER_CORE: u32 = 8;
 
-/// The calls that a child or a replica with a stale database connection may need for a success.
-const CALLS_TO_RECONNECT: u32 = 3;
-
 /// The options that choose and configure the handler.
 pub(crate) struct Settings<'a> {
     pub(crate) handler: &'a HandlerKind,
     pub(crate) concurrency: &'a Arc<Concurrency>,
-    pub(crate) max_attempts: Option<NonZeroU32>,
     pub(crate) batch: Option<usize>,
     pub(crate) output: Option<&'a str>,
     pub(crate) handler_timeout: Duration,

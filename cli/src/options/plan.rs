@@ -1,6 +1,5 @@
 //! Builds the engine configuration from the options. `keyway config check` uses it too, so both reject the same input.
 
-use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,7 +47,6 @@ impl Plan {
         let handler = handlers::Settings {
             handler: &args.handler,
             concurrency: &concurrency,
-            max_attempts: retries(args).and_then(|retry| NonZeroU32::new(retry.attempts)),
             batch: args.batch,
             output: args.output.as_deref(),
             handler_timeout: args.handler_timeout,
@@ -211,23 +209,15 @@ fn causal(args: &args::Args) -> Result<Causal, CliError> {
     Ok(causal)
 }
 
-/// Returns the retry policy; `None` for the library's default.
-fn retries(args: &args::Args) -> Option<Retries> {
-    let default = args
-        .dead_letter
-        .is_some()
-        .then(Retries::with_dead_letter_default);
-    args.retry.or(default)
-}
-
 /// Sets the retry policy and what happens after the last attempt.
 fn with_retry(args: &args::Args, guard: &Guard, route: Route) -> Result<Route, CliError> {
-    let Some(retry) = retries(args) else {
-        return Ok(route);
-    };
     let Some(topic) = &args.dead_letter else {
-        return Ok(route.retry(retry.policy));
+        return Ok(match args.retry {
+            Some(retry) => route.retry(retry.policy),
+            None => route,
+        });
     };
+    let retry = args.retry.unwrap_or_else(Retries::with_dead_letter_default);
     if retry.attempts == 0 {
         return Err(CliError::BadInput(
             "--dead-letter needs a limit of attempts: the last number of --retry".to_owned(),

@@ -12,7 +12,8 @@
 //! that would cost the only child its state at a bad record, so it is kept.
 //!
 //! A child that has been idle since before a failure becomes *dormant*, and does not count as working. Its connections may be stale, so
-//! that a call fails or hangs, while the child that has just failed may have reconnected.
+//! that a call fails or hangs, while the child that has just failed may have reconnected. A child that has never succeeded may be unable to
+//! connect, so its failures make none dormant.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -20,9 +21,9 @@ use std::time::{Duration, Instant};
 
 use keyway::Outcome;
 
+use crate::handlers::is_retryable_failure;
 use crate::handlers::record_map::{RecordId, RecordMap};
 use crate::handlers::token_bucket::TokenBucket;
-use crate::handlers::{CALLS_TO_RECONNECT, is_retryable_failure};
 
 /// After an outage, too, records succeed on another child than the one that failed them. So a child has to fail this many further calls.
 const TRIAL_CALLS: u32 = 3;
@@ -43,6 +44,12 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3_600);
 /// The idle time after which a failure makes a child dormant. Under load, children are idle only for moments, and must not be passed over.
 const DORMANT_AFTER: Duration = Duration::from_secs(1);
 
+/// The calls that a child with a stale connection may need for a success.
+const CALLS_TO_RECONNECT: u32 = 3;
+
+/// A new child may be unable to connect. So while no other succeeds, a child that has worked is replaced only after this many records have failed on it.
+const RECORDS_TO_REPLACE: u32 = 10;
+
 /// A child's failed calls since its last success.
 #[derive(Debug)]
 pub(super) struct Streak {
@@ -58,11 +65,14 @@ pub(super) struct Streak {
     has_repeat: bool,
     /// True once another child was started to take the retries.
     has_spare: bool,
+    /// True if the child has succeeded before.
+    has_worked: bool,
 }
 
 impl Streak {
-    fn new(now: Instant) -> Self {
+    fn new(now: Instant, has_worked: bool) -> Self {
         Self {
+            has_worked,
             evidence: Evidence::default(),
             first_at: now,
             last_at: now,
@@ -72,6 +82,11 @@ impl Streak {
             has_repeat: false,
             has_spare: false,
         }
+    }
+
+    /// Returns the state of a child before its first call.
+    pub(super) fn of_new_child(now: Instant) -> Self {
+        Self::new(now, false)
     }
 
     /// Returns true if the child should get a new record. A child that is rarely needed may see nothing but the retries of bad records,
@@ -167,9 +182,11 @@ pub(super) struct Balancer {
     failed: RecordMap<Arc<FailedCall>>,
     replacements: TokenBucket,
     last_start: Option<SpeculativeStart>,
+    /// When a child that has worked last failed.
     failed_at: Option<Instant>,
-    /// True if no call has succeeded since then.
+    /// True if that was the last result.
     is_failing: bool,
+    succeeded_at: Option<Instant>,
     retry_succeeded_at: Option<Instant>,
     start_failed_at: Option<Instant>,
 }
@@ -191,7 +208,7 @@ impl Balancer {
                 (child.index, self.is_dormant(&child, records_failed_at, now));
             match child.streak {
                 _ if is_dormant => dormant.push(index),
-                None => healthy = Some(index),
+                None | Some(Streak { calls: 0, .. }) => healthy = Some(index),
                 // A trial may cost an attempt, so it takes records that have used none.
                 Some(streak) if streak.needs_trial() && failures.is_empty() => {
                     return Choice::Use(index);
@@ -199,7 +216,10 @@ impl Balancer {
                 Some(streak) => {
                     let failed_here = failures.iter().any(|failure| failure.belongs_to(streak));
                     // A child that has just failed may have reconnected, while those that were used before it have yet to.
-                    if healthy.is_some() && failures.is_empty() && streak.calls < CALLS_TO_RECONNECT
+                    if healthy.is_some()
+                        && failures.is_empty()
+                        && streak.has_worked
+                        && streak.calls < CALLS_TO_RECONNECT
                     {
                         healthy = Some(index);
                     }
@@ -231,17 +251,21 @@ impl Balancer {
             streak.has_spare = true;
             return Choice::Spare;
         }
-        // A replacement may be unable to connect, so a single bad record must not cost a child of a full pool that has dormant ones.
-        let may_start = has_capacity || dormant.is_empty() || streak.has_several_new_records();
+        // If several children fail, an outage is likelier, so they keep their state.
+        let may_add = has_capacity && can_start && !is_alone;
+        let is_outlier =
+            streak.has_several_new_records() && self.succeeded_at > Some(streak.first_at);
+        let may_replace = !streak.has_worked
+            || is_outlier
+            || (can_start && streak.calls_with_new_records >= RECORDS_TO_REPLACE);
         let looks_broken = load.concurrency > 1
-            && may_start
+            && (may_add || may_replace)
             && ((failed_here && streak.has_repeat) || streak.is_long());
         // After an outage every child has a long streak, until its next call.
         let may_have_recovered =
             streak.trial_calls == 0 && self.retry_succeeded_at > Some(streak.last_at);
         match looks_broken && !may_have_recovered && self.may_speculate(streak, load, now) {
-            // If several children fail, an outage is likelier, so they keep their state.
-            true if has_capacity && can_start && !is_alone => Choice::Spare,
+            true if may_add => Choice::Spare,
             true => Choice::Replace(index),
             false => Choice::Use(index),
         }
@@ -288,15 +312,18 @@ impl Balancer {
             }
         }
         if has_succeeded {
-            *streak = None;
+            (*streak, self.succeeded_at) = (None, Some(now));
             self.is_failing = false;
         }
         if has_succeeded || failed.is_empty() {
             self.record_without_streak(&failed);
             return false;
         }
-        (self.failed_at, self.is_failing) = (Some(now), true);
-        let streak = streak.get_or_insert_with(|| Streak::new(now));
+        let streak = streak.get_or_insert_with(|| Streak::new(now, true));
+        self.is_failing = streak.has_worked;
+        if streak.has_worked {
+            self.failed_at = Some(now);
+        }
         self.extend(streak, &failed, now);
         streak.trial_calls >= TRIAL_CALLS && self.may_replace(load, now)
     }

@@ -127,7 +127,7 @@ impl ChildProcess {
             group: Arc::new(ProcessGroup { child }),
             sends_offsets: false,
             audit: Audits::default(),
-            streak: None,
+            streak: Some(Streak::of_new_child(Instant::now())),
             used_at: Instant::now(),
             extra_bytes: 0,
             partial_line: Vec::new(),

@@ -17,12 +17,10 @@ mod pool;
 mod reserved;
 mod retry_after;
 mod statuses;
-mod streak;
 mod template;
 mod tls;
 mod unanswered;
 
-use std::num::NonZeroU32;
 use std::sync::{Arc, Once};
 use std::time::{Duration, SystemTime};
 
@@ -37,7 +35,6 @@ pub(super) use self::passed::HeaderPattern;
 use self::passed::PassedHeaders;
 use self::pool::{Pool, PostError, Resend};
 pub(crate) use self::statuses::Statuses;
-use self::streak::FailedRecord;
 use self::template::ExtraHeaders;
 pub(super) use self::template::HeaderTemplate;
 pub(crate) use self::tls::TlsOptions;
@@ -57,7 +54,6 @@ pub(super) struct HttpHandler {
     concurrency: Arc<Concurrency>,
     unanswered: Unanswered,
     timeout: Duration,
-    max_attempts: Option<NonZeroU32>,
     on_success: OnSuccess,
     requests: Requests,
     extra_headers: ExtraHeaders,
@@ -82,7 +78,6 @@ impl HttpHandler {
             concurrency: Arc::clone(settings.concurrency),
             unanswered: Unanswered::default(),
             timeout: settings.handler_timeout,
-            max_attempts: settings.max_attempts,
             on_success: OnSuccess::new(settings),
             requests: Requests::new(settings),
             extra_headers: ExtraHeaders::new(&settings.requests.header)?,
@@ -128,10 +123,7 @@ impl HttpHandler {
                 }
                 let result = self.classify(records, response, deadline).await;
                 let has_failed = result.as_ref().is_err_and(is_retryable_failure);
-                let failed = records.iter().filter(|_| has_failed);
-                let failed =
-                    Vec::from_iter(failed.map(|it| FailedRecord::new(it, self.max_attempts)));
-                self.pool.release(connection, &failed).await;
+                self.pool.release(connection, has_failed).await;
                 if let Some(limit) = self.concurrency.lowered() {
                     let other_calls = self.concurrency.calls() - 1;
                     self.pool.shrink_to(limit.saturating_sub(other_calls));

@@ -2,7 +2,8 @@
 //! request was on a reused connection.
 //!
 //! Behind a TCP load balancer, a connection stays with its replica. One to a replica that fails fast is always idle, and would get
-//! most calls. So failures close their connection, at a limited rate.
+//! most calls. So a connection is closed, at a limited rate, if it keeps failing while another succeeds. Without that success it
+//! stays: after a database restart, the next replica would also have stale connections to fail on.
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -22,7 +23,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::io::InspectReader;
 use tower::ServiceExt;
 
-use super::streak::{FailedRecord, Streak};
 use crate::handlers::exhaustion::{Exhaustion, errno};
 use crate::handlers::token_bucket::TokenBucket;
 use crate::handlers::{Concurrency, timeout_error};
@@ -53,7 +53,7 @@ pub(super) struct Pool {
     closes: Mutex<TokenBucket>,
     /// When a call last got a response that was no failure.
     succeeded_at: Mutex<Option<Instant>>,
-    /// Calls take the last one, which is the most recently used. Those to avoid are at the front.
+    /// Calls take the last one, which is the most recently used. Those that keep failing are at the front.
     idle: Mutex<VecDeque<Connection>>,
 }
 
@@ -70,7 +70,8 @@ pub(super) struct Connection {
     /// True once a byte of the current response has arrived.
     has_response: Arc<AtomicBool>,
     expires_at: Instant,
-    streak: Option<Streak>,
+    /// The first failure since its last success.
+    failing_since: Option<Instant>,
 }
 
 /// Why a request got no response, with the error message.
@@ -182,34 +183,28 @@ impl Pool {
     }
 
     /// Returns a connection to the pool, after its response has been read.
-    pub(super) async fn release(&self, mut connection: Connection, failed: &[FailedRecord]) {
-        let is_avoided = self.record_result(&mut connection, failed, Instant::now());
+    pub(super) async fn release(&self, mut connection: Connection, has_failed: bool) {
+        let is_outlier = self.record_result(&mut connection, has_failed, Instant::now());
         if let Ok(Ok(())) = timeout(RELEASE_TIMEOUT, connection.sender.ready()).await {
-            self.put_idle(connection, is_avoided, Instant::now());
+            self.put_idle(connection, is_outlier, Instant::now());
         }
     }
 
-    /// Returns true if calls should use other connections.
-    fn record_result(
-        &self,
-        connection: &mut Connection,
-        failed: &[FailedRecord],
-        now: Instant,
-    ) -> bool {
+    /// Returns true if another connection has succeeded since this one began to fail.
+    fn record_result(&self, connection: &mut Connection, has_failed: bool, now: Instant) -> bool {
         let mut succeeded_at = self
             .succeeded_at
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if failed.is_empty() {
-            (connection.streak, *succeeded_at) = (None, Some(now));
+        if !has_failed {
+            (connection.failing_since, *succeeded_at) = (None, Some(now));
             return false;
         }
-        let streak = connection.streak.get_or_insert_with(|| Streak::new(now));
-        streak.extend(failed, *succeeded_at)
+        *succeeded_at > Some(*connection.failing_since.get_or_insert(now))
     }
 
-    fn put_idle(&self, connection: Connection, is_avoided: bool, now: Instant) {
-        if !is_avoided {
+    fn put_idle(&self, connection: Connection, is_outlier: bool, now: Instant) {
+        if !is_outlier {
             self.idle().push_back(connection);
         } else if !self.may_close(now) {
             self.idle().push_front(connection);
@@ -273,7 +268,7 @@ impl Pool {
             sender,
             has_response,
             expires_at,
-            streak: None,
+            failing_since: None,
         })
     }
 }
@@ -355,6 +350,33 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[tokio::test]
+    async fn only_a_success_elsewhere_makes_an_outlier() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (pool, start) = (
+            pool(&format!("http://{}", listener.local_addr().unwrap())),
+            Instant::now(),
+        );
+        let mut connections = [pool.connect().await.unwrap(), pool.connect().await.unwrap()];
+        let calls = [
+            (1, false),
+            (0, true),
+            (0, true),
+            (1, false),
+            (0, true),
+            (0, false),
+            (0, true),
+        ];
+        let outliers = (0..).zip(calls).filter(|&(second, (index, has_failed))| {
+            pool.record_result(
+                &mut connections[index],
+                has_failed,
+                start + Duration::from_secs(second),
+            )
+        });
+        assert_eq!(Vec::from_iter(outliers.map(|(second, _)| second)), [4]);
     }
 
     #[tokio::test]

@@ -59,12 +59,12 @@ impl Route {
     /// A value is dropped after a panic of the handler, and when the engine ends. It is kept after an error: a handler that
     /// finds its connection broken assigns a new one.
     ///
-    /// A retry gets another value than the one on which it failed, and a value that keeps failing gets few calls. For that,
-    /// the pool may grow by one spare value, but not beyond [`Route::concurrency`]. At that size, a call waits up to 1 s for
-    /// another's value, or 30 s once records that the idle one failed have succeeded on others.
+    /// A value that keeps failing gets few calls, and its retries go to others. For that, the pool may grow by one spare value,
+    /// but not beyond [`Route::concurrency`]. At that size, a call waits up to 1 s for another's value, or 30 s once records that
+    /// the idle one failed have succeeded on others.
     ///
-    /// A retry does not go to a value that has been idle since before the failure, whose connection may be stale. After ten failures in a
-    /// row, a new record tries such a value, at most once a minute.
+    /// A value that has been idle since before the failure may have a stale connection. So with one call at a time in a full pool,
+    /// calls stay on the value that has failed.
     ///
     /// ```
     /// use std::io::Write;

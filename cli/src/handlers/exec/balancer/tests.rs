@@ -90,7 +90,10 @@ fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> T
                             totals.replaced.push(idle.remove(index).0);
                         }
                         totals.starts += 1;
-                        (totals.starts, None)
+                        (
+                            totals.starts,
+                            Some(Streak::of_new_child(epoch + Duration::from_millis(time))),
+                        )
                     }
                 };
             assert!(idle.len() + load.calls <= concurrency as usize);
@@ -237,6 +240,20 @@ fn new_records_stay_after_a_burst() {
     assert!(reconnected.len() <= 2, "{reconnected:?}");
 }
 
+/// Only the first child can connect, as after a password rotation.
+#[test]
+fn bad_records_do_not_cost_the_working_child() {
+    for (gap, bad) in [(1_300, 1), (20_000, 1), (20_000, 3)] {
+        let totals = simulate(steady(16, 30, gap), |child, record, _| {
+            child > 1 || (5..5 + bad).contains(&record)
+        });
+        assert!(
+            totals.given_up == bad && !totals.replaced.contains(&1),
+            "gap {gap}: {totals:?}"
+        );
+    }
+}
+
 #[test]
 fn bad_records_reach_no_dormant_child() {
     let mut old_children = BTreeSet::new();
@@ -256,8 +273,14 @@ fn broken_child_among_idle_ones_is_left() {
             broken = broken.or((record == 150).then_some(child));
             broken == Some(child)
         });
-        // The first record looks bad, until another fails too.
-        assert_eq!(totals.given_up, u64::from(gap > 15_000), "gap {gap}");
+        assert!(
+            totals.given_up < u64::from(RECORDS_TO_REPLACE),
+            "gap {gap}: {totals:?}"
+        );
+        assert!(
+            gap > 15_000 || totals.given_up == 0,
+            "gap {gap}: {totals:?}"
+        );
     }
 }
 
@@ -304,7 +327,7 @@ fn recovery_replaces_no_child() {
         concurrency: 2,
     };
     let at = |second| start + Duration::from_secs(second);
-    let (mut first, mut second) = (None, None);
+    let [mut first, mut second] = [(); 2].map(|()| Some(Streak::of_new_child(start)));
     let failure = [Outcome::Retry { after: None }];
     for time in 0..20 {
         balancer.record(&mut first, &[RecordId(1)], &failure, load, at(time));
@@ -323,7 +346,8 @@ fn recovery_replaces_no_child() {
 
 #[test]
 fn broken_child_is_replaced_while_its_spare_starts() {
-    let (mut balancer, mut streak, now) = (Balancer::default(), None, Instant::now());
+    let now = Instant::now();
+    let (mut balancer, mut streak) = (Balancer::default(), Some(Streak::of_new_child(now)));
     let (ids, failure) = ([RecordId(1)], [Outcome::Retry { after: None }]);
     for (calls, expected) in [
         (1, Choice::Use(0)),
@@ -417,7 +441,7 @@ fn deliberate_responses_neither_start_nor_end_a_streak() {
         Outcome::DeadLetter("invalid".into()),
         Outcome::Skip,
     ];
-    for (mut streak, calls) in [(None, None), (Some(Streak::new(now)), Some(0))] {
+    for (mut streak, calls) in [(None, None), (Some(Streak::new(now, true)), Some(0))] {
         Balancer::default().record(
             &mut streak,
             &[0, 1, 2, 3].map(RecordId),

@@ -25,12 +25,6 @@ pub(super) const MAX_WAIT: Duration = Duration::from_secs(1);
 /// The idle time after which a failure makes a value dormant. Under load, values are idle only for moments, and must not be passed over.
 pub(super) const DORMANT_AFTER: Duration = Duration::from_secs(1);
 
-/// From this many failures in a row on, a dormant value is probed. With five attempts, one bad record can't explain them.
-const PROBE_STREAK: u32 = 10;
-
-/// The min time between two probes, since each may cost an attempt.
-const PROBE_INTERVAL: Duration = Duration::from_secs(60);
-
 /// The max number of failed records that are remembered. One that is forgotten may fail on the same value once more.
 pub(super) const MAX_FAILED_RECORDS: usize = 10_000;
 
@@ -69,8 +63,7 @@ impl<S> State<S> {
             return self.dormant.pop_back().map_or(Choice::New, Choice::Idle);
         }
         let are_broken = self.failed.iter().all(|entry| entry.is_broken);
-        let uses_dormant = are_broken || (avoided.is_empty() && self.begin_probe(now));
-        if let Some(entry) = uses_dormant.then(|| self.dormant.pop_back()).flatten() {
+        if let Some(entry) = are_broken.then(|| self.dormant.pop_back()).flatten() {
             return Choice::Idle(entry);
         }
         let may_add_spare =
@@ -89,17 +82,6 @@ impl<S> State<S> {
             self.fallback = self.failed.get(index).map(|entry| entry.id);
         }
         self.failed.remove(index).map_or(Choice::New, Choice::Idle)
-    }
-
-    /// Returns true if a probe of a dormant value is due, and counts it.
-    fn begin_probe(&mut self, now: Timestamp) -> bool {
-        let is_due = !self.dormant.is_empty()
-            && now >= self.next_probe_at
-            && self.failed.iter().all(|entry| entry.streak >= PROBE_STREAK);
-        if is_due {
-            self.next_probe_at = now.after(PROBE_INTERVAL);
-        }
-        is_due
     }
 
     /// The value that has failed last stays, and so does a broken one, which is ejected there.
@@ -171,7 +153,7 @@ impl<S> State<S> {
         records: impl IntoIterator<Item = Position>,
         now: Timestamp,
     ) {
-        self.is_failing = true;
+        self.is_failing = entry.has_succeeded;
         entry.streak = entry.streak.saturating_add(1);
         self.failing_values += usize::from(entry.streak == FAILING_STREAK);
         let length = entry

@@ -345,7 +345,7 @@ fn retry_stays_after_a_burst() {
 
 #[test]
 fn bad_records_reach_no_dormant_value() {
-    for (attempts, bad, period) in [(1, 2, 3), (1, 9, 12), (3, 3, 4), (5, 1, 4), (9, 1, 2)] {
+    for (attempts, bad, period) in [(1, 2, 3), (1, 30, 40), (5, 1, 4), (5, 3, 4)] {
         let used = quiet_topic(40, attempts, |offset, _| offset % period < bad).concat();
         assert!(
             used.iter().all(|value| *value == 15),
@@ -355,9 +355,27 @@ fn bad_records_reach_no_dormant_value() {
 }
 
 #[test]
-fn dormant_value_takes_over_after_a_long_streak() {
-    let used = quiet_topic(4, 5, |_, value| value == 15);
-    assert_eq!(used, [vec![15; 5], vec![15; 5], vec![14], vec![14]]);
+fn spare_that_cannot_connect_takes_no_healthy_record() {
+    for attempts in 2..=5 {
+        let (mut fixture, _) = Fixture::new(1, 1);
+        fixture.pool.concurrency = 16;
+        let call = |offset| {
+            fixture.advance(2 * DORMANT_AFTER);
+            let is_bad = offset == 0;
+            fixture.pool.call(&fixture.record(offset), |value| {
+                if is_bad || *value > 0 {
+                    Outcome::Failed("error".into())
+                } else {
+                    Outcome::Done
+                }
+            })
+        };
+        assert!((0..attempts).all(|_| !call(0).is_done()));
+        assert!(
+            (1..5).all(|offset| (0..2).any(|_| call(offset).is_done())),
+            "{attempts}"
+        );
+    }
 }
 
 #[test]
