@@ -12,7 +12,7 @@
 //! that would cost the only child its state at a bad record, so it is kept.
 //!
 //! A child that has been idle since before a failure becomes *dormant*, and does not count as working. Its connections may be stale, so
-//! that a call fails or hangs, while the child that has just failed may have reconnected. A child that has never succeeded may be unable to
+//! that a call fails or hangs, while the child that has just failed may have reconnected. A child that has only ever failed may be unable to
 //! connect, so its failures make none dormant.
 
 use std::sync::Arc;
@@ -65,7 +65,7 @@ pub(super) struct Streak {
     has_repeat: bool,
     /// True once another child was started to take the retries.
     has_spare: bool,
-    /// True if the child has succeeded before.
+    /// True if a call has not failed on the child, even if it only skipped its record.
     has_worked: bool,
 }
 
@@ -227,10 +227,10 @@ impl Balancer {
                 }
             }
         }
-        let are_on_trial = failing
+        let are_useless = failing
             .iter()
-            .all(|(_, streak, _)| streak.evidence.is_set());
-        if let Some(index) = healthy.or(dormant.last().copied().filter(|_| are_on_trial)) {
+            .all(|(_, streak, _)| streak.evidence.is_set() || !streak.has_worked);
+        if let Some(index) = healthy.or(dormant.last().copied().filter(|_| are_useless)) {
             return Choice::Use(index);
         }
         let idle_children = failing.len() + dormant.len();
@@ -284,7 +284,9 @@ impl Balancer {
             child.used_at + DORMANT_AFTER < if self.is_failing { now } else { failed_at };
         match &child.streak {
             // With a short backoff, a record would otherwise use up its attempts on children that were in use until a moment ago.
-            None => is_long_idle || (self.is_failing && Some(child.used_at) < records_failed_at),
+            None | Some(Streak { calls: 0, .. }) => {
+                is_long_idle || (self.is_failing && Some(child.used_at) < records_failed_at)
+            }
             // A child with evidence against it still gets its trial.
             Some(streak) => is_long_idle && !streak.evidence.is_set(),
         }
@@ -316,6 +318,9 @@ impl Balancer {
             self.is_failing = false;
         }
         if has_succeeded || failed.is_empty() {
+            if let Some(streak) = streak {
+                streak.has_worked = true;
+            }
             self.record_without_streak(&failed);
             return false;
         }

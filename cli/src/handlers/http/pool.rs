@@ -35,7 +35,7 @@ const MAX_AGE_MILLIS: Range<u64> = 30_000..60_000;
 /// In this period, failures may close one connection for each concurrent call. That is about as many as their age closes.
 const CLOSE_PERIOD: Duration = Duration::from_millis(MAX_AGE_MILLIS.start);
 
-/// With a low concurrency it is one a second, so that each retry of a record can reach another replica.
+/// With a low concurrency it is one a second, so that each retry after a 502 or 504 can reach another replica.
 const MIN_CLOSES_PER_PERIOD: u32 = 30;
 
 /// How long a connection may take to become idle after its response. It doesn't if the server has not read the request.

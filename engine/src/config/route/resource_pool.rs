@@ -16,7 +16,7 @@
 //!
 //! A value that has been idle since before a failure becomes *dormant*. Its connection may be stale, so that a call fails or hangs,
 //! while the value that has just failed may have reconnected. So a dormant value is used only in place of a new one, or of one
-//! that is known to be broken. A value that has never succeeded may be unable to connect, so its failures make none dormant.
+//! that is known to be broken. A value that has only ever failed may be unable to connect, so its failures make none dormant.
 
 mod selection;
 
@@ -74,7 +74,7 @@ struct State<S> {
     peak_calls: usize,
     last_id: u64,
     next_spare_at: Timestamp,
-    /// True if the last result was a failure of a value that has succeeded before.
+    /// True if the last result was a failure of a value that has worked before.
     is_failing: bool,
     /// The id of the value that a call took after it had waited in vain. The other calls hang, so none waits until one returns.
     fallback: Option<u64>,
@@ -84,7 +84,8 @@ struct Entry<S> {
     value: S,
     id: u64,
     used_at: Timestamp,
-    has_succeeded: bool,
+    /// True once a call has not failed, even if it only skipped its record.
+    has_worked: bool,
     /// Failures since its last success.
     streak: u32,
     ejection: Option<Ejection>,
@@ -261,7 +262,7 @@ impl<S> ResourcePool<S> {
             value,
             id,
             used_at: Timestamp::ZERO,
-            has_succeeded: false,
+            has_worked: false,
             streak: 0,
             ejection: None,
             is_broken: false,
@@ -290,7 +291,7 @@ impl<S> ResourcePool<S> {
     ) {
         let now = clock.now();
         entry.used_at = now;
-        entry.has_succeeded |= evidence == Evidence::Success;
+        entry.has_worked |= matches!(evidence, Evidence::Success | Evidence::Nothing);
         let mut state = self.lock();
         state.is_failing &= evidence != Evidence::Success;
         match evidence {

@@ -285,6 +285,46 @@ fn broken_child_among_idle_ones_is_left() {
 }
 
 #[test]
+fn dormant_child_takes_over_from_a_replacement_that_cannot_connect() {
+    let totals = simulate(after_a_burst(20_000), |child, record, _| {
+        child > 16 || (110..122).contains(&record)
+    });
+    assert_eq!(totals.given_up, 12, "{totals:?}");
+}
+
+#[test]
+fn children_that_only_skipped_become_dormant() {
+    let (mut balancer, start, ids) = (Balancer::default(), Instant::now(), [RecordId(1)]);
+    let (load, now) = (
+        Load {
+            calls: 1,
+            concurrency: 2,
+        },
+        start + 2 * DORMANT_AFTER,
+    );
+    let mut streaks = [(); 2].map(|()| Some(Streak::of_new_child(start)));
+    for streak in &mut streaks {
+        balancer.record(streak, &[RecordId(0)], &[Outcome::Skip], load, start);
+    }
+    balancer.record(
+        &mut streaks[1],
+        &ids,
+        &[Outcome::Retry { after: None }],
+        load,
+        now,
+    );
+    let idle = streaks
+        .iter_mut()
+        .enumerate()
+        .map(|(index, streak)| IdleChild {
+            index,
+            used_at: [start, now][index],
+            streak: streak.as_mut(),
+        });
+    assert_eq!(balancer.choose(idle, &ids, load, now), Choice::Use(1));
+}
+
+#[test]
 fn five_minute_outage_starts_few_children() {
     for traffic in all_traffic() {
         let totals = simulate(traffic, |_, _, time| time < 5 * MINUTE);

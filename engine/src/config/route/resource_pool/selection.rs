@@ -63,7 +63,11 @@ impl<S> State<S> {
             return self.dormant.pop_back().map_or(Choice::New, Choice::Idle);
         }
         let are_broken = self.failed.iter().all(|entry| entry.is_broken);
-        if let Some(entry) = are_broken.then(|| self.dormant.pop_back()).flatten() {
+        let are_useless = self
+            .failed
+            .iter()
+            .all(|entry| entry.is_broken || !entry.has_worked);
+        if let Some(entry) = are_useless.then(|| self.dormant.pop_back()).flatten() {
             return Choice::Idle(entry);
         }
         let may_add_spare =
@@ -153,7 +157,7 @@ impl<S> State<S> {
         records: impl IntoIterator<Item = Position>,
         now: Timestamp,
     ) {
-        self.is_failing = entry.has_succeeded;
+        self.is_failing = entry.has_worked;
         entry.streak = entry.streak.saturating_add(1);
         self.failing_values += usize::from(entry.streak == FAILING_STREAK);
         let length = entry

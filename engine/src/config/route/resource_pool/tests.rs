@@ -379,6 +379,22 @@ fn spare_that_cannot_connect_takes_no_healthy_record() {
 }
 
 #[test]
+fn values_that_only_skipped_become_dormant() {
+    let (fixture, in_use) = Fixture::new(16, 0);
+    let (pool, clock) = (&fixture.pool, fixture.shared.clock());
+    for entry in in_use {
+        pool.put(entry, Evidence::of(&Outcome::Skip), [], clock);
+    }
+    fixture.advance(2 * DORMANT_AFTER);
+    assert!(fixture.try_fail(0));
+    assert_eq!(
+        pool.take(&[fixture.record(0)], clock)
+            .map(|entry| entry.value),
+        Ok(15)
+    );
+}
+
+#[test]
 fn new_records_stay_after_a_burst() {
     let (fixture, _) = Fixture::new(16, 16);
     assert!(fixture.try_fail(0));
