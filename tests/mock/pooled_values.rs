@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use keyway::{Circuit, Exhausted, Retry};
-use keyway_tests::count;
+use keyway_tests::{count, wait};
 
 use crate::world::World;
 
@@ -29,9 +29,16 @@ fn backlog_passes_a_broken_value() {
         world.produce(records, records);
         let created = Arc::new(AtomicU32::new(0));
         let counter = Arc::clone(&created);
-        let init = move || Ok(counter.fetch_add(1, Ordering::Relaxed));
+        let init = move || {
+            let value = counter.fetch_add(1, Ordering::Relaxed);
+            wait::until("calls overlap", Duration::from_secs(60), || {
+                (counter.load(Ordering::Relaxed) > 1).then_some(())
+            });
+            Ok(value)
+        };
         let run = world.start(|builder| {
-            let retry = Retry::every(CALL_TIME).attempts(2, Exhausted::Skip);
+            // The three failures that make a value an outlier may all be of one record.
+            let retry = Retry::every(CALL_TIME).attempts(4, Exhausted::Skip);
             let builder = builder.concurrency(concurrency).retry(retry);
             if is_batch {
                 builder

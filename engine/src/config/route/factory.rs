@@ -12,9 +12,9 @@ use crate::config::resolved::Settings;
 /// A handler, and the observer that it needs.
 type HandlerInstance = (Handler, Option<Arc<dyn Observer>>);
 
-/// Creates the handler of one member, given the route's concurrency.
+/// Creates the handler of one member.
 #[derive(Clone)]
-pub(crate) struct HandlerFactory(Arc<dyn Fn(u32) -> HandlerInstance + Send + Sync>);
+pub(crate) struct HandlerFactory(Arc<dyn Fn() -> HandlerInstance + Send + Sync>);
 
 impl fmt::Debug for HandlerFactory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -25,9 +25,9 @@ impl fmt::Debug for HandlerFactory {
 impl Route {
     /// Creates a route with a handler instance per member. The first instance only determines the handler's kind.
     pub(super) fn for_each_member(
-        make: impl Fn(u32) -> HandlerInstance + Send + Sync + 'static,
+        make: impl Fn() -> HandlerInstance + Send + Sync + 'static,
     ) -> Self {
-        let mut route = Self::new(make(1).0);
+        let mut route = Self::new(make().0);
         route.needs.factory = Some(HandlerFactory(Arc::new(make)));
         route
     }
@@ -38,7 +38,7 @@ impl Settings {
     pub(crate) fn of_new_member(mut self) -> Self {
         for route in &mut self.routes {
             if let Some(HandlerFactory(make)) = &route.needs.factory {
-                let (handler, observer) = make(route.concurrency);
+                let (handler, observer) = make();
                 route.handler = handler;
                 self.observer = combine_observers(observer.into_iter().chain(self.observer));
             }

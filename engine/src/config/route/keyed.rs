@@ -48,7 +48,7 @@ impl Route {
         handler: impl Fn(&mut T, &Record) -> O + Send + Sync + 'static,
     ) -> Self {
         let code = Arc::new((load, handler));
-        let mut route = Self::for_each_member(move |_| {
+        let mut route = Self::for_each_member(move || {
             let states = Arc::new(KeyedStates(RwLock::default()));
             let (code, observer) = (Arc::clone(&code), Arc::clone(&states));
             let each = move |record: &Record| states.run_handler(record, &code.0, &code.1);

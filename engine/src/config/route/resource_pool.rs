@@ -1,13 +1,13 @@
 //! The pool of values behind `handler_with`, which keeps calls away from a broken one.
 //!
-//! A failed call does not show whether its value, its record or the dependency is at fault. So no value is dropped for
-//! it, and it only changes the order in which values are used. A call takes the first of these:
+//! A failed call does not show whether its value, its record or the dependency is at fault. So no value is dropped or
+//! created for it, and it only changes the order in which values are used. A call takes the first of these:
 //!
 //! ```text
 //!   1. an idle value that has not failed since its last success, the most recently used first
 //!   2. a new value, if there are more calls than values
 //!   3. the idle value that failed longest ago, unless the record failed on it or it is ejected
-//!   4. a spare: one value more than the peak number of calls, if the route's concurrency allows it
+//!   4. the value that the record failed on, unless that keeps failing
 //!   5. the next value that another call returns
 //! ```
 //!
@@ -32,16 +32,12 @@ use crate::api::failure::Failure;
 use crate::api::outcome::{BatchOutcome, Outcome};
 use crate::api::record::Record;
 use crate::base::clock::Clock;
-use crate::base::panics::caught;
 
 /// A value is failing from this many consecutive failures on.
 const FAILING_STREAK: u32 = 3;
 
 /// How often a waiting call checks for its cancellation, and for the end of an ejection.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// The delay after `init` has failed to create the spare, so that an outage causes no storm of connections.
-const SPARE_BACKOFF: Duration = Duration::from_secs(1);
 
 pub(super) type Init<S> = Arc<dyn Fn() -> Result<S, Failure> + Send + Sync>;
 
@@ -51,7 +47,6 @@ type Position = (PartitionSlot, i64);
 /// The values of one route in one member.
 pub(super) struct ResourcePool<S> {
     init: Init<S>,
-    concurrency: usize,
     state: Mutex<State<S>>,
     returned: Condvar,
 }
@@ -71,9 +66,7 @@ struct State<S> {
     values: usize,
     failing_values: usize,
     waiting_calls: usize,
-    peak_calls: usize,
     last_id: u64,
-    next_spare_at: Timestamp,
     /// True if the last result was a failure of a value that has worked before.
     is_failing: bool,
     /// The id of the value that a call took after it had waited in vain. The other calls hang, so none waits until one returns.
@@ -103,7 +96,6 @@ struct Ejection {
 enum Choice<S> {
     Idle(Box<Entry<S>>),
     New,
-    Spare,
     Wait,
 }
 
@@ -147,7 +139,7 @@ impl Evidence {
 }
 
 impl<S> ResourcePool<S> {
-    pub(super) fn new(init: Init<S>, concurrency: u32) -> Self {
+    pub(super) fn new(init: Init<S>) -> Self {
         let state = State {
             healthy: Vec::new(),
             failed: VecDeque::new(),
@@ -157,15 +149,12 @@ impl<S> ResourcePool<S> {
             values: 0,
             failing_values: 0,
             waiting_calls: 0,
-            peak_calls: 0,
             last_id: 0,
-            next_spare_at: Timestamp::ZERO,
             is_failing: false,
             fallback: None,
         };
         Self {
             init,
-            concurrency: concurrency as usize,
             state: Mutex::new(state),
             returned: Condvar::new(),
         }
@@ -225,17 +214,9 @@ impl<S> ResourcePool<S> {
         let since = clock.now();
         let mut state = self.lock();
         loop {
-            match state.choose(records, self.concurrency, since, clock.now()) {
+            match state.choose(records, since, clock.now()) {
                 Choice::Idle(entry) => return Ok(entry),
                 Choice::New => return self.create(state).map_err(Outcome::from),
-                Choice::Spare => {
-                    // The call can do without the spare, so a failure of `init` is not its outcome.
-                    if let Ok(Ok(entry)) = caught(|| self.create(state)) {
-                        return Ok(entry);
-                    }
-                    state = self.lock();
-                    state.next_spare_at = clock.now().after(SPARE_BACKOFF);
-                }
                 Choice::Wait => {
                     state.waiting_calls += 1;
                     let woken = self.returned.wait_timeout(state, POLL_INTERVAL);

@@ -59,12 +59,10 @@ impl Route {
     /// A value is dropped after a panic of the handler, and when the engine ends. It is kept after an error: a handler that
     /// finds its connection broken assigns a new one.
     ///
-    /// A value that keeps failing gets few calls, and its retries go to others. For that, the pool may grow by one spare value,
-    /// but not beyond [`Route::concurrency`]. At that size, a call waits up to 1 s for another's value, or 30 s once records that
-    /// the idle one failed have succeeded on others.
+    /// While calls overlap, a value that keeps failing gets few of them, and its retries go to others. For that, a call waits up to
+    /// 1 s for another's value, or 30 s once records that the idle one failed have succeeded on others.
     ///
-    /// A value that has been idle since before the failure may have a stale connection. So with one call at a time in a full pool,
-    /// calls stay on the value that has failed.
+    /// With one call at a time, calls stay on the value that has failed. The others have been idle, so their connections may be stale.
     ///
     /// ```
     /// use std::io::Write;
@@ -80,8 +78,8 @@ impl Route {
         handler: impl Fn(&mut S, &Record) -> O + Send + Sync + 'static,
     ) -> Self {
         let (init, handler) = (Arc::new(init), Arc::new(handler));
-        Self::for_each_member(move |concurrency| {
-            let pool = ResourcePool::new(init.clone(), concurrency);
+        Self::for_each_member(move || {
+            let pool = ResourcePool::new(init.clone());
             let handler = Arc::clone(&handler);
             let each =
                 move |record: &Record| pool.call(record, |value| handler(value, record).into());
@@ -96,8 +94,8 @@ impl Route {
         handler: impl Fn(&mut S, Vec<Record>) -> O + Send + Sync + 'static,
     ) -> Self {
         let (init, handler) = (Arc::new(init), Arc::new(handler));
-        Self::for_each_member(move |concurrency| {
-            let pool = ResourcePool::new(init.clone(), concurrency);
+        Self::for_each_member(move || {
+            let pool = ResourcePool::new(init.clone());
             let handler = Arc::clone(&handler);
             let batch = move |records| {
                 pool.call_batch(records, |value, records| handler(value, records).into())

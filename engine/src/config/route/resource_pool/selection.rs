@@ -22,7 +22,7 @@ pub(super) const MAX_EJECTION: Duration = Duration::from_secs(30);
 /// The max wait for another value otherwise. The records may be bad, and the wait takes a worker from healthy ones.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(1);
 
-/// The idle time after which a failure makes a value dormant. Under load, values are idle only for moments, and must not be passed over.
+/// The idle time after which a failure makes a value dormant. Under load, values are idle only for moments, and must not be skipped.
 pub(super) const DORMANT_AFTER: Duration = Duration::from_secs(1);
 
 /// The max number of failed records that are remembered. One that is forgotten may fail on the same value once more.
@@ -33,7 +33,6 @@ impl<S> State<S> {
     pub(super) fn choose(
         &mut self,
         records: &[Record],
-        concurrency: usize,
         since: Timestamp,
         now: Timestamp,
     ) -> Choice<S> {
@@ -58,7 +57,6 @@ impl<S> State<S> {
         }
         let in_use = self.values - self.failed.len() - self.dormant.len();
         let calls = in_use + self.waiting_calls - self.reserved.len() + 1;
-        self.peak_calls = self.peak_calls.max(calls);
         if calls > self.values - self.dormant.len() {
             return self.dormant.pop_back().map_or(Choice::New, Choice::Idle);
         }
@@ -70,13 +68,14 @@ impl<S> State<S> {
         if let Some(entry) = are_useless.then(|| self.dormant.pop_back()).flatten() {
             return Choice::Idle(entry);
         }
-        let may_add_spare =
-            self.values < concurrency.min(self.peak_calls + 1) && now >= self.next_spare_at;
         let is_other = |index: &usize| !avoided.contains(&self.failed[*index].id);
         let deadline = since.after(if are_broken { MAX_EJECTION } else { MAX_WAIT });
-        let index = match self.first_usable(&avoided, now) {
-            Some(index) if !self.failed[index].is_failing() => index,
-            _ if may_add_spare => return Choice::Spare,
+        // One or two failures are most often transient, and not worth a wait.
+        let not_failing = self
+            .failed
+            .iter()
+            .rposition(|entry| in_use > 0 && !entry.is_failing());
+        let index = match self.first_usable(&avoided, now).or(not_failing) {
             Some(index) => index,
             None if in_use > 0 && now < deadline && self.fallback.is_none() => return Choice::Wait,
             // Bad records may have ejected a healthy value.

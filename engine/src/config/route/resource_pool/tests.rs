@@ -10,6 +10,7 @@ use keyway_offsets::Offset;
 use super::selection::{DORMANT_AFTER, MAX_EJECTION, MAX_FAILED_RECORDS, MAX_WAIT, MIN_EJECTION};
 use super::*;
 use crate::api::context::Shared;
+use crate::base::panics::caught;
 use crate::kafka::{NativeRecord, RecordParts};
 use crate::workers::testing::wait_until;
 
@@ -30,7 +31,7 @@ impl Fixture {
             Clock::manual(Arc::clone(&nanos)),
         ));
         shared.leases().grant(PartitionSlot(0), Epoch(1));
-        let pool = ResourcePool::new(Arc::new(init), concurrency);
+        let pool = ResourcePool::new(Arc::new(init));
         let take = |_| pool.take(&[], shared.clock()).expect("a value");
         let mut in_use = VecDeque::from_iter((0..concurrency).map(take));
         let fixture = Self {
@@ -70,24 +71,21 @@ impl Fixture {
     /// Fails the record on an idle value. Returns false if it would have to wait for one.
     fn try_fail(&self, offset: i64) -> bool {
         let (records, clock) = ([self.record(offset)], self.shared.clock());
-        let choice =
-            self.pool
-                .lock()
-                .choose(&records, self.pool.concurrency, clock.now(), clock.now());
+        let choice = self.pool.lock().choose(&records, clock.now(), clock.now());
         match choice {
             Choice::Idle(entry) => {
                 self.pool
                     .put(entry, Evidence::Failure, [records[0].position()], clock);
             }
             Choice::Wait => return false,
-            Choice::New | Choice::Spare => panic!("more values than the concurrency"),
+            Choice::New => panic!("more values than the concurrency"),
         }
         true
     }
 
-    /// Fails a record, and runs `event` while its retry waits. Returns the retry's value and outcome.
+    /// Fails three records, and runs `event` while a retry waits. Returns the retry's value and outcome.
     fn retry_during(&self, event: impl FnOnce()) -> (Option<u64>, Outcome) {
-        assert!(self.try_fail(0));
+        assert!((0..3).all(|offset| self.try_fail(offset)));
         let mut used = None;
         let outcome = thread::scope(|scope| {
             let retry = scope.spawn(|| {
@@ -147,12 +145,9 @@ fn only_a_broken_value_is_worth_a_long_wait() {
             clock,
         );
         let _in_use = pool.take(&[], clock);
-        let choice = pool.lock().choose(
-            &[fixture.record(0)],
-            2,
-            clock.now(),
-            clock.now().after(waited),
-        );
+        let choice =
+            pool.lock()
+                .choose(&[fixture.record(0)], clock.now(), clock.now().after(waited));
         assert_eq!(
             matches!(choice, Choice::Wait),
             waits,
@@ -232,11 +227,11 @@ fn part_of_a_split_batch_does_not_wait() {
         let (fixture, mut in_use) = Fixture::new(2, 0);
         let (pool, clock) = (&fixture.pool, fixture.shared.clock());
         let batch = [0, 1, 2, 3].map(|offset| fixture.record(offset));
-        let failed = in_use.pop_front().expect("a value");
+        let mut failed = in_use.pop_front().expect("a value");
+        failed.streak = FAILING_STREAK - 1;
         pool.put(failed, evidence, batch.iter().map(Record::position), clock);
-        let choice = pool
-            .lock()
-            .choose(&batch[..size], 2, clock.now(), clock.now());
+        fixture.advance(MIN_EJECTION);
+        let choice = pool.lock().choose(&batch[..size], clock.now(), clock.now());
         assert_eq!(matches!(choice, Choice::Wait), waits, "{size}");
     }
 }
@@ -355,27 +350,12 @@ fn bad_records_reach_no_dormant_value() {
 }
 
 #[test]
-fn spare_that_cannot_connect_takes_no_healthy_record() {
-    for attempts in 2..=5 {
-        let (mut fixture, _) = Fixture::new(1, 1);
-        fixture.pool.concurrency = 16;
-        let call = |offset| {
-            fixture.advance(2 * DORMANT_AFTER);
-            let is_bad = offset == 0;
-            fixture.pool.call(&fixture.record(offset), |value| {
-                if is_bad || *value > 0 {
-                    Outcome::Failed("error".into())
-                } else {
-                    Outcome::Done
-                }
-            })
-        };
-        assert!((0..attempts).all(|_| !call(0).is_done()));
-        assert!(
-            (1..5).all(|offset| (0..2).any(|_| call(offset).is_done())),
-            "{attempts}"
-        );
-    }
+fn retry_waits_only_after_a_streak() {
+    let (fixture, _in_use) = Fixture::new(2, 1);
+    assert_eq!(
+        [(); 4].map(|()| fixture.try_fail(0)),
+        [true, true, true, false]
+    );
 }
 
 #[test]
