@@ -19,7 +19,7 @@ fn start(first: &str, others: &str, options: &str) -> (Run, TempDir) {
         done; echo end >> log"#,
         folder.path().display()
     );
-    let options = format!("--records 40 --retry 20ms,2,1s,5 --dead-letter dead {options}");
+    let options = format!("--records 40 --dead-letter dead {options}");
     (Run::with_args(&["--handler", &handler], &options), folder)
 }
 
@@ -30,7 +30,6 @@ fn log(folder: &TempDir) -> String {
 #[test]
 fn broken_child_costs_no_record() {
     let runs = [
-        "--generate 40,1,1",
         "--generate 40,40,1 --concurrency 4",
         "--generate 40,40,1 --concurrency 2",
         "--generate 40,40,1 --concurrency 2 --batch 4",
@@ -45,28 +44,46 @@ fn broken_child_costs_no_record() {
 
 #[test]
 fn only_child_is_kept() {
-    let (run, folder) = start("retry", "ok", "--generate 40,40,1 --concurrency 1");
-    assert_eq!(count_events(&run.success().1, "dead"), 40);
-    assert_eq!(log(&folder), "start\nend\n");
+    for traffic in ["--generate 40,40,1 --concurrency 1", "--generate 40,1,1"] {
+        let (run, folder) = start("retry", "ok", &format!("{traffic} --retry 20ms,1,1s,5"));
+        assert_eq!(count_events(&run.success().1, "dead"), 40);
+        assert_eq!(log(&folder), "start\nend\n");
+    }
 }
 
 #[test]
 fn outage_starts_few_children() {
     let started = Instant::now();
-    let (run, folder) = start("retry", "retry", "--generate 40,40,1 --concurrency 2");
+    let (run, folder) = start(
+        "retry",
+        "retry",
+        "--generate 40,40,1 --concurrency 2 --retry 20ms,2,1s,5",
+    );
     assert_eq!(count_events(&run.success().1, "dead"), 40);
     let starts = log(&folder).matches("start").count() as u64;
     assert!(starts <= 3 + started.elapsed().as_secs() / 60, "{starts}");
 }
 
 #[test]
-fn spare_that_cannot_start_costs_no_attempt() {
-    let folder = tempfile::tempdir().unwrap();
-    let handler = format!(
-        "exec:mkdir {}/lock || exit 1; for word in retry retry ok; do read -r line; echo $word; done; cat",
-        folder.path().display()
-    );
-    let options = "--generate 1,1,1 --records 1 --retry 20ms,1,1s,3 --dead-letter dead";
-    let (_, events) = Run::with_args(&["--handler", &handler], options).success();
-    assert_eq!(count_events(&events, "done"), 1);
+fn failed_spare_costs_no_attempt() {
+    let spares = ["exit 1", "read -r line; echo retry; cat; exit"];
+    let runs = spares.map(|spare| {
+        let folder = tempfile::tempdir().unwrap();
+        // Two children fail until a third has started.
+        let handler = format!(
+            "exec:cd {}; mkdir a 2>&- || mkdir b 2>&- || {{ mkdir spare; {spare}; }}
+            until [ -d b ]; do sleep 0.01; done
+            while read -r line; do
+                if [ -d spare ]; then echo ok; else echo failed >> log; echo retry; fi
+            done",
+            folder.path().display()
+        );
+        let options = "--generate 2,2,1 --records 2 --retry 100ms,1,1s,1000 --circuit off";
+        (Run::with_args(&["--handler", &handler], options), folder)
+    });
+    for (run, folder) in runs {
+        let (summary, events) = run.success();
+        assert_eq!(count_events(&events, "done"), 2);
+        assert_eq!(summary["failed"], log(&folder).lines().count());
+    }
 }

@@ -8,8 +8,9 @@
 //!      ^------------------'-------------------- succeeds ---------------------------'
 //! ```
 //!
-//! There is no evidence without a working child. Then a *speculative start* tests whether a new child helps. With a concurrency of 1
-//! that would cost the only child its state at a bad record, so it is kept.
+//! There is no evidence without a working child. After a long streak, a *spare* then tests whether a new child helps. That is a guess,
+//! so the failing child stays, and a spare that fails is ended and uses no attempt. A program that has only ever run once at a time gets
+//! no spare, since it may hold a lock or write to one file.
 //!
 //! A child that has been idle since before a failure becomes *dormant*, and does not count as working. Its connections may be stale, so
 //! that a call fails or hangs, while the child that has just failed may have reconnected. A child that has only ever failed may be unable to
@@ -32,7 +33,7 @@ const TRIAL_CALLS: u32 = 3;
 const REPLACEMENT_PERIOD: Duration = Duration::from_secs(300);
 const MIN_REPLACEMENTS_PER_PERIOD: u32 = 4;
 
-/// A circuit breaker's probes may all be different records. So a streak this long allows a speculative start without a repeated failure.
+/// A streak this long allows a speculative start although no other child succeeds. One bad record with the default attempts is shorter.
 const LONG_STREAK_CALLS: u32 = 10;
 const LONG_STREAK_TIME: Duration = Duration::from_secs(3);
 
@@ -41,14 +42,14 @@ const INITIAL_BACKOFF: Duration = Duration::from_secs(60);
 const BACKOFF_FACTOR: u32 = 4;
 const MAX_BACKOFF: Duration = Duration::from_secs(3_600);
 
-/// The idle time after which a failure makes a child dormant. Under load, children are idle only for moments, and must not be passed over.
+/// The idle time after which a failure makes a child dormant. Under load, children are idle only for moments, and must not be skipped.
 const DORMANT_AFTER: Duration = Duration::from_secs(1);
 
 /// The calls that a child with a stale connection may need for a success.
 const CALLS_TO_RECONNECT: u32 = 3;
 
-/// A new child may be unable to connect. So while no other succeeds, a child that has worked is replaced only after this many records have failed on it.
-const RECORDS_TO_REPLACE: u32 = 10;
+/// A record waits for its spare's start, perhaps just as an outage ends. So the streak must also have lasted as long as this many starts.
+const LONG_STREAK_STARTS: u32 = 10;
 
 /// A child's failed calls since its last success.
 #[derive(Debug)]
@@ -63,8 +64,6 @@ pub(super) struct Streak {
     trial_calls: u32,
     /// True once a record has failed twice.
     has_repeat: bool,
-    /// True once another child was started to take the retries.
-    has_spare: bool,
     /// True if a call has not failed on the child, even if it only skipped its record.
     has_worked: bool,
 }
@@ -80,7 +79,6 @@ impl Streak {
             calls_with_new_records: 0,
             trial_calls: 0,
             has_repeat: false,
-            has_spare: false,
         }
     }
 
@@ -103,8 +101,9 @@ impl Streak {
         self.calls_with_new_records > 1
     }
 
-    fn is_long(&self) -> bool {
-        self.calls >= LONG_STREAK_CALLS && self.last_at - self.first_at >= LONG_STREAK_TIME
+    fn is_long(&self, start_time: Duration) -> bool {
+        let min_time = LONG_STREAK_TIME.max(start_time * LONG_STREAK_STARTS);
+        self.calls >= LONG_STREAK_CALLS && self.last_at - self.first_at >= min_time
     }
 }
 
@@ -157,8 +156,15 @@ pub(super) enum Choice {
     Replace(usize),
     /// An additional child.
     Start,
-    /// The same, although a failing child is idle.
-    Spare,
+    /// A new child, although a failing one is idle. In a full pool, it evicts the least recently used of the others.
+    Spare { evicts: Option<usize> },
+}
+
+impl Choice {
+    /// Returns true if these outcomes are a spare's, and all are failures. They are not to be recorded.
+    pub(super) fn is_failed_spare(self, outcomes: &[Outcome]) -> bool {
+        matches!(self, Self::Spare { .. }) && outcomes.iter().all(is_retryable_failure)
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -189,6 +195,10 @@ pub(super) struct Balancer {
     succeeded_at: Option<Instant>,
     retry_succeeded_at: Option<Instant>,
     start_failed_at: Option<Instant>,
+    /// The shortest time from a child's start to its first response.
+    start_time: Option<Duration>,
+    /// True once two children have responded and were still running.
+    has_run_several: bool,
 }
 
 impl Balancer {
@@ -203,7 +213,8 @@ impl Balancer {
         let failures = Vec::from_iter(records.iter().filter_map(|id| self.failed.get(*id)));
         let records_failed_at = failures.iter().filter_map(|call| call.at).max();
         let (mut healthy, mut failing, mut dormant) = (None, Vec::new(), Vec::new());
-        for child in idle {
+        for (position, child) in idle.enumerate() {
+            self.has_run_several |= position > 0;
             let (index, is_dormant) =
                 (child.index, self.is_dormant(&child, records_failed_at, now));
             match child.streak {
@@ -233,41 +244,35 @@ impl Balancer {
         if let Some(index) = healthy.or(dormant.last().copied().filter(|_| are_useless)) {
             return Choice::Use(index);
         }
-        let idle_children = failing.len() + dormant.len();
-        let is_alone = idle_children == 1;
-        let has_capacity = idle_children + load.calls <= load.concurrency as usize;
+        let indices = Vec::from_iter(failing.iter().map(|(index, ..)| *index).chain(dormant));
+        let has_capacity = indices.len() + load.calls <= load.concurrency as usize;
         let Some((index, streak, failed_here)) = failing
             .into_iter()
             .min_by_key(|(.., failed_here)| *failed_here)
         else {
             return Choice::Start;
         };
-        // Light traffic has needed only one child, so its retries get a second. With more, an outage would start all of them.
-        // A single failure is most often transient, and not worth the wait for a start.
-        let can_start = self
-            .start_failed_at
-            .is_none_or(|at| now >= at + MAX_BACKOFF);
-        if is_alone && has_capacity && can_start && !streak.has_spare && streak.calls > 1 {
-            streak.has_spare = true;
-            return Choice::Spare;
-        }
-        // If several children fail, an outage is likelier, so they keep their state.
-        let may_add = has_capacity && can_start && !is_alone;
         let is_outlier =
             streak.has_several_new_records() && self.succeeded_at > Some(streak.first_at);
-        let may_replace = !streak.has_worked
-            || is_outlier
-            || (can_start && streak.calls_with_new_records >= RECORDS_TO_REPLACE);
-        let looks_broken = load.concurrency > 1
-            && (may_add || may_replace)
-            && ((failed_here && streak.has_repeat) || streak.is_long());
+        let looks_broken = streak.is_long(self.start_time.unwrap_or_default())
+            || (is_outlier && failed_here && streak.has_repeat);
+        let can_start = (self.has_run_several || is_outlier)
+            && self
+                .start_failed_at
+                .is_none_or(|at| now >= at + MAX_BACKOFF);
+        let start = match indices.into_iter().filter(|other| *other != index).min() {
+            _ if can_start && has_capacity => Choice::Spare { evicts: None },
+            _ if is_outlier => Choice::Replace(index),
+            evicts @ Some(_) if can_start => Choice::Spare { evicts },
+            _ => return Choice::Use(index),
+        };
         // After an outage every child has a long streak, until its next call.
         let may_have_recovered =
             streak.trial_calls == 0 && self.retry_succeeded_at > Some(streak.last_at);
-        match looks_broken && !may_have_recovered && self.may_speculate(streak, load, now) {
-            true if may_add => Choice::Spare,
-            true => Choice::Replace(index),
-            false => Choice::Use(index),
+        if looks_broken && !may_have_recovered && self.may_speculate(streak, load, now) {
+            start
+        } else {
+            Choice::Use(index)
         }
     }
 
@@ -301,6 +306,13 @@ impl Balancer {
         load: Load,
         now: Instant,
     ) -> bool {
+        if let Some(new) = streak
+            .as_ref()
+            .filter(|streak| streak.calls == 0 && !streak.has_worked)
+        {
+            let time = now - new.first_at;
+            self.start_time = Some(self.start_time.map_or(time, |min| min.min(time)));
+        }
         let (mut has_succeeded, mut failed) = (false, Vec::new());
         for (id, outcome) in records.iter().zip(outcomes) {
             if matches!(outcome, Outcome::Done | Outcome::Send(_)) {
@@ -358,6 +370,9 @@ impl Balancer {
                 None => has_new_record = true,
             }
             self.failed.insert(*id, Arc::clone(&call));
+        }
+        if streak.calls == 0 {
+            streak.first_at = now;
         }
         streak.last_at = now;
         streak.calls = streak.calls.saturating_add(1);

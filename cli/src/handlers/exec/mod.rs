@@ -239,21 +239,38 @@ impl ChildPool {
         let _call = self.concurrency.enter();
         let ids = Vec::from_iter(records.iter().copied().map(RecordId::of));
         let (mut slot, choice) = self.take_slot(&ids);
-        if let Choice::Replace(_) = choice {
-            self.replace_child(&mut slot, "no working child is free")
-                .await;
+        match choice {
+            Choice::Replace(_) => {
+                self.replace_child(&mut slot, "no working child is free")
+                    .await
+            }
+            Choice::Spare { .. } => {
+                tracing::info!("exec: a child keeps failing, so a spare child gets one call");
+                self.end_child(&mut slot).await;
+            }
+            Choice::Use(_) | Choice::Start => {}
         }
         let mut result = slot.send_request(self, records, &request).await;
-        if choice == Choice::Spare && matches!(result, Err(CallFailure::Failed(_))) {
+        let is_silent_spare = matches!(
+            (choice, &result),
+            (Choice::Spare { .. }, Err(CallFailure::Failed(_)))
+        );
+        if is_silent_spare {
             tracing::warn!(
                 runbook = crate::output::log::SETTINGS,
-                "exec: a spare child did not respond. If only one child can run, set --concurrency 1"
+                "exec: a spare child did not respond. If only some children can run at once, set --concurrency to their number"
             );
             lock(&self.balancer).record_failed_start(Instant::now());
+        }
+        if is_silent_spare
+            || result
+                .as_ref()
+                .is_ok_and(|outcomes| choice.is_failed_spare(outcomes))
+        {
+            self.end_child(&mut slot).await;
             // The idle child might have handled the records, so they use no attempt.
             result = Ok(vec![Outcome::Postpone(Duration::ZERO); records.len()]);
-        }
-        if self.record_result(&mut slot, &ids, &result) {
+        } else if self.record_result(&mut slot, &ids, &result) {
             self.replace_child(
                 &mut slot,
                 "a record that it failed has succeeded on another",
@@ -283,8 +300,12 @@ impl ChildPool {
         });
         let choice = lock(&self.balancer).choose(idle, records, self.load(), Instant::now());
         let index = match choice {
-            Choice::Use(index) | Choice::Replace(index) => Some(index),
-            Choice::Start | Choice::Spare => {
+            Choice::Use(index)
+            | Choice::Replace(index)
+            | Choice::Spare {
+                evicts: Some(index),
+            } => Some(index),
+            Choice::Start | Choice::Spare { evicts: None } => {
                 free_slots.iter().rposition(|slot| slot.child.is_none())
             }
         };
@@ -321,15 +342,21 @@ impl ChildPool {
         }
     }
 
-    /// Ends a child that keeps failing. Its successor starts only afterwards, since it may need the same lock, port or memory.
     async fn replace_child(&self, slot: &mut WorkerSlot, reason: &str) {
+        if !*self.shutting_down.borrow() {
+            tracing::warn!(
+                runbook = crate::output::log::SETTINGS,
+                "exec: replacing a child that keeps failing: {reason}"
+            );
+        }
+        self.end_child(slot).await;
+    }
+
+    /// Ends the slot's child. Its successor starts only afterwards, since it may need the same lock, port or memory.
+    async fn end_child(&self, slot: &mut WorkerSlot) {
         let Some(child) = slot.child.take_if(|_| !*self.shutting_down.borrow()) else {
             return;
         };
-        tracing::warn!(
-            runbook = crate::output::log::SETTINGS,
-            "exec: replacing a child that keeps failing: {reason}"
-        );
         self.retire_child(child, SHUTDOWN_TIMEOUT).await;
         // As after a backoff, the call then checks whether its records were cancelled meanwhile.
         slot.not_before = Some(Instant::now());

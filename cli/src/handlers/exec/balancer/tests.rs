@@ -42,6 +42,14 @@ fn steady(concurrency: u32, records: u64, gap: u64) -> Traffic {
     }
 }
 
+/// The first two calls overlap, which shows that the program can run twice.
+fn with_two_children(traffic: Traffic) -> Traffic {
+    Traffic {
+        burst: traffic.batch as u64,
+        ..traffic
+    }
+}
+
 #[derive(Debug, Default)]
 struct Totals {
     starts: u32,
@@ -79,23 +87,27 @@ fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> T
                     used_at: *used_at,
                     streak: streak.as_mut(),
                 });
-            let (child, streak) =
-                match balancer.choose(children, &ids, load, epoch + Duration::from_millis(time)) {
-                    Choice::Use(index) => {
-                        let (child, streak, _) = idle.remove(index);
-                        (child, streak)
+            let choice = balancer.choose(children, &ids, load, epoch + Duration::from_millis(time));
+            let (child, streak) = match choice {
+                Choice::Use(index) => {
+                    let (child, streak, _) = idle.remove(index);
+                    (child, streak)
+                }
+                choice => {
+                    if let Choice::Replace(index)
+                    | Choice::Spare {
+                        evicts: Some(index),
+                    } = choice
+                    {
+                        totals.replaced.push(idle.remove(index).0);
                     }
-                    choice => {
-                        if let Choice::Replace(index) = choice {
-                            totals.replaced.push(idle.remove(index).0);
-                        }
-                        totals.starts += 1;
-                        (
-                            totals.starts,
-                            Some(Streak::of_new_child(epoch + Duration::from_millis(time))),
-                        )
-                    }
-                };
+                    totals.starts += 1;
+                    (
+                        totals.starts,
+                        Some(Streak::of_new_child(epoch + Duration::from_millis(time))),
+                    )
+                }
+            };
             assert!(idle.len() + load.calls <= concurrency as usize);
             let outcomes = Vec::from_iter(ids.iter().map(|id| {
                 if fails(child, id.0, time) {
@@ -109,13 +121,17 @@ fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> T
             } else {
                 100
             };
-            busy.insert((time + duration, child), (streak, ids, outcomes));
+            busy.insert((time + duration, child), (streak, ids, outcomes, choice));
             continue;
         }
-        let Some(((end, child), (mut streak, ids, outcomes))) = busy.pop_first() else {
+        let Some(((end, child), (mut streak, ids, outcomes, choice))) = busy.pop_first() else {
             return totals;
         };
         time = end;
+        if choice.is_failed_spare(&outcomes) {
+            due.extend(ids.iter().map(|id| (time, id.0)));
+            continue;
+        }
         if balancer.record(
             &mut streak,
             &ids,
@@ -152,21 +168,27 @@ fn only_idle(streak: &mut Option<Streak>, used_at: Instant) -> impl Iterator<Ite
 }
 
 #[test]
-fn broken_child_costs_no_record() {
+fn broken_child_costs_few_records() {
     for traffic in all_traffic().filter(|traffic| traffic.concurrency > 1) {
         let mut broken = None;
-        let totals = simulate(traffic, |child, record, _| {
-            broken = broken.or((record == 5).then_some(child));
+        let totals = simulate(with_two_children(traffic), |child, record, _| {
+            broken = broken.or((record == 9).then_some(child));
             broken == Some(child)
         });
-        assert_eq!(totals.given_up, 0, "{traffic:?}");
+        // One record at a time needs two of them for a long streak.
+        let given_up = if traffic.gap > 15_000 { 2 } else { 0 };
+        assert_eq!(totals.given_up, given_up, "{traffic:?}");
+        let evicted = totals
+            .replaced
+            .iter()
+            .filter(|child| broken != Some(**child));
         assert!(
-            totals.replaced.iter().all(|child| broken == Some(*child)),
+            evicted.count() <= usize::from(traffic.concurrency == 2),
             "{traffic:?}: {totals:?}"
         );
-        // A backlog may be over before the trial.
+        // The other traffic may be over before the trial.
         assert!(
-            traffic.gap == 0 || totals.replaced.len() == 1,
+            traffic.gap != 200 || totals.replaced.last() == broken.as_ref(),
             "{traffic:?}: {totals:?}"
         );
     }
@@ -243,7 +265,13 @@ fn new_records_stay_after_a_burst() {
 /// Only the first child can connect, as after a password rotation.
 #[test]
 fn bad_records_do_not_cost_the_working_child() {
-    for (gap, bad) in [(1_300, 1), (20_000, 1), (20_000, 3)] {
+    for (gap, bad) in [
+        (1_300, 1),
+        (20_000, 1),
+        (20_000, 3),
+        (1_300, 15),
+        (20_000, 15),
+    ] {
         let totals = simulate(steady(16, 30, gap), |child, record, _| {
             child > 1 || (5..5 + bad).contains(&record)
         });
@@ -273,10 +301,7 @@ fn broken_child_among_idle_ones_is_left() {
             broken = broken.or((record == 150).then_some(child));
             broken == Some(child)
         });
-        assert!(
-            totals.given_up < u64::from(RECORDS_TO_REPLACE),
-            "gap {gap}: {totals:?}"
-        );
+        assert!(totals.given_up <= 2, "gap {gap}: {totals:?}");
         assert!(
             gap > 15_000 || totals.given_up == 0,
             "gap {gap}: {totals:?}"
@@ -285,11 +310,17 @@ fn broken_child_among_idle_ones_is_left() {
 }
 
 #[test]
-fn dormant_child_takes_over_from_a_replacement_that_cannot_connect() {
+fn spares_that_cannot_connect_evict_one_idle_child() {
+    let mut used = BTreeSet::new();
     let totals = simulate(after_a_burst(20_000), |child, record, _| {
-        child > 16 || (110..122).contains(&record)
+        used.extend((record > 100 && child <= 16).then_some(child));
+        child > 16 || (110..150).contains(&record)
     });
-    assert_eq!(totals.given_up, 12, "{totals:?}");
+    assert_eq!(
+        (totals.given_up, totals.replaced.len(), used.len()),
+        (40, 1, 1),
+        "{totals:?}"
+    );
 }
 
 #[test]
@@ -371,7 +402,13 @@ fn recovery_replaces_no_child() {
     let failure = [Outcome::Retry { after: None }];
     for time in 0..20 {
         balancer.record(&mut first, &[RecordId(1)], &failure, load, at(time));
-        balancer.record(&mut second, &[RecordId(2)], &failure, load, at(time));
+        balancer.record(
+            &mut second,
+            &[RecordId(2 + time % 2)],
+            &failure,
+            load,
+            at(time),
+        );
     }
     balancer.record(&mut first, &[RecordId(1)], &[Outcome::Done], load, at(20));
     for (time, expected) in [(21, Choice::Use(0)), (22, Choice::Replace(0))] {
@@ -385,22 +422,10 @@ fn recovery_replaces_no_child() {
 }
 
 #[test]
-fn broken_child_is_replaced_while_its_spare_starts() {
-    let now = Instant::now();
-    let (mut balancer, mut streak) = (Balancer::default(), Some(Streak::of_new_child(now)));
-    let (ids, failure) = ([RecordId(1)], [Outcome::Retry { after: None }]);
-    for (calls, expected) in [
-        (1, Choice::Use(0)),
-        (1, Choice::Spare),
-        (2, Choice::Replace(0)),
-    ] {
-        let load = Load {
-            calls,
-            concurrency: 16,
-        };
-        balancer.record(&mut streak, &ids, &failure, load, now);
-        let idle = only_idle(&mut streak, now);
-        assert_eq!(balancer.choose(idle, &ids, load, now), expected);
+fn program_that_ran_alone_gets_no_spare() {
+    for bad in [0..30, 5..30] {
+        let totals = simulate(steady(16, 40, 20_000), |_, record, _| bad.contains(&record));
+        assert_eq!(totals.starts, 1);
     }
 }
 
@@ -424,7 +449,7 @@ fn bad_records_between_successes_replace_no_child() {
 fn start_that_helped_has_no_backoff() {
     // All children break every 20 s, which is sooner than a backoff would end.
     let mut started_in = BTreeMap::new();
-    let totals = simulate(steady(2, 350, 200), |child, _, time| {
+    let totals = simulate(with_two_children(steady(2, 350, 200)), |child, _, time| {
         let period = time / 20_000;
         *started_in.entry(child).or_insert(period) < period
     });
@@ -436,14 +461,17 @@ fn start_that_helped_has_no_backoff() {
 fn children_that_an_outage_broke_are_replaced() {
     for concurrency in [2, 16] {
         let (mut broken, mut recovered_at) = (BTreeSet::new(), None);
-        simulate(steady(concurrency, 600, 1_000), |child, _, time| {
-            if time < 7 * MINUTE {
-                broken.insert(child);
-            } else if !broken.contains(&child) {
-                recovered_at.get_or_insert(time);
-            }
-            broken.contains(&child)
-        });
+        simulate(
+            with_two_children(steady(concurrency, 600, 1_000)),
+            |child, _, time| {
+                if time < 7 * MINUTE {
+                    broken.insert(child);
+                } else if !broken.contains(&child) {
+                    recovered_at.get_or_insert(time);
+                }
+                broken.contains(&child)
+            },
+        );
         assert!(
             recovered_at.is_some_and(|time| time <= 8 * MINUTE),
             "{recovered_at:?}"
@@ -456,9 +484,10 @@ fn false_evidence_replaces_few_children() {
     // Each record fails on the child that gets it first.
     for (concurrency, max) in [(2, 8), (4, 8)] {
         let mut first = [None; 70];
-        let totals = simulate(steady(concurrency, 70, 4_000), |child, record, _| {
-            *first[record as usize].get_or_insert(child) == child
-        });
+        let totals = simulate(
+            with_two_children(steady(concurrency, 70, 4_000)),
+            |child, record, _| *first[record as usize].get_or_insert(child) == child,
+        );
         assert!(
             (1..=max).contains(&totals.replaced.len()),
             "{concurrency}: {totals:?}"
@@ -509,28 +538,56 @@ fn healthy_part_of_a_failed_batch_is_no_evidence() {
     }
 }
 
-#[test]
-fn spare_that_did_not_respond_is_not_started_again() {
-    let (mut balancer, mut streak, start) = (Balancer::default(), None, Instant::now());
+/// A child takes `start_time` for its first response, and then fails a record each second. Returns the failures before its spare.
+fn failures_until_spare(
+    mut balancer: Balancer,
+    start: Instant,
+    start_time: Duration,
+) -> Option<u64> {
+    balancer.has_run_several = true;
+    let (mut streak, ids) = (Some(Streak::of_new_child(start)), [RecordId(1)]);
     let load = Load {
         calls: 1,
         concurrency: 4,
     };
-    balancer.record_failed_start(start);
-    for id in [1, 2] {
+    balancer.record(
+        &mut streak,
+        &ids,
+        &[Outcome::Done],
+        load,
+        start + start_time,
+    );
+    (1..10_000).find(|second| {
+        let now = start + start_time + Duration::from_secs(*second);
         balancer.record(
             &mut streak,
-            &[RecordId(id)],
+            &ids,
             &[Outcome::Retry { after: None }],
             load,
-            start,
+            now,
         );
-    }
-    for (now, expected) in [
-        (start, Choice::Use(0)),
-        (start + MAX_BACKOFF, Choice::Spare),
-    ] {
-        let idle = only_idle(&mut streak, now);
-        assert_eq!(balancer.choose(idle, &[RecordId(1)], load, now), expected);
-    }
+        balancer.choose(only_idle(&mut streak, now), &ids, load, now) != Choice::Use(0)
+    })
+}
+
+#[test]
+fn slow_start_delays_the_spare() {
+    let failures = [0, 20].map(|seconds| {
+        failures_until_spare(
+            Balancer::default(),
+            Instant::now(),
+            Duration::from_secs(seconds),
+        )
+    });
+    assert_eq!(failures, [Some(10), Some(201)]);
+}
+
+#[test]
+fn spare_that_did_not_respond_is_not_started_again() {
+    let (mut balancer, start) = (Balancer::default(), Instant::now());
+    balancer.record_failed_start(start);
+    assert_eq!(
+        failures_until_spare(balancer, start, Duration::ZERO),
+        Some(MAX_BACKOFF.as_secs())
+    );
 }
