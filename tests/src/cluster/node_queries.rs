@@ -23,7 +23,7 @@ pub(super) struct View {
 
 impl Cluster {
     pub(super) fn view_of(&self, node: usize) -> View {
-        let response = self.request(node, (METADATA, 1), &ALL_TOPICS);
+        let response = request(self.address(node), (METADATA, 1), &ALL_TOPICS);
         let mut fields = Fields(&response);
         let mut brokers = Vec::from_iter((0..fields.int32()).map(|_| {
             let (id, _host, _port, _rack) = (
@@ -52,7 +52,7 @@ impl Cluster {
 
     /// Returns the group's coordinator according to this node. `None` if it responds with an error.
     pub(super) fn coordinator_named_by(&self, node: usize, group: &str) -> Option<usize> {
-        let response = self.request(node, (FIND_COORDINATOR, 0), &string(group));
+        let response = request(self.address(node), (FIND_COORDINATOR, 0), &string(group));
         let mut fields = Fields(&response);
         (fields.int16() == NO_ERROR).then(|| fields.int32() as usize)
     }
@@ -61,7 +61,7 @@ impl Cluster {
     /// open transactions. `None` if the node responds with an error, as all but the coordinator do.
     pub fn commits_on(&self, node: usize, group: &str) -> Option<Vec<(String, Committed)>> {
         let body = [&string(group)[..], &ALL_TOPICS].concat();
-        let response = self.request(node, (OFFSET_FETCH, 2), &body);
+        let response = request(self.address(node), (OFFSET_FETCH, 2), &body);
         let (mut fields, mut commits) = (Fields(&response), Vec::new());
         for _ in 0..fields.int32() {
             let topic = String::from_utf8_lossy(fields.string()).into_owned();
@@ -79,28 +79,48 @@ impl Cluster {
         commits.sort_by_key(|(topic, commit)| (topic.clone(), commit.partition));
         (fields.int16() == NO_ERROR).then_some(commits)
     }
+}
 
-    /// Sends a request on a new connection, and returns the body of its response.
-    fn request(&self, node: usize, (api_key, version): (i16, i16), body: &[u8]) -> Vec<u8> {
-        const CORRELATION_ID: [u8; 4] = [0; 4];
-        let request = [
-            &api_key.to_be_bytes()[..],
-            &version.to_be_bytes(),
-            &CORRELATION_ID,
-            &string("keyway-tests"),
-            body,
-        ]
-        .concat();
-        let frame = [&(request.len() as u32).to_be_bytes()[..], &request].concat();
-        let response = TcpStream::connect(self.address(node)).and_then(|mut connection| {
-            connection.set_read_timeout(Some(WAIT_TIMEOUT))?;
-            connection.write_all(&frame)?;
-            read_frame(&mut connection)
-        });
-        let mut response =
-            response.unwrap_or_else(|error| panic!("no response from node {node}: {error}"));
-        response.split_off(CORRELATION_ID.len())
-    }
+/// Sends DeleteRecords to a partition's leader, and returns the error code.
+///
+/// `rd_kafka_DeleteRecords` (2.16.0) can free memory twice if its client gets metadata meanwhile, and all tests share one client.
+pub(super) fn delete_records(leader: &str, topic: &str, partition: i32, before: i64) -> i16 {
+    const DELETE_RECORDS: i16 = 21;
+    const ONE_ITEM: [u8; 4] = 1_i32.to_be_bytes();
+    let timeout_millis = WAIT_TIMEOUT.as_millis() as i32;
+    let body = [
+        &ONE_ITEM[..],
+        &string(topic),
+        &ONE_ITEM,
+        &partition.to_be_bytes(),
+        &before.to_be_bytes(),
+        &timeout_millis.to_be_bytes(),
+    ];
+    let response = request(leader, (DELETE_RECORDS, 1), &body.concat());
+    // The code is the last field of the only partition.
+    i16::from_be_bytes(*response.last_chunk().expect("a whole response"))
+}
+
+/// Sends a request on a new connection, and returns the body of its response.
+fn request(address: &str, (api_key, version): (i16, i16), body: &[u8]) -> Vec<u8> {
+    const CORRELATION_ID: [u8; 4] = [0; 4];
+    let request = [
+        &api_key.to_be_bytes()[..],
+        &version.to_be_bytes(),
+        &CORRELATION_ID,
+        &string("keyway-tests"),
+        body,
+    ]
+    .concat();
+    let frame = [&(request.len() as u32).to_be_bytes()[..], &request].concat();
+    let response = TcpStream::connect(address).and_then(|mut connection| {
+        connection.set_read_timeout(Some(WAIT_TIMEOUT))?;
+        connection.write_all(&frame)?;
+        read_frame(&mut connection)
+    });
+    let mut response =
+        response.unwrap_or_else(|error| panic!("no response from {address}: {error}"));
+    response.split_off(CORRELATION_ID.len())
 }
 
 fn string(text: &str) -> Vec<u8> {

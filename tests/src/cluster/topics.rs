@@ -9,9 +9,8 @@ use rdkafka::client::{Client, ClientContext};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::metadata::MetadataPartition;
 use rdkafka::producer::Producer as _;
-use rdkafka::{Offset, TopicPartitionList};
 
-use super::{Cluster, WAIT_TIMEOUT};
+use super::{Cluster, WAIT_TIMEOUT, node_queries};
 use crate::{blocking, count, wait};
 
 impl Cluster {
@@ -159,18 +158,28 @@ impl Cluster {
 
     /// Deletes the records below `before`, which becomes the log start offset.
     pub fn delete_records(&self, topic: &str, partition: i32, before: i64) {
-        let mut list = TopicPartitionList::new();
-        list.add_partition_offset(topic, partition, Offset::Offset(before))
-            .expect("an offset from a test is valid");
-        let deleted = blocking::wait_for(self.admin.delete_records(&list, &admin_options()));
-        let deleted = deleted.unwrap_or_else(|error| {
-            panic!("deleting records of {topic}[{partition}] failed: {error}")
+        let leader = wait::until("a leader", WAIT_TIMEOUT, || {
+            self.leader_address(topic, partition)
         });
-        for deleted in deleted.elements() {
-            deleted.error().unwrap_or_else(|why| {
-                panic!("deleting records of {topic}[{partition}] failed: {why}")
-            });
-        }
+        let error = node_queries::delete_records(&leader, topic, partition, before);
+        assert_eq!(
+            error, 0,
+            "the error code of DeleteRecords for {topic}[{partition}]"
+        );
+    }
+
+    fn leader_address(&self, topic: &str, partition: i32) -> Option<String> {
+        let leader = self.leader(topic, partition)? as i32;
+        let metadata = self
+            .admin
+            .inner()
+            .fetch_metadata(Some(topic), Duration::from_secs(5))
+            .ok()?;
+        let broker = metadata
+            .brokers()
+            .iter()
+            .find(|broker| broker.id() == leader)?;
+        Some(format!("{}:{}", broker.host(), broker.port()))
     }
 
     /// Returns the node that leads a partition. With `offsets.topic.num.partitions=1`, the leader of partition 0 of
