@@ -6,7 +6,6 @@
 
 use std::process::{Command, Output, Stdio};
 use std::thread;
-use std::time::Duration;
 
 use testcontainers::bollard::models::HostConfig;
 use testcontainers::core::{ContainerPort, WaitFor};
@@ -14,11 +13,11 @@ use testcontainers::runners::SyncRunner as _;
 use testcontainers::{Container, ContainerRequest, GenericImage, ImageExt as _};
 
 use super::settings::{self, CLIENT_LISTENER, CONTROLLER_LISTENER, INTER_BROKER_LISTENER};
-use super::{Config, KAFKA_VERSION, LOG_FILES, Nodes, WAIT_TIMEOUT, cleanup, ports, tail, unique};
+use super::{
+    Config, KAFKA_VERSION, LOG_FILES, Nodes, STARTUP_TIMEOUT, WAIT_TIMEOUT, cleanup, ports, tail,
+    unique,
+};
 use crate::wait;
-
-/// The startup timeout. The first start may have to pull the image.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The log line that shows that a node is ready.
 const READY_LOG_LINE: &str = "Kafka Server started";
@@ -207,7 +206,7 @@ fn property_to_env_var(property: &str) -> String {
 }
 
 fn logs(name: &str) -> String {
-    try_docker(&["logs", "--tail", "40", name])
+    try_docker(&["logs", "--tail", "1000", name])
         .map(|output| tail(&String::from_utf8_lossy(&output.stdout)))
         .unwrap_or_default()
 }

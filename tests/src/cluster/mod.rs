@@ -74,6 +74,9 @@ pub const KAFKA_VERSION: &str = "4.1.1";
 /// The timeout for a request to the cluster. Only a broken cluster gets near it.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The timeout for a node's start or restart. The first may have to pull the image, and the second recovers its logs.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
+
 /// The files of a partition on a node's disk, except the one with the topic's id.
 const LOG_FILES: [&str; 4] = ["*.log", "*.index", "*.timeindex", "leader-epoch-checkpoint"];
 
@@ -321,7 +324,7 @@ impl Cluster {
             .create()
             .expect("a consumer needs no network to be created");
         let mut last = String::new();
-        wait::try_until(WAIT_TIMEOUT, || {
+        wait::try_until(STARTUP_TIMEOUT, || {
             match node.fetch_metadata(None, Duration::from_secs(5)) {
                 Ok(metadata) if metadata.brokers().len() >= count => Some(()),
                 Ok(metadata) => {
@@ -399,9 +402,10 @@ pub(crate) fn unique(prefix: &str) -> String {
     )
 }
 
-/// Returns the last lines of a log.
+/// Returns the last lines of a log, without the hundreds of properties that a starting broker lists.
 fn tail(log: &str) -> String {
     const TAIL_LINES: usize = 40;
-    let lines: Vec<&str> = log.lines().collect();
+    let is_property = |line: &str| line.starts_with('\t') && line.contains(" = ");
+    let lines = Vec::from_iter(log.lines().filter(|line| !is_property(line)));
     lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n")
 }
