@@ -87,14 +87,10 @@ impl Streak {
         Self::new(now, false)
     }
 
-    /// Returns true if the child should get a new record. A child that is rarely needed may see nothing but the retries of bad records,
-    /// so it also gets one then, which can end its streak.
-    fn needs_trial(&self) -> bool {
-        if self.evidence.is_set() {
-            self.trial_calls < TRIAL_CALLS
-        } else {
-            self.calls > 1 && !self.has_several_new_records()
-        }
+    /// Of the failing children, a call takes the greatest: the one that has worked most recently. After an outage each child may fail
+    /// once more, so taking them in turn would delay the recovery.
+    fn rank(&self) -> Option<Instant> {
+        self.has_worked.then_some(self.first_at)
     }
 
     fn has_several_new_records(&self) -> bool {
@@ -213,19 +209,20 @@ impl Balancer {
         let failures = Vec::from_iter(records.iter().filter_map(|id| self.failed.get(*id)));
         let records_failed_at = failures.iter().filter_map(|call| call.at).max();
         let (mut healthy, mut failing, mut dormant) = (None, Vec::new(), Vec::new());
+        let mut substitute = None;
         for (position, child) in idle.enumerate() {
             self.has_run_several |= position > 0;
             let (index, is_dormant) =
                 (child.index, self.is_dormant(&child, records_failed_at, now));
             match child.streak {
-                _ if is_dormant => dormant.push(index),
-                None | Some(Streak { calls: 0, .. }) => healthy = Some(index),
-                // A trial may cost an attempt, so it takes records that have used none.
-                Some(streak) if streak.needs_trial() && failures.is_empty() => {
-                    return Choice::Use(index);
+                streak if is_dormant => {
+                    dormant.push(index);
+                    if streak.is_none_or(|streak| streak.has_worked) {
+                        substitute = Some(index);
+                    }
                 }
+                None | Some(Streak { calls: 0, .. }) => healthy = Some(index),
                 Some(streak) => {
-                    let failed_here = failures.iter().any(|failure| failure.belongs_to(streak));
                     // A child that has just failed may have reconnected, while those that were used before it have yet to.
                     if healthy.is_some()
                         && failures.is_empty()
@@ -234,24 +231,24 @@ impl Balancer {
                     {
                         healthy = Some(index);
                     }
-                    failing.push((index, streak, failed_here));
+                    failing.push((index, streak));
                 }
             }
         }
         let are_useless = failing
             .iter()
-            .all(|(_, streak, _)| streak.evidence.is_set() || !streak.has_worked);
-        if let Some(index) = healthy.or(dormant.last().copied().filter(|_| are_useless)) {
+            .all(|(_, streak)| streak.trial_calls > 0 || !streak.has_worked);
+        if let Some(index) = healthy.or(substitute.filter(|_| are_useless)) {
             return Choice::Use(index);
         }
-        let indices = Vec::from_iter(failing.iter().map(|(index, ..)| *index).chain(dormant));
+        let last_dormant = dormant.last().copied();
+        let indices = Vec::from_iter(failing.iter().map(|(index, _)| *index).chain(dormant));
         let has_capacity = indices.len() + load.calls <= load.concurrency as usize;
-        let Some((index, streak, failed_here)) = failing
-            .into_iter()
-            .min_by_key(|(.., failed_here)| *failed_here)
+        let Some((index, streak)) = failing.into_iter().max_by_key(|(_, streak)| streak.rank())
         else {
-            return Choice::Start;
+            return last_dormant.map_or(Choice::Start, Choice::Use);
         };
+        let failed_here = failures.iter().any(|failure| failure.belongs_to(streak));
         let is_outlier =
             streak.has_several_new_records() && self.succeeded_at > Some(streak.first_at);
         let looks_broken = streak.is_long(self.start_time.unwrap_or_default())
@@ -292,8 +289,8 @@ impl Balancer {
             None | Some(Streak { calls: 0, .. }) => {
                 is_long_idle || (self.is_failing && Some(child.used_at) < records_failed_at)
             }
-            // A child with evidence against it still gets its trial.
-            Some(streak) => is_long_idle && !streak.evidence.is_set(),
+            // A child that has failed on trial is no substitute for another.
+            Some(streak) => is_long_idle && streak.trial_calls == 0,
         }
     }
 

@@ -6,9 +6,8 @@
 //! ```text
 //!   1. an idle value that has not failed since its last success, the most recently used first
 //!   2. a new value, if there are more calls than values
-//!   3. the idle value that failed longest ago, unless the record failed on it or it is ejected
-//!   4. the value that the record failed on, unless that keeps failing
-//!   5. the next value that another call returns
+//!   3. the idle value with the latest success, unless it is ejected
+//!   4. the next value that another call returns
 //! ```
 //!
 //! When all workers are busy, the only idle value is the one that has just failed, and it would fail the whole backlog. So an
@@ -77,8 +76,8 @@ struct Entry<S> {
     value: S,
     id: u64,
     used_at: Timestamp,
-    /// True once a call has not failed, even if it only skipped its record.
-    has_worked: bool,
+    /// Its last success. Until then, a call that only skipped its record counts as one.
+    worked_at: Option<Timestamp>,
     /// Failures since its last success.
     streak: u32,
     ejection: Option<Ejection>,
@@ -243,7 +242,7 @@ impl<S> ResourcePool<S> {
             value,
             id,
             used_at: Timestamp::ZERO,
-            has_worked: false,
+            worked_at: None,
             streak: 0,
             ejection: None,
             is_broken: false,
@@ -272,7 +271,11 @@ impl<S> ResourcePool<S> {
     ) {
         let now = clock.now();
         entry.used_at = now;
-        entry.has_worked |= matches!(evidence, Evidence::Success | Evidence::Nothing);
+        entry.worked_at = match evidence {
+            Evidence::Success => Some(now),
+            Evidence::Nothing => entry.worked_at.or(Some(now)),
+            Evidence::Failure | Evidence::BatchFailure => entry.worked_at,
+        };
         let mut state = self.lock();
         state.is_failing &= evidence != Evidence::Success;
         match evidence {

@@ -61,21 +61,20 @@ impl<S> State<S> {
             return self.dormant.pop_back().map_or(Choice::New, Choice::Idle);
         }
         let are_broken = self.failed.iter().all(|entry| entry.is_broken);
-        let are_useless = self
-            .failed
+        // After an outage, too, records succeed on another value than the one that failed them. But that ejects none.
+        let are_useless = self.failed.iter().all(|entry| {
+            (entry.is_broken && entry.ejection.is_some()) || entry.worked_at.is_none()
+        });
+        let substitute = self
+            .dormant
             .iter()
-            .all(|entry| entry.is_broken || !entry.has_worked);
-        if let Some(entry) = are_useless.then(|| self.dormant.pop_back()).flatten() {
+            .rposition(|entry| are_useless && entry.worked_at.is_some());
+        if let Some(entry) = substitute.and_then(|index| self.dormant.remove(index)) {
             return Choice::Idle(entry);
         }
         let is_other = |index: &usize| !avoided.contains(&self.failed[*index].id);
         let deadline = since.after(if are_broken { MAX_EJECTION } else { MAX_WAIT });
-        // One or two failures are most often transient, and not worth a wait.
-        let not_failing = self
-            .failed
-            .iter()
-            .rposition(|entry| in_use > 0 && !entry.is_failing());
-        let index = match self.first_usable(&avoided, now).or(not_failing) {
+        let index = match self.best_usable(!avoided.is_empty(), now) {
             Some(index) => index,
             None if in_use > 0 && now < deadline && self.fallback.is_none() => return Choice::Wait,
             // Bad records may have ejected a healthy value.
@@ -107,19 +106,24 @@ impl<S> State<S> {
         self.dormant.extend(self.healthy.drain(..count));
     }
 
-    /// Returns the index of the first failed value that a call may use. Its records failed last on the values `avoided`.
-    fn first_usable(&self, avoided: &[u64], now: Timestamp) -> Option<usize> {
-        let is_retry = !avoided.is_empty();
-        self.failed.iter().position(|entry| {
-            match entry.ejection.filter(|_| self.has_few_failing()) {
-                Some(ejection) => !is_retry && now.since(ejection.since) >= ejection.length,
-                None => !avoided.contains(&entry.id),
-            }
-        })
+    /// Returns the index of the failed value with the latest success that is not ejected, or else of the most recently used.
+    /// After an outage each value may fail once more, so taking them in turn would delay the recovery.
+    fn best_usable(&self, is_retry: bool, now: Timestamp) -> Option<usize> {
+        let is_usable = |index: &usize| {
+            let ejection = self.failed[*index]
+                .ejection
+                .filter(|_| self.has_few_failing());
+            ejection
+                .is_none_or(|ejection| !is_retry && now.since(ejection.since) >= ejection.length)
+        };
+        (0..self.failed.len())
+            .filter(is_usable)
+            .max_by_key(|index| self.failed[*index].worked_at)
     }
 
     fn has_few_failing(&self) -> bool {
-        self.values > 1 && self.failing_values <= self.values.div_ceil(VALUES_PER_OUTLIER)
+        let active = self.values - self.dormant.len();
+        active > 1 && self.failing_values <= active.div_ceil(VALUES_PER_OUTLIER)
     }
 
     #[cold]
@@ -156,7 +160,7 @@ impl<S> State<S> {
         records: impl IntoIterator<Item = Position>,
         now: Timestamp,
     ) {
-        self.is_failing = entry.has_worked;
+        self.is_failing = entry.worked_at.is_some();
         entry.streak = entry.streak.saturating_add(1);
         self.failing_values += usize::from(entry.streak == FAILING_STREAK);
         let length = entry

@@ -204,17 +204,17 @@ fn panic_frees_the_place_of_a_failing_value() {
 }
 
 #[test]
-fn retry_prefers_an_ejected_value_to_its_own() {
+fn retry_prefers_its_own_value_to_an_ejected_one() {
     let (fixture, mut in_use) = Fixture::new(2, 1);
     assert!((0..3).all(|offset| fixture.try_fail(offset)));
     fixture.succeed(in_use.pop_front().expect("a value"));
     fixture.advance(MIN_EJECTION);
-    // Record 3 fails on value 1, which is then the least recently used.
+    // These fail on value 1.
     assert!(fixture.try_fail(3) && fixture.try_fail(4));
     let taken = fixture
         .pool
         .take(&[fixture.record(3)], fixture.shared.clock());
-    assert_eq!(taken.map(|entry| entry.value), Ok(0));
+    assert_eq!(taken.map(|entry| entry.value), Ok(1));
 }
 
 #[test]
@@ -355,6 +355,61 @@ fn retry_waits_only_after_a_streak() {
     assert_eq!(
         [(); 4].map(|()| fixture.try_fail(0)),
         [true, true, true, false]
+    );
+}
+
+/// All 16 values fail, of which the first `working` have succeeded before. Returns the values of a record's next calls.
+fn values_after_all_failed(working: u64) -> HashSet<u64> {
+    let (fixture, mut in_use) = Fixture::new(16, working as usize);
+    let (pool, clock) = (&fixture.pool, fixture.shared.clock());
+    for _ in 0..working {
+        in_use.push_front(pool.take(&[], clock).expect("a value"));
+    }
+    for mut entry in in_use {
+        entry.streak = FAILING_STREAK - 1;
+        pool.put(entry, Evidence::Failure, [], clock);
+    }
+    let mut used = HashSet::new();
+    for _ in 0..20 {
+        fixture.advance(DORMANT_AFTER / 10);
+        pool.call(&fixture.record(0), |value| {
+            used.insert(*value);
+            Outcome::Failed("down".into())
+        });
+    }
+    used
+}
+
+#[test]
+fn start_in_an_outage_stays_on_one_value() {
+    assert_eq!(values_after_all_failed(0), HashSet::from([15]));
+}
+
+#[test]
+fn retry_prefers_a_value_that_has_worked() {
+    assert_eq!(values_after_all_failed(1), HashSet::from([0]));
+}
+
+#[test]
+fn recovery_reaches_no_dormant_value() {
+    let (fixture, _) = Fixture::new(16, 16);
+    let (pool, clock) = (&fixture.pool, fixture.shared.clock());
+    let take_two = || [(); 2].map(|()| pool.take(&[], clock).expect("a value"));
+    let position = |entry: &Entry<u64>| [fixture.record(entry.value as i64).position()];
+    for _ in 0..10 {
+        fixture.advance(2 * DORMANT_AFTER);
+        for entry in take_two() {
+            let record = position(&entry);
+            pool.put(entry, Evidence::Failure, record, clock);
+        }
+    }
+    fixture.advance(DORMANT_AFTER / 2);
+    let first = pool.take(&[], clock).expect("a value");
+    let record_of_other = position(&pool.lock().failed[0]);
+    pool.put(first, Evidence::Success, record_of_other, clock);
+    assert_eq!(
+        HashSet::from(take_two().map(|entry| entry.value)),
+        HashSet::from([14, 15])
     );
 }
 
