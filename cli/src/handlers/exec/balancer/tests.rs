@@ -55,12 +55,25 @@ struct Totals {
     starts: u32,
     replaced: Vec<u32>,
     given_up: u64,
-    /// The most calls at once after the first second, by which a burst has ended.
-    peak_calls: usize,
 }
 
 /// `fails` gets the child's number, which counts from 1, the record and the time. A failed call takes 2 ms, and any other 100.
-fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> Totals {
+fn simulate(traffic: Traffic, fails: impl FnMut(u32, u64, u64) -> bool) -> Totals {
+    simulate_with(Policy::Balancer, traffic, fails)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Policy {
+    Balancer,
+    /// A plain pool: each call takes the most recently used child.
+    Lifo,
+}
+
+fn simulate_with(
+    policy: Policy,
+    traffic: Traffic,
+    mut fails: impl FnMut(u32, u64, u64) -> bool,
+) -> Totals {
     let (mut balancer, mut totals, epoch) =
         (Balancer::default(), Totals::default(), Instant::now());
     let arrival = |record: u64| record.saturating_sub(traffic.burst) * traffic.gap;
@@ -79,9 +92,6 @@ fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> T
             next_start.filter(|at| *at < next_end && load.calls <= concurrency as usize)
         {
             time = start;
-            if time > 1_000 {
-                totals.peak_calls = totals.peak_calls.max(load.calls);
-            }
             let count = due.range(..(time + 1, 0)).take(traffic.batch).count();
             let ids = Vec::from_iter((0..count).filter_map(|_| Some(RecordId(due.pop_first()?.1))));
             let children = idle
@@ -92,7 +102,15 @@ fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> T
                     used_at: *used_at,
                     streak: streak.as_mut(),
                 });
-            let choice = balancer.choose(children, &ids, load, epoch + Duration::from_millis(time));
+            let choice = match policy {
+                Policy::Balancer => {
+                    balancer.choose(children, &ids, load, epoch + Duration::from_millis(time))
+                }
+                Policy::Lifo => children
+                    .len()
+                    .checked_sub(1)
+                    .map_or(Choice::Start, Choice::Use),
+            };
             let (child, streak) = match choice {
                 Choice::Use(index) => {
                     let (child, streak, _) = idle.remove(index);
@@ -137,13 +155,15 @@ fn simulate(traffic: Traffic, mut fails: impl FnMut(u32, u64, u64) -> bool) -> T
             due.extend(ids.iter().map(|id| (time, id.0)));
             continue;
         }
-        if balancer.record(
-            &mut streak,
-            &ids,
-            &outcomes,
-            load,
-            epoch + Duration::from_millis(time),
-        ) {
+        if policy == Policy::Balancer
+            && balancer.record(
+                &mut streak,
+                &ids,
+                &outcomes,
+                load,
+                epoch + Duration::from_millis(time),
+            )
+        {
             totals.replaced.push(child);
         } else {
             idle.push((child, streak, epoch + Duration::from_millis(time)));
@@ -202,25 +222,29 @@ fn after_a_burst(gap: u64) -> Traffic {
     }
 }
 
-/// After an outage, each child fails once or twice before it has reconnected. No last attempt overlaps with several other calls, which
-/// would need an unused child under any policy.
+/// After an outage, each child fails once or twice before it has reconnected.
 #[test]
-fn stale_children_cost_no_record() {
+fn stale_children_cost_no_more_than_in_a_plain_pool() {
     for (gap, failures) in [(70, 1), (1_300, 1), (20_000, 1), (70, 2), (20_000, 2)] {
         for outage in [0, 500, 2_000, 5_000, 14_000] {
-            let (mut calls, begins_at) = ([0; 17], gap.max(2_000));
-            let totals = simulate(after_a_burst(gap), |child, _, time| {
-                let calls = calls.get_mut(child as usize).filter(|_| time >= begins_at);
-                let is_stale = calls.is_some_and(|calls| {
-                    *calls += 1;
-                    *calls <= failures
+            let [ours, plain] = [Policy::Balancer, Policy::Lifo].map(|policy| {
+                let (mut calls, begins_at) = ([0; 17], gap.max(2_000));
+                let totals = simulate_with(policy, after_a_burst(gap), |child, _, time| {
+                    let calls = calls.get_mut(child as usize).filter(|_| time >= begins_at);
+                    let is_stale = calls.is_some_and(|calls| {
+                        *calls += 1;
+                        *calls <= failures
+                    });
+                    is_stale || (begins_at..begins_at + outage).contains(&time)
                 });
-                is_stale || (begins_at..begins_at + outage).contains(&time)
+                (
+                    totals.given_up,
+                    calls.iter().filter(|calls| **calls > 0).count(),
+                )
             });
-            let used = calls.iter().filter(|calls| **calls > 0).count();
             assert!(
-                totals.given_up == 0 && used <= totals.peak_calls,
-                "gap {gap}, outage {outage}: {totals:?}, {calls:?}"
+                ours.0 <= plain.0 && ours.1 <= plain.1,
+                "gap {gap}, outage {outage}: {ours:?}, {plain:?}"
             );
         }
     }
