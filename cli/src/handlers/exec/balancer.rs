@@ -87,12 +87,6 @@ impl Streak {
         Self::new(now, false)
     }
 
-    /// Of the failing children, a call takes the greatest: the one that has worked most recently. After an outage each child may fail
-    /// once more, so taking them in turn would delay the recovery.
-    fn rank(&self) -> Option<Instant> {
-        self.has_worked.then_some(self.first_at)
-    }
-
     fn has_several_new_records(&self) -> bool {
         self.calls_with_new_records > 1
     }
@@ -244,7 +238,10 @@ impl Balancer {
         let last_dormant = dormant.last().copied();
         let indices = Vec::from_iter(failing.iter().map(|(index, _)| *index).chain(dormant));
         let has_capacity = indices.len() + load.calls <= load.concurrency as usize;
-        let Some((index, streak)) = failing.into_iter().max_by_key(|(_, streak)| streak.rank())
+        // This is the most recently used. After an outage each child may fail once more, so taking them in turn would delay the recovery.
+        let Some((index, streak)) = failing
+            .into_iter()
+            .max_by_key(|(_, streak)| streak.has_worked)
         else {
             return last_dormant.map_or(Choice::Start, Choice::Use);
         };

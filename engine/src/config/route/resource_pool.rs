@@ -6,7 +6,7 @@
 //! ```text
 //!   1. an idle value that has not failed since its last success, the most recently used first
 //!   2. a new value, if there are more calls than values
-//!   3. the idle value with the latest success, unless it is ejected
+//!   3. the idle value that failed last and is not ejected, preferably one that has worked before
 //!   4. the next value that another call returns
 //! ```
 //!
@@ -76,8 +76,8 @@ struct Entry<S> {
     value: S,
     id: u64,
     used_at: Timestamp,
-    /// Its last success. Until then, a call that only skipped its record counts as one.
-    worked_at: Option<Timestamp>,
+    /// True once a call has not failed, even if it only skipped its record.
+    has_worked: bool,
     /// Failures since its last success.
     streak: u32,
     ejection: Option<Ejection>,
@@ -242,7 +242,7 @@ impl<S> ResourcePool<S> {
             value,
             id,
             used_at: Timestamp::ZERO,
-            worked_at: None,
+            has_worked: false,
             streak: 0,
             ejection: None,
             is_broken: false,
@@ -271,11 +271,7 @@ impl<S> ResourcePool<S> {
     ) {
         let now = clock.now();
         entry.used_at = now;
-        entry.worked_at = match evidence {
-            Evidence::Success => Some(now),
-            Evidence::Nothing => entry.worked_at.or(Some(now)),
-            Evidence::Failure | Evidence::BatchFailure => entry.worked_at,
-        };
+        entry.has_worked |= matches!(evidence, Evidence::Success | Evidence::Nothing);
         let mut state = self.lock();
         state.is_failing &= evidence != Evidence::Success;
         match evidence {

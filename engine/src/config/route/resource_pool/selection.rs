@@ -62,13 +62,14 @@ impl<S> State<S> {
         }
         let are_broken = self.failed.iter().all(|entry| entry.is_broken);
         // After an outage, too, records succeed on another value than the one that failed them. But that ejects none.
-        let are_useless = self.failed.iter().all(|entry| {
-            (entry.is_broken && entry.ejection.is_some()) || entry.worked_at.is_none()
-        });
+        let are_useless = self
+            .failed
+            .iter()
+            .all(|entry| (entry.is_broken && entry.ejection.is_some()) || !entry.has_worked);
         let substitute = self
             .dormant
             .iter()
-            .rposition(|entry| are_useless && entry.worked_at.is_some());
+            .rposition(|entry| are_useless && entry.has_worked);
         if let Some(entry) = substitute.and_then(|index| self.dormant.remove(index)) {
             return Choice::Idle(entry);
         }
@@ -106,7 +107,7 @@ impl<S> State<S> {
         self.dormant.extend(self.healthy.drain(..count));
     }
 
-    /// Returns the index of the failed value with the latest success that is not ejected, or else of the most recently used.
+    /// Returns the index of the value that failed last and is not ejected, preferably one that has worked.
     /// After an outage each value may fail once more, so taking them in turn would delay the recovery.
     fn best_usable(&self, is_retry: bool, now: Timestamp) -> Option<usize> {
         let is_usable = |index: &usize| {
@@ -118,7 +119,7 @@ impl<S> State<S> {
         };
         (0..self.failed.len())
             .filter(is_usable)
-            .max_by_key(|index| self.failed[*index].worked_at)
+            .max_by_key(|index| self.failed[*index].has_worked)
     }
 
     fn has_few_failing(&self) -> bool {
@@ -160,7 +161,7 @@ impl<S> State<S> {
         records: impl IntoIterator<Item = Position>,
         now: Timestamp,
     ) {
-        self.is_failing = entry.worked_at.is_some();
+        self.is_failing = entry.has_worked;
         entry.streak = entry.streak.saturating_add(1);
         self.failing_values += usize::from(entry.streak == FAILING_STREAK);
         let length = entry

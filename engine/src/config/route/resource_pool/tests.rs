@@ -390,6 +390,21 @@ fn retry_prefers_a_value_that_has_worked() {
     assert_eq!(values_after_all_failed(1), HashSet::from([0]));
 }
 
+/// The value with the latest success was in use when the outage began, so it is the likeliest to stay broken.
+#[test]
+fn probe_takes_the_value_that_failed_last() {
+    let (fixture, in_use) = Fixture::new(2, 0);
+    let (pool, clock) = (&fixture.pool, fixture.shared.clock());
+    for entry in in_use {
+        fixture.advance(MIN_EJECTION);
+        fixture.succeed(entry);
+    }
+    for entry in [(); 2].map(|()| pool.take(&[], clock).expect("a value")) {
+        pool.put(entry, Evidence::Failure, [], clock);
+    }
+    assert_eq!(pool.take(&[], clock).map(|entry| entry.value), Ok(0));
+}
+
 #[test]
 fn recovery_reaches_no_dormant_value() {
     let (fixture, _) = Fixture::new(16, 16);
