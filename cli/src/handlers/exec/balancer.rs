@@ -60,6 +60,8 @@ pub(super) struct Streak {
     calls: u32,
     /// The calls in which a record failed for the first time.
     calls_with_new_records: u32,
+    /// The calls since another child has succeeded.
+    calls_after_success: u32,
     /// The calls since there is evidence.
     trial_calls: u32,
     /// True once a record has failed twice.
@@ -77,6 +79,7 @@ impl Streak {
             last_at: now,
             calls: 0,
             calls_with_new_records: 0,
+            calls_after_success: 0,
             trial_calls: 0,
             has_repeat: false,
         }
@@ -183,7 +186,6 @@ pub(super) struct Balancer {
     /// True if that was the last result.
     is_failing: bool,
     succeeded_at: Option<Instant>,
-    retry_succeeded_at: Option<Instant>,
     start_failed_at: Option<Instant>,
     /// The shortest time from a child's start to its first response.
     start_time: Option<Duration>,
@@ -246,8 +248,12 @@ impl Balancer {
             return last_dormant.map_or(Choice::Start, Choice::Use);
         };
         let failed_here = failures.iter().any(|failure| failure.belongs_to(streak));
-        let is_outlier =
-            streak.has_several_new_records() && self.succeeded_at > Some(streak.first_at);
+        let other_has_succeeded = self.succeeded_at > Some(streak.first_at);
+        // After an outage every child has a long streak, until it has reconnected.
+        if other_has_succeeded && streak.calls_after_success < CALLS_TO_RECONNECT {
+            return Choice::Use(index);
+        }
+        let is_outlier = other_has_succeeded && streak.has_several_new_records();
         let looks_broken = streak.is_long(self.start_time.unwrap_or_default())
             || (is_outlier && failed_here && streak.has_repeat);
         let can_start = (self.has_run_several || is_outlier)
@@ -260,10 +266,7 @@ impl Balancer {
             evicts @ Some(_) if can_start => Choice::Spare { evicts },
             _ => return Choice::Use(index),
         };
-        // After an outage every child has a long streak, until its next call.
-        let may_have_recovered =
-            streak.trial_calls == 0 && self.retry_succeeded_at > Some(streak.last_at);
-        if looks_broken && !may_have_recovered && self.may_speculate(streak, load, now) {
+        if looks_broken && self.may_speculate(streak, load, now) {
             start
         } else {
             Choice::Use(index)
@@ -313,7 +316,6 @@ impl Balancer {
                 has_succeeded = true;
                 if let Some(call) = self.failed.remove(*id) {
                     call.record_success();
-                    self.retry_succeeded_at = Some(now);
                 }
             } else if is_retryable_failure(outcome) {
                 failed.push(*id);
@@ -367,6 +369,9 @@ impl Balancer {
         }
         if streak.calls == 0 {
             streak.first_at = now;
+        }
+        if self.succeeded_at > Some(streak.first_at) {
+            streak.calls_after_success = streak.calls_after_success.saturating_add(1);
         }
         streak.last_at = now;
         streak.calls = streak.calls.saturating_add(1);

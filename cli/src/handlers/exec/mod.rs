@@ -242,7 +242,7 @@ impl ChildPool {
         match choice {
             Choice::Replace(_) => {
                 self.replace_child(&mut slot, "no working child is free")
-                    .await
+                    .await;
             }
             Choice::Spare { .. } => {
                 tracing::info!("exec: a child keeps failing, so a spare child gets one call");

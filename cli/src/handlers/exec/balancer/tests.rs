@@ -456,7 +456,12 @@ fn recovery_replaces_no_child() {
         );
     }
     balancer.record(&mut first, &[RecordId(1)], &[Outcome::Done], load, at(20));
-    for (time, expected) in [(21, Choice::Use(0)), (22, Choice::Replace(0))] {
+    for (time, expected) in (21..).zip([
+        Choice::Use(0),
+        Choice::Use(0),
+        Choice::Use(0),
+        Choice::Replace(0),
+    ]) {
         let idle = only_idle(&mut second, at(time));
         assert_eq!(
             balancer.choose(idle, &[RecordId(2)], load, at(time)),
